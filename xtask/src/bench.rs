@@ -1,11 +1,11 @@
 //! `cargo xtask bench`: benchmarks a release build, side by side with other runtimes for the same module.
 
 mod agent;
-mod running_agent;
+mod end_to_end;
 mod limits;
 mod memory;
+mod running_agent;
 mod sample;
-mod end_to_end;
 
 use std::fs;
 use std::path::PathBuf;

@@ -24,7 +24,7 @@ pub(crate) const VERB: Task = Task {
 Usage: cargo xtask compat [PART...]
 
 Parts (all of them if none is named):
-  examples    the Rust examples of the library crates, and the board descriptions
+  examples    the public items and the examples of the library crates, and the board descriptions
   manifests   the example manifests and scenarios, with `husk check` and `husk simulate`
   guests      the example guests in Rust and C, against the guest SDK
   boards      the microcontroller board crates, against husk-mcu and husk-mcu-rt
@@ -87,6 +87,10 @@ fn unpack(release: &Path) -> Result<PathBuf> {
         .args(["--no-same-owner", "-xzf"])
         .arg(release.join("sources.tar.gz"))
         .current_dir(&sources))?;
+    fs::create_dir(sources.join("api"))?;
+    for listing in find(&release.join("api"), |path| has_extension(path, "rs"))? {
+        fs::copy(&listing, sources.join("api").join(file_name(&listing)))?;
+    }
     // The C guests include the SDK's headers by relative path.
     symlink(root().join("guest-sdk"), sources.join("guest-sdk"))?;
     Ok(sources)
@@ -101,6 +105,10 @@ fn check_examples(sources: &Path) -> Result<()> {
         for example in find(&package.join("examples"), |path| has_extension(path, "rs"))? {
             libraries.type_check(&example, &file_name(&package))?;
         }
+    }
+    // Each of these programs names every public item of the crate that it is named after.
+    for listing in find(&sources.join("api"), |path| has_extension(path, "rs"))? {
+        libraries.type_check(&listing, file_name(&listing).trim_end_matches(".rs"))?;
     }
     // A board description is a `Board` literal that husk-mcu-wire includes.
     for board in find(&sources.join("boards/mcu"), |path| path.join("board.rs").is_file())? {

@@ -125,7 +125,11 @@ pub(crate) fn conformance(check: bool) -> Result<()> {
         }
     }
     if !errors.is_empty() {
-        let more = if errors.len() > MAX_ERRORS_SHOWN { format!("\n  and {} more", errors.len() - MAX_ERRORS_SHOWN) } else { String::new() };
+        let more = if errors.len() > MAX_ERRORS_SHOWN {
+            format!("\n  and {} more", errors.len() - MAX_ERRORS_SHOWN)
+        } else {
+            String::new()
+        };
         let shown = errors.iter().take(MAX_ERRORS_SHOWN).map(|error| format!("\n  {error}")).collect::<String>();
         bail!("{} found by conformance:{shown}{more}", errors.len());
     }
@@ -242,7 +246,9 @@ mod tests {
         };
         let errors = contradictions(&table);
         let mentions = |row: &str, text: &str| errors.iter().any(|error| error.contains(row) && error.contains(text));
-        assert!(mentions("POD-09", "is not a row of docs/rows.tsv") && mentions("POD-08", "is not a row of docs/rows.tsv"));
+        assert!(
+            mentions("POD-09", "is not a row of docs/rows.tsv") && mentions("POD-08", "is not a row of docs/rows.tsv")
+        );
         assert!(mentions("POD-03", "has a test: remove the exclusion") && mentions("POD-02", "has no test"));
         assert_eq!(errors.len(), 4, "{errors:?}");
     }

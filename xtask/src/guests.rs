@@ -184,7 +184,9 @@ fn c_directories() -> Result<Vec<PathBuf>> {
     let roots = [sources(), root().join("tests/guests")];
     let entries = roots.iter().flat_map(|place| place.read_dir().into_iter().flatten());
     let mut directories: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
-    directories.retain(|directory| directory.is_dir() && !directory.join("Cargo.toml").exists() && !c_files(directory).is_empty());
+    directories.retain(|directory| {
+        directory.is_dir() && !directory.join("Cargo.toml").exists() && !c_files(directory).is_empty()
+    });
     directories.sort();
     Ok(directories)
 }

@@ -86,7 +86,8 @@ pub(crate) fn build(compiler: &Compiler, target: &str, libc: Option<&Path>) -> R
         fs::create_dir_all(sysroot.join("lib/rustlib"))?;
         // An existing directory must be incomplete, or this build would not have been requested.
         let _ = fs::remove_dir_all(&destination);
-        fs::rename(&built, &destination).with_context(|| format!("could not move the library to {}", destination.display()))
+        fs::rename(&built, &destination)
+            .with_context(|| format!("could not move the library to {}", destination.display()))
     });
     let _ = fs::remove_dir_all(&stage);
     outcome?;

@@ -100,7 +100,9 @@ impl Backend for Containers {
             };
             match process.wait().await {
                 (outcome, None) => Exit::Code(outcome.exit_code()),
-                (outcome, detail) => exit_with_message(error_stream, instance::reason(detail), outcome.exit_code()).await,
+                (outcome, detail) => {
+                    exit_with_message(error_stream, instance::reason(detail), outcome.exit_code()).await
+                }
             }
         }))
     }

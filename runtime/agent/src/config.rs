@@ -1,9 +1,9 @@
 //! The agent's configuration file. It is a `KubeletConfiguration` with upstream's field names, plus Husk's own settings
 //! under `husk`.
 
-mod limits;
 mod check;
 mod eviction;
+mod limits;
 pub(crate) mod paths;
 
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ use husk_node::host::machine;
 use husk_node::host::peripherals::config::NamedPeripherals;
 use husk_node::host::peripherals::peripheral;
 use husk_node::security::users::IDS_PER_POD;
-use husk_node::{Peripherals, MemoryQos, NodeLimits};
+use husk_node::{MemoryQos, NodeLimits, Peripherals};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -286,7 +286,8 @@ impl AgentConfiguration {
             return Err(unreadable(std::io::Error::other(format!("configuration file is too large: {size} bytes"))));
         }
         let text = std::fs::read_to_string(path).map_err(unreadable)?;
-        Self::from_yaml(&text).map_err(|error| ConfigurationError::Wrong { path: path.to_owned(), message: error.to_string() })
+        Self::from_yaml(&text)
+            .map_err(|error| ConfigurationError::Wrong { path: path.to_owned(), message: error.to_string() })
     }
 
     /// Parses and validates the text of a configuration file.

@@ -102,7 +102,9 @@ impl Health {
                         match tokio::time::timeout(RESPONSE_TIMEOUT, node.is_responsive()).await {
                             Ok(true) => Ok(()),
                             Ok(false) => Err("the node has ended".into()),
-                            Err(_) => Err(format!("the node has not answered for {} seconds", RESPONSE_TIMEOUT.as_secs())),
+                            Err(_) => {
+                                Err(format!("the node has not answered for {} seconds", RESPONSE_TIMEOUT.as_secs()))
+                            }
                         }
                     })
                 }),
@@ -129,7 +131,9 @@ impl Health {
                 is_vital: false,
                 look: Box::new(move || {
                     let is_shutting_down = shutdown_health.is_shutting_down.load(Ordering::Relaxed);
-                    Box::pin(async move { if is_shutting_down { Err("the node is shutting down".into()) } else { Ok(()) } })
+                    Box::pin(
+                        async move { if is_shutting_down { Err("the node is shutting down".into()) } else { Ok(()) } },
+                    )
                 }),
             },
         ]

@@ -25,8 +25,8 @@ pub use backend::Containers;
 pub use compat::*;
 pub use config::paths::{default_data_dir, default_socket};
 pub use config::{
-    AgentConfiguration, ConfigurationError, CrashLoopBackOff, HuskConfiguration, InvalidConfiguration, MemoryReservationPolicy, Metering,
-    UserNamespaces,
+    AgentConfiguration, ConfigurationError, CrashLoopBackOff, HuskConfiguration, InvalidConfiguration,
+    MemoryReservationPolicy, Metering, UserNamespaces,
 };
 pub use daemon::{Daemon, DaemonConfig, DaemonError, Reconfiguration};
 pub use node::LocalNode;

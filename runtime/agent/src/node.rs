@@ -2,7 +2,7 @@
 
 use std::ops::Deref;
 
-use husk_node::{KubeletConfig, KubeletError, RestoredState, Kubelet};
+use husk_node::{Kubelet, KubeletConfig, KubeletError, RestoredState};
 
 use crate::backend::Containers;
 

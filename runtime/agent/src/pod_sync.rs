@@ -1,9 +1,9 @@
 //! Synchronises pods between the API and the node: desired state goes to the node, and statuses come back.
 
 mod mirrors;
-mod status_queue;
 mod spec;
 mod status;
+mod status_queue;
 
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
@@ -150,7 +150,9 @@ impl PodSync {
             let is_on_node = state.is_some_and(|state| state.status.is_some());
             let is_static = self.known.get(&uid).is_some_and(|known| known.is_static);
             let file = state.and_then(|state| file(&state.pod));
-            if let Some(file) = file.filter(|file| is_static && object["metadata"]["annotations"][FILE_ANNOTATION] != *file) {
+            if let Some(file) =
+                file.filter(|file| is_static && object["metadata"]["annotations"][FILE_ANNOTATION] != *file)
+            {
                 self.pending.moved(&uid, file.to_owned());
             }
             if !is_on_node && (is_static || is_terminating(object)) {

@@ -10,7 +10,7 @@ use husk_agent::{LocalNode, StaticPods, StaticPodsConfig};
 use husk_core::io::PodUid;
 use husk_core::status::{ContainerState, Phase};
 use husk_images::{ImageTable, ImagesConfig};
-use husk_node::{KubeletConfig, Peripherals, MemoryReferences, NodeLimits, NodeUpdate};
+use husk_node::{KubeletConfig, MemoryReferences, NodeLimits, NodeUpdate, Peripherals};
 use tokio::sync::broadcast::Receiver;
 
 const GUEST: &str = r#"(module (memory (export "memory") 1) (func (export "_start") (loop (br 0))))"#;

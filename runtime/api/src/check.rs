@@ -72,7 +72,8 @@ fn object_errors(object: &Object, gates: &Gates) -> Vec<FieldError> {
         return errors;
     }
     for error in &mut errors {
-        let is_owner_field = ["metadata.name", "metadata.namespace", "metadata.generateName"].contains(&error.field.as_str());
+        let is_owner_field =
+            ["metadata.name", "metadata.namespace", "metadata.generateName"].contains(&error.field.as_str());
         if !is_owner_field {
             error.field = format!("spec.template.{}", error.field);
         }

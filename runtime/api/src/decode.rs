@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 use crate::problem::Problem;
 use crate::raw::repeated_keys;
 use crate::schema::{KINDS, Kind, Runner};
-use crate::strict::{self, Findings, Finding};
+use crate::strict::{self, Finding, Findings};
 use crate::suggest;
 use crate::tree::{Node, Value};
 use crate::typed::{DecodeError, from_json_and_unknown};

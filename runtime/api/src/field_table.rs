@@ -1,7 +1,7 @@
 //! Generates `docs/manifest-fields.md` from the schema that the decoder uses.
 
-use crate::version::KUBERNETES_MINOR;
 use crate::schema::{Field, KINDS, Object, Support};
+use crate::version::KUBERNETES_MINOR;
 use crate::{MAX_BYTES, MAX_DEPTH, MAX_VALUES};
 
 /// Returns a Markdown page that lists Husk's support for every manifest field.
@@ -73,7 +73,7 @@ fn row(field: &Field) -> String {
 fn support(support: Support) -> String {
     match support {
         Support::Honoured => "yes".into(),
-Support::Partial(what) => format!("partly: {what}"),
+        Support::Partial(what) => format!("partly: {what}"),
         Support::Warned(what) => format!("no effect: {what}"),
         Support::WarnedStandalone(what) => format!("yes, by an agent; no effect with `husk run`: {what}"),
         Support::Rejected(what) => format!("refused: {what}"),

@@ -8,6 +8,7 @@
 mod age;
 mod amount;
 mod check;
+mod compat;
 mod containers;
 mod core_spec;
 mod decode;
@@ -55,7 +56,7 @@ pub use object::{DEFAULT_NAMESPACE, Object, pod_of};
 pub use placement::{label_selector, node_demand, taint, toleration};
 pub use printing::PodRow;
 pub use problem::Problem;
-pub use raw::{PodReading, RawObject, JsonError, parse_json, json_of_yaml, read_pod};
+pub use raw::{JsonError, PodReading, RawObject, json_of_yaml, parse_json, read_pod};
 pub use settings::{SettingsError, parse_settings};
 pub use status_object::{WallClockEpoch, status_object};
 pub use typed::{DecodeError, from_json, from_json_and_unknown};
@@ -67,3 +68,6 @@ pub use written::{Written, written};
 pub use yaml::{MAX_BYTES, MAX_DEPTH, MAX_UNFOLDED_BYTES, MAX_VALUES};
 
 pub use k8s_openapi::api::core::v1 as k8s;
+
+#[allow(deprecated)]
+pub use compat::*;

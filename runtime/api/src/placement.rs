@@ -53,9 +53,11 @@ pub fn toleration(written: &k8s::Toleration) -> Toleration {
 pub(crate) fn placement(spec: &k8s::PodSpec) -> Placement {
     let affinity = spec.affinity.as_ref();
     let pod_affinity = affinity.and_then(|affinity| affinity.pod_affinity.as_ref());
-    let pod_affinity = pod_affinity.and_then(|pod_affinity| pod_affinity.required_during_scheduling_ignored_during_execution.as_ref());
+    let pod_affinity =
+        pod_affinity.and_then(|pod_affinity| pod_affinity.required_during_scheduling_ignored_during_execution.as_ref());
     let anti_affinity = affinity.and_then(|affinity| affinity.pod_anti_affinity.as_ref());
-    let anti_affinity = anti_affinity.and_then(|anti_affinity| anti_affinity.required_during_scheduling_ignored_during_execution.as_ref());
+    let anti_affinity = anti_affinity
+        .and_then(|anti_affinity| anti_affinity.required_during_scheduling_ignored_during_execution.as_ref());
     let is_hard = |constraint: &&k8s::TopologySpreadConstraint| constraint.when_unsatisfiable == "DoNotSchedule";
     Placement {
         demand: node_demand(spec),

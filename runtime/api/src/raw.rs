@@ -8,7 +8,7 @@ use crate::decode::typed_leniently;
 use crate::json;
 use crate::problem::Problem;
 use crate::schema::{KINDS, Runner};
-use crate::strict::{self, Findings, Finding, NOT_SUPPORTED, FindingKind};
+use crate::strict::{self, Finding, FindingKind, Findings, NOT_SUPPORTED};
 use crate::tree::{Node, Value};
 use crate::validate::{ErrorKind, FieldError};
 use crate::yaml::{self, MAX_DEPTH, MAX_VALUES};
@@ -128,7 +128,8 @@ pub fn read_pod(json: &Json) -> Result<PodReading, Problem> {
             FindingKind::Other => return Err(Problem { file: String::new(), document: 1, line: None, path, message }),
         }
     }
-    reading.without_effect = findings.warnings.into_iter().map(|Finding { path, message, .. }| (path, message)).collect();
+    reading.without_effect =
+        findings.warnings.into_iter().map(|Finding { path, message, .. }| (path, message)).collect();
     reading.pod = typed_leniently(known)?;
     Ok(reading)
 }

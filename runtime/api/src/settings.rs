@@ -4,8 +4,8 @@
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::typed::{DecodeError, from_json_loosely};
 use crate::raw::repeated_keys;
+use crate::typed::{DecodeError, from_json_loosely};
 use crate::yaml;
 
 /// The first error in a configuration file. A retry cannot help until the file changes.

@@ -157,7 +157,12 @@ pub fn problem(path: &Path, message: String) -> Problem {
 type FieldProblem = (String, String);
 
 /// Converts a document to a static pod. `head` is the header that a bundle writes before its pods.
-fn from_document(document: &Document, head: &str, node_name: &str, gates: &Gates) -> Result<StaticPod, Vec<FieldProblem>> {
+fn from_document(
+    document: &Document,
+    head: &str,
+    node_name: &str,
+    gates: &Gates,
+) -> Result<StaticPod, Vec<FieldProblem>> {
     let failed = |field: &str, message: String| vec![(field.to_owned(), message)];
     let Object::Pod(pod) = &document.object else {
         let kind = document.object.kind();

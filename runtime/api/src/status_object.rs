@@ -69,10 +69,10 @@ fn condition(condition: &core_status::Condition, epoch: &WallClockEpoch) -> k8s:
 }
 
 fn container(status: &core_status::ContainerStatus, epoch: &WallClockEpoch) -> k8s::ContainerStatus {
-    let last_state = status
-        .last_state
-        .as_ref()
-        .map(|last| k8s::ContainerState { terminated: Some(terminated(last, epoch)), ..k8s::ContainerState::default() });
+    let last_state = status.last_state.as_ref().map(|last| k8s::ContainerState {
+        terminated: Some(terminated(last, epoch)),
+        ..k8s::ContainerState::default()
+    });
     k8s::ContainerStatus {
         name: status.name.clone(),
         state: Some(state(&status.state, epoch)),

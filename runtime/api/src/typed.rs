@@ -175,7 +175,11 @@ impl<'de> Deserializer<'de> for &ValueDeserializer<'de, '_> {
         }
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, ErrorMessage> {
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, ErrorMessage> {
         visitor.visit_newtype_struct(self)
     }
 
@@ -211,7 +215,9 @@ impl<'de> SeqAccess<'de> for Items<'de, '_> {
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, ErrorMessage> {
         let Some(item) = self.items.get(self.next) else { return Ok(None) };
         self.next += 1;
-        ValueDeserializer { json: item, path: ValuePath::Item(&self.of.path, self.next - 1), context: self.of.context }.deserialize_with(seed).map(Some)
+        ValueDeserializer { json: item, path: ValuePath::Item(&self.of.path, self.next - 1), context: self.of.context }
+            .deserialize_with(seed)
+            .map(Some)
     }
 
     fn size_hint(&self) -> Option<usize> {

@@ -1,6 +1,8 @@
 //! Resources, placement and QoS classes, from the manifest to the status.
 
-use husk_api::{Gates, Subresource, WallClockEpoch, core_meta, core_spec, default_pod, k8s, pod_from_json, status_object};
+use husk_api::{
+    Gates, Subresource, WallClockEpoch, core_meta, core_spec, default_pod, k8s, pod_from_json, status_object,
+};
 use husk_api::{validate_pod, validate_pod_update};
 use husk_core::admission::NodeState;
 use husk_core::io::PodUid;

@@ -62,7 +62,8 @@ fn a_probe_has_exactly_one_action() {
 // spec: PROBE-11
 #[test]
 fn http2_probe_requires_cleartext() {
-    let with = |more: &str| errors(&manifest(&format!(", livenessProbe: {{httpGet: {{path: /, port: 80{more}}}}}"), ""));
+    let with =
+        |more: &str| errors(&manifest(&format!(", livenessProbe: {{httpGet: {{path: /, port: 80{more}}}}}"), ""));
     let field = "spec.containers[0].livenessProbe.httpGet.protocol";
     for valid in ["", ", protocol: HTTP1", ", protocol: HTTP2", ", protocol: HTTP1, scheme: HTTPS"] {
         assert_eq!(with(valid), [], "{valid}");

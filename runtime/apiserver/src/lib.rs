@@ -35,7 +35,7 @@ pub use objects::node_object::NodeReport;
 pub use registry::{
     DeleteOptions, Deleted, FieldValidation, ObjectRef, Preconditions, Registry, WriteOptions, Written,
 };
-pub use resource::{Column, NodeInfo, Endpoint, ListMerge, DecodedObject, Removal, Resource, Strategy, Subresource};
+pub use resource::{Column, DecodedObject, Endpoint, ListMerge, NodeInfo, Removal, Resource, Strategy, Subresource};
 pub use resources::{CONFIG_MAPS, NAMESPACES, NODE_METRICS, NODES, POD_METRICS, PODS, RESOURCES, SECRETS};
 pub use resources::{STATIC_POD_UID, node_pod_uid};
 pub use status::{ApiError, Cause};

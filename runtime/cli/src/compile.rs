@@ -17,7 +17,9 @@ pub(crate) const WORKER_SUBCOMMAND: &str = "compile-as-told";
 pub(crate) fn compiler(configuration: &AgentConfiguration) -> Option<Compiler> {
     /// Path of the running binary. It stays valid even if the file has been replaced.
     const SELF_EXE: &str = "/proc/self/exe";
-    std::path::Path::new(SELF_EXE).exists().then(|| configuration.compiler(SELF_EXE.into(), vec![WORKER_SUBCOMMAND.into()]))
+    std::path::Path::new(SELF_EXE)
+        .exists()
+        .then(|| configuration.compiler(SELF_EXE.into(), vec![WORKER_SUBCOMMAND.into()]))
 }
 
 /// Returns `None`: this build has no compiler.

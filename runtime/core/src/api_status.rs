@@ -11,7 +11,9 @@ use crate::reasons;
 use crate::restart;
 use crate::runtime::{Instance, InstanceState, RuntimeStatus, Verdict};
 use crate::spec::{ContainerKind, ContainerSpec, PodMeta, PodSpec};
-use crate::status::{Condition, ConditionStatus, ContainerState, ContainerStatus, Phase, PodStatus, Terminated, CowStr};
+use crate::status::{
+    Condition, ConditionStatus, ContainerState, ContainerStatus, CowStr, Phase, PodStatus, Terminated,
+};
 use crate::statuses::Statuses;
 use crate::time::Instant;
 
@@ -240,7 +242,12 @@ impl Generator<'_> {
         status
     }
 
-    fn status_from_instance(&self, spec: &ContainerSpec, instance: &Instance, old: Option<&ContainerStatus>) -> ContainerStatus {
+    fn status_from_instance(
+        &self,
+        spec: &ContainerSpec,
+        instance: &Instance,
+        old: Option<&ContainerStatus>,
+    ) -> ContainerStatus {
         // An instance keeps the image that it was started with. Once the spec has changed, only the previous status has
         // its name.
         let started_with = old.filter(|old| old.container_id == instance.id || instance.changed);

@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::time::{Duration, Instant};
 
+#[allow(deprecated)]
+pub use crate::compat::Spoken;
+
 /// The back-off resets if a container exits more than this long after its last restart (RESTART-03).
 const RESET_AFTER: Duration = Duration::from_secs(600);
 
@@ -92,7 +95,10 @@ impl Backoff {
 /// Returns the `CrashLoopBackOff` message (RESTART-04), such as `back-off 1m20s restarting failed container=app
 /// pod=web_default(uid)`.
 pub fn message(delay: Duration, container: &str, pod: &str, namespace: &str, uid: &str) -> String {
-    alloc::format!("back-off {} restarting failed container={container} pod={pod}_{namespace}({uid})", GoDuration(delay))
+    alloc::format!(
+        "back-off {} restarting failed container={container} pod={pod}_{namespace}({uid})",
+        GoDuration(delay)
+    )
 }
 
 /// A duration that is displayed in Go's format: `40s`, `1m20s`, `5m0s`, `1.5s`, `250ms`.

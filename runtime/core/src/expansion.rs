@@ -3,6 +3,9 @@
 use alloc::string::String;
 use core::fmt;
 
+#[allow(deprecated)]
+pub use crate::compat::{MOST_BYTES, Room};
+
 /// Maximum total size of a process's arguments and environment, in bytes. It matches the Linux limit.
 pub const MAX_BYTES: usize = 2 << 20;
 
@@ -37,7 +40,11 @@ impl ByteBudget {
 ///
 /// # Errors
 /// Fails if the result exceeds the byte budget. The length of the result is deducted from the budget.
-pub fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a str>, budget: &mut ByteBudget) -> Result<String, TooLong> {
+pub fn expand<'a>(
+    text: &str,
+    lookup: impl Fn(&str) -> Option<&'a str>,
+    budget: &mut ByteBudget,
+) -> Result<String, TooLong> {
     let mut expanded = String::new();
     let mut push = |part: &str| -> Result<(), TooLong> {
         budget.take(part.len())?;

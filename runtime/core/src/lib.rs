@@ -22,6 +22,7 @@ pub mod actions;
 pub mod admission;
 pub mod api_status;
 pub mod backoff;
+mod compat;
 pub mod conditions;
 pub mod cpu;
 pub mod deletion;

@@ -2,13 +2,13 @@
 //!
 //! Decisions that involve several pods, such as admission, preemption and eviction, are in the submodules.
 
+mod allocations;
 mod collect;
 mod groups;
 mod pods;
 mod preemption;
 mod pressure;
 mod resize;
-mod allocations;
 mod shutdown;
 
 use alloc::boxed::Box;
@@ -16,10 +16,10 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use allocations::Allocations;
 use collect::PodGc;
 use groups::Groups;
 use pods::Pods;
-use allocations::Allocations;
 pub use shutdown::MAX_SUSPEND_DURATION;
 use shutdown::Shutdown;
 
@@ -28,7 +28,7 @@ use crate::backoff::BackoffConfig;
 use crate::deletion::Deletion;
 use crate::eviction::Pressure;
 use crate::io::{Action, Input, InstanceRef, PodUid};
-use crate::pod::{DeferredKey, SyncContext, Pod, ProbeResult};
+use crate::pod::{DeferredKey, Pod, ProbeResult, SyncContext};
 use crate::record::{Interruption, PodRecord};
 use crate::spec::{PodMeta, PodSpec, ProbeKind, ResourceList, Resources};
 use crate::status::PodStatus;

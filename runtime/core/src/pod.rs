@@ -2,8 +2,8 @@
 //!
 //! Inputs update the state ([`Pod::observe`]). [`Pod::sync`] then computes the required actions from the whole state.
 
+mod admission_state;
 mod disruption;
-mod termination;
 mod generation;
 mod observe;
 mod persisting;
@@ -11,27 +11,27 @@ mod probing;
 mod report;
 mod resize;
 mod restoring;
-mod admission_state;
 mod slot;
 mod start_order;
 mod starting;
 mod stopping;
 mod suspending;
 mod sync;
+mod termination;
 
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use termination::Termination;
-pub(crate) use termination::NodeVerdict;
+use admission_state::AdmissionState;
 use generation::Generation;
 pub(crate) use probing::ProbeResult;
 use resize::Resize;
 pub(crate) use resize::{DeferredKey, Pending};
-use admission_state::AdmissionState;
 use serde::{Deserialize, Serialize};
 use slot::{Slot, SlotState};
+pub(crate) use termination::NodeVerdict;
+use termination::Termination;
 
 use crate::deletion::Deletion;
 use crate::event::{Event, EventKind, Recorder};
@@ -41,7 +41,7 @@ use crate::qos;
 use crate::reasons;
 use crate::runtime::{RuntimeStatus, Verdict};
 use crate::spec::{ContainerKind, ContainerSpec, PodMeta, PodSpec, ProbeKind, ResourceList};
-use crate::status::{PodStatus, CowStr};
+use crate::status::{CowStr, PodStatus};
 use crate::time::Instant;
 
 /// The context of a pod sync: the current time, the node's configuration and the action queue.

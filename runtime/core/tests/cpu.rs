@@ -193,7 +193,11 @@ fn cpu_is_shared_in_proportion_to_requests() {
         let mut machine = Machine::new(cpus);
         let members = [100, 200, 400, 300].map(|millis| machine.single(request(millis), BUSY));
         let all = 100.0 * cpus as f64;
-        assert_near(&machine.shares(members, ms(10_000)), &[10.0, 20.0, 40.0, 30.0].map(|part| part * all / 100.0), 0.6);
+        assert_near(
+            &machine.shares(members, ms(10_000)),
+            &[10.0, 20.0, 40.0, 30.0].map(|part| part * all / 100.0),
+            0.6,
+        );
     }
 }
 
@@ -348,7 +352,11 @@ fn unused_share_does_not_accumulate() {
     let late = machine.single(request(100), BUSY);
     machine.start(sleeper, BUSY);
     let [first, second, third] = members;
-    assert_near(&machine.shares([first, second, third, sleeper, late], ms(1000)), &[100.0, 40.0, 20.0, 20.0, 20.0], 2.0);
+    assert_near(
+        &machine.shares([first, second, third, sleeper, late], ms(1000)),
+        &[100.0, 40.0, 20.0, 20.0, 20.0],
+        2.0,
+    );
 }
 
 #[test]

@@ -226,7 +226,13 @@ impl Account {
     }
 
     /// Charges bytes on behalf of a child whose unused reservation is `before` without the charge and `after` with it.
-    fn charge_for_child(&self, asked: u64, claim: ChargeKind, before: Reservation, after: Reservation) -> Result<(), OutOfMemory> {
+    fn charge_for_child(
+        &self,
+        asked: u64,
+        claim: ChargeKind,
+        before: Reservation,
+        after: Reservation,
+    ) -> Result<(), OutOfMemory> {
         let mut held = self.held();
         let AccountState { limit, used, .. } = *held;
         let total = used.saturating_add(asked);
@@ -243,7 +249,12 @@ impl Account {
         }
         match &self.parent {
             Some(parent) => {
-                parent.charge_for_child(asked, claim, held.unused_reservation(), AccountState { used: total, ..*held }.unused_reservation())?;
+                parent.charge_for_child(
+                    asked,
+                    claim,
+                    held.unused_reservation(),
+                    AccountState { used: total, ..*held }.unused_reservation(),
+                )?;
             }
             None => held.kept = others.and(after),
         }

@@ -13,7 +13,7 @@ use crate::container::Container;
 use crate::exec::Streams;
 use crate::log::{Log, Stream};
 use crate::outcome::Ended;
-use crate::stdio::{Channel, SinkState, Sink};
+use crate::stdio::{Channel, Sink, SinkState};
 use crate::terminal;
 
 /// Maximum time for which a container blocks on an attached client that is not reading.

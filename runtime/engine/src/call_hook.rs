@@ -11,7 +11,7 @@ use wasmtime_wasi::WasiView as _;
 
 use crate::guest::Guest;
 use crate::outcome::{Ended, Stopped};
-use crate::{signal, scheduler};
+use crate::{scheduler, signal};
 
 /// Maximum number of bytes that the host copies for one call, in addition to the size of the guest's memory. Lists can
 /// refer to the same bytes repeatedly, so without a limit a small guest could make the host allocate a hundred

@@ -87,7 +87,8 @@ impl Compiler {
     ) -> Result<File, ImageError> {
         let compiler_error = |error: io::Error| ImageError::compiler(module, &error);
         // Use a memfd so that compilation does not depend on free disk space.
-        let code = memfd_create("code", MemfdFlags::CLOEXEC).map(File::from).map_err(|error| compiler_error(error.into()))?;
+        let code =
+            memfd_create("code", MemfdFlags::CLOEXEC).map(File::from).map_err(|error| compiler_error(error.into()))?;
         let job = Job {
             memory: self.memory,
             seconds: self.time.as_secs().max(1),

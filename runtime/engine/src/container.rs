@@ -18,7 +18,6 @@ use crate::devices::{ClaimError, Claims, Peripheral};
 use crate::engine::{Engine, Metering};
 use crate::exec::{Exec, Process, Streams};
 use crate::image::{DEFAULT_PATH, Image, ImageError};
-use crate::termination_message::TerminationMessageFile;
 use crate::log::{Line, Log, Stream};
 use crate::mount::Mount;
 use crate::net::{Egress, PodAddress, Protocol};
@@ -29,6 +28,7 @@ use crate::remove::Scratch;
 use crate::root;
 use crate::signal::{self, Control, Delivery, UnknownSignal};
 use crate::stdio::Stdio;
+use crate::termination_message::TerminationMessageFile;
 use crate::wasi;
 
 /// Maximum number of stdin chunks queued for the guest.

@@ -6,9 +6,9 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::{Semaphore, watch};
 
 use crate::account::Account;
-use crate::call_hook::HostCallHook;
 use crate::attach::ContainerOutput;
 use crate::buffers::Buffers;
+use crate::call_hook::HostCallHook;
 use crate::container::{ContainerConfig, StartError};
 use crate::devices::Claims;
 use crate::engine::{Engine, Metering};
@@ -21,9 +21,9 @@ use crate::outcome::Ended;
 use crate::owner::OwnerThreads;
 use crate::proc_fd::ProcFds;
 use crate::program::Program;
+use crate::scheduler::SchedEntity;
 use crate::signal::{self, Pending};
 use crate::stdio::Stdio;
-use crate::scheduler::SchedEntity;
 use crate::wasi::{self, WasiConfig};
 
 /// State shared by all instances of a container: the main process and exec processes.

@@ -26,9 +26,9 @@ use crate::owner::Owners;
 use crate::pod::Pod;
 use crate::program::{Linkers, Program};
 use crate::remove::Scratch;
+use crate::scheduler::CpuScheduler;
 use crate::threads::Threads;
 use crate::ticker::Ticker;
-use crate::scheduler::CpuScheduler;
 use crate::{buffers, devices, lifecycle, listing, proc_fd, random, root, sockets};
 
 /// Number of compiled modules in memory above which unused ones are evicted.

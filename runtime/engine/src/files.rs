@@ -13,7 +13,7 @@ use rustix::io::Errno;
 use crate::container::ContainerConfig;
 use crate::mount::Mount;
 use crate::remove::Scratch;
-use crate::root::{self, relative_path, find_mount};
+use crate::root::{self, find_mount, relative_path};
 
 /// Maximum size of a file that is mounted by copying, in bytes.
 const MAX_COPY: u64 = 64 << 20;
@@ -85,7 +85,8 @@ fn overlay(config: &mut ContainerConfig, dir: &Path, files: &[Mount], scratch: &
     let made = Scratch::new("files-", scratch)?;
     let guest = |rest: &Path| Path::new("/").join(dir).join(rest).display().to_string();
     let writable = !config.read_only_root && files.iter().any(|file| !file.read_only);
-    let names: Vec<_> = files.iter().filter_map(|file| relative_path(&file.guest).file_name().map(PathBuf::from)).collect();
+    let names: Vec<_> =
+        files.iter().filter_map(|file| relative_path(&file.guest).file_name().map(PathBuf::from)).collect();
     for (name, target) in in_image(config, dir) {
         let place = made.path().join(&name);
         if names.contains(&name) {

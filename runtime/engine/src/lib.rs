@@ -25,11 +25,12 @@
 //! ```
 
 mod account;
-mod call_hook;
 mod attach;
 mod bounds;
 mod buffers;
 mod cache;
+mod call_hook;
+mod compat;
 mod compiler;
 mod container;
 mod context;
@@ -40,7 +41,6 @@ mod files;
 mod guest;
 mod handles;
 mod image;
-mod termination_message;
 mod lifecycle;
 mod limits;
 mod listing;
@@ -57,6 +57,7 @@ mod program;
 mod random;
 mod remove;
 mod root;
+mod scheduler;
 mod signal;
 mod sockets;
 #[cfg(feature = "compile")]
@@ -65,9 +66,9 @@ mod stdio;
 mod target;
 pub mod task;
 mod terminal;
+mod termination_message;
 mod threads;
 mod ticker;
-mod scheduler;
 mod wasi;
 
 pub use account::{InUse, MemoryUse};
@@ -76,7 +77,8 @@ pub use bounds::Bounds;
 pub use compiler::Compiler;
 pub use container::{Container, ContainerConfig, StartError};
 pub use devices::{
-    Adc, Change, ClaimError, Unusable, Peripheral, EdgeError, Edges, Hardware, Kind as PeripheralKind, Output as OutputWiring, Sample,
+    Adc, Change, ClaimError, EdgeError, Edges, Hardware, Kind as PeripheralKind, Output as OutputWiring, Peripheral,
+    Sample, Unusable,
 };
 pub use engine::{Engine, EngineConfig, EngineError, Metering};
 pub use exec::{Exec, ExecOutput, Process, Streams};
@@ -92,6 +94,9 @@ pub use precompile::{CrossCompileError, cross_compile};
 pub use remove::{remove_tree, remove_tree_in};
 pub use signal::{Delivery, UnknownSignal};
 pub use target::{ENGINE_VERSION, Target, UnknownTarget};
+
+#[allow(deprecated)]
+pub use compat::*;
 
 /// Whether this build includes a compiler. A build without one runs only precompiled code.
 pub const HAS_COMPILER: bool = cfg!(feature = "compile");

@@ -144,7 +144,8 @@ mod tests {
         let pod = Arc::new(Account::for_pod(node.clone(), Some(100)));
         let [first, second] = [Some(80), None].map(|limit| Arc::new(Account::for_container(pod.clone(), limit)));
         let other = Arc::new(Account::for_container(Arc::new(Account::for_pod(node.clone(), None)), None));
-        let (mut a, mut b, mut c) = (MemoryLimiter::new(first.clone()), MemoryLimiter::new(second.clone()), MemoryLimiter::new(other.clone()));
+        let (mut a, mut b, mut c) =
+            (MemoryLimiter::new(first.clone()), MemoryLimiter::new(second.clone()), MemoryLimiter::new(other.clone()));
         assert!(a.memory_growing(0, 70, None).await.is_ok());
         let refused = b.memory_growing(0, 31, None).await.expect_err("the pod has 30 left").to_string();
         assert_eq!(refused, "memory limit of the pod (100 bytes) exceeded: 70 bytes in use, 31 more requested");
@@ -209,9 +210,16 @@ mod tests {
     async fn oversized_memory_is_denied_or_exceeds_limit() {
         let account = Arc::new(limited(None));
         for bytes in [usize::MAX, MAX_MEMORY as usize + 1] {
-            assert!(!MemoryLimiter::new(account.clone()).memory_growing(0, bytes, None).await.expect("refused, not an error"));
+            assert!(
+                !MemoryLimiter::new(account.clone())
+                    .memory_growing(0, bytes, None)
+                    .await
+                    .expect("refused, not an error")
+            );
         }
-        assert!(MemoryLimiter::new(account.clone()).memory_growing(0, MAX_MEMORY as usize, None).await.expect("no error"));
+        assert!(
+            MemoryLimiter::new(account.clone()).memory_growing(0, MAX_MEMORY as usize, None).await.expect("no error")
+        );
         assert_eq!(account.usage().used, 0);
         let mut meter = MemoryLimiter::new(Arc::new(limited(Some(100))));
         assert!(meter.memory_growing(0, usize::MAX, None).await.is_err());

@@ -111,8 +111,7 @@ impl Log {
     pub fn write(&self, stream: Stream, bytes: &[u8]) {
         let now = SystemTime::now();
         let mut ring = self.ring();
-        let cost =
-            Duration::from_nanos((bytes.len() as u64).saturating_mul(1_000_000_000) / self.0.config.rate.max(1));
+        let cost = Duration::from_nanos((bytes.len() as u64).saturating_mul(1_000_000_000) / self.0.config.rate.max(1));
         ring.caught_up = ring.caught_up.max(Some(Instant::now())).map(|from| from + cost);
         let before = ring.next;
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {

@@ -92,7 +92,9 @@ impl Program {
     ) -> Result<Arc<Self>, ImageError> {
         // Map the cached file so that the code can be paged out. Fall back to the bytes in memory, because a concurrent
         // store may have evicted the file.
-        let cached = cache.and_then(|cache| store_in_cache(cache, file, code)).and_then(|cached| Code::open(engine, &cached).ok());
+        let cached = cache
+            .and_then(|cache| store_in_cache(cache, file, code))
+            .and_then(|cached| Code::open(engine, &cached).ok());
         let code = cached.map_or_else(|| Code::read(engine, code), Ok);
         let code =
             code.map_err(|error| ImageError::Compiler { path: file.path.clone(), detail: format!("{error:#}") })?;

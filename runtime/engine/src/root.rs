@@ -123,7 +123,8 @@ fn add_working_dir(path: &str, mounts: &[Mount], own: &[Scratch]) -> Result<(), 
     let Some((rest, mount)) = find_mount(path, mounts) else { return Ok(()) };
     // In the container's own scratch directory it can be created even if the guest's mount is read-only.
     if !mount.read_only || own.iter().any(|own| own.path() == mount.host) {
-        return create_dir_all_nofollow(&mount.host, &rest).map_err(|source| RootError::WorkingDir { path: path.into(), source });
+        return create_dir_all_nofollow(&mount.host, &rest)
+            .map_err(|source| RootError::WorkingDir { path: path.into(), source });
     }
     match mount.host.join(rest).is_dir() {
         true => Ok(()),

@@ -182,7 +182,8 @@ impl SchedEntity {
     pub(crate) async fn run<F: Future>(&self, guest: F) -> F::Output {
         let guest = std::pin::pin!(guest);
         let ticket = Arc::new(Ticket::default());
-        Scheduled { entity: self, guest, waker: Waker::from(ticket.clone()), ticket, run_state: RunState::Blocked }.await
+        Scheduled { entity: self, guest, waker: Waker::from(ticket.clone()), ticket, run_state: RunState::Blocked }
+            .await
     }
 
     fn turns(&self) -> &CpuScheduler {

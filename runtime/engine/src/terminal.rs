@@ -12,7 +12,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use tokio::sync::mpsc;
 
 use crate::signal::Control;
-use crate::stdio::{Channel, SinkState, Sink};
+use crate::stdio::{Channel, Sink, SinkState};
 
 /// Maximum line length in bytes, as on Linux. Further input is rejected with a bell.
 const MAX_LINE: usize = 4095;

@@ -21,7 +21,7 @@ use rustix::io::Errno;
 use crate::container::ContainerConfig;
 use crate::mount::Mount;
 use crate::remove::Scratch;
-use crate::root::{RootError, relative_path, create_dir_all_nofollow, find_mount, open_dir_nofollow};
+use crate::root::{RootError, create_dir_all_nofollow, find_mount, open_dir_nofollow, relative_path};
 
 /// Maximum number of bytes read, from the end of the file.
 const MAX_BYTES: u64 = husk_core::termination_message::MAX_FILE_BYTES as u64;

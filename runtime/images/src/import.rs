@@ -11,7 +11,7 @@ use husk_engine::{Image, Metering};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::code::{CodeSelection, AcceptedCode, metering_name};
+use crate::code::{AcceptedCode, CodeSelection, metering_name};
 use crate::digest::Digest;
 use crate::error::{StoreError, io_error_at};
 use crate::files;
@@ -88,7 +88,8 @@ impl ImageStore {
 
     fn import_layout(&self, layout: &Layout, wanted: Option<Reference>) -> Result<Vec<Imported>, StoreError> {
         let images = layout.images();
-        let named: Vec<_> = images.iter().filter(|(name, image)| matches_reference(&wanted, name.as_ref(), image)).collect();
+        let named: Vec<_> =
+            images.iter().filter(|(name, image)| matches_reference(&wanted, name.as_ref(), image)).collect();
         let chosen: Vec<(Option<Reference>, Descriptor)> = match (&wanted, named.is_empty(), images.as_slice()) {
             (_, false, _) => named.into_iter().cloned().collect(),
             // A layout's only image gets the requested name.
@@ -169,7 +170,8 @@ impl ImageStore {
             }
         };
         let image = Image::open_with(place, config).map_err(|error| invalid_image_error(from, &staging, &error))?;
-        let code = CodeSelection::new(&manifest, signed_by.is_some()).map_err(|detail| StoreError::refused(from, detail))?;
+        let code =
+            CodeSelection::new(&manifest, signed_by.is_some()).map_err(|detail| StoreError::refused(from, detail))?;
         let notes = code.notes(&image);
         let modules = image.module_files().map(|(_, module)| module.into()).collect();
         Ok(Staged { staging, digest, files, names: names.to_vec(), modules, code: code.accepted, signed_by, notes })

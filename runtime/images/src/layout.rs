@@ -71,7 +71,8 @@ impl Layout {
             true => Storage::Directory,
             false => Storage::Tar(members(path, strictness)?),
         };
-        let mut layout = Self { path: path.to_path_buf(), storage, strictness, text: Vec::new(), index: Index::default() };
+        let mut layout =
+            Self { path: path.to_path_buf(), storage, strictness, text: Vec::new(), index: Index::default() };
         layout.text = layout.document(INDEX)?;
         layout.index = Index::parse(&path.join(INDEX), &layout.text)?;
         Ok(layout)

@@ -3,6 +3,7 @@
 mod builtin;
 pub mod bundle;
 mod code;
+mod compat;
 mod config;
 mod digest;
 mod error;
@@ -12,6 +13,7 @@ mod import;
 mod index;
 mod layout;
 mod lease;
+mod limiter;
 mod names;
 mod oci;
 mod partials;
@@ -23,7 +25,6 @@ mod source;
 mod staging;
 mod store;
 mod tree;
-mod limiter;
 mod unpack;
 
 pub use builtin::BuiltinImage;
@@ -34,10 +35,10 @@ pub use gc::Collected;
 pub use import::Imported;
 pub use layout::is_layout;
 pub use names::{ImageTable, ResolveError};
-pub use pull::{PullContext, ResolvedImage, Images, PullEvent, ImageUnavailable};
+pub use pull::{ImageUnavailable, Images, PullContext, PullEvent, ResolvedImage};
 pub use reference::{InvalidName, Reference};
 pub use registry::{
-    CAN_PULL, Keyring, Progress, Pull, PullFailure, Puller, Registries, RegistryConfig, PullErrorKind, run_pull_worker,
+    CAN_PULL, Keyring, Progress, Pull, PullErrorKind, PullFailure, Puller, Registries, RegistryConfig, run_pull_worker,
 };
 pub use source::ImageSource;
 pub use store::{ImageStore, StoredImage};

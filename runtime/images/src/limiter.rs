@@ -9,7 +9,7 @@ use tokio::sync::{Mutex as Turn, OwnedMutexGuard, OwnedSemaphorePermit, Semaphor
 use tokio::time::Instant;
 
 use crate::reference::Reference;
-use crate::registry::{PullFailure, PullErrorKind};
+use crate::registry::{PullErrorKind, PullFailure};
 
 /// Time for which an unreachable registry is assumed to stay unreachable. Meanwhile, an image that is already on the
 /// node is used without contacting it.

@@ -87,7 +87,9 @@ impl ImageTable {
         }
         match image.parse() {
             Ok(reference) => Resolution::Name(reference),
-            Err(error) => Resolution::InvalidReference { invalid: InvalidName::to_string(&error), beside: beside(image, base) },
+            Err(error) => {
+                Resolution::InvalidReference { invalid: InvalidName::to_string(&error), beside: beside(image, base) }
+            }
         }
     }
 
@@ -99,7 +101,7 @@ impl ImageTable {
             Resolution::File(path) => Ok(path),
             Resolution::Name(_) => self.guest(image, base).map_err(|_| ResolveError::NotFound(image.to_owned())),
             Resolution::MissingFile(message) => Err(ResolveError::MissingFile(message)),
-Resolution::InvalidReference { invalid, .. } => Err(ResolveError::InvalidName(invalid)),
+            Resolution::InvalidReference { invalid, .. } => Err(ResolveError::InvalidName(invalid)),
         }
     }
 
@@ -222,7 +224,10 @@ mod tests {
             &[BuiltinImage::new("toolbox", b"built-in toolbox"), BuiltinImage::new("web", b"built-in web")];
         let dirs = dirs.iter().map(|dir| dir.to_path_buf()).collect();
         let table = ImageTable { own: BTreeMap::new(), dirs, builtin: BUILTIN };
-        table.resolve(image, base).map_err(|error| error.to_string()).map(|path| std::fs::read_to_string(path).expect("readable"))
+        table
+            .resolve(image, base)
+            .map_err(|error| error.to_string())
+            .map(|path| std::fs::read_to_string(path).expect("readable"))
     }
 
     #[test]

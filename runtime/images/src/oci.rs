@@ -154,7 +154,9 @@ impl Descriptor {
     pub(crate) fn is_image(&self) -> bool {
         let is_unknown_platform = self.platform.as_ref().is_some_and(|platform| platform.os == "unknown");
         let is_pods = self.artifact_type.as_deref() == Some(PODS);
-        !is_unknown_platform && !is_pods && matches!(&*self.media_type, MANIFEST | DOCKER_MANIFEST | INDEX | DOCKER_LIST | "")
+        !is_unknown_platform
+            && !is_pods
+            && matches!(&*self.media_type, MANIFEST | DOCKER_MANIFEST | INDEX | DOCKER_LIST | "")
     }
 
     /// Returns the file name of a module layer.
@@ -220,7 +222,9 @@ impl Manifest {
     pub(crate) fn only_module(&self) -> Option<&Descriptor> {
         let mut files = self.files().map(|(_, layer)| layer);
         match (files.next(), files.next()) {
-            (Some(layer), None) if LayerKind::from_media_type(&layer.media_type) == Ok(LayerKind::Module) => Some(layer),
+            (Some(layer), None) if LayerKind::from_media_type(&layer.media_type) == Ok(LayerKind::Module) => {
+                Some(layer)
+            }
             _ => None,
         }
     }
@@ -237,7 +241,8 @@ impl Manifest {
             serde_json::from_slice(config).map_err(|error| format!("invalid OCI image configuration: {error}"))?;
         let execution = parsed.config.unwrap_or_default();
         let mut entrypoint = execution.entrypoint.unwrap_or_default();
-        let first = self.layers.iter().position(|layer| LayerKind::from_media_type(&layer.media_type) == Ok(LayerKind::Module));
+        let first =
+            self.layers.iter().position(|layer| LayerKind::from_media_type(&layer.media_type) == Ok(LayerKind::Module));
         if let (true, Some(layer), None) = (entrypoint.is_empty(), first, self.only_module()) {
             entrypoint = vec![format!("/{}", self.module_name(layer))];
         }

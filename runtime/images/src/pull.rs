@@ -22,13 +22,13 @@ use crate::digest::Digest;
 use crate::error::StoreError;
 use crate::gc::Collected;
 use crate::lease::Lease;
+use crate::limiter::{ImageLocks, PullLimiter, RegistryBackoff};
 use crate::names::{ImageTable, Resolution};
 use crate::reference::Reference;
-use crate::registry::{Keyring, Pull, PullFailure, Registries, PullErrorKind};
+use crate::registry::{Keyring, Pull, PullErrorKind, PullFailure, Registries};
 use crate::signed_only;
 use crate::source::SourceResult;
-use crate::store::{LeasedImage, ImageStore};
-use crate::limiter::{RegistryBackoff, ImageLocks, PullLimiter};
+use crate::store::{ImageStore, LeasedImage};
 
 /// Timeout for a registry to report whether it has a newer image when the node already has one.
 const UPDATE_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -126,7 +126,13 @@ impl Images {
     }
 
     /// Returns the named image, pulling it if the policy requires. `base` is the directory of the manifest.
-    pub async fn ensure(&self, name: &str, base: &Path, policy: PullPolicy, context: &PullContext) -> Result<ResolvedImage, ImageUnavailable> {
+    pub async fn ensure(
+        &self,
+        name: &str,
+        base: &Path,
+        policy: PullPolicy,
+        context: &PullContext,
+    ) -> Result<ResolvedImage, ImageUnavailable> {
         let request = PullRequest { name: name.to_owned(), base: base.to_owned(), policy };
         let (images, settings, wanted) = (self.clone(), self.settings(), request.clone());
         let known = blocking(move || images.present(&wanted, &settings)).await?;
@@ -196,12 +202,23 @@ impl Images {
     }
 
     /// Tries to pull from the local sources, and otherwise collects the available fallbacks.
-    fn pull_from_sources(&self, request: &PullRequest, reference: &Reference, settings: &Settings) -> Result<SourceLookup, ImageUnavailable> {
+    fn pull_from_sources(
+        &self,
+        request: &PullRequest,
+        reference: &Reference,
+        settings: &Settings,
+    ) -> Result<SourceLookup, ImageUnavailable> {
         let hold =
             || self.0.store.hold(reference).map(|held| held.map(|held| (present(reference, held.clone()), held)));
         let guest = settings.table.guest(&request.name, &request.base);
-        let known =
-            SourceLookup { policy: request.policy, fetched: None, present: None, damage: None, guest, source_errors: Vec::new() };
+        let known = SourceLookup {
+            policy: request.policy,
+            fetched: None,
+            present: None,
+            damage: None,
+            guest,
+            source_errors: Vec::new(),
+        };
         // Another task may have pulled the image meanwhile.
         if request.policy == PullPolicy::IfNotPresent
             && let Ok(Some((_, held))) = hold()
@@ -212,10 +229,15 @@ impl Images {
         for source in &settings.config.sources {
             match source.pull(reference, &self.0.store) {
                 Ok(SourceResult::Pulled(digest)) => {
-                    return Ok(SourceLookup { fetched: Some(self.pulled(reference, digest, request.policy)?), ..known });
+                    return Ok(SourceLookup {
+                        fetched: Some(self.pulled(reference, digest, request.policy)?),
+                        ..known
+                    });
                 }
                 Ok(SourceResult::Unknown(errors)) => source_errors.extend(errors),
-                Err(error) => return Err(ImageUnavailable { reason: reasons::ERR_IMAGE_PULL, message: error.to_string() }),
+                Err(error) => {
+                    return Err(ImageUnavailable { reason: reasons::ERR_IMAGE_PULL, message: error.to_string() });
+                }
             }
         }
         source_errors.iter().for_each(|why| tracing::warn!("image {reference}: source lookup failed: {why}"));
@@ -251,13 +273,20 @@ impl Images {
         pulled.notes.iter().for_each(|note| tracing::warn!(image = %reference, "{note}"));
         let (images, named, policy) = (self.clone(), reference.clone(), known.policy);
         let held = move || {
-            images.pulled(&named, pulled.digest, policy).map_err(|error| PullFailure::new(PullErrorKind::Node, error.message))
+            images
+                .pulled(&named, pulled.digest, policy)
+                .map_err(|error| PullFailure::new(PullErrorKind::Node, error.message))
         };
         blocking(held).await
     }
 
     /// Opens a pulled image by digest, because its name may have been reassigned meanwhile.
-    fn pulled(&self, reference: &Reference, digest: Digest, policy: PullPolicy) -> Result<ResolvedImage, ImageUnavailable> {
+    fn pulled(
+        &self,
+        reference: &Reference,
+        digest: Digest,
+        policy: PullPolicy,
+    ) -> Result<ResolvedImage, ImageUnavailable> {
         let held = self.0.store.hold(&reference.with_digest(digest)).map_err(|error| damaged(&error))?;
         let gone = || missing(policy, format!("{digest} was removed while it was pulled"));
         held.map(|held| fetched(reference, held)).ok_or_else(gone)
@@ -416,7 +445,9 @@ impl SourceLookup {
         };
         match self.source_errors.as_slice() {
             [] => Err(missing(self.policy, message)),
-            source_errors => Err(missing(self.policy, format!("{message}; source lookup failed: {}", source_errors.join("; ")))),
+            source_errors => {
+                Err(missing(self.policy, format!("{message}; source lookup failed: {}", source_errors.join("; "))))
+            }
         }
     }
 }

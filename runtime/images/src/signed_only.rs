@@ -6,11 +6,16 @@ use std::path::Path;
 use husk_core::reasons;
 
 use crate::names::{ImageTable, Resolution};
-use crate::pull::{ResolvedImage, ImageUnavailable, damaged, open, present};
+use crate::pull::{ImageUnavailable, ResolvedImage, damaged, open, present};
 use crate::store::ImageStore;
 
 /// Returns the named image if it is from one of the permitted sources.
-pub(super) fn find(name: &str, base: &Path, table: &ImageTable, store: &ImageStore) -> Result<ResolvedImage, ImageUnavailable> {
+pub(super) fn find(
+    name: &str,
+    base: &Path,
+    table: &ImageTable,
+    store: &ImageStore,
+) -> Result<ResolvedImage, ImageUnavailable> {
     if let Some(path) = table.user_mapping(name) {
         return open(path.clone());
     }

@@ -104,7 +104,9 @@ impl Staging {
             let kind = LayerKind::from_media_type(&descriptor.media_type).map_err(refused)?;
             let file = files::open(&path).map_err(io_error_at(&path))?;
             let added = unpacker.add(file, kind, &manifest.module_name(n));
-            added.map_err(|error| if is_full(&error) { io_error_at(&root)(error) } else { refused(error.to_string()) })?;
+            added.map_err(
+                |error| if is_full(&error) { io_error_at(&root)(error) } else { refused(error.to_string()) },
+            )?;
         }
         working_dir.map_or(Ok(()), |path| unpacker.folder(path)).map_err(io_error_at(&root))?;
         tree::digest(&root).map_err(io_error_at(&root))

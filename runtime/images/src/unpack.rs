@@ -305,7 +305,9 @@ mod tests {
     fn path_depth_and_length_are_limited() {
         let error_for = |path: String| unpack_error(&tar_of(&[&path], 0).get_ref()[..], MAX_FILES, MAX_BYTES);
         assert_eq!(error_for("folder/".repeat(MAX_DEPTH) + "file"), "");
-        assert!(error_for("folder/".repeat(MAX_DEPTH + 1) + "file").ends_with("the path is more than 64 directories deep"));
+        assert!(
+            error_for("folder/".repeat(MAX_DEPTH + 1) + "file").ends_with("the path is more than 64 directories deep")
+        );
         assert_eq!(error_for("a".repeat(MAX_PATH + 1)), "a path is longer than 4096 bytes");
     }
 

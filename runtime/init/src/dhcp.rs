@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use dhcproto::v4::{DhcpOption, Flags, Message, MessageType, OptionCode};
 use dhcproto::{Decodable, Decoder, Encodable};
 
-use crate::network::Address;
 use crate::logging::log;
+use crate::network::Address;
 
 /// Timeout for one reply. A server may probe an address for three seconds before offering it.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);

@@ -11,14 +11,14 @@ mod dhcp;
 mod disks;
 mod journal;
 mod link;
+mod logging;
 mod modules;
 mod mounts;
 mod network;
 mod power;
-mod logging;
 mod stdio;
-mod usb;
 mod supervise;
+mod usb;
 mod watchdog;
 
 use std::convert::Infallible;
@@ -27,8 +27,8 @@ use std::path::{Path, PathBuf};
 use husk_agent::AgentConfiguration;
 
 use self::board::Board;
-use self::power::Power;
 use self::logging::log;
+use self::power::Power;
 use self::watchdog::Watchdog;
 
 /// Mount point of the persistent data partition.

@@ -15,9 +15,9 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::board::Board;
 use crate::console;
+use crate::logging::log;
 use crate::mounts::Mounted;
 use crate::power::{Power, watch_buttons};
-use crate::logging::log;
 use crate::watchdog::Watchdog;
 use crate::{child, journal, usb};
 
@@ -91,7 +91,9 @@ pub(crate) fn run(board: &Board, config: &Path, data: Mounted, watchdog: &Watchd
         // The board is unattended, so reboot it automatically. That recovers a stalled SD card and replays the file
         // system journal.
         match data.problem().or((!agent.is_healthy).then_some("no healthy agent")) {
-            Some(reason) if !reboot_after.is_zero() && last_healthy.elapsed() > reboot_after => break (Power::Reboot, reason),
+            Some(reason) if !reboot_after.is_zero() && last_healthy.elapsed() > reboot_after => {
+                break (Power::Reboot, reason);
+            }
             Some(_) => {}
             None => last_healthy = Instant::now(),
         }
@@ -116,8 +118,15 @@ struct Agent<'a> {
 impl<'a> Agent<'a> {
     fn new(config: &'a Path) -> Self {
         let now = Instant::now();
-        let mut agent =
-            Self { config, process: None, is_healthy: false, started: now, heard: now, backoff: INITIAL_BACKOFF, next: now };
+        let mut agent = Self {
+            config,
+            process: None,
+            is_healthy: false,
+            started: now,
+            heard: now,
+            backoff: INITIAL_BACKOFF,
+            next: now,
+        };
         agent.poll();
         agent
     }

@@ -33,7 +33,8 @@ pub(crate) fn watch(config: PathBuf) {
         loop {
             // Another drive may have received the same name since the last poll, but its device file has a new inode.
             let with_file = |disk: PathBuf| Some((fs::metadata(&disk).ok()?.ino(), disk));
-            let present: Vec<_> = disks::all().into_iter().filter(|disk| is_on_usb(disk)).filter_map(with_file).collect();
+            let present: Vec<_> =
+                disks::all().into_iter().filter(|disk| is_on_usb(disk)).filter_map(with_file).collect();
             present
                 .iter()
                 .filter(|disk| !known.contains(*disk))

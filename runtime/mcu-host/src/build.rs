@@ -219,10 +219,14 @@ impl Builder<'_> {
             let field = ["livenessProbe", "readinessProbe", "startupProbe"][kind as usize];
             let argv = husk_api::probe_command(written, argv).map_err(|error| (field, error.into()))?;
             let program = (argv != READY_FLAG_COMMAND).then(|| program(&argv, &[])).transpose()?;
-            if program.is_some() && spec.probe(kind).is_some_and(|probe| probe.timeout_seconds > MAX_PROBE_TIMEOUT_SECONDS) {
+            if program.is_some()
+                && spec.probe(kind).is_some_and(|probe| probe.timeout_seconds > MAX_PROBE_TIMEOUT_SECONDS)
+            {
                 return Err((
                     field,
-                    anyhow!("a board runs one exec probe at a time: set timeoutSeconds to {MAX_PROBE_TIMEOUT_SECONDS} or less"),
+                    anyhow!(
+                        "a board runs one exec probe at a time: set timeoutSeconds to {MAX_PROBE_TIMEOUT_SECONDS} or less"
+                    ),
                 ));
             }
             probes.extend(List::bytes_of(&(kind as u8, program.as_ref().map(Program::command))));

@@ -4,15 +4,16 @@
 //! [`Proxy`] serves the board's state as the Kubernetes API, so that any client displays a board like a gateway.
 
 mod build;
+mod compat;
 mod fields;
 mod link;
 mod logs;
+mod messages;
 mod mirror;
 mod modules;
 mod proxy;
-mod messages;
 
 pub use build::{Built, build, flash_image};
 pub use link::{Address, Link};
-pub use proxy::Proxy;
 pub use messages::describe;
+pub use proxy::Proxy;

@@ -155,7 +155,8 @@ impl Link {
         self.sequence = self.sequence.wrapping_add(1);
         let mut line = [0; MAX_FRAME];
         let bytes = frame::write(self.sequence, &request, &mut line).ok_or(Refusal::TooBig)?;
-        let (start, mut wait) = (Instant::now(), if request == Request::Reset { REQUEST_TIMEOUT } else { RETRY_INTERVAL });
+        let (start, mut wait) =
+            (Instant::now(), if request == Request::Reset { REQUEST_TIMEOUT } else { RETRY_INTERVAL });
         while start.elapsed() < REQUEST_TIMEOUT {
             let received = self.line.write_all(bytes).and_then(|()| self.receive(Instant::now() + wait));
             if let Some(answer) = received.with_context(|| format!("the connection to {} was lost", self.address))? {

@@ -12,9 +12,9 @@ use husk_mcu_wire::message::{Line, Subject, Tail};
 use serde_json::Value;
 use tokio::sync::{Mutex, mpsc};
 
+use crate::messages::{containers, meta};
 use crate::mirror::{Mirror, key};
 use crate::proxy::POLL_INTERVAL;
-use crate::messages::{containers, meta};
 
 pub(crate) struct Logs {
     pub(crate) mirror: Arc<Mutex<Mirror>>,

@@ -10,7 +10,7 @@ use husk_apiserver::{
 };
 use husk_core::event::Event;
 use husk_core::{Instant, PodRecord};
-use husk_mcu_wire::message::{NodeEvent, Refusal, Request, PodAdmissionState, Subject, Summary, Tail, Usage};
+use husk_mcu_wire::message::{NodeEvent, PodAdmissionState, Refusal, Request, Subject, Summary, Tail, Usage};
 use husk_mcu_wire::{Board, manifest};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -141,8 +141,13 @@ impl Mirror {
             ("containerRuntimeVersion", format!("pulley://{}", husk_engine::ENGINE_VERSION)),
         ];
         let info = info.map(|(field, text)| (field.to_owned(), text)).into();
-        let node_info =
-            NodeReport { name: name.to_string(), allocatable: capacity.clone(), capacity, info, ..NodeReport::default() };
+        let node_info = NodeReport {
+            name: name.to_string(),
+            allocatable: capacity.clone(),
+            capacity,
+            info,
+            ..NodeReport::default()
+        };
         self.objects.report_node(&node_info).await?;
         let node = self.objects.get(&husk_apiserver::NODES.key("", name)).await?.unwrap_or_default();
         self.put(&husk_apiserver::NODES, Value::clone(&node)).await

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use husk_apiserver::{Api, NodeInfo, Memory, Objects};
+use husk_apiserver::{Api, Memory, NodeInfo, Objects};
 use tokio::net::UnixStream;
 use tokio::sync::Mutex;
 

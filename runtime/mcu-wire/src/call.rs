@@ -1,6 +1,9 @@
 //! The functions that a guest on a board may import: part of WASI preview 1, the functions of `guest-sdk/include`, and
 //! the mailbox.
 
+#[allow(deprecated)]
+pub use crate::compat::DeviceCall;
+
 /// A host function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "`CALLS` names them")]

@@ -12,6 +12,7 @@ pub mod admission;
 mod board;
 pub mod bundle;
 pub mod call;
+mod compat;
 pub mod frame;
 mod list;
 pub mod manifest;

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use husk_images::{ImageTable, ImagesConfig};
-use husk_node::{KubeletConfig, Peripherals, Kubelet, MemoryReferences, NodeLimits};
+use husk_node::{Kubelet, KubeletConfig, MemoryReferences, NodeLimits, Peripherals};
 
 /// A guest that sleeps for a year.
 const IDLE: &str = r#"(module

@@ -4,9 +4,9 @@
 
 mod checkpoint;
 mod containers;
+mod disk_usage;
 mod disks;
 mod measuring;
-mod disk_usage;
 mod pressure;
 mod restore;
 mod sandboxes;
@@ -28,8 +28,8 @@ use k8s_openapi::api::core::v1::LinuxContainerUser;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 
-use self::disks::Disks;
 use self::disk_usage::Measuring;
+use self::disks::Disks;
 use self::pressure::PressureState;
 use self::restore::DeferredRecord;
 use crate::checkpoint::Checkpointer;
@@ -45,8 +45,8 @@ use crate::pod::upkeep::Updating;
 use crate::pod::{LocalPod, Work};
 use crate::probes::ProbeLimiter;
 use crate::stats::histories::Histories;
-use crate::stats::usage::UsageSampler;
 use crate::stats::metrics::Metrics;
+use crate::stats::usage::UsageSampler;
 use crate::updates::NodeUpdate;
 use crate::updates::pod_state::PodState;
 
@@ -165,7 +165,8 @@ pub(crate) struct Driver {
 
 impl Driver {
     pub(crate) fn new(config: KubeletConfig, deps: DriverDeps, notices: broadcast::Sender<NodeUpdate>) -> Self {
-        let DriverDeps { services, engine, addresses, clock, logs, metrics, measures, histories, pressure_conditions } = deps;
+        let DriverDeps { services, engine, addresses, clock, logs, metrics, measures, histories, pressure_conditions } =
+            deps;
         let (answer, results) = mpsc::unbounded_channel();
         engine.set_memory_limit(services.machine.memory_for_pods());
         let node = NodeConfig {
@@ -316,7 +317,9 @@ impl Driver {
                 }
                 self.handle_input(Input::ImageReady { instance, image_id, pulled });
             }
-            TaskResult::SetUp { pod, attempt, version, result } => self.handle_setup_result(pod, attempt, version, result),
+            TaskResult::SetUp { pod, attempt, version, result } => {
+                self.handle_setup_result(pod, attempt, version, result)
+            }
             TaskResult::Created { instance, version, result } => self.created(instance, version, result),
             TaskResult::DiskMeasured(seen) => self.handle_disk_check(seen),
             TaskResult::Collected(warning) => {

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{HTTPGetAction, LifecycleHandler};
 
 use crate::container::instance::{ExecFailure, exec};
 use crate::probes::http::{self, Caller, GetError};
-use crate::probes::{ConnectionError, Endpoint, AddressMap, Target};
+use crate::probes::{AddressMap, ConnectionError, Endpoint, Target};
 
 /// The result of a hook that ran, with an optional warning.
 pub(crate) type Done = Option<HookWarning>;

@@ -4,6 +4,7 @@
 //! the API server nor the store. Its owner supplies [`References`] to read ConfigMaps and Secrets, and a [`Checkpointer`] to save pod records.
 
 mod checkpoint;
+mod compat;
 mod config;
 pub mod container;
 mod driver;
@@ -20,11 +21,11 @@ pub mod stats;
 mod updates;
 pub mod volumes;
 
-pub use checkpoint::{RestoredState, Checkpointer, Restored};
+pub use checkpoint::{Checkpointer, Restored, RestoredState};
 pub use config::{KubeletConfig, NodeLimits};
 pub use host::open_files::check_open_files;
 pub use host::peripherals::{Peripherals, serial_port};
-pub use kubelet::{KubeletError, Kubelet, PodHandle};
+pub use kubelet::{Kubelet, KubeletError, PodHandle};
 pub use pod::preflight::PreflightError;
 pub use pod::process::{Process, ProcessError};
 pub use references::{MemoryReferences, References};

@@ -14,7 +14,7 @@ use husk_core::io::PodUid;
 use husk_core::status::ConditionStatus;
 use husk_engine::OutputWiring;
 use husk_images::{ImageTable, ImagesConfig};
-use husk_node::{KubeletConfig, Peripherals, Kubelet, MemoryReferences, NodeLimits, PodHandle};
+use husk_node::{Kubelet, KubeletConfig, MemoryReferences, NodeLimits, Peripherals, PodHandle};
 use k8s_openapi::api::core::v1::Pod;
 use tempfile::TempDir;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use husk_core::status::Phase;
 use husk_images::{ImageTable, ImagesConfig};
-use husk_node::{KubeletConfig, Peripherals, Kubelet, MemoryReferences, NodeLimits, NodeUpdate};
+use husk_node::{Kubelet, KubeletConfig, MemoryReferences, NodeLimits, NodeUpdate, Peripherals};
 use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
@@ -53,7 +53,8 @@ async fn until(notices: &mut Receiver<NodeUpdate>, wanted: impl Fn(&NodeUpdate) 
 }
 
 async fn until_running(notices: &mut Receiver<NodeUpdate>) {
-    until(notices, |notice| matches!(notice, NodeUpdate::Status { status, .. } if status.phase == Phase::Running)).await;
+    until(notices, |notice| matches!(notice, NodeUpdate::Status { status, .. } if status.phase == Phase::Running))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

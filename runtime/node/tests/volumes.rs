@@ -8,7 +8,7 @@ use husk_api::k8s::{ConfigMap, Pod, Secret};
 use husk_core::status::{ContainerState, Phase, PodStatus};
 use husk_engine::Log;
 use husk_images::{ImageTable, ImagesConfig};
-use husk_node::{KubeletConfig, Peripherals, Kubelet, MemoryReferences, NodeLimits, NodeUpdate, PodHandle};
+use husk_node::{Kubelet, KubeletConfig, MemoryReferences, NodeLimits, NodeUpdate, Peripherals, PodHandle};
 use tempfile::TempDir;
 use tokio::sync::broadcast::Receiver;
 

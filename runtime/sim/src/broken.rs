@@ -38,3 +38,6 @@ macro_rules! rule {
     };
 }
 pub(crate) use rule;
+
+#[allow(deprecated)]
+pub use crate::compat::Broken;

@@ -4,8 +4,8 @@
 //! pods. [`InvariantChecker::check_all`] checks every pod and runs periodically.
 
 mod actions;
-mod post_start;
 mod model;
+mod post_start;
 mod status;
 
 use std::collections::{BTreeSet, HashMap};
@@ -151,7 +151,8 @@ impl InvariantChecker {
 
     /// Checks the final state, when nothing is pending.
     pub(crate) fn check_end(&self, now: Instant, node: &Node) -> Result<(), Violation> {
-        let left: Vec<_> = self.pods.iter().filter(|pod| pod.exists() && pod.deletion_requested).map(|pod| &pod.uid).collect();
+        let left: Vec<_> =
+            self.pods.iter().filter(|pod| pod.exists() && pod.deletion_requested).map(|pod| &pod.uid).collect();
         rule!(left.is_empty(), now, "deleted pods are removed", "{left:?} still exist and nothing is pending");
         for pod in &self.pods {
             let alive: Vec<_> = pod.containers.iter().filter(|c| c.alive.is_some()).map(|c| &c.name).collect();

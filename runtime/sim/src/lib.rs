@@ -5,11 +5,12 @@
 //! invariant is minimized ([`shrink`]) and [`report`]ed as a manifest and a scenario.
 
 pub mod broken;
+mod compat;
 pub mod counts;
+mod invariants;
 pub mod manifest;
 pub mod play;
 pub mod random;
-mod invariants;
 pub mod report;
 pub mod run;
 pub mod scenario;
@@ -19,3 +20,6 @@ mod world;
 pub use broken::Violation;
 pub use play::{Watch, play};
 pub use scenario::{Scenario, Subject};
+
+#[allow(deprecated)]
+pub use crate::compat::{Broken, Span, span};

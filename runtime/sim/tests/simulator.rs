@@ -12,7 +12,7 @@ use husk_sim::report::Report;
 use husk_sim::run::{check_case, run};
 use husk_sim::scenario::What;
 use husk_sim::shrink::shrink;
-use husk_sim::{Violation, Scenario, Subject, Watch};
+use husk_sim::{Scenario, Subject, Violation, Watch};
 
 const DAY: Duration = Duration::from_secs(86_400);
 

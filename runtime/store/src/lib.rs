@@ -61,6 +61,7 @@
 //! ```
 
 mod batch;
+mod compat;
 mod disk;
 mod error;
 mod history;
@@ -84,3 +85,6 @@ pub use object::{Change, ChangeKind, Object};
 pub use opening::{Boot, Opened, Options, Quarantined, Unreadable};
 pub use pending::Limits;
 pub use store::{Changes, Committed, List, Scope, Store};
+
+#[allow(deprecated)]
+pub use compat::*;

@@ -69,7 +69,8 @@ impl FileMedium {
             Some(parent) if !parent.as_os_str().is_empty() => parent.to_owned(),
             _ => PathBuf::from("."),
         };
-        let failed = |operation| move |error| OpenError::Io { name: path.display().to_string(), doing: operation, error };
+        let failed =
+            |operation| move |error| OpenError::Io { name: path.display().to_string(), doing: operation, error };
         // Lock a separate file, because the store's file can be replaced while it is in use.
         let mut lock = options().open(with_suffix(path, ".lock")).map_err(failed("create its lock file"))?;
         match lock.try_lock() {

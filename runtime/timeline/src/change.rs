@@ -1,7 +1,7 @@
 //! The changes that a timeline records.
 
 use husk_core::spec::{ContainerKind, ContainerSpec, ProbeKind};
-use husk_core::status::{ConditionStatus, Phase, CowStr};
+use husk_core::status::{ConditionStatus, CowStr, Phase};
 use serde::{Deserialize, Serialize};
 
 use crate::words;

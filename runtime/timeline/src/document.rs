@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use husk_core::Instant;
 use husk_core::spec::ProbeKind;
-use husk_core::status::{ConditionStatus, Phase, CowStr};
+use husk_core::status::{ConditionStatus, CowStr, Phase};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 

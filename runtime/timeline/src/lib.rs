@@ -6,6 +6,7 @@
 //! * [`Document`] is its JSON form, and [`Row`] is one change in it.
 
 mod change;
+mod compat;
 mod document;
 mod log;
 mod moment;

@@ -3,7 +3,7 @@
 use husk_core::event::{Event, EventKind};
 use husk_core::io::ProbeOutcome;
 use husk_core::spec::{PodMeta, PodSpec, ProbeKind};
-use husk_core::status::{ConditionStatus, ContainerState, ContainerStatus, Phase, PodStatus, Terminated, CowStr};
+use husk_core::status::{ConditionStatus, ContainerState, ContainerStatus, CowStr, Phase, PodStatus, Terminated};
 use husk_core::{Action, Input, Instant};
 
 use crate::change::{Change, LaneState, Role};

@@ -14,9 +14,14 @@ impl Recorder {
     pub fn restored(now: Instant, record: &PodRecord, after: After, bytes: usize) -> Self {
         let status = record.status();
         let conditions = status.conditions.iter();
-        let first_seen = conditions.filter_map(|condition| condition.last_transition_time).chain(status.start_time).min();
-        let mut recorder =
-            Self::bounded(first_seen.unwrap_or_else(|| record.saved_at()).min(now), record.meta(), record.spec(), bytes);
+        let first_seen =
+            conditions.filter_map(|condition| condition.last_transition_time).chain(status.start_time).min();
+        let mut recorder = Self::bounded(
+            first_seen.unwrap_or_else(|| record.saved_at()).min(now),
+            record.meta(),
+            record.spec(),
+            bytes,
+        );
         // Push in chronological order, because the log discards entries from its front.
         let mut known = recorder.recorded_changes(record);
         known.sort_by_key(|(at, _)| *at);

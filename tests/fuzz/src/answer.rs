@@ -7,7 +7,9 @@ use husk_core::io::{Action, Input, Outcome, ProbeOutcome};
 pub(crate) fn respond(action: Action, succeeds: bool) -> Option<Input> {
     let message = || "as drawn".to_owned();
     Some(match action {
-        Action::SetUp { pod, attempt } if succeeds => Input::SandboxReady { pod, attempt, ips: vec!["127.1.2.3".into()] },
+        Action::SetUp { pod, attempt } if succeeds => {
+            Input::SandboxReady { pod, attempt, ips: vec!["127.1.2.3".into()] }
+        }
         Action::SetUp { pod, attempt } => {
             Input::SandboxFailed { pod, attempt, reason: "FailedMount".into(), message: message() }
         }
@@ -35,7 +37,9 @@ pub(crate) fn respond(action: Action, succeeds: bool) -> Option<Input> {
         Action::RunHook { instance, hook } => {
             Input::HookDone { instance, hook, result: if succeeds { Ok(()) } else { Err(message()) } }
         }
-        Action::UpdateResources { instance, revision, .. } if succeeds => Input::ResourcesUpdated { instance, revision },
+        Action::UpdateResources { instance, revision, .. } if succeeds => {
+            Input::ResourcesUpdated { instance, revision }
+        }
         Action::UpdateResources { instance, revision, .. } => {
             Input::ResourcesFailed { instance, revision, message: message() }
         }

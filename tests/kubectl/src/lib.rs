@@ -68,7 +68,10 @@ impl Kubectl {
     }
 
     fn flags(&self) -> [String; 2] {
-        [format!("--server=http://{}", self.server), format!("--cache-dir={}", self.home.path().join("cache").display())]
+        [
+            format!("--server=http://{}", self.server),
+            format!("--cache-dir={}", self.home.path().join("cache").display()),
+        ]
     }
 
     /// Returns a command that cannot see the user's kubeconfig.

@@ -1,6 +1,6 @@
 //! Family `hostname`: a pod's hostname and domain.
 
-use husk_api::{pod_hostname, k8s};
+use husk_api::{k8s, pod_hostname};
 use serde_json::{Value, json};
 
 pub(super) fn answer(input: &Value) -> Value {

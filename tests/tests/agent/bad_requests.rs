@@ -98,8 +98,8 @@ fn names_cannot_traverse_paths() {
         for (method, body) in [("GET", None), ("DELETE", None), ("PUT", Some(())), ("PATCH", Some(()))] {
             let body = body.map(|()| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {}}));
             let path = format!("{CONFIG_MAPS}/{path}");
-            let response =
-                crate::client::send_request(&world.path("husk.sock"), method, &path, body.as_ref()).expect("a response");
+            let response = crate::client::send_request(&world.path("husk.sock"), method, &path, body.as_ref())
+                .expect("a response");
             assert!((400..500).contains(&response.code), "{method} {path}: {response:?}");
         }
     }

@@ -61,7 +61,11 @@ pub(crate) fn send_request_over(
     let (head, body) = text.split_once("\r\n\r\n")?;
     let code = head.split(' ').nth(1)?.parse().ok()?;
     let is_chunked = head.to_ascii_lowercase().contains("transfer-encoding: chunked");
-    Some(Response { code, head: head.to_owned(), body: if is_chunked { decode_chunked(body) } else { body.to_owned() } })
+    Some(Response {
+        code,
+        head: head.to_owned(),
+        body: if is_chunked { decode_chunked(body) } else { body.to_owned() },
+    })
 }
 
 fn decode_chunked(mut chunks: &str) -> String {

@@ -101,7 +101,8 @@ fn sighup_reloads_the_configuration() {
     assert_ne!(allocatable(&world, "memory"), memory, "64Mi are reserved");
     world.until("both changes are logged", |world| {
         let log = world.log();
-        let line = |field: &str, expected: &str| log.lines().any(|line| line.contains(field) && line.contains(expected));
+        let line =
+            |field: &str, expected: &str| log.lines().any(|line| line.contains(field) && line.contains(expected));
         (line("maxPods", "changed and applied") && line("staticPodPath", "restart the agent to apply it")).then_some(())
     });
     // An invalid configuration changes nothing.

@@ -6,8 +6,8 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::pulls::{image, insecure, pod_with_image, combined_output, waiting_message};
-use crate::registry::{FaultyRegistry, Fault, Image, digest};
+use crate::pulls::{combined_output, image, insecure, pod_with_image, waiting_message};
+use crate::registry::{Fault, FaultyRegistry, Image, digest};
 use crate::world::World;
 
 /// Size in bytes of a layer that is downloaded in several parts.
@@ -66,7 +66,8 @@ fn pull_resumes_after_sigkill_and_refetches_corrupt_data() {
     registry.set(Fault::None);
     // Simulate data that had not reached the disk before the power loss.
     let directory = world.data.join("images/partial");
-    let file = fs::read_dir(&directory).expect("a directory").find_map(|entry| Some(entry.ok()?.path())).expect("a file");
+    let file =
+        fs::read_dir(&directory).expect("a directory").find_map(|entry| Some(entry.ok()?.path())).expect("a file");
     let mut bytes = fs::read(&file).expect("read");
     bytes[(1 << 20)..].fill(0);
     fs::write(&file, bytes).expect("written");
@@ -237,7 +238,11 @@ fn registry_errors_have_readable_messages() {
     registry.set(Fault::None);
     let both = self::image(&world, &["pull", "127.0.0.1:9/app:1", &registry.name("app:1"), "--insecure"]);
     assert_eq!(both.status.code(), Some(1));
-    assert!(combined_output(&both).contains("127.0.0.1:9 can't be reached") && combined_output(&both).contains("pulled "), "{}", combined_output(&both));
+    assert!(
+        combined_output(&both).contains("127.0.0.1:9 can't be reached") && combined_output(&both).contains("pulled "),
+        "{}",
+        combined_output(&both)
+    );
     let wrong = self::image(&world, &["pull", "Registry.example/Team", "--insecure"]);
     assert!(combined_output(&wrong).contains("repository name must be lowercase"), "{}", combined_output(&wrong));
 }

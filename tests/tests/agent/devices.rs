@@ -116,13 +116,19 @@ fn only_present_peripherals_are_allocatable() {
     world.create("web", &shell("sleep 1000"));
     world.running("web");
     world.create("reader", &pod(vec![tool("app", &["i2c.husk.dev/bus0"], &["names"])]));
-    assert_eq!(unschedulable_message(&mut world, "reader"), "0/1 nodes are available: 1 Insufficient i2c.husk.dev/bus0.");
+    assert_eq!(
+        unschedulable_message(&mut world, "reader"),
+        "0/1 nodes are available: 1 Insufficient i2c.husk.dev/bus0."
+    );
     // The ADC disappears and reappears.
     let raw = world.path("iio/in_voltage0_raw");
     fs::remove_file(&raw).expect("removed");
     world.event("edge-7", "DeviceUnavailable", "adc.husk.dev/light");
     world.create("meter", &pod(vec![tool("app", &["adc.husk.dev/light"], &["adc", "light"])]));
-    assert_eq!(unschedulable_message(&mut world, "meter"), "0/1 nodes are available: 1 Insufficient adc.husk.dev/light.");
+    assert_eq!(
+        unschedulable_message(&mut world, "meter"),
+        "0/1 nodes are available: 1 Insufficient adc.husk.dev/light."
+    );
     fs::write(&raw, "2048\n").expect("written");
     world.event("edge-7", "DeviceAvailable", "adc.husk.dev/light");
     world.pod_until("meter", |pod| pod["status"]["phase"] == "Succeeded");
@@ -140,7 +146,11 @@ fn peripheral_is_exclusive_to_one_container() {
     world.create("twice", &pod(vec![tool("one", &[FAN], &["names"]), tool("other", &[FAN], &["names"])]));
     world.create("unknown", &pod(vec![tool("app", &["gpio.husk.dev/relay-9"], &["names"])]));
     for (pod, device) in [("second", FAN), ("twice", FAN), ("unknown", "gpio.husk.dev/relay-9")] {
-        assert_eq!(unschedulable_message(&mut world, pod), format!("0/1 nodes are available: 1 Insufficient {device}."), "{pod}");
+        assert_eq!(
+            unschedulable_message(&mut world, pod),
+            format!("0/1 nodes are available: 1 Insufficient {device}."),
+            "{pod}"
+        );
     }
     // A static pod does not wait. It is rejected, as in upstream.
     let manifest = json!({

@@ -89,7 +89,8 @@ fn assert_documented_behavior(world: &mut World, suffix: &str) {
     for (pod, device) in [("blinky", "gpio.husk.dev/led"), ("edge-gateway", "i2c.husk.dev/bus0")] {
         world.pod_until(&name(pod), |pod| {
             let conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
-            let names_device = |condition: &Value| condition["message"].as_str().is_some_and(|text| text.contains(device));
+            let names_device =
+                |condition: &Value| condition["message"].as_str().is_some_and(|text| text.contains(device));
             let is_refused = pod["status"]["reason"].as_str().is_some_and(|text| text.starts_with("OutOf"));
             is_refused || conditions.into_iter().any(names_device)
         });

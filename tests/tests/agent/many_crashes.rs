@@ -304,7 +304,8 @@ fn kills_at_random_moments_lose_nothing() {
         let is_to_run = key.0 == Kind::Pod && matches!(known, Known::Present { .. }) && !key.1.ends_with('0');
         is_to_run.then(|| key.1.clone())
     };
-    let names: Vec<String> = clients.iter().flat_map(|client| client.objects.iter().filter_map(expected_to_run)).collect();
+    let names: Vec<String> =
+        clients.iter().flat_map(|client| client.objects.iter().filter_map(expected_to_run)).collect();
     for name in names {
         world.pod_until(&name, is_ready);
     }

@@ -18,7 +18,9 @@ fn small_node(policy: &str) -> World {
     let capacity = node["status"]["capacity"]["memory"].as_str().expect("an amount");
     let reserved = husk_core::quantity::Quantity::parse(capacity).expect("a quantity").value() - (64 << 20);
     world.kill();
-    world.configure(&format!("systemReserved: {{memory: {reserved}}}\n{no_eviction}\nmemoryReservationPolicy: {policy}\n"));
+    world.configure(&format!(
+        "systemReserved: {{memory: {reserved}}}\n{no_eviction}\nmemoryReservationPolicy: {policy}\n"
+    ));
     world.start();
     world
 }

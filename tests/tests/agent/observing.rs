@@ -61,7 +61,8 @@ fn the_node_has_events_and_a_lease() {
     }
     assert_eq!(first.len(), 2, "{first:?}");
     let lease = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/edge-7";
-    let renewed = |world: &World| world.get(lease).filter(|response| response.code == 200).map(|response| response.ok());
+    let renewed =
+        |world: &World| world.get(lease).filter(|response| response.code == 200).map(|response| response.ok());
     let initial = world.until("the lease", renewed);
     assert_eq!(
         (&initial["spec"]["holderIdentity"], &initial["spec"]["leaseDurationSeconds"]),
@@ -77,7 +78,10 @@ fn the_node_has_events_and_a_lease() {
     let after = node_events(&world);
     let set_aside = after.get("StateSetAside").unwrap_or_else(|| panic!("{after:?}"));
     assert_eq!(set_aside["type"], "Warning");
-    assert!(set_aside["message"].as_str().is_some_and(|message| message.contains("state.redb.corrupt-1")), "{set_aside}");
+    assert!(
+        set_aside["message"].as_str().is_some_and(|message| message.contains("state.redb.corrupt-1")),
+        "{set_aside}"
+    );
     let mut describe = command();
     describe.args(["describe", "node", "edge-7"]).env("HUSK_SOCKET", world.path("husk.sock"));
     let described = describe.output().expect("husk starts");

@@ -9,7 +9,8 @@ use crate::static_pods::write_manifest;
 use crate::world::{World, restarts, sleeper};
 
 /// Wrapper that runs a command in a network namespace with only a loopback interface.
-const LOOPBACK_ONLY: &[&str] = &["unshare", "--map-root-user", "--net", "sh", "-c", "ip link set lo up && exec \"$0\" \"$@\""];
+const LOOPBACK_ONLY: &[&str] =
+    &["unshare", "--map-root-user", "--net", "sh", "-c", "ip link set lo up && exec \"$0\" \"$@\""];
 /// Wrapper that runs a command in a network namespace whose loopback interface is down.
 const NO_LOOPBACK: &[&str] = &["unshare", "--map-root-user", "--net"];
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tonic_health::ServingStatus;
 
 use crate::husk::container;
-use crate::servers::{HealthService, Server, Protocol};
+use crate::servers::{HealthService, Protocol, Server};
 use crate::world::World;
 
 /// Returns a port on which nothing listens.
@@ -68,8 +68,10 @@ async fn http_https_and_tcp_probes() {
         ("no-http2", get(old.address, "/200", &[HTTP2]), "Readiness probe failed: Get "),
         ("nobody", tcp(closed), "connect: connection refused"),
     ];
-    for (name, action) in
-        healthy.iter().map(|(name, action)| (name, action)).chain(unhealthy.iter().map(|(name, action, _)| (name, action)))
+    for (name, action) in healthy
+        .iter()
+        .map(|(name, action)| (name, action))
+        .chain(unhealthy.iter().map(|(name, action, _)| (name, action)))
     {
         create(&world, name, action.clone());
     }

@@ -234,7 +234,8 @@ fn credentials_come_from_the_pod_and_from_the_node() {
     let message = waiting_message(&mut world, "wrong", "ImagePullBackOff");
     let expected = format!("denies {name} to user `{USER}` from Secret `wrong`");
     assert!(message.contains(&expected) && !message.contains("hunter2"), "{message}");
-    let expected = "Unable to retrieve some image pull secrets (missing); attempting to pull the image may not succeed.";
+    let expected =
+        "Unable to retrieve some image pull secrets (missing); attempting to pull the image may not succeed.";
     world.event("wrong", "FailedToRetrieveImagePullSecret", expected);
 
     // All matching secrets are tried.
@@ -285,7 +286,10 @@ fn registry_with_token_server() {
     world.running("app");
     // Only the pull scope is requested, and the password is not sent to the registry.
     let requests = tokens.requests();
-    assert!(requests.iter().all(|path| path.contains("scope=repository%3Ateam%2Fapp%3Apull&service=test")), "{requests:?}");
+    assert!(
+        requests.iter().all(|path| path.contains("scope=repository%3Ateam%2Fapp%3Apull&service=test")),
+        "{requests:?}"
+    );
     assert_eq!(registry.requests("GET /v2/team/app/manifests/1 HTTP/1.1\" 401"), 0, "{}", registry.log());
 }
 
@@ -319,7 +323,9 @@ fn private_registry_with_custom_ca() {
     let mut world = World::configured(&format!("husk: {{registries: {registries}}}\n"));
     world.create("known", &pod_with_image(&name, ""));
     world.running("known");
-    assert!(combined_output(&image(&world, &["pull", &name, "--ca-file", &ca.to_string_lossy()])).starts_with("pulled "));
+    assert!(
+        combined_output(&image(&world, &["pull", &name, "--ca-file", &ca.to_string_lossy()])).starts_with("pulled ")
+    );
     std::fs::write(&ca, "nothing").expect("written");
     world.create("broken", &pod_with_image(&registry.name("other:1"), ""));
     let message = waiting_message(&mut world, "broken", "ImagePullBackOff");

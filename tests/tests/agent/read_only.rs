@@ -67,7 +67,8 @@ fn succeeds(command: &mut Command) -> bool {
 }
 
 fn can_be_read_only(mount_point: &Path) -> bool {
-    let is_mounted = succeeds(Command::new(READ_ONLY[0]).args(&READ_ONLY[1..]).arg("true").env("HUSK_TEST_PLACE", mount_point));
+    let is_mounted =
+        succeeds(Command::new(READ_ONLY[0]).args(&READ_ONLY[1..]).arg("true").env("HUSK_TEST_PLACE", mount_point));
     husk_prerequisites::MOUNT_NAMESPACE.check(is_mounted)
 }
 
@@ -131,7 +132,10 @@ fn disk_turning_read_only_stops_no_pod() {
     });
     assert!(refused.body.contains("Read-only file system"), "{refused:?}");
     let response = world.until("it is not ready", |world| world.get("/readyz").filter(|response| response.code == 500));
-    assert!(response.body.contains("[-]store failed") && response.body.contains("Read-only file system"), "{response:?}");
+    assert!(
+        response.body.contains("[-]store failed") && response.body.contains("Read-only file system"),
+        "{response:?}"
+    );
     assert_eq!(world.get("/livez").expect("a response").code, 200);
     assert_eq!(world.get(&format!("{CONFIG_MAPS}/late")).expect("a response").code, 404);
     // The failure is also reported when no client writes.

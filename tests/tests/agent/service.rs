@@ -106,7 +106,10 @@ fn installed_unit_starts_the_agent() {
     let report = String::from_utf8_lossy(&install.stdout).into_owned();
     assert!(install.status.success(), "{install:?}");
     let unit = units.join("husk.service");
-    assert!(report.contains(&format!("wrote {}\n", unit.display())) && report.contains("enable --now husk"), "{report}");
+    assert!(
+        report.contains(&format!("wrote {}\n", unit.display())) && report.contains("enable --now husk"),
+        "{report}"
+    );
     let text = std::fs::read_to_string(&unit).expect("it was written");
     let printed = output(&["install", "--print", "--config", &config]).stdout;
     assert_eq!(text, String::from_utf8_lossy(&printed));

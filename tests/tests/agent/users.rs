@@ -204,7 +204,11 @@ fn user_namespaced_pod_gets_its_own_id_range() {
         world.until("it has written", |_| data.join("done").exists().then_some(()));
         if is_root() {
             let requested = json!(pod["spec"]["securityContext"]["runAsUser"].as_i64().unwrap_or(0));
-            assert_eq!(user_and_mounts(&pod, "containerStatuses", 0).0["uid"], requested, "the pod's own ids are shown");
+            assert_eq!(
+                user_and_mounts(&pod, "containerStatuses", 0).0["uid"],
+                requested,
+                "the pod's own ids are shown"
+            );
         }
         (owner(&data), owner(&data.join("made")))
     };

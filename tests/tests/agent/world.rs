@@ -202,7 +202,8 @@ impl World {
     /// Runs a `husk` client command, asserts that it succeeds and returns its standard output.
     pub(crate) fn husk_stdout(&self, arguments: &[&str]) -> String {
         let output = self.husk(arguments).output().expect("husk starts");
-        let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+        let [stdout, stderr] =
+            [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
         assert!(output.status.success(), "husk {arguments:?}: {stderr}");
         stdout
     }

@@ -18,7 +18,13 @@ pub(crate) const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 impl Board {
     /// Sends one request with these header lines. Returns `None` if there is no response.
-    pub(crate) fn request_with_headers(&self, head: &str, method: &str, path: &str, body: Option<&Value>) -> Option<Response> {
+    pub(crate) fn request_with_headers(
+        &self,
+        head: &str,
+        method: &str,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Option<Response> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(self.workstation.path("data/credentials/tls.crt")).ok()?).ok()?;
         let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));

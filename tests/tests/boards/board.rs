@@ -38,7 +38,15 @@ impl Board {
         let slot = std::env::var("NEXTEST_TEST_GLOBAL_SLOT").map_or(0, |slot| slot.parse().expect("a slot below 256"));
         let ip = Ipv4Addr::new(127, 0, slot, NEXT.fetch_add(1, Ordering::Relaxed));
         let address = Some(TcpListener::bind((ip, 0)).and_then(|free| free.local_addr()).expect("a port"));
-        Self { workstation, address, memory: &KIND.memory, extra_args: Vec::new(), kernel: "", disk: "", emulator: None }
+        Self {
+            workstation,
+            address,
+            memory: &KIND.memory,
+            extra_args: Vec::new(),
+            kernel: "",
+            disk: "",
+            emulator: None,
+        }
     }
 
     /// Adds emulator arguments for subsequent boots. Paths are relative to the workstation's directory.

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use crate::board::Board;
 use crate::kind::KIND;
-use crate::workstation::{Workstation, idler, manifest, stdout_of, script};
+use crate::workstation::{Workstation, idler, manifest, script, stdout_of};
 
 // spec: NODE-05
 // spec: TERM-10
@@ -48,7 +48,9 @@ fn usb_drive_imports_only_intact_trusted_bundles_in_2038() {
     workstation.write("husk/cut.tar", &intact[..intact.len() / 2]);
     workstation.write("stranger.yaml", manifest(&[idler("stranger")]));
     workstation.husk(&["bundle", "build", "stranger.yaml", "-o", "husk/unsigned.tar"]);
-    stdout_of(Command::new("mformat").args(["-C", "-T", "32768", "-i", "stick", "::"]).current_dir(workstation.path("")));
+    stdout_of(
+        Command::new("mformat").args(["-C", "-T", "32768", "-i", "stick", "::"]).current_dir(workstation.path("")),
+    );
     stdout_of(Command::new("mcopy").args(["-s", "-i", "stick", "husk", "::"]).current_dir(workstation.path("")));
     // This configuration does not require signatures.
     workstation.write(

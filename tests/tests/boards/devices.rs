@@ -5,7 +5,7 @@ use serde_json::json;
 
 use crate::board::{Board, until};
 use crate::kind::KIND;
-use crate::monitor::{Monitor, LineSocket};
+use crate::monitor::{LineSocket, Monitor};
 use crate::workstation::Workstation;
 
 /// Monitor command that reads the GPIO controller's data register.

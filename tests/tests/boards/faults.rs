@@ -8,7 +8,7 @@ use crate::api::{CONFIG_MAPS, app};
 use crate::board::{Board, READY, until};
 use crate::kind::KIND;
 use crate::wat::guest_with;
-use crate::workstation::{Workstation, idler, job, manifest, stdout_of, script};
+use crate::workstation::{Workstation, idler, job, manifest, script, stdout_of};
 
 #[test]
 fn corrupt_partition_runs_from_memory_then_reboots() {
@@ -149,8 +149,9 @@ fn board_survives_oom_full_disk_and_crashes() {
     create(job("filler", "filler", &[]));
     assert_eq!(board.wait_for_exit("filler"), "51 Error", "ENOSPC");
     let big = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"generateName": "big-"}, "data": {"a": "x".repeat(300_000)}});
-    let refused =
-        until("a rejection", || Some(board.request("POST", CONFIG_MAPS, Some(&big))).filter(|response| response.code != 201));
+    let refused = until("a rejection", || {
+        Some(board.request("POST", CONFIG_MAPS, Some(&big))).filter(|response| response.code != 201)
+    });
     assert!(refused.body.contains("No space left"), "{refused:?}");
     board.run("rm /books/filler");
     until("room", || (board.request("POST", CONFIG_MAPS, Some(&big)).code == 201).then_some(()));

@@ -76,7 +76,8 @@ fn attacks_terminate_and_foreign_code_is_not_run() {
     workstation.write("data/plain.wasm", ::wat::parse_str(module("", "")).expect("a module"));
     let mut board = Board::new(workstation);
     board.power_on();
-    let ends: Vec<_> = attacks.iter().map(|(name, _, end)| (name, board.wait_for_exit(&format!("{name}-husk")), end)).collect();
+    let ends: Vec<_> =
+        attacks.iter().map(|(name, _, end)| (name, board.wait_for_exit(&format!("{name}-husk")), end)).collect();
     assert!(ends.iter().all(|(_, actual, end)| actual == *end), "{ends:?}");
     assert_eq!(app(&board.ready("neighbour-husk"))["restartCount"], 0);
     if KIND.has_compiler {

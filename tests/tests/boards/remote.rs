@@ -4,7 +4,7 @@ use std::process::Command;
 
 use crate::api::PODS;
 use crate::board::{Board, until};
-use crate::workstation::{Workstation, manifest, stdout_of, script};
+use crate::workstation::{Workstation, manifest, script, stdout_of};
 
 impl Board {
     /// Returns a `kubectl` command that uses the kubeconfig from `husk kubeconfig`.

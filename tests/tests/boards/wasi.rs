@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::board::Board;
 use crate::kind::KIND;
-use crate::workstation::{Workstation, job, manifest, stdout_of, set_mounts};
+use crate::workstation::{Workstation, job, manifest, set_mounts, stdout_of};
 
 /// Name prefix of skipped cases. They count environment variables, and a pod has additional ones such as `HOSTNAME`.
 const SKIPPED_PREFIX: &str = "environ_";

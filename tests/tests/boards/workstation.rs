@@ -20,7 +20,8 @@ impl Workstation {
         workstation.write("data/trust.d/key.pem", fs::read(workstation.path("key.pub.pem")).expect("a key"));
         // On a busy machine, the emulator may stall for longer than the default watchdog timeout.
         workstation.write("data/board.yaml", "watchdog: {timeoutSeconds: 45}");
-        let config = workstation.husk(&["kubeconfig", "--credentials", "data/credentials", "--server", "https://board"]);
+        let config =
+            workstation.husk(&["kubeconfig", "--credentials", "data/credentials", "--server", "https://board"]);
         workstation.write("kubeconfig", config);
         for guest in ["scribe", "inspector", "vandal"] {
             let built =

@@ -70,11 +70,14 @@ impl Workspace {
 fn bundle_is_built_signed_verified_imported_and_removed() {
     let workspace = Workspace::new();
     let host_arch = std::env::consts::ARCH;
-    let built = workspace.succeeds(&format!("bundle build web.yaml --image app=app.wat --target pulley32,{host_arch} -o edge.tar"));
+    let built = workspace
+        .succeeds(&format!("bundle build web.yaml --image app=app.wat --target pulley32,{host_arch} -o edge.tar"));
     assert!(built.starts_with("edge.tar: bundle edge (sha256:"), "{built}");
     assert!(built.contains(&format!("1 pod, 1 image, code for pulley32, {host_arch}")), "{built}");
     let bytes = fs::read(workspace.path("edge.tar")).expect("read");
-    workspace.succeeds(&format!("bundle build web.yaml --image app=app.wat --target {host_arch},pulley32 --name edge -o again.tar"));
+    workspace.succeeds(&format!(
+        "bundle build web.yaml --image app=app.wat --target {host_arch},pulley32 --name edge -o again.tar"
+    ));
     assert!(bytes == fs::read(workspace.path("again.tar")).expect("read"), "the build is reproducible");
 
     let made = workspace.succeeds("bundle keygen release");
@@ -94,8 +97,14 @@ fn bundle_is_built_signed_verified_imported_and_removed() {
     fs::create_dir_all(workspace.path("data/trust.d")).expect("made");
     fs::copy(workspace.path("release.pub.pem"), workspace.path("data/trust.d/release.pem")).expect("copied");
     let imported = workspace.husk("bundle import edge.tar");
-    assert!(imported.out.contains("pod default/web") && imported.out.contains("; signed by key sha256:"), "{imported:?}");
-    assert!(imported.err.contains("code for pulley32") && !imported.err.contains(&format!("code for {host_arch}")), "{imported:?}");
+    assert!(
+        imported.out.contains("pod default/web") && imported.out.contains("; signed by key sha256:"),
+        "{imported:?}"
+    );
+    assert!(
+        imported.err.contains("code for pulley32") && !imported.err.contains(&format!("code for {host_arch}")),
+        "{imported:?}"
+    );
     let images: Value = serde_json::from_str(&workspace.succeeds("image ls -o json")).expect("JSON");
     assert_eq!(images[0]["names"], json!(["registry.example/app:1"]));
     let pods = fs::read_to_string(workspace.path("data/bundle-pods/edge.yaml")).expect("written");
@@ -103,7 +112,9 @@ fn bundle_is_built_signed_verified_imported_and_removed() {
     assert!(workspace.succeeds("bundle ls").lines().nth(1).is_some_and(|line| line.starts_with("edge ")));
     workspace.succeeds("bundle rm edge");
     assert!(!workspace.path("data/bundle-pods/edge.yaml").exists());
-    assert!(workspace.rejects("bundle rm edge").contains("no bundle `edge`; list installed bundles with `husk bundle ls`"));
+    assert!(
+        workspace.rejects("bundle rm edge").contains("no bundle `edge`; list installed bundles with `husk bundle ls`")
+    );
 }
 
 #[test]
@@ -187,7 +198,11 @@ fn errors_name_the_file_and_field() {
         ("bundle inspect web.yaml", "web.yaml: invalid or truncated tar file"),
         ("bundle import gone.tar", "gone.tar: No such file"),
     ] {
-        assert!(workspace.rejects(command_line).contains(wanted), "{command_line}: {}", workspace.rejects(command_line));
+        assert!(
+            workspace.rejects(command_line).contains(wanted),
+            "{command_line}: {}",
+            workspace.rejects(command_line)
+        );
     }
     // Boards rely on the exit code, which must be nonzero whichever bundle fails.
     workspace.succeeds("bundle build web.yaml --image app=app.wat -o plain.tar");
@@ -226,9 +241,11 @@ fn killed_import_is_atomic() {
     let mut digests = Vec::new();
     for (file, pod) in [("first.tar", "one"), ("second.tar", "two")] {
         workspace.write("web.yaml", &POD.replace("name: web", &format!("name: {pod}")));
-        workspace.write("app.wat", &format!(r#"(module (memory 1) (data (i32.const 0) {pod:?}) (func (export "_start")))"#));
+        workspace
+            .write("app.wat", &format!(r#"(module (memory 1) (data (i32.const 0) {pod:?}) (func (export "_start")))"#));
         workspace.succeeds(&format!("bundle build web.yaml --image app=app.wat --name edge -o {file}"));
-        let inspected: Value = serde_json::from_str(&workspace.succeeds(&format!("bundle inspect {file} -o json"))).expect("JSON");
+        let inspected: Value =
+            serde_json::from_str(&workspace.succeeds(&format!("bundle inspect {file} -o json"))).expect("JSON");
         digests.push((pod, inspected[0]["digest"].clone(), inspected[0]["images"][0]["digest"].clone()));
     }
     workspace.succeeds("bundle build web.yaml --image app=app.wat --name other -o other.tar");
@@ -236,7 +253,10 @@ fn killed_import_is_atomic() {
     for pause in 0..40 {
         let file = if pause % 2 == 0 { "second.tar" } else { "first.tar" };
         let mut import = command();
-        import.current_dir(workspace.path(".")).args(["bundle", "import", file]).env("HUSK_DATA_DIR", workspace.path("data"));
+        import
+            .current_dir(workspace.path("."))
+            .args(["bundle", "import", file])
+            .env("HUSK_DATA_DIR", workspace.path("data"));
         let mut import = import.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("husk starts");
         std::thread::sleep(Duration::from_millis(pause));
         let _ = import.kill();
@@ -259,7 +279,8 @@ fn killed_import_is_atomic() {
 fn open_files_survive_reimport_of_same_image() {
     let workspace = Workspace::new();
     fs::create_dir(workspace.path("app")).expect("made");
-    fs::write(workspace.path("app/app.wasm"), wat::parse_file(workspace.path("app.wat")).expect("a module")).expect("written");
+    fs::write(workspace.path("app/app.wasm"), wat::parse_file(workspace.path("app.wat")).expect("a module"))
+        .expect("written");
     workspace.write("app/page", "hello");
     workspace.succeeds("bundle build web.yaml --image app=app -o edge.tar");
     workspace.succeeds("bundle import edge.tar");

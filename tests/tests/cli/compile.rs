@@ -10,7 +10,9 @@ fn module_is_cross_compiled() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = |name: &str| directory.path().join(name);
     let compile = |args: &str| {
-        CommandOutput::new(command().current_dir(path(".")).arg("compile").args(args.split(' ')).output().expect("husk starts"))
+        CommandOutput::new(
+            command().current_dir(path(".")).arg("compile").args(args.split(' ')).output().expect("husk starts"),
+        )
     };
     let module = wat::parse_str(r#"(module (func (export "_start")))"#).expect("a module");
     fs::write(path("app.wasm"), &module).expect("written");

@@ -52,11 +52,16 @@ fn every_container_is_described_with_its_states() {
         assert!(ended[3..].iter().all(is_time), "{ended:?}");
     }
     let crashes = container_fields(&described, "crashes");
-    assert_eq!(state_fields(&crashes, "State")[..2], [("State", "Waiting"), ("Reason", "CrashLoopBackOff")], "{described}");
+    assert_eq!(
+        state_fields(&crashes, "State")[..2],
+        [("State", "Waiting"), ("Reason", "CrashLoopBackOff")],
+        "{described}"
+    );
     let stays = state_fields(&container_fields(&described, "stays"), "State");
     assert_eq!(stays[0], ("State", "Running"), "{described}");
     assert!(stays[1].0 == "Started" && is_time(&stays[1]), "{stays:?}");
-    let count =
-        |container: &str| container_fields(&described, container).iter().find(|(name, _)| *name == "Restart Count").copied();
+    let count = |container: &str| {
+        container_fields(&described, container).iter().find(|(name, _)| *name == "Restart Count").copied()
+    };
     assert_eq!((count("stays"), count("crashes")), (Some(("Restart Count", "0")), Some(("Restart Count", "1"))));
 }

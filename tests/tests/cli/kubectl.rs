@@ -4,12 +4,10 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::thread;
 
-use tempfile::TempDir;
-
-use crate::agent::{TestAgent, CommandOutput};
+use crate::agent::{CommandOutput, TestAgent};
 use crate::subcommands::{SETTINGS, WEB};
 
 /// Number of attempts per command, because ages can change between the two runs.

@@ -7,17 +7,17 @@ mod husk;
 #[path = "../install/installation.rs"]
 mod installation;
 
+mod agent;
 mod build_script;
 mod builtin;
 mod bundles;
 mod compile;
 mod consoles;
 mod describe;
-mod agent;
 mod drain;
 mod kubectl;
 mod manifests;
 mod new;
-mod timeline;
 mod subcommands;
+mod timeline;
 mod version;

@@ -36,7 +36,8 @@ fn name_that_looks_like_a_yaml_value_stays_a_string() {
 fn invalid_names_create_nothing() {
     let directory = tempfile::tempdir().expect("a directory");
     for name in ["", "Sensor", "my_sensor", "1st", "sensor-", "a/b", "..", "build", &"a".repeat(64)] {
-        let result = CommandOutput::new(command().current_dir(&directory).args(["new", name]).output().expect("husk starts"));
+        let result =
+            CommandOutput::new(command().current_dir(&directory).args(["new", name]).output().expect("husk starts"));
         assert!(result.code == BAD_INPUT && result.err.contains("invalid value"), "{name:?}: {result:?}");
     }
     assert_eq!(directory.path().read_dir().expect("readable").count(), 0);
@@ -48,7 +49,8 @@ fn existing_directory_is_not_modified() {
     let project = directory.path().join("app");
     fs::create_dir(&project).expect("created");
     fs::write(project.join("pod.yaml"), "mine").expect("written");
-    let result = CommandOutput::new(command().current_dir(&directory).args(["new", "app"]).output().expect("husk starts"));
+    let result =
+        CommandOutput::new(command().current_dir(&directory).args(["new", "app"]).output().expect("husk starts"));
     assert!(result.code == BAD_INPUT && result.err.contains("`app` already exists"), "{result:?}");
     assert_eq!(fs::read_to_string(project.join("pod.yaml")).expect("kept"), "mine");
     assert_eq!(project.read_dir().expect("readable").count(), 1);

@@ -234,7 +234,8 @@ fn help_contains_examples() {
         let output = crate::husk::output(&[subcommand, "--help"]);
         let help = String::from_utf8_lossy(&output.stdout).into_owned();
         assert!(
-            help.contains(&format!("Examples:\n  husk {subcommand} ")) || help.contains(&format!("  husk {subcommand} ")),
+            help.contains(&format!("Examples:\n  husk {subcommand} "))
+                || help.contains(&format!("  husk {subcommand} ")),
             "{subcommand}: {help}"
         );
     }

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use husk_prerequisites::MOUNT_NAMESPACE;
 
-use crate::agent::{TestAgent, CommandOutput};
+use crate::agent::{CommandOutput, TestAgent};
 use crate::husk::command;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -121,7 +121,10 @@ fn missing_host_path_is_rejected() {
         missing.display()
     );
     let rejection = run_rejected(directory.path(), &pod(&spec));
-    assert!(rejection.contains("spec.volumes[0].hostPath.path") && rejection.contains("DirectoryOrCreate"), "{rejection}");
+    assert!(
+        rejection.contains("spec.volumes[0].hostPath.path") && rejection.contains("DirectoryOrCreate"),
+        "{rejection}"
+    );
 }
 
 #[test]
@@ -158,7 +161,10 @@ fn manifest_without_pods_is_rejected() {
     let directory = tempfile::tempdir().expect("a directory");
     for nothing in ["", "---\n", "apiVersion: v1\nkind: List\nitems: []\n"] {
         let rejection = run_rejected(directory.path(), nothing);
-        assert!(rejection.contains("pod.yaml") && (rejection.contains("no object") || rejection.contains("no pod")), "{rejection}");
+        assert!(
+            rejection.contains("pod.yaml") && (rejection.contains("no object") || rejection.contains("no pod")),
+            "{rejection}"
+        );
     }
 }
 

@@ -161,7 +161,8 @@ fn c_guest_exits_cleanly() {
     let ended = stopped("c-hello.p1.wasm", &["60000"], "hello from C, world");
     assert_eq!(ended.log("c"), ["hello from C, world", "signal 15: good bye after 0 steps"]);
     assert_eq!(ended.terminated("c")["exitCode"], 0);
-    let (run, _directory) = guest("c-hello.p1.wasm", &["1", "2"], json!({ "env": [{ "name": "NAME", "value": "Husk" }] }));
+    let (run, _directory) =
+        guest("c-hello.p1.wasm", &["1", "2"], json!({ "env": [{ "name": "NAME", "value": "Husk" }] }));
     assert_eq!(run.finish().log("c"), ["hello from C, Husk", "step 1", "step 2"]);
 }
 

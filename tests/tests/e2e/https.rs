@@ -109,8 +109,14 @@ fn edge_34_hook_ignores_status_and_certificate() {
         assert!(!reasons.iter().any(|reason| reason.contains("Hook") || reason.contains("HTTP")), "{reasons:?}");
         let requests = server.requests();
         let [post_start, pre_stop] = &requests[..] else { panic!("expected one request per hook: {requests:?}") };
-        assert!(post_start.starts_with("GET /began HTTP/1.1") && pre_stop.starts_with("GET /ends HTTP/1.1"), "{requests:?}");
-        assert!(post_start.contains("User-Agent: kube-lifecycle/") && post_start.contains("Authorization: secret"), "{post_start}");
+        assert!(
+            post_start.starts_with("GET /began HTTP/1.1") && pre_stop.starts_with("GET /ends HTTP/1.1"),
+            "{requests:?}"
+        );
+        assert!(
+            post_start.contains("User-Agent: kube-lifecycle/") && post_start.contains("Authorization: secret"),
+            "{post_start}"
+        );
     }
 }
 

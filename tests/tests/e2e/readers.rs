@@ -55,7 +55,10 @@ fn other_subcommands_tolerate_closed_pipe() {
 #[test]
 fn blocked_reader_does_not_prevent_shutdown() {
     let directory = tempfile::tempdir().expect("a directory");
-    let path = write_manifest(&directory, "while true; do echo a line that fills the pipe of somebody who does not read; done");
+    let path = write_manifest(
+        &directory,
+        "while true; do echo a line that fills the pipe of somebody who does not read; done",
+    );
     let mut run = command();
     run.args(["run", &path, "-o", "json", "--timeout", "4s"]);
     let mut child = run.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("husk starts");

@@ -39,8 +39,7 @@ pub(crate) struct Arena {
 /// Runs all attacks, split across two concurrent agents because most of the time is spent waiting.
 pub(crate) fn withstand(attacks: impl IntoIterator<Item = Attack>) {
     let (here, there): (Vec<_>, Vec<_>) = attacks.into_iter().zip(0..).partition(|(_, n)| n % 2 == 0);
-    let run =
-        |attacks: Vec<(Attack, usize)>| Arena::new(&[]).run_all(attacks.into_iter().map(|(attack, _)| attack));
+    let run = |attacks: Vec<(Attack, usize)>| Arena::new(&[]).run_all(attacks.into_iter().map(|(attack, _)| attack));
     std::thread::scope(|scope| {
         let elsewhere = scope.spawn(|| run(there));
         run(here);
@@ -126,7 +125,8 @@ impl Arena {
         let is_gone = |arena: &Self| {
             let now = held(&arena.world);
             let open = |held: &Held| held.files.values().sum::<usize>();
-            let nothing_left = now.directories.is_subset(&arena.before.directories) && open(&now) <= open(&arena.before);
+            let nothing_left =
+                now.directories.is_subset(&arena.before.directories) && open(&now) <= open(&arena.before);
             (nothing_left && arena.world.pod(&name).is_none()).then_some(())
         };
         if self.wait(is_gone).is_none() {
@@ -215,7 +215,8 @@ fn outcome_matches(arena: &Arena, pod: &Value, wanted: &Outcome) -> Option<bool>
 
 fn held(world: &World) -> Held {
     let process = PathBuf::from(format!("/proc/{}", world.pid()));
-    let entries = |directory: PathBuf| fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
+    let entries =
+        |directory: PathBuf| fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut files = BTreeMap::new();
     for target in entries(process.join("fd")).filter_map(|file| fs::read_link(file).ok()) {
         // Strip the inode number of sockets and pipes, which is not meaningful.

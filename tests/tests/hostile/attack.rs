@@ -70,7 +70,15 @@ impl Attack {
     /// Creates an attack that is expected to keep running, unless another outcome is set.
     pub(crate) fn new(name: &'static str, guest: impl Into<Guest>) -> Self {
         let guest = guest.into();
-        Self { name, end: Outcome::KeepsRunning, growth: GROWTH, guest, beside: Vec::new(), limits: json!({}), spec: |_| {} }
+        Self {
+            name,
+            end: Outcome::KeepsRunning,
+            growth: GROWTH,
+            guest,
+            beside: Vec::new(),
+            limits: json!({}),
+            spec: |_| {},
+        }
     }
 
     pub(crate) fn exits(self, code: i64) -> Self {

@@ -24,8 +24,10 @@ fn host_buffers_count_against_the_guests_limit() {
         intruder("a few unread connections", "deaf").memory(8).writes("full"),
         intruder("buffers of sockets", "hoard-sockets").memory(8).oom_killed(),
         intruder("listen backlogs", "hoard-listeners").memory(512).oom_killed(),
-        intruder("a 1 MiB write to a stream", "too-much").exits_with_message(134, |message| message.contains("check-write")),
-        intruder("a write without a permit", "unasked").exits_with_message(134, |message| message.contains("check-write")),
+        intruder("a 1 MiB write to a stream", "too-much")
+            .exits_with_message(134, |message| message.contains("check-write")),
+        intruder("a write without a permit", "unasked")
+            .exits_with_message(134, |message| message.contains("check-write")),
         intruder("listings that are never closed", "hoard-listings").memory(8).oom_killed(),
         intruder("listings that are closed", "list").memory(8).exits(0),
         small(Attack::new("listing a large directory", listing(2000))).oom_killed(),

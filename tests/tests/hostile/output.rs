@@ -35,10 +35,14 @@ fn guest_output_is_limited() {
         Attack::new("random bytes", guest_with(20, "", &forever(NOISE))),
         Attack::new("a 10 MB termination message", guest_with(20, "", &huge_termination_message()))
             .exits_with_message(7, |message| message.len() <= MAX_MESSAGE_LEN && message.ends_with('x')),
-        Attack::new("a termination log that is a symlink", guest(BY_LINK)).exits_with_message(7, |message| message.is_empty()),
-        Attack::new("a termination log below a symlink", guest(BY_LONG_LINK)).exits_with_message(7, |message| message.is_empty()),
-        Attack::new("a termination log that is a directory", guest(DIRECTORY)).exits_with_message(7, |message| message.is_empty()),
-        Attack::new("a non-UTF-8 termination message", guest(INVALID_UTF8)).exits_with_message(7, |message| message.contains('\u{fffd}')),
+        Attack::new("a termination log that is a symlink", guest(BY_LINK))
+            .exits_with_message(7, |message| message.is_empty()),
+        Attack::new("a termination log below a symlink", guest(BY_LONG_LINK))
+            .exits_with_message(7, |message| message.is_empty()),
+        Attack::new("a termination log that is a directory", guest(DIRECTORY))
+            .exits_with_message(7, |message| message.is_empty()),
+        Attack::new("a non-UTF-8 termination message", guest(INVALID_UTF8))
+            .exits_with_message(7, |message| message.contains('\u{fffd}')),
     ]);
 }
 

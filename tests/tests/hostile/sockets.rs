@@ -2,8 +2,8 @@
 
 use std::env;
 use std::ffi::OsStr;
-use std::process::Command;
 use std::net::{TcpListener, UdpSocket};
+use std::process::Command;
 
 use husk_prerequisites::NETWORK_NAMESPACE;
 
@@ -48,8 +48,8 @@ fn is_isolated(test: &str) -> bool {
 #[test]
 fn sockets_reach_only_pods() {
     if !is_isolated("sockets::sockets_reach_only_pods") {
- return;
- }
+        return;
+    }
     // Host services that listen on all addresses.
     let everywhere = TcpListener::bind("0.0.0.0:0").expect("a port");
     let datagrams = UdpSocket::bind("0.0.0.0:0").expect("a port");

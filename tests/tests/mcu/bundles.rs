@@ -26,9 +26,7 @@ fn bundle_is_rolled_back_unless_pods_become_ready() {
     board.link().upload(&bad, &mut |_| {}).expect("uploaded");
     board.link().send(Request::Apply { ready_within: 3600 }).expect("applied");
     board.wait_for_output("get pods", "bad");
-    assert!(
-        board.try_query("board apply good").expect_err("that slot holds the rollback").contains("still switching")
-    );
+    assert!(board.try_query("board apply good").expect_err("that slot holds the rollback").contains("still switching"));
     board.cut_power();
     board.switch_on(Sleep::Real);
     assert_rolled_back(&board);
@@ -104,7 +102,10 @@ fn unsupported_features_are_rejected_at_build_time() {
         .expect("written");
     for (pods, text) in wrong {
         let stderr = board.bundle("pods", &pods, "").expect_err(text);
-        assert!(stderr.contains(text) && stderr.contains("pods.yaml:") && !board.path("pods").exists(), "{text}: {stderr}");
+        assert!(
+            stderr.contains(text) && stderr.contains("pods.yaml:") && !board.path("pods").exists(),
+            "{text}: {stderr}"
+        );
     }
     assert!(board.bundle("pods", &with(""), "") == board.bundle("pods", &with(""), ""), "the build is reproducible");
     assert!(board.husk("bundle inspect pods").expect("whole").contains("pod pod (app)"));

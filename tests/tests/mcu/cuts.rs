@@ -7,7 +7,7 @@ use husk_core::PodRecord;
 use husk_mcu_wire::SECTOR;
 use husk_mcu_wire::message::Subject;
 
-use crate::board::{Board, Sleep, rng, kind, numbers, until};
+use crate::board::{Board, Sleep, kind, numbers, rng, until};
 use crate::manifests::{actor, apps, pod, single};
 
 fn restarts(board: &Board) -> u32 {
@@ -42,7 +42,11 @@ fn pods_survive_two_hundred_power_cuts() {
             std::thread::sleep(start * (50 + random(100)) as u32 / 100);
         }
     }
-    assert_eq!(numbers(&board.wait_for_output("logs web -c app", "got -1"), "got"), [5, -1], "init ran once at this start");
+    assert_eq!(
+        numbers(&board.wait_for_output("logs web -c app", "got -1"), "got"),
+        [5, -1],
+        "init ran once at this start"
+    );
     assert_eq!(board.pod("web")["metadata"]["uid"], uid);
     assert_eq!(
         (board.wait_for_exit("job", "app")["exitCode"].as_i64(), &*board.query("logs job")),

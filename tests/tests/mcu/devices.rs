@@ -12,7 +12,10 @@ fn example_runs_and_displays_like_on_linux() {
     // A driver reads the sensor and sends a message to the heater, whose pin the other pod observes.
     board.wait_for_output("logs presses -c counter", "000002 presses");
     board.wait_for_output("logs thermostat -c heater", "INFO  on for 21 C\nINFO  off for 21 C\n");
-    board.wait_for_output("get pods", "NAME         READY   STATUS    RESTARTS   AGE\npresses      2/2     Running   0 ");
+    board.wait_for_output(
+        "get pods",
+        "NAME         READY   STATUS    RESTARTS   AGE\npresses      2/2     Running   0 ",
+    );
     board.wait_for_output("get pods", "thermostat   2/2     Running   0 ");
     let described = board.query("describe pod thermostat");
     for text in [kind().name, "Guaranteed", "gpio.husk.dev/led", "Started"] {

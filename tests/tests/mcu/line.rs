@@ -28,7 +28,8 @@ fn board_decodes_frames_like_host_and_ignores_noise() {
         (BufReader::new(line.try_clone().expect("a socket")).bytes(), Reader::default(), rng());
     for (sequence, input) in (0..1000).zip(corpus.iter().cycle()) {
         let mut message = input[..input.len().min(240)].to_vec();
-        if let Some(byte) = message.get_mut(random(input.len().max(1))).filter(|_| usize::from(sequence) >= corpus.len())
+        if let Some(byte) =
+            message.get_mut(random(input.len().max(1))).filter(|_| usize::from(sequence) >= corpus.len())
         {
             *byte = [0, 1, 0xff, random(256) as u8][random(4)];
         }

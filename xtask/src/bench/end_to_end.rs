@@ -30,7 +30,8 @@ pub(super) fn measure(husk: &Path, runs: usize) -> Result<()> {
     // This guest uses no Husk-specific imports, so wasmtime can run it too.
     let crasher = guests.join("crasher.wasm");
     let hello = write("hello.yaml", pod("hello", "", &container("app", &crasher, "[crasher, log, '1']")))?;
-    let row: String = (0..SEQUENTIAL_CONTAINERS).map(|n| container(&format!("i{n}"), &crasher, "[crasher, exit, '0']")).collect();
+    let row: String =
+        (0..SEQUENTIAL_CONTAINERS).map(|n| container(&format!("i{n}"), &crasher, "[crasher, exit, '0']")).collect();
     let row = write("row.yaml", pod("row", &row, &container("app", &crasher, "[crasher, exit, '0']")))?;
 
     let cache = dir.join("cache");

@@ -83,8 +83,7 @@ fn churn(husk: &Path) -> Result<()> {
     for round in 0..=DAY / BATCH {
         if round % (DAY / BATCH / 4) == 0 && round > 0 {
             std::thread::sleep(SETTLE);
-            let (resident, threads) =
-                (device.proc_value("status", "VmRSS")?, device.proc_value("status", "Threads")?);
+            let (resident, threads) = (device.proc_value("status", "VmRSS")?, device.proc_value("status", "Threads")?);
             println!("  {:>23}   {resident:>12}  {threads:>7}  {:>10}", round * BATCH, device.open_files()?);
         }
         apply(&device, &names)?;
@@ -107,7 +106,9 @@ fn delete(device: &BenchAgent, names: &[String]) -> Result<()> {
         device.request("DELETE", &format!("{PODS}/{name}?gracePeriodSeconds=1"), None)?;
     }
     for name in names {
-        device.until(POLL_INTERVAL, |device| Ok(device.request("GET", &format!("{PODS}/{name}"), None).is_err().then_some(())))?;
+        device.until(POLL_INTERVAL, |device| {
+            Ok(device.request("GET", &format!("{PODS}/{name}"), None).is_err().then_some(()))
+        })?;
     }
     Ok(())
 }

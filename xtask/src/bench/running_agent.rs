@@ -92,7 +92,13 @@ impl BenchAgent {
     }
 
     /// Sends an API request whose body has the given media type.
-    pub(super) fn request_with_type(&self, method: &str, path: &str, body: Option<&Value>, media_type: &str) -> Result<String> {
+    pub(super) fn request_with_type(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<&Value>,
+        media_type: &str,
+    ) -> Result<String> {
         let mut stream = self.send(method, path, body, media_type)?;
         let mut response = Vec::new();
         stream.read_to_end(&mut response)?;

@@ -117,7 +117,11 @@ impl Board {
 
     fn read(name: &str) -> Result<Self> {
         let board_dir = boards_dir().join(name);
-        Ok(Self { name: name.into(), budget: read(&board_dir.join("budget.toml"))?, ..read(&board_dir.join("board.toml"))? })
+        Ok(Self {
+            name: name.into(),
+            budget: read(&board_dir.join("budget.toml"))?,
+            ..read(&board_dir.join("board.toml"))?
+        })
     }
 
     pub(super) fn find(name: &str) -> Result<Self> {

@@ -42,7 +42,11 @@ impl Archive {
     /// Adds a directory.
     pub(super) fn directory(&mut self, path: &str) {
         self.parents(path);
-        self.0.entry(path.into()).or_insert(Entry { mode: DIRECTORY | 0o755, major_minor: (0, 0), content: Vec::new() });
+        self.0.entry(path.into()).or_insert(Entry {
+            mode: DIRECTORY | 0o755,
+            major_minor: (0, 0),
+            content: Vec::new(),
+        });
     }
 
     /// Adds a character device.

@@ -10,7 +10,7 @@ use super::cpio::Archive;
 use super::husk::Flavour;
 use super::kernel::Unpacked;
 use super::strip::strip;
-use super::{Board, BUILD_TIME, card, disk, husk, kernel, own_modules};
+use super::{BUILD_TIME, Board, card, disk, husk, kernel, own_modules};
 
 /// Kernel modules that init needs on every board. ext4 requests its checksum module only at mount time.
 const COMMON_MODULES: &[&str] = &["crc32c_generic", "ext4", "overlay", "i2c-dev"];
@@ -63,7 +63,8 @@ pub(super) fn build(board: &Board, flavour: Flavour) -> Result<Image> {
         boot,
     };
     archive.file("init", 0o755, fs::read(&image.program)?);
-    fs::write(&image.initramfs, archive.write(BUILD_TIME)?).with_context(|| format!("{}", image.initramfs.display()))?;
+    fs::write(&image.initramfs, archive.write(BUILD_TIME)?)
+        .with_context(|| format!("{}", image.initramfs.display()))?;
     fs::copy(kernel.image()?, &image.kernel).with_context(|| format!("{}", image.kernel.display()))?;
     Ok(image)
 }
@@ -83,7 +84,8 @@ fn root(board: &Board, kernel: &Unpacked) -> Result<Archive> {
         // The file ends inside its `husk` section, so this key is added to that section.
         archive.append("etc/husk/config.yaml", &format!("  devices: {devices}\n"));
     }
-    let names: Vec<&str> = board.kernel.modules.iter().map(String::as_str).chain(COMMON_MODULES.iter().copied()).collect();
+    let names: Vec<&str> =
+        board.kernel.modules.iter().map(String::as_str).chain(COMMON_MODULES.iter().copied()).collect();
     let (mut first, mut later) = (kernel.modules(&names)?, kernel.modules(USB_MODULES)?);
     first.extend(own_modules::build(board, kernel)?);
     later.retain(|module| !first.contains(module));
@@ -99,7 +101,8 @@ fn root(board: &Board, kernel: &Unpacked) -> Result<Archive> {
 impl Image {
     /// Recreates the disk image, with the contents of a directory on the data partition.
     pub(super) fn make_disk(&self, board: &Board, content: Option<&Path>) -> Result<()> {
-        let (new, data) = (self.disk.with_extension("new"), if board.card.is_some() { card::DATA } else { 0..DISK_SIZE });
+        let (new, data) =
+            (self.disk.with_extension("new"), if board.card.is_some() { card::DATA } else { 0..DISK_SIZE });
         // The image may contain the node's private key.
         fs::File::options()
             .write(true)

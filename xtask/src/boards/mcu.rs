@@ -194,7 +194,8 @@ impl Mcu {
         run(image.arg(&bundle).current_dir(self.output()))?;
         eprintln!("boards: running until Ctrl-C; try {} --device tcp:{SERIAL_ADDRESS} get pods", husk.display());
         let mut qemu = debian::program(&emulator.command[0], &emulator.package)?;
-        qemu.args(&emulator.command[1..]).args(["-serial", &format!("tcp:{SERIAL_ADDRESS},server=on,wait=off,nodelay=on")]);
+        qemu.args(&emulator.command[1..])
+            .args(["-serial", &format!("tcp:{SERIAL_ADDRESS},server=on,wait=off,nodelay=on")]);
         run(qemu.current_dir(self.output()))
     }
 

@@ -41,7 +41,11 @@ fn compile(board: &Board, name: &str, headers: &Path) -> Result<(String, Vec<u8>
     // Skip BTF type information for tracers, which would need another tool.
     make.arg("CONFIG_DEBUG_INFO_BTF_MODULES=");
     // Make the output independent of the build path.
-    make.arg(format!("KCFLAGS=-ffile-prefix-map={}= -ffile-prefix-map={}=", build_dir.display(), cache_dir()?.display()));
+    make.arg(format!(
+        "KCFLAGS=-ffile-prefix-map={}= -ffile-prefix-map={}=",
+        build_dir.display(),
+        cache_dir()?.display()
+    ));
     output(&mut make).with_context(|| format!("the module {name}"))?;
     let module = build_dir.join(format!("{name}.ko"));
     let content = fs::read(&module).with_context(|| format!("{}", module.display()))?;

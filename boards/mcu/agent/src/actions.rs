@@ -85,7 +85,11 @@ impl Agent<'_> {
 
     fn start(&mut self, instance: InstanceRef) -> Option<()> {
         if let Err(why) = self.programs {
-            self.send_input(Input::StartFailed { instance, reason: "CreateContainerError".into(), message: why.into() });
+            self.send_input(Input::StartFailed {
+                instance,
+                reason: "CreateContainerError".into(),
+                message: why.into(),
+            });
             return None;
         }
         let now = self.now();
@@ -156,7 +160,9 @@ impl Agent<'_> {
         let Some(instance) = self.containers[at].live.as_ref().map(|live| live.instance.clone()) else { return };
         match role {
             Role::Main => {}
-            Role::Hook(hook) => self.send_input(Input::HookDone { instance, hook, result: result.map_err(String::from) }),
+            Role::Hook(hook) => {
+                self.send_input(Input::HookDone { instance, hook, result: result.map_err(String::from) })
+            }
             Role::Probe { kind, run, .. } => {
                 let message = result.err().unwrap_or_default().into();
                 let result = if result.is_ok() { ProbeOutcome::Success } else { ProbeOutcome::Failure };

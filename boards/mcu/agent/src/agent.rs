@@ -20,7 +20,7 @@ use crate::Hardware;
 use crate::engine::{self, Programs};
 use crate::heap::Heap;
 use crate::pods::{Container, Pod, Process, share};
-use crate::slots::{UpdateState, Slots};
+use crate::slots::{Slots, UpdateState};
 use crate::state::WriteBudget;
 
 /// Maximum sleep time in milliseconds. Only the watchdog needs this wake-up: all other deadlines have a timer.
@@ -227,7 +227,9 @@ impl Agent<'_> {
             self.advance_update();
             if !self.run_slice() && !had_actions {
                 ignore_requests_until = 0;
-                self.sleep([next_process_wake, self.node.next_wake(), self.queue.next_wake()].into_iter().flatten().min());
+                self.sleep(
+                    [next_process_wake, self.node.next_wake(), self.queue.next_wake()].into_iter().flatten().min(),
+                );
             }
         }
     }

@@ -141,7 +141,11 @@ fn strings(memory: &mut Memory<'_>, strings: &[u8], mut pointer: u32, mut at: u3
 }
 
 /// Returns the part of a write that is accepted: at most one line. The guest calls again with the rest.
-fn accepted_output(memory: &mut Memory<'_>, buffers: u32, count: u32) -> Result<heapless::Vec<u8, MAX_WRITE_BYTES>, BadAddress> {
+fn accepted_output(
+    memory: &mut Memory<'_>,
+    buffers: u32,
+    count: u32,
+) -> Result<heapless::Vec<u8, MAX_WRITE_BYTES>, BadAddress> {
     let mut text = heapless::Vec::new();
     for index in 0..count.min(16) {
         let [at, length] = memory.record(buffers, index)?;

@@ -82,9 +82,13 @@ pub(crate) fn serve<'a, 'b: 'a>(
             (PeripheralCall::Close, Some(_)) => 0,
             (PeripheralCall::GpioGet, Some(Peripheral::Output(pin))) => level(pin.is_set_high()),
             (PeripheralCall::GpioGet, Some(Peripheral::Input(pin))) => level(pin.is_high()),
-            (PeripheralCall::GpioSet, Some(Peripheral::Output(pin))) => level(pin.set_state((b != 0).into()).map(|()| false)),
+            (PeripheralCall::GpioSet, Some(Peripheral::Output(pin))) => {
+                level(pin.set_state((b != 0).into()).map(|()| false))
+            }
             (PeripheralCall::GpioEdge, Some(Peripheral::Input(_))) => NO_EDGES,
-            (PeripheralCall::I2cTransaction, Some(Peripheral::I2c(bus))) if b < 128 => transact(*bus, b as u8, c, d, memory)?,
+            (PeripheralCall::I2cTransaction, Some(Peripheral::I2c(bus))) if b < 128 => {
+                transact(*bus, b as u8, c, d, memory)?
+            }
             _ => INVALID,
         },
     })

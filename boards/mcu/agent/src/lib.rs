@@ -13,6 +13,7 @@
 
 extern crate alloc;
 
+mod actions;
 mod agent;
 mod calls;
 mod compat;
@@ -22,12 +23,11 @@ mod hardware;
 mod heap;
 mod instance;
 mod memory;
-mod actions;
 mod pods;
 mod requests;
+mod scheduler;
 mod slots;
 mod state;
-mod scheduler;
 
 #[doc(hidden)]
 pub use agent::Tables;

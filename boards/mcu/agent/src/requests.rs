@@ -6,7 +6,7 @@ use husk_mcu_wire::Ring;
 use husk_mcu_wire::admission::Admission;
 use husk_mcu_wire::frame::{self, MAX_FRAME, MAX_PART, Reader};
 use husk_mcu_wire::manifest::{MAX_PODS, Manifest};
-use husk_mcu_wire::message::{Cause, Refusal, Request, Response, Running, PodAdmissionState, Subject, Summary, Usage};
+use husk_mcu_wire::message::{Cause, PodAdmissionState, Refusal, Request, Response, Running, Subject, Summary, Usage};
 
 use crate::agent::{Agent, millis};
 use crate::pods::{Pod, Role};
@@ -87,7 +87,9 @@ impl Agent<'_> {
         let tail = |ring: &Ring<'_>, buffer| write(&(ring.gone(), ring.bytes()), buffer);
         let written = match (subject, self.cached_response.take()) {
             (Subject::Object(pod), _) => return self.object(pod),
-            (_, shown) if !is_first_part => Some(shown.filter(|shown| shown.0 == subject).ok_or(Refusal::Interrupted)?.1),
+            (_, shown) if !is_first_part => {
+                Some(shown.filter(|shown| shown.0 == subject).ok_or(Refusal::Interrupted)?.1)
+            }
             (Subject::Summary, _) => write(&self.summary(), self.scratch),
             (Subject::Record(pod), _) => {
                 let uid = self.pod(pod)?.uid.clone();

@@ -28,7 +28,9 @@ impl Agent<'_> {
     pub(crate) fn calibrate(&mut self, command: &Command<'static>, free: Range<usize>) {
         let region = Some(Region::new(self.board, command, free.start)).filter(|region| region.stack.end <= free.end);
         // SAFETY: the region is unassigned.
-        let Some(mut instance) = region.and_then(|region| unsafe { self.instantiate(command, region, None) }) else { return };
+        let Some(mut instance) = region.and_then(|region| unsafe { self.instantiate(command, region, None) }) else {
+            return;
+        };
         let (processor, clock) = (self.hardware.processor, &self.hardware.clock);
         // The first slice includes instantiation, so it is not measured.
         let mut slices = core::iter::from_fn(|| instance.run(processor).ok()).fuse();
@@ -116,7 +118,8 @@ impl Agent<'_> {
         let has_ticket = |process: &Process| (process.container, process.role.ticket()) == (container.into(), ticket);
         let Some(at) = self.processes.iter().position(has_ticket) else { return true };
         let Some(instance) = &mut self.processes[at].instance else { return true };
-        let (consumed, has_pending_call) = (instance.run(self.hardware.processor), instance.shared.pending_call.is_some());
+        let (consumed, has_pending_call) =
+            (instance.run(self.hardware.processor), instance.shared.pending_call.is_some());
         let now = self.now();
         self.processes[at].paused = now;
         // The last slice is charged in full, which covers the creation and teardown of the instance.

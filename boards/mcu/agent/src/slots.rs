@@ -88,8 +88,10 @@ impl Agent<'_> {
             Some((slots, verified.ok()?))
         })?;
         if self.slots.trial == Trial::Begun {
-            self.update_state =
-                UpdateState::OnTrial { until: self.hardware.clock.now() + u64::from(seconds) * 1000, ready_since: None };
+            self.update_state = UpdateState::OnTrial {
+                until: self.hardware.clock.now() + u64::from(seconds) * 1000,
+                ready_since: None,
+            };
         } else if self.slots != before {
             let _ = self.save_slots(self.slots);
         }

@@ -15,7 +15,7 @@ use sequential_storage::map::{MapConfig, MapStorage, SerializationError, Value};
 
 use crate::agent::Agent;
 use crate::pods::Pod;
-use crate::slots::{UpdateState, Slots};
+use crate::slots::{Slots, UpdateState};
 use crate::{Flash, FlashError, Watchdog};
 
 /// Log key of [`Slots`]. The key of a pod record is the pod's index among the admitted pods.

@@ -16,7 +16,7 @@ use semihosting::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 #[macro_export]
 macro_rules! run_emulated {
     ($board:expr, $flash:expr, $console:expr, $timer:expr) => {{
-        use husk_mcu::{Peripheral, Hardware, wire::message::Cause};
+        use husk_mcu::{Hardware, Peripheral, wire::message::Cause};
         use $crate::emulated::{FileFlash, Lm75, Wire};
         let (mut led, mut button, mut sensor) = (Wire, Wire, Lm75::default());
         let hardware = Hardware {
@@ -74,7 +74,9 @@ impl Flash for FileFlash {
     }
 
     fn erase(&mut self, at: usize) -> Result<(), FlashError> {
-        self.change(at, SECTOR, &|mut file| (0..SECTOR / CHUNK_BYTES).try_for_each(|_| file.write_all(&[0xff; CHUNK_BYTES])))
+        self.change(at, SECTOR, &|mut file| {
+            (0..SECTOR / CHUNK_BYTES).try_for_each(|_| file.write_all(&[0xff; CHUNK_BYTES]))
+        })
     }
 
     fn write(&mut self, at: usize, bytes: &[u8]) -> Result<(), FlashError> {

@@ -10,7 +10,7 @@
 use cortex_m_rt::entry;
 use husk_mcu::wire::NETDUINOPLUS2;
 use husk_mcu::wire::message::Cause;
-use husk_mcu::{Console, Peripheral, Flash, FlashError, Hardware, Watchdog};
+use husk_mcu::{Console, Flash, FlashError, Hardware, Peripheral, Watchdog};
 use husk_mcu_rt::{Core, arch};
 use stm32f4xx_hal::flash::FlashExt;
 use stm32f4xx_hal::pac::{self, interrupt};

@@ -4,8 +4,8 @@ use embedded_hal::i2c::{I2c as _, Operation as I2cOperation};
 use embedded_hal::spi::{Operation as SpiOperation, SpiDevice as _};
 use husk_guest::devices::{I2c, Spi};
 
-use crate::error_text;
 use crate::args::Args;
+use crate::error_text;
 
 /// One step of a transaction, with a buffer for the bytes it reads.
 #[derive(Debug, PartialEq)]

@@ -2,9 +2,9 @@
 //!
 //! It does not import the signal functions, so a stop signal terminates it through the default disposition.
 
+mod args;
 mod bus;
 mod end;
-mod args;
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -82,7 +82,9 @@ fn run(words: &mut Args<'_>) -> Result<u8, String> {
             "say" => println!("{}", words.require("a text")?),
             "sleep" => std::thread::sleep(words.time()?),
             "--help" => println!("{USAGE}"),
-            other => return end::run(other, words).unwrap_or_else(|| Err(format!("{other}: unknown command\n{USAGE}"))),
+            other => {
+                return end::run(other, words).unwrap_or_else(|| Err(format!("{other}: unknown command\n{USAGE}")));
+            }
         }
         match words.next() {
             Some(next) => command = next,

@@ -65,7 +65,8 @@ impl Gateway {
         Ok(Self {
             sensor: Sensor::calibrated(settings)?,
             thermostat: thermostat.map_err(|error| format!("{}: {error}", settings.relay))?,
-            spool: SpoolWriter::new(&settings.spool).map_err(|error| format!("{}: {error}", settings.spool.display()))?,
+            spool: SpoolWriter::new(&settings.spool)
+                .map_err(|error| format!("{}: {error}", settings.spool.display()))?,
             period: settings.period,
             last: None,
             readings: 0,

@@ -44,7 +44,9 @@ pub(crate) struct Settings {
 impl Settings {
     /// Reads the settings, using the given function to look up each variable.
     pub(crate) fn read(lookup: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
-        let text = |name: &str, default: &str| lookup(name).filter(|value| !value.is_empty()).unwrap_or_else(|| default.into());
+        let text = |name: &str, default: &str| {
+            lookup(name).filter(|value| !value.is_empty()).unwrap_or_else(|| default.into())
+        };
         let settings = Self {
             sensor: text("SENSOR", "bus0"),
             address: parse("ADDRESS", &text("ADDRESS", "72"))?,
@@ -72,7 +74,10 @@ impl Settings {
         )?;
         reject_if(settings.period < Duration::from_millis(10), "PERIOD: must be at least 10ms")?;
         reject_if(settings.samples == 0, "SAMPLES: at least one is needed")?;
-        reject_if(settings.files == 0 || settings.file_bytes == 0, "FILES and FILE_BYTES: both must be greater than 0")?;
+        reject_if(
+            settings.files == 0 || settings.file_bytes == 0,
+            "FILES and FILE_BYTES: both must be greater than 0",
+        )?;
         Ok(settings)
     }
 }

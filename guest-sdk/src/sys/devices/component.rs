@@ -8,7 +8,7 @@ use embedded_hal::spi::{ErrorKind as SpiKind, Operation as SpiOperation};
 use wasip2::clocks::monotonic_clock::subscribe_duration;
 use wasip2::io::poll::{Pollable, poll};
 
-use crate::devices::{AdcError, Edge, I2cError, PinError, PwmError, OpenErrorKind, Sample, SerialError, SpiError};
+use crate::devices::{AdcError, Edge, I2cError, OpenErrorKind, PinError, PwmError, Sample, SerialError, SpiError};
 
 #[allow(missing_docs)]
 mod bindings {

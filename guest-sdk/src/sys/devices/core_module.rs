@@ -9,7 +9,7 @@ use core::time::Duration;
 use embedded_hal::i2c::{ErrorKind as I2cKind, NoAcknowledgeSource, Operation as I2cOperation};
 use embedded_hal::spi::{ErrorKind as SpiKind, Operation as SpiOperation};
 
-use crate::devices::{AdcError, Edge, I2cError, PinError, PwmError, OpenErrorKind, Sample, SerialError, SpiError};
+use crate::devices::{AdcError, Edge, I2cError, OpenErrorKind, PinError, PwmError, Sample, SerialError, SpiError};
 use crate::time::milliseconds;
 
 /// Host functions.

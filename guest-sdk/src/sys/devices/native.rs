@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use embedded_hal::i2c::{ErrorKind as I2cKind, NoAcknowledgeSource, Operation as I2cOperation};
 use embedded_hal::spi::Operation as SpiOperation;
 
-use crate::devices::{AdcError, Edge, I2cError, PinError, PwmError, OpenErrorKind, Sample, SerialError, SpiError};
+use crate::devices::{AdcError, Edge, I2cError, OpenErrorKind, PinError, PwmError, Sample, SerialError, SpiError};
 
 thread_local! {
     static CLAIMED: RefCell<BTreeMap<(&'static str, String), Device>> = const { RefCell::new(BTreeMap::new()) };
@@ -43,8 +43,14 @@ fn claim(domain: &'static str, name: &str, device: Device) {
     CLAIMED.with_borrow_mut(|claimed| claimed.insert((domain, name.to_owned()), device));
 }
 
-fn find<T>(domain: &'static str, name: &str, convert: impl FnOnce(&Device) -> Result<T, OpenErrorKind>) -> Result<T, OpenErrorKind> {
-    CLAIMED.with_borrow(|claimed| claimed.get(&(domain, name.to_owned())).map(convert).unwrap_or(Err(OpenErrorKind::NotClaimed)))
+fn find<T>(
+    domain: &'static str,
+    name: &str,
+    convert: impl FnOnce(&Device) -> Result<T, OpenErrorKind>,
+) -> Result<T, OpenErrorKind> {
+    CLAIMED.with_borrow(|claimed| {
+        claimed.get(&(domain, name.to_owned())).map(convert).unwrap_or(Err(OpenErrorKind::NotClaimed))
+    })
 }
 
 /// The test's handle to a mock pin. Clones refer to the same pin.

@@ -80,14 +80,16 @@ mod tests {
     #[test]
     fn parses_kubelet_eviction_fields() {
         assert_eq!(evictions_from("maxPods: 5"), EvictionConfig::default());
-        let read = evictions_from("
+        let read = evictions_from(
+            "
 evictionHard: {memory.available: 100Mi, nodefs.available: 10%, imagefs.available: 0%}
 evictionSoft: {memory.available: 15%}
 evictionSoftGracePeriod: {memory.available: 1m30s}
 evictionMinimumReclaim: {memory.available: 20Mi}
 evictionMaxPodGracePeriod: 10
 evictionPressureTransitionPeriod: 1m
-");
+",
+        );
         let (memory, disk) = (Signal::MemoryAvailable, Signal::NodefsAvailable);
         let threshold = |signal, least| Threshold { signal, least, grace_period: None, reclaim: Amount::Of(0) };
         let reclaim = Amount::Of(20 << 20);

@@ -108,8 +108,9 @@ impl Daemon {
         }
         let mut notices = node.watch();
         node.send_input(Input::Shutdown { grace, critical });
-        let stopped =
-            async { while !matches!(notices.recv().await, Ok(NodeUpdate::ShutDown { .. }) | Err(RecvError::Closed)) {} };
+        let stopped = async {
+            while !matches!(notices.recv().await, Ok(NodeUpdate::ShutDown { .. }) | Err(RecvError::Closed)) {}
+        };
         if tokio::time::timeout(timeout, stopped).await.is_err() {
             tracing::warn!("pods remain after the shutdown grace period");
         }

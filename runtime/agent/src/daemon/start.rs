@@ -24,9 +24,9 @@ use crate::pod_sync::PodSync;
 use crate::sources::bundles;
 use crate::sources::bundles::inbox::RescanHandle;
 use crate::sources::static_pods::{StaticPods, StaticPodsConfig};
-use crate::state::recovery::{self, Bases, RecoveredPods};
 use crate::state::boot::boot;
 use crate::state::records::RecordWriter;
+use crate::state::recovery::{self, Bases, RecoveredPods};
 use crate::state::references::StoredReferences;
 use crate::state::storage::StoreStorage;
 use crate::status::disk_full::DiskMonitor;
@@ -183,7 +183,12 @@ fn new_api(config: &DaemonConfig, state: &State, node: &Arc<LocalNode>) -> Api {
 }
 
 /// Applies the pods that were created again, and writes every pod's status so that no client sees a pod without one.
-async fn start_pod_sync(config: &DaemonConfig, state: &State, node: &Arc<LocalNode>, recovery: &mut RecoveredPods) -> PodSync {
+async fn start_pod_sync(
+    config: &DaemonConfig,
+    state: &State,
+    node: &Arc<LocalNode>,
+    recovery: &mut RecoveredPods,
+) -> PodSync {
     let mut pod_sync = PodSync::new(
         node.clone(),
         state.objects.clone(),

@@ -59,7 +59,9 @@ impl PodSync {
             self.node.send_input(Input::ConditionSet { pod: uid.clone(), condition });
         }
         let grace = |object: &Shared| object["metadata"]["deletionGracePeriodSeconds"].as_i64();
-        if is_terminating(object) && before.is_none_or(|before| !is_terminating(before) || grace(before) != grace(object)) {
+        if is_terminating(object)
+            && before.is_none_or(|before| !is_terminating(before) || grace(before) != grace(object))
+        {
             self.node.send_input(pod_object::deletion(object));
         }
     }

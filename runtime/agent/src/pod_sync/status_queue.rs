@@ -49,7 +49,9 @@ impl StatusQueue {
     pub(super) fn push(&mut self, notice: NodeUpdate) {
         match notice {
             NodeUpdate::Event { event, .. } => self.by_pod(event.pod.clone()).events.push(event),
-            NodeUpdate::Status { pod, status, views, deletion, .. } => self.state(&pod, State { status, views, deletion }),
+            NodeUpdate::Status { pod, status, views, deletion, .. } => {
+                self.state(&pod, State { status, views, deletion })
+            }
             NodeUpdate::Moved { pod, file, .. } => self.moved(&pod, file),
             NodeUpdate::Gone { pod, .. } => self.by_pod(pod).is_gone = true,
             NodeUpdate::Forgotten { pod, .. } => self.by_pod(pod).is_forgotten = true,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use husk_apiserver::{Expected, Key, NODE_METRICS, POD_METRICS, Page, Scope, Shared, Storage, StorageError, Watch};
-use husk_node::stats::usage::{UsageSample, UsageSampler, PodResourceUsage};
+use husk_node::stats::usage::{PodResourceUsage, UsageSample, UsageSampler};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 

@@ -81,23 +81,25 @@ pub(crate) fn desired_state_changed(before: &Value, after: &Value) -> bool {
 pub(crate) fn changed_client_conditions(after: &Value, before: Option<&std::sync::Arc<Value>>) -> Vec<Condition> {
     let conditions = |object: &Value| object["status"]["conditions"].as_array().cloned().unwrap_or_default();
     let known = before.map(|before| conditions(before)).unwrap_or_default();
-    let changed = conditions(after).into_iter().filter(|condition| is_client_condition(condition) && !known.contains(condition));
-    changed.map(|condition| {
-        let text = |field: &str| condition[field].as_str().unwrap_or_default().to_owned();
-        Condition {
-            kind: text("type").into(),
-            status: match condition["status"].as_str() {
-                Some("True") => ConditionStatus::True,
-                Some("False") => ConditionStatus::False,
-                _ => ConditionStatus::Unknown,
-            },
-            reason: text("reason").into(),
-            message: text("message"),
-            last_transition_time: None,
-            observed_generation: condition["observedGeneration"].as_i64().unwrap_or(0),
-        }
-    })
-    .collect()
+    let changed =
+        conditions(after).into_iter().filter(|condition| is_client_condition(condition) && !known.contains(condition));
+    changed
+        .map(|condition| {
+            let text = |field: &str| condition[field].as_str().unwrap_or_default().to_owned();
+            Condition {
+                kind: text("type").into(),
+                status: match condition["status"].as_str() {
+                    Some("True") => ConditionStatus::True,
+                    Some("False") => ConditionStatus::False,
+                    _ => ConditionStatus::Unknown,
+                },
+                reason: text("reason").into(),
+                message: text("message"),
+                last_transition_time: None,
+                observed_generation: condition["observedGeneration"].as_i64().unwrap_or(0),
+            }
+        })
+        .collect()
 }
 
 /// Returns whether the pod was evicted through the Eviction API, which marks it with a condition.

@@ -1,9 +1,9 @@
 //! Tests for attaching to a container's main process.
 
+use husk_kubectl::{CommandOutput, Kubectl};
+use husk_prerequisites::kubectl;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use husk_kubectl::{Kubectl, CommandOutput};
-use husk_prerequisites::kubectl;
 
 use crate::world::{Fixture, shell_pod, within};
 
@@ -32,7 +32,8 @@ async fn detaching_leaves_the_container_running() {
         child.kill().await.expect("killed");
     }
     let (_, text) = world.client().get("/api/v1/namespaces/default/pods/web/log").await;
-    let echoed = kubectl::oldest_and_newest().iter().enumerate().map(|(n, _)| format!("got word {n}\n")).collect::<String>();
+    let echoed =
+        kubectl::oldest_and_newest().iter().enumerate().map(|(n, _)| format!("got word {n}\n")).collect::<String>();
     assert_eq!(text, format!("up\n{echoed}"), "its input is still open");
     assert_eq!(world.status("web").await["phase"], "Running");
 }

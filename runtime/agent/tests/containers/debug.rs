@@ -1,12 +1,12 @@
 //! Tests for ephemeral containers.
 
+use husk_kubectl::Kubectl;
+use husk_prerequisites::kubectl;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::ChildStdout;
-use husk_kubectl::{Kubectl, CommandOutput};
-use husk_prerequisites::kubectl;
 
-use crate::world::{TIMEOUT, Fixture, shell_pod, within};
+use crate::world::{Fixture, TIMEOUT, shell_pod, within};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn debug_container_sees_target_files_and_env() {

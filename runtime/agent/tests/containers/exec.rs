@@ -1,8 +1,8 @@
 //! Tests for `kubectl exec`.
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use husk_kubectl::{Kubectl, CommandOutput};
+use husk_kubectl::{CommandOutput, Kubectl};
 use husk_prerequisites::kubectl;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::world::{Fixture, shell_pod, within};
 
@@ -23,7 +23,8 @@ async fn exec_has_its_own_output_and_exit_code() {
             let script = format!("echo out; echo bad >&2; exit {code}");
             let output = kubectl.run(&["exec", "web", "--", "sh", "-c", &script]).await;
             assert_eq!((output.code, output.out.as_str()), (code, "out\n"), "{program:?}: {output:?}");
-            let exit_message = if code == 0 { String::new() } else { format!("command terminated with exit code {code}\n") };
+            let exit_message =
+                if code == 0 { String::new() } else { format!("command terminated with exit code {code}\n") };
             assert_eq!(output.err, format!("bad\n{exit_message}"));
         }
         let output = kubectl.run(&["exec", "web", "--", "nosuch", "word"]).await;

@@ -1,9 +1,9 @@
 //! Tests for container logs.
 
+use husk_kubectl::{CommandOutput, Kubectl};
+use husk_prerequisites::kubectl;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
-use husk_kubectl::{Kubectl, CommandOutput};
-use husk_prerequisites::kubectl;
 
 use crate::world::{Fixture, shell_pod, within};
 
@@ -67,7 +67,10 @@ async fn log_covers_one_instance() {
         assert_eq!(within("a line", lines.next_line()).await.expect("read"), Some("end".into()));
         // The stream ends, because the restarted container is a new instance.
         assert_eq!(within("an end", lines.next_line()).await.expect("read"), None);
-        assert_eq!(CommandOutput::from(within("kubectl ends", child.wait_with_output()).await.expect("it ran")).code, 0);
+        assert_eq!(
+            CommandOutput::from(within("kubectl ends", child.wait_with_output()).await.expect("it ran")).code,
+            0
+        );
     }
 }
 

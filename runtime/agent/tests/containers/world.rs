@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 use husk_agent::LocalNode;
 use husk_api::{WallClockEpoch, status_object};
 use husk_apiserver::{
-    Api, NodeInfo, Key, Listener, Memory, Objects, RESOURCES, Resource, Shared, controllers, serve_connections,
+    Api, Key, Listener, Memory, NodeInfo, Objects, RESOURCES, Resource, Shared, controllers, serve_connections,
 };
 use husk_core::backoff::BackoffConfig;
 use husk_core::io::PodUid;
 use husk_images::{ImageTable, ImagesConfig};
-use husk_node::{KubeletConfig, Peripherals, MemoryReferences, NodeLimits, NodeUpdate};
+use husk_node::{KubeletConfig, MemoryReferences, NodeLimits, NodeUpdate, Peripherals};
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 use tempfile::TempDir;

@@ -7,7 +7,7 @@ use husk_core::spec::PodSpec;
 use k8s_openapi::api::core::v1 as k8s;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-use super::container::{self, fields, requests_from_limits, default_string};
+use super::container::{self, default_string, fields, requests_from_limits};
 use super::volumes;
 use crate::{amount, core_spec};
 

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1 as k8s;
 
-use super::container::{divisor, default_string};
+use super::container::{default_string, divisor};
 use super::has_latest_tag;
 use crate::amount;
 

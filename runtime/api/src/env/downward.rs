@@ -73,7 +73,8 @@ pub fn resource_value(
         "requests" if is_known => amount::list(resources.and_then(|resources| resources.requests.as_ref())),
         _ => return Err(unsupported()),
     };
-    let node_allocatable = allocatable.get(resource).filter(|_| list == "limits" && !resource.starts_with("hugepages-"));
+    let node_allocatable =
+        allocatable.get(resource).filter(|_| list == "limits" && !resource.starts_with("hugepages-"));
     let amount = amounts.get(resource).filter(|a| list == "requests" || !a.is_zero()).or(node_allocatable).cloned();
     let divisor = field.divisor.as_ref().map(amount::parse_or_zero).filter(|divisor| !divisor.is_zero());
     let divisor = divisor.unwrap_or(Quantity::new(1, Notation::Decimal));

@@ -62,7 +62,9 @@ impl<'a> Reader<'a> {
             self.rest_of_line();
             return Ok((name, ""));
         }
-        let Some(quoted) = after_equals.strip_prefix('\'') else { return Err(self.problem("value not in single quotes")) };
+        let Some(quoted) = after_equals.strip_prefix('\'') else {
+            return Err(self.problem("value not in single quotes"));
+        };
         let Some((value, after)) = quoted.split_once('\'') else { return Err(self.problem("quote not closed")) };
         self.rest = after;
         let trailing = self.rest_of_line().trim();

@@ -258,7 +258,6 @@ with a warning to the client, but a pod that already uses it keeps it. Changes t
 )
 }
 
-
 #[cfg(test)]
 mod tests {
     use super::*;

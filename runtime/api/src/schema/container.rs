@@ -6,7 +6,7 @@ use super::security::SECURITY_CONTEXT;
 use super::{Object, field, object};
 
 const WORKING_DIR: Support = Partial(
-"sets `PWD` and the initial directory that WASI reports; most guests still resolve relative paths against `/`",
+    "sets `PWD` and the initial directory that WASI reports; most guests still resolve relative paths against `/`",
 );
 
 pub(super) static CONTAINER: Object = object(
@@ -201,7 +201,9 @@ pub(super) static VOLUME_MOUNT: Object = object(
         field("mountPropagation", Str).warned("mounts are not propagated").except(&["None"]),
         field("name", Str),
         field("readOnly", Bool),
-        field("recursiveReadOnly", Str).warned("read-only mounts are always recursive").except(&["Enabled", "IfPossible"]),
+        field("recursiveReadOnly", Str)
+            .warned("read-only mounts are always recursive")
+            .except(&["Enabled", "IfPossible"]),
         field("subPath", Str),
         field("subPathExpr", Str),
     ],

@@ -46,7 +46,9 @@ pub(super) static POD_SPEC: Object = object(
         field("nodeSelector", Map(&Str)).warned_standalone("placement is not evaluated: the pod runs on this node"),
         field("os", Object(&POD_OS)),
         field("overhead", Map(&Quantity)).warned_standalone("overhead is not added to the pod's resources"),
-        field("preemptionPolicy", Str).warned_standalone("pods do not preempt each other").except(&["PreemptLowerPriority"]),
+        field("preemptionPolicy", Str)
+            .warned_standalone("pods do not preempt each other")
+            .except(&["PreemptLowerPriority"]),
         field("priority", Int32).warned_standalone("pods do not preempt each other"),
         field("priorityClassName", Str).warned("there are no priority classes; an agent uses `priority`"),
         field("readinessGates", List(&Object(&POD_READINESS_GATE))),

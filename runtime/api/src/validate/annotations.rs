@@ -82,7 +82,8 @@ pub(super) fn match_fields(annotations: &Annotations, spec: &k8s::PodSpec, path:
     for (path, name, context) in containers(spec, path) {
         let path = path.child("securityContext");
         let seccomp = context.and_then(|context| context.seccomp_profile.as_ref());
-        if let (Some(written), Some(profile)) = (annotations.get(&format!("{SECCOMP_CONTAINER_PREFIX}{name}")), seccomp) {
+        if let (Some(written), Some(profile)) = (annotations.get(&format!("{SECCOMP_CONTAINER_PREFIX}{name}")), seccomp)
+        {
             let (kind, file) = (profile.type_.as_str(), profile.localhost_profile.as_deref());
             same_profile(written, "seccomp", kind, file, &path.child("seccompProfile"), errors);
         }

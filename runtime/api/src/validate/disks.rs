@@ -81,7 +81,11 @@ fn is_qualified_iscsi_name(text: &str) -> bool {
     let authority = date_and_authority.get(8..).unwrap_or_default();
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
     let is_forbidden = |c: char| matches!(c, ',' | ';' | '*' | '&' | '$' | '|' | ' ' | '\t' | '\n' | '\r' | '\u{c}');
-    is_date && !authority.is_empty() && authority.bytes().all(fits) && !target.is_empty() && !target.contains(is_forbidden)
+    is_date
+        && !authority.is_empty()
+        && authority.bytes().all(fits)
+        && !target.is_empty()
+        && !target.contains(is_forbidden)
 }
 
 pub(super) fn glusterfs(volume: &k8s::Volume, path: &Path, errors: &mut Errors) {

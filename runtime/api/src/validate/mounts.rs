@@ -13,7 +13,8 @@ pub(super) fn volume_mounts(container: &k8s::Container, scope: &Scope<'_>, path:
     let devices = container.volume_devices.as_deref().unwrap_or_default();
     let mut mount_paths: BTreeSet<&str> = BTreeSet::new();
     let names: BTreeSet<&str> = devices.iter().map(|device| device.name.as_str()).collect();
-    let known_paths = last_path_per_name(devices.iter().map(|device| (device.name.as_str(), device.device_path.as_str())));
+    let known_paths =
+        last_path_per_name(devices.iter().map(|device| (device.name.as_str(), device.device_path.as_str())));
     for (index, mount) in container.volume_mounts.iter().flatten().enumerate() {
         let at = path.index(index);
         errors.required_text(Some(&mount.name), &at.child("name"), "");

@@ -46,8 +46,7 @@ fn searches(searches: &[String], path: &Path, errors: &mut Errors) {
     }
     if searches.join(" ").len() > MAX_SEARCH_CHARACTERS {
         let max = MAX_SEARCH_CHARACTERS;
-        errors
-            .invalid(path, format!("must not have more than {max} characters (including spaces) in the search list"));
+        errors.invalid(path, format!("must not have more than {max} characters (including spaces) in the search list"));
     }
     for (index, search) in searches.iter().enumerate().filter(|(_, search)| *search != ".") {
         let name = search.strip_suffix('.').unwrap_or(search);

@@ -105,7 +105,9 @@ pub(super) fn host_processes(spec: &k8s::PodSpec, path: &Path, errors: &mut Erro
         + spec.ephemeral_containers.as_ref().map_or(0, Vec::len);
     let mut on_host = if pod_value == Some(true) { containers } else { 0 };
     for (path, context) in contexts(spec, path) {
-        let Some(container_value) = context.windows_options.as_ref().and_then(|options| options.host_process) else { continue };
+        let Some(container_value) = context.windows_options.as_ref().and_then(|options| options.host_process) else {
+            continue;
+        };
         if let Some(pod_value) = pod_value.filter(|pod_value| *pod_value != container_value) {
             let rule = format!("pod hostProcess value must be identical if both are specified, was {pod_value}");
             errors.invalid(&path.child("windowsOptions").child("hostProcess"), rule);

@@ -24,7 +24,10 @@ pub(super) fn validate(written: &k8s::ResourceRequirements, scope: &Scope<'_>, p
             let Some(pod_limit) = written.limits.as_ref().and_then(|limits| limits.get(name)) else { continue };
             if amount::parse_or_zero(limit) > amount::parse_or_zero(pod_limit) {
                 let path = path.child("containers").index(index).key(name).child("limits");
-                errors.invalid(&path, format!("must be less than or equal to pod limits of {}", amount::parse_or_zero(pod_limit)));
+                errors.invalid(
+                    &path,
+                    format!("must be less than or equal to pod limits of {}", amount::parse_or_zero(pod_limit)),
+                );
             }
         }
     }
@@ -35,7 +38,8 @@ fn sums(written: &k8s::ResourceRequirements, spec: &k8s::PodSpec, path: &Path, e
     let containers = containers_only_spec(spec);
     let (requested, mut limited) = (pod_requests(&containers), pod_limits(&containers));
     limited.retain(|name, _| resources::is_huge_page(name));
-    for (sums, pod_amounts, field) in [(requested, &written.requests, "requests"), (limited, &written.limits, "limits")] {
+    for (sums, pod_amounts, field) in [(requested, &written.requests, "requests"), (limited, &written.limits, "limits")]
+    {
         for (name, sum) in &sums {
             let Some(pod_amount) = pod_amounts.as_ref().and_then(|pod_amounts| pod_amounts.get(name)) else { continue };
             if *sum > amount::parse_or_zero(pod_amount) {

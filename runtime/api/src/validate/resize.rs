@@ -6,9 +6,9 @@ use husk_core::qos::qos_class;
 use k8s_openapi::api::core::v1 as k8s;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
+use super::equality::equal;
 use super::errors::{Errors, Path};
 use super::pod::{metadata_and_spec, text};
-use super::equality::equal;
 use super::update::{is_mirror, object_meta, with_identity};
 use crate::core_spec;
 use crate::defaults::default_pod;

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1 as k8s;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use super::equality::equal;
 use super::errors::{Errors, FieldError, Path};
 use super::pod::{metadata_and_spec, text, trimmed_image};
-use super::equality::equal;
 use super::{annotations, metadata, placement, resize};
 use crate::gates::Gates;
 

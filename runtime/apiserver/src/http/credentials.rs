@@ -36,9 +36,8 @@ impl Credentials {
     /// # Errors
     /// Returns an error that names the file if one is missing or malformed.
     pub fn read(dir: &Path) -> io::Result<Self> {
-        let file_error = |file: &str, error: &dyn fmt::Display| {
-            io::Error::other(format!("{}: {error}", dir.join(file).display()))
-        };
+        let file_error =
+            |file: &str, error: &dyn fmt::Display| io::Error::other(format!("{}: {error}", dir.join(file).display()));
         let read = |file: &str| fs::read_to_string(dir.join(file)).map_err(|error| file_error(file, &error));
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(read(Self::CERTIFICATE)?.as_bytes()).collect();
         let chain = chain.ok().filter(|chain| !chain.is_empty());

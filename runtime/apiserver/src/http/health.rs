@@ -129,7 +129,8 @@ mod tests {
         assert_eq!(get(HealthEndpoint::Healthy, None, "verbose=true").await, Some((200, healthz)));
         let without = "[+]ping ok\n[+]syncloop ok\n[+]store excluded: ok\nreadyz check passed\n";
         assert_eq!(get(HealthEndpoint::Ready, None, "verbose&exclude=store").await, Some((200, without.into())));
-        let unknown = get(HealthEndpoint::Ready, None, "verbose&exclude=store&exclude=etcd").await.expect("an answer").1;
+        let unknown =
+            get(HealthEndpoint::Ready, None, "verbose&exclude=store&exclude=etcd").await.expect("an answer").1;
         assert!(
             unknown.contains("warn: some health checks cannot be excluded: no matches for \"etcd\"\n"),
             "{unknown}"

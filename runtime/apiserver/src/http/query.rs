@@ -14,7 +14,12 @@ impl Query {
     pub(crate) fn parse(text: &str) -> Self {
         // Some clients begin with `?&`.
         let pairs = text.split('&').filter(|pair| !pair.is_empty()).take(MAX_PARAMETERS);
-        Self(pairs.map(|pair| pair.split_once('=').unwrap_or((pair, ""))).map(|(k, v)| (url_decode(k), url_decode(v))).collect())
+        Self(
+            pairs
+                .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+                .map(|(k, v)| (url_decode(k), url_decode(v)))
+                .collect(),
+        )
     }
 
     /// Returns the first value of a parameter, or `None` if it is absent or empty.

@@ -71,7 +71,9 @@ impl Location {
 pub(crate) fn route(path: &str) -> Option<Route> {
     let parts: Vec<String> = path.split('/').filter(|part| !part.is_empty()).map(decoded).collect();
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
-    if let Some((endpoint, check)) = parts.split_first().and_then(|(first, rest)| Some((HealthEndpoint::parse(first)?, rest))) {
+    if let Some((endpoint, check)) =
+        parts.split_first().and_then(|(first, rest)| Some((HealthEndpoint::parse(first)?, rest)))
+    {
         let check = (!check.is_empty()).then(|| check.join("/"));
         return Some(Route::Health { endpoint, check });
     }

@@ -203,7 +203,9 @@ fn unauthorized() -> Response<Payload> {
 
 async fn connection(api: Api, mut stream: Box<dyn Stream>, peer: Peer) {
     if let Peer::Remote(_, credentials) = &peer {
-        let Ok(Ok(secured)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, credentials.tls.accept(stream)).await else { return };
+        let Ok(Ok(secured)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, credentials.tls.accept(stream)).await else {
+            return;
+        };
         stream = Box::new(secured);
     }
     let service = service_fn(|mut request: Request<Incoming>| {
@@ -249,7 +251,8 @@ fn reject_foreign_origin(request: &Request<Incoming>) -> Option<ApiError> {
     let name = host.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')).map_or(host, |(name, _)| name);
     let bare = name.trim_start_matches('[').trim_end_matches(']');
     let is_local = bare == "localhost" || bare.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
-    let is_same_origin = header(ORIGIN).is_none_or(|origin| origin.split_once("://").is_some_and(|(_, rest)| rest == host));
+    let is_same_origin =
+        header(ORIGIN).is_none_or(|origin| origin.split_once("://").is_some_and(|(_, rest)| rest == host));
     let message = "requests must be for a loopback address, and not from pages of other origins";
     (!is_local || !is_same_origin).then(|| ApiError::new(403, "Forbidden", message))
 }

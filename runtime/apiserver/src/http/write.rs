@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::http::api::Api;
 use crate::http::body::Body;
 use crate::http::query::Query;
-use crate::http::read::{list_head, object_response, list_response};
+use crate::http::read::{list_head, list_response, object_response};
 use crate::http::request::ObjectRequest;
 use crate::http::respond::{self, Response};
 use crate::http::selection::Selection;

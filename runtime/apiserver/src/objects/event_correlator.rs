@@ -118,7 +118,8 @@ mod tests {
     use super::*;
 
     fn correlate(correlator: &mut Correlator, now: Instant, pod: &str, reason: &str, message: &str) -> Verdict {
-        correlator.correlate(now, EventFields { object: &["kubelet", pod], type_and_reason: ["Warning", reason], message })
+        correlator
+            .correlate(now, EventFields { object: &["kubelet", pod], type_and_reason: ["Warning", reason], message })
     }
 
     #[test]

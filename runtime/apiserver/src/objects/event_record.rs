@@ -98,7 +98,8 @@ impl Objects {
         let (kind, involved) = about.reference(node);
         let text = |field: &str| involved["metadata"][field].as_str().unwrap_or_default();
         let (uid, what) = (text("uid"), [event.kind.as_str(), &*event.reason]);
-        let compared = EventFields { object: &[component(event), kind, uid], type_and_reason: what, message: &event.message };
+        let compared =
+            EventFields { object: &[component(event), kind, uid], type_and_reason: what, message: &event.message };
         let verdict =
             self.correlator.lock().unwrap_or_else(PoisonError::into_inner).correlate(time::Instant::now(), compared);
         let (series, event, count) = match verdict {

@@ -120,8 +120,10 @@ fn no_new_content(resource: &Resource, name: &str, namespace: &str) -> ApiError 
 }
 
 fn generate_name(prefix: &str) -> String {
-    let kept =
-        prefix.char_indices().map(|(at, c)| at + c.len_utf8()).take_while(|end| *end <= MAX_NAME_LENGTH - SUFFIX_LENGTH);
+    let kept = prefix
+        .char_indices()
+        .map(|(at, c)| at + c.len_utf8())
+        .take_while(|end| *end <= MAX_NAME_LENGTH - SUFFIX_LENGTH);
     let kept = kept.last().unwrap_or(0);
     let random = uuid::Uuid::new_v4();
     let letters = random.as_bytes().iter().take(SUFFIX_LENGTH);

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::metadata::{instant, is_removable, now, timestamp};
-use crate::registry::{SYSTEM_NAMESPACES, Registry};
+use crate::registry::{Registry, SYSTEM_NAMESPACES};
 use crate::resource::{Removal, Resource};
 use crate::status::{ApiError, api_error};
 use crate::storage::{Expected, Key, Shared, StorageError, revision_of};
@@ -170,7 +170,8 @@ pub(crate) fn preconditions(
     for (expected, field, what) in [(uid, "uid", "UID"), (resource_version, "resourceVersion", "ResourceVersion")] {
         let actual = current["metadata"][field].as_str().unwrap_or_default();
         if let Some(expected) = expected.as_ref().filter(|expected| *expected != actual) {
-            let why = format!("Precondition failed: {what} in precondition: {expected}, {what} in object meta: {actual}");
+            let why =
+                format!("Precondition failed: {what} in precondition: {expected}, {what} in object meta: {actual}");
             return Err(ApiError::conflict(resource, name, &why));
         }
     }

@@ -63,7 +63,12 @@ fn kind(resource: &Resource, object: &Value) -> Result<(), ApiError> {
 }
 
 /// Sets the object's namespace and name from the request path. Fails if the object specifies different ones.
-pub(crate) fn apply_path_identity(resource: &Resource, object: &mut Value, namespace: &str, name: &str) -> Result<(), ApiError> {
+pub(crate) fn apply_path_identity(
+    resource: &Resource,
+    object: &mut Value,
+    namespace: &str,
+    name: &str,
+) -> Result<(), ApiError> {
     let text = |field: &str| object["metadata"][field].as_str().unwrap_or_default();
     let (object_namespace, object_name) = (text("namespace").to_owned(), text("name"));
     if !name.is_empty() && !object_name.is_empty() && object_name != name {

@@ -17,7 +17,12 @@ pub(crate) static BUDGETS: Resource = Resource {
     namespaced: true,
     categories: &[],
     verbs: ALL_VERBS,
-    subresources: &[Subresource { name: "status", door: Endpoint::Status, kind: None, verbs: &["get", "patch", "update"] }],
+    subresources: &[Subresource {
+        name: "status",
+        door: Endpoint::Status,
+        kind: None,
+        verbs: &["get", "patch", "update"],
+    }],
     strategy: Strategy {
         prepare_create: |budget| {
             budget["metadata"]["generation"] = 1.into();

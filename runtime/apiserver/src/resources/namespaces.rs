@@ -20,7 +20,12 @@ pub static NAMESPACES: Resource = Resource {
     namespaced: false,
     categories: &[],
     verbs: &["create", "delete", "get", "list", "patch", "update", "watch"],
-    subresources: &[Subresource { name: "status", door: Endpoint::Status, kind: None, verbs: &["get", "patch", "update"] }],
+    subresources: &[Subresource {
+        name: "status",
+        door: Endpoint::Status,
+        kind: None,
+        verbs: &["get", "patch", "update"],
+    }],
     strategy: Strategy {
         read: typed::read::<Namespace>,
         default: |namespace| {

@@ -22,7 +22,12 @@ pub static NODES: Resource = Resource {
     namespaced: false,
     categories: &[],
     verbs: ALL_VERBS,
-    subresources: &[Subresource { name: "status", door: Endpoint::Status, kind: None, verbs: &["get", "patch", "update"] }],
+    subresources: &[Subresource {
+        name: "status",
+        door: Endpoint::Status,
+        kind: None,
+        verbs: &["get", "patch", "update"],
+    }],
     strategy: Strategy { prepare_update: typed::keep_status, ..typed::plain::<Node>() },
     lists: &[
         ("spec.podCIDRs", ListMerge::Set),

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::resource::{NodeInfo, Endpoint, DecodedObject, Removal, Strategy};
+use crate::resource::{DecodedObject, Endpoint, NodeInfo, Removal, Strategy};
 
 /// Returns the strategy for a kind without special behaviour.
 pub(super) const fn plain<T: DeserializeOwned + Serialize + ObjectRules>() -> Strategy {

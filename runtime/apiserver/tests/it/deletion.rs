@@ -345,7 +345,8 @@ async fn noisy_pod_does_not_displace_other_events() {
     }
     let list = client.get("/api/v1/namespaces/default/events").await.ok();
     let events = list["items"].as_array().expect("a list");
-    let for_pod = |name: &str| events.iter().filter(|event| event["involvedObject"]["name"] == name).collect::<Vec<_>>();
+    let for_pod =
+        |name: &str| events.iter().filter(|event| event["involvedObject"]["name"] == name).collect::<Vec<_>>();
     assert_eq!((for_pod("quiet").len(), for_pod("noisy").len()), (1, 10));
     let combined: Vec<_> = for_pod("noisy").into_iter().filter(|event| event["count"] != 1).collect();
     // Of the 25 events that pass the rate limit, nine are stored separately and the rest are combined.

@@ -1,17 +1,9 @@
 //! Tests with the real `kubectl` that need no running container.
 
-use std::path::{Path, PathBuf};
-use std::process::{Output, Stdio};
-
-use serde_json::Value;
-use tempfile::TempDir;
-use tokio::io::AsyncWriteExt;
-use tokio::process::{Child, Command};
-use husk_kubectl::{Kubectl, CommandOutput};
+use husk_kubectl::Kubectl;
 use husk_prerequisites::kubectl;
 
 use crate::server::{NODE, Server};
-use crate::until::within;
 
 const MAP: &str =
     "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: settings\n  labels:\n    app: web\ndata:\n  a: '1'\n";

@@ -1,13 +1,11 @@
 //! Tests with the real `kubectl` and running pods.
 
-use std::process::Stdio;
-
 use husk_apiserver::{EventTimes, RESOURCES};
 use husk_core::event::{Event, EventKind};
+use husk_kubectl::Kubectl;
+use husk_prerequisites::kubectl;
 use jiff::Timestamp;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, BufReader, Lines};
-use husk_kubectl::{Kubectl, CommandOutput};
-use husk_prerequisites::kubectl;
 
 use crate::server::{NODE, Server, pod, shell_pod};
 use crate::until::within;

@@ -190,7 +190,8 @@ async fn legacy_and_aggregated_discovery_agree() {
         .flat_map(|resource| {
             let plural = resource["resource"].as_str().expect("a name").to_owned();
             let subresources = list(&resource["subresources"]);
-            let subresources = subresources.iter().map(|s| format!("{plural}/{}", s["subresource"].as_str().expect("a name")));
+            let subresources =
+                subresources.iter().map(|s| format!("{plural}/{}", s["subresource"].as_str().expect("a name")));
             std::iter::once(plural.clone()).chain(subresources).collect::<Vec<_>>()
         })
         .collect();

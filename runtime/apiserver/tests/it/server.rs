@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use husk_apiserver::{Api, NodeInfo, Listener, Memory, NodeReport, Objects, controllers, serve_connections};
+use husk_apiserver::{Api, Listener, Memory, NodeInfo, NodeReport, Objects, controllers, serve_connections};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;

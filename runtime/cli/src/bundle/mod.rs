@@ -1,12 +1,12 @@
 //! `husk bundle`: packs pods and their images into one signed file, for offline nodes.
 
 mod build;
-mod node;
 mod import;
 mod inspect;
 mod keys;
 #[cfg(feature = "mcu")]
 pub(crate) mod mcu;
+mod node;
 mod text;
 mod verify;
 

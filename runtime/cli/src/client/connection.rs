@@ -93,7 +93,8 @@ impl Agent {
 
     /// Sends a request and returns the response with a streaming body. An error status becomes a `Failure`.
     pub(crate) async fn open(&self, api_request: ApiRequest<'_>) -> Result<Response<Incoming>, Failure> {
-        let mut request = Request::builder().method(api_request.method).uri(format!("{}{}", api_request.path, api_request.query));
+        let mut request =
+            Request::builder().method(api_request.method).uri(format!("{}{}", api_request.path, api_request.query));
         request = request.header(ACCEPT, api_request.accept);
         let body = match api_request.body {
             Some((kind, bytes)) => {

@@ -3,13 +3,13 @@
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::resource_args::{ResourceArgs, ScopedTarget};
 use super::connection::{Agent, ApiRequest, Connection};
 use super::duration::{DurationArg, with_timeout};
 use super::failure::{Failure, for_each_reporting};
 use super::files::named;
 use super::follow::until_gone;
 use super::output::{OutputFormat, line, text};
+use super::resource_args::{ResourceArgs, ScopedTarget};
 use super::target::Target;
 use crate::out::err;
 

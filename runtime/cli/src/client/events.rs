@@ -5,12 +5,12 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::connection::{Agent, ApiRequest, Connection};
-use super::failure::Failure;
 use super::event_time::{interval, sort_key};
+use super::failure::Failure;
 use super::output::{OutputFormat, Printer, text};
 use super::query::{Query, encoded};
 use super::resources::{Resources, items};
-use super::stream::{WatchEventType, Watch};
+use super::stream::{Watch, WatchEventType};
 use super::table::{Columns, cell};
 use super::target::{Namespace, targets};
 use crate::out::err;
@@ -57,7 +57,8 @@ impl Events {
         let selector = self.selector(&resources)?;
         let query = || Query::default().maybe("fieldSelector", selector.as_ref());
         let list = agent.json(ApiRequest::get(&path).query(query())).await?;
-        let mut events: Vec<Value> = items(&list["items"]).iter().filter(|event| self.matches_types(event)).cloned().collect();
+        let mut events: Vec<Value> =
+            items(&list["items"]).iter().filter(|event| self.matches_types(event)).cloned().collect();
         events.sort_by_key(sort_key);
         let version = list["metadata"]["resourceVersion"].clone();
         let OutputFormat::Table { .. } = self.output else {

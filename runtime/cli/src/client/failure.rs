@@ -200,16 +200,14 @@ mod tests {
             }))
         };
         assert_eq!(status("NotFound", json!([])).line(), "Error from server (NotFound): all of it");
-        assert_eq!(
-            Status::from_http(502, " ").line(),
-            "Error from server: the server responded with HTTP status 502"
-        );
+        assert_eq!(Status::from_http(502, " ").line(), "Error from server: the server responded with HTTP status 502");
         let one = json!([{"field": "spec.a", "message": "Required value"}]);
         assert_eq!(status("Invalid", one).line(), "The Pod \"web\" is invalid: spec.a: Required value");
         let two =
             json!([{"field": "a", "message": "x"}, {"field": "b", "message": "y"}, {"field": "a", "message": "x"}]);
         assert_eq!(status("Invalid", two).line(), "The Pod \"web\" is invalid: \n* a: x\n* b: y");
-        let context = Failure::Server(Box::new(status("BadRequest", json!([])))).with_context("error when creating \"p\"".into());
+        let context =
+            Failure::Server(Box::new(status("BadRequest", json!([])))).with_context("error when creating \"p\"".into());
         let Failure::Server(context) = context else { panic!("expected a server failure") };
         assert_eq!(context.line(), "Error from server (BadRequest): error when creating \"p\": all of it");
     }

@@ -83,7 +83,9 @@ impl Files {
                         objects.push(ManifestObject { file: file.clone(), written });
                     }
                 }
-                Ok(written) => objects.extend(written.into_iter().map(|written| ManifestObject { file: file.clone(), written })),
+                Ok(written) => {
+                    objects.extend(written.into_iter().map(|written| ManifestObject { file: file.clone(), written }))
+                }
                 Err(found) => errors.extend(found),
             }
         }
@@ -94,7 +96,8 @@ impl Files {
         if objects.is_empty() {
             return Err(Failure::other("no objects passed: the files given with -f contain none"));
         }
-        let server_warnings = warnings.into_iter().map(|warning| format!("{}: {}", warning.path, warning.message)).collect();
+        let server_warnings =
+            warnings.into_iter().map(|warning| format!("{}: {}", warning.path, warning.message)).collect();
         Ok((objects, server_warnings))
     }
 
@@ -149,7 +152,8 @@ impl ManifestObject {
     pub(crate) fn placed(self, resources: &Resources, namespace: &Namespace) -> Result<ResolvedObject, Failure> {
         let json = &self.written.json;
         let (version, kind, name) = (text(&json["apiVersion"]), text(&json["kind"]), name_of(json));
-        let object_namespace = json["metadata"]["namespace"].as_str().filter(|object_namespace| !object_namespace.is_empty());
+        let object_namespace =
+            json["metadata"]["namespace"].as_str().filter(|object_namespace| !object_namespace.is_empty());
         let Some(resource) = resources.by_kind(version, kind) else {
             return Err(Failure::Other(format!(
                 "resource mapping not found for name: {name:?} namespace: {:?} from {:?}: no matches for kind {kind:?} in version {version:?}\n{}",

@@ -9,7 +9,7 @@ use super::failure::Failure;
 use super::output::text;
 use super::query::Query;
 use super::resources::items;
-use super::stream::{WatchEventType, Watch};
+use super::stream::{Watch, WatchEventType};
 use super::target::Target;
 
 /// Delay before a watch that has ended is restarted.
@@ -62,6 +62,7 @@ pub(crate) async fn until_gone(
     namespace: Option<&str>,
     uid: &Value,
 ) -> Result<(), Failure> {
-    let check = |object: Option<&Value>| Ok(object.is_none_or(|object| object["metadata"]["uid"] != *uid).then_some(()));
+    let check =
+        |object: Option<&Value>| Ok(object.is_none_or(|object| object["metadata"]["uid"] != *uid).then_some(()));
     until(agent, target, namespace, check).await
 }

@@ -3,7 +3,6 @@
 //! Each subcommand has its own file. [`connection`] is the HTTP client, and [`output`] and [`table`] format the output.
 
 mod apply;
-mod resource_args;
 mod connection;
 mod containers;
 mod create;
@@ -11,13 +10,13 @@ mod debug;
 mod delete;
 mod describe;
 mod duration;
+mod event_time;
 mod events;
 mod exec;
 mod failure;
 mod files;
 mod follow;
 mod get;
-mod event_time;
 mod help;
 mod images;
 mod jsonpath;
@@ -25,6 +24,7 @@ mod logs;
 mod output;
 mod process;
 mod query;
+mod resource_args;
 mod resources;
 mod stream;
 mod table;

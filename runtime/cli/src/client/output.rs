@@ -107,7 +107,9 @@ impl Printer {
             return objects.iter().try_for_each(|(object, resource)| self.object(object, resource));
         }
         let items: Vec<Value> = objects.iter().map(|(object, _)| self.shown(object)).collect();
-        self.write_document(&json!({"apiVersion": "v1", "kind": "List", "metadata": {"resourceVersion": ""}, "items": items}))
+        self.write_document(
+            &json!({"apiVersion": "v1", "kind": "List", "metadata": {"resourceVersion": ""}, "items": items}),
+        )
     }
 
     /// Writes an object.
@@ -125,7 +127,9 @@ impl Printer {
     /// Writes a watch event. Formats other than JSON and YAML show only the object.
     pub(crate) fn event(&mut self, event_type: &str, object: &Value, resource: &Resource) -> Result<(), Failure> {
         match self.format {
-            OutputFormat::Json | OutputFormat::Yaml => self.write_document(&json!({"type": event_type, "object": self.shown(object)})),
+            OutputFormat::Json | OutputFormat::Yaml => {
+                self.write_document(&json!({"type": event_type, "object": self.shown(object)}))
+            }
             _ => self.object(object, resource),
         }
     }

@@ -4,11 +4,11 @@ use clap::{Args, Subcommand};
 use husk_core::quantity::Quantity;
 use serde_json::Value;
 
-use super::resource_args::no_resources_in;
 use super::connection::{ApiRequest, Connection};
 use super::failure::Failure;
 use super::output::{name_of, text};
 use super::query::{Query, encoded};
+use super::resource_args::no_resources_in;
 use super::resources::items;
 use super::table::{Columns, cell};
 use super::target::Namespace;
@@ -130,7 +130,8 @@ impl Top {
                     rows.push(header.map(str::to_owned).to_vec());
                 }
                 for metrics in nodes {
-                    let node = agent.json(ApiRequest::get(format!("/api/v1/nodes/{}", encoded(name_of(metrics))))).await?;
+                    let node =
+                        agent.json(ApiRequest::get(format!("/api/v1/nodes/{}", encoded(name_of(metrics))))).await?;
                     let [cpu, memory] = usage([&metrics["usage"]]);
                     let share =
                         |resource: &str| share(&metrics["usage"][resource], &node["status"]["allocatable"][resource]);

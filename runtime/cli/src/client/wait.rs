@@ -5,7 +5,6 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::Value;
 
-use super::resource_args::{ResourceArgs, ScopedTarget};
 use super::connection::{Agent, Connection};
 use super::duration::{DurationArg, with_timeout};
 use super::failure::{Failure, for_each_reporting};
@@ -13,6 +12,7 @@ use super::files::named;
 use super::follow::{until, until_gone};
 use super::jsonpath::{self, JsonPath};
 use super::output::{line, text};
+use super::resource_args::{ResourceArgs, ScopedTarget};
 use super::resources::items;
 use super::target::Target;
 
@@ -118,7 +118,9 @@ impl Wait {
                 Failure::Other(format!("timed out waiting for the condition on {}/{name}", target.resource.qualified()))
             };
             let left = deadline.saturating_duration_since(tokio::time::Instant::now());
-            match with_timeout(Some(left), self.wait_for_object(&agent, target, namespace.as_deref()), timed_out).await? {
+            match with_timeout(Some(left), self.wait_for_object(&agent, target, namespace.as_deref()), timed_out)
+                .await?
+            {
                 Met::Now => line(format_args!("{} condition met", named(&target.resource, name))),
                 Met::Before => Ok(()),
             }

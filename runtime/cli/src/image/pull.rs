@@ -60,7 +60,13 @@ impl Pull {
         Ok(code)
     }
 
-    fn pull_one(&self, store: &ImageStore, name: &Reference, registries: &Registries, keys: &Keyring) -> Result<Imported> {
+    fn pull_one(
+        &self,
+        store: &ImageStore,
+        name: &Reference,
+        registries: &Registries,
+        keys: &Keyring,
+    ) -> Result<Imported> {
         let pull = husk_images::Pull::new(store, name, registries, keys)?;
         let mut progress_line = ProgressLine::new(name);
         let mut progress = |progress| progress_line.progress(progress);

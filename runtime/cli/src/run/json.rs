@@ -10,7 +10,7 @@ use husk_node::ContainerView;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::reporter::{Reporter, Update, PodRef, lost_lines_message};
+use super::reporter::{PodRef, Reporter, Update, lost_lines_message};
 
 /// Writes JSON lines.
 pub(crate) struct Json {
@@ -73,7 +73,9 @@ impl Reporter for Json {
                 });
                 ("log", rest)
             }
-            Update::Lost(container, lines) => ("note", json!({ "container": &**container, "text": lost_lines_message(*lines) })),
+            Update::Lost(container, lines) => {
+                ("note", json!({ "container": &**container, "text": lost_lines_message(*lines) }))
+            }
             Update::Gone => ("gone", json!({})),
         };
         self.write(after, kind, Some(pod), rest)

@@ -6,7 +6,7 @@ use std::time::Duration;
 use husk_core::event::EventKind;
 use husk_core::status::{ConditionStatus, Phase};
 
-use super::reporter::{Terminations, Reporter, Update, PodRef, lost_lines_message};
+use super::reporter::{PodRef, Reporter, Terminations, Update, lost_lines_message};
 use crate::out::printable;
 use crate::style;
 
@@ -73,7 +73,9 @@ impl Lines {
                     &format!("{} {}", style::faint("|"), printable(&line.text)),
                 )]
             }
-            Update::Lost(container, lines) => vec![self.line(after, pod_ref, Some(container), &style::yellow(&lost_lines_message(*lines)))],
+            Update::Lost(container, lines) => {
+                vec![self.line(after, pod_ref, Some(container), &style::yellow(&lost_lines_message(*lines)))]
+            }
             Update::Gone => vec![self.line(after, pod_ref, None, "gone")],
         }
     }

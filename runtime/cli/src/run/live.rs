@@ -18,7 +18,7 @@ use ratatui::text::{Line, Span};
 use ratatui::widgets::Widget;
 use ratatui::{Terminal, TerminalOptions, Viewport};
 
-use super::reporter::{Terminations, Reporter, Update, PodRef, containers, lost_lines_message};
+use super::reporter::{PodRef, Reporter, Terminations, Update, containers, lost_lines_message};
 use crate::manifest::ManifestPod;
 use crate::out::{self, out};
 

@@ -1,12 +1,12 @@
 //! `husk run`: runs pods in the foreground until they have all finished.
 
 mod data;
-mod reporter;
 mod interrupts;
 mod json;
 mod lines;
 mod live;
 mod printer;
+mod reporter;
 mod session;
 
 use std::io::IsTerminal;
@@ -23,13 +23,13 @@ use husk_core::backoff::BackoffConfig;
 use husk_core::duration::HumanDuration;
 use husk_engine::EngineError;
 use husk_images::{ImageTable, ImagesConfig};
-use husk_node::{KubeletConfig, KubeletError, Peripherals, MemoryReferences, NodeLimits, PreflightError};
+use husk_node::{KubeletConfig, KubeletError, MemoryReferences, NodeLimits, Peripherals, PreflightError};
 
 use self::data::DataDir;
-use self::reporter::Reporter;
 use self::interrupts::Interrupts;
 use self::live::Live;
 use self::printer::Printer;
+use self::reporter::Reporter;
 use self::session::{Outcome, Session};
 use crate::manifest::{self, ManifestPod, Manifests};
 use crate::out::err;

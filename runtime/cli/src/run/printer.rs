@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 
-use super::reporter::{Reporter, Update, PodRef};
+use super::reporter::{PodRef, Reporter, Update};
 
 /// Capacity of the channel to the output thread.
 const QUEUE: usize = 256;

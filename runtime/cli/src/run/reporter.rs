@@ -79,7 +79,8 @@ pub(crate) struct Terminations {
 impl Terminations {
     /// Returns the terminations in `status` that have not been returned before, with their container names.
     pub(crate) fn new_in<'a>(&mut self, pod: usize, status: &'a PodStatus) -> Vec<(&'a str, &'a Terminated)> {
-        let ended = containers(status).filter_map(|container| Some((container.name.as_str(), last_termination(container)?)));
+        let ended =
+            containers(status).filter_map(|container| Some((container.name.as_str(), last_termination(container)?)));
         ended
             .filter(|(name, end)| {
                 let Some(at) = end.finished_at else { return false };

@@ -15,9 +15,9 @@ use husk_node::{NodeUpdate, PodHandle};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Notify, broadcast};
 
-use super::reporter::{Update, PodRef};
 use super::interrupts::Interrupts;
 use super::printer::{Delivery, Printer};
+use super::reporter::{PodRef, Update};
 use crate::manifest::ManifestPod;
 use crate::out::err;
 
@@ -232,7 +232,10 @@ impl Session {
             NodeUpdate::Event { at, event } => (at, event.pod.clone(), Update::Event(event)),
             NodeUpdate::Status { at, pod, status, views, .. } => (at, pod, Update::Status(status, views)),
             NodeUpdate::Gone { at, pod } => (at, pod, Update::Gone),
-            NodeUpdate::Moved { .. } | NodeUpdate::Forgotten { .. } | NodeUpdate::Node { .. } | NodeUpdate::ShutDown { .. } => return,
+            NodeUpdate::Moved { .. }
+            | NodeUpdate::Forgotten { .. }
+            | NodeUpdate::Node { .. }
+            | NodeUpdate::ShutDown { .. } => return,
         };
         // Show a container's output before the status change that followed it.
         self.show_lines(Some(at.since_epoch()));

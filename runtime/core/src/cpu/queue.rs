@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::order::{SchedEntity, Order};
+use super::order::{Order, SchedEntity};
 use super::quota::Quota;
 use super::{CpuShare, QuotaStats};
 use crate::time::{Duration, Instant};

@@ -83,8 +83,8 @@ impl EvictionManager {
         let sampled = self.config.thresholds.iter().filter(|known| observations.contains_key(&known.signal));
         for threshold in sampled {
             let key = (threshold.signal, Kind::from_threshold(threshold));
-            let Some(least) =
-                observations[&threshold.signal].and_then(|left| threshold.is_met(left, self.met_since.contains_key(&key)))
+            let Some(least) = observations[&threshold.signal]
+                .and_then(|left| threshold.is_met(left, self.met_since.contains_key(&key)))
             else {
                 self.met_since.remove(&key);
                 continue;
@@ -322,7 +322,10 @@ mod tests {
         let messages = |verdicts: Vec<Verdict>| verdicts.iter().map(ToString::to_string).collect::<Vec<String>>();
         assert_eq!(manager.judge(at(0), &observations(150, 5)), []);
         assert_eq!(messages(manager.judge(at(1), &observations(99, 5))), ["nodefs.available is 99, threshold is 100"]);
-        assert_eq!(messages(manager.judge(at(2), &observations(149, 5))), ["imagefs.available is 149, threshold is 150"]);
+        assert_eq!(
+            messages(manager.judge(at(2), &observations(149, 5))),
+            ["imagefs.available is 149, threshold is 150"]
+        );
         assert_eq!(messages(manager.judge(at(3), &observations(150, 4))), ["nodefs.inodesFree is 4, threshold is 5"]);
         assert_eq!(manager.judge(at(4), &left(0)), [], "no disk signal was sampled");
         assert_eq!(manager.shortages().collect::<Vec<_>>(), [Pressure::Disk, Pressure::Inodes]);

@@ -72,7 +72,8 @@ mod tests {
         };
         assert_eq!(limits(&["0"]), None);
         let two = limits(&["1Mi", "2Mi"]).expect("limits");
-        let exceeded = |pod: u64, used: [u64; 2]| two.exceeded(pod << 10, [("c0", used[0] << 10), ("c1", used[1] << 10)]);
+        let exceeded =
+            |pod: u64, used: [u64; 2]| two.exceeded(pod << 10, [("c0", used[0] << 10), ("c1", used[1] << 10)]);
         assert_eq!(exceeded(3072, [1024, 2048]), None);
         let message = "Pod ephemeral local storage usage exceeds the total limit of containers 3Mi. ";
         assert_eq!(exceeded(3073, [1024, 2048]).as_deref(), Some(message));

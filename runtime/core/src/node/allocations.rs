@@ -11,7 +11,7 @@ use super::Node;
 use crate::admission::{self, Insufficient};
 use crate::eviction::Pressure;
 use crate::io::PodUid;
-use crate::placement::{self, Placement, NodeInfo};
+use crate::placement::{self, NodeInfo, Placement};
 use crate::pod::Pod;
 use crate::qos::QosClass;
 use crate::quantity::{Notation, Quantity};
@@ -237,8 +237,12 @@ impl Node {
         let Some(pod) = self.pods.get(uid) else { return };
         let (is_static, critical) = (pod.meta.is_static, pod.spec.has_critical_priority());
         match obstacle {
-            UnschedulableReason::Rejected(reason, message) => self.with_pod(now, uid, |pod, out| pod.reject(reason, message, out)),
-            UnschedulableReason::Gated => self.mark_pending(now, uid, reasons::SCHEDULING_GATED, reasons::SCHEDULING_GATED_MESSAGE.into()),
+            UnschedulableReason::Rejected(reason, message) => {
+                self.with_pod(now, uid, |pod, out| pod.reject(reason, message, out))
+            }
+            UnschedulableReason::Gated => {
+                self.mark_pending(now, uid, reasons::SCHEDULING_GATED, reasons::SCHEDULING_GATED_MESSAGE.into())
+            }
             UnschedulableReason::Unsuitable(reason) => {
                 self.mark_pending(now, uid, reasons::UNSCHEDULABLE, admission::unschedulable(vec![reason]));
             }
@@ -265,7 +269,12 @@ impl Node {
 
     /// Returns why a pod cannot be admitted if `used` is allocated. The last argument lists pods that would be admitted
     /// with it.
-    pub(super) fn unschedulable_reason(&self, pod: &Pod, used: &ResourceList, planned: &[PodUid]) -> Option<UnschedulableReason> {
+    pub(super) fn unschedulable_reason(
+        &self,
+        pod: &Pod,
+        used: &ResourceList,
+        planned: &[PodUid],
+    ) -> Option<UnschedulableReason> {
         if pod.meta.is_static && self.shutdown.is_some() {
             let (reason, message) = (reasons::NODE_SHUTDOWN, reasons::NODE_SHUTDOWN_MESSAGE);
             return Some(UnschedulableReason::Rejected(reason.into(), message.into()));
@@ -301,13 +310,18 @@ impl Node {
             return Some(UnschedulableReason::Gated);
         }
         if self.shutdown.is_some() {
-            return Some(UnschedulableReason::Unsuitable("node(s) had untolerated taint {node.kubernetes.io/not-ready: }".into()));
+            return Some(UnschedulableReason::Unsuitable(
+                "node(s) had untolerated taint {node.kubernetes.io/not-ready: }".into(),
+            ));
         }
         if let Some(reason) = placement::node_obstacle(placement, self.site()) {
             return Some(UnschedulableReason::Unsuitable(reason));
         }
         if let Some(pressure) = self.blocking_pressure(pod) {
-            return Some(UnschedulableReason::Unsuitable(format!("node(s) had untolerated taint {{{}: }}", pressure.taint())));
+            return Some(UnschedulableReason::Unsuitable(format!(
+                "node(s) had untolerated taint {{{}: }}",
+                pressure.taint()
+            )));
         }
         let has_peer_constraints =
             !placement.affinity.is_empty() || !placement.anti_affinity.is_empty() || !placement.spread.is_empty();
@@ -316,7 +330,8 @@ impl Node {
             placement::peer_obstacle(pod.as_peer(), self.site(), all.map(Pod::as_peer))
         } else {
             // Only pods with anti-affinity can block this pod.
-            let blockers = self.allocations.with_anti_affinity.iter().chain(planned).filter_map(|uid| self.pods.get(uid));
+            let blockers =
+                self.allocations.with_anti_affinity.iter().chain(planned).filter_map(|uid| self.pods.get(uid));
             placement::peer_obstacle(pod.as_peer(), self.site(), blockers.map(Pod::as_peer))
         };
         reason.map(|reason| UnschedulableReason::Unsuitable(reason.into()))
@@ -324,7 +339,12 @@ impl Node {
 
     fn site(&self) -> NodeInfo<'_> {
         let state = &self.state;
-        NodeInfo { name: &self.config.node_name, labels: &state.labels, taints: &state.taints, cordoned: state.cordoned }
+        NodeInfo {
+            name: &self.config.node_name,
+            labels: &state.labels,
+            taints: &state.taints,
+            cordoned: state.cordoned,
+        }
     }
 
     /// Returns the pressure that blocks this pod. Memory pressure blocks only `BestEffort` pods; any other pressure

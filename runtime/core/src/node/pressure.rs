@@ -26,7 +26,10 @@ impl Node {
         };
         self.pressures.insert(pressure);
         let Some(grace) = shortage.grace_seconds else { return };
-        if self.is_reclaim_in_progress(now, pressure, grace) || shortage.as_of < self.freed_at || self.any_pod_recovering(now) {
+        if self.is_reclaim_in_progress(now, pressure, grace)
+            || shortage.as_of < self.freed_at
+            || self.any_pod_recovering(now)
+        {
             return;
         }
         let Some(uid) = self.select_victim(pressure, shortage) else { return };

@@ -52,8 +52,9 @@ impl Node {
                     _ => amount.value(),
                 };
                 let (requested, capacity) = (amount(requested), amount(&capacity));
-                let message =
-                    format!("Node didn't have enough capacity: {resource}, requested: {requested}, capacity: {capacity}");
+                let message = format!(
+                    "Node didn't have enough capacity: {resource}, requested: {requested}, capacity: {capacity}"
+                );
                 return Some((Pending::Infeasible, message));
             }
         }

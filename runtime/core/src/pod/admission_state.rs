@@ -7,12 +7,12 @@ use alloc::vec;
 use serde::{Deserialize, Serialize};
 
 use super::termination::{Cause, NodeVerdict};
-use super::{SyncContext, Pod};
+use super::{Pod, SyncContext};
 use crate::event::EventKind;
 use crate::io::Action;
 use crate::placement::Peer;
 use crate::reasons;
-use crate::status::{Condition, ConditionStatus, Phase, PodStatus, CowStr};
+use crate::status::{Condition, ConditionStatus, CowStr, Phase, PodStatus};
 
 /// The admission state of a pod.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,7 +59,10 @@ impl Pod {
             self.recorder.record(&self.uid, out, String::new(), EventKind::Warning, reason.clone(), message.clone());
         out.emit(Action::Record { event });
         let message = alloc::format!("Pod was rejected: {message}");
-        self.start_termination(Cause::Node(NodeVerdict { reason, message, disruption: None, grace_seconds: Some(0) }), out);
+        self.start_termination(
+            Cause::Node(NodeVerdict { reason, message, disruption: None, grace_seconds: Some(0) }),
+            out,
+        );
     }
 
     pub(crate) fn is_waiting(&self) -> bool {
@@ -84,7 +87,9 @@ impl Pod {
     pub(super) fn unadmitted_status(&self) -> PodStatus {
         let (status, reason, message) = match &self.seat {
             AdmissionState::Waiting { reason, message } => (ConditionStatus::False, reason.clone(), message.clone()),
-            AdmissionState::Taken | AdmissionState::Refused => (ConditionStatus::True, Cow::Borrowed(""), String::new()),
+            AdmissionState::Taken | AdmissionState::Refused => {
+                (ConditionStatus::True, Cow::Borrowed(""), String::new())
+            }
         };
         let observed_generation = self.meta.generation;
         let scheduled = Condition {

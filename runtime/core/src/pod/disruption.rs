@@ -2,9 +2,9 @@
 
 use alloc::string::String;
 
-use super::termination::{Cause, NodeVerdict};
 use super::slot::StopStep;
-use super::{SyncContext, Pod, SandboxState};
+use super::termination::{Cause, NodeVerdict};
+use super::{Pod, SandboxState, SyncContext};
 use crate::disruption::Disruption;
 use crate::event::EventKind;
 use crate::eviction::Pressure;

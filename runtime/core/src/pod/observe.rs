@@ -3,9 +3,9 @@
 use alloc::format;
 use alloc::string::String;
 
-use super::termination::Cause;
 use super::slot::{Hold, HookRun, Live, SlotState, Stop};
-use super::{SyncContext, Pod, SandboxState};
+use super::termination::Cause;
+use super::{Pod, SandboxState, SyncContext};
 use crate::event::EventKind;
 use crate::io::{Action, Hook, Input, InstanceRef, Outcome, Trap};
 use crate::reasons;

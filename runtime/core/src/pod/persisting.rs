@@ -8,9 +8,9 @@ use postcard::ser_flavors::Flavor;
 use serde::ser::SerializeTuple;
 use serde::{Serialize, Serializer};
 
+use super::admission_state::AdmissionState;
 use super::generation::Generation;
 use super::resize::Resize;
-use super::admission_state::AdmissionState;
 use super::slot::{Slot, SlotState};
 use super::{Pod, SandboxState};
 use crate::backoff::Backoff;

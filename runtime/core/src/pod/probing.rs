@@ -6,7 +6,7 @@ use core::hash::Hasher as _;
 use fnv::FnvHasher;
 use serde::{Deserialize, Serialize};
 
-use super::{SyncContext, Pod};
+use super::{Pod, SyncContext};
 use crate::event::EventKind;
 use crate::io::{Action, InstanceRef, ProbeOutcome};
 use crate::prober::{Finished, InstanceState as Seen, InstanceView, Next, Prober, View};

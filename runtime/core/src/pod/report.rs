@@ -3,15 +3,15 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::termination::Cause;
 use super::slot::{HookRun, Slot, SlotState};
-use super::{SyncContext, Pod};
+use super::termination::Cause;
+use super::{Pod, SyncContext};
 use crate::api_status::{self, StartFailure, StatusInput};
 use crate::conditions;
 use crate::io::Action;
 use crate::reasons;
 use crate::spec::PodSpec;
-use crate::status::{Condition, ContainerStatus, Phase, PodStatus, CowStr};
+use crate::status::{Condition, ContainerStatus, CowStr, Phase, PodStatus};
 use crate::statuses::Statuses;
 use crate::{status_manager, termination_message};
 

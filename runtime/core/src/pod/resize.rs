@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::slot::{Slot, SlotState};
-use super::{SyncContext, Pod};
+use super::{Pod, SyncContext};
 use crate::actions::{Actuated, ResizeUpdates};
 use crate::event::EventKind;
 use crate::io::{Action, InstanceRef};
@@ -20,7 +20,7 @@ use crate::reasons;
 use crate::resources;
 use crate::runtime::{InstanceState, StopReason};
 use crate::spec::{ContainerSpec, PodSpec, ResourceList, Resources};
-use crate::status::{Condition, ConditionStatus, ContainerStatus, PodStatus, CowStr};
+use crate::status::{Condition, ConditionStatus, ContainerStatus, CowStr, PodStatus};
 use crate::time::{Duration, Instant};
 
 /// Delay between attempts to apply resources to an instance.
@@ -210,7 +210,13 @@ impl Pod {
         self.resize.actuated.insert(String::from(&*at.container), update.resources);
     }
 
-    pub(super) fn resources_failed(&mut self, at: &InstanceRef, revision: u32, message: String, out: &mut SyncContext<'_>) {
+    pub(super) fn resources_failed(
+        &mut self,
+        at: &InstanceRef,
+        revision: u32,
+        message: String,
+        out: &mut SyncContext<'_>,
+    ) {
         if self.take_pending_update(at, revision).is_none() {
             return;
         }
@@ -232,7 +238,8 @@ impl Pod {
     pub(super) fn next_resize(&self, now: Instant) -> Option<Instant> {
         let (_, retry_at) = self.resize.error.as_ref()?;
         // An instance that is being stopped is not resized.
-        let needs_update = |slot: &Slot| slot.live().is_some_and(|live| live.stop.is_none()) && self.is_unactuated(&slot.name);
+        let needs_update =
+            |slot: &Slot| slot.live().is_some_and(|live| live.stop.is_none()) && self.is_unactuated(&slot.name);
         retry_at.filter(|at| *at > now && self.ending.is_none() && self.slots.iter().any(needs_update))
     }
 

@@ -2,10 +2,10 @@
 
 use alloc::string::String;
 
-use super::termination::Cause;
 use super::probing::has_started;
 use super::slot::{Hold, Slot, SlotState};
-use super::{SyncContext, Pod, SandboxState};
+use super::termination::Cause;
+use super::{Pod, SandboxState, SyncContext};
 use crate::actions;
 use crate::event::EventKind;
 use crate::io::Action;

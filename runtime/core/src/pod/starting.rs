@@ -4,7 +4,7 @@ use alloc::format;
 use alloc::string::String;
 
 use super::slot::{Hold, Pulling, SlotState};
-use super::{SyncContext, Pod};
+use super::{Pod, SyncContext};
 use crate::backoff::{self, GoDuration};
 use crate::event::EventKind;
 use crate::io::{Action, InstanceRef};
@@ -83,7 +83,13 @@ impl Pod {
         }
     }
 
-    pub(super) fn image_ready(&mut self, at: &InstanceRef, image_id: String, pulled: Option<u64>, out: &mut SyncContext<'_>) {
+    pub(super) fn image_ready(
+        &mut self,
+        at: &InstanceRef,
+        image_id: String,
+        pulled: Option<u64>,
+        out: &mut SyncContext<'_>,
+    ) {
         let Some(index) = self.slot_named(&at.container) else { return };
         let Some(Pulling { attempt, since, fetched_since }) = self.slots[index].pulling() else { return };
         if attempt != at.attempt {
@@ -113,14 +119,21 @@ impl Pod {
         out.emit(Action::Start { instance: at.clone() });
     }
 
-    pub(super) fn image_failed(&mut self, at: &InstanceRef, reason: CowStr, message: String, out: &mut SyncContext<'_>) {
+    pub(super) fn image_failed(
+        &mut self,
+        at: &InstanceRef,
+        reason: CowStr,
+        message: String,
+        out: &mut SyncContext<'_>,
+    ) {
         let Some(index) = self.slot_named(&at.container) else { return };
         let Some(Pulling { attempt, fetched_since, .. }) = self.slots[index].pulling() else { return };
         if attempt != at.attempt {
             return;
         }
         let image = self.container(index).image.clone();
-        let is_recorded = fetched_since.is_some() || self.container(index).image_pull_policy != PullPolicy::IfNotPresent;
+        let is_recorded =
+            fetched_since.is_some() || self.container(index).image_pull_policy != PullPolicy::IfNotPresent;
         if reason == reasons::ERR_IMAGE_PULL && !is_recorded {
             self.record_pulling_event(index, out);
         }

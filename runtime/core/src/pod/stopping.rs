@@ -4,7 +4,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::slot::{HookRun, SlotState, Stop, StopStep};
-use super::{SyncContext, Pod};
+use super::{Pod, SyncContext};
 use crate::event::EventKind;
 use crate::io::{Action, Hook};
 use crate::runtime::{InstanceState, StopReason};

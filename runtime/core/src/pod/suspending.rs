@@ -1,6 +1,6 @@
 //! Stops the containers of a pod for a node shutdown that the pod outlives (TERM-10).
 
-use super::{SyncContext, Pod};
+use super::{Pod, SyncContext};
 use crate::runtime::StopReason;
 
 impl Pod {

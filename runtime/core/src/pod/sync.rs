@@ -3,9 +3,9 @@
 use alloc::format;
 use alloc::vec::Vec;
 
-use super::termination::Cause;
 use super::slot::{HookRun, Slot};
-use super::{SyncContext, Pod, SandboxState};
+use super::termination::Cause;
+use super::{Pod, SandboxState, SyncContext};
 use crate::actions::{self, PodActions, PodView};
 use crate::io::Action;
 use crate::restart;

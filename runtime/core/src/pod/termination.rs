@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::slot::SlotState;
-use super::{SyncContext, Pod, SandboxState};
+use super::{Pod, SandboxState, SyncContext};
 use crate::deletion::{self, Deletion};
 use crate::disruption::Disruption;
 use crate::event::EventKind;
@@ -193,7 +193,13 @@ impl Pod {
             Some(Cause::Node(verdict)) => verdict.grace_seconds,
             _ => None,
         };
-        seconds(grace::container_grace_seconds(&self.spec, self.container(index), deletion, Some(reason), override_seconds))
+        seconds(grace::container_grace_seconds(
+            &self.spec,
+            self.container(index),
+            deletion,
+            Some(reason),
+            override_seconds,
+        ))
     }
 
     /// Advances the termination. Once all containers are down the sandbox is removed, and after it the object of a

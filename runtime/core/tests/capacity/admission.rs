@@ -8,7 +8,8 @@ use husk_core::status::Phase;
 use husk_core::{Action, memory};
 
 use crate::support::{
-    amounts, requesting, pod_requesting, set_node_state, with_priority, limited, node, static_meta, waits, pending_message, world_with,
+    amounts, limited, node, pending_message, pod_requesting, requesting, set_node_state, static_meta, waits,
+    with_priority, world_with,
 };
 use crate::world::{Life, OnSignal, Script, World, container, exits, meta, pod, secs, sidecar};
 

@@ -8,7 +8,9 @@ use husk_core::spec::RestartPolicy::Never;
 use husk_core::spec::{PodSpec, SYSTEM_CRITICAL_PRIORITY};
 use husk_core::status::{ConditionStatus, Phase};
 
-use crate::support::{pod_requesting, set_node_state, with_priority, node, static_meta, waits, pending_message, world_with};
+use crate::support::{
+    node, pending_message, pod_requesting, set_node_state, static_meta, waits, with_priority, world_with,
+};
 use crate::world::{OnSignal, Script, World, exits, secs};
 
 fn ignores_signal() -> Script {
@@ -153,7 +155,11 @@ fn shutdown_terminates_critical_pods_last() {
     world.script("a0", ignores_signal());
     world.apply("p", "u1", pod_requesting(&[]));
     world.apply("q", "u2", with_priority(SYSTEM_CRITICAL_PRIORITY, pod_requesting(&[])));
-    world.apply("r", "u3", with_priority(5, PodSpec { termination_grace_period_seconds: Some(3), ..pod_requesting(&[]) }));
+    world.apply(
+        "r",
+        "u3",
+        with_priority(5, PodSpec { termination_grace_period_seconds: Some(3), ..pod_requesting(&[]) }),
+    );
     world.run_until(10.0);
     world.without_replica();
     world.input(Input::Shutdown { grace: secs(30), critical: secs(10) });

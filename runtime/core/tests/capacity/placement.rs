@@ -9,7 +9,7 @@ use husk_core::selector::{Labels, Selector};
 use husk_core::spec::{PodMeta, PodSpec};
 use husk_core::status::Phase;
 
-use crate::support::{pod_requesting, set_node_state, node, static_meta, waits, pending_message, world_with};
+use crate::support::{node, pending_message, pod_requesting, set_node_state, static_meta, waits, world_with};
 use crate::world::{World, meta};
 
 fn placed(make: impl FnOnce(&mut husk_core::placement::Placement)) -> PodSpec {

@@ -116,7 +116,8 @@ impl World {
                     self.names[pod] += 1;
                     self.priorities[pod] = Some(priority);
                 }
-                let spec = with_priority(self.priorities[pod].unwrap_or(0), pod_requesting(&[("cpu", &format!("{milli}m"))]));
+                let spec =
+                    with_priority(self.priorities[pod].unwrap_or(0), pod_requesting(&[("cpu", &format!("{milli}m"))]));
                 let uid = self.uid(pod);
                 let name = uid.to_string();
                 let meta =

@@ -7,7 +7,9 @@ use husk_core::runtime::{Instance, InstanceState, RuntimeStatus, Sandbox};
 use husk_core::spec::{PodMeta, PodSpec, ResizeRestartPolicy, Resources};
 use husk_core::status::{Condition, Phase};
 
-use crate::support::{amounts, pod_requesting, set_node_state, with_priority, limited, node, static_meta, waits, world_with};
+use crate::support::{
+    amounts, limited, node, pod_requesting, set_node_state, static_meta, waits, with_priority, world_with,
+};
 use crate::world::{World, exits, meta};
 
 fn updates(world: &World) -> Vec<Resources> {

@@ -141,7 +141,11 @@ fn terminal_pod_is_unready_with_phase_reason() {
         let initialized = condition_state(&world, "Initialized");
         assert_eq!(initialized.0, ConditionStatus::True);
         assert_eq!(initialized.1, if code == 0 { "PodCompleted" } else { "" });
-        assert_eq!(condition_state(&world, "PodReadyToStartContainers").0, ConditionStatus::False, "its sandbox is gone");
+        assert_eq!(
+            condition_state(&world, "PodReadyToStartContainers").0,
+            ConditionStatus::False,
+            "its sandbox is gone"
+        );
         assert_eq!(since(&world, "Ready"), 6.0);
     }
 }
@@ -201,7 +205,10 @@ fn initialized_stays_true_after_last_init_container() {
     let scripts = [("i0", exits(2, 0)), ("s0", exits(20, 1)), ("i1", exits(3, 0)), ("a0", exits(10, 1))];
     let mut world = World::with(spec, &scripts);
     world.run_until(4.9);
-    assert_eq!(condition_state(&world, "Initialized"), no("ContainersNotInitialized", "containers with incomplete status: [i1]"));
+    assert_eq!(
+        condition_state(&world, "Initialized"),
+        no("ContainersNotInitialized", "containers with incomplete status: [i1]")
+    );
     world.run_until(5.0);
     assert_eq!(condition_state(&world, "Initialized"), yes());
     world.run_until(300.0);

@@ -282,7 +282,8 @@ fn edge_35_on_failure_a_liveness_kill_restarts_even_after_exit_0() {
     let mut spec = with_liveness(probe(Handler::Exec));
     spec.restart_policy = OnFailure;
     let exits_cleanly = OnSignal::Ends(secs(1), Outcome::Code(0));
-    let mut world = World::with(spec, &[("a0", Script { on_signal: exits_cleanly, ..failing(ProbeKind::Liveness, 0) })]);
+    let mut world =
+        World::with(spec, &[("a0", Script { on_signal: exits_cleanly, ..failing(ProbeKind::Liveness, 0) })]);
     world.run_until(600.0);
     assert_eq!(world.starts("a0")[..4], [0.0, 21.0, 52.0, 93.0]);
     assert!(world.statuses.iter().all(|(_, status)| !status.phase.is_terminal()));

@@ -148,7 +148,11 @@ fn container_policy_overrides_pod_policy() {
         (OnFailure, Never, 1, false),
         (OnFailure, Always, 0, true),
     ] {
-        assert_eq!(starts_of(pod_policy, own_policy("a0", own), code) > 1, again, "{own:?} in a pod with {pod_policy:?}, {code}");
+        assert_eq!(
+            starts_of(pod_policy, own_policy("a0", own), code) > 1,
+            again,
+            "{own:?} in a pod with {pod_policy:?}, {code}"
+        );
     }
 }
 

@@ -29,7 +29,8 @@ fn ignores_signal() -> Script {
 /// Returns a world in which i0 runs for 2 s and a2 for 3 s, and a0 triggers one restart after 10 s.
 fn whole_world(policy: RestartPolicy) -> World {
     let a0 = Script { lives: vec![Life::Exit(secs(10), Outcome::Code(88)), Life::Forever], ..Script::default() };
-    let scripts = [("i0", exits(2, 0)), ("s0", ignores_signal()), ("a0", a0), ("a1", ignores_signal()), ("a2", exits(3, 0))];
+    let scripts =
+        [("i0", exits(2, 0)), ("s0", ignores_signal()), ("a0", a0), ("a1", ignores_signal()), ("a2", exits(3, 0))];
     World::with(whole_pod(policy), &scripts)
 }
 

@@ -27,7 +27,8 @@ fn eventful() -> [(PodSpec, Vec<(&'static str, Script)>); 4] {
     let slow_hooks: BTreeMap<_, _> =
         [(Hook::PostStart, (secs(3), Ok(()))), (Hook::PreStop, (secs(5), Err("broken".into())))].into();
     let ignores_signal = Script { hooks: slow_hooks, on_signal: OnSignal::Ignores, ..Script::default() };
-    let triggers_restart = Script { lives: vec![Life::Exit(secs(10), Outcome::Code(42)), Life::Forever], ..Script::default() };
+    let triggers_restart =
+        Script { lives: vec![Life::Exit(secs(10), Outcome::Code(42)), Life::Forever], ..Script::default() };
     let ephemeral = PodSpec { ephemeral_containers: vec![container("e0")], ..with_inits() };
     [
         (

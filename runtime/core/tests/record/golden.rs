@@ -39,7 +39,8 @@ fn sample_pods() -> [(&'static str, World); 7] {
     let mut crash_loop = World::with(app(Always), &[("a0", exits(1, 1))]);
     crash_loop.run_until(20.0);
 
-    let triggers_restart = Script { lives: vec![Life::Exit(secs(10), Outcome::Code(42)), Life::Forever], ..Script::default() };
+    let triggers_restart =
+        Script { lives: vec![Life::Exit(secs(10), Outcome::Code(42)), Life::Forever], ..Script::default() };
     let mut restart_all = World::with(restart_all(), &[("i0", exits(1, 0)), ("a0", triggers_restart)]);
     restart_all.run_until(10.9);
     restart_all.run_until_action(|action| matches!(action, Action::Kill { .. }));

@@ -28,7 +28,8 @@ fn list(what: &str, names: &[&str]) -> Option<String> {
 
 /// Returns the message about containers that have no status or do not satisfy the condition.
 fn failure_message(containers: &[(&'static str, Option<bool>)], lacking: &str) -> Option<String> {
-    let names_with = |known| containers.iter().filter(|(_, is)| *is == known).map(|(name, _)| *name).collect::<Vec<_>>();
+    let names_with =
+        |known| containers.iter().filter(|(_, is)| *is == known).map(|(name, _)| *name).collect::<Vec<_>>();
     let both = [list("unknown", &names_with(None)), list(lacking, &names_with(Some(false)))];
     let both: Vec<String> = both.into_iter().flatten().collect();
     (!both.is_empty()).then(|| both.join(", "))
@@ -156,7 +157,8 @@ fn initialized_follows_init_containers_until_app_starts() {
     {
         let known = [("i", i), ("s", s), ("j", j)];
         // A sidecar is done when it has started, ready or not.
-        let to_status = |(name, fine): (&str, bool)| ContainerStatus { ready: fine && name != "s", ..status(name, fine) };
+        let to_status =
+            |(name, fine): (&str, bool)| ContainerStatus { ready: fine && name != "s", ..status(name, fine) };
         let init: Vec<_> = known.iter().filter_map(|(name, known)| Some(to_status((name, (*known)?)))).collect();
         let app = [ContainerStatus { name: "a".into(), state, ..ContainerStatus::default() }];
         for (phase, was) in PHASES.iter().flat_map(|phase| [false, true].map(|was| (*phase, was))) {

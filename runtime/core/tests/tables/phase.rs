@@ -87,7 +87,11 @@ impl Case {
     /// Returns the documented phase. The rules are in order of precedence.
     fn expected(&self) -> Phase {
         // "Init containers": if the policy is Never and an init container fails, the whole pod has failed. PHASE-07.
-        if self.init.iter().any(|(own, stage)| matches!(stage, Is::Ended(code) if *code != 0 && !self.restarts_after(*own, *code))) {
+        if self
+            .init
+            .iter()
+            .any(|(own, stage)| matches!(stage, Is::Ended(code) if *code != 0 && !self.restarts_after(*own, *code)))
+        {
             return Phase::Failed;
         }
         // "Pod phase", Pending: one or more containers were not made ready to run. INIT-04: until all init containers succeeded.
@@ -150,15 +154,22 @@ fn status(name: &str, stage: Is) -> ContainerStatus {
         Is::Ended(code) => (ContainerState::Terminated(end(code)), None),
         Is::Restarting(code) => (ContainerState::default(), Some(end(code))),
     };
-    ContainerStatus { name: name.into(), state, last_state, started: stage == Is::Running, ..ContainerStatus::default() }
+    ContainerStatus {
+        name: name.into(),
+        state,
+        last_state,
+        started: stage == Is::Running,
+        ..ContainerStatus::default()
+    }
 }
 
 const STATES: [Is; 6] = [Is::Waiting, Is::Running, Is::Ended(0), Is::Ended(1), Is::Restarting(0), Is::Restarting(1)];
 
 /// Returns the candidate cases.
 fn cases() -> impl Iterator<Item = Case> {
-    let with =
-        |own: &[Option<RestartPolicy>]| -> Vec<_> { own.iter().flat_map(|own| STATES.map(|stage| (*own, stage))).collect() };
+    let with = |own: &[Option<RestartPolicy>]| -> Vec<_> {
+        own.iter().flat_map(|own| STATES.map(|stage| (*own, stage))).collect()
+    };
     let init_one = with(&[None, Some(RestartPolicy::OnFailure), Some(RestartPolicy::Never)]);
     let app_one =
         with(&[None, Some(RestartPolicy::Always), Some(RestartPolicy::OnFailure), Some(RestartPolicy::Never)]);

@@ -86,8 +86,10 @@ fn class_of_two_init_or_app_containers() {
 
 /// Returns true if all limits are set and the sums are equal, even if those of a single container are not.
 fn sums_up(containers: &[Settings]) -> bool {
-    let columns: [Vec<_>; 2] =
-        [containers.iter().map(|settings| SETTINGS[settings.0]).collect(), containers.iter().map(|says| SETTINGS[says.1]).collect()];
+    let columns: [Vec<_>; 2] = [
+        containers.iter().map(|settings| SETTINGS[settings.0]).collect(),
+        containers.iter().map(|says| SETTINGS[says.1]).collect(),
+    ];
     columns.iter().all(|column| {
         let requests: i64 = column.iter().map(|(request, _)| millis(*request)).sum();
         let limits: i64 = column.iter().map(|(_, limit)| millis(*limit)).sum();

@@ -5,7 +5,7 @@ use husk_core::runtime::{Instance, InstanceState, RuntimeStatus, Sandbox, StopRe
 use husk_core::spec::{ContainerSpec, ExitCodeOperator, PodSpec, RestartAction, RestartPolicy, RestartRule};
 use husk_core::status::PodStatus;
 
-use super::{POLICIES, container, cell_matches, rows};
+use super::{POLICIES, cell_matches, container, rows};
 
 /// The first matching row decides a case.
 ///
@@ -101,7 +101,8 @@ fn restart_decisions_match_table() {
         let rule = case.rule;
         let code = if case.code == 0 { "0" } else { "!0" };
         let words = [case.kind_word(), case.cause.0, case.policy_word(), rule, code];
-        let decides = table.iter().position(|(cells, _)| cells.iter().zip(words).all(|(cell, word)| cell_matches(cell, word)));
+        let decides =
+            table.iter().position(|(cells, _)| cells.iter().zip(words).all(|(cell, word)| cell_matches(cell, word)));
         let decides = decides.unwrap_or_else(|| panic!("no row for {case:?}"));
         used[decides] += 1;
         let (cells, line) = &table[decides];

@@ -41,7 +41,11 @@ impl World {
         let bytes_of = |uid| {
             let bytes = self.node.record(uid)?.to_bytes();
             let mut buffer = vec![0; bytes.len()];
-            assert_eq!((self.node.write_record(uid, &mut buffer), &buffer), (Some(bytes.len()), &bytes), "without a heap");
+            assert_eq!(
+                (self.node.write_record(uid, &mut buffer), &buffer),
+                (Some(bytes.len()), &bytes),
+                "without a heap"
+            );
             Some(bytes)
         };
         let now = || self.applied.iter().filter_map(bytes_of);

@@ -7,8 +7,8 @@ use wasmtime::component::Resource;
 use super::bindings::adc::{ErrorCode, Host, HostAdcChannel, Sample as Told};
 use super::bindings::claims::OpenError;
 use super::claim::{Claims, Opened};
-use super::peripheral::Kind;
 use super::hardware::{Driver, Sample};
+use super::peripheral::Kind;
 use crate::guest::Guest;
 
 #[derive(Clone)]

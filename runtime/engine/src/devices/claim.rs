@@ -8,8 +8,8 @@ use tokio::runtime::Handle;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 
-use super::peripheral::{Peripheral, Kind, State};
 use super::hardware::Hardware;
+use super::peripheral::{Kind, Peripheral, State};
 
 /// Timeout for a previous holder's hardware call to return, both when releasing a peripheral and when claiming it.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);

@@ -11,8 +11,8 @@ use wasmtime_wasi::{WasiCtxView, WasiView as _};
 use super::bindings::claims::OpenError;
 use super::bindings::gpio::{Edge, ErrorCode, Host, HostDigitalInPin, HostDigitalOutPin, HostEdgeWatch, PinState};
 use super::claim::{Claims, Opened};
-use super::peripheral::Kind;
 use super::hardware::Driver;
+use super::peripheral::Kind;
 use crate::guest::Guest;
 
 /// A source of edge events for a GPIO line.

@@ -11,8 +11,8 @@ use embedded_hal::{digital, i2c, pwm, spi};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Mutex;
 
-use super::peripheral::Kind;
 use super::gpio::Edges;
+use super::peripheral::Kind;
 use super::serial::Port;
 
 /// An ADC channel. embedded-hal 1.0 has no trait for this.

@@ -8,8 +8,8 @@ use wasmtime::component::Resource;
 use super::bindings::claims::OpenError;
 use super::bindings::i2c::{ErrorCode, Host, HostI2c, NoAcknowledgeSource as Source, Operation};
 use super::claim::{Claims, Opened};
-use super::peripheral::Kind;
 use super::hardware::{Driver, I2cBus};
+use super::peripheral::Kind;
 use crate::guest::Guest;
 
 /// Limits that Linux places on one transaction.

@@ -12,11 +12,11 @@
 mod adc;
 mod bindings;
 mod claim;
-mod peripheral;
 mod gpio;
 mod hardware;
 mod i2c;
 mod modules;
+mod peripheral;
 mod pwm;
 mod serial;
 mod spi;
@@ -26,10 +26,10 @@ use wasmtime_wasi::WasiView as _;
 
 pub use self::claim::ClaimError;
 pub(crate) use self::claim::Claims;
-pub use self::peripheral::{Unusable, Peripheral, Kind};
 pub use self::gpio::{Change, EdgeError, Edges};
 pub use self::hardware::{Adc, Hardware, Output, Sample};
 pub(crate) use self::modules::add_to_modules;
+pub use self::peripheral::{Kind, Peripheral, Unusable};
 use crate::guest::Guest;
 
 /// Adds the peripheral interfaces to the component linker.
@@ -51,7 +51,10 @@ impl bindings::claims::Host for Guest {
 
 impl Guest {
     /// Stores a successfully opened resource in the table and returns its handle.
-    fn push_resource<T: Send + 'static, E>(&mut self, opened: Result<T, E>) -> wasmtime::Result<Result<Resource<T>, E>> {
+    fn push_resource<T: Send + 'static, E>(
+        &mut self,
+        opened: Result<T, E>,
+    ) -> wasmtime::Result<Result<Resource<T>, E>> {
         Ok(match opened {
             Ok(opened) => Ok(self.ctx().table.push(opened)?),
             Err(error) => Err(error),

@@ -404,7 +404,9 @@ pub(crate) fn add_to_modules(linker: &mut wasmtime::Linker<Guest>) -> wasmtime::
     linker.func_wrap(MODULE, "names", |caller: Caller<'_, Guest>, at: i32, length: i32| {
         to_return_value(Call(caller).names(at, length))
     })?;
-    linker.func_wrap(MODULE, "close", |caller: Caller<'_, Guest>, handle: i32| to_return_value(Call(caller).close(handle)))?;
+    linker.func_wrap(MODULE, "close", |caller: Caller<'_, Guest>, handle: i32| {
+        to_return_value(Call(caller).close(handle))
+    })?;
     macro_rules! add {
         ($function:ident($($argument:ident: $type:ty),*)) => {
             linker.func_wrap_async(

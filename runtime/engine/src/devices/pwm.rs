@@ -7,8 +7,8 @@ use wasmtime::component::Resource;
 use super::bindings::claims::OpenError;
 use super::bindings::pwm::{ErrorCode, Host, HostPwmChannel};
 use super::claim::{Claims, Opened};
-use super::peripheral::Kind;
 use super::hardware::{Driver, PwmChannel};
+use super::peripheral::Kind;
 use crate::guest::Guest;
 
 #[derive(Clone)]

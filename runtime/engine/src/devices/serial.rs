@@ -13,8 +13,8 @@ use wasmtime_wasi::{WasiCtxView, WasiView as _};
 use super::bindings::claims::OpenError;
 use super::bindings::serial::{ErrorCode, Host, HostSerialPort};
 use super::claim::{Claims, Opened};
-use super::peripheral::Kind;
 use super::hardware::Driver;
+use super::peripheral::Kind;
 use crate::guest::Guest;
 
 /// Maximum number of bytes returned by one read.

@@ -8,8 +8,8 @@ use wasmtime::component::Resource;
 use super::bindings::claims::OpenError;
 use super::bindings::spi::{ErrorCode, Host, HostSpiDevice, Operation};
 use super::claim::{Claims, Opened};
-use super::peripheral::Kind;
 use super::hardware::Driver;
+use super::peripheral::Kind;
 use crate::guest::Guest;
 
 const MAX_OPERATIONS: usize = 64;

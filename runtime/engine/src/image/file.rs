@@ -23,8 +23,10 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, ImageError> {
     }
     #[cfg(feature = "compile")]
     if path.extension().is_some_and(|extension| extension == "wat") || bytes.trim_ascii_start().starts_with(b"(") {
-        let text = wat::parse_bytes(&bytes)
-            .map_err(|error| ImageError::Text { path: path.to_path_buf(), detail: summarize_wat_error(&error.to_string()) })?;
+        let text = wat::parse_bytes(&bytes).map_err(|error| ImageError::Text {
+            path: path.to_path_buf(),
+            detail: summarize_wat_error(&error.to_string()),
+        })?;
         return Ok(text.into_owned());
     }
     Err(ImageError::NotWasm { path: path.to_path_buf(), found: describe(&bytes) })

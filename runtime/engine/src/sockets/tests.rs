@@ -42,9 +42,15 @@ fn pod(ports: &Ports, ip: [u8; 4]) -> Guest {
     });
     let stdio = Stdio { stdin: None, stdout: Arc::new(NullSink), stderr: Arc::new(NullSink), is_terminal: false };
     let buffers = Buffers::new(Arc::new(Account::for_node(None)), crate::Bounds::default().socket_buffer, &stdio);
-    let wasi =
-        wasi::context(WasiConfig { argv: &[], env: &[], working_dir: None, mounts: &[], address: Some(&address), stdio })
-            .expect("context");
+    let wasi = wasi::context(WasiConfig {
+        argv: &[],
+        env: &[],
+        working_dir: None,
+        mounts: &[],
+        address: Some(&address),
+        stdio,
+    })
+    .expect("context");
     Guest {
         wasi,
         buffers,

@@ -278,8 +278,9 @@ fn overlapping_copy_between_aliased_imports_is_correct() {
         (func (export "byte") (param "at" u32) (result s32) (canon lift (core func $used "byte")))
         (func (export "call") (param "at" u32) (result s32) (canon lift (core func $used "call"))))"#;
     let whole = wat::parse_str(text).expect("text");
-    let rewritten =
-        split_by(&whole, super::SplitConfig { chunk: TINY, threshold: TINY }, 0).expect("readable").expect("something to split");
+    let rewritten = split_by(&whole, super::SplitConfig { chunk: TINY, threshold: TINY }, 0)
+        .expect("readable")
+        .expect("something to split");
     for (to, from) in [(0, 3), (3, 0), (7, 7)] {
         let seen = [&whole, &rewritten].map(|binary| {
             let component = wasmtime::component::Component::from_binary(&ENGINE, binary).expect("valid");
@@ -331,7 +332,9 @@ fn backtrace_names_the_bulk_instruction() {
 fn riscv64_compiles_small_copies_and_rejects_simd() {
     let compile = |fields: &str, body: &str| {
         let module = wat::parse_str(format!("(module {fields} (func {body}))")).expect("a module");
-        crate::cross_compile(crate::Target::Riscv64, crate::Metering::Fuel, &module).map(drop).map_err(|error| error.to_string())
+        crate::cross_compile(crate::Target::Riscv64, crate::Metering::Fuel, &module)
+            .map(drop)
+            .map_err(|error| error.to_string())
     };
     let (data, of_32) = (format!("{:?}", "x".repeat(32)), "(i32.const 64) (i32.const 0) (i32.const 32)");
     assert_eq!(compile("(memory 1 1)", &format!("(memory.copy {of_32})")), Ok(()));

@@ -1,7 +1,9 @@
 //! Tests of peripherals from components and core modules, against register-level fakes.
 
 use husk_core::io::{Outcome, Trap};
-use husk_engine::{Container, ContainerConfig, Peripheral, PeripheralKind, Hardware, Log, OutputWiring, Sample, StartError};
+use husk_engine::{
+    Container, ContainerConfig, Hardware, Log, OutputWiring, Peripheral, PeripheralKind, Sample, StartError,
+};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::fakes::{Fan, Flash, Line, Sensor, adc, missing, serial};

@@ -9,7 +9,7 @@ use embedded_hal::digital::{self, InputPin, OutputPin};
 use embedded_hal::i2c::{self, I2c, NoAcknowledgeSource, Operation};
 use embedded_hal::pwm::{self, SetDutyCycle};
 use embedded_hal::spi::{self, SpiDevice};
-use husk_engine::{Adc, Change, Peripheral, PeripheralKind, EdgeError, Edges, Hardware, OutputWiring, Sample};
+use husk_engine::{Adc, Change, EdgeError, Edges, Hardware, OutputWiring, Peripheral, PeripheralKind, Sample};
 use tokio::sync::mpsc;
 
 /// A fake GPIO line. Clones refer to the same line.

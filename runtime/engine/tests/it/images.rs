@@ -59,16 +59,25 @@ fn pipe(path: &Path) {
 
 #[test]
 fn special_and_oversized_files_are_not_read() {
-    assert_contains(&Image::open("/dev/zero").expect_err("refused").to_string(), &["/dev/zero", "a device, not a file"]);
+    assert_contains(
+        &Image::open("/dev/zero").expect_err("refused").to_string(),
+        &["/dev/zero", "a device, not a file"],
+    );
 
     let directory = tempfile::tempdir().expect("directory");
     let big = directory.path().join("big.wasm");
     fs::File::create(&big).and_then(|file| file.set_len((256 << 20) + 1)).expect("made");
-    assert_contains(&Image::open(&big).expect_err("refused").to_string(), &["big.wasm", "exceeds this node's size limit"]);
+    assert_contains(
+        &Image::open(&big).expect_err("refused").to_string(),
+        &["big.wasm", "exceeds this node's size limit"],
+    );
     fs::remove_file(&big).expect("removed");
 
     pipe(&directory.path().join("app.wasm"));
-    assert_contains(&Image::open(directory.path().join("app.wasm")).expect_err("refused").to_string(), &["app.wasm", "a pipe"]);
+    assert_contains(
+        &Image::open(directory.path().join("app.wasm")).expect_err("refused").to_string(),
+        &["app.wasm", "a pipe"],
+    );
     pipe(&directory.path().join("data"));
     fs::write(directory.path().join("one.wat"), r#"(module (func (export "_start")))"#).expect("written");
     assert_eq!(Image::open(directory.path()).expect("image").entry_name(), "one");
@@ -120,8 +129,14 @@ async fn unknown_import_is_named() {
 
 #[tokio::test]
 async fn module_without_entry_point_is_rejected() {
-    assert_contains(&rejection_message("lib.wat", r#"(module (func (export "add")))"#).await, &["no entry", "`_start`", "not as a library"]);
-    assert_contains(&rejection_message("lib.wat", r#"(module (func (export "_start") (param i32)))"#).await, &["no entry", "`_start`"]);
+    assert_contains(
+        &rejection_message("lib.wat", r#"(module (func (export "add")))"#).await,
+        &["no entry", "`_start`", "not as a library"],
+    );
+    assert_contains(
+        &rejection_message("lib.wat", r#"(module (func (export "_start") (param i32)))"#).await,
+        &["no entry", "`_start`"],
+    );
     assert_contains(&rejection_message("lib.wat", "(component)").await, &["no entry", "`wasi:cli/run`"]);
 }
 

@@ -12,7 +12,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::error::BundleError;
-use super::pods::{ForNode, PodFile, ImageUse, check, join};
+use super::pods::{ForNode, ImageUse, PodFile, check, join};
 use super::read::Bundle;
 use super::write::{Content, Contents, write};
 use super::{NAME, is_bundle_name};
@@ -98,7 +98,9 @@ impl Plan<'_> {
             let pods = check(std::slice::from_ref(file), &node).map_err(BundleError::Pods)?;
             for wanted in pods.images {
                 match self.find(&wanted, base) {
-                    Ok((reference, path)) => self.add_image(ResolvedImage { reference, path, wanted }, &mut images, &mut problems),
+                    Ok((reference, path)) => {
+                        self.add_image(ResolvedImage { reference, path, wanted }, &mut images, &mut problems)
+                    }
                     Err(problem) => problems.push(problem),
                 }
             }
@@ -107,7 +109,12 @@ impl Plan<'_> {
     }
 
     /// Adds an image, or reports a problem if its name already refers to a different image.
-    fn add_image(&self, resolved: ResolvedImage, images: &mut BTreeMap<String, ResolvedImage>, problems: &mut Vec<Problem>) {
+    fn add_image(
+        &self,
+        resolved: ResolvedImage,
+        images: &mut BTreeMap<String, ResolvedImage>,
+        problems: &mut Vec<Problem>,
+    ) {
         let name = resolved.reference.tagged();
         let first = images.get(&name);
         if first.is_some_and(|first| (&first.path, &first.reference) != (&resolved.path, &resolved.reference)) {
@@ -162,7 +169,12 @@ impl StagingStore {
     }
 
     /// Adds an image, its blobs and its precompiled code for each target to `contents`.
-    fn image(&self, plan: &Plan<'_>, resolved: &ResolvedImage, contents: &mut Contents<'_>) -> Result<Descriptor, BundleError> {
+    fn image(
+        &self,
+        plan: &Plan<'_>,
+        resolved: &ResolvedImage,
+        contents: &mut Contents<'_>,
+    ) -> Result<Descriptor, BundleError> {
         let ResolvedImage { reference, path, wanted } = resolved;
         let path = &self.binary(&crate::builtin::importable(path, self.dir.path()).map_err(io_error_at(path))?)?;
         let imported = self.store.import(path, Some(&reference.to_string()))?;

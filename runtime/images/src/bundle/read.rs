@@ -12,7 +12,7 @@ use super::trust::{Signed, Trust};
 use super::{NAME, SIGNATURE_SUFFIX, SIGNATURES, is_bundle_name};
 use crate::code::CodeLayer;
 use crate::digest::Hashing;
-use crate::layout::{Strictness, Layout, wrong_digest};
+use crate::layout::{Layout, Strictness, wrong_digest};
 use crate::oci::{
     CONFIG, CONTAINERD_NAME, Descriptor, EMPTY_CONFIG, MANIFEST, Manifest, PODS, REF_NAME, TITLE, WASM_CONFIG,
     YAML_LAYER,
@@ -161,7 +161,8 @@ impl Bundle {
         let Some(annotated_name) = annotated_name else {
             return Err(self.refused(format!("image {} has no name: it has no annotation {REF_NAME}", entry.digest)));
         };
-        let name: Reference = annotated_name.parse().map_err(|error| self.refused(format!("image {}: {error}", entry.digest)))?;
+        let name: Reference =
+            annotated_name.parse().map_err(|error| self.refused(format!("image {}: {error}", entry.digest)))?;
         let text = self.document(entry)?;
         let path = self.path().to_path_buf();
         let refused = |detail: String| BundleError::refused(&path, format!("image {name}: {detail}"));
@@ -287,7 +288,9 @@ fn check_version(layout: &Layout) -> Result<(), BundleError> {
     let marker: LayoutMarker = serde_json::from_slice(&text).map_err(|error| refused(error.to_string()))?;
     match marker.image_layout_version == LAYOUT_VERSION {
         true => Ok(()),
-        false => Err(refused(format!("version {} is not {LAYOUT_VERSION}", marker.image_layout_version.escape_debug()))),
+        false => {
+            Err(refused(format!("version {} is not {LAYOUT_VERSION}", marker.image_layout_version.escape_debug())))
+        }
     }
 }
 

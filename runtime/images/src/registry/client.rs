@@ -14,7 +14,7 @@ use oci_client::secrets::RegistryAuth;
 use oci_client::{Client, RegistryOperation};
 use tokio_rustls::rustls::crypto::ring;
 
-use super::failure::{PullFailure, PullErrorKind};
+use super::failure::{PullErrorKind, PullFailure};
 use super::keyring::Login;
 use super::pull::Pull;
 use crate::layout::MAX_DOCUMENT;
@@ -143,10 +143,15 @@ impl<'a> Registry<'a> {
         }
     }
 
-    async fn with_timeout<T>(&self, request: impl Future<Output = Result<T, OciDistributionError>>) -> Result<T, PullFailure> {
+    async fn with_timeout<T>(
+        &self,
+        request: impl Future<Output = Result<T, OciDistributionError>>,
+    ) -> Result<T, PullFailure> {
         match tokio::time::timeout(self.pull.answer, request).await {
             Ok(answer) => answer.map_err(|error| self.failure(&error)),
-            Err(_) => Err(unreachable_error(self.image.registry(), &format!("no response within {:?}", self.pull.answer))),
+            Err(_) => {
+                Err(unreachable_error(self.image.registry(), &format!("no response within {:?}", self.pull.answer)))
+            }
         }
     }
 
@@ -166,7 +171,9 @@ impl<'a> Registry<'a> {
             OciDistributionError::DigestError(error) => {
                 self.refused(format!("manifest was modified in transit: {error}"))
             }
-            other => self.refused(format!("registry {host} sent an invalid response: {}", truncate(&root_cause(other)))),
+            other => {
+                self.refused(format!("registry {host} sent an invalid response: {}", truncate(&root_cause(other))))
+            }
         }
     }
 
@@ -184,7 +191,9 @@ impl<'a> Registry<'a> {
             | OciErrorCode::BlobUnknown
             | OciErrorCode::ManifestBlobUnknown
             | OciErrorCode::NotFound => self.unknown(),
-            OciErrorCode::Toomanyrequests => unreachable_error(host, &format!("too many requests: {}", truncate(&error.message))),
+            OciErrorCode::Toomanyrequests => {
+                unreachable_error(host, &format!("too many requests: {}", truncate(&error.message)))
+            }
             code => self.refused(format!("registry {host} returned {code:?}: {}", truncate(&error.message))),
         }
     }
@@ -195,7 +204,8 @@ impl<'a> Registry<'a> {
 
     fn denied(&self, text: Option<&str>) -> PullFailure {
         let (host, image) = (self.image.registry(), self.image);
-        let text = text.map(truncate).filter(|text| !text.is_empty()).map(|text| format!(" ({text})")).unwrap_or_default();
+        let text =
+            text.map(truncate).filter(|text| !text.is_empty()).map(|text| format!(" ({text})")).unwrap_or_default();
         let message = match self.login {
             Some(login) => {
                 format!("registry {host} denies {image} to user `{}` from {}{text}", login.username, login.from)
@@ -216,9 +226,9 @@ impl BlobStream {
         let stream = &mut self.stream.stream;
         let next = std::future::poll_fn(|context| Pin::new(&mut *stream).poll_next(context));
         match tokio::time::timeout(self.idle, next).await {
-            Ok(next) => next
-                .transpose()
-                .map_err(|error| unreachable_error(&self.host, &format!("download interrupted: {}", root_cause(&error)))),
+            Ok(next) => next.transpose().map_err(|error| {
+                unreachable_error(&self.host, &format!("download interrupted: {}", root_cause(&error)))
+            }),
             Err(_) => Err(unreachable_error(&self.host, &format!("download interrupted: no data for {:?}", self.idle))),
         }
     }

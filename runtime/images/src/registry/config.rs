@@ -48,7 +48,13 @@ pub struct Registries {
 
 impl Default for Registries {
     fn default() -> Self {
-        Self { known: Vec::new(), credentials: None, patience: DEFAULT_PROGRESS_TIMEOUT, parallel: NonZeroU32::new(1), puller: None }
+        Self {
+            known: Vec::new(),
+            credentials: None,
+            patience: DEFAULT_PROGRESS_TIMEOUT,
+            parallel: NonZeroU32::new(1),
+            puller: None,
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::client::Registry;
-use super::failure::{PullFailure, PullErrorKind};
+use super::failure::{PullErrorKind, PullFailure};
 use super::partial::Partial;
 use super::pull::{Progress, Pull};
 use crate::digest::Digest;

@@ -16,7 +16,7 @@ mod process;
 mod pull;
 
 pub use config::{CAN_PULL, Registries, RegistryConfig};
-pub use failure::{PullFailure, PullErrorKind};
+pub use failure::{PullErrorKind, PullFailure};
 pub use keyring::Keyring;
 pub use process::{Puller, run_pull_worker};
 pub use pull::{Progress, Pull};

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
 
-use super::failure::{PullFailure, PullErrorKind};
+use super::failure::{PullErrorKind, PullFailure};
 use super::pull::{Progress, Pull};
 use crate::Imported;
 
@@ -132,7 +132,10 @@ impl Puller {
         progress: &mut (dyn FnMut(Progress) + Send),
     ) -> Result<Imported, PullFailure> {
         let spawn_error = |error: io::Error| {
-            PullFailure::new(PullErrorKind::Node, format!("can't start {} to pull an image: {error}", self.program.display()))
+            PullFailure::new(
+                PullErrorKind::Node,
+                format!("can't start {} to pull an image: {error}", self.program.display()),
+            )
         };
         let text = serde_json::to_vec(request).map_err(|error| spawn_error(error.into()))?;
         let mut process = Command::new(&self.program)

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use super::config::Registries;
-use super::failure::{PullFailure, PullErrorKind};
+use super::failure::{PullErrorKind, PullFailure};
 use super::keyring::{Keyring, Login};
 use crate::{ImageStore, Imported, Reference, files};
 

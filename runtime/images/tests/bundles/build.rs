@@ -6,7 +6,7 @@ use husk_engine::{Metering, Target};
 use husk_images::ImageTable;
 use husk_images::bundle::{self, Bundle, BundleError, Plan, Trust, sign};
 
-use crate::support::{Fixture, file, key, fake_compile, pod};
+use crate::support::{Fixture, fake_compile, file, key, pod};
 
 #[test]
 fn build_is_reproducible_as_tar_and_directory() {
@@ -63,7 +63,8 @@ fn directory_text_and_layout_images_are_bundled() {
         ["tools", "text", "inner"].map(|image| (file(&format!("{image}.yaml"), &pod(image, image)), world.path(".")));
     let targets = [Target::Aarch64];
     let metering = Metering::Epochs;
-    let plan = Plan { name: "all", pods: pods.into(), images: &table, targets: &targets, metering, compile: &fake_compile };
+    let plan =
+        Plan { name: "all", pods: pods.into(), images: &table, targets: &targets, metering, compile: &fake_compile };
     let bundle = bundle::build(plan, &world.path("all.tar")).expect("a bundle");
     let summary = bundle.summary(&Trust::default()).expect("right");
     for image in &summary.images {

@@ -148,10 +148,7 @@ fn invalid_bundle_metadata_is_rejected() {
         (|dir| fs::remove_file(dir.0.join("oci-layout")).expect("removed"), "oci-layout is missing"),
         (|dir| fs::remove_file(dir.0.join("index.json")).expect("removed"), "index.json is missing"),
         (|dir| fs::write(dir.0.join("index.json"), "{").expect("written"), "invalid OCI index"),
-        (
-            |dir| fs::write(dir.0.join("index.json"), vec![b' '; 5 << 20]).expect("written"),
-            "index.json is bigger than",
-        ),
+        (|dir| fs::write(dir.0.join("index.json"), vec![b' '; 5 << 20]).expect("written"), "index.json is bigger than"),
         (|dir| dir.index(|index| index["annotations"] = json!({})), "not a bundle: import its images with `husk"),
         (
             |dir| dir.index(|index| index["annotations"]["dev.husk.bundle.name"] = json!("../../etc/evil")),
@@ -159,9 +156,7 @@ fn invalid_bundle_metadata_is_rejected() {
         ),
         (
             |dir| {
-                dir.index(|index| {
-                    index["manifests"][1]["mediaType"] = json!("application/vnd.oci.image.index.v1+json")
-                })
+                dir.index(|index| index["manifests"][1]["mediaType"] = json!("application/vnd.oci.image.index.v1+json"))
             },
             "index entry has media type `application/vnd.oci.image.index.v1+json`",
         ),
@@ -256,10 +251,7 @@ fn invalid_bundle_metadata_is_rejected() {
             },
             "one.yaml is not text",
         ),
-        (
-            |dir| dir.manifest(0, |manifest| manifest["layers"][0]["size"] = json!(4 << 20)),
-            "one.yaml is bigger than",
-        ),
+        (|dir| dir.manifest(0, |manifest| manifest["layers"][0]["size"] = json!(4 << 20)), "one.yaml is bigger than"),
         (
             |dir| dir.manifest(0, |manifest| manifest["artifactType"] = json!("x")),
             "artifact type is not application/vnd.husk.pods.v1",

@@ -195,7 +195,10 @@ fn bundle_without_usable_code_is_rejected_without_compiler() {
     ] {
         let message = take(&path, &world.data(), &trust, &node(metering)).expect_err("no code").to_string();
         let remedy = format!("`husk bundle build --target {here} --metering {metering_name}`");
-        assert!(message.contains("image docker.io/library/two:latest has no code") && message.contains(&remedy), "{message}");
+        assert!(
+            message.contains("image docker.io/library/two:latest has no code") && message.contains(&remedy),
+            "{message}"
+        );
         assert_eq!(world.snapshot(), before, "{message}");
     }
 }

@@ -52,7 +52,8 @@ impl Fixture {
             images.iter().map(|image| (file(&format!("{image}.yaml"), &pod(image, image)), self.path("."))).collect();
         let table = ImageTable::new(images.iter().map(|image| ((*image).to_owned(), self.module(image))));
         let path = self.path(to);
-        let plan = Plan { name: "edge", pods, images: &table, targets, metering: Metering::Fuel, compile: &fake_compile };
+        let plan =
+            Plan { name: "edge", pods, images: &table, targets, metering: Metering::Fuel, compile: &fake_compile };
         bundle::build(plan, &path).expect("a bundle");
         path
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use husk_core::Input;
 use husk_core::io::{InstanceRef, Urgency};
 
-use super::{TaskResult, Driver};
+use super::{Driver, TaskResult};
 
 /// Interval between attempts to write a record that a container waits for.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -17,7 +17,8 @@ impl Driver {
     /// attempt to record that the pod's init containers have completed. All other starts do not wait.
     pub(super) fn checkpoint_before_start(&self, instance: &InstanceRef) -> impl Future<Output = ()> + use<> {
         let is_required = self.node.runs_at_most_once(instance);
-        let checkpointer = self.checkpointer.clone().filter(|_| is_required || self.is_first_start_after_init(instance));
+        let checkpointer =
+            self.checkpointer.clone().filter(|_| is_required || self.is_first_start_after_init(instance));
         if checkpointer.is_some() {
             self.persist(&instance.pod, Urgency::Soon);
         }
@@ -29,7 +30,8 @@ impl Driver {
                 return;
             }
             let message = format!("The container must not run twice and waits until its start is recorded: {error}");
-            let _ = sender.send(TaskResult::Input(Input::Remark { instance, reason: "FailedCheckpoint".into(), message }));
+            let _ =
+                sender.send(TaskResult::Input(Input::Remark { instance, reason: "FailedCheckpoint".into(), message }));
             loop {
                 tokio::time::sleep(RETRY_INTERVAL).await;
                 if checkpointer.flush().await.is_ok() {

@@ -7,10 +7,10 @@ use husk_core::io::{Hook, InstanceRef, PodUid, ProbeOutcome};
 use husk_core::memory::Throttle;
 use husk_core::spec::{ProbeKind, PullPolicy, Resources};
 use husk_engine::{Container, StartError};
-use husk_images::{PullContext, PullEvent, ImageUnavailable};
+use husk_images::{ImageUnavailable, PullContext, PullEvent};
 use tokio::task::AbortHandle;
 
-use super::{TaskResult, Driver, Slot};
+use super::{Driver, Slot, TaskResult};
 use crate::pod::LocalPod;
 use crate::pod::directory::pod_dir;
 use crate::pod::start::{self, Prepared};

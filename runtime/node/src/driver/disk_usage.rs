@@ -10,7 +10,7 @@ use husk_core::eviction::StorageLimits;
 use husk_core::io::PodUid;
 use tokio::time::{Interval, MissedTickBehavior};
 
-use super::{TaskResult, Driver};
+use super::{Driver, TaskResult};
 use crate::pod::directory::pod_dir;
 use crate::volumes::DiskUsage;
 

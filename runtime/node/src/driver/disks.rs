@@ -8,7 +8,7 @@ use husk_core::Input;
 use husk_core::io::PodUid;
 use tokio::time::{Interval, MissedTickBehavior};
 
-use super::{TaskResult, Driver};
+use super::{Driver, TaskResult};
 use crate::pod::sandbox::Sandbox;
 use crate::volumes::DiskNumber;
 

@@ -7,7 +7,7 @@ use husk_core::io::{InstanceRef, PodUid};
 use husk_engine::Container;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
-use super::{TaskResult, Driver, Slot};
+use super::{Driver, Slot, TaskResult};
 use crate::stats::usage::{ContainerUsage, PERIOD, PodResourceUsage};
 
 /// Returns the timer for sampling.

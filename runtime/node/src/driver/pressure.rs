@@ -16,7 +16,7 @@ use husk_core::quantity::{Notation, Quantity};
 use tokio::time::{Interval, MissedTickBehavior};
 
 use super::disk_usage::PodDiskUsage;
-use super::{TaskResult, Driver};
+use super::{Driver, TaskResult};
 use crate::host::machine;
 use crate::pod::LocalPod;
 use crate::updates::NodeUpdate;
@@ -106,7 +106,12 @@ impl Driver {
         if let Some(permit) = self.pressure.try_acquire_permit() {
             let (at, data_dir) = (self.now(), self.config.data_dir.clone());
             self.spawn_blocking_task(move || {
-                TaskResult::DiskMeasured(DiskCheck { at, observations: machine::observe_disk(&data_dir), step: Step::Measured, permit })
+                TaskResult::DiskMeasured(DiskCheck {
+                    at,
+                    observations: machine::observe_disk(&data_dir),
+                    step: Step::Measured,
+                    permit,
+                })
             });
         }
     }
@@ -145,7 +150,9 @@ impl Driver {
             self.report_verdict(at, &verdict, usage);
         }
         match step {
-            Step::Measured if is_urgent && self.pressure.futile_reclaim.is_none_or(|since| at >= since + RECLAIM_BACKOFF) => {
+            Step::Measured
+                if is_urgent && self.pressure.futile_reclaim.is_none_or(|since| at >= since + RECLAIM_BACKOFF) =>
+            {
                 self.clean(permit);
             }
             Step::Cleaned if is_urgent => self.walk(permit),
@@ -168,7 +175,12 @@ impl Driver {
                 tracing::info!(bytes = freed, "removed images and compiled code not in use, due to disk pressure");
             }
             let at = clock.now();
-            TaskResult::DiskMeasured(DiskCheck { at, observations: machine::observe_disk(&data_dir), step: Step::Cleaned, permit })
+            TaskResult::DiskMeasured(DiskCheck {
+                at,
+                observations: machine::observe_disk(&data_dir),
+                step: Step::Cleaned,
+                permit,
+            })
         });
     }
 
@@ -179,7 +191,12 @@ impl Driver {
         let (at, data_dir) = (self.now(), self.config.data_dir.clone());
         self.spawn_blocking_task(move || {
             let pods = places.into_iter().map(|(pod, places)| (pod, places.measure())).collect();
-            TaskResult::DiskMeasured(DiskCheck { at, observations: machine::observe_disk(&data_dir), step: Step::Walked(pods), permit })
+            TaskResult::DiskMeasured(DiskCheck {
+                at,
+                observations: machine::observe_disk(&data_dir),
+                step: Step::Walked(pods),
+                permit,
+            })
         });
     }
 

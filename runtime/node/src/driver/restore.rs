@@ -6,7 +6,7 @@ use husk_core::io::PodUid;
 use husk_core::record::{Interruption, PodRecord};
 
 use super::Driver;
-use crate::checkpoint::{RestoredState, Restored};
+use crate::checkpoint::{Restored, RestoredState};
 use crate::pod::LocalPod;
 use crate::updates::NodeUpdate;
 

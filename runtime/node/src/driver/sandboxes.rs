@@ -10,7 +10,7 @@ use husk_core::spec::ResourceList;
 use husk_images::PullContext;
 use tokio::sync::Notify;
 
-use super::{TaskResult, Driver};
+use super::{Driver, TaskResult};
 use crate::pod::directory::{pod_dir, remove};
 use crate::pod::sandbox::Sandbox;
 use crate::pod::upkeep::{self, RefreshTarget, Updating};

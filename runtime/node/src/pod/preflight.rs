@@ -4,7 +4,7 @@ use std::path::Path;
 
 use husk_core::spec::PullPolicy;
 use husk_engine::Engine;
-use husk_images::{PullContext, Images};
+use husk_images::{Images, PullContext};
 use k8s_openapi::api::core::v1::{Container, EnvVarSource, Pod};
 
 use crate::container::ephemeral::ephemeral_containers;
@@ -26,7 +26,8 @@ pub(crate) async fn check(pod: &Pod, base: &Path, services: &NodeServices, engin
     let Some(spec) = &pod.spec else { return Vec::new() };
     let pull_context = PullContext::with(services.pull_secrets(pod).0);
     let mounted = MountedImages::find(spec, base, &services.images, &pull_context).await;
-    let mut found: Vec<PreflightError> = Volumes::check(services.volume_context(pod, &mounted)).into_iter().map(PreflightError::from).collect();
+    let mut found: Vec<PreflightError> =
+        Volumes::check(services.volume_context(pod, &mounted)).into_iter().map(PreflightError::from).collect();
     let ephemeral: Vec<_> = ephemeral_containers(Some(spec)).collect();
     let lists = [
         ("initContainers", spec.init_containers.as_deref()),
@@ -37,7 +38,9 @@ pub(crate) async fn check(pod: &Pod, base: &Path, services: &NodeServices, engin
         for (n, container) in containers.into_iter().flatten().enumerate() {
             let field = format!("spec.{list}[{n}]");
             let sources = Sources::new(pod, services, None);
-            if let Err(message) = Process::new(pod, &without_files(container), &sources).map_err(|error| error.to_string()) {
+            if let Err(message) =
+                Process::new(pod, &without_files(container), &sources).map_err(|error| error.to_string())
+            {
                 found.push(PreflightError { field: format!("{field}.env"), message });
             }
             for (device, message) in services.devices.unavailable_claims(container).await {
@@ -66,7 +69,14 @@ impl From<VolumeError> for PreflightError {
     }
 }
 
-async fn check_image(name: &str, base: &Path, images: &Images, pull_context: &PullContext, engine: &Engine) -> Result<(), String> {
-    let found = images.ensure(name, base, PullPolicy::IfNotPresent, pull_context).await.map_err(|error| error.to_string())?;
+async fn check_image(
+    name: &str,
+    base: &Path,
+    images: &Images,
+    pull_context: &PullContext,
+    engine: &Engine,
+) -> Result<(), String> {
+    let found =
+        images.ensure(name, base, PullPolicy::IfNotPresent, pull_context).await.map_err(|error| error.to_string())?;
     engine.prepare(&found.image).await.map_err(|error| error.to_string())
 }

@@ -13,7 +13,7 @@ use crate::net::addresses::Address;
 use crate::net::node_files::NodeFiles;
 use crate::references::References;
 use crate::security::users::{UserRange, Users, VolumeOwner};
-use crate::volumes::{MemoryVolumes, MountedImages, Volumes, VolumeContext};
+use crate::volumes::{MemoryVolumes, MountedImages, VolumeContext, Volumes};
 
 /// The DNS suffix of pod names.
 pub(crate) const CLUSTER_DOMAIN: &str = "cluster.local";
@@ -91,9 +91,8 @@ impl Sandbox {
         let volumes = Volumes::make(volume_context, &dir.join("volumes"), owner)
             .map_err(|error| ("FailedMount", error.event_message()))?;
         let address = address().map_err(|error| failed(format!("cannot allocate an address for the pod: {error}")))?;
-        let files = NodeFiles::write(dir.join("node"), pod, address.ip(), CLUSTER_DOMAIN).map_err(|error| {
-            failed(format!("can't write the node-provided files into {}: {error}", dir.display()))
-        })?;
+        let files = NodeFiles::write(dir.join("node"), pod, address.ip(), CLUSTER_DOMAIN)
+            .map_err(|error| failed(format!("can't write the node-provided files into {}: {error}", dir.display())))?;
         Ok(Self { address, volumes, _images: images, users, files })
     }
 }

@@ -139,11 +139,15 @@ impl TargetView {
         let argv = if argv.is_empty() { vec![self.target.as_str()] } else { argv };
         let name = argv[0].rsplit('/').next().unwrap_or_default();
         let name: String = name.chars().take(MAX_COMM_LEN).collect();
-        let nul_terminated = |texts: &mut dyn Iterator<Item = String>| texts.fold(String::new(), |all, text| all + &text + "\0");
+        let nul_terminated =
+            |texts: &mut dyn Iterator<Item = String>| texts.fold(String::new(), |all, text| all + &text + "\0");
         let staging = dir.with_extension("new");
         fs::create_dir_all(&staging)?;
         fs::write(staging.join("cmdline"), nul_terminated(&mut argv.iter().map(|word| (*word).to_owned())))?;
-        fs::write(staging.join("environ"), nul_terminated(&mut env.iter().map(|(name, value)| format!("{name}={value}"))))?;
+        fs::write(
+            staging.join("environ"),
+            nul_terminated(&mut env.iter().map(|(name, value)| format!("{name}={value}"))),
+        )?;
         fs::write(staging.join("comm"), format!("{name}\n"))?;
         fs::write(staging.join("status"), format!("Name:\t{name}\nState:\tR (running)\nPid:\t1\nPPid:\t0\n"))?;
         // Rename so that the directory appears atomically.

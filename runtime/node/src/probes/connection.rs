@@ -8,8 +8,8 @@ use hyper::{Request, Response, Uri};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use super::dial::{AddressMap, ConnectionError, Endpoint, dial};
 use super::task_scope::TaskScope;
-use super::dial::{ConnectionError, Endpoint, AddressMap, dial};
 use super::tls;
 
 /// An open connection on which requests can be sent.
@@ -36,7 +36,11 @@ pub(crate) enum Transport {
 
 impl Connection {
     /// Connects and performs the handshakes.
-    pub(crate) async fn open(endpoint: &Endpoint, transport: Transport, reach: &impl AddressMap) -> Result<Self, ConnectionError> {
+    pub(crate) async fn open(
+        endpoint: &Endpoint,
+        transport: Transport,
+        reach: &impl AddressMap,
+    ) -> Result<Self, ConnectionError> {
         let tcp = dial(endpoint, reach).await?;
         match transport {
             Transport::Http1 => Self::http1(tcp).await,

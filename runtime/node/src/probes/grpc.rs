@@ -8,7 +8,7 @@ use std::time::Duration;
 use husk_core::backoff::GoDuration;
 use hyper::body::Incoming;
 use hyper::client::conn::http2;
-use hyper::header::{CONTENT_TYPE, HeaderValue, USER_AGENT};
+use hyper::header::{CONTENT_TYPE, USER_AGENT};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -19,13 +19,12 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-use super::ProbeFailure;
-use super::task_scope::TaskScope;
-use super::dial::{ConnectionError, Endpoint, AddressMap, dial};
-use super::preface::{PrefaceDetector, Preface};
+use super::dial::{AddressMap, ConnectionError, Endpoint, dial};
 use super::http::Caller;
-use super::tls;
+use super::preface::{Preface, PrefaceDetector};
+use super::task_scope::TaskScope;
 use super::url::parse;
+use super::{ProbeFailure, tls};
 
 /// Maximum size of a response. A real one is a few bytes long.
 const MAX_RESPONSE: usize = 10 * 1024;
@@ -59,7 +58,11 @@ impl From<ConnectionError> for CheckError {
 }
 
 /// Checks whether a service is healthy. Failed connections are retried until the timeout.
-pub(super) async fn check(check: Check<'_>, map_address: &impl AddressMap, timeout: Duration) -> Result<(), ProbeFailure> {
+pub(super) async fn check(
+    check: Check<'_>,
+    map_address: &impl AddressMap,
+    timeout: Duration,
+) -> Result<(), ProbeFailure> {
     let preface = Arc::new(Preface::default());
     let attempts = async {
         let mut pause = INITIAL_BACKOFF;

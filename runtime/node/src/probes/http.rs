@@ -8,7 +8,7 @@ use hyper::{Request, Response, Uri};
 use k8s_openapi::api::core::v1::HTTPGetAction;
 
 use super::connection::{Connection, Transport};
-use super::dial::{ConnectionError, Endpoint, AddressMap};
+use super::dial::{AddressMap, ConnectionError, Endpoint};
 use super::url::{join, parse};
 
 /// Maximum number of bytes of a response body that are read.
@@ -125,7 +125,12 @@ pub(crate) fn is_https(action: &HTTPGetAction) -> bool {
     action.scheme.as_deref().is_some_and(|scheme| scheme.eq_ignore_ascii_case("https"))
 }
 
-async fn once(url: &Uri, cleartext: Transport, headers: &HeaderMap, map_address: &impl AddressMap) -> Result<HttpResponse, GetError> {
+async fn once(
+    url: &Uri,
+    cleartext: Transport,
+    headers: &HeaderMap,
+    map_address: &impl AddressMap,
+) -> Result<HttpResponse, GetError> {
     let (transport, port) = if url.scheme_str() == Some("https") { (Transport::Tls, 443) } else { (cleartext, 80) };
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
     let endpoint = Endpoint { host, port: url.port_u16().unwrap_or(port) };

@@ -1,13 +1,13 @@
 //! Execution of probes: exec in the container, HTTP GET, TCP connect and gRPC health check.
 
-mod task_scope;
 mod connection;
 mod dial;
-mod preface;
 mod grpc;
 pub(crate) mod http;
-mod tls;
 mod limiter;
+mod preface;
+mod task_scope;
+mod tls;
 mod url;
 
 use std::net::{Ipv4Addr, SocketAddr};
@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use self::http::{Caller, GetError};
 use crate::container::instance::{ExecFailure, exec};
 
-pub(crate) use self::dial::{ConnectionError, Endpoint, AddressMap};
+pub(crate) use self::dial::{AddressMap, ConnectionError, Endpoint};
 pub(crate) use self::limiter::ProbeLimiter;
 
 /// The outcome of a probe and its output.
@@ -116,7 +116,8 @@ async fn by_http(action: &HTTPGetAction, target: Target<'_>, limit: Duration) ->
         let url = http::url(action, &endpoint)?;
         Ok::<_, ProbeFailure>(format!("Get \"{url}\": context deadline exceeded (Client.Timeout {doing})"))
     };
-    let Ok(response) = timeout_at(deadline, http::get(action, &endpoint, Caller::Probe, &target.address_map())).await else {
+    let Ok(response) = timeout_at(deadline, http::get(action, &endpoint, Caller::Probe, &target.address_map())).await
+    else {
         return Err(ProbeFailure::Failed(timeout_message("exceeded while awaiting headers")?));
     };
     let response = response?;

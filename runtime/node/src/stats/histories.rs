@@ -65,7 +65,12 @@ impl Histories {
             if let Some(mut recorder) = state.pods.remove(pod) {
                 recorder.shrink();
                 state.gone.push_back((pod.clone(), recorder));
-                state.gone.len().checked_sub(MAX_REMOVED_PODS).into_iter().for_each(|over| drop(state.gone.drain(..over)));
+                state
+                    .gone
+                    .len()
+                    .checked_sub(MAX_REMOVED_PODS)
+                    .into_iter()
+                    .for_each(|over| drop(state.gone.drain(..over)));
             }
         } else if state.pods.get_mut(action.pod()).is_some_and(|recorder| recorder.action(now, action)) {
             state.changed.insert(action.pod().clone());

@@ -66,7 +66,9 @@ impl Metrics {
     pub(crate) fn add_pod(&self, pod: &Pod, has_users: bool) {
         let text_of = |field: &Option<String>| field.clone().unwrap_or_default();
         let meta = &pod.metadata;
-        self.pods(|pods| pods.add_pod(PodUid::from(&*text_of(&meta.uid)), text_of(&meta.namespace), text_of(&meta.name), has_users));
+        self.pods(|pods| {
+            pods.add_pod(PodUid::from(&*text_of(&meta.uid)), text_of(&meta.namespace), text_of(&meta.name), has_users)
+        });
     }
 
     /// Records the result of a probe.

@@ -93,8 +93,7 @@ fn checked(path: &str) -> io::Result<&Path> {
 
 fn is_same(dir: &Path, files: &Collected) -> bool {
     let Ok(there) = walk(dir, Path::new("")) else { return false };
-    there.len() == files.len()
-        && files.iter().all(|(path, file)| there.contains(path) && holds(&dir.join(path), file))
+    there.len() == files.len() && files.iter().all(|(path, file)| there.contains(path) && holds(&dir.join(path), file))
 }
 
 /// Returns the relative paths of all files under a directory.
@@ -114,9 +113,9 @@ fn walk(dir: &Path, rest: &Path) -> io::Result<BTreeSet<String>> {
 
 fn holds(path: &Path, file: &File) -> bool {
     let Ok(mut open) = fs::File::open(path) else { return false };
-    let same_size = open
-        .metadata()
-        .is_ok_and(|metadata| metadata.len() == file.bytes.len() as u64 && metadata.permissions().mode() & 0o777 == file.mode);
+    let same_size = open.metadata().is_ok_and(|metadata| {
+        metadata.len() == file.bytes.len() as u64 && metadata.permissions().mode() & 0o777 == file.mode
+    });
     let mut bytes = Vec::with_capacity(file.bytes.len());
     same_size && open.read_to_end(&mut bytes).is_ok() && bytes == file.bytes
 }

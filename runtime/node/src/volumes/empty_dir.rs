@@ -10,7 +10,7 @@ use husk_core::quantity::Quantity;
 use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, PodSpec};
 
 use super::usage::usage;
-use super::{Volumes, VolumeContext, volumes};
+use super::{VolumeContext, Volumes, volumes};
 use crate::security::users::VolumeOwner;
 
 /// Returns the path for a memory-backed volume. Returns `None`, so that the volume is on disk, if memory is unavailable

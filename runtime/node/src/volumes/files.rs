@@ -89,7 +89,12 @@ impl Files {
         Ok(files)
     }
 
-    fn config_map(&self, source: &ConfigMapProjection, context: VolumeContext<'_>, files: &mut Collected) -> Result<(), String> {
+    fn config_map(
+        &self,
+        source: &ConfigMapProjection,
+        context: VolumeContext<'_>,
+        files: &mut Collected,
+    ) -> Result<(), String> {
         let optional = source.optional.unwrap_or(false);
         let Some(object) = context.references.config_map(namespace(context), &source.name) else {
             return absent("configmap", &source.name, optional);
@@ -99,7 +104,12 @@ impl Files {
         self.add("config", &text.chain(binary).collect(), source.items.as_deref(), optional, files)
     }
 
-    fn secret(&self, source: &SecretProjection, context: VolumeContext<'_>, files: &mut Collected) -> Result<(), String> {
+    fn secret(
+        &self,
+        source: &SecretProjection,
+        context: VolumeContext<'_>,
+        files: &mut Collected,
+    ) -> Result<(), String> {
         let optional = source.optional.unwrap_or(false);
         let Some(object) = context.references.secret(namespace(context), &source.name) else {
             return absent("secret", &source.name, optional);

@@ -28,7 +28,8 @@ pub(super) fn create(source: &HostPathVolumeSource) -> Result<PathBuf, FieldErro
 pub(super) fn check(source: &HostPathVolumeSource) -> Result<PathBuf, FieldError> {
     let path = PathBuf::from(&source.path);
     let metadata = fs::metadata(&path);
-    let failed = |problem: &str| Err(("hostPath.path", format!("hostPath type check failed: {} {problem}", path.display())));
+    let failed =
+        |problem: &str| Err(("hostPath.path", format!("hostPath type check failed: {} {problem}", path.display())));
     match (kind(source), metadata) {
         ("DirectoryOrCreate" | "FileOrCreate", Err(error)) if error.kind() == io::ErrorKind::NotFound => Ok(path),
         ("" | "Directory" | "DirectoryOrCreate", Ok(metadata)) if metadata.is_dir() => Ok(path),

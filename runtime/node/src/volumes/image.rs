@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use husk_core::spec::PullPolicy;
-use husk_images::{PullContext, ResolvedImage, Images};
+use husk_images::{Images, PullContext, ResolvedImage};
 use k8s_openapi::api::core::v1::{PodSpec, Volume};
 
 use super::{FieldError, volumes};

@@ -8,12 +8,12 @@
 //! | `image` | the files of an image | no |
 
 mod atomic;
+mod confined;
 mod disk;
 mod empty_dir;
 mod files;
 mod host_path;
 mod image;
-mod confined;
 mod memory;
 mod usage;
 
@@ -109,7 +109,8 @@ impl Volumes {
     pub(crate) fn make(context: VolumeContext<'_>, dir: &Path, owner: VolumeOwner) -> Result<Self, VolumeError> {
         let mut made = BTreeMap::new();
         for (n, volume) in volumes(context.pod.spec.as_ref()).enumerate() {
-            let one = make(volume, context, dir, owner).map_err(|field_error| VolumeError::new(n, volume, field_error))?;
+            let one =
+                make(volume, context, dir, owner).map_err(|field_error| VolumeError::new(n, volume, field_error))?;
             made.insert(volume.name.clone(), one);
         }
         Ok(Self { made, closed: Mutex::default(), memory: AtomicU64::new(0), owner })
@@ -117,7 +118,8 @@ impl Volumes {
 
     /// Returns all the errors that `make` would report, without creating anything.
     pub(crate) fn check(context: VolumeContext<'_>) -> Vec<VolumeError> {
-        let check = |(n, volume)| check(volume, context).err().map(|field_error| VolumeError::new(n, volume, field_error));
+        let check =
+            |(n, volume)| check(volume, context).err().map(|field_error| VolumeError::new(n, volume, field_error));
         volumes(context.pod.spec.as_ref()).enumerate().filter_map(check).collect()
     }
 
@@ -231,7 +233,12 @@ fn kind(volume: &Volume) -> Result<Kind<'_>, FieldError> {
     })
 }
 
-fn make(volume: &Volume, context: VolumeContext<'_>, dir: &Path, owner: VolumeOwner) -> Result<CreatedVolume, FieldError> {
+fn make(
+    volume: &Volume,
+    context: VolumeContext<'_>,
+    dir: &Path,
+    owner: VolumeOwner,
+) -> Result<CreatedVolume, FieldError> {
     let kind = kind(volume)?;
     if matches!(kind, Kind::EmptyDir(_) | Kind::Files(_)) {
         private(dir).map_err(|error| ("", format!("can't make {}: {error}", dir.display())))?;
@@ -247,7 +254,8 @@ fn make(volume: &Volume, context: VolumeContext<'_>, dir: &Path, owner: VolumeOw
             let path = in_memory.clone().unwrap_or(own);
             empty_dir::create(&path, source, owner)
                 .map_err(|error| ("", format!("can't make {}: {error}", path.display())))?;
-            let disk = if in_memory.is_some() { None } else { Some(under(&path).map_err(|field_error| ("", field_error))?) };
+            let disk =
+                if in_memory.is_some() { None } else { Some(under(&path).map_err(|field_error| ("", field_error))?) };
             Ok(CreatedVolume { path, disk, read_only: false, tracks_objects: false })
         }
         Kind::HostPath(source) => {
@@ -255,7 +263,9 @@ fn make(volume: &Volume, context: VolumeContext<'_>, dir: &Path, owner: VolumeOw
             let disk = under(&path).map_err(|field_error| ("hostPath.path", field_error))?;
             Ok(CreatedVolume { path, disk: Some(disk), read_only: false, tracks_objects: false })
         }
-        Kind::Image => Ok(CreatedVolume { path: context.images.dir(volume)?, disk: None, read_only: true, tracks_objects: false }),
+        Kind::Image => {
+            Ok(CreatedVolume { path: context.images.dir(volume)?, disk: None, read_only: true, tracks_objects: false })
+        }
         Kind::Files(files) => {
             let made = files.collect(context).and_then(|files| write(&own, &files, owner));
             made.map_err(|why| ("", why))?;

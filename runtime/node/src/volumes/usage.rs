@@ -103,7 +103,16 @@ impl Walk {
         let top = rustix::fs::openat(CWD, volume, DIR_FLAGS, Mode::empty())?;
         let min_entry_bytes = if is_in_memory(&top)? { TMPFS_ENTRY_BYTES } else { 0 };
         let open = VecDeque::from([OpenDir::new(&top, c".")?]);
-        Ok(Self { top, open, closed: Vec::new(), linked: HashSet::new(), min_entry_bytes, reopens_left: MAX_REOPENS, bytes: 0, inodes: 0 })
+        Ok(Self {
+            top,
+            open,
+            closed: Vec::new(),
+            linked: HashSet::new(),
+            min_entry_bytes,
+            reopens_left: MAX_REOPENS,
+            bytes: 0,
+            inodes: 0,
+        })
     }
 
     /// Processes one entry. Returns `None` at the end of the walk.

@@ -8,7 +8,7 @@ use husk_images::{ImageStore, ImagesConfig, Registries, RegistryConfig};
 use husk_node::NodeUpdate;
 
 use crate::layout::{Layer, Layout};
-use crate::support::{self, TestNode, Observed, exits, module};
+use crate::support::{self, Observed, TestNode, exits, module};
 
 fn import(device: &TestNode, name: &str, code: u32) {
     let file = device.path("app.wasm");
@@ -311,7 +311,10 @@ async fn unreachable_registry_falls_back_to_stored_image() {
     import(&device, &here, 6);
     let seen = device.run_with(with_registries, &here, "").await;
     assert_eq!(seen.exit_code(), Some(6));
-    assert!(seen.events("Failed")[0].starts_with(&format!("Failed to pull image {here:?}: {unreachable_prefix}")), "{seen:?}");
+    assert!(
+        seen.events("Failed")[0].starts_with(&format!("Failed to pull image {here:?}: {unreachable_prefix}")),
+        "{seen:?}"
+    );
     assert!(seen.events("Pulled")[0].contains("already present on machine"), "{seen:?}");
 }
 

@@ -257,7 +257,10 @@ fn interrupted_import_is_cleaned_up() {
     fixture.store().import(&fixture.file("bad.wasm", b"no module"), None).expect_err("refused");
     assert_eq!((fixture.blobs(), count(&fixture.path("images/staging"))), (3, 0));
     fixture.store().import(&fixture.file("other.wasm", &exits(2)), None).expect("imported");
-    assert_eq!((fixture.blobs(), count(&fixture.path("images/staging")), count(&fixture.path("images/roots"))), (6, 0, 0));
+    assert_eq!(
+        (fixture.blobs(), count(&fixture.path("images/staging")), count(&fixture.path("images/roots"))),
+        (6, 0, 0)
+    );
     assert_eq!(fixture.names().len(), 2);
 }
 

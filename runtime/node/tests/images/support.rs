@@ -8,7 +8,7 @@ use std::time::Duration;
 use husk_core::io::PodUid;
 use husk_core::status::{ContainerState, ContainerStatus};
 use husk_images::{ImageStore, ImageTable, ImagesConfig};
-use husk_node::{KubeletConfig, Peripherals, Kubelet, MemoryReferences, NodeLimits, NodeUpdate, PodHandle};
+use husk_node::{Kubelet, KubeletConfig, MemoryReferences, NodeLimits, NodeUpdate, Peripherals, PodHandle};
 use tempfile::TempDir;
 use tokio::sync::broadcast::Receiver;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 use crate::node::Node;
-use crate::servers::{HealthService, Server, Protocol};
+use crate::servers::{HealthService, Protocol, Server};
 
 /// Process resources that grow if something leaks.
 #[derive(Clone, Copy, Debug)]
@@ -74,7 +74,8 @@ async fn probe_and_count() {
     };
     let containers: Vec<_> = names.iter().map(|name| &**name).zip(actions.iter().map(probed)).collect();
     let pod = node.apply("probed", &containers);
-    let (_server, _) = HealthService::start(SocketAddr::from((node.address(&pod).await, 50_061)), Protocol::Http2).await;
+    let (_server, _) =
+        HealthService::start(SocketAddr::from((node.address(&pod).await, 50_061)), Protocol::Http2).await;
     rounds(&mut node, &plain, 3).await;
     // Take the peak usage during steady operation as the baseline.
     let mut before = ResourceCounts::now();

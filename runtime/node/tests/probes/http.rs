@@ -3,7 +3,7 @@
 use hyper::Version;
 
 use crate::node::Node;
-use crate::servers::{Server, Protocol};
+use crate::servers::{Protocol, Server};
 
 /// Returns a readiness probe with a period of one second.
 fn probe(action: &str) -> String {

@@ -1,5 +1,6 @@
 //! Integration tests for the probes and hooks of real pods, against real listeners.
 
+mod concurrency;
 mod connections;
 mod grpc;
 mod http;
@@ -7,4 +8,3 @@ mod metrics;
 mod node;
 mod servers;
 mod tcp;
-mod concurrency;

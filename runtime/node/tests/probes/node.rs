@@ -8,7 +8,7 @@ use std::time::Duration;
 use husk_core::io::PodUid;
 use husk_core::status::PodStatus;
 use husk_images::{ImageTable, ImagesConfig};
-use husk_node::{KubeletConfig, Peripherals, Kubelet, MemoryReferences, NodeLimits, NodeUpdate};
+use husk_node::{Kubelet, KubeletConfig, MemoryReferences, NodeLimits, NodeUpdate, Peripherals};
 use tokio::sync::broadcast::Receiver;
 
 /// A guest that sleeps forever.
@@ -69,7 +69,8 @@ impl Node {
     /// Deletes a pod and waits until the agent has forgotten it.
     pub(crate) async fn delete(&mut self, pod: &PodUid) {
         self.node.delete(pod, Some(0));
-        self.find(|notice| matches!(notice, NodeUpdate::Forgotten { pod: gone, .. } if gone == pod).then_some(())).await;
+        self.find(|notice| matches!(notice, NodeUpdate::Forgotten { pod: gone, .. } if gone == pod).then_some(()))
+            .await;
     }
 
     pub(crate) async fn shutdown(self) {

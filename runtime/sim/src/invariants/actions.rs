@@ -22,7 +22,13 @@ const TERMINATION_REASONS: [&str; 6] =
 
 impl InvariantChecker {
     /// Checks an action. `slack` is the longest time that the simulated runtime may add to a deletion.
-    pub(crate) fn action(&mut self, now: Instant, action: &Action, node: &Node, slack: Duration) -> Result<(), Violation> {
+    pub(crate) fn action(
+        &mut self,
+        now: Instant,
+        action: &Action,
+        node: &Node,
+        slack: Duration,
+    ) -> Result<(), Violation> {
         let (shutting_down, suspending) = (self.shutting_down, self.suspending);
         let Some(pod) = self.pod_mut(action.pod()) else { return Ok(()) };
         // A shutdown does not terminate pods that are still waiting to be scheduled.
@@ -118,14 +124,21 @@ impl PodModel {
                     }
                 }
                 self.scheduled |= event.reason == "Scheduled";
-                self.terminated_by_node |= TERMINATION_REASONS.contains(&&*event.reason) || event.reason.starts_with("OutOf");
+                self.terminated_by_node |=
+                    TERMINATION_REASONS.contains(&&*event.reason) || event.reason.starts_with("OutOf");
                 if event.reason == "SandboxChanged" {
                     (self.terminated_by_node, self.ends_by) = (false, None);
                 }
                 // A container that is stopped for its own reason may restart. Any other stop starts the pod's
                 // termination.
-                let caused = || self.containers.iter().any(|own| own.has_stop_cause && Some(&*own.name) == event.container());
-                if event.reason == "Killing" && !self.deletion_requested && !self.terminated_by_node && self.no_app_stays() && !caused() {
+                let caused =
+                    || self.containers.iter().any(|own| own.has_stop_cause && Some(&*own.name) == event.container());
+                if event.reason == "Killing"
+                    && !self.deletion_requested
+                    && !self.terminated_by_node
+                    && self.no_app_stays()
+                    && !caused()
+                {
                     let grace = node.spec(&uid).and_then(|spec| spec.termination_grace_period_seconds);
                     let grace = u64::try_from(grace.unwrap_or(DEFAULT_GRACE_SECONDS)).unwrap_or_default();
                     self.ends_by.get_or_insert(now + Duration::from_secs(grace));
@@ -192,14 +205,16 @@ impl PodModel {
             rule!(again, now, "restart policies are honoured", "{at:?} after exit code {code}");
         }
         (container.started_at, container.stopping) = (None, false);
-        (container.alive, container.pulled, container.ended, container.may_rerun) = (Some(at.attempt), None, None, false);
+        (container.alive, container.pulled, container.ended, container.may_rerun) =
+            (Some(at.attempt), None, None, false);
         Ok(())
     }
 
     fn signal(&mut self, now: Instant, at: &InstanceRef, node: &Node) -> Result<(), Violation> {
         rule!(self.runs(at), now, "only running instances are signalled", "{at:?}");
         self.check_may_stop(now, at, node)?;
-        let ordered = self.deletion_requested && !self.terminated_by_node && !self.suspended && !self.deadline && !self.gone;
+        let ordered =
+            self.deletion_requested && !self.terminated_by_node && !self.suspended && !self.deadline && !self.gone;
         let spent = self.deletion.is_none_or(|deletion| deletion.timestamp <= now)
             || self.ends_by.is_some_and(|ends_by| ends_by <= now);
         let index = self.containers.iter().position(|container| container.name == at.container).unwrap_or_default();
@@ -247,14 +262,25 @@ impl PodModel {
             // The stop continues even if the resize is reverted meanwhile.
             container.has_stop_cause |= container.restarts_for(granted);
         }
-        let pod_ends =
-            self.deletion_requested || self.terminated_by_node || self.deadline || self.restart_all || self.gone || self.no_app_stays();
+        let pod_ends = self.deletion_requested
+            || self.terminated_by_node
+            || self.deadline
+            || self.restart_all
+            || self.gone
+            || self.no_app_stays();
         let caused = self.container(&at.container).is_some_and(|container| container.has_stop_cause);
         rule!(pod_ends || caused, now, "nothing is stopped without a cause", "{at:?}");
         Ok(())
     }
 
-    fn probe(&mut self, now: Instant, at: &InstanceRef, kind: ProbeKind, run: u32, node: &Node) -> Result<(), Violation> {
+    fn probe(
+        &mut self,
+        now: Instant,
+        at: &InstanceRef,
+        kind: ProbeKind,
+        run: u32,
+        node: &Node,
+    ) -> Result<(), Violation> {
         rule!(self.runs(at) && !self.gone, now, "only running instances are probed", "{kind:?} of {at:?}");
         let ends = self.deletion_requested;
         let uid = self.uid.clone();

@@ -11,7 +11,7 @@ use husk_core::record::Interruption;
 use husk_core::spec::{
     ContainerKind, ContainerSpec, Handler, PodSpec, ProbeKind, ResizeRestartPolicy, Resources, RestartPolicy,
 };
-use husk_core::status::{ConditionStatus, Phase, CowStr};
+use husk_core::status::{ConditionStatus, CowStr, Phase};
 use husk_core::{Instant, Node};
 
 use crate::broken::{Violation, rule};

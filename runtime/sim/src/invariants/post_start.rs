@@ -7,8 +7,8 @@ use husk_core::spec::Handler;
 use husk_core::{Instant, Node};
 
 use super::actions::is_running;
-use super::rule;
 use super::model::{ContainerModel, HookState, PodModel, Role};
+use super::rule;
 use crate::broken::Violation;
 
 impl PodModel {

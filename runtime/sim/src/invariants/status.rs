@@ -4,8 +4,8 @@ use husk_core::reasons;
 use husk_core::status::{Condition, ConditionStatus, ContainerState, ContainerStatus, Phase, PodStatus};
 use husk_core::{Instant, Node};
 
-use super::rule;
 use super::model::{PodModel, Role};
+use super::rule;
 use crate::broken::Violation;
 
 impl PodModel {
@@ -208,7 +208,8 @@ impl PodModel {
         let is_unready = |container: &ContainerStatus| {
             !container.ready && !matches!(&container.state, ContainerState::Terminated(end) if end.exit_code == 0)
         };
-        let unready: Vec<_> = counting.filter(|container| is_unready(container)).map(|container| &container.name).collect();
+        let unready: Vec<_> =
+            counting.filter(|container| is_unready(container)).map(|container| &container.name).collect();
         rule!(
             !containers_ready || unready.is_empty(),
             now,

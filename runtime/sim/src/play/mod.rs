@@ -1,7 +1,7 @@
 //! Drives the core in virtual time, jumping from one wake-up to the next.
 
-mod restored;
 mod records;
+mod restored;
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -11,9 +11,9 @@ use husk_core::io::{Hook, InstanceRef, PodUid};
 use husk_core::record::{Interruption, PodRecord};
 use husk_core::{Action, Input, Instant, Node, NodeConfig};
 
-use self::restored::RestoredNode;
 use self::records::InMemory;
 pub use self::records::Records;
+use self::restored::RestoredNode;
 use crate::broken::{Violation, rule};
 use crate::invariants::InvariantChecker;
 use crate::scenario::{Cause, Scenario, Subject};
@@ -57,7 +57,12 @@ enum Stop {
 ///
 /// # Errors
 /// Fails if the core violates an invariant.
-pub fn play(subjects: &[Subject], scenario: &Scenario, until: Duration, watch: &mut impl Watch) -> Result<End, Violation> {
+pub fn play(
+    subjects: &[Subject],
+    scenario: &Scenario,
+    until: Duration,
+    watch: &mut impl Watch,
+) -> Result<End, Violation> {
     // A scenario without `facts` only concerns the pods, so it ends when they are removed.
     let stop = if scenario.facts.is_empty() { Stop::Gone } else { Stop::Idle };
     play_until(subjects, scenario, until, stop, watch, InMemory::default())
@@ -175,7 +180,11 @@ impl<W: Watch, R: Records> Play<'_, W, R> {
             self.hand_over()?;
         }
         let now = self.now;
-        Err(Violation { rule: "simulation terminates", at: now, seen: format!("still running after {MAX_STEPS} steps") })
+        Err(Violation {
+            rule: "simulation terminates",
+            at: now,
+            seen: format!("still running after {MAX_STEPS} steps"),
+        })
     }
 
     fn step(&mut self) -> Result<(), Violation> {

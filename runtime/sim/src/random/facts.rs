@@ -6,8 +6,8 @@ use husk_core::disruption::Disruption;
 use husk_core::duration::HumanDuration;
 use husk_core::eviction::Pressure;
 
-use super::rng::Rng;
 use super::pods::{CODES, CPU, MEMORY};
+use super::rng::Rng;
 use crate::scenario::{Amounts, Cause, Change, Fact, NodeScript, Scenario, Subject, TrapName, Trials, What};
 
 /// Seconds allowed for termination after the last pod is deleted.

@@ -1,8 +1,8 @@
 //! Generates random test cases from a seed: varied pods, and a scenario for them.
 
-mod rng;
 mod facts;
 mod pods;
+mod rng;
 mod scripts;
 
 use husk_core::spec::{PodMeta, PodSpec};

@@ -4,8 +4,8 @@ use husk_core::duration::HumanDuration;
 use husk_core::io::ProbeOutcome;
 use husk_core::spec::{ContainerKind, ContainerSpec};
 
-use super::rng::Rng;
 use super::pods::CODES;
+use super::rng::Rng;
 use crate::scenario::{
     Clock, HookScript, Hooks, ImageScript, PodScript, ProbeScript, Probes, ResizeScript, Run, Script, SetUp,
     StartScript, StopScript, Subject, TearDown, TrapName, Window,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use husk_store::{Options, Store};
 
-use crate::support::node::{Clients, SimulatedNode, PowerCut};
+use crate::support::node::{Clients, PowerCut, SimulatedNode};
 use crate::support::sim::Random;
 use crate::support::{Machine, boot, options, secs};
 

@@ -94,7 +94,8 @@ impl World {
                 let before = tracked.alive.insert(name.clone(), (instance.attempt, false));
                 assert_eq!(before, None, "a second instance of {name}");
                 if name.starts_with('a') && !unvalidated {
-                    let missing = tracked.spec.init_containers.iter().find(|init| !tracked.prepared.contains(&init.name));
+                    let missing =
+                        tracked.spec.init_containers.iter().find(|init| !tracked.prepared.contains(&init.name));
                     assert!(missing.is_none(), "{name} started before {missing:?} completed");
                 }
             }
@@ -148,7 +149,10 @@ fn check_status(tracked: &TrackedPod, status: &PodStatus, unvalidated: bool) {
             assert!(matches!(current.state, ContainerState::Running { .. }), "ready and not running: {current:?}");
         }
         let Some(previous) = containers(old).find(|previous| previous.name == current.name) else { continue };
-        assert!(unvalidated || previous.restart_count <= current.restart_count, "restart count decreased: {previous:?} {current:?}");
+        assert!(
+            unvalidated || previous.restart_count <= current.restart_count,
+            "restart count decreased: {previous:?} {current:?}"
+        );
     }
 }
 

@@ -6,7 +6,7 @@ mod process;
 mod tokens;
 mod web;
 
-pub(crate) use self::faulty::{FaultyRegistry, Fault};
+pub(crate) use self::faulty::{Fault, FaultyRegistry};
 pub(crate) use self::image::{Artifact, Image, digest};
 pub(crate) use self::process::{PASSWORD, Registry, Settings, USER};
 pub(crate) use self::tokens::{TokenServer, pem};

@@ -72,7 +72,9 @@ impl Live {
 
 /// Returns whether a pipeline should run in streaming mode.
 pub(super) fn is_live(stages: &[Command]) -> bool {
-    stages.split_first().is_some_and(|(first, rest)| may_run_forever(first) && !rest.is_empty() && rest.iter().all(is_line_filter))
+    stages
+        .split_first()
+        .is_some_and(|(first, rest)| may_run_forever(first) && !rest.is_empty() && rest.iter().all(is_line_filter))
 }
 
 impl Shell {

@@ -236,7 +236,8 @@ fn current_dir() -> PathBuf {
 
 /// Returns the program name for a path: `/bin/sleep` is `sleep`, and other shells' names map to `sh`.
 pub(crate) fn program_name(path: &str) -> &str {
-    let is_standard_dir = |dir: &str| matches!(dir, "/bin" | "/sbin" | "/usr/bin" | "/usr/sbin" | "/usr/local/bin" | "");
+    let is_standard_dir =
+        |dir: &str| matches!(dir, "/bin" | "/sbin" | "/usr/bin" | "/usr/sbin" | "/usr/local/bin" | "");
     let name = match path.rsplit_once('/') {
         None => path,
         Some((dir, name)) if is_standard_dir(dir) => name,

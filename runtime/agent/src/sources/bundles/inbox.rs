@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use husk_images::bundle::{BundleError, ForNode, BundleHeader, TakenBundle, Trust, ledger};
+use husk_images::bundle::{BundleError, BundleHeader, ForNode, TakenBundle, Trust, ledger};
 use husk_images::{Digest, is_layout};
 use tokio::sync::Notify;
 
@@ -189,7 +189,8 @@ impl Inbox {
     fn import_all(&mut self, paths: Vec<PathBuf>) -> Vec<InboxEvent> {
         let (trust, problems) = Trust::read(&self.config.keys);
         let trust = trust.signed_only(self.config.signed_only);
-        let reported = std::mem::replace(&mut self.reported_key_errors, problems.iter().map(BundleError::to_string).collect());
+        let reported =
+            std::mem::replace(&mut self.reported_key_errors, problems.iter().map(BundleError::to_string).collect());
         let new = problems.into_iter().filter(|problem| !reported.contains(&problem.to_string()));
         let mut events: Vec<InboxEvent> = new.map(InboxEvent::InvalidKey).collect();
         for path in paths {

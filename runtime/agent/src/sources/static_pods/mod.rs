@@ -9,8 +9,8 @@
 //! formatting or agent restarts. A changed manifest yields a new pod, which starts after the old one has terminated
 //! with its own grace period.
 
-mod scan;
 mod problem;
+mod scan;
 
 use std::collections::{BTreeMap, HashSet};
 use std::ffi::OsStr;
@@ -20,7 +20,7 @@ use std::time::{Duration, SystemTime};
 
 use husk_api::Gates;
 use husk_api::k8s::Pod;
-use husk_api::static_pod::{Identity, BUNDLE_PREFIX, StaticPod};
+use husk_api::static_pod::{BUNDLE_PREFIX, Identity, StaticPod};
 use husk_core::io::PodUid;
 use husk_node::NodeUpdate;
 use husk_node::pod::directory::remove;
@@ -63,8 +63,10 @@ impl StaticPodsConfig {
     }
 
     fn sources(&self) -> Vec<ManifestSource> {
-        let own = self.folder.iter().map(|path| ManifestSource { prefix: "", path: path.clone(), may_be_missing: false });
-        let bundle_source = |path: &PathBuf| ManifestSource { prefix: BUNDLE_PREFIX, path: path.clone(), may_be_missing: true };
+        let own =
+            self.folder.iter().map(|path| ManifestSource { prefix: "", path: path.clone(), may_be_missing: false });
+        let bundle_source =
+            |path: &PathBuf| ManifestSource { prefix: BUNDLE_PREFIX, path: path.clone(), may_be_missing: true };
         own.chain(self.bundles.iter().map(bundle_source)).collect()
     }
 }

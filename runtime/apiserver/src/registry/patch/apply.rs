@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value, json};
 
-use super::fields::{FieldSet, Path, Step, remove_at, display_path, value_at};
+use super::fields::{FieldSet, Path, Step, display_path, remove_at, value_at};
 use super::lists::Lists;
 use super::strategic;
 use crate::metadata::now;

@@ -1,7 +1,7 @@
 //! Pods.
 
-mod strategy;
 pub(crate) mod mirrors;
+mod strategy;
 
 use husk_api::{
     FieldError, Gates, PodRow, default_pod, drop_disabled_fields, from_json, gates_with_used, read_pod,
@@ -13,7 +13,9 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
 use super::typed::{self, malformed};
-use crate::resource::{ALL_VERBS, Column, NodeInfo, Endpoint, ListMerge, DecodedObject, Removal, Resource, Strategy, Subresource};
+use crate::resource::{
+    ALL_VERBS, Column, DecodedObject, Endpoint, ListMerge, NodeInfo, Removal, Resource, Strategy, Subresource,
+};
 
 const EVICTION: (&str, &str, &str) = ("policy", "v1", "Eviction");
 const TIMELINE: (&str, &str, &str) = ("husk.dev", "v1", "Timeline");

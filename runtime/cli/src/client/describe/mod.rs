@@ -12,12 +12,12 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use self::text::Text;
-use super::resource_args::ResourceArgs;
 use super::connection::{Agent, ApiRequest, Connection};
-use super::failure::Failure;
 use super::event_time::{interval, sort_key};
+use super::failure::Failure;
 use super::output::{self, name_of, text};
 use super::query::Query;
+use super::resource_args::ResourceArgs;
 use super::resources::{Resources, items};
 use super::target::{Selectors, Target, fetch_objects};
 

@@ -8,11 +8,11 @@ use clap::Args;
 use serde_json::Value;
 
 use self::rows::Rows;
-use crate::client::resource_args::{ResourceArgs, ScopedTarget};
 use crate::client::connection::{Agent, ApiRequest, Connection};
 use crate::client::failure::Failure;
 use crate::client::output::{OutputFormat, Printer, line, text};
 use crate::client::query::Query;
+use crate::client::resource_args::{ResourceArgs, ScopedTarget};
 use crate::client::resources::{Resource, Resources, items};
 use crate::client::stream::Watch;
 use crate::client::target::Target;
@@ -151,9 +151,10 @@ impl Get {
         let mut tables: Vec<(&Resource, Rows)> = Vec::new();
         for (target, namespace) in targets {
             let pages = match &target.name {
-                Some(_) => {
-                    agent.json(self.request(target, namespace, Query::default()).accept(TABLE)).await.map(|page| vec![page])
-                }
+                Some(_) => agent
+                    .json(self.request(target, namespace, Query::default()).accept(TABLE))
+                    .await
+                    .map(|page| vec![page]),
                 None => self.pages(agent, target, namespace, TABLE).await,
             };
             let pages = match pages {

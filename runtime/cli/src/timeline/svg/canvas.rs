@@ -42,7 +42,8 @@ impl Canvas {
 
     /// Draws a text.
     pub(super) fn text(&mut self, x: f64, y: f64, text: &str, style: Text<'_>) {
-        let anchor = if style.anchor == "start" { String::new() } else { format!(r#" text-anchor="{}""#, style.anchor) };
+        let anchor =
+            if style.anchor == "start" { String::new() } else { format!(r#" text-anchor="{}""#, style.anchor) };
         let (class, text) = (style.class, escape(text));
         let _ = writeln!(self.body, r#"<text x="{x:.1}" y="{y:.1}" class="{class}"{anchor}>{text}</text>"#);
     }

@@ -295,7 +295,8 @@ impl<'de> Deserialize<'de> for NamedPeripherals {
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<NamedPeripherals, A::Error> {
                 let mut devices = BTreeMap::new();
                 while let Some(name) = map.next_key::<String>()? {
-                    let kind = PeripheralKind::of_resource(&name).filter(|_| husk_core::names::is_qualified_name(&name));
+                    let kind =
+                        PeripheralKind::of_resource(&name).filter(|_| husk_core::names::is_qualified_name(&name));
                     let Some(kind) = kind else { return Err(A::Error::custom(bad_name(&name))) };
                     let device = map.next_value_seed(KindSeed(kind))?;
                     devices.insert(name, device);

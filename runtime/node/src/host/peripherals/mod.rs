@@ -81,7 +81,8 @@ impl Peripherals {
         }
         let (device, (sender, check)) = (device.clone(), oneshot::channel());
         // Use a dedicated thread: the check may hang forever, and the runtime waits for its own threads at shutdown.
-        let spawned = std::thread::Builder::new().spawn(move || drop(sender.send(device.probe().map_err(|error| error.reason))));
+        let spawned =
+            std::thread::Builder::new().spawn(move || drop(sender.send(device.probe().map_err(|error| error.reason))));
         if let Err(error) = spawned {
             tracing::warn!(%error, "cannot spawn a thread to check a device");
         }
@@ -150,7 +151,9 @@ impl Peripherals {
         for name in claims(container) {
             let problem = match self.0.all.get(name) {
                 None => Some(self.unknown(name)),
-                Some(device) => self.outcome(name, self.start_check(device), Instant::now() + CHECK_TIMEOUT).await.err(),
+                Some(device) => {
+                    self.outcome(name, self.start_check(device), Instant::now() + CHECK_TIMEOUT).await.err()
+                }
             };
             unavailable_claims.extend(problem.map(|why| (name.to_owned(), why)));
         }
@@ -237,8 +240,9 @@ mod tests {
             unknown.contains("no device gpio.husk.dev/a") && unknown.contains("adc.husk.dev/a, adc.husk.dev/b"),
             "{unknown}"
         );
-        let unavailable_claims =
-            devices.unavailable_claims(&container(json!({"adc.husk.dev/a": 1, "adc.husk.dev/b": 1, "spi.husk.dev/c": 1}))).await;
+        let unavailable_claims = devices
+            .unavailable_claims(&container(json!({"adc.husk.dev/a": 1, "adc.husk.dev/b": 1, "spi.husk.dev/c": 1})))
+            .await;
         let names: Vec<_> = unavailable_claims.iter().map(|(name, _)| name.as_str()).collect();
         assert_eq!(names, ["adc.husk.dev/b", "spi.husk.dev/c"]);
     }

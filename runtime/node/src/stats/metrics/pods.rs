@@ -350,7 +350,8 @@ impl Pods {
     fn forget(&mut self, pod: &PodUid) {
         let Some(known) = self.known.remove(pod) else { return };
         // Series without a UID label may now belong to a new pod with the same name.
-        let has_successor = self.known.values().any(|other| other.name == known.name && other.namespace == known.namespace);
+        let has_successor =
+            self.known.values().any(|other| other.name == known.name && other.namespace == known.namespace);
         for labels in &known.probes {
             for result in [SUCCESSFUL, FAILED, UNKNOWN] {
                 self.probes.remove(&labels.with(result, pod));

@@ -9,7 +9,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-use crate::stats::usage::{ContainerUsage, UsageSample, UsageSampler, PodResourceUsage};
+use crate::stats::usage::{ContainerUsage, PodResourceUsage, UsageSample, UsageSampler};
 
 /// The collector that exports the latest usage sample.
 #[derive(Debug)]
@@ -75,7 +75,9 @@ impl Collector for UsageCollector {
             encode_containers(&mut encoder, &measured, name, help, |container| ConstCounter::new(value_of(container)))?;
         }
         for (name, help, value_of) in CONTAINER_GAUGES {
-            encode_containers(&mut encoder, &measured, name, help, |container| ConstGauge::new(saturating_i64(value_of(container))))?;
+            encode_containers(&mut encoder, &measured, name, help, |container| {
+                ConstGauge::new(saturating_i64(value_of(container)))
+            })?;
         }
         let help = "Cumulative cpu time consumed by the pod in core-seconds";
         encode_pods(&mut encoder, &measured, "pod_cpu_usage_seconds", help, |pod| {

@@ -366,7 +366,9 @@ impl Clients {
         for object in stored.values() {
             let Some(observed) = self.observed.get(&object.uid) else { continue };
             let record = records.iter().find(|record| *record.uid().0 == *object.uid);
-            let Some(record) = record else { panic!("no record of {object:?}, whose observed status was {observed:?}") };
+            let Some(record) = record else {
+                panic!("no record of {object:?}, whose observed status was {observed:?}")
+            };
             // Init containers run again after a reboot, which empties in-memory volumes (INIT-06), and after
             // `RestartAllContainers`.
             if after == Some(Interruption::AgentRestart) && object.shape != shapes::RESTARTS_ALL {

@@ -12,7 +12,7 @@ use husk_engine::{Change, EdgeError, Edges, Hardware, OutputWiring};
 use rustix::fs::OFlags;
 use tokio::io::unix::AsyncFd;
 
-use super::{with_path, registered};
+use super::{registered, with_path};
 use crate::host::peripherals::config::{Direction, GpioLine, LineId, PinState};
 
 /// The consumer label, which `gpioinfo` shows.
@@ -47,14 +47,16 @@ pub(super) fn open(configuration: &GpioLine) -> Result<Hardware, String> {
             let wiring = OutputWiring { active_low, safe: configuration.safe == Some(PinState::Active) };
             Ok(Hardware::output(request_line(LineFlags::OUTPUT, wiring.safe != active_low)?, wiring))
         }
-        Direction::Input => match request_line(LineFlags::INPUT | LineFlags::EDGE_RISING | LineFlags::EDGE_FALLING, false) {
-            Ok(line) => {
-                let events = line.0.try_clone().map_err(|error| failed(error.to_string()))?;
-                Ok(Hardware::input(line, active_low, Some(Box::new(Events::Unregistered(events.into())))))
+        Direction::Input => {
+            match request_line(LineFlags::INPUT | LineFlags::EDGE_RISING | LineFlags::EDGE_FALLING, false) {
+                Ok(line) => {
+                    let events = line.0.try_clone().map_err(|error| failed(error.to_string()))?;
+                    Ok(Hardware::input(line, active_low, Some(Box::new(Events::Unregistered(events.into())))))
+                }
+                // The chip may not support interrupts. Retry without edge detection.
+                Err(_) => Ok(Hardware::input(request_line(LineFlags::INPUT, false)?, active_low, None)),
             }
-            // The chip may not support interrupts. Retry without edge detection.
-            Err(_) => Ok(Hardware::input(request_line(LineFlags::INPUT, false)?, active_low, None)),
-        },
+        }
     }
 }
 

@@ -13,7 +13,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
-use husk_engine::{Peripheral, PeripheralKind, Hardware};
+use husk_engine::{Hardware, Peripheral, PeripheralKind};
 use tokio::io::unix::AsyncFd;
 
 use crate::host::peripherals::config::PeripheralConfiguration;

@@ -15,7 +15,7 @@ use rustix::termios::{ControlModes, OptionalActions, QueueSelector, tcflush, tcg
 use tokio::io::unix::AsyncFd;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::{with_path, registered};
+use super::{registered, with_path};
 use crate::host::peripherals::config::SerialPort;
 
 struct Terminal(AsyncFd<OwnedFd>);
