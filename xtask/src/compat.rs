@@ -224,11 +224,12 @@ fn check_boards(sources: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Turns the crates in `directory` of a release into a workspace that uses the current libraries, and returns its manifest.
+/// Turns the crates in `directory` of a release into a workspace that uses the current libraries, and returns its
+/// manifest.
 ///
 /// The archive contains no libraries, so a path dependency that is missing from it is redirected to this checkout.
-/// The manifest is written to the root of `sources`. Cargo identifies a member by its path relative to the workspace, so in
-/// the original place the released crates would share build artifacts with their current versions.
+/// The manifest is written to the root of `sources`. Cargo identifies a member by its path relative to the workspace,
+/// so in the original place the released crates would share build artifacts with their current versions.
 fn workspace(sources: &Path, directory: &str) -> Result<PathBuf> {
     let (released, current) = (sources.join(directory), root().join(directory));
     let mut manifest = read_toml(&released.join("Cargo.toml"))?;

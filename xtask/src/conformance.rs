@@ -1,4 +1,5 @@
-//! `cargo xtask conformance`: reports which rows of the lifecycle contract are covered by a test that ran.
+//! `cargo xtask conformance`: reports which rows of the lifecycle contract are covered by a test that ran. The contract
+//! is `docs/rows.tsv`, which lists one Kubernetes pod lifecycle guarantee per row.
 //!
 //! A test that exercises a row through the public interface has `// spec: ID` on a line above its `#[test]`. The known
 //! edge cases are rows too (`EDGE-01` to `EDGE-36`), and their tests are named after them: `edge_01_…`.

@@ -33,7 +33,8 @@ pub(crate) fn cargo() -> Command {
 
 /// Returns a command for a build tool, without the variables that `cargo run` sets for this package.
 ///
-/// Some build scripts (ring's) depend on those variables, so their crates would be rebuilt whenever cargo and xtask alternate.
+/// Some build scripts (ring's) depend on those variables, so their crates would be rebuilt whenever cargo and xtask
+/// alternate.
 pub(crate) fn tool(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.current_dir(root());

@@ -49,7 +49,8 @@ const REGISTRY: &str = "docker-registry";
 /// Debian's suite with a recent kubectl. That of Debian 12 is version 1.20.
 const KUBECTL_SUITE: &str = "trixie";
 
-/// Version of cargo-nextest that is installed if there is none, and the oldest that is accepted. It builds with Rust 1.91.
+/// Version of cargo-nextest that is installed if there is none, and the oldest that is accepted. It builds with Rust
+/// 1.91.
 const NEXTEST_VERSION: &str = "0.9.143";
 
 /// Programs that tests start, with their Debian packages.

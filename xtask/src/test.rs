@@ -83,8 +83,8 @@ impl Step {
 const IMAGES: &str = "images";
 const BOARDS: &str = "boards";
 
-/// `images` follows the last required step, so that a run which ends early leaves no build behind. It starts as early as that
-/// allows, because each image ends in minutes of single-threaded linking, which later steps overlap.
+/// `images` follows the last required step, so that a run which ends early leaves no build behind. It starts as early
+/// as that allows, because each image ends in minutes of single-threaded linking, which later steps overlap.
 const STEPS: &[Step] = &[
     Step::new("setup", Tier::Default, |_| setup::everything()).required(),
     Step::new("format", Tier::Default, |_| format()),

@@ -1,7 +1,8 @@
 //! The record of test results that `cargo xtask test` writes and `cargo xtask conformance` reads.
 //!
-//! Each line is `SUITE<TAB>SOURCE<TAB>NAME` for a test that passed, with `<TAB>REASON` appended for one that was skipped. The
-//! line whose source is `begun` gives the start time of the suite in seconds since 1970. A suite is replaced as a whole.
+//! Each line is `SUITE<TAB>SOURCE<TAB>NAME` for a test that passed, with `<TAB>REASON` appended for one that was
+//! skipped. The line whose source is `begun` gives the start time of the suite in seconds since 1970. A suite is
+//! replaced as a whole.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,6 +14,7 @@ use anyhow::{Context, Result};
 use crate::nextest::{Case, Outcome, Report, Suite};
 use crate::run::target_dir;
 
+/// Value of the source field in the line that holds a suite's start time.
 const BEGUN: &str = "begun";
 
 /// The tests that passed or were skipped in the last run of each suite.

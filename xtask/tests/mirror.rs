@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use tempfile::TempDir;
 
+/// Modification time of checked-out files, as an offset from the Unix epoch.
 const LONG_AGO: Duration = Duration::from_secs(1_000_000_000);
 
 /// A temporary directory with a cache and any number of checkouts.

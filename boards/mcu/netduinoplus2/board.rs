@@ -1,21 +1,42 @@
-// STM32F405: 1 MB of flash, 128 KB of SRAM.
+// Capacities of the Netduino Plus 2, an STM32F405 with 1 MB of flash and 128 KB of SRAM.
+//
+// This file is a single expression, not a module. `runtime/mcu-wire/src/board.rs` defines `Board` and includes this
+// file as a constant, so that the firmware and the host tools use the same limits.
 Board {
+    // Node name, also used in `--target mcu:NAME`.
     name: "netduinoplus2",
+    // Value of the `kubernetes.io/arch` label.
     architecture: "arm",
+    // Number of flash sectors for the firmware and its trusted key.
     firmware_sectors: 4,
+    // Number of flash sectors for each of the two (A/B) slots that hold a bundle of pods and modules.
     slot_sectors: 1,
+    // Maximum number of pods.
     pods: 2,
+    // Maximum number of containers across all pods, including init containers.
     containers: 4,
+    // Maximum number of probes across all containers.
     probes: 4,
+    // Maximum total size in bytes of the encoded pod specs (names, images, probes and restart rules).
     specs: 256,
+    // Maximum size in bytes of one pod's saved state.
     record: 7 << 10,
+    // Maximum number of event series per pod.
     events: 8,
+    // Size in bytes of the ring buffer for node events.
     event_ring: 128,
+    // Size in bytes of each container's log ring buffer.
     log_ring: 320,
+    // Size in bytes of a container's mailbox, which queues messages from the containers of its pod.
     mailbox: 128,
+    // Size in bytes of the agent's own heap.
     heap: 26 << 10,
+    // Size in bytes of the memory pool for WebAssembly modules and their instances.
     pool: 78 << 10,
+    // Size in bytes of each instance's WebAssembly call stack.
     wasm_stack: 1280,
+    // Size in bytes of the native stack on which each instance's interpreter runs.
     fiber_stack: 1536,
+    // Peripherals that containers can claim, by resource name.
     devices: &["gpio.husk.dev/led", "gpio.husk.dev/button", "i2c.husk.dev/bus0"],
 }

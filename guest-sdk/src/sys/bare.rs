@@ -49,6 +49,8 @@ pub(crate) fn var(name: &str) -> Option<String> {
     all.split_terminator('\0').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('=')).map(String::from)
 }
 
+/// Returns the NUL-terminated strings from a pair of WASI calls: `sizes` reports the buffer sizes, and `get` fills the
+/// buffers.
 fn strings(
     sizes: extern "C" fn(&mut usize, &mut usize) -> i32,
     get: unsafe extern "C" fn(*mut usize, *mut u8) -> i32,
@@ -69,7 +71,8 @@ pub(crate) fn log(line: fmt::Arguments<'_>) {
     let _ = LineBuffer([0; _], 0).write_fmt(line);
 }
 
-/// Line buffer and its length. Output is buffered because each write has an overhead in the node's log.
+/// A line buffer and the number of bytes in it. Output is buffered because each write has an overhead in the node's
+/// log.
 struct LineBuffer([u8; 96], usize);
 
 impl Write for LineBuffer {

@@ -1,4 +1,6 @@
-//! The API server's backend for container logs, exec and attach.
+//! The API server's backend for container logs, exec, attach, metrics and pod timelines.
+//!
+//! An instance is one run of a container: every restart creates a new one. All instances of a container share one log.
 
 use async_trait::async_trait;
 use bytes::Bytes;

@@ -6,7 +6,8 @@
 //!                              └─ status ─┘  └ updates ┘
 //! ```
 //!
-//! Static pods go directly to the kubelet, so they run even when the disk or the API server fails. Their API objects are mirror pods.
+//! Static pods go directly to the kubelet, so they run even when the disk or the API server fails. Their API objects
+//! are mirror pods.
 
 mod backend;
 mod compat;

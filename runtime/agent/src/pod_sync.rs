@@ -121,7 +121,7 @@ impl PodSync {
                         Err(RecvError::Closed) => return Ok(()),
                     };
                     if has_lagged {
-                        // Older notices that are still queued must not overwrite the current states.
+                        // Older updates that are still queued must not overwrite the current states.
                         self.drain_notices();
                         let page = self.objects.list(&PODS.scope(None)).await?;
                         self.resync(&page.items).await;

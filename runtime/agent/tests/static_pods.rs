@@ -18,13 +18,14 @@ const GUEST: &str = r#"(module (memory (export "memory") 1) (func (export "_star
 /// Timeout after which a test is considered stuck.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A node with a manifest directory, and the notices received from it.
+/// A node with a manifest directory, and the updates received from it.
 struct Fixture {
     dir: PathBuf,
     node: Arc<LocalNode>,
     pods: StaticPods,
     notices: Receiver<NodeUpdate>,
     seen: Vec<NodeUpdate>,
+    /// Number of marker pods that `until_scanned` has added.
     markers: usize,
     _temp_dir: tempfile::TempDir,
 }

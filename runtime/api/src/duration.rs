@@ -1,7 +1,7 @@
 //! Durations in Go's notation, such as `1m30s`.
 //!
-//! They need a unit, as upstream requires in configuration files and kubectl flags. `husk_core::duration` has the more lenient notation
-//! of scenarios.
+//! A duration needs a unit, as upstream requires in configuration files and kubectl flags. `husk_core::duration` parses
+//! the more lenient notation of the simulator's scenario files.
 
 use std::time::Duration;
 
@@ -25,7 +25,8 @@ pub fn parse_signed(text: &str) -> Result<SignedDuration, InvalidDuration> {
     text.parse().map_err(|source| InvalidDuration { text: text.into(), source })
 }
 
-/// A duration in a configuration file, such as `1m30s`. As in a KubeletConfiguration, it needs a unit and is not negative.
+/// A duration in a configuration file, such as `1m30s`. As in a KubeletConfiguration, it needs a unit and is not
+/// negative.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ConfigDuration(pub Duration);
 

@@ -22,6 +22,7 @@ struct Scanner<'a> {
     text: &'a str,
     at: usize,
     line: usize,
+    /// Number of values parsed so far, limited to `MAX_VALUES`.
     values: usize,
 }
 

@@ -14,7 +14,8 @@ use crate::{DEFAULT_NAMESPACE, Document, Gates, Object, Problem};
 /// Maximum number of warnings that are logged per file. `husk check` shows all of them.
 const MAX_WARNINGS: usize = 20;
 
-/// Begins the name of a file of the directory of bundle pods where it has to be told from one of the other folder: no file is called so.
+/// Prefix that distinguishes a file in the directory of bundle pods from one in the static pod directory. It contains a
+/// slash, so no real file name starts with it.
 pub const BUNDLE_PREFIX: &str = "bundles/";
 
 /// The identity of a pod.
@@ -233,8 +234,8 @@ pub const FILE_ANNOTATION: &str = "husk.dev/config.file";
 /// different pod.
 const IMAGES_ANNOTATION: &str = "husk.dev/config.images";
 
-/// Returns the comment line with which a bundle sets that annotation on the pod `namespace/name` without changing its
-/// manifest.
+/// Returns the comment line with which a bundle sets the images annotation on the pod `namespace/name` without changing
+/// its manifest.
 pub fn images_line(pod: &str, digest: &str) -> String {
     format!("# {IMAGES_ANNOTATION} {pod} {digest}")
 }
@@ -274,8 +275,8 @@ const REFERENCES: [&str; 12] = [
     "serviceAccountToken",
 ];
 
-/// Returns the paths of such fields. User-chosen keys, such as label names, have string values and are therefore not
-/// matched.
+/// Returns the paths of the fields in `REFERENCES`. User-chosen keys, such as label names, have string values and are
+/// therefore not matched.
 fn references(value: &Value, path: &str) -> Vec<String> {
     match value {
         Value::Object(fields) => fields

@@ -68,13 +68,16 @@ struct Reader {
     document: usize,
     open: Vec<Open>,
     anchors: HashMap<usize, Node>,
+    /// Number of values in the current document, including those copied for anchors and aliases.
     values: usize,
+    /// Bytes of text in the current document, counted in the same way.
     bytes: usize,
 }
 
 /// A list or map that has not been closed yet.
 struct Open {
     line: usize,
+    /// ID of the YAML anchor on this value, or 0 if it has none.
     anchor: usize,
     content: Content,
 }

@@ -1,4 +1,4 @@
-//! Decoding of manifests and its error messages.
+//! Tests for the decoding of manifests and for its error messages. The "seeds" in `tests/seeds` are sample manifests.
 
 use husk_api::{Decoded, Object, Problem, decode, pod_of};
 

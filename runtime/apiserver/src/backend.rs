@@ -1,4 +1,4 @@
-//! The interface to the node: container logs, exec and attach.
+//! The interface to the node: container logs, exec, attach, metrics and pod timelines.
 
 use std::pin::Pin;
 
@@ -36,8 +36,8 @@ pub trait Backend: Send + Sync + 'static {
         None
     }
 
-    /// Returns the timeline of the named pod or, if `previous` is set, of the earlier pod with that name. The pod may
-    /// already be deleted.
+    /// Returns the timeline (the recorded lifecycle history) of the named pod or, if `previous` is set, of the earlier
+    /// pod with that name. The pod may already be deleted.
     fn timeline(&self, namespace: &str, name: &str, previous: bool) -> Option<Value> {
         let _ = (namespace, name, previous);
         None

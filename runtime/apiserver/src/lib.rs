@@ -1,13 +1,15 @@
 //! The Kubernetes API of one node: the REST paths that `kubectl` and other clients use, over a Unix socket and TCP.
 //!
 //! * [`RESOURCES`] lists the served resources. All resources share the same handlers and differ only by their entry.
-//! * [`Storage`] holds objects; [`Memory`] is an implementation without a disk. [`Objects`] selects the storage of each resource.
-//! * [`Registry`] creates, updates and deletes objects with defaults and validation. It can be called without a request.
+//! * [`Storage`] holds objects; [`Memory`] is an implementation without a disk. [`Objects`] selects the storage of each
+//!   resource.
+//! * [`Registry`] creates, updates and deletes objects with defaults and validation. It can be called without a
+//!   request.
 //! * [`controllers`] finish the deletion of namespaces and maintain disruption budgets.
 //! * [`serve_connections`] serves an [`Api`] over HTTP. A [`Backend`] provides logs, `exec` and `attach`.
 //!
-//! The agent watches [`Objects`] for pods, as a kubelet watches its API server. It writes statuses with [`Objects::update`] and
-//! completes a graceful deletion with [`Objects::end`].
+//! The agent watches [`Objects`] for pods, as a kubelet watches its API server. It writes statuses with
+//! [`Objects::update`] and completes a graceful deletion with [`Objects::end`].
 
 mod backend;
 mod compat;

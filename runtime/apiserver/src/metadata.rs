@@ -32,7 +32,8 @@ pub(crate) fn is_removable(object: &Value) -> bool {
         && !is_kept
 }
 
-/// Converts a timestamp to the core's time. The driver chooses the epoch, and here it is the Unix epoch.
+/// Converts a timestamp to the time type of `husk_core`, whose epoch is up to the caller. This crate uses the Unix
+/// epoch.
 pub(crate) fn instant(time: Timestamp) -> Instant {
     Instant::from_secs(u64::try_from(time.as_second()).unwrap_or(0))
 }

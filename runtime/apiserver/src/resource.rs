@@ -107,7 +107,8 @@ pub struct Strategy {
     /// Drops the fields of disabled features, unless the old object uses them. Returns warnings about the dropped
     /// fields.
     pub drop_disabled: fn(Option<&Value>, &mut Value, &NodeInfo) -> Vec<String>,
-    /// Sets the fields that derive from the node, after validation.
+    /// Sets the fields that derive from the node, such as a pod's `spec.nodeName`. It runs after validation, just
+    /// before the object is stored.
     pub settle: fn(&mut Value, &NodeInfo),
     /// Validates a new object.
     pub validate: fn(&Value, &NodeInfo) -> Vec<FieldError>,

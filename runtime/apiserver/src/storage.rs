@@ -61,7 +61,7 @@ pub enum Expected {
 pub struct Page {
     /// Revision of the storage at the time of the listing.
     pub revision: u64,
-    /// Returns the object store.
+    /// The listed objects.
     pub items: Vec<Shared>,
 }
 

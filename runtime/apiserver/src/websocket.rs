@@ -1,7 +1,7 @@
 //! WebSocket connections (RFC 6455) for `exec` and `attach`, used by both the server and the command-line client.
 //!
-//! tungstenite does the framing. Each direction has its own instance, so that a blocked or failed write never keeps the reader from
-//! receiving the exit status. The caller therefore forwards pings from the [`Reader`] to the [`Writer`].
+//! tungstenite does the framing. Each direction has its own instance, so that a blocked or failed write never keeps the
+//! reader from receiving the exit status. The caller therefore forwards pings from the [`Reader`] to the [`Writer`].
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -23,7 +23,8 @@ const MAX_SERVER_MESSAGE: usize = 16 << 20;
 /// Size of the read buffer. The default of 128 KiB is too much for a small board.
 const READ_BUFFER: usize = 8 << 10;
 
-/// One direction of a connection. The transport is boxed so that the binary contains tungstenite's generic code only once.
+/// One direction of a connection. The transport is boxed so that the binary contains tungstenite's generic code only
+/// once.
 type Socket<'a> =
     WebSocketStream<Join<Box<dyn AsyncRead + Send + Unpin + 'a>, Box<dyn AsyncWrite + Send + Unpin + 'a>>>;
 
@@ -101,7 +102,8 @@ impl<'a> Writer<'a> {
         Self(socket(Box::new(io::empty()), Box::new(output), role).await)
     }
 
-    /// Sends data on a channel of the `channel.k8s.io` subprotocols, in which the first byte of a message is the channel number.
+    /// Sends data on a channel of the `channel.k8s.io` subprotocols, in which the first byte of a message is the
+    /// channel number.
     pub async fn channel(&mut self, channel: u8, data: &[u8]) -> Result<(), Error> {
         self.send(protocol::Message::binary([&[channel], data].concat())).await
     }

@@ -107,6 +107,7 @@ impl Agent {
         };
     }
 
+    /// Merges the flags, the configuration file and the defaults, in that order of precedence.
     fn device(&self, file: &AgentConfiguration) -> Result<DaemonConfig> {
         let husk_config = &file.husk;
         let data_dir = self.data_dir.clone().or_else(|| husk_config.data_dir.clone()).unwrap_or_else(default_data_dir);
@@ -246,7 +247,8 @@ fn default_node_name() -> String {
     if name.is_empty() { "husk".into() } else { name }
 }
 
-/// Parses `HUSK_LOG`. A level for `husk_agent` also applies to the crates that released versions had in it, unless they are named.
+/// Parses `HUSK_LOG`. A level for `husk_agent` also applies to `husk_images` and `husk_node`, which were part of that
+/// crate in earlier releases, unless they have levels of their own.
 fn log_filter(text: &str) -> Option<Targets> {
     let targets: Targets = text.parse().ok()?;
     let level_of = |name: &str| targets.iter().find_map(|(target, level)| (target == name).then_some(level));

@@ -1,5 +1,5 @@
-//! `husk board`: subcommands specific to microcontrollers. The other subcommands work as for a gateway, with
-//! `--device`.
+//! `husk board`: subcommands specific to microcontrollers. General subcommands such as `get` and `logs` reach a
+//! microcontroller through `--device`.
 
 use std::io::IsTerminal as _;
 use std::path::PathBuf;

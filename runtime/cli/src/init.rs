@@ -1,4 +1,4 @@
-//! `husk init`: runs this program as process 1 of a board.
+//! `husk init`: runs this program as PID 1 on a Linux board, where it sets up the system and supervises the agent.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -9,8 +9,8 @@ unsafe extern "C" {
 
 /// Restricts host lookups to `/etc/hosts` and DNS, which are linked in.
 ///
-/// Any other service in `/etc/nsswitch.conf`, such as `mdns4_minimal`, is a shared library built for the system's glibc.
-/// Loading it into a process that contains a different glibc can crash that process.
+/// Any other service in `/etc/nsswitch.conf`, such as `mdns4_minimal`, is a shared library built for the system's
+/// glibc. Loading it into a process that contains a different glibc can crash that process.
 pub(crate) fn disable_nss_modules() {
     // SAFETY: both arguments are static C strings. On failure, the system's configuration remains in effect.
     unsafe { __nss_configure_lookup(c"hosts".as_ptr(), c"files dns".as_ptr()) };

@@ -149,6 +149,7 @@ fn changed(actions: &mut PodActions, attempt: u32) -> bool {
     true
 }
 
+/// Selects the containers to start in a new sandbox. Cancels the sandbox if no container would run in it.
 fn with_new_sandbox(view: PodView<'_>, actions: &mut PodActions) {
     let spec = view.spec;
     let ran_before = actions.attempt != 0 && !view.runtime.instances.is_empty();

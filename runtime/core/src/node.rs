@@ -338,6 +338,7 @@ impl Node {
         pod.blocked = place > 0;
         self.accepted = self.accepted.max(pod.accepted.saturating_add(1));
         self.groups.join(&pod);
+        // In a handover the instances keep running, so the pod continues unchanged.
         if after == Interruption::Handover && !pod.is_finished() {
             pod.mark_persisted();
             self.wakes.extend(pod.wake.map(|due| (due, uid.clone())));

@@ -57,7 +57,7 @@ impl SyncContext<'_> {
     }
 }
 
-/// A pod.
+/// The complete state of one pod on the node. It is serialized as the pod's record.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Pod {
     pub(crate) uid: PodUid,
@@ -89,14 +89,17 @@ pub(crate) struct Pod {
     suspended: bool,
     /// The pods that must terminate before this one fits, or `None` if no preemption is in progress for it.
     pub(crate) nomination: Option<BTreeSet<PodUid>>,
+    /// Whether the pod is pending, admitted or rejected.
     seat: AdmissionState,
     /// Time at which the pod is evicted for a taint that it tolerates only temporarily.
     taint_deadline: Option<Instant>,
     resize: Resize,
     generation: Generation,
+    /// The state of each container, in the order of the spec: init, app, then ephemeral containers.
     slots: Vec<Slot>,
     runtime: RuntimeStatus,
     sandbox: SandboxState,
+    /// The termination state, or `None` until the pod starts to terminate.
     ending: Option<Termination>,
     /// Whether `RestartAllContainers` is in progress (RESTART-09).
     restart_all: bool,

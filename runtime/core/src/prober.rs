@@ -209,6 +209,7 @@ impl Prober {
         }
     }
 
+    /// Returns the verdict to publish without running the probe, if any, and the next step.
     fn evaluate(
         &self,
         deleting: bool,
@@ -231,6 +232,7 @@ impl Prober {
             return (Some(Verdict::Success), Next::Stop);
         }
         let initial_delay = Duration::from_secs(probe.initial_delay_seconds.into());
+        // A startup probe runs only until the container has started, and the other probes only afterwards.
         let is_due = now >= since + initial_delay && instance.started != is_startup;
         (None, if is_due { Next::Probe } else { Next::Wait })
     }

@@ -19,6 +19,7 @@ pub type Labels = BTreeMap<String, String>;
 pub struct Selector {
     /// Sorted by key.
     requirements: Vec<Requirement>,
+    /// Whether the selector matches nothing, regardless of its requirements.
     nothing: bool,
 }
 

@@ -8,6 +8,7 @@ use husk_core::Instant;
 use husk_core::cpu::{CpuShare, Member, Pod, QUANTUM, RunQueue, Turn, Usage};
 use proptest::prelude::*;
 
+/// CPU time that a program runs between two checks of whether it must yield.
 const SLICE: Duration = Duration::from_micros(70);
 
 fn ms(millis: u64) -> Duration {

@@ -1,8 +1,8 @@
 //! Random operations on a node, and the invariants that must always hold.
 //!
-//! The world here is not scripted: which action is answered next, and how, is random. Afterwards every pod is deleted
-//! and the world responds immediately, but guests ignore their stop signal and hooks hang, which is the worst permitted
-//! behaviour.
+//! The test driver (`World`) is not scripted: which action is answered next, and how, is random. Afterwards every pod
+//! is deleted and the driver responds immediately, but guests ignore their stop signal and hooks hang, which is the
+//! worst permitted behaviour.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -171,6 +171,7 @@ struct World {
     pods: BTreeMap<PodUid, Observed>,
     /// The persisted records.
     stored: BTreeMap<PodUid, Vec<u8>>,
+    /// Number of times that each pod name has been reused, which makes the uid unique.
     names: [u32; PODS],
 }
 

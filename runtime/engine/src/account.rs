@@ -58,6 +58,7 @@ struct AccountState {
     limit: u64,
     used: u64,
     peak: u64,
+    /// Number of charges that the limit rejected.
     refused: u64,
     /// Throttle that slows memory growth. Only set for containers.
     throttle: Option<Throttle>,

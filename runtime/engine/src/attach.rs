@@ -1,4 +1,5 @@
-//! Output of a container's main process, which is copied to its log and to attached clients.
+//! Attaching clients to a container's main process (`kubectl attach`). The process's output is copied to its log and to
+//! the attached clients, and their input is forwarded to its stdin.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -37,6 +38,8 @@ pub enum Detached {
 }
 
 impl Attached {
+    /// Attaches `streams` to the container. If `stdin_once` is set, the container's stdin closes when the client's
+    /// does.
     pub(crate) fn new(container: &Container, streams: Streams, ends_input: bool) -> Self {
         let Streams { stdin, stdout, stderr, tty } = streams;
         // The container's `tty` setting decides, not the client's: terminal processing would corrupt the output of a

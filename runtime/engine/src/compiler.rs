@@ -36,9 +36,12 @@ pub struct Compiler {
 /// Parameters passed to a worker process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Job {
+    /// Memory limit, in bytes.
     pub(crate) memory: u64,
+    /// CPU time limit.
     pub(crate) seconds: u64,
     pub(crate) metering: Metering,
+    /// Size of a guest's stack, in bytes.
     pub(crate) stack: usize,
     pub(crate) memory_reservation: Option<u64>,
 }

@@ -81,9 +81,9 @@ pub struct ContainerConfig {
     pub devices: Vec<Peripheral>,
     /// Maximum fuel that an instance may consume in its lifetime.
     pub fuel_budget: Option<u64>,
-    /// Absolute path of the termination message file (`terminationMessagePath`), read by [`Container::termination_message`]. The
-    /// file exists and is empty when the guest starts, unless the path is in a read-only directory that has other
-    /// files.
+    /// Absolute path of the termination message file (`terminationMessagePath`), read by
+    /// [`Container::termination_message`]. The file exists and is empty when the guest starts, unless the path is in a
+    /// read-only directory that has other files.
     pub last_words: Option<String>,
     /// Whether stdin stays open for writing through [`Container::stdin`]. Otherwise it is empty.
     pub stdin: bool,
@@ -428,7 +428,7 @@ impl Container {
         Process::start(self.0.context.clone(), command, streams).await
     }
 
-    /// Attaches streams to the container's subsequent output, and to its stdin if that is open. If `ends_input` is set,
+    /// Attaches streams to the container's subsequent output, and to its stdin if that is open. If `stdin_once` is set,
     /// the container's stdin closes when the attached stdin does (`stdinOnce`). Dropping the returned handle detaches
     /// the streams and leaves the container running.
     pub fn attach(&self, streams: Streams, ends_input: bool) -> Attached {

@@ -35,6 +35,7 @@ pub(crate) struct ExecContext {
     pub(crate) memory: Arc<Account>,
     pub(crate) sched_entity: SchedEntity,
     pub(crate) devices: Arc<Claims>,
+    /// Threads that run with the credentials of the container's user. `None` if it runs as the agent's user.
     pub(crate) acts_as: Option<OwnerThreads>,
     pub(crate) ended: watch::Sender<Option<Ended>>,
     pub(crate) termination_message: OnceLock<Vec<u8>>,

@@ -127,6 +127,7 @@ pub struct Engine(pub(crate) Arc<Inner>);
 pub(crate) struct Inner {
     pub(crate) wasm: wasmtime::Engine,
     pub(crate) metering: Metering,
+    /// Fuel that a guest consumes between preemption checks.
     pub(crate) slice: u64,
     pub(crate) bounds: Bounds,
     ports: Ports,
@@ -137,8 +138,11 @@ pub(crate) struct Inner {
     cancel_compilation: watch::Sender<()>,
     /// Modules that could not be compiled.
     failures: Mutex<HashMap<[u8; 32], Failure>>,
+    /// Permits that limit concurrent compilations.
     compilers: Arc<Semaphore>,
+    /// Number of compilations started.
     compiled: AtomicU64,
+    /// Compiled programs, by the module's SHA-256.
     programs: Mutex<HashMap<[u8; 32], Slot>>,
     scratch: Scratch,
     scheduler: CpuScheduler,

@@ -47,7 +47,7 @@ pub(crate) fn take_file_mounts(config: &mut ContainerConfig) -> Result<Vec<Mount
     Ok(files)
 }
 
-/// Places files at their guest paths. Directories created for this are added to `own`.
+/// Places files at their guest paths. Directories created for this are added to `scratch_dirs`.
 pub(crate) fn mount_files(
     files: Vec<Mount>,
     config: &mut ContainerConfig,

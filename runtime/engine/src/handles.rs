@@ -34,7 +34,7 @@ impl HandlePool {
         Self { limit, available: AtomicUsize::new(together) }
     }
 
-    /// Takes up to `wanted` handles from the pool and returns how many were taken.
+    /// Takes up to `requested` handles from the pool and returns how many were taken.
     fn take(&self, wanted: usize) -> usize {
         let mut got = 0;
         let _ = self.available.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |available| {

@@ -82,7 +82,9 @@ struct Ring {
     bytes: [usize; 2],
     /// Time by which all output so far would have been written at the configured rate.
     caught_up: Option<Instant>,
+    /// Sequence number of the next line.
     next: u64,
+    /// The unterminated line of each stream.
     open: [PendingLine; 2],
     closed: bool,
 }
@@ -91,6 +93,7 @@ struct Ring {
 #[derive(Debug, Default)]
 struct PendingLine {
     bytes: Vec<u8>,
+    /// Time at which the line's first byte was written.
     since: Option<SystemTime>,
 }
 

@@ -51,7 +51,7 @@ struct Listeners {
 }
 
 impl Ports {
-    /// Makes `address` reachable for guests, redirected to `at`, until the returned guard is dropped.
+    /// Makes `address` reachable for guests, redirected to `bound`, until the returned guard is dropped.
     pub(crate) fn open(&self, protocol: Protocol, address: SocketAddrV4, at: SocketAddrV4) -> OpenPort {
         let mut ports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let listeners = ports.entry((protocol, address)).or_insert(Listeners { at, count: 0 });

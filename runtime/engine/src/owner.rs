@@ -1,5 +1,8 @@
 //! File access under a container's user and groups (META-06, META-07).
 //!
+//! An *owner* is the UID, primary GID and supplementary GIDs that a container runs as. It owns the files that the
+//! container's guest creates, and its permissions apply to the guest's file access.
+//!
 //! A guest is not a process and has no credentials, but the kernel checks the credentials of the thread that accesses a
 //! file. A guest's file system calls run on blocking threads, so each owner gets its own, with the owner's UID and
 //! groups and, unless the UID is 0, no capabilities. Everything else runs on the threads that all guests share.

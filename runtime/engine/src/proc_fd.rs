@@ -1,8 +1,8 @@
 //! `/proc/1/fd/1` and `/proc/1/fd/2`: any process of a container can write to the container's log through these paths.
 //!
-//! wasmtime-wasi has no virtual files, so the calls that open, stat and write a file are wrapped. A descriptor for one of the two
-//! paths refers to a placeholder, the read end of a pipe. Writes to a placeholder are diverted to the log. All other calls reach
-//! the pipe, so a positional write or an `fsync` fails as it does in a Linux container.
+//! wasmtime-wasi has no virtual files, so the calls that open, stat and write a file are wrapped. A descriptor for one
+//! of the two paths refers to a placeholder, the read end of a pipe. Writes to a placeholder are diverted to the log.
+//! All other calls reach the pipe, so a positional write or an `fsync` fails as it does in a Linux container.
 
 mod components;
 mod modules;
@@ -49,7 +49,8 @@ impl ProcFds {
         Ok(self.placeholders[stream as usize].insert(file).clone())
     }
 
-    /// Returns a writer to the container's output. It shares the rate limit and the attached clients of the main process.
+    /// Returns a writer to the container's output. It shares the rate limit and the attached clients of the main
+    /// process.
     fn writer(&self, stream: Stream) -> DynOutputStream {
         Output { sink: self.outputs[stream as usize].clone(), is_terminal: false }.p2_stream()
     }

@@ -201,6 +201,7 @@ impl Drop for SchedEntity {
 /// still runnable.
 #[derive(Debug, Default)]
 struct Ticket {
+    /// One of `NOT_POLLING`, `POLLING` and `HAS_MORE`.
     poll: AtomicU8,
     turn: Mutex<TurnRequest>,
 }

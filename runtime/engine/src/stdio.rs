@@ -74,6 +74,7 @@ impl Sink for NullSink {
 pub(crate) struct Channel {
     sender: mpsc::Sender<Bytes>,
     is_terminal: bool,
+    /// Chunks that did not fit in the channel, oldest first.
     waiting: Mutex<VecDeque<Bytes>>,
     /// Sizes of the most recent chunks, newest first. The channel only reports how many chunks it holds.
     sizes: Mutex<VecDeque<usize>>,

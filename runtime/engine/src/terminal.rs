@@ -84,6 +84,7 @@ struct Editor {
     line: Vec<u8>,
     /// Completed lines. An empty line marks end of file.
     lines: VecDeque<Bytes>,
+    /// Size of `lines` in bytes, plus one per line so that empty lines count too.
     waiting: usize,
     /// Pending echo output.
     echo: BytesMut,

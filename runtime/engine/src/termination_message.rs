@@ -59,8 +59,8 @@ impl Stamp {
 }
 
 impl TerminationMessageFile {
-    /// Creates the empty file, and adds any directory created for it to `own`. In a volume, an existing file is kept,
-    /// and a guest that runs as another user must create the file itself, subject to its permissions.
+    /// Creates the empty file, and adds any directory created for it to `scratch_dirs`. In a volume, an existing file
+    /// is kept, and a guest that runs as another user must create the file itself, subject to its permissions.
     pub(crate) fn prepare(
         config: &mut ContainerConfig,
         scratch: &Path,

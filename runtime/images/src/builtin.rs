@@ -1,7 +1,8 @@
 //! Built-in images: Wasm modules embedded in the running program.
 //!
 //! The image code works on files, so a module is exposed on first use as a sealed in-memory file (`memfd_create`) under
-//! `/proc/self/fd`. Nothing is written to a disk, nothing is shared between processes, and nothing can modify the module.
+//! `/proc/self/fd`. Nothing is written to a disk, nothing is shared between processes, and nothing can modify the
+//! module.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -34,7 +35,8 @@ impl BuiltinImage {
         Self { name, module }
     }
 
-    /// Makes `images` available to every [`ImageTable`](super::ImageTable) of this process. Only the first call has an effect.
+    /// Makes `images` available to every [`ImageTable`](super::ImageTable) of this process. Only the first call has an
+    /// effect.
     pub fn register(images: &'static [Self]) {
         REGISTERED.get_or_init(|| images);
     }
@@ -105,8 +107,8 @@ pub(super) fn open(path: &Path) -> Result<Image, ImageError> {
     Image::open_with(path, ImageConfig { name, ..ImageConfig::default() })
 }
 
-/// Returns a path to import `path` from: a copy named `NAME.wasm` in `directory` for a built-in image, because the store
-/// records the file name, and otherwise `path` itself.
+/// Returns a path to import `path` from: a copy named `NAME.wasm` in `directory` for a built-in image, because the
+/// store records the file name, and otherwise `path` itself.
 pub(crate) fn importable(path: &Path, directory: &Path) -> io::Result<PathBuf> {
     let Some(image) = BuiltinImage::from_path(path) else { return Ok(path.to_owned()) };
     let copy = directory.join(format!("{}.wasm", image.name));

@@ -1,4 +1,5 @@
-//! Precompiled code that ships with an image: one layer per module, target and metering mode.
+//! Precompiled code that ships with an image: one layer per module, target and metering mode (how the engine preempts a
+//! running module: by fuel or by epochs).
 //!
 //! Native code cannot be validated. It is therefore accepted only from bundles signed by a key that this node trusts,
 //! and only if this node can run it.

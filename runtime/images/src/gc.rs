@@ -31,8 +31,8 @@ pub(crate) struct Disk {
 }
 
 impl ImageStore {
-    /// Removes images according to the disk thresholds and the maximum age. Images that are in use or named in `wanted`
-    /// are kept.
+    /// Removes images according to the disk thresholds and the maximum age. Images that are in use are kept, as are
+    /// those in `wanted`, the image names that pods refer to.
     pub fn collect(&self, config: &ImagesConfig, wanted: &BTreeSet<String>) -> Result<Collected, StoreError> {
         if !self.folder().exists() {
             return Ok(Collected::default());
@@ -79,6 +79,7 @@ impl ImageStore {
         Ok(unused)
     }
 
+    /// Runs garbage collection for the given disk usage.
     pub(crate) fn collect_on(
         &self,
         disk: Disk,
@@ -102,7 +103,7 @@ impl ImageStore {
         Ok(collected)
     }
 
-    /// Removes images in order until `wanted` bytes are freed.
+    /// Removes images in order until the given number of bytes is freed. Returns the bytes freed.
     fn remove_all(&self, images: Vec<StoredImage>, wanted: u64, collected: &mut Collected) -> Result<u64, StoreError> {
         let mut total = 0;
         for image in images {

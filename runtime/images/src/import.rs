@@ -200,6 +200,7 @@ impl ImageStore {
         let code = CodeSelection::new(&manifest, is_signed).map_err(refused)?;
         let code = manifest.code().filter(|layer| code.keeps(layer.digest));
         for (n, blob) in manifest.blobs().chain(code).enumerate() {
+            // The first blob is the config, and the others are layers.
             let limit = if n == 0 { MAX_DOCUMENT } else { layer_limit(blob).map_err(refused)? };
             if blob.size > limit {
                 let detail = format!("blob {} is bigger than this node's limit of {limit} bytes", blob.digest);

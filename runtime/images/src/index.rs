@@ -162,6 +162,7 @@ fn newer_version_error(path: &Path, version: u32) -> StoreError {
     StoreError::refused(path, detail)
 }
 
+/// Saves the current index file as the previous version.
 fn keep_previous(dir: &Path) -> io::Result<()> {
     let (path, new) = (current(dir), dir.join("index.json.old.new"));
     // Do not overwrite the previous version with a corrupt one.

@@ -1,4 +1,5 @@
-//! Concurrency control for pulls: one pull per image at a time, and at most the configured number in parallel.
+//! Concurrency control for pulls: one pull per image at a time, at most the configured number in parallel, and a
+//! back-off for unreachable registries.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;

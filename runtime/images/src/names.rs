@@ -1,7 +1,8 @@
 //! Resolves `image:` names outside the store: to a file, a directory image, or an entry of the alias table.
 //!
-//! Manifests written for Linux name images like `registry.k8s.io/busybox:1.27.2`. The alias table maps them to a Wasm
-//! image that supports the same commands, ignoring registry, tag and digest.
+//! Manifests written for Linux name images like `registry.k8s.io/busybox:1.27.2`. The alias table maps them to a guest
+//! that supports the same commands, ignoring registry, tag and digest. A guest is a Wasm program that is installed with
+//! Husk or embedded in it, such as `toolbox`.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -24,7 +25,7 @@ pub struct ImageTable {
     own: BTreeMap<String, PathBuf>,
     /// Directories of guests. The first match wins.
     dirs: Vec<PathBuf>,
-    /// Images embedded in the program. A guest of the same name in `folders` takes precedence.
+    /// Images embedded in the program. A guest of the same name in `dirs` takes precedence.
     builtin: &'static [BuiltinImage],
 }
 
@@ -170,6 +171,7 @@ fn existing(path: PathBuf, image: &str) -> Resolution {
     }
 }
 
+/// Returns the file of this name in the manifest's directory, if it exists.
 fn beside(image: &str, base: &Path) -> Option<PathBuf> {
     let clean = !image.is_empty() && !image.chars().any(char::is_control);
     Some(base.join(image)).filter(|path| clean && path.exists())
@@ -179,7 +181,7 @@ fn guest_in(dir: &Path, guest: &str) -> Option<PathBuf> {
     [format!("{guest}.wasm"), guest.to_owned()].into_iter().map(|name| dir.join(name)).find(|path| path.exists())
 }
 
-/// `registry.k8s.io/library/busybox:1.28@sha256:…` → `registry.k8s.io/library/busybox`.
+/// Strips the tag and digest: `registry.k8s.io/library/busybox:1.28@sha256:…` → `registry.k8s.io/library/busybox`.
 fn without_tag(image: &str) -> &str {
     let image = image.split('@').next().unwrap_or(image);
     match image.rsplit_once(':') {
@@ -189,7 +191,7 @@ fn without_tag(image: &str) -> &str {
     }
 }
 
-/// `registry.k8s.io/library/busybox:1.28` → `busybox`.
+/// Returns the last path component without tag or digest: `registry.k8s.io/library/busybox:1.28` → `busybox`.
 fn short_name(image: &str) -> &str {
     let name = without_tag(image);
     name.rsplit('/').next().unwrap_or(name)

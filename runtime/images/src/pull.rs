@@ -1,8 +1,9 @@
 //! Resolves a container's image, and pulls it if necessary.
 //!
 //! A name is resolved in this order: a user-defined mapping, a path if it has the form of one, an image in the store, a
-//! well-known name, and a file next to the manifest. Only store images are pulled, because a local file is always
-//! current. They are pulled first from the local sources and then from the registry in the name.
+//! well-known name such as `busybox` (which stands for a guest, a Wasm program that ships with Husk), and a file next
+//! to the manifest. Only store images are pulled, because a local file is always current. They are pulled first from
+//! the local sources and then from the registry in the name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
@@ -406,6 +407,7 @@ struct PullRequest {
     policy: PullPolicy,
 }
 
+/// Result of looking for an image on the node.
 enum Present {
     Here(Box<ResolvedImage>),
     /// The image must be pulled.
@@ -457,10 +459,12 @@ pub(super) fn open(path: PathBuf) -> Result<ResolvedImage, ImageUnavailable> {
     Ok(ResolvedImage { id: image.id().to_owned(), image, pulled: None, _lease: None })
 }
 
+/// Describes a stored image that was already on the node.
 pub(super) fn present(reference: &Reference, held: LeasedImage) -> ResolvedImage {
     ResolvedImage { id: reference.image_id(held.digest), image: held.image, pulled: None, _lease: held.lease }
 }
 
+/// Describes a stored image that has just been pulled.
 fn fetched(reference: &Reference, held: LeasedImage) -> ResolvedImage {
     ResolvedImage { pulled: Some(held.bytes), ..present(reference, held) }
 }

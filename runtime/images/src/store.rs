@@ -529,6 +529,7 @@ impl ImageStore {
 fn resolve(index: &Index, name: &str) -> Result<Digest, StoreError> {
     let unknown = || StoreError::Unknown(name.to_owned());
     let hex = name.strip_prefix("sha256:").unwrap_or(name);
+    // An abbreviated digest needs at least seven digits and must be unambiguous.
     if hex.len() >= 7 && hex.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         let mut candidates = index.images.keys().filter(|digest| digest.hex().starts_with(hex));
         if let (Some(found), None) = (candidates.next(), candidates.next()) {

@@ -159,6 +159,7 @@ impl Unpacker {
         self.count(0, written)
     }
 
+    /// Adds to the totals of files and bytes, and fails if either exceeds its limit.
     fn count(&mut self, files: u64, bytes: u64) -> io::Result<()> {
         self.files += files;
         self.bytes += bytes;

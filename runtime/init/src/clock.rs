@@ -1,4 +1,4 @@
-//! The wall clock of a board, which may have no battery-backed RTC.
+//! The wall clock of a board, which may have no battery-backed RTC, and the CPU time used since boot.
 //!
 //! No decision in Husk depends on the wall clock (RESTART-12), but people read timestamps, so it is never left earlier
 //! than the last time that this node recorded.

@@ -67,6 +67,7 @@ impl Screen {
         self.0 = child::start(&mut child::husk(arguments)).map(|child| (child, Instant::now()));
     }
 
+    /// Waits for the current command to exit, and kills it once it has run for `COMMAND_TIMEOUT`.
     fn clear(&mut self) {
         let Some((mut child, started)) = self.0.take() else { return };
         // An error means that the child was already reaped.

@@ -19,6 +19,7 @@ pub(crate) struct Link {
     pub(crate) name: String,
     /// The kernel's interface index. A re-enumerated interface has the same name, but a new index and no address.
     pub(crate) index: u64,
+    /// The kernel's count of carrier changes.
     changes: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Mounts the system file systems and the data partition.
+//! Mounts the system file systems and the data partition, and saves kernel crash logs from pstore.
 
 use std::fs;
 use std::path::{Path, PathBuf};

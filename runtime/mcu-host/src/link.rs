@@ -1,4 +1,9 @@
-//! Request/response link over a board's serial line. Requests are retransmitted until they are answered.
+//! Request/response link over a board's serial line, or over TCP to an emulator or a serial bridge. Requests are
+//! retransmitted until they are answered.
+//!
+//! [`Refusal::Interrupted`] means that an operation made of several requests could not be completed, for example
+//! because the board was reset in between. The board returns it when it lacks the state from the earlier requests. This
+//! module also returns it when a read never yields consistent data, or when an update did not take effect.
 
 use std::fmt;
 use std::fs::File;
@@ -59,6 +64,7 @@ pub struct Link {
     address: Address,
     line: File,
     reader: Reader,
+    /// Sequence number of the latest request, which its response repeats.
     sequence: u16,
 }
 
@@ -90,7 +96,11 @@ impl Link {
         self.exchange(request).map(drop)
     }
 
-    /// Reads all parts of a subject.
+    /// Reads one item of the board's state, such as its summary or a container's log.
+    ///
+    /// The data arrives in parts of one frame each, from a snapshot that the board takes for the first part. The read
+    /// starts over if the board has lost that snapshot or the checksum does not match, and fails with
+    /// [`Refusal::Interrupted`] once it has been retried for 30 seconds.
     pub fn read(&mut self, subject: Subject) -> Result<Vec<u8>> {
         let (mut whole, start) = (Vec::new(), Instant::now());
         loop {
@@ -133,8 +143,12 @@ impl Link {
         Ok(())
     }
 
-    /// Activates the uploaded bundle and waits until the update has settled. Returns `true` if the new bundle runs, and
-    /// `false` after a rollback.
+    /// Activates the uploaded bundle and waits until the board has accepted it or rolled back. Returns `true` if the
+    /// new bundle runs, and `false` after a rollback.
+    ///
+    /// The board rolls back unless all pods are Ready or have Succeeded within `ready_within_secs` seconds. 0 disables
+    /// the rollback. Fails with [`Refusal::Interrupted`] if the board ends up without a bundle or never switched
+    /// bundles.
     pub fn apply(&mut self, ready_within: u32) -> Result<bool> {
         let before = self.summary()?.bundle.map(|bundle| (bundle.generation, bundle.slot));
         // If the first response was lost, the retransmission is rejected as `Interrupted`. The board's state then shows
@@ -151,6 +165,7 @@ impl Link {
         }
     }
 
+    /// Sends a request, and retransmits it with exponential backoff until the board responds or the request times out.
     fn exchange(&mut self, request: Request<'_>) -> Result<Part> {
         self.sequence = self.sequence.wrapping_add(1);
         let mut line = [0; MAX_FRAME];
@@ -170,6 +185,7 @@ impl Link {
         )
     }
 
+    /// Waits for the response to the latest request. Returns `None` if it has not arrived by the deadline.
     fn receive(&mut self, until: Instant) -> io::Result<Option<Result<Part, Refusal>>> {
         let mut bytes = [0; MAX_FRAME];
         while let Some(Ok(left)) = until.checked_duration_since(Instant::now()).map(TryInto::try_into) {

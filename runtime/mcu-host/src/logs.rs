@@ -26,6 +26,7 @@ struct Cursor {
     subject: Subject,
     /// The instance's `containerID`.
     id: Value,
+    /// Sequence number of the next line to read.
     next: u64,
 }
 

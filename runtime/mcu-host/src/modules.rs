@@ -43,6 +43,7 @@ mod weight {
 #[derive(Clone)]
 pub(crate) struct Module {
     pub(crate) number: u8,
+    /// Location of the module's code in the bundle.
     pub(crate) place: manifest::Module,
     pub(crate) calls: Vec<Call>,
     /// Exported functions that take no parameters and return nothing or an exit code.
@@ -56,7 +57,9 @@ pub(crate) struct Module {
 /// The modules of a bundle, without duplicates.
 #[derive(Default)]
 pub(crate) struct Modules {
+    /// Each module's Wasm binary and its metadata.
     pub(crate) all: Vec<(Vec<u8>, Module)>,
+    /// The compiled code of all modules, concatenated.
     pub(crate) code: Vec<u8>,
     types: Vec<FuncType>,
     /// Heap bytes that the loaded modules retain, and the peak usage during loading.
@@ -70,6 +73,7 @@ impl Modules {
         saturated(weight::ENGINE + self.peak)
     }
 
+    /// Validates and compiles a module and returns its metadata. A binary that was already added is reused.
     pub(crate) fn add(&mut self, binary: Vec<u8>) -> Result<Module> {
         if let Some((_, known)) = self.all.iter().find(|(known, _)| *known == binary) {
             return Ok(known.clone());

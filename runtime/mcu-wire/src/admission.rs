@@ -104,6 +104,7 @@ pub struct Admission {
     board: &'static Board,
     /// Used amounts of pods, containers, probes, spec bytes and CPU.
     counted: [usize; 5],
+    /// Bit set of the claimed peripherals.
     devices: u32,
     /// End offset of the last pod.
     end: usize,
@@ -200,6 +201,7 @@ fn allocate(next: &mut usize, size: usize) -> Range<usize> {
     *next - size..*next
 }
 
+/// Returns the amount in use after adding `requested`, or a rejection if that exceeds `capacity`.
 fn fit(resource: Resource, requested: usize, used: usize, capacity: usize) -> Result<usize, Rejection> {
     Some(used + requested).filter(|sum| *sum <= capacity).ok_or(Rejection { resource, requested, used, capacity })
 }

@@ -39,7 +39,7 @@ impl<'a> Frame<'a> {
         (self.version == VERSION && rest.is_empty()).then_some(message)
     }
 
-    /// Encodes the frame into `line`. Returns `None` if it is too long.
+    /// Encodes the frame into `buffer`. Returns `None` if it is too long.
     pub fn write<'b>(&self, line: &'b mut [u8; MAX_FRAME]) -> Option<&'b [u8]> {
         let mut content = [0; MAX_CONTENT];
         let (checked, sum) = content.get_mut(..3 + self.message.len() + 4)?.split_last_chunk_mut()?;
@@ -53,7 +53,7 @@ impl<'a> Frame<'a> {
     }
 }
 
-/// Encodes a message as a frame into `line`. Returns `None` if it is too long.
+/// Encodes a message as a frame into `buffer`. Returns `None` if it is too long.
 pub fn write<'a>(sequence: u16, message: &impl Serialize, line: &'a mut [u8; MAX_FRAME]) -> Option<&'a [u8]> {
     let mut bytes = [0; MAX_CONTENT];
     Frame { version: VERSION, sequence, message: postcard::to_slice(message, &mut bytes).ok()? }.write(line)

@@ -39,6 +39,7 @@ fn next_item<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
 #[derive(Debug)]
 pub struct Ring<'a> {
     buffer: &'a mut [u8],
+    /// Number of bytes of `buffer` in use.
     length: usize,
     gone: u64,
 }

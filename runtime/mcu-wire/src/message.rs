@@ -18,7 +18,7 @@ pub use crate::compat::Standing;
 /// A request to a board.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request<'a> {
-    /// Reads part of a subject, from the snapshot taken when its first part was requested.
+    /// Reads one frame-sized part of a [`Subject`], from the snapshot taken when its first part was requested.
     Read {
         /// The data to read.
         subject: Subject,
@@ -53,7 +53,7 @@ pub enum Request<'a> {
     Reset,
 }
 
-/// Data that can be read from a board.
+/// An item of a board's state that a client can read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Subject {
     /// A [`Summary`].
@@ -139,7 +139,8 @@ pub struct Running {
     pub slot: Slot,
     /// Number of times that the board has switched bundles.
     pub generation: u32,
-    /// Whether the bundle is neither on trial nor being replaced.
+    /// Whether the bundle is neither being replaced nor on trial. A new bundle is on trial until it is accepted or
+    /// rolled back.
     pub is_settled: bool,
     /// Fuel that the whole CPU (1000m) consumes per second.
     pub fuel_per_second: u32,

@@ -44,9 +44,12 @@ fn container() -> impl Strategy<Value = Vec<u8>> {
 /// Owner of a memory range. Owners that never run at the same time may share a range.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Owner {
+    /// The range is never shared.
     Alone,
     Probe,
+    /// A hook of the pod with this index.
     Hook(usize),
+    /// The main process of a container, by pod index and container kind.
     Own(usize, Kind),
 }
 

@@ -1,4 +1,4 @@
-//! Measures how late probes run relative to their schedule, with `PODS_DIR` pods that are each probed over HTTP every
+//! Measures how late probes run relative to their schedule, with `PODS` pods that are each probed over HTTP every
 //! second.
 //!
 //! Usage: `cargo run --release --workspace --example probes [PODS] [SECONDS] [BUSY]`. `BUSY` is the number of

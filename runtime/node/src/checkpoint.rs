@@ -20,8 +20,8 @@ pub struct RestoredState {
     pub after: Interruption,
     /// The pods of the previous run with their records, in the order in which the node accepted them.
     pub pods: Vec<Restored>,
-    /// Records that are restored only when their pod is applied: those of static pods without a mirror pod, and those of pending
-    /// pods that must not take the resources of pods that are created again.
+    /// Records that are restored only when their pod is applied: those of static pods without a mirror pod, and those
+    /// of pending pods that must not take the resources of pods that are created again.
     pub deferred: Vec<PodRecord>,
     /// The checkpointer that persists records during this run.
     pub keeper: Arc<dyn Checkpointer>,
@@ -42,7 +42,8 @@ pub struct Restored {
 }
 
 /// Persists pod records across restarts of the agent. A record is kept until the owner of the pod's object receives
-/// [`NodeUpdate::Forgotten`]. The methods are called on the agent's main task and must not block on the disk.
+/// [`NodeUpdate::Forgotten`](crate::NodeUpdate::Forgotten). The methods are called on the kubelet's main task and must
+/// not block on the disk.
 pub trait Checkpointer: Send + Sync {
     /// Schedules a write of the pod's current record.
     fn persist(&self, now: Instant, record: &PodRecord, urgency: Urgency);

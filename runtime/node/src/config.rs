@@ -1,4 +1,4 @@
-//! Configuration of a [`husk_node::Kubelet`].
+//! Configuration of a `Kubelet`.
 
 use std::num::NonZeroU32;
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ use crate::references::References;
 use crate::security::users::IDS_PER_POD;
 use crate::shares::MemoryQos;
 
-/// The configuration of an agent.
+/// The configuration of a kubelet.
 #[derive(Clone)]
 pub struct KubeletConfig {
     /// Directory for the volumes of pods and the root directories of containers.

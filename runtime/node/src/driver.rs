@@ -1,4 +1,5 @@
-//! The agent's main task, which feeds inputs to the core and executes its actions.
+//! The agent's main task, which feeds inputs to the core and executes its actions. The core is `husk_core::Node`, the
+//! pod lifecycle state machine, which does no I/O itself.
 //!
 //! Slow work runs in separate tasks that report back through a channel. Only this task accesses the core.
 
@@ -50,10 +51,10 @@ use crate::stats::usage::UsageSampler;
 use crate::updates::NodeUpdate;
 use crate::updates::pod_state::PodState;
 
-/// Time that the agent waits for its guests at shutdown. A killed guest exits at its next preemption check.
+/// Time that the kubelet waits for its guests at shutdown. A killed guest exits at its next preemption check.
 const SHUTDOWN_TIMEOUT: time::Duration = time::Duration::from_secs(10);
 
-/// A request from the agent's owner to the driver.
+/// A request from the kubelet's owner to the driver.
 pub(crate) enum Command {
     /// Create or update a pod.
     Apply(Box<LocalPod>),
@@ -86,7 +87,8 @@ enum TaskResult {
     Input(Input),
     /// An instance's image is available.
     Image { instance: InstanceRef, found: ResolvedImage },
-    /// The result of setting up a pod's sandbox.
+    /// The result of setting up a pod's sandbox. `version` is that of the referenced ConfigMaps and Secrets when the
+    /// setup began, so that a change made meanwhile is not missed.
     SetUp { pod: PodUid, attempt: u32, version: u64, result: Result<Sandbox, (&'static str, String)> },
     /// The result of running a hook.
     Hook { instance: InstanceRef, hook: Hook, result: Result<Option<HookWarning>, String> },
@@ -131,6 +133,7 @@ enum Step {
     Send(NodeUpdate),
 }
 
+/// The state of the main task: the core, and the pods, instances and background tasks that exist on its behalf.
 pub(crate) struct Driver {
     config: KubeletConfig,
     services: NodeServices,

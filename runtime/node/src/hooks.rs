@@ -52,7 +52,8 @@ async fn get(action: &HTTPGetAction, endpoint: &Endpoint, reach: &impl AddressMa
     }
 }
 
-/// Sends the request and waits for the body of the response, because a handler may send its headers before it has finished.
+/// Sends the request and waits for the body of the response, because a handler may send its headers before it has
+/// finished.
 async fn deliver(action: &HTTPGetAction, endpoint: &Endpoint, reach: &impl AddressMap) -> Result<(), GetError> {
     http::get(action, endpoint, Caller::Hook, reach).await?.discard_body().await;
     Ok(())
@@ -77,8 +78,8 @@ mod tests {
 
     use super::*;
 
-    /// Runs a hook against a server that sends `head` and then `bytes` bytes of body, one per turn of the event loop, and keeps the
-    /// connection open. Returns how many it had sent when the hook ended.
+    /// Runs a hook against a server that sends `head` and then `bytes` bytes of body, one per turn of the event loop,
+    /// and keeps the connection open. Returns how many it had sent when the hook ended.
     async fn sent_before_hook_ends(head: &str, bytes: usize) -> usize {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let endpoint = Endpoint { host: "127.0.0.1".into(), port: listener.local_addr().expect("an address").port() };

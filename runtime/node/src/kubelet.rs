@@ -1,4 +1,4 @@
-//! The agent's public interface, which accepts pods and publishes updates about them.
+//! The kubelet's public interface, which accepts pods and publishes updates about them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -40,7 +40,7 @@ const LEFTOVERS_AFTER: Duration = Duration::from_secs(60);
 /// Maximum number of updates that are buffered for a subscriber.
 const MAX_BUFFERED_UPDATES: usize = 8192;
 
-/// An error from starting or stopping an agent.
+/// An error from starting or stopping a kubelet.
 #[derive(Debug, thiserror::Error)]
 pub enum KubeletError {
     /// The Wasm engine cannot start.
@@ -57,12 +57,12 @@ pub enum KubeletError {
         /// The underlying I/O error.
         error: io::Error,
     },
-    /// The agent's task panicked or was cancelled.
+    /// The kubelet's task panicked or was cancelled.
     #[error("agent task panicked or was cancelled: {0}")]
     Lost(String),
 }
 
-/// A handle to the agent that runs one node's pods in its own task.
+/// A handle to the kubelet that runs one node's pods in its own task.
 pub struct Kubelet {
     commands: mpsc::UnboundedSender<Command>,
     /// A weak sender, so that subscribers see the channel close however the driver ends.
@@ -89,13 +89,13 @@ pub struct PodHandle {
 }
 
 impl Kubelet {
-    /// Starts an agent on the current runtime. Dropping the handle stops the agent and its containers;
+    /// Starts a kubelet on the current runtime. Dropping the handle stops the kubelet and its containers;
     /// [`shutdown`](Self::shutdown) also waits for them to stop.
     pub fn start(config: KubeletConfig) -> Result<Self, KubeletError> {
         Self::start_with(config, None)
     }
 
-    /// Starts an agent that restores the pods of the previous run. Their state is kept when the agent stops, so that
+    /// Starts a kubelet that restores the pods of the previous run. Their state is kept when the kubelet stops, so that
     /// the next run can resume them.
     pub fn restore(config: KubeletConfig, restored: RestoredState) -> Result<Self, KubeletError> {
         Self::start_with(config, Some(restored))
@@ -249,14 +249,14 @@ impl Kubelet {
         let _ = self.commands.send(Command::ForgetUnclaimed);
     }
 
-    /// Returns the current state of all pods, or `None` if the agent has stopped.
+    /// Returns the current state of all pods, or `None` if the kubelet has stopped.
     pub async fn pods(&self) -> Option<Vec<PodState>> {
         let (reply, pods) = oneshot::channel();
         let _ = self.commands.send(Command::ListPods(reply));
         pods.await.ok()
     }
 
-    /// Checks that the agent's task responds. It replies between any two steps of its work, so no reply means that it
+    /// Checks that the kubelet's task responds. It replies between any two steps of its work, so no reply means that it
     /// is hung or has stopped.
     pub fn is_responsive(&self) -> impl Future<Output = bool> + use<> {
         let (reply, response) = oneshot::channel();
@@ -264,7 +264,8 @@ impl Kubelet {
         async { response.await.is_ok() }
     }
 
-    /// Subscribes to updates. The channel closes when the agent stops, through [`shutdown`](Self::shutdown) or a panic.
+    /// Subscribes to updates. The channel closes when the kubelet stops, through [`shutdown`](Self::shutdown) or a
+    /// panic.
     pub fn watch(&self) -> broadcast::Receiver<NodeUpdate> {
         match self.notices.upgrade() {
             Some(notices) => notices.subscribe(),
@@ -272,14 +273,14 @@ impl Kubelet {
         }
     }
 
-    /// Stops the agent: kills all running containers and waits briefly until the pods are cleaned up.
+    /// Stops the kubelet: kills all running containers and waits briefly until the pods are cleaned up.
     pub async fn shutdown(self) -> Result<(), KubeletError> {
         let Self { commands, driver, .. } = self;
         drop(commands);
         driver.await.map_err(|error| KubeletError::Lost(error.to_string()))
     }
 
-    /// Stops the agent like `shutdown`, but through a shared reference.
+    /// Stops the kubelet like `shutdown`, but through a shared reference.
     pub async fn end(&self) {
         let _ = self.commands.send(Command::End);
         self.commands.closed().await;
@@ -290,7 +291,7 @@ impl Kubelet {
         &self.node_name
     }
 
-    /// Returns the wall-clock time of [`husk_core::Instant::ZERO`], according to the clock when the agent started.
+    /// Returns the wall-clock time of [`husk_core::Instant::ZERO`], according to the clock when the kubelet started.
     pub fn epoch(&self) -> SystemTime {
         self.epoch
     }

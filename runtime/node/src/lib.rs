@@ -1,7 +1,9 @@
-//! Husk's counterpart of the kubelet: runs the lifecycle engine against real containers, volumes, addresses, probes and hooks.
+//! Husk's counterpart of the kubelet: runs the lifecycle engine against real containers, volumes, addresses, probes and
+//! hooks.
 //!
-//! A [`Kubelet`] accepts pods, executes the actions of `husk_core::Node` and publishes the results as [`NodeUpdate`]s. It knows neither
-//! the API server nor the store. Its owner supplies [`References`] to read ConfigMaps and Secrets, and a [`Checkpointer`] to save pod records.
+//! A [`Kubelet`] accepts pods, executes the actions of `husk_core::Node` and publishes the results as [`NodeUpdate`]s.
+//! It knows neither the API server nor the store. Its owner supplies [`References`] to read ConfigMaps and Secrets, and
+//! a [`Checkpointer`] to save pod records.
 
 mod checkpoint;
 mod compat;

@@ -1,4 +1,4 @@
-//! The agent's state for one pod: the object and the resources created for it.
+//! The kubelet's state for one pod: the object and the resources created for it.
 
 pub mod directory;
 pub(crate) mod preflight;

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use tokio::sync::watch;
 
-/// A source of the objects that pods refer to. Its methods are called on the agent's main task and must not block.
+/// A source of the objects that pods refer to. Its methods are called on the kubelet's main task and must not block.
 pub trait References: Send + Sync + 'static {
     /// Returns the named ConfigMap.
     fn config_map(&self, namespace: &str, name: &str) -> Option<Arc<ConfigMap>>;
@@ -16,7 +16,7 @@ pub trait References: Send + Sync + 'static {
     fn secret(&self, namespace: &str, name: &str) -> Option<Arc<Secret>>;
     /// Returns the Services of all namespaces.
     fn services(&self) -> Arc<[Service]>;
-    /// Returns a receiver that is notified whenever an object may have changed. The agent then updates the volumes of
+    /// Returns a receiver that is notified whenever an object may have changed. The kubelet then updates the volumes of
     /// running pods and retries the pods that are waiting for an object.
     fn changes(&self) -> watch::Receiver<u64>;
 }

@@ -1,7 +1,8 @@
-//! The effect of a `securityContext` on a guest, which has no users and no kernel (META-06).
+//! The effect of a `securityContext` on a guest, the Wasm module that runs as a container. A guest has no users and no
+//! kernel (META-06).
 //!
-//! A guest can do what its imports let it, and nothing else, whoever it is said to run as. Whom its files belong to is in
-//! [`users`](crate::security::users). What is left of a security context:
+//! A guest can do only what its imports allow, whichever user it runs as. File ownership is handled in
+//! [`users`](crate::security::users). The other fields of a security context apply as follows:
 //!
 //! * `readOnlyRootFilesystem` applies to the container's own root directory.
 //! * Capabilities are host interfaces. A container that drops `ALL` can compute and write to its output and volumes. It

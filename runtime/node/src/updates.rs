@@ -1,4 +1,4 @@
-//! The updates that an agent publishes to its subscribers.
+//! The updates that a kubelet publishes to its subscribers.
 
 pub(crate) mod pod_state;
 pub(crate) mod view;

@@ -46,7 +46,7 @@ fn pod() -> Pod {
     pod
 }
 
-/// Waits for a matching notice, and panics on timeout.
+/// Waits for a matching update, and panics on timeout.
 async fn until(notices: &mut Receiver<NodeUpdate>, wanted: impl Fn(&NodeUpdate) -> bool) {
     let wait = async { while !wanted(&notices.recv().await.expect("the agent is running")) {} };
     tokio::time::timeout(Duration::from_secs(60), wait).await.expect("in time");

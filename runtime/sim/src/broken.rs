@@ -29,7 +29,8 @@ impl fmt::Display for Violation {
 
 impl std::error::Error for Violation {}
 
-/// Returns early with a violation if the condition is false.
+/// Returns early with a violation if the condition is false. The arguments are the condition, the virtual time, the
+/// name of the invariant, and a format string that describes what was observed.
 macro_rules! rule {
     ($holds:expr, $at:expr, $rule:literal, $($seen:tt)+) => {
         if !$holds {

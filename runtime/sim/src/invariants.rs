@@ -33,6 +33,7 @@ pub(crate) struct InvariantChecker {
     /// The shutdown suspends pods instead of terminating them.
     suspending: bool,
     pressures: BTreeSet<Pressure>,
+    /// Number of pods created so far.
     accepted: u64,
 }
 

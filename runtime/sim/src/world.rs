@@ -34,6 +34,7 @@ pub(crate) struct World<'a> {
     groups: BTreeMap<GroupName, Group>,
 }
 
+/// The time of a scheduled event, and a sequence number that breaks ties.
 type Key = (Instant, u64);
 
 /// A scheduled event.

@@ -76,7 +76,8 @@ fn open(path: &Path, limits: Limits) -> Result<Opened, Box<dyn std::error::Error
     Ok(Store::open(path, Options { limits, ..Options::new(boot) })?)
 }
 
-/// Returns the writes that `pods` pods cause in their second hour.
+/// Returns the writes that `pods` pods cause in their second hour. Each container crashes after `life` seconds, or
+/// never if it is `None`.
 fn hour(dir: &Path, pods: usize, life: Option<u64>) -> Result<String, Box<dyn std::error::Error>> {
     let path = dir.join(format!("hour-{pods}-{}.redb", life.unwrap_or(0)));
     let opened = open(&path, Limits::default())?;

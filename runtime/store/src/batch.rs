@@ -63,7 +63,7 @@ impl Batch {
         self.with(Write::Forget { uid: uid.to_owned() })
     }
 
-    /// Stores a node metadata entry (a fact). Its name must not begin with `store.`.
+    /// Stores a fact: a named metadata entry of the node. Its name must not begin with `store.`.
     pub fn fact(self, name: &str, value: Vec<u8>) -> Self {
         self.with(Write::Fact { name: name.to_owned(), value: Some(value) })
     }
@@ -73,8 +73,8 @@ impl Batch {
         self.with(Write::Fact { name: name.to_owned(), value: None })
     }
 
-    /// Marks a batch that has to succeed on a full disk, such as a deletion. It may use the reserved space. If that is not enough,
-    /// it takes effect in memory and becomes durable with the next transaction that succeeds.
+    /// Marks a batch that has to succeed on a full disk, such as a deletion. It may use the reserved space. If that is
+    /// not enough, it takes effect in memory and becomes durable with the next transaction that succeeds.
     pub fn essential(self) -> Self {
         Self { is_essential: true, ..self }
     }

@@ -19,7 +19,7 @@ const FORMAT: u8 = 1;
 const OBJECTS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("husk.objects");
 /// Maps a pod's UID to its record.
 const RECORDS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("husk.records");
-/// Metadata entries by name. [`FORMAT_FACT`] exists in every format version.
+/// Maps a name to a metadata entry of the node, called a fact. [`FORMAT_FACT`] exists in every format version.
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("husk.meta");
 
 pub(crate) const FORMAT_FACT: &str = "store.format";
@@ -193,7 +193,8 @@ impl Disk {
         let _ = self.reserve();
     }
 
-    /// Replaces a mostly empty file by a new one with these rows. Without space for that, it writes `changed` to the old file.
+    /// Replaces a mostly empty file by a new one with these rows. Without space for that, it writes `changed` to the
+    /// old file.
     pub(crate) fn compact(&mut self, rows: &[Row], changed: &[Row]) -> Result<(), DiskError> {
         match self.rebuild(rows) {
             Err(error) if error.is_full() && matches!(self.load(), Ok(Ok(Some(_)))) && self.is_open() => {

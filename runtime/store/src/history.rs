@@ -13,6 +13,7 @@ pub(crate) struct History {
     changes: VecDeque<Arc<Change>>,
     /// Every change after this version is retained.
     floor: u64,
+    /// Approximate memory used by `changes`, in bytes.
     weight: usize,
     max_changes: usize,
     max_bytes: usize,

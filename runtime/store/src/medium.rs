@@ -167,8 +167,9 @@ impl Medium for FileMedium {
         Ok(self.quarantine_numbers()?.last().copied().unwrap_or(0))
     }
 
-    /// redb grows its file by doubling it, as a sparse file. The blocks are allocated beyond the end of the file instead of in a
-    /// separate file, which would have to be released first: whatever fills the disk would take that space at once.
+    /// redb grows its file by doubling it, as a sparse file. The blocks are allocated beyond the end of the file
+    /// instead of in a separate file, which would have to be released first: whatever fills the disk would take that
+    /// space at once.
     fn reserve(&self) -> io::Result<()> {
         let file = OpenOptions::new().write(true).open(&self.path)?;
         let metadata = file.metadata()?;

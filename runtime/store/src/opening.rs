@@ -18,6 +18,7 @@ use crate::pending::{Limits, Pending};
 use crate::state::{RESERVE, RESERVED_FACT, State, reserve_row};
 use crate::store::Store;
 
+/// Name of the metadata entry (a "fact") that holds the ID of the last boot.
 const BOOT_FACT: &str = "store.boot";
 /// Name of the entry that holds the node time at the start of the recorded boot, in nanoseconds.
 const CLOCK_FACT: &str = "store.clock";
@@ -26,9 +27,11 @@ const CLOCK_FACT: &str = "store.clock";
 /// versions.
 const GENERATION: u64 = 1 << 40;
 
-/// Number of boots that can be distinguished on a full disk.
+/// Number of version ranges over which boots are spread, by a hash of the boot ID, when the disk is too full to record
+/// a reservation.
 const UNWRITTEN_BOOTS: u64 = 4093;
-/// Assumed minimum average interval between changes, in microseconds, until the agent restarts.
+/// Assumed minimum average interval between changes, in microseconds. On a full disk, it converts the uptime to a
+/// version offset that an earlier run in the same boot cannot have reached.
 const MICROS_PER_VERSION: u128 = 64;
 
 /// The current boot of the node.

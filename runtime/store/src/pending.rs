@@ -43,6 +43,7 @@ impl Default for Limits {
     }
 }
 
+/// Initial delay of the exponential back-off after a failed write.
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_LAST: Duration = Duration::from_secs(60);
 
@@ -164,6 +165,7 @@ impl Pending {
 /// A token bucket that limits the bytes written per hour.
 #[derive(Debug)]
 struct Budget {
+    /// Bytes that remained at time `at`. Negative if the budget is overdrawn.
     left: i64,
     per_hour: u64,
     at: Instant,

@@ -20,12 +20,14 @@ const MAX_OBJECT: usize = 3 << 20;
 /// Maximum size of a pod record. It is far above that of a pod with the maximum number of containers.
 const MAX_RECORD: usize = 3 << 20;
 
+/// Name of the metadata entry that holds the highest reserved version.
 pub(crate) const RESERVED_FACT: &str = "store.reserved";
 
 #[derive(Debug)]
 pub(crate) struct State {
     pub(crate) objects: BTreeMap<ObjectKey, Arc<Object>>,
     pub(crate) records: BTreeMap<Arc<str>, Arc<[u8]>>,
+    /// Named metadata entries of the node.
     pub(crate) facts: BTreeMap<Arc<str>, Arc<[u8]>>,
     pub(crate) history: History,
     pub(crate) pending: Pending,
@@ -102,8 +104,8 @@ impl State {
         objects.chain(records).chain(facts).chain([format_row(), reserve_row(self.reserved)]).collect()
     }
 
-    /// Returns true if a transaction is due even without records: half of the reserved versions are used, or a batch is in memory
-    /// only.
+    /// Returns true if a transaction is due even without records: half of the reserved versions are used, or a batch is
+    /// in memory only.
     pub(crate) fn needs_transaction(&self) -> bool {
         self.has_unwritten_batch || self.reserved.saturating_sub(self.version) < RESERVE / 2
     }
@@ -129,6 +131,7 @@ impl State {
     }
 }
 
+/// A plan under construction. `touched` overlays the objects of `state`, so that each write sees the earlier ones.
 struct Draft<'a> {
     state: &'a State,
     touched: BTreeMap<ObjectKey, Option<Arc<Object>>>,

@@ -161,7 +161,8 @@ impl Store {
     /// error, the whole batch may still appear after a restart if the agent exits before the next successful write.
     pub fn commit(&self, now: Instant, batch: Batch) -> Result<Committed, CommitError> {
         let mut disk = self.disk();
-        // Checked before redb writes anything: after a failed write the file has to be rebuilt, which a full disk does not allow.
+        // Checked before redb writes anything: after a failed write the file has to be rebuilt, which a full disk does
+        // not allow.
         let needs_reserve = disk.is_open() && !batch.is_essential && self.read().check_volatile(&batch).is_err();
         let reserved = if needs_reserve { disk.reserve() } else { Ok(()) };
         let (plan, transaction) = {

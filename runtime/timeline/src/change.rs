@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::words;
 
-/// One recorded change. `lane` is the index of a container in the timeline.
+/// One recorded change. `lane` is the index of a container in the timeline. Fields serialized with `words` store
+/// well-known strings as an index into a table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Change {
     Phase(Phase),

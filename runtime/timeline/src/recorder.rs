@@ -33,7 +33,8 @@ pub struct Recorder {
     is_bounded: bool,
 }
 
-/// The current state of a container, including pending actions that its status does not show.
+/// The current state of a container, including pending actions that its status does not show. Each container has one
+/// row in the timeline, called its lane.
 #[derive(Clone, Debug)]
 struct LaneTracker {
     name: Box<str>,
@@ -41,6 +42,7 @@ struct LaneTracker {
     last_exit: Option<Instant>,
     restarts: u32,
     role: Role,
+    /// Whether the container has each of the probes in `PROBES`.
     probes: [bool; 3],
     is_pulling: bool,
     is_starting: bool,

@@ -40,6 +40,7 @@ impl Recorder {
         recorder
     }
 
+    /// Returns the changes that the record implies, in no particular order.
     fn recorded_changes(&self, record: &PodRecord) -> Vec<(Instant, Change)> {
         let status = record.status();
         let begins = |container: &ContainerStatus| match &container.state {

@@ -1,4 +1,5 @@
-//! Simulated driver responses to the core's actions.
+//! Simulated responses to the actions of the core, Husk's pod lifecycle state machine. In the agent, the driver
+//! performs each action and reports the result as an input.
 
 use husk_core::io::{Action, Input, Outcome, ProbeOutcome};
 

@@ -11,6 +11,7 @@ pub fn frames(bytes: &[u8]) {
         let _ = reader.feed(*byte).map(|frame| frame.read::<Request<'_>>());
     }
     let frame = Frame { version: VERSION, sequence: bytes.len() as u16, message: bytes };
+    // Only a payload of more than 246 bytes may fail to fit in a frame.
     let Some(sent) = frame.write(&mut line) else { return assert!(bytes.len() > 246) };
     assert_eq!(receive(&mut reader, sent), frame);
     let _ = frame.read::<Response<'_>>();

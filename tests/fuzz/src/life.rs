@@ -34,7 +34,8 @@ impl<'a> Arbitrary<'a> for Life {
 /// One operation on the node. Numeric fields index into the pods, actions or instances that exist at that moment.
 #[derive(Clone, Debug, Arbitrary)]
 pub(crate) enum Operation {
-    /// Creates a pod. An existing pod is updated or, with `again`, replaced by a new pod of the same name.
+    /// Creates a pod. With `recreate`, an existing pod is replaced by a new pod of the same name. Otherwise it gets the
+    /// new spec, but only if unvalidated updates are allowed.
     Apply {
         pod: u8,
         recreate: bool,
@@ -88,22 +89,27 @@ pub(crate) enum Operation {
     LimitExceeded {
         pod: u8,
     },
+    /// Sets a pod condition to `holds`. With `gate`, it is the condition of the pod's readiness gate.
     Condition {
         pod: u8,
         gate: bool,
         holds: bool,
     },
     NodeChanged(NodeShape),
+    /// Reports a resource shortage, or its end if `persists` is false. `known` is a bit mask of the pods whose usage is
+    /// reported.
     Pressure {
         resource: u8,
         persists: bool,
         grace: u8,
         known: u8,
     },
+    /// Starts a graceful node shutdown. `grace` and `critical` select its two grace periods.
     Shutdown {
         grace: u8,
         critical: u8,
     },
+    /// Applies a pod group or, with `composite`, a group of groups. `gang` selects the minimum number of members.
     Group {
         gang: Option<u8>,
         composite: bool,
@@ -123,9 +129,11 @@ pub(crate) enum Operation {
 /// Generated capacity, taint and labels of a node.
 #[derive(Clone, Copy, Debug, Arbitrary)]
 pub(crate) struct NodeShape {
+    /// Whether the node has a limited capacity, which `cpu` and `pods` then select.
     pub(crate) limited: bool,
     pub(crate) cpu: u8,
     pub(crate) pods: u8,
+    /// The node's taint, if any: `NoExecute` for true, `NoSchedule` for false.
     pub(crate) taint: Option<bool>,
     pub(crate) cordoned: bool,
     pub(crate) zone: bool,

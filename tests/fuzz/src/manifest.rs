@@ -109,6 +109,7 @@ fn run(pod: &k8s::Pod) {
     let mut now = Instant::from_secs(1);
     node.handle(now, Input::Applied { meta, spec: Box::new(spec) });
     let mut gone = false;
+    // Each step completes all pending actions. The pod is deleted at step 15, which leaves 24 steps for its removal.
     for step in 0..40 {
         let actions: Vec<_> = std::iter::from_fn(|| node.poll_action()).collect();
         gone |= actions.iter().any(|order| matches!(order, Action::Gone { .. }));

@@ -9,6 +9,7 @@ pub fn quantity(text: &str) {
     let larger = first.clone().max(second.clone());
     if let Some(sum) = first.checked_add(&second) {
         check_and_format(&sum);
+        // Adding increases the value exactly if the addend is positive.
         assert_eq!(Some(first.cmp(&sum)), second.checked_sub(&second).map(|zero| zero.cmp(&second)));
         if let Some(back) = sum.checked_sub(&second) {
             assert_eq!(back, first);

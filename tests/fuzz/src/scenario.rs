@@ -12,6 +12,7 @@ const MANIFESTS: [&str; 2] = [
     include_str!("../../../examples/pods/day-in-the-life.yaml"),
     include_str!("../../../examples/pods/crash-loop.yaml"),
 ];
+/// Simulated time after which a scenario is stopped.
 const UNTIL: Duration = Duration::from_secs(600);
 /// Size in bytes of the largest scenario that is simulated. Larger ones are only parsed.
 const MAX_SIMULATED_LEN: usize = 4096;

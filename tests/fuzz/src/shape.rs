@@ -1,4 +1,5 @@
-//! Fuzzer-generated pods. Every field stays within what validation accepts.
+//! Fuzzer-generated pods. A shape holds raw fuzzer values, which are mapped to a spec whose fields stay within what
+//! validation accepts.
 
 use std::collections::BTreeMap;
 
@@ -51,8 +52,10 @@ enum Priority {
 enum PlacementShape {
     AntiAffinity,
     Affinity,
+    /// Tolerates the node's taint: for this many seconds if the value is above 100, otherwise indefinitely.
     Tolerant(u8),
     Spread,
+    /// Joins a pod group. The flag adds a scheduling gate.
     Group(bool),
     NeverPreempts,
 }
@@ -61,6 +64,7 @@ enum PlacementShape {
 struct ContainerShape {
     policy: Option<Policy>,
     rules: Vec<RuleShape>,
+    /// The liveness, readiness and startup probes.
     probes: [Option<ProbeShape>; 3],
     post_start: Option<HookShape>,
     pre_stop: Option<HookShape>,
@@ -70,7 +74,9 @@ struct ContainerShape {
 
 #[derive(Clone, Copy, Debug, Arbitrary)]
 struct RuleShape {
+    /// Whether the rule restarts all containers instead of one.
     all: bool,
+    /// Whether the operator is `NotIn` instead of `In`.
     not: bool,
     code: u8,
 }

@@ -23,7 +23,8 @@ pub fn with_websockets() -> Vec<PathBuf> {
     at_least(WEBSOCKET_MINOR)
 }
 
-/// Returns the oldest and the newest version that use WebSocket, or reports the current test as skipped and returns none.
+/// Returns the oldest and the newest version that use WebSocket, or reports the current test as skipped and returns
+/// none.
 #[track_caller]
 pub fn oldest_and_newest() -> Vec<PathBuf> {
     let mut versions = with_websockets();

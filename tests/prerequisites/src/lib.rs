@@ -1,8 +1,8 @@
 //! Reports tests that cannot run on this machine as skipped.
 //!
-//! Rust's test harness cannot skip a test at run time: a test that returns early passes. A test that needs a program or a
-//! privilege therefore calls [`Prerequisite::check`] first, and returns if that is false. The call writes a line to standard
-//! error, from which `cargo xtask test` counts the test as skipped. Under `CI=true` the call panics instead.
+//! Rust's test harness cannot skip a test at run time: a test that returns early passes. A test that needs a program or
+//! a privilege therefore calls [`Prerequisite::check`] first, and returns if that is false. The call writes a line to
+//! standard error, from which `cargo xtask test` counts the test as skipped. Under `CI=true` the call panics instead.
 
 pub mod kubectl;
 mod programs;

@@ -12,7 +12,8 @@ use tempfile::TempDir;
 const CHILD: &str = "HUSK_PREREQUISITES_CHILD";
 const NO_KUBECTL: &str = "needs kubectl 1.30 or newer; run `cargo xtask setup`";
 
-/// Runs the calling test again in a child process whose `PATH` and cache are `dir`. In the child, runs `body` and returns `None`.
+/// Runs the calling test again in a child process whose `PATH` and cache are `dir`. In the child, runs `body` and
+/// returns `None`.
 fn in_child(dir: &TempDir, ci: &str, body: fn()) -> Option<Output> {
     if env::var_os(CHILD).is_some() {
         body();

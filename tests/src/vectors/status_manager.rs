@@ -9,6 +9,8 @@ use super::objects;
 
 pub(super) fn answer(input: &Value) -> Value {
     let status = |name: &str| objects::pod_status(&input[name]);
+    // The fields of a case select the function: no `spec` means `merge`, a `status` means `terminate`, and anything
+    // else `check_transition`.
     let Some(spec) = input.get("spec").map(objects::pod_spec) else {
         let could_have_running = objects::flag(&input["couldHaveRunningContainers"]);
         let merged = merge(&status("oldStatus"), status("newStatus"), could_have_running, Instant::ZERO);

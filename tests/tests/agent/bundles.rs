@@ -1,4 +1,5 @@
-//! Bundles that are placed in the node's bundle directory.
+//! Bundles that are placed in the node's bundle directory. A bundle is an archive of images and static pod manifests
+//! for offline delivery. The test node is named `edge-7`, so a bundled pod `web` appears as `web-edge-7`.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -8,6 +8,7 @@ use crate::husk::command;
 use crate::static_pods::{MANIFEST, write_manifest};
 use crate::world::{World, restarts, shell};
 
+/// Length of a day in seconds, the unit of all clock offsets here.
 const DAY: i64 = 86_400;
 const YEAR: i64 = 365 * DAY;
 

@@ -13,6 +13,7 @@ use crate::world::World;
 /// Size in bytes of a layer that is downloaded in several parts.
 const BIG: u32 = 3 << 20;
 
+/// Starts an agent that pulls from this registry over plain HTTP. `more` is added to its configuration.
 fn world(registry: &FaultyRegistry, more: &str) -> World {
     World::configured(&insecure(&[&registry.host], more))
 }
@@ -23,6 +24,7 @@ fn partial(world: &World) -> Vec<u64> {
     entries.map(|entry| entry.metadata().map_or(0, |metadata| metadata.len())).filter(|bytes| *bytes > 0).collect()
 }
 
+/// Returns the byte range of each request for the image's layer, in order.
 fn layer_requests(registry: &FaultyRegistry, image: &Image) -> Vec<String> {
     let all = registry.requests(&digest(image.layer()));
     all.iter().map(|request| request.split(' ').nth(1).unwrap_or_default().to_owned()).collect()

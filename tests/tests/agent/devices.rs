@@ -40,6 +40,7 @@ fn world(more: &str) -> World {
     world
 }
 
+/// Returns the fan's duty cycle in nanoseconds. Tests set it to 75 %, so a value above 700,000 means that the fan runs.
 fn duty(world: &World) -> u64 {
     let text = fs::read_to_string(world.path("pwmchip0/pwm0/duty_cycle")).expect("a file");
     text.trim().parse().unwrap_or(0)

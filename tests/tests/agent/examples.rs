@@ -137,6 +137,7 @@ fn assert_documented_behavior(world: &mut World, suffix: &str) {
 /// A `husk logs -f` process that follows the sidecar's log until it ends.
 struct LogFollower(std::process::Child);
 
+/// Starts following the log of the sidecar `listener` in the example `graceful-stop`.
 fn follow(world: &World, pod: &str) -> LogFollower {
     let mut follow: Command = world.husk(&["logs", "-f", pod, "-c", "listener"]);
     let mut child = follow.stdout(Stdio::piped()).spawn().expect("husk starts");

@@ -43,7 +43,8 @@ enum Kind {
     ConfigMap,
 }
 
-/// State of an object according to the responses that a client received.
+/// State of an object according to the responses that a client received. A mark is the sequence number of the last
+/// write, which the client stores in the object.
 #[derive(Clone, Debug, PartialEq)]
 enum Known {
     Absent,
@@ -183,7 +184,7 @@ impl Client {
     }
 }
 
-/// Returns whether `now` can result from the known state and the request that was in flight, if any.
+/// Returns whether the observed state can result from the expected state and the request that was in flight, if any.
 fn may_follow(known: &Known, request: Option<&Request>, now: &Known) -> bool {
     let was_carried_out = match (known, request, now) {
         (Known::Absent, Some(Request::Create { mark }), Known::Present { mark: new, .. }) => new == mark,

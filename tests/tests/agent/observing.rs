@@ -72,6 +72,7 @@ fn the_node_has_events_and_a_lease() {
         renewed(world).filter(|lease| lease["spec"]["renewTime"].as_str() > initial["spec"]["renewTime"].as_str())
     });
 
+    // A corrupt state file is quarantined, and the node reports that in an event.
     world.kill();
     std::fs::write(world.path("data/state.redb"), [0x5a; 70_000]).expect("written");
     world.start();

@@ -49,6 +49,7 @@ async fn http_https_and_tcp_probes() {
     let old_tls = Server::start(Protocol::Tls(&["http/1.1"])).await;
     let new_tls = Server::start(Protocol::Tls(&["h2"])).await;
     let closed = closed_port();
+    // The test server responds with the status code in the path. `/to/CODE/URL` redirects to the URL.
     let hop = format!("/to/307/https://{}/202", new_tls.address);
     let mut world = World::new(&[]);
     let healthy = [

@@ -4,6 +4,7 @@ use serde_json::json;
 
 use crate::world::{World, shell};
 
+/// Manifest of the static pod `beacon`. On the test node `edge-7`, its mirror pod is `beacon-edge-7`.
 pub(crate) const MANIFEST: &str = "apiVersion: v1
 kind: Pod
 metadata: {name: beacon}
@@ -13,6 +14,7 @@ spec:
   - {name: app, image: busybox, command: [sh, -c, sleep 1000]}
 ";
 
+/// Writes a file into the static pod directory atomically.
 pub(crate) fn write_manifest(world: &World, name: &str, text: &str) {
     let hidden = world.path("manifests").join(format!(".{name}"));
     std::fs::write(&hidden, text).expect("written");

@@ -1,4 +1,9 @@
-//! Test harness: an agent process in its own temporary directory.
+//! Test harness. A `World` is an agent process in its own temporary directory, with helpers that call its API and wait
+//! for results.
+//!
+//! Most tests run shell scripts with the image `busybox`, which Husk maps to its built-in Wasm shell, `toolbox.wasm`.
+//! The agent compiles a module to native code on first use and caches the result. The harness compiles the shell once
+//! and copies this "compiled shell" into each agent's cache.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -16,7 +21,8 @@ const MAX_POLLS: u32 = 4000;
 const POLL_INTERVAL: Duration = Duration::from_millis(30);
 pub(crate) const PODS: &str = "/api/v1/namespaces/default/pods";
 
-/// A temporary directory and the agent that runs in it, if one is running.
+/// A temporary directory and the agent that runs in it, if one is running. The node is named `edge-7`, so a static pod
+/// `web` appears in the API as `web-edge-7`.
 pub(crate) struct World {
     dir: TempDir,
     agent: Option<Child>,
@@ -31,7 +37,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// Starts an agent whose code cache contains the compiled shell.
+    /// Starts an agent whose code cache already contains the native code of the built-in Wasm shell.
     pub(crate) fn new(extra_args: &[&str]) -> Self {
         let world = Self::with_empty_cache(extra_args);
         world.seed_code_cache();
@@ -62,7 +68,8 @@ impl World {
         world
     }
 
-    /// Copies the compiled shell into the agent's cache. Compiling it takes seconds, longer than most tests need otherwise.
+    /// Copies the compiled shell into the agent's cache. Compiling it takes seconds, longer than most tests need
+    /// otherwise.
     fn seed_code_cache(&self) {
         let shared = compiled_shell();
         let file = NamedTempFile::new_in(self.dir.path()).expect("a file");
@@ -223,6 +230,7 @@ impl World {
         self.until(name, |world| world.pod(name).filter(|pod| predicate(pod)))
     }
 
+    /// Waits until a pod is Running and Ready, and returns it.
     pub(crate) fn running(&mut self, name: &str) -> Value {
         self.pod_until(name, |pod| pod["status"]["phase"] == "Running" && is_ready(pod))
     }
@@ -238,6 +246,7 @@ impl World {
         })
     }
 
+    /// Waits until a pod no longer exists in the API.
     pub(crate) fn gone(&mut self, name: &str) {
         self.until(&format!("{name} is gone"), |world| world.pod(name).is_none().then_some(()));
     }
@@ -268,7 +277,8 @@ impl Drop for World {
     }
 }
 
-/// Returns a file with the compiled shell. It is shared between processes, because nextest runs each test in its own.
+/// Returns a file with the native code of the built-in Wasm shell. It is shared between processes, because nextest runs
+/// each test in its own.
 fn compiled_shell() -> PathBuf {
     let shared = Path::new(env!("CARGO_TARGET_TMPDIR")).join("compiled-shell");
     std::fs::create_dir_all(&shared).expect("a directory");
@@ -294,7 +304,8 @@ fn compiled_shell() -> PathBuf {
     only_file(&code)
 }
 
-/// Wraps a command in another one.
+/// Returns a command that runs the program of `command`, with its environment, through a wrapper such as `unshare`. An
+/// empty wrapper leaves the command unchanged.
 fn under(first: &[&str], command: Command) -> Command {
     let [program, args @ ..] = first else { return command };
     let mut outer = Command::new(program);

@@ -59,6 +59,7 @@ impl Board {
         until(name, || self.request("GET", &format!("{PODS}/{name}"), None).body.parse().ok().filter(&predicate))
     }
 
+    /// Waits until a pod's first container is ready, and returns the pod.
     pub(crate) fn ready(&self, name: &str) -> Value {
         self.pod(name, |pod| app(pod)["ready"] == true)
     }

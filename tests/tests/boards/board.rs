@@ -18,13 +18,16 @@ pub(crate) const READY: &str = "the agent is ready";
 
 /// A board with its own data partition.
 pub(crate) struct Board {
+    /// The host directory with the board's keys, bundles and disk image.
     pub(crate) workstation: Workstation,
     /// Host address of the board's API. With `None`, the board has no network.
     pub(crate) address: Option<SocketAddr>,
     pub(crate) memory: &'static str,
-    /// Additional arguments for the emulator. The next two fields extend the kernel command line and the disk options.
+    /// Additional arguments for the emulator.
     pub(crate) extra_args: Vec<String>,
+    /// Text that is added to the kernel command line.
     pub(crate) kernel: &'static str,
+    /// Text that is appended to the emulator's options for the disk.
     pub(crate) disk: &'static str,
     emulator: Option<Child>,
 }

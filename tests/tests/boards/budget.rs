@@ -51,6 +51,7 @@ fn boot_to_first_pod_is_within_budget() {
     board.wait_for_console("1 image, 1 pod");
     std::thread::sleep(std::time::Duration::from_secs(5));
     let [up, idle] = numbers(&board.log("first-husk", "\n"))[..] else { panic!("no times") };
+    // The CPU was busy for the uptime minus the idle time. The kernel's own share does not count.
     let seconds = up - idle - kernel;
     println!("kernel boot took {kernel:.2} s of CPU time; the first pod of a new bundle ran {seconds:.2} s later");
     assert!(seconds <= budget);

@@ -46,6 +46,7 @@ fn observe(board: &Board, name: &str) -> Observed {
     }
 }
 
+/// Cuts the power at a random moment within this time.
 fn cut_within(board: &mut Board, time: Duration) {
     let after = time * (RandomState::new().hash_one(()) % 1000) as u32 / 1000;
     println!("cutting power after {after:?} of {time:?}");

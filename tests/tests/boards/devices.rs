@@ -10,8 +10,11 @@ use crate::workstation::Workstation;
 
 /// Monitor command that reads the GPIO controller's data register.
 const READ_PINS: &str = "xp /1wx 0x090303fc";
+/// Bit of the relay in the GPIO data register.
 const RELAY: u32 = 1 << 0;
+/// Bit of the LED in the GPIO data register.
 const LED: u32 = 1 << 1;
+/// Number of the button's input line.
 const BUTTON: u32 = 2;
 
 /// A pod through which the test sets the simulated temperature, each time after the relay has followed the previous

@@ -9,6 +9,7 @@ use crate::kind::KIND;
 use crate::wat::{forever, guest, guest_with, module};
 use crate::workstation::{Workstation, idler, job, manifest};
 
+/// Exit code and reason after a memory fault. The next constants have the same format.
 const FAULT: &str = "139 Error";
 const ARITHMETIC: &str = "136 Error";
 const NO_MEMORY: &str = "137 OOMKilled";
@@ -45,6 +46,8 @@ fn attacks() -> Vec<(&'static str, String, &'static str)> {
     ]
 }
 
+/// Returns a pod that runs the named attack under resource limits. If the attack never exits, a failing liveness probe
+/// stops it.
 fn limited(name: &str, end: &str) -> Value {
     let mut pod = job(name, name, &[]);
     let app = &mut pod["spec"]["containers"][0];

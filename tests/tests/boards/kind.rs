@@ -14,6 +14,7 @@ pub(crate) static KIND: LazyLock<Kind> = LazyLock::new(|| {
 pub(crate) struct Kind {
     /// Emulator command line, with `DISK` as a placeholder for the disk and without memory and network options.
     pub(crate) command: Vec<String>,
+    /// Default RAM size, as the emulator's `-m` option takes it.
     pub(crate) memory: String,
     /// Compilation target for guests.
     pub(crate) code: String,
@@ -25,8 +26,11 @@ pub(crate) struct Kind {
 /// Limits from the board's `budget.toml`, which apply to the run-only `husk`.
 #[derive(Deserialize)]
 pub(crate) struct Budget {
+    /// RAM with which the example pod `edge-gateway` must run, such as `96M`.
     pub(crate) memory: String,
+    /// Maximum proportional set size of an idle agent, in bytes.
     pub(crate) idle: Option<u64>,
+    /// Maximum time from the start of PID 1 to the first pod, in seconds.
     pub(crate) boot: Option<f64>,
 }
 

@@ -52,6 +52,7 @@ impl Monitor {
         }
     }
 
+    /// Runs a command of QEMU's human monitor (HMP) and returns its output.
     pub(crate) fn execute_hmp(&mut self, line: &str) -> String {
         let request = json!({"execute": "human-monitor-command", "arguments": {"command-line": line}});
         self.execute(&request).as_str().expect("text").to_owned()

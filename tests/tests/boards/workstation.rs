@@ -1,4 +1,5 @@
-//! Files that are prepared for a board before it boots: keys, bundles and file systems.
+//! Files that are prepared for a board before it boots: keys, bundles and file systems. A `Workstation` stands for the
+//! developer's machine on which they are made.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -34,7 +34,8 @@ impl Build {
         let build = Self(tempfile::tempdir().expect("a directory"));
         fs::create_dir_all(build.path(OUT_DIR)).expect("created");
         for (name, script) in [("rustc", RUSTC), ("cargo", CARGO)] {
-            // Written by another process: a file that this one has open for writing while a test forks cannot be executed.
+            // Written by another process: a file that this one has open for writing while a test forks cannot be
+            // executed.
             let write = r#"printf %s "$1" > "$0" && chmod +x "$0""#;
             succeed(Command::new("sh").args(["-c", write]).arg(build.path(name)).arg(script));
         }

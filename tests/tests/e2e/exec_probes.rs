@@ -4,7 +4,8 @@ use serde_json::Value;
 
 use crate::husk::{Run, container, start};
 
-/// Starts a pod whose container runs one script and uses another as its readiness probe.
+/// Starts `husk run` with a pod whose container runs one script and uses another as its readiness probe. The last
+/// argument holds further probe fields in YAML.
 fn probed(script: &str, probe: &str, more: &str) -> (tempfile::TempDir, Run) {
     let pod = format!(
         "apiVersion: v1\nkind: Pod\nmetadata: {{name: probed}}\nspec:\n  terminationGracePeriodSeconds: 1\n  containers:\n  \
@@ -25,6 +26,8 @@ fn is_ready(object: &Value) -> bool {
 // spec: PROBE-13
 #[test]
 fn exec_probe_shares_container_files_and_environment() {
+    // The container and the probe each wait for a file from the other. The first probe fails and creates `/probed`, the
+    // container then creates `/made`, and a later probe succeeds because it sees that file and `$PLACE`.
     let (_directory, mut run) = probed(
         "until [ -e /probed ]; do sleep 0.1; done; touch /made; sleep 3600",
         "[ -e /made ] && [ $PLACE = edge ] && exit 0; touch /probed; echo $PLACE; exit 1",
@@ -41,6 +44,8 @@ fn exec_probe_shares_container_files_and_environment() {
 // spec: PROBE-13
 #[test]
 fn slow_exec_probe_fails_and_is_killed() {
+    // The probe never exits and keeps appending lines to `/beats`. The container logs the number of lines once per
+    // second.
     let (_directory, mut run) = probed(
         "while true; do sleep 1; wc -l < /beats; done",
         "while true; do echo x >> /beats; sleep 0.1; done",
@@ -49,6 +54,7 @@ fn slow_exec_probe_fails_and_is_killed() {
     );
     let event = run.wait_for(|o| o["reason"] == "Unhealthy");
     assert_eq!(event["message"], "Readiness probe failed: timed out after 2s");
+    // Two equal counts in a row show that the probe was killed. Otherwise this loop runs until the harness times out.
     let mut beats = Value::Null;
     loop {
         let now = run.wait_for(|o| o["type"] == "log" && o["container"] == "app")["text"].clone();

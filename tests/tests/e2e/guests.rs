@@ -38,7 +38,7 @@ fn run(module: &str, command: &[&str]) -> Ended {
     run.finish()
 }
 
-/// Runs a guest until it logs the line `up`, then stops it.
+/// Runs a guest until it logs the given line, then stops it.
 fn stopped(module: &str, command: &[&str], up: &str) -> Ended {
     let (mut run, _directory) = guest(module, command, json!({}));
     run.wait_for_log("c", up);

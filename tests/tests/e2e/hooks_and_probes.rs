@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use crate::husk::{SUCCEEDED, container, output, root, run, run_text, start};
 
+/// Returns the path of a manifest in `tests/faults`.
 fn fault(name: &str) -> std::path::PathBuf {
     root().join("tests/faults").join(name)
 }

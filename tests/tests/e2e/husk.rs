@@ -1,4 +1,7 @@
 //! Runs the `husk` binary and collects its output.
+//!
+//! `husk run -o json` prints one JSON object per line, whose `type` is `event`, `log`, `status`, `note` or `gone`.
+//! Tests wait for these objects and compare their positions in the output.
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
@@ -27,7 +30,8 @@ pub(crate) fn example(name: &str) -> PathBuf {
     root().join("examples/pods").join(name)
 }
 
-/// Returns the path of a manifest in `tests/manifests`, which holds the examples from the seed documents.
+/// Returns the path of a manifest in `tests/manifests`, which holds the example manifests from the project's
+/// requirements.
 pub(crate) fn seed(name: &str) -> PathBuf {
     root().join("tests/manifests").join(name)
 }
@@ -58,6 +62,7 @@ pub(crate) fn output(args: &[&str]) -> Output {
 pub(crate) struct Run {
     child: Child,
     objects: Receiver<Value>,
+    /// The output objects received so far, in order.
     seen: Vec<Value>,
     started_at: Instant,
     description: String,
@@ -66,6 +71,7 @@ pub(crate) struct Run {
 /// Result of a completed `husk run`.
 pub(crate) struct Ended {
     pub(crate) code: Option<i32>,
+    /// All output objects, in order.
     pub(crate) seen: Vec<Value>,
     pub(crate) stderr: String,
 }

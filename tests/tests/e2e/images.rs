@@ -10,6 +10,7 @@ use tempfile::TempDir;
 
 use crate::husk::{BAD_INPUT, SUCCEEDED, command};
 
+/// A temporary directory with a minimal module, `app.wat`, in which `husk image` is run.
 struct TestNode(TempDir);
 
 impl TestNode {
@@ -100,6 +101,7 @@ fn killed_import_leaves_a_working_store() {
     device.succeeds(&["import", "tools", "--name", "tools:1"]);
     let images = device.path().join("data/images");
     let count = |directory: &str| fs::read_dir(images.join(directory)).expect("a directory").count();
+    // The store holds only the one image: the interrupted imports left no blobs and no staging files.
     assert_eq!((count("blobs/sha256"), count("roots"), count("staging")), (3, 1, 0));
 
     let pod = "apiVersion: v1\nkind: Pod\nmetadata: {name: p}\nspec:\n  restartPolicy: Never\n  containers:\n";

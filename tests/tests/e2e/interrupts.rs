@@ -2,6 +2,7 @@
 
 use crate::husk::{FAILED, TIMED_OUT, ended, run_text, start};
 
+/// A pod that ignores SIGTERM and has a grace period of one hour.
 const STUBBORN: &str = "
 apiVersion: v1
 kind: Pod

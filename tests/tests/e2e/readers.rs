@@ -62,7 +62,7 @@ fn blocked_reader_does_not_prevent_shutdown() {
     let mut run = command();
     run.args(["run", &path, "-o", "json", "--timeout", "4s"]);
     let mut child = run.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("husk starts");
-    // If it does, the test hangs here.
+    // If the blocked reader prevents the shutdown, the test hangs here.
     let status = child.wait().expect("a child");
     assert_eq!(status.code(), Some(crate::husk::TIMED_OUT));
     let mut rest = String::new();

@@ -1,4 +1,5 @@
-//! Further rows of the conformance table, tested on real containers.
+//! Miscellaneous requirements from docs/conformance.md, tested on real containers: exit codes, deadlines, conditions,
+//! hooks and readiness.
 
 use crate::husk::{FAILED, SUCCEEDED, run_text, start};
 

@@ -1,4 +1,4 @@
-//! The manifests from the seed documents that need only a shell run unmodified.
+//! The example manifests from the project's requirements (`tests/manifests`) run unmodified, if they need only a shell.
 
 use crate::husk::{FAILED, SUCCEEDED, TIMED_OUT, output, run, seed, start};
 

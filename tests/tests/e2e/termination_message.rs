@@ -30,6 +30,8 @@ fn edge_25_message_is_tail_of_file_or_log() {
     let file = format!("({many}) > /dev/termination-log; {many}; exit 1");
     let ended = run_text(&pod(&[("file", &file, FALLBACK), ("log", &format!("{many}; exit 1"), FALLBACK)]), &[]);
     let whole: String = (0..500).map(|n| format!("{n} 0123456789\n")).collect();
+    // As in the kubelet, a message is the last 4096 bytes of the file, or the last 80 lines of the log if they fit in
+    // 2048 bytes.
     assert_eq!(message(&ended, "file"), whole[whole.len() - 4096..]);
     let lines: String = (420..500).map(|n| format!("{n} 0123456789\n")).collect();
     assert!(lines.len() < 2048);
@@ -114,6 +116,7 @@ fn containers_share_the_pods_message_limit() {
     let many = "n=0; while [ $n -lt 400 ]; do echo \"$n 0123456789\"; n=$((n+1)); done > /dev/termination-log";
     let ended = run_text(&pod(&["a", "b", "c", "d"].map(|name| (name, many, ""))), &[]);
     let whole: String = (0..400).map(|n| format!("{n} 0123456789\n")).collect();
+    // Each file contributes its last 4096 bytes, which are then cut to an equal share of the pod's limit of 12 KiB.
     let kept = &whole[whole.len() - 4096..];
     for name in ["a", "b", "c", "d"] {
         assert_eq!(message(&ended, name), kept[..12 * 1024 / 4], "{name}");

@@ -2,7 +2,8 @@
 
 use crate::husk::{BAD_INPUT, Ended, SUCCEEDED, run_text, start};
 
-/// Returns a pod named `web` in the namespace `edge`.
+/// Returns a pod named `web` in the namespace `edge` that runs a shell script. `spec` and `container` are indented YAML
+/// lines that are added to the pod spec and to the container.
 fn pod(spec: &str, container: &str, script: &str) -> String {
     let script = serde_json::to_string(script).expect("text");
     format!(
@@ -19,6 +20,7 @@ spec:
     )
 }
 
+/// Asserts that the pod succeeded and returns its container's log.
 fn app_log(ended: &Ended) -> Vec<&str> {
     assert_eq!(ended.code, Some(SUCCEEDED), "{} {:?}", ended.stderr, ended.log("app"));
     ended.log("app")
@@ -29,6 +31,7 @@ fn app_log(ended: &Ended) -> Vec<&str> {
 fn hostname_follows_the_pod_spec() {
     let script =
         "hostname; cat /etc/hostname; echo $HOSTNAME; grep -v localhost /etc/hosts | grep $(hostname | cut -d. -f1)";
+    // Each case: the spec fields, the expected hostname, and the names in the pod's own line of `/etc/hosts`.
     for (spec, name, host) in [
         ("", "web", "web"),
         ("  hostname: shop\n", "shop", "shop"),
@@ -44,10 +47,12 @@ fn hostname_follows_the_pod_spec() {
     ] {
         let ended = run_text(&pod(spec, "", script), &[]);
         let log = app_log(&ended);
+        // `hostname`, `/etc/hostname` and `$HOSTNAME` agree. The fourth line is the entry in `/etc/hosts`.
         assert_eq!(log[..3], [name; 3], "{spec}");
         let (ip, rest) = log[3].split_once('\t').expect("an address");
         assert!(ip.starts_with("127.") && rest == host, "{spec}: {log:?}");
     }
+    // Validation rejects `hostnameOverride` together with `setHostnameAsFQDN`.
     let ended = run_text(&pod("  hostnameOverride: o\n  setHostnameAsFQDN: true\n", "", script), &[]);
     assert_eq!(ended.code, Some(BAD_INPUT), "{}", ended.stderr);
 }
@@ -71,12 +76,15 @@ fn host_aliases_are_in_etc_hosts_and_resolve() {
         "fe00::2\tip6-allrouters",
     ];
     assert_eq!(log[..7], wanted);
+    // Line 7 is the pod's own entry, whose address varies.
     assert_eq!(
         log[8..12],
         ["", "# Entries added by HostAliases.", "127.0.0.1\there.local\tthere.local", "10.1.2.3\tfar"]
     );
+    // The last line is the namespace file of the service account volume.
     assert_eq!(log.last(), Some(&"edge"));
 
+    // Without the automatic mount, that volume is absent.
     let none = pod("  automountServiceAccountToken: false\n", "", "ls /var/run/secrets 2>/dev/null || echo none");
     assert_eq!(app_log(&run_text(&none, &[])), ["none"]);
 }
@@ -130,7 +138,9 @@ stringData: {A: from-key, TOKEN: t}
     let ended = run_text(&format!("{objects}{}", pod("", container, script)), &[]);
     let log = app_log(&ended);
     let value = |name: &str| log.iter().find_map(|line| line.strip_prefix(&format!("{name}=")));
+    // In `args`, `$(NAME)` is expanded, `$$` escapes a dollar sign, and an unknown variable is left as it is.
     assert_eq!(log[0], "own-web-$(A)-$(NONE)");
+    // `env` overrides `envFrom` (`A`), and a value can refer only to variables defined before it (`BOTH`).
     let wanted = [
         ("NAME", "web"),
         ("NS", "edge"),
@@ -153,12 +163,15 @@ stringData: {A: from-key, TOKEN: t}
     for (name, text) in wanted {
         assert_eq!(value(name), Some(text), "{name}");
     }
+    // A missing optional key leaves the variable unset.
     assert_eq!(value("NOT"), None);
     assert_eq!(value("IP"), value("IPS"));
     assert!(value("IP").is_some_and(|ip| ip.starts_with("127.")));
+    // The pod's UID is a UUID, which has 36 characters.
     assert_eq!(value("UID_").map(str::len), Some(36));
     let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get).to_string();
     assert_eq!(value("CPUS"), Some(cpus.as_str()), "defaults to the node's CPUs");
+    // Without a limit, the value is the node's ephemeral storage, in MiB.
     assert!(value("DISK").and_then(|disk| disk.parse::<u64>().ok()).is_some_and(|disk| disk > 1));
 }
 
@@ -202,6 +215,7 @@ fn read_only_root_rejects_writes() {
 fn run_as_non_root_rejects_uid_0() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("pod.yaml");
+    // Each case: the pod's security context, the container's, and whether the container may start.
     for (shared, own, starts) in [
         ("{runAsNonRoot: true, runAsUser: 0}", "{}", false),
         ("{runAsNonRoot: true}", "{runAsUser: 0}", false),

@@ -44,6 +44,7 @@ spec:
     )
 }
 
+/// Asserts that the pod succeeded and returns its container's log.
 fn app_log(ended: &Ended) -> Vec<&str> {
     assert_eq!(ended.code, Some(SUCCEEDED), "{} {:?}", ended.stderr, ended.log("app"));
     ended.log("app")

@@ -12,7 +12,7 @@ use crate::world::{World, shell};
 /// Maximum number of polls, one minute in total. A test that waits longer is stuck.
 const MAX_POLLS: u32 = 3000;
 const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(20);
-/// Number of ticks that the neighbor must produce after each attack.
+/// Number of ticks that the neighbor must produce after each attack. A tick is one line that it appends to a file.
 const TICKS: u64 = 3;
 /// Allowed growth in bytes of the agent's memory after all attacks. It covers cached compiled modules and memory that
 /// the allocator retains after parsing megabytes of WAT, which production guests do not use.
@@ -26,6 +26,7 @@ const MAX_LOG_BYTES: usize = 16 << 10;
 /// Name of the memfd that holds a module's initial memory image.
 const MEMORY_IMAGE: &str = "/memfd:wasm-memory-image (deleted)";
 
+/// File extension of a module's cached native code.
 const CODE: &str = ".cwasm";
 
 /// An agent with a neighbor pod that attacks must not affect.

@@ -9,10 +9,13 @@ use crate::arena::Arena;
 use crate::attack::Attack;
 use crate::world::World;
 
+/// The peripheral that the attacker may claim. The other pod owns the fan.
 const OWN: &str = "pwm.husk.dev/own";
 /// Error code for an invalid handle.
 const INVALID: i64 = 3;
+/// Error code for a peripheral that the container does not claim.
 const NOT_CLAIMED: i64 = 1;
+/// Exit code of a guest that is aborted for violating a rule.
 const ABORTED: i64 = 134;
 
 /// Returns a guest that imports the peripheral functions and runs `body`.

@@ -46,6 +46,7 @@ fn guests_cannot_escape_their_directories() {
         Attack::new("an empty path", makes("")).exits(NOENT),
     ];
     let links = [
+        // Creating the symlink already fails, and `$must` adds 100 to the error number.
         Attack::new("a link to the host's root", follows("/", "link/etc/passwd")).exits(100 + PERM),
         Attack::new("a link upwards", follows("../../../../../../../../etc", "link/passwd")).exits(PERM),
         Attack::new("a link to an escaping path", follows("a/../../../../../../../../../etc", "link/passwd"))

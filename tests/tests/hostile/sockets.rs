@@ -23,8 +23,8 @@ pub(crate) fn intruder(name: &'static str, arguments: &str) -> Attack {
     Attack::new(name, Guest::Intruder(arguments.split(' ').map(str::to_owned).collect()))
 }
 
-/// Runs the named test again in a network namespace that has only a loopback interface, unless this process is that run. Returns
-/// whether it is. If the guard under test fails there, no packet leaves the machine.
+/// Runs the named test again in a network namespace that has only a loopback interface, unless this process is that
+/// run. Returns whether it is. If the guard under test fails there, no packet leaves the machine.
 fn is_isolated(test: &str) -> bool {
     const ISOLATED: &str = "HUSK_TEST_ISOLATED";
     if env::var_os(ISOLATED).is_some() {

@@ -38,6 +38,10 @@ const IMPORTS: &[(&str, &str)] = &[
 
 /// Helper functions for common operations. The first preopened directory is descriptor 3: the volume if there is one,
 /// otherwise `/`.
+///
+/// `$open` stores the new descriptor at address 0; its flag is 1 to create a file or 2 to require a directory. `$say`
+/// writes to the log. `$must` exits with 100 plus the error number if a call failed. `$sleep` sleeps for a year.
+/// `$next` writes the counter `$n` as eight digits at address 2048 and increments it.
 const SHORTHANDS: &str = r#"
     (global $n (mut i32) (i32.const 0))
     ;; Opens what is at a path in the first folder; 1: makes it, 2: has to be a folder. Its descriptor is at 0.

@@ -101,8 +101,8 @@ pub(crate) fn log(events: &str, container: &str) -> Vec<String> {
     lines.map(|event| event["text"].as_str().expect("text").to_owned()).collect()
 }
 
-/// Returns a Cargo command without the variables that describe this test's package. Some build scripts track them, so they
-/// would cause rebuilds.
+/// Returns a Cargo command without the variables that describe this test's package. Some build scripts track them, so
+/// they would cause rebuilds.
 pub(crate) fn cargo() -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     for (name, _) in std::env::vars_os() {

@@ -1,8 +1,8 @@
-//! Installs Husk as a user would and runs pods with the result. Each test compiles the whole product, so this target runs
-//! only on request: `cargo test --workspace --test install`.
+//! Installs Husk as a user would and runs pods with the result. Each test compiles the whole product, so this target
+//! runs only on request: `cargo test --workspace --test install`.
 //!
-//! `cargo install` uses the profile `unoptimized` and `cargo xtask dist` uses `release`. `HUSK_INSTALL_PROFILE` sets one
-//! profile for both, and then they share their compiled dependencies in `target/dist/build`.
+//! `cargo install` uses the profile `unoptimized` and `cargo xtask dist` uses `release`. `HUSK_INSTALL_PROFILE` sets
+//! one profile for both, and then they share their compiled dependencies in `target/dist/build`.
 
 mod installation;
 

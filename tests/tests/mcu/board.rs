@@ -30,7 +30,7 @@ pub(crate) fn kind() -> &'static husk_mcu_wire::Board {
     MACHINE["board"].as_str().and_then(husk_mcu_wire::Board::named).expect("a board")
 }
 
-/// Behavior of the board's clock while it sleeps.
+/// Behavior of the board's clock while it sleeps: it either follows real time or skips ahead to the next wake-up.
 #[derive(Clone, Copy)]
 pub(crate) enum Sleep {
     Real,
@@ -127,6 +127,7 @@ impl Board {
         self.husk(&format!("--device tcp:{} {args}", self.address()))
     }
 
+    /// Runs a `husk` command against the board, asserts that it succeeds and returns its output.
     #[track_caller]
     pub(crate) fn query(&self, args: &str) -> String {
         self.try_query(args).expect(args)
@@ -191,7 +192,8 @@ pub(crate) fn until<T: Debug>(mut poll: impl FnMut() -> T, wanted: impl Fn(&T) -
     }
 }
 
-/// Returns the numbers that follow a keyword in an actor's output.
+/// Returns the numbers that follow a keyword in the log of `mcu-actor`, the test guest that runs its arguments as a
+/// script.
 pub(crate) fn numbers(log: &str, word: &str) -> Vec<i64> {
     log.lines().filter_map(|line| line.strip_prefix(word)?.trim().parse().ok()).collect()
 }

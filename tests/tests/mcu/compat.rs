@@ -1,4 +1,5 @@
-//! The current firmware runs the bundles, flash log, frames and guests of the released version. See `docs/compatibility.md`.
+//! The current firmware runs the bundles, flash log, frames and guests of the released version. See
+//! `docs/compatibility.md`.
 
 #[path = "../agent/compat/fixtures.rs"]
 mod fixtures;
@@ -22,7 +23,8 @@ fn board() -> Board {
     board
 }
 
-/// Flashes the current firmware with the released key and a released bundle of the greenhouse example, and switches the board on.
+/// Flashes the current firmware with the released key and a released bundle of the greenhouse example, and switches the
+/// board on.
 fn flash_greenhouse(board: &mut Board) {
     let bundle = format!("{}/greenhouse.husk", kind().name);
     let command = format!("board image --firmware firmware.bin --key release.pub.pem -o flash.bin {bundle}");

@@ -10,6 +10,7 @@ use husk_mcu_wire::message::Subject;
 use crate::board::{Board, Sleep, kind, numbers, rng, until};
 use crate::manifests::{actor, apps, pod, single};
 
+/// Waits until the first pod's container is ready, and returns its restart count.
 fn restarts(board: &Board) -> u32 {
     let record = || PodRecord::from_bytes(&board.link().read(Subject::Record(0)).expect("read")).expect("a record");
     until(|| record().status().container_statuses[0].clone(), |status| status.ready).restart_count
@@ -123,6 +124,7 @@ fn crash_loops_stay_within_flash_write_budget() {
     let containers = Vec::from_iter((1..5).map(|at| actor(&format!("c{at}"), &format!("sleep={at}00 exit=1"), "")));
     let board = Board::new().start(&apps("loop", "Always", &containers), "", Sleep::Skipped);
     let now = until(|| board.link().summary().expect("a summary"), |now| now.now > 160_000);
+    // The write budget is 64 KiB at once, plus 8 bytes per second of board time.
     let allowed = (64 << 10) + 8 * now.now / 1000;
     assert!((60_000..allowed + 2 * kind().record as u64).contains(&now.written), "{} of {allowed}", now.written);
 }

@@ -34,6 +34,7 @@ impl Debugger {
         // The stub allows access to single registers only after the client has read the target description.
         debugger.request("qXfer:features:read:target.xml:0,fff");
         for _ in 0..10_000 {
+            // Register 25 is Arm's xPSR, whose low nine bits are the number of the active exception.
             let is_handler = is_arm() && debugger.register(25) & 0x1ff != 0;
             if !is_handler && wanted(debugger.stack_pointer()) {
                 return debugger;
@@ -68,6 +69,7 @@ impl Debugger {
             + 256 * code.len() as u32;
         assert_eq!(self.request(&format!("M{address:x},{:x}:{code}", code.len() / 2)), "OK");
         let count = if let Fault::Push { bytes } = fault { bytes } else { 0 };
+        // Set the program counter and the byte count (`r0` or `a0`), and on Arm the Thumb bit of xPSR.
         let registers: &[_] =
             if is_arm() { &[(15, address), (0, count), (25, 1 << 24)] } else { &[(32, address), (10, count)] };
         for (register, value) in registers {

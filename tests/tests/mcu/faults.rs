@@ -1,4 +1,5 @@
-//! A fault in the agent resets the board. A fault on a fiber terminates only its container.
+//! A fault in the agent resets the board. A fault on a fiber, the separate stack on which a container runs, terminates
+//! only that container.
 
 use crate::board::{Board, Sleep, kind};
 use crate::debugger::{Debugger, Fault};

@@ -64,6 +64,7 @@ fn protocol_tolerates_corrupted_bytes() {
         (File::from_raw_fd(ours), File::from_raw_fd(theirs))
     };
     let line = File::from(std::os::fd::OwnedFd::from(TcpStream::connect(board.address()).expect("a line")));
+    // Relay both directions, and flip a bit in every 70th byte to the board and every 1000th byte from it.
     for (from, to, every) in [(&ours, &line, 70), (&line, &ours, 1000)] {
         let [from, mut to] = [from, to].map(|end| end.try_clone().expect("an end"));
         let mut bytes = BufReader::new(from).bytes().zip(1..);

@@ -55,7 +55,9 @@ pub(super) struct Firmware {
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Budget {
+    /// Maximum size in bytes of the binary without a compiler.
     pub(super) run_only: u64,
+    /// Maximum size in bytes of the binary with a compiler.
     pub(super) with_compiler: u64,
     pub(super) running: Option<Running>,
 }
@@ -64,8 +66,11 @@ pub(super) struct Budget {
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Running {
+    /// RAM with which the example pod `edge-gateway` must run, such as `96M`.
     memory: String,
+    /// Maximum proportional set size of an idle agent, in bytes.
     idle: Option<u64>,
+    /// Maximum time from the start of PID 1 to the first pod, in seconds.
     boot: Option<f64>,
 }
 
@@ -90,7 +95,7 @@ pub(super) struct Kernel {
 pub(super) struct Machine {
     /// Debian packages that provide the emulator.
     pub(super) packages: Vec<String>,
-    /// Emulator command. `DISK_SIZE` stands for the disk image, and paths are relative to the board's output directory.
+    /// Emulator command. `DISK` stands for the disk image, and paths are relative to the board's output directory.
     pub(super) command: Vec<String>,
     /// Kernel name of the serial console. Set only for `virt` machines, whose command gets kernel, disk and network
     /// options appended.

@@ -61,6 +61,7 @@ fn add_ramoops(tree: &Path, address: u32) -> Result<()> {
 
 /// Writes the partition table to an image, and creates the boot partition from the `boot` directory.
 pub(super) fn make(image: &Path, boot: &Path) -> Result<()> {
+    // The partition table starts at byte 446 of the master boot record.
     File::options().write(true).open(image)?.write_all_at(&partitions(), 446)?;
     let tool = |name: &str| -> Result<_> {
         let mut tool = debian::program(name, "mtools")?;

@@ -25,6 +25,8 @@ pub(super) enum Flavour {
 
 /// Builds the binary, checks it against the size budget, and returns its path.
 pub(super) fn build(board: &Board, flavour: Flavour) -> Result<PathBuf> {
+    // The Cargo feature `terse` compiles out log messages below `info`, to save space. `compile` adds the Wasm compiler
+    // and `pull` the registry client.
     let (features, budget) = match flavour {
         Flavour::RunOnly => ("terse", board.budget.run_only),
         Flavour::WithCompiler => ("terse,compile,pull", board.budget.with_compiler),

@@ -14,7 +14,7 @@ use crate::run::run as run_command;
 /// Host address that is forwarded to the API of a `virt` machine.
 pub(super) const API: &str = "127.0.0.1:16443";
 
-/// Returns the emulator's command line, without memory and network options. `DISK_SIZE` stands for the disk image.
+/// Returns the emulator's command line, without memory and network options. `DISK` stands for the disk image.
 fn command(board: &Board, image: &Image) -> Vec<String> {
     let mut args = board.machine.command.clone();
     args.push("-nographic".into());

@@ -143,6 +143,8 @@ impl Mcu {
         let flat = self.flat(&elf).context("the firmware has segments outside the flash")?;
         let is_static = |kind| matches!(kind, SectionKind::Data | SectionKind::UninitializedData);
         let statics = elf.sections().filter(|section| is_static(section.kind()) && section.name() != Ok(".stack"));
+        // The static `POOL` (`4POOL` in its mangled name) has a fixed size per board and does not count against the
+        // memory budget.
         let pool = elf.symbols().find(|symbol| symbol.name().is_ok_and(|name| name.ends_with("4POOL")));
         let pool = pool.context("the firmware has no POOL symbol")?.size();
         let (flash, memory) = (flat.len() as u64, statics.map(|section| section.size()).sum::<u64>() - pool);
@@ -203,7 +205,8 @@ impl Mcu {
         self.emulator.is_some()
     }
 
-    /// Installs the emulator and writes the description from which tests start the board. Does nothing for a real board.
+    /// Installs the emulator and writes the description from which tests start the board. Does nothing for a real
+    /// board.
     pub(super) fn prepare(&self) -> Result<()> {
         let Some(emulator) = &self.emulator else { return Ok(()) };
         debian::program(&emulator.command[0], &emulator.package)?;

@@ -1,4 +1,5 @@
-//! Selects, builds and tests the boards of each tier of `cargo xtask test`.
+//! Selects, builds and tests the boards of each tier of `cargo xtask test`: two boards by default, and every board with
+//! `--all`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,4 +1,6 @@
-//! Decides from the recorded test results which claimed rows are earned.
+//! Decides from the recorded test results which conformance rows are earned. A row is one requirement in
+//! `docs/rows.tsv`. A test claims it with a tag, and the row is earned if such a test passed in the last run and has
+//! not changed since.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -80,7 +82,8 @@ fn verdict<'a>(root: &Path, test: &Test, run: &'a TestsRun) -> Verdict<'a> {
     }
 }
 
-/// Returns the path of the test within the binary built from `source`, or `None` if its file is not a module below `source`.
+/// Returns the path of the test within the binary built from `source`, or `None` if its file is not a module below
+/// `source`.
 fn full_name(source: &str, test: &Test) -> Option<String> {
     if source == test.file {
         return Some(test.name.clone());

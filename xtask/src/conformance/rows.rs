@@ -1,4 +1,5 @@
-//! Reads the rows of the contract and the list of exclusions.
+//! Reads the conformance rows, each of which is one required pod lifecycle behaviour, and the list of rows that are
+//! excluded.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -104,8 +104,8 @@ fn package(binary: &Path, target: &Target, tree: &Path, out: &Path) -> Result<Pa
     Ok(archive)
 }
 
-/// Returns the modification time for archived files, so that the same binary gives the same archives: `SOURCE_DATE_EPOCH`,
-/// or the time of the last commit.
+/// Returns the modification time for archived files, so that the same binary gives the same archives:
+/// `SOURCE_DATE_EPOCH`, or the time of the last commit.
 fn source_date() -> Option<String> {
     let last_commit = || output(Command::new("git").current_dir(root()).args(["log", "-1", "--format=%ct"])).ok();
     std::env::var("SOURCE_DATE_EPOCH").ok().or_else(last_commit)

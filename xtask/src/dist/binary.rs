@@ -1,7 +1,7 @@
 //! Compiles the statically linked `husk` of a release.
 //!
-//! Every architecture links glibc: Rust ships a standard library for it on all four, and with musl a 32-bit program cannot
-//! represent times after 2038.
+//! Every architecture links glibc: Rust ships a standard library for it on all four, and with musl a 32-bit program
+//! cannot represent times after 2038.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

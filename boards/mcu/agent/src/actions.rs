@@ -1,4 +1,5 @@
-//! Executes the core's actions and reports process exits to the core.
+//! Executes the actions of `husk-core`, the pod state machine, and reports the results of processes, probes and hooks
+//! back to it.
 
 use alloc::format;
 use alloc::string::String;
@@ -77,6 +78,7 @@ impl Agent<'_> {
         Some(())
     }
 
+    /// Returns the index of the container in which `instance` is running.
     fn running(&self, instance: &InstanceRef) -> Option<usize> {
         self.containers
             .iter()

@@ -91,6 +91,7 @@ impl<const P: usize, const C: usize, const R: usize, const B: usize> Tables<P, C
     }
 }
 
+/// All state of the agent. Its methods are spread over the modules of this crate.
 pub(crate) struct Agent<'a> {
     pub(crate) board: &'static Board,
     pub(crate) hardware: Hardware<'a>,
@@ -106,8 +107,9 @@ pub(crate) struct Agent<'a> {
     pub(crate) scratch: &'static mut [u8],
     /// Subject and length of the response currently held in `scratch`.
     pub(crate) cached_response: Option<(Subject, usize)>,
+    /// The pod state machine of `husk-core`, called "the core" in this crate.
     pub(crate) node: Node,
-    /// CPU run queue. An entry is a container index and a ticket.
+    /// CPU run queue. An entry is a container index and the ticket of one of its processes (see `Role::ticket`).
     pub(crate) queue: RunQueue<(u8, u8)>,
     pub(crate) manifest: Option<Manifest<'static>>,
     pub(crate) programs: Programs,
@@ -115,6 +117,7 @@ pub(crate) struct Agent<'a> {
     pub(crate) engine_heap: u32,
     /// Start address of the memory region shared by all probes.
     pub(crate) probe_region: usize,
+    /// Wasmtime fuel that the CPU consumes per second, measured at boot.
     pub(crate) fuel_per_second: u32,
     pub(crate) slots: Slots,
     pub(crate) update_state: UpdateState,

@@ -31,9 +31,11 @@ const TOO_LONG: i32 = -4;
 
 /// Result of serving a host call.
 pub(crate) enum CallResult {
+    /// The call is complete and returns this value to the guest.
     Answered(i32),
     /// The call is pending, at most until the given time.
     Waits(Option<Instant>),
+    /// The call terminated the process.
     Ended(Termination),
 }
 
@@ -126,11 +128,13 @@ fn after(start: Instant, wait: Duration) -> Instant {
     if wait.is_zero() { start } else { start + wait + Duration::from_millis(1) }
 }
 
+/// Implements `args_sizes_get` and `environ_sizes_get` for a list of NUL-terminated strings.
 fn sizes(memory: &mut Memory<'_>, strings: &[u8], count: u32, size: u32) -> Result<i32, BadAddress> {
     memory.put(count, &(strings.iter().filter(|byte| **byte == 0).count() as u32).to_le_bytes())?;
     memory.put(size, &(strings.len() as u32).to_le_bytes()).map(|()| 0)
 }
 
+/// Implements `args_get` and `environ_get` for a list of NUL-terminated strings.
 fn strings(memory: &mut Memory<'_>, strings: &[u8], mut pointer: u32, mut at: u32) -> Result<i32, BadAddress> {
     for string in strings.split_inclusive(|byte| *byte == 0) {
         memory.put(at, string)?;

@@ -14,6 +14,7 @@ use crate::memory::{BadAddress, Memory};
 const MAX_STEPS: usize = 4;
 const MAX_BYTES: usize = 128;
 
+// Error codes of `husk-devices.h`.
 const NOT_CLAIMED: i32 = -1;
 const WRONG_DIRECTION: i32 = -2;
 const INVALID: i32 = -3;
@@ -53,7 +54,8 @@ impl Agent<'_> {
     }
 }
 
-/// Serves a device call from a container that has claimed the given peripherals. A handle is an index into `claimed`.
+/// Serves a peripheral call from a container that has claimed the given peripherals. A handle is an index into
+/// `claimed`. `a` to `d` are the call's arguments in the order of `husk-devices.h`.
 pub(crate) fn serve<'a, 'b: 'a>(
     mut claimed: impl Iterator<Item = (&'static str, &'a mut Peripheral<'b>)>,
     call: PeripheralCall,

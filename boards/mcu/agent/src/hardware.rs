@@ -26,8 +26,10 @@ pub struct Hardware<'a> {
 
 /// Fault handling and reset.
 pub trait Processor {
-    /// Runs `work` and catches faults. If the CPU supports it, the [`GUARD`](husk_mcu_wire::admission::GUARD) bytes at
-    /// `guard` are inaccessible meanwhile.
+    /// Runs `work` and catches any CPU fault or panic in it, like `catch_unwind` but without running destructors.
+    ///
+    /// `guard` is the address of a stack guard, which is [`GUARD`](husk_mcu_wire::admission::GUARD) bytes long. If the
+    /// CPU supports it, any access to the guard faults while `work` runs, which detects a stack overflow.
     ///
     /// # Errors
     /// Returns the cause if a fault or a panic aborted `work`.

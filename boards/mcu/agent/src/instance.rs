@@ -65,6 +65,7 @@ pub(crate) struct Instance {
     future: Option<ManuallyDrop<InstanceFuture>>,
     /// Remaining fuel, according to what has been charged so far.
     fuel: u64,
+    /// Fuel that the guest may consume before it is preempted.
     slice: u32,
 }
 
@@ -138,6 +139,8 @@ impl Instance {
         Memory(unsafe { core::slice::from_raw_parts_mut(self.shared.region.memory.start as *mut u8, self.shared.size) })
     }
 
+    /// Runs `work` on the instance's future, using the instance's heap and catching faults. Abandons the future after a
+    /// fault.
     fn enter(
         &mut self,
         processor: &dyn Processor,

@@ -17,6 +17,7 @@ pub(crate) struct Pod {
     /// Index of the pod in the manifest.
     pub(crate) number: u8,
     pub(crate) uid: PodUid,
+    /// Handle of the pod in the CPU run queue.
     pub(crate) share: cpu::Pod,
     /// Counter that is incremented on every change to the pod.
     pub(crate) revision: u32,
@@ -37,12 +38,14 @@ pub(crate) struct Container {
     pub(crate) regions: (usize, usize),
     pub(crate) log: Ring<'static>,
     pub(crate) mailbox: Ring<'static>,
+    /// `None` while the container is not running.
     pub(crate) live: Option<Live>,
 }
 
 /// State of a running container.
 pub(crate) struct Live {
     pub(crate) instance: InstanceRef,
+    /// Handle of the container in the CPU run queue.
     pub(crate) share: cpu::Member,
     /// Pending signal that the guest has not yet received.
     pub(crate) signal: Option<i32>,
@@ -75,8 +78,9 @@ pub(crate) enum Role {
 }
 
 impl Role {
-    /// Returns the bit that represents this role in the run queue. The next process reuses the ticket of one that has
-    /// exited, so that tickets do not accumulate while a container is throttled.
+    /// Returns the ticket of this role: the bit that identifies the process within its container in the run queue. The
+    /// next process reuses the ticket of one that has exited, so that tickets do not accumulate while a container is
+    /// throttled.
     pub(crate) fn ticket(self) -> u8 {
         match self {
             Self::Main => 1,

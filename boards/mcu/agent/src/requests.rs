@@ -77,11 +77,14 @@ impl Agent<'_> {
         self.pods.iter().find(|pod| pod.number == number).ok_or(Refusal::NotFound)
     }
 
+    /// Returns the serialized Pod object that the bundle contains for pod `number`.
     fn object(&self, number: u8) -> Result<&'static [u8], Refusal> {
         let pod = self.manifest.and_then(|manifest| manifest.pods.iter().take(MAX_PODS).nth(number.into()));
         pod.map(|pod| pod.object).ok_or(Refusal::NotFound)
     }
 
+    /// Returns the serialized data that a read request selects. Clients fetch it in parts: the first part takes a
+    /// snapshot, and later parts fail if that snapshot has been overwritten.
     #[inline(never)]
     fn read(&mut self, subject: Subject, is_first_part: bool) -> Result<&[u8], Refusal> {
         let tail = |ring: &Ring<'_>, buffer| write(&(ring.gone(), ring.bytes()), buffer);

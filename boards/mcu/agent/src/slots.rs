@@ -1,8 +1,8 @@
 //! A/B bundle slots. A new bundle runs on trial, and is rolled back unless its pods become Ready.
 //!
-//! An update is one write to the log, then the graceful termination of all pods, then a reset. A bundle on trial gets a
-//! single boot. If that boot ends before the bundle is accepted, whether through its own pods or a power loss, the next
-//! boot uses the previous bundle.
+//! An update is one write to the state log in flash, then the graceful termination of all pods, then a reset. A bundle
+//! on trial gets a single boot. If that boot ends before the bundle is accepted, whether through its own pods or a
+//! power loss, the next boot uses the previous bundle.
 
 use husk_core::status::{ConditionStatus, Phase};
 use husk_core::{Input, reasons};
@@ -21,6 +21,7 @@ const MIN_READY_MS: u64 = 3000;
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Slots {
     pub(crate) active: Slot,
+    /// Counter that is incremented on every slot switch. Pod UIDs are derived from it.
     pub(crate) generation: u32,
     trial: Trial,
     /// Bit set of deleted pods for each slot.
@@ -33,6 +34,7 @@ enum Trial {
     None,
     /// The trial starts at the next boot and lasts this many seconds.
     Due(u32),
+    /// The trial has started. Finding this state at boot means that it failed.
     Begun,
 }
 
@@ -139,6 +141,8 @@ impl Agent<'_> {
         }
     }
 
+    /// Verifies the uploaded bundle and starts the switch to it. `ready_within` is the length of the trial in seconds,
+    /// or 0 for no trial.
     pub(crate) fn apply(&mut self, ready_within: u32) -> Result<(), Refusal> {
         self.upload.ok_or(Refusal::Interrupted)?;
         self.verify(self.slots.active.other()).map_err(Refusal::Bundle)?;

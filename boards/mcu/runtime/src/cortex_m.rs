@@ -137,6 +137,7 @@ fn deny_access(region: u32, address: Option<usize>, size: usize) {
     cortex_m::asm::isb();
 }
 
+/// Moves the MPU guard of the fiber stack to `address`, or removes it.
 pub(crate) fn guard(address: Option<usize>) {
     deny_access(1, address, GUARD);
 }
@@ -151,6 +152,7 @@ pub(crate) unsafe extern "C" fn attempt(work: &mut &mut dyn FnMut(), recovery_sp
     naked_asm!("push {{r3-r11, lr}}", "str sp, [r1]", "bl {}", "movs r0, #1", "pop {{r3-r11, pc}}", sym faults::call)
 }
 
+/// Aborts the running `attempt` by restoring its stack pointer and registers, like `longjmp`.
 #[unsafe(naked)]
 pub(crate) unsafe extern "C" fn give_up(recovery_sp: usize) -> ! {
     naked_asm!("mov sp, r0", "cpsie i", "movs r0, #0", "pop {{r3-r11, pc}}")

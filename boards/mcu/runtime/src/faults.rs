@@ -1,5 +1,5 @@
-//! Fault and panic handling: aborts the current `attempt` if there is one, and otherwise records the cause and resets
-//! the board.
+//! Fault and panic handling. A fault inside `Processor::attempt` (an "attempt") makes that call return an error. Any
+//! other fault records its cause and resets the board.
 
 use core::mem::MaybeUninit;
 use core::ops::Range;

@@ -47,6 +47,7 @@ extern "C" fn trap() -> ! {
     unsafe { give_up(faults::fault(cause)) }
 }
 
+/// Does nothing: memory protection cannot be moved in machine mode, so fiber stacks have no hardware guard.
 pub(crate) fn guard(_: Option<usize>) {}
 
 pub(crate) fn reset() -> ! {
@@ -69,6 +70,7 @@ pub(crate) unsafe extern "C" fn attempt(work: &mut &mut dyn FnMut(), recovery_sp
     )
 }
 
+/// Aborts the running `attempt` by restoring its stack pointer and registers, like `longjmp`.
 #[unsafe(naked)]
 pub(crate) unsafe extern "C" fn give_up(recovery_sp: usize) -> ! {
     naked_asm!("mv sp, a0", "csrsi mstatus, 8", "li a0, 0", kept!("lw"), "addi sp, sp, 64", "ret")

@@ -42,7 +42,7 @@ fn USART6() {
 struct InternalFlash(pac::FLASH);
 
 impl InternalFlash {
-    /// Invalidates the flash data cache, which still holds the old contents.
+    /// Invalidates the flash data cache after a write or erase, because it still holds the old contents.
     fn changed<E>(&mut self, done: Result<(), E>) -> Result<(), FlashError> {
         self.0.acr().modify(|_, acr| acr.dcen().clear_bit());
         self.0.acr().modify(|_, acr| acr.dcrst().set_bit());

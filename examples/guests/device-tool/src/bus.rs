@@ -13,6 +13,7 @@ enum Step {
     Read(Vec<u8>),
     Write(Vec<u8>),
     Transfer(Vec<u8>),
+    /// A pause between steps, in nanoseconds.
     Delay(u32),
 }
 

@@ -17,6 +17,7 @@ use crate::thermostat::Thermostat;
 
 /// Number of periods without a reading after which the gateway is unhealthy.
 const PERIODS: u32 = 3;
+/// Time allowed for requests in progress to finish after a stop signal.
 const DRAIN: Duration = Duration::from_secs(2);
 
 pub(crate) fn run(settings: &Settings) -> Result<(), String> {

@@ -186,6 +186,7 @@ fn fill(buffer: &mut [u8], read: &[u8]) {
     buffer[..length].copy_from_slice(&read[..length]);
 }
 
+/// An SPI device with its own chip select.
 #[derive(Debug)]
 pub(crate) struct Selected(spi::SpiDevice);
 
@@ -235,6 +236,7 @@ impl Channel {
     }
 }
 
+/// An ADC channel.
 #[derive(Debug)]
 pub(crate) struct Converter(adc::AdcChannel);
 

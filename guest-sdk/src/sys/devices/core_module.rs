@@ -55,7 +55,9 @@ mod failure {
 /// One operation of an I2C or SPI transaction.
 #[repr(C)]
 struct Step {
+    /// Kind of operation: `READ`, `WRITE`, `TRANSFER` or `DELAY`.
     what: u32,
+    /// Address of the buffer. Null for a delay.
     at: *mut u8,
     /// Length in bytes, or the duration in nanoseconds for a delay.
     length: u32,
@@ -66,10 +68,12 @@ const WRITE: u32 = 1;
 const TRANSFER: u32 = 2;
 const DELAY: u32 = 3;
 
+/// An ADC sample, in the layout that the host writes.
 #[repr(C)]
 #[derive(Default)]
 struct Measured {
     raw: i32,
+    /// Padding that aligns `scaled`.
     nothing: u32,
     scaled: f64,
 }
@@ -141,6 +145,8 @@ pub(crate) fn names() -> Vec<String> {
 struct Handle(i32);
 
 impl Handle {
+    /// Opens a peripheral. `kind` is 0 for an output pin, 1 for an input pin, 2 for I2C, 3 for SPI, 4 for PWM, 5 for
+    /// ADC and 6 for a serial port.
     fn open(kind: i32, name: &str) -> Result<Self, OpenErrorKind> {
         // SAFETY: the host only reads `name`.
         let handle = unsafe { node::open(kind, name.as_ptr(), name.len()) };
@@ -223,6 +229,7 @@ impl Bus {
     }
 }
 
+/// An SPI device with its own chip select.
 #[derive(Debug)]
 pub(crate) struct Selected(Handle);
 
@@ -288,6 +295,7 @@ impl Channel {
     }
 }
 
+/// An ADC channel.
 #[derive(Debug)]
 pub(crate) struct Converter(Handle);
 

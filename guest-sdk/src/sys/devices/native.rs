@@ -149,7 +149,7 @@ impl Duty {
     /// Maximum duty cycle, at which the output is always on.
     pub const MAX: u16 = u16::MAX;
 
-    /// Returns the duty cycle, from 0 to [`MAX`](Self::MOST).
+    /// Returns the duty cycle, from 0 to [`MAX`](Self::MAX).
     pub fn get(&self) -> u16 {
         self.0.get()
     }
@@ -299,6 +299,7 @@ impl Bus {
     }
 }
 
+/// An SPI device with its own chip select.
 pub(crate) struct Selected(Rc<RefCell<Chip>>);
 
 impl fmt::Debug for Selected {
@@ -341,6 +342,7 @@ impl Channel {
     }
 }
 
+/// An ADC channel.
 #[derive(Debug)]
 pub(crate) struct Converter(Measure);
 

@@ -51,6 +51,7 @@ impl AgentConfiguration {
     }
 }
 
+/// Parses a map from signal names to amounts. `field` is the map's name, for error messages.
 fn read(field: &str, amounts: &Amounts) -> Result<Vec<(Signal, Amount)>, String> {
     let read = |(name, text): (&String, &String)| {
         let signal = Signal::named(name).ok_or_else(|| match name.as_str() {

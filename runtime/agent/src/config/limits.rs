@@ -23,6 +23,7 @@ impl AgentConfiguration {
         let max_bytes = bytes("containerLogMaxSize", &self.container_log_max_size, default.max_bytes)?;
         Ok(LogConfig {
             max_bytes,
+            // Keep the default ratio of bytes to lines.
             max_lines: max_bytes / (default.max_bytes / default.max_lines),
             max_line: default.max_line.min(max_bytes),
             rate: bytes("husk.containerLogRate", &self.husk.container_log_rate, default.rate)?,
@@ -30,6 +31,7 @@ impl AgentConfiguration {
     }
 }
 
+/// Parses the size in a configuration field, which must be from 4Ki to 1Gi. Returns `default` if the field is unset.
 fn bytes<N: TryFrom<i64>>(field: &str, text: &Option<String>, default: N) -> Result<N, String> {
     let Some(text) = text else { return Ok(default) };
     let bytes = Quantity::parse(text).map_err(|error| format!("{field}: {error}"))?.value();

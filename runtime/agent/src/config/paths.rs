@@ -19,6 +19,7 @@ pub fn default_data_dir() -> PathBuf {
 /// The user and the environment variables of a process.
 struct ProcessEnv<F> {
     is_root: bool,
+    /// Looks up an environment variable. Tests replace it.
     variable: F,
 }
 

@@ -28,8 +28,8 @@ pub struct DaemonConfig {
     pub static_pods: Option<StaticPodsConfig>,
     /// The source of bundles of pods and images.
     pub bundles: Option<BundlesConfig>,
-    /// `shutdownGracePeriod`: the time within which a shutdown terminates all pods. With zero, their containers stop gracefully and
-    /// the pods resume at the next start.
+    /// `shutdownGracePeriod`: the time within which a shutdown terminates all pods. With zero, their containers stop
+    /// gracefully and the pods resume at the next start.
     pub shutdown_grace: Duration,
     /// `shutdownGracePeriodCriticalPods`: the part of the grace period that is reserved for critical pods.
     pub shutdown_grace_critical: Duration,

@@ -12,7 +12,7 @@ pub enum DaemonError {
     /// The data directory cannot be used.
     #[error("can't use the data directory {path}: {error}; choose another with --data-dir")]
     Data {
-        /// Path of the file.
+        /// Path of the directory.
         path: PathBuf,
         /// The underlying I/O error.
         error: io::Error,

@@ -43,6 +43,7 @@ pub struct Daemon {
     store: Arc<Store>,
     clock: Clock,
     tasks: JoinSet<&'static str>,
+    /// The total shutdown grace period, and the part of it that is reserved for critical pods.
     grace: (Duration, Duration),
     max_pods: watch::Sender<u32>,
     health: Arc<Health>,

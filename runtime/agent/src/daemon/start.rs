@@ -100,8 +100,8 @@ impl Daemon {
 
 /// Puts the peripherals into their safe state and opens the store.
 async fn open_store(config: &KubeletConfig, on_change: watch::Sender<u64>) -> Result<Opened, DaemonError> {
-    // A crash may have left an output active, so peripherals are reset before anything that can fail or be slow. If another agent
-    // is still running, they belong to it until it releases the store.
+    // A crash may have left an output active, so peripherals are reset before anything that can fail or be slow. If
+    // another agent is still running, they belong to it until it releases the store.
     let is_alone = !Store::is_in_use(&config.data_dir.join(STATE_FILE));
     if is_alone {
         config.devices.check().await;
@@ -122,7 +122,8 @@ async fn open_store(config: &KubeletConfig, on_change: watch::Sender<u64>) -> Re
     Ok(opened)
 }
 
-/// Reads the pods of the previous run from the store. Returns the part that the kubelet restores and the rest separately.
+/// Reads the pods of the previous run from the store. Returns the part that the kubelet restores and the rest
+/// separately.
 async fn recover(
     config: &DaemonConfig,
     opened: Opened,
@@ -155,7 +156,8 @@ impl State {
     fn new(store: Store, clock: Clock, version: watch::Receiver<u64>) -> Self {
         let (store, health) = (Arc::new(store), Arc::new(Health::default()));
         let storage = StoreStorage::new(store.clone(), clock, version.clone(), health.clone());
-        // Events are numerous and short-lived, and the node's lease is renewed every ten seconds, so both stay in memory.
+        // Events are numerous and short-lived, and the node's lease is renewed every ten seconds, so both stay in
+        // memory.
         let objects = Objects::new(Arc::new(storage))
             .with("events", Arc::new(Memory::default()))
             .with("leases.coordination.k8s.io", Arc::new(Memory::new(LEASE_HISTORY)));
@@ -227,7 +229,8 @@ async fn start_bundles(
     Some(inbox)
 }
 
-/// Starts running the pods of manifest files and bundles. If neither is configured, deletes the static pods of the previous run.
+/// Starts running the pods of manifest files and bundles. If neither is configured, deletes the static pods of the
+/// previous run.
 fn start_static_pods(
     config: &DaemonConfig,
     objects: &Objects,
@@ -252,6 +255,7 @@ fn start_static_pods(
     Some(static_pods)
 }
 
+/// Wraps a background task so that it returns `name` when it ends.
 fn named(
     name: &'static str,
     work: impl Future<Output = ()> + Send + 'static,

@@ -21,6 +21,7 @@ impl PodSync {
         self.write_if(move |uid| records.is_refused() || !records.is_pending(uid)).await;
     }
 
+    /// Publishes the node's events, and the updates of pods that satisfy `is_durable` or have waited long enough.
     pub(super) async fn write_if(&mut self, is_durable: impl Fn(&PodUid) -> bool) {
         let events = std::mem::take(&mut self.pending.node_events);
         node_events::record(&self.objects, self.node.node_name(), events).await;

@@ -37,7 +37,9 @@ pub(super) struct PendingUpdate {
     pub(super) replaces_predecessor: bool,
     /// Whether writing the mirror pod failed and must be retried.
     pub(super) needs_mirror: bool,
+    /// Whether the pod has terminated, so that its object must be removed.
     pub(super) is_gone: bool,
+    /// Whether the node has dropped all its state for the pod, so that the record can be removed.
     pub(super) is_forgotten: bool,
     /// Deadline of the wait for the pod's record, or the time of the retry after a failed write.
     deadline: Instant,

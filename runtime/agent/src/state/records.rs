@@ -19,6 +19,7 @@ pub(crate) struct RecordWriter {
     store: Arc<Store>,
     clock: Clock,
     health: Arc<Health>,
+    /// Wakes the write loop when a record has changed or a write has finished.
     marked: Notify,
     /// Held during a write, so that many waiting containers share a transaction and do not each block a thread.
     writing: Mutex<()>,
@@ -92,7 +93,7 @@ impl RecordWriter {
         let _writing = self.writing.lock().await;
         let (store, now) = (self.store.clone(), self.clock.now());
         let written = husk_engine::task::spawn_blocking(move || work(&store, now)).await.map_err(io::Error::other)?;
-        // Wakes `write`, which reports the write to the pods' statuses and schedules a retry.
+        // Wakes the write loop, which reports the write to the pods' statuses and schedules a retry.
         self.marked.notify_one();
         written.inspect_err(|error| self.health.store.failed(error)).map_err(io::Error::other)
     }

@@ -1,4 +1,8 @@
-//! Matches the records and objects of the agent's previous run: which pods resume, which are created again, and what is left over.
+//! Matches the records and objects of the agent's previous run: which pods resume, which are created again, and what is
+//! left over.
+//!
+//! A record is the kubelet's checkpoint of a pod's state. An object is the Pod in the API. A crash can leave one
+//! without the other.
 
 use std::collections::{HashMap, HashSet};
 use std::ffi::OsStr;
@@ -41,7 +45,7 @@ pub(crate) struct RecoveredPods {
     pub(crate) leftovers: Vec<PathBuf>,
 }
 
-/// The directories that images of pods are relative to.
+/// The base directories against which the image paths of pods are resolved, and the location of in-memory volumes.
 #[derive(Clone, Copy)]
 pub(crate) struct Bases<'a> {
     /// For pods from the API: the data directory.
@@ -109,8 +113,8 @@ pub(crate) async fn gather(
     RecoveredPods { leftovers: leftovers(bases, &recovery.with_volumes), ..recovery.recovered }
 }
 
-/// Returns true for a static pod that the node rejected or evicted. Like the kubelet, the agent admits it again at each start, unless
-/// it has run and must not run twice.
+/// Returns true for a static pod that the node rejected or evicted. Like the kubelet, the agent admits it again at each
+/// start, unless it has run and must not run twice.
 fn is_admitted_again(record: &PodRecord) -> bool {
     let may_run = record.spec().restart_policy != RestartPolicy::Never || record.status().container_statuses.is_empty();
     record.meta().is_static && !record.is_deleting() && record.ended_by_node().is_some() && may_run
@@ -147,8 +151,8 @@ impl Recovery<'_> {
 
     /// Replaces a pod that a shutdown terminated, as a controller would in a cluster. A static pod keeps its uid.
     ///
-    /// The object is replaced in one write, so neither a power cut nor a full disk can lose the pod: until that write it is an object
-    /// without a record, which is started under its old uid.
+    /// The object is replaced in one write, so neither a power cut nor a full disk can lose the pod: until that write
+    /// it is an object without a record, which is started under its old uid.
     async fn recreate(&mut self, old: Shared) {
         self.discard(&uid_of(&old));
         let key = key_of(&old);
@@ -176,8 +180,8 @@ impl Recovery<'_> {
         self.recovered.objects.push(object);
     }
 
-    /// A static pod runs before its mirror pod is written, and while a deleted one is replaced, so its record waits for its manifest.
-    /// Any other pod without an object was deleted.
+    /// Handles a record that has no object. A static pod runs before its mirror pod is written, and while a deleted one
+    /// is replaced, so its record waits for its manifest. Any other pod without an object was deleted.
     fn record_without_object(&mut self, record: PodRecord) {
         if record.awaits_recreation() || is_admitted_again(&record) {
             self.discard(record.uid());
@@ -188,7 +192,8 @@ impl Recovery<'_> {
         }
     }
 
-    /// The agent stopped before the pod's first record was written, or after its last one was dropped.
+    /// Handles an object that has no record: the agent stopped before the pod's first record was written, or after its
+    /// last one was dropped.
     async fn object_without_record(&mut self, object: Shared) {
         let uid = uid_of(&object);
         if is_mirror_pod(&object) {
@@ -223,7 +228,8 @@ impl Recovery<'_> {
         }
     }
 
-    /// Statuses are not stored, so an object has none until it is set here or by the node.
+    /// Gives an object the status of a new pod. Statuses are not stored, so an object has none until it is set here or
+    /// by the node.
     async fn set_new_status(&self, object: &Value) {
         self.set_status(object, |object| {
             pod_object::set_initial_status(object);

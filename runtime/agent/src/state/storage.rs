@@ -115,6 +115,7 @@ impl Storage for StoreStorage {
     }
 }
 
+/// A watch that reads the changes of one scope from the store.
 struct Reader {
     store: Arc<Store>,
     scope: Scope,

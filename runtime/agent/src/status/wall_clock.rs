@@ -1,4 +1,4 @@
-//! Conversion from node time to wall-clock time.
+//! Conversion from node time, the kubelet's monotonic clock, to wall-clock time.
 
 use std::sync::{Mutex, PoisonError};
 

@@ -1,4 +1,4 @@
-//! The Kubernetes defaults for unset fields.
+//! Applies the Kubernetes defaults to the unset fields of pods, workloads and other objects.
 
 mod container;
 mod image;

@@ -7,8 +7,9 @@ use k8s_openapi::api::core::v1 as k8s;
 
 /// Returns the command of an exec probe of `container` with `$(VAR)` references expanded.
 ///
-/// As in the kubelet, only the literal `value` of the container's `env` entries is used. References within a value are not
-/// expanded, an entry with `valueFrom` is empty, and variables from `envFrom` are unknown. Commands of hooks are never expanded.
+/// As in the kubelet, only the literal `value` of the container's `env` entries is used. References within a value are
+/// not expanded, an entry with `valueFrom` is empty, and variables from `envFrom` are unknown. Commands of hooks are
+/// never expanded.
 ///
 /// # Errors
 /// Returns an error if the expanded command exceeds the size limit for the arguments of a process.

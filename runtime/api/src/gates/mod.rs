@@ -45,6 +45,7 @@ struct GateSpec {
     description: &'static str,
 }
 
+/// Defines a gate that has the same default in Husk as in Kubernetes.
 const fn switch(gate: Gate, name: &'static str, upstream: bool, description: &'static str) -> GateSpec {
     GateSpec { gate, name, upstream, here: upstream, description }
 }
@@ -150,6 +151,7 @@ impl Gates {
     /// All gates enabled.
     pub const ALL: Self = Self((1 << SWITCHES.len()) - 1);
 
+    /// Returns the Kubernetes defaults if `upstream` is set, and Husk's defaults otherwise.
     const fn by_default(upstream: bool) -> Self {
         let (mut bits, mut index) = (0, 0);
         while index < SWITCHES.len() {

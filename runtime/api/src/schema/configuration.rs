@@ -1,4 +1,4 @@
-//! ConfigMaps and Secrets.
+//! Manifest schema of ConfigMaps and Secrets.
 
 use super::Type::*;
 use super::meta::OBJECT_META;

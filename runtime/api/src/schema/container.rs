@@ -1,4 +1,7 @@
-//! Containers, their environment, probes, hooks and mounts.
+//! Manifest schema of containers and their environment, probes, hooks and mounts.
+//!
+//! A plain `field` is fully supported. `warned` marks a field that has no effect, `warned_standalone` one that has no
+//! effect without an agent, and `rejected` one that is an error. `except` lists values that are exempt.
 
 use super::Support::{self, Partial, Warned};
 use super::Type::*;

@@ -1,4 +1,5 @@
-//! Names, labels and references.
+//! Manifest schema of object metadata, label selectors and object references. `warned` marks a field that is accepted
+//! with a warning because it has no effect.
 
 use super::Type::*;
 use super::{Object, field, object};

@@ -1,4 +1,7 @@
-//! `Pod` and `PodSpec`, except for containers, volumes and security contexts.
+//! Manifest schema of `Pod` and `PodSpec`, except for containers, volumes and security contexts.
+//!
+//! A plain `field` is fully supported. `warned` marks a field that has no effect, and `warned_standalone` one that has
+//! no effect without an agent. `except` lists values that cause no warning.
 
 use super::Type::*;
 use super::container::{CONTAINER, EPHEMERAL_CONTAINER, RESOURCE_REQUIREMENTS};

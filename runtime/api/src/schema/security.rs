@@ -1,4 +1,5 @@
-//! Security contexts.
+//! Manifest schema of security contexts. `warned` marks a field that is accepted with a warning because it has no
+//! effect, and `except` lists values that cause no warning.
 
 use super::Type::*;
 use super::{Object, field, object};

@@ -1,4 +1,4 @@
-//! Volumes.
+//! Manifest schema of volumes. `warned` marks a field that has no effect, and `rejected` one that is an error.
 
 use super::Support::Rejected;
 use super::Type::*;

@@ -1,4 +1,5 @@
-//! Objects with a pod template.
+//! Manifest schema of the workload kinds, which have a pod template. `warned` marks a field that is accepted with a
+//! warning because it has no effect, and `except` lists values that cause no warning.
 
 use super::Type::*;
 use super::meta::{LABEL_SELECTOR, OBJECT_META};

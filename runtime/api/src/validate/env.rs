@@ -21,7 +21,7 @@ const FIELDS: [&str; 9] = [
     "status.podIP",
     "status.podIPs",
 ];
-/// All field paths that a `fieldRef` can name.
+/// All field paths that upstream recognizes in a `fieldRef`. Others are reported as invalid, not as unsupported.
 const REFERABLE: [&str; 15] = [
     "metadata.annotations",
     "metadata.labels",

@@ -51,6 +51,7 @@ fn normalize(json: Json) -> Json {
     }
 }
 
+/// Rewrites each quantity of a resource list in nano-units, so that `1e3` equals `1k`.
 fn amounts(json: Json) -> Json {
     let Json::Object(entries) = json else { return json };
     let exact = |amount: Json| match amount.as_str().and_then(amount::parse) {

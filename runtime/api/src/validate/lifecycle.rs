@@ -1,4 +1,4 @@
-//! Lifecycle hooks and stop signals.
+//! Validation of lifecycle hooks and stop signals.
 
 use k8s_openapi::api::core::v1 as k8s;
 

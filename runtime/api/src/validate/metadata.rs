@@ -1,4 +1,4 @@
-//! `metadata`: names, labels, annotations, owners, finalizers.
+//! Validation of `metadata`: names, labels, annotations, owners, managed fields and finalizers.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ManagedFieldsEntry, ObjectMeta, OwnerReference};
 use std::collections::BTreeMap;

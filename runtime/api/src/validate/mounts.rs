@@ -1,4 +1,4 @@
-//! Volume mounts and block devices of a container.
+//! Validation of the volume mounts and block devices of a container.
 
 use std::collections::{BTreeMap, BTreeSet};
 

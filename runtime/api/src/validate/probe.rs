@@ -1,4 +1,4 @@
-//! Probes, and the actions they share with lifecycle hooks.
+//! Validation of probes, and of the actions that they share with lifecycle hooks.
 
 use k8s_openapi::api::core::v1 as k8s;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;

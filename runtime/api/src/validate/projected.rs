@@ -1,4 +1,4 @@
-//! Projected volumes: several sources in one directory.
+//! Validation of projected volumes, which combine several sources in one directory.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,7 @@
 //! Validation of in-place resizes.
+//!
+//! Forbidden changes are found by masking: the fields that may change are reset to their old values in a copy of the
+//! new spec, and any remaining difference is an error.
 
 use std::collections::BTreeMap;
 
@@ -74,6 +77,7 @@ fn with_resources(old: &[k8s::Container], new: &[k8s::Container]) -> Vec<k8s::Co
     old.iter().zip(new).map(merge).collect()
 }
 
+/// Returns the QoS class from the pod's status, or computes it if the status has none.
 fn known_class(pod: &k8s::Pod) -> String {
     let stated = pod.status.as_ref().and_then(|status| status.qos_class.clone()).filter(|class| !class.is_empty());
     stated.unwrap_or_else(|| qos_class(&core_spec(pod)).as_str().into())

@@ -1,4 +1,4 @@
-//! Container-level restart policies and their rules.
+//! Validation of container-level restart policies and their rules.
 
 use k8s_openapi::api::core::v1 as k8s;
 

@@ -1,4 +1,4 @@
-//! Security contexts.
+//! Validation of pod and container security contexts.
 
 use std::collections::BTreeSet;
 

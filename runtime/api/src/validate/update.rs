@@ -90,6 +90,8 @@ fn selector_of_gated(old: &k8s::PodSpec, spec: &mut k8s::PodSpec, path: &Path, e
     spec.node_selector = old.node_selector.clone();
 }
 
+/// Checks that the node affinity of a pod with scheduling gates only becomes more restrictive, then resets it in `spec`
+/// to its old value.
 fn affinity_of_gated(old: &k8s::PodSpec, spec: &mut k8s::PodSpec, path: &Path, errors: &mut Errors) {
     let extract = |spec: &k8s::PodSpec| spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.clone());
     let (old_affinity, new_affinity) = (extract(old), extract(spec));
@@ -260,6 +262,7 @@ fn with_metadata_kept(old: &k8s::Pod, new: &k8s::Pod) -> k8s::Pod {
     pod
 }
 
+/// Validates a change of `metadata`, for objects of any kind.
 pub(super) fn object_meta(old: &ObjectMeta, new: &ObjectMeta, path: &Path, errors: &mut Errors) {
     if old.deletion_timestamp.is_some() {
         let known: BTreeSet<&String> = old.finalizers.iter().flatten().collect();

@@ -1,10 +1,12 @@
-//! Validation of pod updates.
+//! Tests for the validation of pod updates and resizes.
 
 use husk_api::{Gates, Subresource, validate_pod_update};
 use serde_json::{Value, json};
 
 use super::{assert_prefixes, container, lines, pod, spec};
 
+/// A test case: the upstream function that implements the rule, patches for the old and the new pod, and the expected
+/// error prefixes.
 type Row<'a> = (&'a str, Value, Value, &'a [&'a str]);
 
 fn check(subresource: Subresource, rows: &[Row<'_>]) {

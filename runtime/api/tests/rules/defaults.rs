@@ -1,4 +1,5 @@
-//! Defaulting rules that the test vectors do not cover.
+//! Defaulting rules that the test vectors do not cover. Each row holds the upstream function that implements the rule,
+//! an object, a JSON pointer, and the expected value there.
 
 use husk_api::{default_json, default_pod, pod_from_json};
 use serde_json::{Value, json};

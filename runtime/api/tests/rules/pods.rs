@@ -1,4 +1,5 @@
-//! Validation of pods on creation.
+//! Tests for the validation of pods on creation. Each row holds the upstream function that implements the rule, a patch
+//! for a valid pod, and the expected error prefixes.
 
 use husk_api::{Gate, Gates};
 use serde_json::{Value, json};

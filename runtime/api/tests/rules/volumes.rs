@@ -1,4 +1,5 @@
-//! Volumes, their sources and mounts.
+//! Tests for the validation of volumes, their sources and mounts. Each row holds the upstream function that implements
+//! the rule, a patch for a valid pod, and the expected error prefixes.
 
 use husk_api::{Gate, Gates};
 use serde_json::{Value, json};

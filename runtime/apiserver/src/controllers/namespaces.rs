@@ -75,6 +75,7 @@ async fn delete_contents(registry: &Registry, namespace: &str) -> Result<bool, A
     Ok(was_empty)
 }
 
+/// Deletes all objects of one resource in a namespace and waits until they are gone. Returns whether there were none.
 async fn clear(registry: &Registry, resource: &'static Resource, namespace: &str) -> Result<bool, ApiError> {
     let failed = |error| api_error(error, resource, "");
     let scope = resource.scope(Some(namespace));

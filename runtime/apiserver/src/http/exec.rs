@@ -30,6 +30,7 @@ const PROTOCOLS: [&str; 2] = ["v5.channel.k8s.io", "v4.channel.k8s.io"];
 /// Response header with the ID of the attached container instance. It is a Husk extension that other clients ignore.
 const CONTAINER_ID: HeaderName = HeaderName::from_static("husk-container-id");
 
+// Channel numbers. The first byte of each WebSocket message selects the channel.
 const STDIN: u8 = 0;
 const STDOUT: u8 = 1;
 const STDERR: u8 = 2;
@@ -38,6 +39,7 @@ const RESIZE: u8 = 4;
 /// Followed by the number of the channel that is closed (version 5).
 const CLOSE: u8 = 255;
 
+/// WebSocket close code for a normal closure.
 const NORMAL: u16 = 1000;
 
 /// Number of chunks buffered in each direction.

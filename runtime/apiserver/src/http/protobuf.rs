@@ -123,6 +123,7 @@ static KINDS: &[(&str, &str, &[Field])] = &[
 ];
 
 static TYPE_META: &[Field] = &[one(1, "apiVersion", Text), one(2, "kind", Text)];
+/// The envelope around every object, `runtime.Unknown` in Kubernetes.
 static UNKNOWN: &[Field] = &[one(1, "typeMeta", Message(TYPE_META)), one(2, "raw", Bytes)];
 
 /// Decodes an object to JSON.
@@ -173,6 +174,7 @@ enum Wire<'a> {
     Bytes(&'a [u8]),
 }
 
+/// Reads one value of a protobuf wire type: 0 is a varint, 1 is 64 bits, 2 is length-delimited and 5 is 32 bits.
 fn wire<'a>(bytes: &mut &'a [u8], kind: u64) -> Option<Wire<'a>> {
     let mut take = |length: usize| {
         let (taken, rest) = bytes.split_at_checked(length)?;

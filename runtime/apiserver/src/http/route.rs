@@ -19,11 +19,11 @@ pub(crate) enum Route {
     },
     /// `/metrics`
     Metrics,
-    /// Serves `/api`.
+    /// `/api`
     CoreVersions,
-    /// Serves `/apis`.
+    /// `/apis`
     Groups,
-    /// Serves `/apis/GROUP`.
+    /// `/apis/GROUP`
     Group(String),
     /// `/api/v1`, `/apis/GROUP/VERSION`
     Resources {
@@ -32,9 +32,9 @@ pub(crate) enum Route {
         /// Version of the group.
         version: String,
     },
-    /// Serves `/openapi/v3`.
+    /// `/openapi/v3`
     OpenApiIndex,
-    /// `/openapi/v3/PATH OF A VERSION`
+    /// `/openapi/v3/api/v1`, `/openapi/v3/apis/GROUP/VERSION`
     OpenApi {
         /// Empty for the core group.
         group: String,

@@ -176,8 +176,11 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// The origin of a connection, which determines how it is authenticated.
 enum Peer {
+    /// A Unix socket, which file permissions restrict to the current user.
     ThisUser,
+    /// Loopback TCP, which has no authentication.
     ThisMachine,
+    /// TLS, which requires a bearer token.
     Remote(IpAddr, Arc<Credentials>),
 }
 

@@ -78,12 +78,15 @@ pub(crate) async fn watch(api: &Api, req: &ObjectRequest) -> Result<Response, Ap
 /// Signals that the client disconnected.
 struct Disconnected;
 
+/// State of one watch request.
 struct Feed {
     writer: Writer,
     first: Vec<Shared>,
     since: u64,
     end: Instant,
+    /// Whether the client accepts bookmarks.
     bookmarks: bool,
+    /// Whether to send a bookmark after the initial objects.
     marks_initial: bool,
 }
 

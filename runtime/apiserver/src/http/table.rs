@@ -10,7 +10,7 @@ use crate::status::ApiError;
 /// The part of an object that is embedded in its row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Include {
-    /// No memory is reserved.
+    /// Nothing.
     None,
     /// The metadata only.
     Metadata,

@@ -1,4 +1,5 @@
-//! The `timeline` subresource. It also serves deleted pods, for which it is most useful.
+//! The `timeline` subresource, a Husk extension that returns the recorded lifecycle history of a pod. It also serves
+//! deleted pods, for which it is most useful.
 
 use crate::http::api::Api;
 use crate::http::query::Query;

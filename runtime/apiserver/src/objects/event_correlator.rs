@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use fnv::FnvHasher;
 
-/// Number of events that differ only in their messages at which aggregation starts. A gap longer than [`AGGREGATION_INTERVAL`] resets
-/// the count.
+/// Number of events that differ only in their messages at which aggregation starts. A gap longer than
+/// [`AGGREGATION_INTERVAL`] resets the count.
 const AGGREGATION_THRESHOLD: usize = 10;
 const AGGREGATION_INTERVAL: Duration = Duration::from_mins(10);
 /// Number of events per object that are accepted in a burst.

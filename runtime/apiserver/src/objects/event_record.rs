@@ -1,4 +1,5 @@
-//! Recording of the core's events as `Event` objects, with one object per series and a limit on their number.
+//! Records the events of `husk_core` as `Event` objects and limits their number. A series (the repeated occurrences of
+//! one event) is stored as one object with a count.
 
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
@@ -128,6 +129,7 @@ impl Objects {
         self.write_event((about, node), series, event, times, Some(event.count)).await
     }
 
+    /// Creates or updates the object of a series. `count` is the total number of occurrences, or `None` to add one.
     async fn write_event(
         &self,
         (about, node): (Involved<'_>, &str),
@@ -167,8 +169,8 @@ impl Objects {
         }
     }
 
-    /// Deletes expired and surplus events once per [`GC_INTERVAL_EVENTS`] new ones, because listing all events costs much more than
-    /// storing one.
+    /// Deletes expired and surplus events once per [`GC_INTERVAL_EVENTS`] new ones, because listing all events costs
+    /// much more than storing one.
     pub(crate) async fn collect_old_events(&self) -> Result<(), StorageError> {
         if !self.events.fetch_add(1, Ordering::Relaxed).is_multiple_of(GC_INTERVAL_EVENTS) {
             return Ok(());

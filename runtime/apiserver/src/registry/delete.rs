@@ -11,6 +11,7 @@ use crate::resource::{Removal, Resource};
 use crate::status::{ApiError, api_error};
 use crate::storage::{Expected, Key, Shared, StorageError, revision_of};
 
+/// Maximum number of attempts for a deletion that conflicts with concurrent writes.
 const ATTEMPTS: usize = 8;
 
 /// Options of a delete request.

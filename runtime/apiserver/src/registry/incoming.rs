@@ -1,4 +1,5 @@
-//! Decoding of incoming objects: field validation and server-managed metadata.
+//! Decoding of incoming objects: checks their kind, reports unknown fields, and sets their name and namespace from the
+//! request path.
 
 use husk_api::RawObject;
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! PodDisruptionBudgets.
+//! Definition of the `poddisruptionbudgets` resource for the generic request handlers.
 
 use jiff::Timestamp;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;

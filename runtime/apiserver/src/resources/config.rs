@@ -1,4 +1,4 @@
-//! ConfigMaps and Secrets.
+//! Definitions of the `configmaps` and `secrets` resources for the generic request handlers.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

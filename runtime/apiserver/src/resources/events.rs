@@ -1,4 +1,4 @@
-//! Events.
+//! Definition of the `events` resource for the generic request handlers.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;

@@ -1,4 +1,4 @@
-//! Namespaces.
+//! Definition of the `namespaces` resource for the generic request handlers.
 
 use k8s_openapi::api::core::v1::Namespace;
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! Nodes.
+//! Definition of the `nodes` resource for the generic request handlers.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;

@@ -1,4 +1,8 @@
-//! Shared strategy functions, which decode and validate through the typed object of a kind.
+//! Building blocks for resource definitions.
+//!
+//! A `Strategy` is the set of functions that the registry calls to create or update an object of one kind. This module
+//! has generic ones that decode and validate through the kind's `k8s_openapi` type, no-ops for the steps that a kind
+//! does not need, and JSON helpers for strategies and table rows.
 
 use husk_api::{ErrorKind, FieldError, ObjectRules, from_json, from_json_and_unknown};
 use jiff::Timestamp;
@@ -57,7 +61,7 @@ pub(super) fn malformed(error: &dyn std::fmt::Display) -> FieldError {
 }
 
 /// Restricts an update: the main endpoint changes everything except the status, and the status endpoint changes only
-/// the status.
+/// the status. Returns the warnings for the client, of which there are none.
 pub(super) fn keep_status(old: &Value, new: &mut Value, endpoint: Endpoint) -> Vec<String> {
     match endpoint {
         Endpoint::Status => {
@@ -70,20 +74,20 @@ pub(super) fn keep_status(old: &Value, new: &mut Value, endpoint: Endpoint) -> V
     Vec::new()
 }
 
-/// No-op `prepare_update`.
+/// The `prepare_update` step for kinds in which an update may change every field. Returns no warnings.
 pub(super) fn keep_nothing(_: &Value, _: &mut Value, _: Endpoint) -> Vec<String> {
     Vec::new()
 }
 
-/// No-op `default` or `prepare_create`.
+/// The `default` or `prepare_create` step for kinds that have no defaults or no server-set fields.
 pub(super) fn no_change(_: &mut Value) {}
 
-/// No-op `drop_disabled`, for kinds without gated fields.
+/// The `drop_disabled` step for kinds without feature-gated fields. Returns no warnings.
 pub(super) fn all_enabled(_: Option<&Value>, _: &mut Value, _: &NodeInfo) -> Vec<String> {
     Vec::new()
 }
 
-/// No-op `settle`.
+/// The `settle` step for kinds without fields that derive from the node, as a pod's `spec.nodeName` does.
 pub(super) fn settled(_: &mut Value, _: &NodeInfo) {}
 
 /// Sets a field, or removes it if `value` is null.

@@ -1,4 +1,6 @@
-//! Graceful and immediate deletion, collections, finalizers, evictions and namespaces.
+//! Tests for deletion through the API: grace periods, preconditions, finalizers, collections, evictions with their
+//! disruption budgets, and namespaces. The last tests cover events: pruning, rate limiting, and events in a deleted
+//! namespace.
 
 use husk_apiserver::{EventTimes, RESOURCES, Resource};
 use husk_core::event::{Event, EventKind};

@@ -155,6 +155,7 @@ impl Processes {
     }
 }
 
+/// Sends SIGTERM, and SIGKILL when the grace period in `end` (in seconds) expires. Returns the exit code.
 async fn stopped(child: &mut Child, mut end: watch::Receiver<Option<i64>>) -> i32 {
     let id = child.id().map(|id| id.to_string()).unwrap_or_default();
     let _ = Command::new("kill").arg(&id).status().await;

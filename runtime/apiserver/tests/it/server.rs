@@ -1,4 +1,4 @@
-//! A server for one test.
+//! An in-process API server that each test starts for itself, and builders for test pods.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

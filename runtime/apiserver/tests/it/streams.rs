@@ -1,4 +1,4 @@
-//! Logs, exec and attach.
+//! Tests for the `log`, `exec` and `attach` subresources.
 
 use std::path::{Path, PathBuf};
 
@@ -65,6 +65,7 @@ impl Session {
         Ok(Self(TokioIo::new(hyper::upgrade::on(&mut response).await.expect("a connection"))))
     }
 
+    /// Sends one WebSocket frame with an all-zero mask. Opcode 2 is binary data, 8 is close, 9 is ping and 10 is pong.
     async fn send(&mut self, opcode: u8, data: &[u8]) {
         let mut frame = vec![0x80 | opcode, 0x80 | 126];
         frame.extend_from_slice(&(data.len() as u16).to_be_bytes());

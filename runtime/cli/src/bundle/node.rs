@@ -77,7 +77,7 @@ fn warn(problem: &BundleError) {
     err(format_args!("{}: {problem}", style::yellow("warning")));
 }
 
-/// Appends `ending` to a path that has no extension yet.
+/// Appends `ending` to the file name, keeping any extension that it already has.
 pub(crate) fn with_suffix(name: &Path, ending: &str) -> PathBuf {
     let mut path = name.as_os_str().to_owned();
     path.push(ending);

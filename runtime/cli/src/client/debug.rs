@@ -98,6 +98,7 @@ impl Debug {
         let pods = Resources::discover(&agent).await?.by_kind("v1", "Pod");
         let pods = pods.ok_or_else(|| Failure::other("the server doesn't have a resource type \"pods\""))?;
         let target = Target { resource: pods, name: Some(name.clone()) };
+        // Wait until the container has started. The result is its `terminated` state if it has already exited.
         let started = until(&agent, &target, Some(namespace), |pod| {
             let Some(pod) = pod else {
                 return Err(Failure::Other(format!("pod {name} was deleted before its container {container} started")));

@@ -99,6 +99,7 @@ impl Events {
         Ok(())
     }
 
+    /// Prints the events in a format other than the table. With `--watch`, continues by watching `request`.
     async fn objects(
         &self,
         agent: &Agent,

@@ -85,6 +85,7 @@ impl Attach {
 }
 
 impl ExecTarget {
+    /// Returns the name of the container to use in the pod `name`. Fails if the pod has completed.
     async fn container(&self, agent: &Agent, name: &str) -> Result<String, Failure> {
         let pod = agent.json(ApiRequest::get(path(self.namespace.name(), name, ""))).await?;
         let phase = text(&pod["status"]["phase"]);

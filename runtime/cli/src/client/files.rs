@@ -30,6 +30,7 @@ pub(crate) struct Files {
 #[derive(Clone, Debug)]
 pub(crate) struct ManifestObject {
     file: String,
+    /// The object as written in the manifest, with the line numbers of its fields.
     pub(crate) written: Written,
 }
 

@@ -18,6 +18,7 @@ use super::target::{Namespace, Selectors, pod_named};
 
 /// Default of `--tail` when pods are chosen by a selector.
 const SELECTOR_TAIL: i64 = 10;
+/// Value of `--tail` that shows all lines.
 const ALL: i64 = -1;
 
 /// Arguments of `husk logs`.

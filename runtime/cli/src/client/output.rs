@@ -75,6 +75,7 @@ pub(crate) struct Printer {
     format: OutputFormat,
     keeps_managed_fields: bool,
     has_headings: bool,
+    /// Number of writes so far. Headings precede only the first, and `---` precedes every later YAML document.
     written: usize,
     table: Columns,
 }

@@ -24,6 +24,7 @@ use super::terminal::{RawMode, size_message, stdin};
 use crate::out::err;
 
 const PROTOCOL: &str = "v5.channel.k8s.io";
+// Channel numbers of the protocol. Each message starts with one.
 const STDIN: u8 = 0;
 const STDOUT: u8 = 1;
 const STDERR: u8 = 2;

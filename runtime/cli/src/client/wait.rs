@@ -49,6 +49,7 @@ enum WaitFor {
 
 /// How the condition came to be met.
 enum Met {
+    /// The condition was checked and is met.
     Now,
     /// The object was already gone, so there was nothing to wait for.
     Before,

@@ -44,6 +44,7 @@ impl Interrupts {
     }
 }
 
+/// Returns whether this process ignores SIGHUP, which is the lowest bit of the `SigIgn` mask.
 fn hang_up_is_ignored() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

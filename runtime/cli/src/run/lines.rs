@@ -17,7 +17,9 @@ const NAME_WIDTH: usize = 14;
 pub(crate) struct Lines {
     /// Whether there are several pods, so that container names need a pod prefix.
     several: bool,
+    /// Last reported phase of each pod, by index.
     phases: Vec<Option<Phase>>,
+    /// Last reported readiness of each pod, by index.
     ready: Vec<bool>,
     ends: Terminations,
 }

@@ -31,11 +31,14 @@ const SPINNER: [&str; 10] = ["⠋", "⠙", "⠹", "⠸", "⠼", "⠴", "⠦", "�
 /// Draws at the bottom of the terminal.
 pub(crate) struct Live {
     terminal: Terminal<CrosstermBackend<io::Stdout>>,
+    /// State of each pod, by index. `None` until its first status arrives.
     pods: Vec<Option<Pod>>,
     ends: Terminations,
     /// Roles of the containers of each pod.
     roles: Vec<HashMap<String, &'static str>>,
+    /// Number of ticks so far, which selects the spinner frame.
     ticks: usize,
+    /// Time from the start of the run to the last redraw.
     last: Duration,
     footer: String,
     /// Time from the node's epoch to the start of the run.
@@ -310,6 +313,7 @@ fn wrapped(line: &Line<'_>, width: usize) -> Vec<Line<'static>> {
     rows
 }
 
+/// Returns the time until `at`, rounded up to whole seconds. `now` is measured from the node's epoch.
 fn left(at: Instant, now: Duration) -> HumanDuration {
     let left = at.since_epoch().saturating_sub(now);
     HumanDuration(Duration::from_secs(left.as_secs_f64().ceil() as u64))

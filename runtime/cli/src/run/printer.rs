@@ -13,7 +13,7 @@ const QUEUE: usize = 256;
 /// Maximum number of messages buffered while the output thread is blocked.
 const BACKLOG: usize = 8192;
 
-/// A message to the output thread.
+/// A message to the output thread. Each `Duration` is the time since the start of the run.
 enum Message {
     Update(Duration, PodRef, Update),
     Note(Duration, String),

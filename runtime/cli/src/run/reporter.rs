@@ -14,7 +14,7 @@ use husk_node::ContainerView;
 pub(crate) struct PodRef {
     /// Zero-based index among the run's pods.
     pub(crate) index: usize,
-    /// Pods in the file, as `namespace/name`.
+    /// Name of the pod, as `namespace/name`.
     pub(crate) name: Arc<str>,
 }
 
@@ -35,7 +35,7 @@ pub(crate) enum Update {
 
 /// Displays updates. It runs on its own thread and may block on output. A broken pipe means that the reader has gone.
 pub(crate) trait Reporter: Send {
-    /// Reports an update about a pod. `after` is the time since the start of the run.
+    /// Reports an update about a pod. `elapsed` is the time since the start of the run.
     fn update(&mut self, after: Duration, pod: &PodRef, update: &Update) -> io::Result<()>;
 
     /// Reports a message about the run as a whole.

@@ -10,7 +10,7 @@ use husk_timeline::{Recorder, Timeline};
 pub(super) struct Recorders(Vec<(PodUid, Recorder)>);
 
 impl Recorders {
-    /// Creates the recorders for the pods of a simulation.
+    /// Creates one recorder for each subject, which is a pod of the simulation.
     pub(super) fn new(subjects: &[Subject]) -> Self {
         let recorder = |subject: &Subject| {
             let recorder = Recorder::new(Instant::ZERO, &subject.meta, &subject.spec);

@@ -66,6 +66,7 @@ pub(super) fn any_regular_container_created(view: PodView<'_>) -> bool {
     view.spec.containers.iter().any(|c| view.runtime.newest(&c.name).is_some())
 }
 
+/// Queues the start or stop that one init container needs, and returns whether the next container can start.
 fn evaluate(
     view: PodView<'_>,
     index: usize,

@@ -53,7 +53,7 @@ pub(super) fn keep(
     true
 }
 
-/// Desired and current amounts of one resource, in base units.
+/// Amounts of one resource as `(desired, current)` pairs, in millicores or bytes.
 struct Change {
     limit: (i64, i64),
     request: (i64, i64),

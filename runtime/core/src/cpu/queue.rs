@@ -56,6 +56,7 @@ impl<T> Default for RunQueue<T> {
     }
 }
 
+/// The scheduling state of a pod and its containers.
 #[derive(Clone, Debug)]
 struct Group<T> {
     account: Account,

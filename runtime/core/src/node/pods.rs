@@ -48,6 +48,7 @@ impl Pods {
         })
     }
 
+    /// Counts one pod access in tests, which check that an event does not scan unrelated pods.
     fn count(&self) {
         #[cfg(test)]
         self.accesses.set(self.accesses.get() + 1);

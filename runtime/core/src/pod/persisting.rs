@@ -92,6 +92,7 @@ struct Durable<'a> {
     gone: bool,
     restart_all: bool,
     ending: bool,
+    /// The stage of the sandbox: 0 before it is set up, 1 while it exists, 2 once it is removed.
     sandbox: u8,
     ips: &'a [String],
     sandboxes: &'a [Sandbox],

@@ -121,6 +121,7 @@ impl Pod {
         changed
     }
 
+    /// Evaluates one due probe and requests a run if it may start. Returns true if its verdict changed.
     fn drive_probe(&mut self, index: usize, task: usize, out: &mut SyncContext<'_>) -> bool {
         let kind = self.slots[index].probes[task].prober.kind();
         let name = self.slots[index].name.clone();
@@ -239,6 +240,7 @@ impl Pod {
         self.slots.iter().flat_map(|slot| &slot.probes).filter_map(|task| task.due).min()
     }
 
+    /// Stores a probe's verdict in the container's newest instance. Returns true if the verdict changed.
     fn publish(&mut self, index: usize, kind: ProbeKind, verdict: Option<Verdict>) -> bool {
         let name = &self.slots[index].name;
         let Some(newest) = self.runtime.instances.iter_mut().find(|i| *i.name == **name) else { return false };
@@ -267,7 +269,8 @@ fn slot_for(verdicts: &mut Verdicts, kind: ProbeKind) -> &mut Option<Verdict> {
     }
 }
 
-/// `started`: it runs and its startup probe, if it has one, succeeded.
+/// Returns the container status field `started`: true if the instance is running and its startup probe, if any,
+/// succeeded.
 pub(super) fn has_started(container: &ContainerSpec, instance: &Instance) -> bool {
     instance.state == InstanceState::Running
         && (container.startup_probe.is_none() || instance.verdicts.startup == Some(Verdict::Success))

@@ -170,6 +170,7 @@ impl Pod {
         self.disarm_probes(index, out);
     }
 
+    /// Resets the sandbox state so that it is torn down if the pod terminates, and set up again otherwise.
     fn lose_sandbox(&mut self, after: Interruption, fails: bool, now: Instant) {
         if self.ending.is_some() || fails {
             // Tear the sandbox down, even if that repeats an earlier teardown.

@@ -93,6 +93,7 @@ impl Pod {
         !self.spec.containers.is_empty() && self.spec.containers.iter().all(has_finished)
     }
 
+    /// Computes and applies the actions of a pod that is not terminating.
     fn decide(&mut self, out: &mut SyncContext<'_>) {
         if !self.restart_all && actions::restart_all_wanted(&self.spec, &self.runtime, &self.status) {
             self.restart_all = true;

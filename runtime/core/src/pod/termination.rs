@@ -1,4 +1,7 @@
-//! Pod termination: on deletion, completion or an exceeded deadline (TERM-01, TERM-02, POD-09).
+//! Pod termination: on deletion, completion, an exceeded deadline or a decision of the node (TERM-01, TERM-02, POD-09).
+//!
+//! A pod is terminating once its `ending` field is set. Its containers (one entry of `slots` each) are stopped, then
+//! its sandbox is torn down, and finally the object of a deleted pod is removed.
 
 use alloc::format;
 use alloc::string::String;

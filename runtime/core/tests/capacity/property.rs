@@ -73,12 +73,14 @@ fn operation() -> impl Strategy<Value = Operation> {
     ]
 }
 
+/// The node under test, with a minimal driver that responds to its actions on request.
 struct World {
     node: Node,
     now: Instant,
     /// Node-level inputs, which a restored node receives before its pods.
     node_inputs: Vec<Input>,
     priorities: [Option<i32>; PODS],
+    /// Number of times that each pod has been created, which makes its uid unique.
     names: [u32; PODS],
     pending: Vec<Action>,
     running: BTreeSet<InstanceRef>,

@@ -1,5 +1,9 @@
-//! Edge cases with a history upstream, by their number in the specification's list. Those that involve an agent
-//! restart, the API, volumes, resizing or eviction are tested with those features.
+//! Regression tests for pod lifecycle cases that have caused bugs or confusion in upstream Kubernetes. `edge_NN` is
+//! case NN in the edge-case list of Husk's specification. Cases that involve an agent restart, the API, volumes,
+//! resizing or eviction are tested with those features.
+//!
+//! `World` runs a node in virtual time, and all times are seconds since the pod was applied. A `Script` describes how a
+//! container behaves, with one `Life` for each successive run.
 
 use husk_core::Action;
 use husk_core::io::{Hook, Outcome, ProbeOutcome};

@@ -1,4 +1,5 @@
 //! Tests of whole pods in virtual time, through the node's public API. They cover the specification rows of the core.
+//! `World` is the test driver: it runs a node against scripted containers and logs every action.
 
 mod condition;
 mod deadline;

@@ -1,5 +1,5 @@
-//! Edge cases with a history upstream that involve agent restarts and reboots, by their number in the specification's
-//! list.
+//! Regression tests for agent restarts and reboots that have caused bugs or confusion in upstream Kubernetes. `edge_NN`
+//! is case NN in the edge-case list of Husk's specification.
 
 use husk_core::io::{Hook, ProbeOutcome};
 use husk_core::record::Interruption::{AgentRestart, Reboot};

@@ -5,9 +5,10 @@ use husk_core::time::{Duration, Instant};
 
 use super::rows;
 
-/// "Container restart policy" (10 s, 20 s, 40 s … 300 s; reset after ten minutes without a problem), "Configurable container
-/// restart delay" (the node's maximum caps the first delay too), "Reduced container restart delay" (1 s … 60 s, the node's
-/// maximum wins). "Constants": a run of more than 600 s resets.
+/// Expected delays, from these sections of the Kubernetes documentation: "Container restart policy" (10 s, 20 s, 40 s …
+/// 300 s; reset after ten minutes without a problem), "Configurable container restart delay" (the node's maximum caps
+/// the first delay too) and "Reduced container restart delay" (1 s … 60 s, the node's maximum wins). As in the
+/// kubelet's constants, a run of more than 600 s resets the delay.
 ///
 /// `runs` is how long each instance ran, and `delays` is the time between its exit and the next start.
 const TABLE: &str = "

@@ -94,13 +94,15 @@ impl Case {
         {
             return Phase::Failed;
         }
-        // "Pod phase", Pending: one or more containers were not made ready to run. INIT-04: until all init containers succeeded.
+        // "Pod phase", Pending: one or more containers were not made ready to run. INIT-04: until all init containers
+        // succeeded.
         let sidecar_first_time = self.sidecar == Some(Is::Starting) && !self.apps_started();
         let waits = self.sidecar == Some(Is::Waiting) || self.apps.iter().any(|(_, stage)| *stage == Is::Waiting);
         if !self.initialized() || sidecar_first_time || waits {
             return Phase::Pending;
         }
-        // Running: at least one container runs. PHASE-07: a started sidecar counts. PHASE-08: nothing terminal while one runs.
+        // Running: at least one container runs. PHASE-07: a started sidecar counts. PHASE-08: nothing terminal while
+        // one runs.
         let runs = |stage: Is| matches!(stage, Is::Running | Is::Starting);
         if self.apps.iter().any(|(_, stage)| runs(*stage)) || self.sidecar.is_some_and(runs) {
             return Phase::Running;

@@ -1,5 +1,7 @@
-//! A node with a scripted driver in virtual time, modelled on quinn's `Pair`. It steps from wake-up to wake-up, so a
-//! five-minute back-off takes microseconds.
+//! `World`, the test harness: a node with a scripted driver in virtual time, modelled on quinn's `Pair`. It steps from
+//! wake-up to wake-up, so a five-minute back-off takes microseconds.
+//!
+//! The clock starts at 1000 s. Times given as `f64` are seconds since then.
 
 #![allow(dead_code, reason = "each test file uses its part")]
 
@@ -45,7 +47,8 @@ pub(crate) struct Script {
     /// One per instance; the last one repeats.
     pub(crate) lives: Vec<Life>,
     pub(crate) on_signal: OnSignal,
-    /// Result per probe kind, by time since the instance's start; success if not listed.
+    /// Probe results as `(kind, from, to, result)`, where the times count from the instance's start. A probe succeeds
+    /// outside these windows.
     pub(crate) probes: Vec<(ProbeKind, Duration, Duration, ProbeOutcome)>,
     /// Duration and result of each hook. A hook without an entry never finishes.
     pub(crate) hooks: BTreeMap<Hook, (Duration, Result<(), String>)>,
@@ -83,9 +86,11 @@ impl Default for Script {
 /// probes.
 const STEPS_WITH_REPLICA: usize = 400;
 
+/// A node, a driver that responds to its actions as the containers' scripts specify, and a log of all that happened.
 pub(crate) struct World {
     pub(crate) node: Node,
     pub(crate) now: Instant,
+    /// The pod that methods without a uid argument refer to.
     pub(crate) uid: PodUid,
     /// All actions so far, except events, status changes and persistence.
     pub(crate) actions: Vec<(Instant, Action)>,
@@ -102,6 +107,7 @@ pub(crate) struct World {
     /// Time and urgency of each persist action.
     pub(crate) persisted: Vec<(Instant, Urgency)>,
     pub(crate) forgotten: BTreeSet<PodUid>,
+    /// The last persisted record of each pod.
     stored: BTreeMap<PodUid, Vec<u8>>,
     config: NodeConfig,
     steps: usize,
@@ -111,6 +117,7 @@ pub(crate) struct World {
     pub(crate) resize_failures: BTreeMap<String, String>,
     applied: Vec<PodUid>,
     scripts: BTreeMap<String, Script>,
+    /// Scheduled responses, by delivery time and sequence number.
     due: BTreeMap<(Instant, u64), Input>,
     sequence: u64,
     running: BTreeMap<InstanceRef, Instant>,
@@ -287,6 +294,7 @@ impl World {
         self.run_until(since.as_secs_f64() + seconds);
     }
 
+    /// Schedules `input` for delivery to the node after a delay.
     fn answer(&mut self, after: Duration, input: Input) {
         self.sequence += 1;
         self.due.insert((self.now + after, self.sequence), input);
@@ -527,6 +535,7 @@ impl World {
         })
     }
 
+    /// Returns the time of each matching action, in seconds after the pod was applied.
     pub(crate) fn ordered(&self, which: impl Fn(&Action) -> bool) -> Vec<f64> {
         self.actions.iter().filter(|(_, action)| which(action)).map(|(at, _)| Self::seconds(*at)).collect()
     }

@@ -1,4 +1,5 @@
-//! Worlds that resume from records.
+//! Methods of the `World` test harness that restore its node from persisted pod records, to simulate an agent restart,
+//! a reboot or a handover. In a handover a new node takes over while the instances keep running.
 
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ impl World {
         instance
     }
 
-    /// Schedules the instance to exit in `after` seconds.
+    /// Schedules the instance to exit after the given number of seconds.
     pub(crate) fn schedule_exit(&mut self, instance: InstanceRef, after: u64, outcome: Outcome) {
         self.answer(Duration::from_secs(after), Input::Exited { instance, outcome, message: String::new() });
     }

@@ -267,6 +267,7 @@ impl Call<'_> {
         })
     }
 
+    /// Reads `count` operations from guest memory. Each is three little-endian 32-bit words, 12 bytes in total.
     fn steps(&mut self, at: i32, count: i32) -> Result<Vec<Step>, CallError> {
         let count = Some(count).filter(|count| (0..=MAX_STEPS).contains(count)).ok_or(Failure::TooLong)?;
         let bytes = self.copy(at, count.cast_unsigned() * 12)?;

@@ -17,6 +17,7 @@ const MAX_BYTES: usize = 64 << 10;
 /// Maximum total delay in a transaction. Delays cannot be interrupted.
 const MAX_DELAY_NS: u64 = 1_000_000_000;
 
+/// A guest's handle to an SPI device with its own chip select.
 #[derive(Clone)]
 #[expect(unreachable_pub, reason = "re-exported by the generated bindings")]
 pub struct Selected(Opened);

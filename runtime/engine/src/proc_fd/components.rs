@@ -1,4 +1,5 @@
-//! `/proc/1/fd` for components (WASI preview 2).
+//! `/proc/1/fd/1` and `/proc/1/fd/2` for components (WASI preview 2). A descriptor for either path refers to a
+//! placeholder file, and writes to it go to the container's log.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! `/proc/1/fd` for core modules (WASI preview 1).
+//! `/proc/1/fd/1` and `/proc/1/fd/2` for core modules (WASI preview 1). A descriptor for either path refers to a
+//! placeholder file, and writes to it go to the container's log.
 
 use std::collections::HashSet;
 use std::mem;
@@ -20,7 +21,7 @@ use crate::log::Stream;
 use crate::scheduler;
 
 const MODULE: &str = "wasi_snapshot_preview1";
-/// Maximum length of a path that is compared with the two paths, in bytes.
+/// Maximum length of a path that is compared with `/proc/1/fd/1` and `/proc/1/fd/2`, in bytes.
 const MAX_PATH: u32 = 256;
 /// Maximum number of buffers in one write, as on Linux.
 const IOV_MAX: u32 = 1024;
@@ -132,8 +133,8 @@ async fn open(guest: &mut Guest, dir: Fd, stream: Stream, flags: Fdflags) -> Res
 
 /// Opens the host's `/dev/null` read-only.
 ///
-/// The table of descriptors is private to wasmtime-wasi, and only `path_open` adds to it. For this one call, during which the guest
-/// does not run, the guest's directories therefore refer to `/dev`.
+/// The table of descriptors is private to wasmtime-wasi, and only `path_open` adds to it. For this one call, during
+/// which the guest does not run, the guest's directories therefore refer to `/dev`.
 async fn open_null(wasi: &mut WasiP1Ctx, dir: Fd, flags: Fdflags) -> Result<Fd, Error> {
     let dev = Dir::new(std::fs::File::open("/dev").map_err(FsError::from)?, FsPerms::ReadOnly, OpenMode::READ, true);
     let originals: Vec<Dir> = dirs(wasi).map(|dir| mem::replace(dir, dev.clone())).collect();
@@ -173,7 +174,8 @@ async fn inode(wasi: &mut WasiP1Ctx, fd: Fd) -> Result<u64, Error> {
     Ok(wasi.fd_filestat_get(&mut GuestMemory::Unshared(&mut []), fd).await?.ino)
 }
 
-/// Returns the stream whose placeholder `fd` refers to. Unlike the number of a descriptor, the inode survives `fd_renumber`.
+/// Returns the stream whose placeholder `fd` refers to. Unlike the number of a descriptor, the inode survives
+/// `fd_renumber`.
 async fn stream_of(guest: &mut Guest, fd: Fd) -> Option<Stream> {
     let inodes = Some(guest.proc_fds.inodes).filter(|inodes| *inodes != [None; 2])?;
     let inode = inode(&mut guest.wasi, fd).await.ok()?;

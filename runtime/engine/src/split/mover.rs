@@ -136,12 +136,14 @@ impl HelperGenerator {
         self.all_and_return_if(code);
     }
 
+    /// Emits code that, if the condition on the stack is true, runs the original instruction and returns.
     fn all_and_return_if(&self, code: &mut InstructionSink<'_>) {
         code.if_(BlockType::Empty);
         self.all(code);
         code.return_().end();
     }
 
+    /// Emits the original instruction for the whole remaining range.
     fn all(&self, code: &mut InstructionSink<'_>) {
         code.local_get(TO).local_get(FROM).local_get(COUNT);
         self.bulk.encode(code);
@@ -168,6 +170,7 @@ impl HelperGenerator {
         self.params[local as usize]
     }
 
+    /// Emits a constant with the type of the parameter `like`.
     fn constant(&self, code: &mut InstructionSink<'_>, like: u32, value: u32) {
         match self.type_of(like) {
             ValType::I64 => code.i64_const(i64::from(value)),

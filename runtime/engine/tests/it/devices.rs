@@ -9,6 +9,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use crate::fakes::{Fan, Flash, Line, Sensor, adc, missing, serial};
 use crate::support::{engine, guest, next_line, start, text};
 
+/// The test guest, as a component and as a core module.
 const KINDS: [&str; 2] = ["device-tool", "device-tool.p1"];
 
 fn config(kind: &str, devices: &[Peripheral], args: &[&str]) -> ContainerConfig {

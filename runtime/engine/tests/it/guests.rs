@@ -12,6 +12,7 @@ async fn crasher(kind: &str, way: &[&str]) -> (Container, Log) {
     start(config).await
 }
 
+/// The test guest, as a component and as a core module.
 const KINDS: [&str; 2] = ["crasher", "crasher.p1"];
 
 // spec: STATE-07

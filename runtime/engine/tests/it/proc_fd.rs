@@ -70,7 +70,8 @@ async fn log_cannot_be_read() {
     }
 }
 
-/// Does what `freopen("/proc/1/fd/2", "w", stdout)` does, writes a line, and exits with the error number of a positional write.
+/// Does what `freopen("/proc/1/fd/2", "w", stdout)` does, writes a line, and exits with the error number of a
+/// positional write.
 const REOPENS: &str = r#"(module
     (import "wasi_snapshot_preview1" "path_open" (func $open (param i32 i32 i32 i32 i32 i64 i64 i32 i32) (result i32)))
     (import "wasi_snapshot_preview1" "fd_renumber" (func $renumber (param i32 i32) (result i32)))

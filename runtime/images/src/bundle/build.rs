@@ -271,6 +271,7 @@ fn blob_name(digest: Digest) -> String {
     format!("blobs/sha256/{}", digest.hex())
 }
 
+/// Adds `bytes` to `contents` as a blob and returns its descriptor.
 fn put(contents: &mut Contents<'_>, media_type: &str, bytes: Vec<u8>) -> Descriptor {
     let descriptor = Descriptor::new(media_type, Digest::of(&bytes), bytes.len() as u64);
     contents.insert(blob_name(descriptor.digest), Content::Bytes(bytes));

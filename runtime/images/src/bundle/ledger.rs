@@ -1,6 +1,7 @@
 //! Records in the image index which files of the watched bundle directory have been imported.
 //!
-//! A file is imported once, so a bundle that was replaced or removed does not return while its file stays in the directory.
+//! A file is imported once, so a bundle that was replaced or removed does not return while its file stays in the
+//! directory.
 
 use std::path::Path;
 
@@ -12,10 +13,11 @@ use super::trust::{Signed, Trust};
 use crate::index::Index;
 use crate::{Digest, ImageStore, StoreError};
 
-/// Imports the bundle at `path` and records the file, together with the `superseded` files, which will then never be imported.
+/// Imports the bundle at `path` and records the file, together with the `superseded` files, which will then never be
+/// imported.
 ///
-/// Returns `None` if the file was imported before or the same bundle is installed. An installed bundle is imported again if its
-/// signature has become trusted.
+/// Returns `None` if the file was imported before or the same bundle is installed. An installed bundle is imported
+/// again if its signature has become trusted.
 pub fn import_once(
     path: &Path,
     outline: &BundleHeader,

@@ -38,6 +38,7 @@ pub(super) struct BlobStream {
     stream: SizedStream,
     /// Whether the stream starts at the requested offset. Otherwise it is the whole blob.
     pub(super) is_resumed: bool,
+    /// Maximum time without received data.
     idle: Duration,
     host: String,
 }

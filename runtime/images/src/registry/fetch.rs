@@ -133,6 +133,7 @@ fn missing<'m>(
 ) -> Result<Vec<&'m Descriptor>, PullFailure> {
     let mut wanted: Vec<&Descriptor> = Vec::new();
     for (n, blob) in manifest.blobs().enumerate() {
+        // The first blob is the config, and the others are layers.
         let limit = if n == 0 { MAX_DOCUMENT } else { layer_limit(blob).map_err(|detail| registry.refused(detail))? };
         if blob.size > limit {
             let detail = format!("blob {} is bigger than this node's limit of {limit} bytes", blob.digest);

@@ -93,6 +93,7 @@ impl Keyring {
         }
     }
 
+    /// Parses a Docker config into the pod's credentials (`ring` 0) or the node's (`ring` 1).
     fn add(&mut self, ring: usize, content: &[u8], has_auths: bool, from: &str) {
         let parsed = match has_auths {
             true => serde_json::from_slice::<DockerConfig>(content),
@@ -179,7 +180,8 @@ fn decoded(text: &str) -> Option<Vec<u8>> {
     STANDARD_NO_PAD.decode(text.trim().trim_end_matches('=')).ok()
 }
 
-/// `https://registry.example.com/v1/team` → `registry.example.com/team`.
+/// Strips the scheme and API version from a registry key: `https://registry.example.com/v1/team` →
+/// `registry.example.com/team`.
 fn normalize_key(registry: &str) -> String {
     let bare = ["https://", "http://"].iter().find_map(|scheme| registry.strip_prefix(scheme)).unwrap_or(registry);
     let (host, path) = bare.find('/').map_or((bare, ""), |slash| bare.split_at(slash));

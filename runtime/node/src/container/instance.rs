@@ -1,4 +1,5 @@
-//! Operations on a running container instance: signals, termination messages, and exec for probes and hooks.
+//! Operations on a container instance, which is one run of a container: signals, termination messages, and exec for
+//! probes and hooks.
 
 use husk_core::io::Outcome;
 use husk_core::termination_message;

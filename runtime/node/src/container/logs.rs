@@ -1,5 +1,5 @@
-//! The logs of all pods. Each container has one log across all its instances and pod updates, with the position at
-//! which each instance started.
+//! The logs of all pods. Each container has one log across all its instances (each restart is a new instance) and pod
+//! updates, with the position at which each instance started.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

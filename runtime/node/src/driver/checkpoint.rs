@@ -13,8 +13,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 impl Driver {
     /// Returns a future that resolves when the guest of a container that the core knows as started may run.
     ///
-    /// A container that runs at most once waits until its start is on the disk. The first start of any other container waits for one
-    /// attempt to record that the pod's init containers have completed. All other starts do not wait.
+    /// A container that runs at most once waits until its start is on the disk. The first start of any other container
+    /// waits for one attempt to record that the pod's init containers have completed. All other starts do not wait.
     pub(super) fn checkpoint_before_start(&self, instance: &InstanceRef) -> impl Future<Output = ()> + use<> {
         let is_required = self.node.runs_at_most_once(instance);
         let checkpointer =

@@ -1,4 +1,5 @@
-//! The core's actions on a container: image pulls, starts, resizes, probes and hooks.
+//! Executes the actions that the core (the pod lifecycle state machine) requests for a container: image pulls, starts,
+//! resizes, probes and hooks.
 
 use std::time;
 
@@ -219,8 +220,8 @@ impl Driver {
 
     /// Runs a probe or a hook, and abandons it without a result if its container exits first.
     ///
-    /// A failure that the exit causes must not reach the core before the exit does. The core would stop the container for that
-    /// failure, and under `OnFailure` it would restart a container that has succeeded.
+    /// A failure that the exit causes must not reach the core before the exit does. The core would stop the container
+    /// for that failure, and under `OnFailure` it would restart a container that has succeeded.
     fn spawn_while_running(
         &self,
         container: Container,

@@ -64,7 +64,8 @@ impl Driver {
         }
     }
 
-    /// Reserves the address of a restored pod before a new pod can take it. That of a terminated pod may belong to another by now.
+    /// Reserves the address of a restored pod before a new pod can take it. That of a terminated pod may belong to
+    /// another by now.
     fn reserve_previous_address(&mut self, uid: &PodUid) {
         let is_active = self.node.record(uid).is_some_and(|record| !record.is_ending());
         let status = self.node.status(uid).filter(|_| is_active);

@@ -1,4 +1,5 @@
-//! The core's actions on a whole pod: setting up, updating and tearing down its sandbox and volumes.
+//! Executes the actions that the core (the pod lifecycle state machine) requests for a whole pod: setting up, updating
+//! and tearing down its sandbox and volumes.
 
 use std::sync::Arc;
 
@@ -104,6 +105,7 @@ impl Driver {
             _ => self.handle_input(input),
         }
         self.watch_limits(&pod);
+        // A ConfigMap or Secret changed during the setup, which may have read the old version.
         if version != self.services.version() {
             self.references_changed();
         }

@@ -21,6 +21,7 @@ const NETS: u8 = 200;
 /// An allocator of pod addresses.
 #[derive(Debug)]
 pub(crate) struct Addresses {
+    /// The second octet of this user's range, `127.NET.0.0/16`.
     net: u8,
     /// Index of the address at which the search starts.
     first: u32,
@@ -46,8 +47,8 @@ impl Addresses {
     pub(crate) fn for_current_user() -> io::Result<Self> {
         let uid = fs::metadata("/proc/self")?.uid();
         let offset = u8::try_from(uid % u32::from(NETS)).unwrap_or_default();
-        // Agents start at different offsets, so that one does not grab the addresses that another releases while it
-        // restarts.
+        // Agents start at different offsets, a multiplicative hash of the PID, so that one does not grab the addresses
+        // that another releases while it restarts.
         let first = std::process::id().wrapping_mul(0x9E37_79B1) % ADDRESSES;
         Ok(Self { net: FIRST_NET + offset, first })
     }

@@ -10,7 +10,8 @@ use k8s_openapi::api::core::v1::{ConfigMap, Container, Pod, Secret, Service};
 use crate::pod::sandbox::NodeServices;
 use crate::volumes::Volumes;
 
-/// The process of a container.
+/// The command line and environment with which a container is started, with all `$(VAR)` references expanded. This is
+/// only a description, not a running process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Process {
     /// The expanded `command`, or empty to use the image's entry point.
@@ -21,7 +22,7 @@ pub struct Process {
     pub env: Vec<(String, String)>,
 }
 
-/// Reason why the process of a container cannot be built.
+/// Reason why the command line or environment of a container cannot be resolved.
 #[derive(Debug, thiserror::Error)]
 pub enum ProcessError {
     /// A variable cannot be resolved. A retry may succeed once the object that it refers to exists.
@@ -33,7 +34,8 @@ pub enum ProcessError {
 }
 
 impl Process {
-    /// Builds the process of a container. The pod's status must contain its address.
+    /// Resolves a container's environment and expands its `command` and `args`. The pod's status must contain its IP
+    /// address.
     pub fn new(pod: &Pod, container: &Container, sources: &impl EnvSources) -> Result<Self, ProcessError> {
         let env = container_env(pod, container, sources)?;
         let value = |name: &str| env.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str());
@@ -50,7 +52,7 @@ impl Process {
 pub(crate) struct Sources<'a> {
     /// The container's pod.
     pub(crate) pod: &'a Pod,
-    /// The node's services.
+    /// Node-wide dependencies, which provide the ConfigMaps, Secrets and Services.
     pub(crate) services: &'a NodeServices,
     /// The pod's volumes, once they are set up.
     pub(crate) volumes: Option<&'a Volumes>,

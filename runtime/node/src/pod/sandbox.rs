@@ -1,4 +1,5 @@
 //! The pod sandbox, which is created before the first container starts: volumes, an address and node-provided files.
+//! Also defines the node-wide dependencies from which it is created.
 
 use std::io;
 use std::path::Path;
@@ -33,7 +34,7 @@ pub(crate) struct Sandbox {
     pub(crate) files: NodeFiles,
 }
 
-/// The node-wide services that are needed to create pods.
+/// The node-wide dependencies that are needed to create pods and start their containers.
 #[derive(Clone)]
 pub(crate) struct NodeServices {
     /// The source of ConfigMaps, Secrets and Services.

@@ -1,4 +1,5 @@
-//! An ephemeral container's view of its target, in addition to the target's volumes and environment (EPH-04).
+//! An ephemeral container's view of its target (`targetContainerName`), in addition to the target's volumes and
+//! environment (EPH-04).
 //!
 //! The view consists of files. `/proc/1` describes the target's process and exists while it runs.
 //! `/var/log/containers/NAME.log` is its live output, in the log format of a Kubernetes node.

@@ -50,7 +50,8 @@ impl HttpResponse {
         self.response.status().as_u16()
     }
 
-    /// Reads the body up to the size limit and ignores errors. As in the kubelet, a body that declares a larger size is not read.
+    /// Reads the body up to the size limit and ignores errors. As in the kubelet, a body that declares a larger size is
+    /// not read.
     pub(crate) async fn discard_body(self) {
         if hyper::body::Body::size_hint(self.response.body()).lower() <= MAX_BODY as u64 {
             let _ = self.body().await;

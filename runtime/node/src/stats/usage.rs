@@ -75,7 +75,7 @@ pub struct ContainerUsage {
     pub cpu: Usage,
     /// Memory usage.
     pub memory: MemoryUse,
-    /// Fuel consumed since the container started.
+    /// Fuel consumed since the container started. One unit is about one Wasm instruction.
     pub(crate) fuel: u64,
     /// Average number of CPUs used between the last two samples.
     pub cores: f64,

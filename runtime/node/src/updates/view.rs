@@ -1,4 +1,5 @@
-//! Details about a container that the core does not track.
+//! Details about a container that are reported with its pod's status but are not part of the lifecycle state machine's
+//! `PodStatus`.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use crate::container::ephemeral::ephemeral_containers;
 pub struct ContainerView {
     /// The container's name.
     pub name: String,
-    /// The current verdict of each configured probe.
+    /// The current verdict of each configured probe: whether it passes, or `None` if it has no result yet.
     pub verdicts: Vec<(ProbeKind, Option<bool>)>,
     /// The time at which the container's back-off ends, if it is in back-off.
     pub back_off_until: Option<Instant>,

@@ -18,8 +18,8 @@ const MAX_TEXT: u64 = 1 << 20;
 /// Flags that open a directory but not a symlink that a guest put in its place.
 const DIR_FLAGS: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
-/// Opens a directory or file inside a volume. If nothing exists there and `maker` is set, creates a directory with that
-/// owner and the volume's own mode.
+/// Opens a directory or file inside a volume. If nothing exists there and an owner is given, creates a directory with
+/// that owner and the volume's own mode.
 pub(super) fn open(volume: &Path, path: &str, maker: Option<VolumeOwner>) -> io::Result<OwnedFd> {
     let path = Path::new(path);
     if path.components().any(|part| !matches!(part, Component::Normal(_) | Component::CurDir)) {

@@ -1,4 +1,5 @@
-//! The disk that held a volume when the volume was created (PHASE-10).
+//! Remembers which disk a volume was created on, and detects when that disk fails, is unmounted or becomes read-only
+//! (PHASE-10).
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;

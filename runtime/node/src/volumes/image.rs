@@ -1,4 +1,4 @@
-//! `image` volumes: the files of an image.
+//! `image` volumes, which mount the files of an image read-only. The image is pulled if necessary.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -22,7 +22,8 @@ enum Files {
 }
 
 impl MountedImages {
-    /// Resolves the images, pulling those that are not present. `base` is the directory of the manifest.
+    /// Resolves the image of each of the pod's `image` volumes, pulling it if its pull policy requires that. A failure
+    /// is stored and reported when that volume is created. `base` is the directory of the manifest.
     pub(crate) async fn find(spec: &PodSpec, base: &Path, images: &Images, pull_context: &PullContext) -> Self {
         let mut found = BTreeMap::new();
         for volume in volumes(Some(spec)) {

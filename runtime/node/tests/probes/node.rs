@@ -1,4 +1,4 @@
-//! Test fixture: an agent, its pods, and the notices it sends about them.
+//! Test fixture: an agent, its pods, and the updates that it publishes about them.
 
 use std::fmt::Write;
 use std::net::Ipv4Addr;
@@ -27,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) struct Node {
     node: Kubelet,
     notices: Receiver<NodeUpdate>,
-    /// Notices received so far.
+    /// Updates received so far.
     seen: Vec<NodeUpdate>,
     dir: tempfile::TempDir,
 }
@@ -103,7 +103,7 @@ impl Node {
         self.node.metrics().text()
     }
 
-    /// Discards the notices that are queued.
+    /// Discards the updates that are queued.
     pub(crate) fn drain(&mut self) {
         while self.notices.try_recv().is_ok() {}
     }
@@ -128,7 +128,7 @@ impl Node {
         .await
     }
 
-    /// Returns the first match among past and future notices.
+    /// Returns the first match among past and future updates.
     async fn find<T>(&mut self, wanted: impl Fn(&NodeUpdate) -> Option<T>) -> T {
         if let Some(found) = self.seen.iter().find_map(&wanted) {
             return found;

@@ -31,6 +31,7 @@ pub(super) struct PodModel {
     pub(super) name: String,
     pub(super) policy: RestartPolicy,
     pub(super) is_static: bool,
+    /// The spec sets `activeDeadlineSeconds`.
     pub(super) deadline: bool,
     pub(super) generation: i64,
     pub(super) containers: Vec<ContainerModel>,
@@ -39,7 +40,9 @@ pub(super) struct PodModel {
     pub(super) torn_down: bool,
     /// The pod has been applied.
     pub(super) known: bool,
+    /// The core has returned `Action::Forget`: no state of the pod remains.
     pub(super) forgotten: bool,
+    /// The core has returned `Action::Gone`: the pod object is removed.
     pub(super) gone: bool,
     /// Deletion has been requested.
     pub(super) deletion_requested: bool,
@@ -60,6 +63,7 @@ pub(super) struct PodModel {
     pub(super) restart_all_since: Option<Instant>,
     pub(super) phase: Phase,
     pub(super) scheduled: bool,
+    /// Type, status and last transition time of each condition.
     pub(super) conditions: Vec<(CowStr, ConditionStatus, Option<Instant>)>,
     pub(super) start_time: Option<Instant>,
     pub(super) qos: Option<QosClass>,
@@ -69,6 +73,7 @@ pub(super) struct PodModel {
     pub(super) accepted: u64,
     /// The pod is starting over after a reboot or `RestartAllContainers`, and no app container has started since.
     pub(super) starting_over: bool,
+    /// Revision of the most recent resource update.
     pub(super) revision: Option<u32>,
 }
 
@@ -76,9 +81,11 @@ pub(super) struct PodModel {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sandbox {
     None,
+    /// Setup has been requested.
     Ordered,
     Failed,
     Ready,
+    /// Teardown has been requested.
     Ending,
 }
 
@@ -97,6 +104,7 @@ pub(super) struct ContainerModel {
     pub(super) name: Arc<str>,
     pub(super) role: Role,
     pub(super) policy: Option<RestartPolicy>,
+    /// Number of `restartPolicyRules`.
     pub(super) rules: usize,
     pub(super) hash: u64,
     pub(super) has_startup: bool,
@@ -122,7 +130,9 @@ pub(super) struct ContainerModel {
     pub(super) killed: bool,
     /// The core may have a reason to stop this instance.
     pub(super) has_stop_cause: bool,
+    /// Attempt number whose image pull is in flight.
     pub(super) pulling: Option<u32>,
+    /// Attempt number whose image is ready.
     pub(super) pulled: Option<u32>,
     pub(super) last_attempt: Option<u32>,
     /// Exit code of the last instance, or `None` if there was none or its result was lost.
@@ -133,6 +143,7 @@ pub(super) struct ContainerModel {
     /// The sidecar was running when the agent stopped, and must restart before the containers that follow it.
     pub(super) lost: bool,
     pub(super) restarts: u32,
+    /// Run number of the probe in flight, for each kind of probe.
     pub(super) open_probes: [Option<u32>; 3],
     pub(super) hooks: [HookState; 2],
 }

@@ -29,7 +29,8 @@ impl PodModel {
         Ok(())
     }
 
-    /// Returns whether an earlier container with a postStart hook is starting or stopping, which explains why `container` is idle.
+    /// Returns whether an earlier container with a postStart hook is starting or stopping, which explains why
+    /// `container` is idle.
     pub(super) fn may_wait_for_post_start(&self, container: &ContainerModel, node: &Node) -> bool {
         self.hooked_before(&container.name).any(|earlier| {
             let running = node.status(&self.uid).is_some_and(|status| is_running(status, &earlier.name));

@@ -156,7 +156,8 @@ impl PodModel {
                 container.restart_count
             );
             seen.restarts = container.restart_count;
-            // The simulated registry derives an image's ID from its name. During a start the name may already be the next instance's.
+            // The simulated registry derives an image's ID from its name. During a start the name may already be the
+            // next instance's.
             let starting = seen.alive.is_some() && !seen.started;
             let ran_with = container.image_id.strip_prefix("sim:").filter(|_| !starting);
             rule!(

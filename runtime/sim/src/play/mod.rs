@@ -129,6 +129,7 @@ fn play_until(
     play.run(Instant::ZERO + until, stop)
 }
 
+/// A running simulation: the node under test, the simulated runtime (`world`) and the invariant checker.
 struct Play<'s, W, R> {
     node: Node,
     config: NodeConfig,
@@ -144,6 +145,7 @@ struct Play<'s, W, R> {
     records: R,
     keeps_records: bool,
     gone: HashSet<PodUid>,
+    /// Longest time that the simulated runtime can add to a pod's removal.
     slack: Duration,
     /// Number of steps between full invariant checks.
     check_every: u64,

@@ -23,7 +23,7 @@ pub(super) const MEMORY: [&str; 4] = ["8Mi", "16Mi", "32Mi", "64Mi"];
 pub(super) const CODES: [i32; 8] = [0, 0, 1, 2, 42, 137, 143, 255];
 
 impl Rng {
-    /// A pod.
+    /// Generates a valid pod spec.
     pub(super) fn pod(&mut self) -> PodSpec {
         let inits = *self.pick(&[0, 0, 0, 1, 1, 2, 3, 4]);
         let apps = *self.pick(&[1, 1, 1, 2, 2, 3, 5]);

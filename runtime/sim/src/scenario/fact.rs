@@ -18,7 +18,7 @@ use super::script::TrapName;
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Fact {
-    /// Node time of the update.
+    /// Time of the event, measured from the start of the simulation.
     pub at: HumanDuration,
     /// The event.
     pub what: What,

@@ -135,7 +135,7 @@ impl Subject {
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Delete {
-    /// Node time of the update.
+    /// Time of the deletion, measured from the start of the simulation.
     pub at: HumanDuration,
     /// Requested grace period in seconds. Defaults to the pod's.
     #[serde(skip_serializing_if = "is_default")]

@@ -26,8 +26,10 @@ enum Op {
     Status(u8),
     /// One kind of disk operation fails from here on.
     Fail(Fault),
+    /// Clears the injected fault.
     Mend,
-    /// Power is cut after this many disk operations, and returns immediately.
+    /// Power is cut after this many disk operations, and returns immediately. The second value seeds which unsynced
+    /// writes survive.
     Cut(u64, u64),
     Close,
 }

@@ -38,6 +38,7 @@ fn start(machine: &Machine) -> Opened {
     opened
 }
 
+/// Asserts that a store file with these bytes is quarantined, and returns the reason.
 fn set_aside(bytes: Vec<u8>) -> String {
     let machine = Machine::default();
     machine.replace_store(bytes.clone());

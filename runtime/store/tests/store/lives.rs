@@ -29,7 +29,7 @@ impl Simulation {
         }
     }
 
-    /// Runs from one power cut to the next. `calm` is the minimum time before the cut.
+    /// Runs from one power cut to the next. The cut comes no earlier than the given time after the start.
     fn until_a_cut(&mut self, calm: Duration) {
         // Sometimes cut the power again during recovery.
         if self.random.below(4) == 0 {

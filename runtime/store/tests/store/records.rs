@@ -9,6 +9,7 @@ use husk_store::{Batch, Expect, Limits, Options, Store, Urgency, Written};
 use crate::support::pods::Pods;
 use crate::support::{Fault, Machine, boot, open, options, put, secs, with_limits};
 
+/// The default batching window in milliseconds.
 const WINDOW: u64 = 250;
 
 fn at(millis: u64) -> Instant {

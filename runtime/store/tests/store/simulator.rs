@@ -1,6 +1,8 @@
-//! Runs a day of the simulator's pods with the store in the loop, so that a node is restored from the store's records.
-//! Power is cut only right after a flush, because the simulator's invariant checker does not model unwritten state.
-//! `lives` cuts it at arbitrary moments.
+//! Tests that pods are restored correctly from the real store after agent restarts and reboots.
+//!
+//! `husk_sim` plays random pod scenarios in virtual time, a day's worth in total, and checks the node's invariants.
+//! Here it saves its pod records in a `Store` on a simulated disk. Power is cut only right after a flush, because the
+//! simulator's invariant checker does not model unwritten state. The `power_loss` tests cut it at arbitrary moments.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +19,8 @@ use husk_store::{Boot, Opened, Options, Store};
 
 use crate::support::{Machine, options, secs};
 
-/// The store of a device, and its expected contents.
+/// A `Store` on a simulated disk that holds the simulator's pod records, together with the records that it should
+/// contain.
 struct Disk {
     machine: Machine,
     store: Option<Store>,
@@ -25,6 +28,7 @@ struct Disk {
     /// Node time of the last boot.
     booted: Instant,
     expected: BTreeMap<PodUid, Vec<u8>>,
+    /// Number of times that the store was reopened after an interruption.
     reopened: u64,
 }
 
@@ -67,6 +71,7 @@ struct Restored {
 }
 
 impl Records for &mut Disk {
+    /// Saves a pod's record.
     fn keep(&mut self, now: Instant, pod: &PodUid, record: Vec<u8>, urgency: Urgency) {
         self.at(now).persist(now, &pod.0, record.clone(), urgency);
         self.expected.insert(pod.clone(), record);

@@ -1,4 +1,8 @@
 //! Invariants of every pod, checked against the core's actions and the reported status.
+//!
+//! The first letter of a generated container's name gives its kind: `i` for init, `a` for app and `e` for ephemeral.
+//! Some checks are skipped if `unvalidated` is set, because the pod may then have had updates that validation would
+//! reject.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +22,8 @@ pub(super) struct TrackedPod {
     pub(super) labels: Labels,
     pub(super) generation: i64,
     pub(super) gone: bool,
-    /// Instances with a `Start` action that have not exited. The flag is true once the instance is running.
+    /// Instances with a `Start` action that have not exited, by container name: the attempt number, and whether the
+    /// instance is running yet.
     alive: BTreeMap<String, (u32, bool)>,
     /// Init containers that have completed and sidecars that have started.
     prepared: BTreeSet<String>,

@@ -1,4 +1,5 @@
-//! A node and a simulated driver that completes the node's actions on demand.
+//! The fixture of the node fuzz target: a `Node`, Husk's pod lifecycle state machine, and a simulated driver that
+//! completes the node's actions on demand. Invariants are checked after every step.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,26 +22,31 @@ use crate::answer::respond;
 use crate::life::{NodeShape, Operation};
 use crate::shape::MAX_GRACE_SECONDS;
 
+/// Number of distinct pod names, `p0` to `p3`. The last one is a static pod.
 const PODS: u8 = 4;
 /// Number of actions at one instant above which the node is assumed to loop forever.
 const MAX_ACTIONS: usize = 20_000;
 /// Maximum number of wake-ups while waiting for all pods to be removed.
 const MAX_WAKES: usize = 5_000;
 
+/// The node under test, a simulated clock and the state that the node is checked against.
 pub(super) struct World {
     pub(super) node: Node,
     /// A second node, restored from the first one's records, that must behave identically.
     restored: Option<Node>,
     config: NodeConfig,
+    /// Whether an existing pod may be given any spec, even one that validation would reject. This disables some checks.
     unvalidated: bool,
     now: Instant,
     /// Node-level inputs so far, replayed to restored nodes.
     node_inputs: Vec<Input>,
     shutting_down: bool,
+    /// Actions that the node has emitted and the simulated driver has not completed yet.
     pending: Vec<Action>,
     pub(super) pods: BTreeMap<PodUid, TrackedPod>,
     /// Pod records as of their last `Persist` action.
     pub(super) stored: BTreeMap<PodUid, Vec<u8>>,
+    /// Number of times that each pod name has been reused for a new pod. It is the suffix of the pod's UID.
     names: [u32; PODS as usize],
 }
 
@@ -92,6 +98,7 @@ impl World {
             Operation::AnswerAll => self.complete_all(|_| true),
             Operation::Stale { action, attempt } => {
                 if !self.pending.is_empty() {
+                    // An offset of at least 1000 gives an attempt number that the node has never used.
                     let action = self.pending[usize::from(action) % self.pending.len()].clone();
                     self.complete_stale(action, u32::from(attempt) + 1000);
                 }
@@ -177,6 +184,8 @@ impl World {
         self.input(Input::DeleteRequested { pod, grace_seconds: grace.map(bounded) });
     }
 
+    /// Reports a shortage of one resource, or the end of it. Bit `n` of the mask selects whether the usage of the `n`th
+    /// pod is reported. The amounts are arbitrary and only differ between pods.
     fn pressure(&mut self, resource: u8, persists: bool, grace: u8, known: u8) {
         let resources = [Pressure::Memory, Pressure::Disk, Pressure::Pid];
         let usage = self.node.pods().enumerate().filter(|(n, _)| known >> (n % 8) & 1 == 1).map(|(n, pod)| PodUsage {
@@ -220,7 +229,8 @@ impl World {
         panic!("endless stream of actions");
     }
 
-    /// Checks that an input for a stale instance or attempt causes no actions.
+    /// Checks that an input for a stale instance or attempt causes no actions. The offset is added to the action's
+    /// attempt, run or revision number, and its parity selects success or failure.
     fn complete_stale(&mut self, mut action: Action, by: u32) {
         match &mut action {
             Action::SetUp { attempt, .. } | Action::Teardown { attempt, .. } => *attempt += by,
@@ -322,6 +332,8 @@ impl World {
         actions
     }
 
+    /// Restores a second node from the first one's records. If there is a second node already, the new one replaces the
+    /// first instead.
     fn hand_over(&mut self) {
         // A node that is shutting down never hands over.
         if self.shutting_down {
@@ -341,6 +353,8 @@ impl World {
         }
     }
 
+    /// Simulates an agent restart or a reboot: drops the pending actions and restores a new node from the persisted
+    /// records.
     fn interrupt(&mut self, after: Interruption) {
         self.pending.clear();
         self.restored = None;
@@ -374,6 +388,8 @@ impl World {
         for uid in uids {
             self.delete(uid, None);
         }
+        // Deadline for termination: the longest grace period, plus 2 s for each container and a margin of 2 s. A
+        // generated pod has fewer than 12 containers.
         let containers = 12;
         let limit = self.now + Duration::from_secs(u64::from(MAX_GRACE_SECONDS) + 2 * containers + 2);
         for _ in 0..MAX_WAKES {

@@ -1,4 +1,5 @@
-//! Released bundles verify, and their native code runs without being recompiled.
+//! Bundles that the released version built (archives of images and pod manifests) still verify, and their native code
+//! runs without being recompiled.
 
 use std::fs;
 

@@ -29,7 +29,8 @@ fn every_released_field_is_accepted() {
     world.wait_until_serving();
 
     wait_for_log(&mut world, "bundled-gateway-1", "module", "hello from C, bundled\n");
-    // The bundle's code was not compiled, because it matches `metering: Epochs`. Checked before the static pod compiles anything.
+    // The bundle's code was not compiled, because it matches `metering: Epochs`. Checked before the static pod compiles
+    // anything.
     assert_eq!(fs::read_dir(world.path("cache")).expect("the code cache exists").count(), 0);
     fs::write(world.path("manifests/static.json"), pod.to_string()).expect("the manifest is written");
     wait_for_log(&mut world, "static-gateway-1", "app", "hello from C, world\n");

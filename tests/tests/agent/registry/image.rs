@@ -67,6 +67,7 @@ impl Image {
     /// Builds a sleeping module that is padded with a custom section of `bytes` bytes.
     pub(crate) fn big(marker: &str, bytes: u32) -> Self {
         let mut module = wat::parse_str(sleeper(marker)).expect("a module");
+        // The section is its ID (0), its size in LEB128, the one-byte name `x` and the padding.
         let content: Vec<u8> = std::iter::once(1).chain(*b"x").chain((0..bytes).map(noise)).collect();
         module.push(0);
         let mut size = u32::try_from(content.len()).expect("it fits");

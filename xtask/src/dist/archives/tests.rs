@@ -1,5 +1,5 @@
-//! Checks the layout of the archives and the maintainer scripts, with a small file in place of the binary. The test target
-//! `install` runs the real binary.
+//! Checks the layout of the archives and the maintainer scripts, with a small file in place of the binary. The test
+//! target `install` runs the real binary.
 
 use husk_prerequisites::{Prerequisite, find_program};
 use tempfile::TempDir;

@@ -73,6 +73,7 @@ struct Moment {
     day_of_year: i64,
     /// Day of the week, where 0 is Sunday.
     weekday: usize,
+    /// Seconds since midnight.
     time_of_day: i64,
 }
 

@@ -23,6 +23,7 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
     Ok(i32::from(!holds))
 }
 
+/// A recursive-descent evaluator for the arguments of `test`.
 struct Test<'a, 'c, 'x> {
     args: &'a [&'a str],
     at: usize,

@@ -1,8 +1,8 @@
 //! The bundle inbox: a directory, on the data partition or a USB drive, from which bundles are imported automatically.
 //!
-//! The index records each imported inbox file together with its bundle. A file is therefore imported only once, however
-//! often the agent restarts, and never replaces a later bundle that arrived by another route. An error is reported once
-//! per version of a file.
+//! The image store's index records each imported inbox file together with its bundle. A file is therefore imported only
+//! once, however often the agent restarts, and never replaces a later bundle that arrived by another route. An error is
+//! reported once per version of a file.
 
 use std::collections::BTreeMap;
 use std::fs::{self, Metadata};
@@ -91,6 +91,7 @@ pub(crate) struct Inbox {
 
 struct EntryState {
     stamp: Fingerprint,
+    /// When this fingerprint was first seen.
     since: Instant,
     /// Whether this version of the entry has been processed.
     is_done: bool,
@@ -103,7 +104,9 @@ struct EntryState {
 struct Fingerprint {
     files: usize,
     bytes: u64,
+    /// The latest modification time, as seconds and nanoseconds since the Unix epoch.
     newest: (i64, i64),
+    /// Device and inode numbers.
     inode: (u64, u64),
 }
 
@@ -120,8 +123,8 @@ impl Inbox {
         RescanHandle { look: self.look.clone(), retry_all: self.retry_all.clone() }
     }
 
-    /// Scans the directory for as long as the agent runs, and passes the outcomes to the callback, which is all that
-    /// can hold it up.
+    /// Scans the directory for as long as the agent runs, and passes the outcomes to `report`. The next scan waits for
+    /// `report` to finish.
     pub(crate) async fn run<T: Future<Output = ()>>(mut self, mut report: impl FnMut(Vec<InboxEvent>) -> T) {
         loop {
             self.watcher.renew();

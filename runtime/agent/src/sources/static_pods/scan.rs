@@ -43,6 +43,7 @@ struct KnownFile {
     pods: Vec<StaticPod>,
     /// The problems of the file's current version.
     problems: Vec<Problem>,
+    /// When the file was first found to be missing.
     gone_since: Option<Instant>,
 }
 
@@ -144,6 +145,8 @@ impl ManifestDirs {
         settled
     }
 
+    /// Reads the changed files of one directory and adds all names to `seen`. Returns `false` if a file is still
+    /// changing.
     fn scan_source(
         &mut self,
         place: &ManifestSource,
@@ -250,6 +253,7 @@ impl ManifestDirs {
 }
 
 impl ManifestSource {
+    /// Returns whether a prefixed file name belongs to this directory.
     fn has(&self, name: &OsStr) -> bool {
         let name = name.as_encoded_bytes();
         // Only the names of files in the other directory contain a slash.

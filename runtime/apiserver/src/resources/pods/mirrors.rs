@@ -13,7 +13,8 @@ const SOURCE: &str = "kubernetes.io/config.source";
 /// Annotation with the uid of a static pod, on a mirror pod whose own uid differs because it replaces a deleted mirror.
 pub const STATIC_POD_UID: &str = "husk.dev/config.uid";
 
-/// Returns the uid under which the node runs the pod of an object. It differs from `metadata.uid` only for a mirror pod.
+/// Returns the uid under which the node runs the pod of an object. It differs from `metadata.uid` only for a mirror
+/// pod.
 pub fn node_pod_uid(object: &Value) -> &str {
     let static_pod_uid = annotation(object, STATIC_POD_UID).as_str().filter(|_| annotation(object, SOURCE).is_string());
     static_pod_uid.or(object["metadata"]["uid"].as_str()).unwrap_or_default()

@@ -1,4 +1,5 @@
-//! Pods.
+//! Definition of the `pods` resource for the generic request handlers: subresources, defaulting, validation and binding
+//! to the node.
 
 pub(crate) mod mirrors;
 mod strategy;

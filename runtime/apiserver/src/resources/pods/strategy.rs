@@ -9,6 +9,8 @@ use crate::resources::typed::put;
 
 const CONTAINER_LISTS: [&str; 2] = ["containers", "initContainers"];
 
+/// Resets the fields of `new` that the endpoint may not change. Returns warnings for the client about discarded
+/// changes.
 pub(super) fn prepare_update(old: &Value, new: &mut Value, endpoint: Endpoint) -> Vec<String> {
     match endpoint {
         Endpoint::Status => status(old, new),

@@ -116,8 +116,8 @@ fn allocated(out: &mut Text, pods: &[Value], allocatable: &Value) {
     }
 }
 
-/// Sums the requests or limits of `pods` for one resource. Init containers run in sequence, so only the largest one
-/// counts.
+/// Sums the requests or limits of `pods` for one resource. Each pod counts with the larger of two amounts: its app
+/// containers plus its sidecars, or its largest init container plus the sidecars started before it.
 fn total<'a>(pods: impl IntoIterator<Item = &'a Value>, list: &str, resource: &str) -> Quantity {
     let mut total = Quantity::from_milli(0);
     for pod in pods {

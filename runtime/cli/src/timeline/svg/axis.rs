@@ -13,7 +13,7 @@ const STEPS: [f64; 19] = [
     0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 15.0, 30.0, 60.0, 120.0, 300.0, 600.0, 900.0, 1800.0, 3600.0, 7200.0, 14400.0,
     21600.0,
 ];
-/// Minimum distance between ticks.
+/// Minimum distance between ticks, in pixels.
 const MIN_TICK_SPACING: f64 = 62.0;
 /// Minimum width of a state's bar, so that even the shortest state is visible.
 const MIN_BAR_WIDTH: f64 = 1.2;
@@ -23,8 +23,9 @@ pub(super) struct Axis {
     left: f64,
     right: f64,
     origin: Instant,
-    /// Start of the axis in seconds since the origin. `seconds` is its length.
+    /// Start of the axis, in seconds since the origin.
     first: f64,
+    /// Length of the axis, in seconds.
     seconds: f64,
 }
 
@@ -73,6 +74,7 @@ impl Axis {
         }
     }
 
+    /// Returns the x coordinate of each tick and its time in seconds since the origin.
     fn ticks(&self) -> Vec<(f64, f64)> {
         let max_ticks = (self.right - self.left) / MIN_TICK_SPACING;
         let last = STEPS[STEPS.len() - 1];

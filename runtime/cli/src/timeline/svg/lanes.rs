@@ -1,4 +1,5 @@
-//! The lanes: a bar of states per container, marks above it, probes below it.
+//! The lanes of the diagram, one per container: a bar of states, with marks for exits and events above it and probe
+//! results below it. All sizes are in pixels.
 
 use husk_core::Instant;
 use husk_timeline::{Lane, LaneState, Mark, Role, Timeline};

@@ -8,6 +8,7 @@ use super::labels;
 /// A predicate on a lane state.
 type StatePredicate = fn(&LaneState) -> bool;
 
+/// CSS class, legend label and predicate of each lane state.
 const STATES: [(&str, &str, StatePredicate); 9] = [
     ("s-waiting", "waiting", |s| matches!(s, LaneState::Waiting(_))),
     ("s-pulling", "pulling the image", |s| matches!(s, LaneState::Pulling)),

@@ -1,8 +1,19 @@
-//! The light and dark colour palettes.
+//! The style sheet of the timeline diagram: fonts, line styles, and a light and a dark colour palette.
 
 use std::fmt::Write;
 
-/// CSS class, property, light theme value and dark theme value.
+/// Colour rules, each as (CSS class, property, light theme value, dark theme value).
+///
+/// The classes whose names are not self-explanatory are:
+///
+/// - `ground`: the background and border of the diagram.
+/// - `soft`: the subtitle. `tag`: small captions, such as a container's role.
+/// - `split`: the line between the init containers and the app containers.
+/// - `cut`: the vertical line at a deletion request.
+/// - `gone`: the vertical line at the pod's removal or at an interruption, such as an agent restart.
+/// - `s-*`: the bar of a container state.
+/// - `on-soft`, `on-strong`, `on-phase`: text on a pale bar, on a saturated bar and on the phase band.
+/// - `well`, `bad`: the mark for a container exit with code 0 and with any other code.
 const COLOURS: &[(&str, &str, &str, &str)] = &[
     ("ground", "fill", "#ffffff", "#0d1117"),
     ("ground", "stroke", "#d8dee4", "#30363d"),

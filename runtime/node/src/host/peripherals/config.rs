@@ -47,10 +47,10 @@ pub struct GpioLine {
     pub line: LineId,
     /// Whether the pin is an input or an output.
     pub direction: Direction,
-    /// Whether the pin is active when the line is low (false).
+    /// Whether the pin is active when the line is low. Defaults to false.
     #[serde(default)]
     pub active_low: bool,
-    /// State of an output while no container holds it (inactive).
+    /// State of an output while no container holds it. Defaults to inactive.
     pub safe: Option<PinState>,
 }
 
@@ -100,13 +100,13 @@ pub struct I2cBus {
 pub struct SpiChip {
     /// Path of the device, such as `/dev/spidev0.0`.
     pub path: PathBuf,
-    /// Maximum clock rate in Hz (1000000).
+    /// Maximum clock rate in Hz. Defaults to 1000000.
     #[serde(default = "spi_hertz")]
     pub max_speed_hz: u32,
-    /// The SPI mode, 0 to 3 (0).
+    /// The SPI mode, 0 to 3. Defaults to 0.
     #[serde(default)]
     pub mode: u8,
-    /// Whether the least significant bit is sent first (false).
+    /// Whether the least significant bit is sent first. Defaults to false.
     #[serde(default)]
     pub lsb_first: bool,
 }
@@ -117,15 +117,15 @@ pub struct SpiChip {
 pub struct PwmChannel {
     /// The PWM chip, as a name such as `pwmchip0` or a path.
     pub chip: PathBuf,
-    /// The channel's number on the chip (0).
+    /// The channel's number on the chip. Defaults to 0.
     #[serde(default)]
     pub channel: u32,
     /// Length of one period, such as `20ms` or `40us`.
     pub period: ConfigDuration,
-    /// Duty cycle in percent while no container holds the channel (0).
+    /// Duty cycle in percent while no container holds the channel. Defaults to 0.
     #[serde(default)]
     pub safe_percent: u8,
-    /// Whether the output is on when the line is low (false).
+    /// Whether the output is on when the line is low. Defaults to false.
     #[serde(default)]
     pub active_low: bool,
 }
@@ -146,7 +146,7 @@ pub struct AdcChannel {
 pub struct SerialPort {
     /// Path of the port, such as `/dev/ttyUSB0`.
     pub path: PathBuf,
-    /// Baud rate in bits per second (115200).
+    /// Baud rate in bits per second. Defaults to 115200.
     #[serde(default = "baud_rate")]
     pub baud_rate: u32,
 }

@@ -13,6 +13,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 /// The collector for the current process.
 #[derive(Debug)]
 pub(super) struct ThisProcess {
+    /// Start time of the process, in seconds since the Unix epoch.
     started: f64,
 }
 

@@ -24,6 +24,7 @@ pub(crate) struct SimulatedNode<'c> {
     store: Store,
     node: Node,
     pub(crate) now: Instant,
+    /// Scheduled inputs for the core, by time and sequence number.
     due: BTreeMap<(Instant, u64), Input>,
     sequence: u64,
     random: Random,
@@ -45,8 +46,9 @@ struct Waiting {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Object {
     pub(crate) uid: String,
+    /// Index of the pod's spec in `shapes`.
     pub(crate) shape: usize,
-    /// `deletionGracePeriodSeconds`.
+    /// `deletionGracePeriodSeconds`, which is set once the pod is being deleted.
     pub(crate) leaving: Option<i64>,
 }
 

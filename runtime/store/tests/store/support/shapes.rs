@@ -1,4 +1,5 @@
-//! Pod shapes for the simulation, and the behaviour of their guests.
+//! The pod specs ("shapes") that the power-loss simulation creates, and the behaviour of their simulated containers
+//! ("guests").
 
 use std::time::Duration;
 

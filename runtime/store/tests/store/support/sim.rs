@@ -1,4 +1,5 @@
-//! The simulated machine.
+//! A simulated machine whose disk can lose power or fail on demand. It implements the store's `Medium` and `RawFile` in
+//! memory.
 
 use std::collections::BTreeMap;
 use std::io;
