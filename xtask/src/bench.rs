@@ -17,7 +17,7 @@ use crate::run::{cargo, run, run_quietly, target_dir};
 use crate::toolchain::{WASIP1, WASIP2};
 use crate::{Task, guests, setup};
 
-pub(crate) const VERB: Task = Task {
+pub(crate) const TASK: Task = Task {
     name: "bench",
     summary: "Benchmark core events, start-up, memory per pod and the cost of fuel, with a release build",
     help: "\
@@ -78,52 +78,52 @@ const SECTIONS: [(&str, Section); 8] = [
 
 fn bench(mut arguments: Arguments) -> Result<()> {
     let runs = arguments.opt_value_from_str("--runs")?.unwrap_or(RUNS);
-    let given: Option<PathBuf> = arguments.opt_value_from_str("--husk")?;
-    let mut wanted = Vec::new();
+    let husk_override: Option<PathBuf> = arguments.opt_value_from_str("--husk")?;
+    let mut selected = Vec::new();
     while let Some(name) = arguments.subcommand()? {
         let Some((_, section)) = SECTIONS.iter().find(|(known, _)| *known == name) else {
             bail!("unknown section {name:?}; `cargo xtask bench --help` lists them");
         };
-        wanted.push(*section);
+        selected.push(*section);
     }
     super::reject_extra_args(arguments)?;
-    let is_wanted = |section| wanted.is_empty() || wanted.contains(&section);
-    if is_wanted(Section::Core) {
+    let is_selected = |section| selected.is_empty() || selected.contains(&section);
+    if is_selected(Section::Core) {
         run(cargo().args(["bench", "--quiet", "--package", "husk-core", "--bench", "scale"]))?;
     }
-    if wanted == [Section::Core] {
+    if selected == [Section::Core] {
         return Ok(());
     }
     setup::targets(&[WASIP2, WASIP1])?;
     guests::build_all_rust()?;
     let release = target_dir().join("release");
-    if given.is_none() || [Section::Engine, Section::Probes, Section::Limits].into_iter().any(is_wanted) {
+    if husk_override.is_none() || [Section::Engine, Section::Probes, Section::Limits].into_iter().any(is_selected) {
         // Build everything in one invocation: a different package set would change the features and rebuild wasmtime.
         let examples = ["density", "probes", "shares", "fuel", "kill"].map(|example| ["--example", example]);
         run_quietly(cargo().args(["build", "--release", "--workspace", "--bin", "husk"]).args(examples.concat()))?;
     }
-    let husk = given.unwrap_or_else(|| release.join("husk"));
+    let husk = husk_override.unwrap_or_else(|| release.join("husk"));
     fs::create_dir_all(target_dir().join("bench"))?;
-    if is_wanted(Section::Start) {
+    if is_selected(Section::Start) {
         end_to_end::measure(&husk, runs)?;
     }
-    if is_wanted(Section::Memory) {
+    if is_selected(Section::Memory) {
         memory::measure(&husk)?;
     }
-    if is_wanted(Section::Engine) {
+    if is_selected(Section::Engine) {
         println!("\nengine alone");
         run(std::process::Command::new(release.join("examples").join("density")).arg("1000"))?;
     }
-    if is_wanted(Section::Probes) {
+    if is_selected(Section::Probes) {
         println!("\nprobes");
         run(&mut std::process::Command::new(release.join("examples").join("probes")))?;
     }
-    if is_wanted(Section::Limits) {
+    if is_selected(Section::Limits) {
         limits::measure(&husk, &release.join("examples"))?;
-    } else if is_wanted(Section::Load) {
+    } else if is_selected(Section::Load) {
         limits::load(&husk)?;
     }
-    if is_wanted(Section::Agent) {
+    if is_selected(Section::Agent) {
         agent::measure(&husk, runs)?;
     }
     Ok(())

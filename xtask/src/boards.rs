@@ -30,7 +30,7 @@ use crate::run::{build, cargo, run};
 use crate::test::Tier;
 use crate::{Task, guests, reject_extra_args, setup};
 
-pub(crate) const VERB: Task = Task {
+pub(crate) const TASK: Task = Task {
     name: "boards",
     summary: "Build an image for a board, and run or test it under QEMU",
     help: "\
@@ -98,7 +98,7 @@ fn boards(mut arguments: Arguments) -> Result<()> {
     let flavour = if arguments.contains("--compiler") { Flavour::WithCompiler } else { Flavour::RunOnly };
     match subcommand.as_str() {
         "build" => {
-            let data = content(&board, arguments)?;
+            let data = data_dir_from_args(&board, arguments)?;
             let image = image::build(&board, flavour)?;
             image.make_disk(&board, data.as_deref())?;
             println!("{}", image.describe()?);
@@ -106,7 +106,7 @@ fn boards(mut arguments: Arguments) -> Result<()> {
         }
         "run" => {
             let memory: Option<String> = arguments.opt_value_from_str("--memory")?;
-            let data = content(&board, arguments)?;
+            let data = data_dir_from_args(&board, arguments)?;
             let image = image::build(&board, flavour)?;
             // An SD card image also contains the husk binary, which may have changed.
             if data.is_some() || board.card.is_some() || !image.disk.is_file() {
@@ -128,7 +128,7 @@ fn boards(mut arguments: Arguments) -> Result<()> {
 }
 
 /// Returns the directory with the data partition's contents, according to `--data` or `--pods`.
-fn content(board: &Board, mut arguments: Arguments) -> Result<Option<PathBuf>> {
+fn data_dir_from_args(board: &Board, mut arguments: Arguments) -> Result<Option<PathBuf>> {
     let dir: Option<PathBuf> = arguments.opt_value_from_str("--data")?;
     let manifests: Vec<PathBuf> = arguments.values_from_str("--pods")?;
     reject_extra_args(arguments)?;

@@ -17,7 +17,7 @@ use crate::run::{build, cargo, output, root, run, run_quietly, target_dir};
 use crate::toolchain::{BARE_WASM, Toolchain, WASIP1, WASIP2};
 use crate::{Task, boards, setup};
 
-pub(crate) const VERB: Task = Task {
+pub(crate) const TASK: Task = Task {
     name: "compat",
     summary: "Check that released examples, guests and board crates compile against the current libraries",
     help: "\

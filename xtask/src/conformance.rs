@@ -21,7 +21,7 @@ use crate::test::INSTALL;
 use crate::tests_run::TestsRun;
 use rows::{Area, EXCLUSIONS};
 
-pub(crate) const VERB: Task = Task {
+pub(crate) const TASK: Task = Task {
     name: "conformance",
     summary: "List the rows of the lifecycle contract, and the tests that cover them",
     help: "\
@@ -141,12 +141,12 @@ pub(crate) fn conformance(check: bool) -> Result<()> {
 fn list(wanted: &[String]) -> Result<()> {
     let (table, _) = read(&root())?;
     for name in wanted {
-        let mut known = false;
+        let mut found = false;
         for row in table.areas.iter().flat_map(|area| &area.rows) {
             if row.id != *name && row.id.rsplit_once('-').is_none_or(|(area, _)| area != name) {
                 continue;
             }
-            known = true;
+            found = true;
             let state = match table.state(&row.id) {
                 State::Covered(tests) => format!("{} tests", tests.len()),
                 State::Excluded(reason) => format!("excluded: {reason}"),
@@ -157,7 +157,7 @@ fn list(wanted: &[String]) -> Result<()> {
                 println!("  {}:{} {}", test.file, test.line, test.name);
             }
         }
-        if !known {
+        if !found {
             bail!("unknown row or area {name:?}; {} lists them", rows::ROWS);
         }
     }
@@ -172,8 +172,8 @@ fn read(root: &Path) -> Result<(Table, Vec<String>)> {
     for path in SOURCES.iter().flat_map(|part| rust_files(&root.join(part))) {
         let text = fs::read_to_string(&path).with_context(|| format!("could not read {}", path.display()))?;
         let file = path.strip_prefix(root).unwrap_or(&path).display().to_string();
-        let (claims, strays) = tags::scan(&text);
-        errors.extend(strays.iter().map(|stray| format!("{file}:{}: {}", stray.line, stray.reason)));
+        let (claims, invalid_claims) = tags::scan(&text);
+        errors.extend(invalid_claims.iter().map(|stray| format!("{file}:{}: {}", stray.line, stray.reason)));
         for claim in claims {
             for row in claim.rows {
                 let test = Test { file: file.clone(), line: claim.line, name: claim.test.clone() };

@@ -203,22 +203,22 @@ fn host_suite() -> Option<String> {
 }
 
 /// Returns the host's Debian source as a `sources.list` line for another suite, without the component.
-fn source_of(wanted: &str) -> Option<String> {
+fn source_of(new_suite: &str) -> Option<String> {
     let suite = host_suite()?;
     let parts = fs::read_dir("/etc/apt/sources.list.d").ok();
     let parts = parts.into_iter().flatten().flatten().map(|entry| entry.path());
     std::iter::once(PathBuf::from("/etc/apt/sources.list")).chain(parts).find_map(|file| {
         let text = fs::read_to_string(&file).ok()?;
         match file.extension()?.to_str()? {
-            "list" => from_one_line_style(&text, &suite, wanted),
-            "sources" => from_deb822_style(&text, &suite, wanted),
+            "list" => from_one_line_style(&text, &suite, new_suite),
+            "sources" => from_deb822_style(&text, &suite, new_suite),
             _ => None,
         }
     })
 }
 
 /// Searches sources in the format `deb [options] URI SUITE COMPONENT…`.
-fn from_one_line_style(text: &str, suite: &str, wanted: &str) -> Option<String> {
+fn from_one_line_style(text: &str, suite: &str, new_suite: &str) -> Option<String> {
     text.lines().find_map(|line| {
         let rest = line.trim().strip_prefix("deb ")?.trim();
         let (options, rest) = match rest.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
@@ -228,12 +228,12 @@ fn from_one_line_style(text: &str, suite: &str, wanted: &str) -> Option<String> 
         let mut words = rest.split_whitespace();
         let (uri, line_suite) = (words.next()?, words.next()?);
         (line_suite == suite && words.any(|component| component == "main"))
-            .then(|| format!("deb {options}{uri} {wanted}"))
+            .then(|| format!("deb {options}{uri} {new_suite}"))
     })
 }
 
 /// Searches sources in the deb822 format: paragraphs of `Field: value` lines.
-fn from_deb822_style(text: &str, suite: &str, wanted: &str) -> Option<String> {
+fn from_deb822_style(text: &str, suite: &str, new_suite: &str) -> Option<String> {
     text.split("\n\n").find_map(|paragraph| {
         let field =
             |name: &str| paragraph.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim()));
@@ -245,7 +245,7 @@ fn from_deb822_style(text: &str, suite: &str, wanted: &str) -> Option<String> {
         // An inline key, which starts with an empty line, cannot be expressed in the one-line format.
         let key = field("Signed-By").filter(|key| key.starts_with('/'));
         let options = key.map(|key| format!("[signed-by={key}] ")).unwrap_or_default();
-        Some(format!("deb {options}{uri} {wanted}"))
+        Some(format!("deb {options}{uri} {new_suite}"))
     })
 }
 

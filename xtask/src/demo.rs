@@ -9,7 +9,7 @@ use crate::run::{build, line, root, run};
 use crate::toolchain::{WASIP1, WASIP2};
 use crate::{Task, guests, setup};
 
-pub(crate) const VERB: Task = Task {
+pub(crate) const TASK: Task = Task {
     name: "demo",
     summary: "Run a pod (init container, sidecar, app) through its whole lifecycle",
     help: "\

@@ -13,7 +13,7 @@ use self::binary::Target;
 use crate::run::target_dir;
 use crate::{Task, debian, guests, reject_extra_args};
 
-pub(crate) const VERB: Task = Task {
+pub(crate) const TASK: Task = Task {
     name: "dist",
     summary: "Build a static tarball and a .deb, with checksums, into target/dist",
     help: "\

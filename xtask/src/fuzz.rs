@@ -14,7 +14,7 @@ use pico_args::Arguments;
 use crate::run::{cargo, output, root, run, target_dir};
 use crate::{Task, reject_extra_args, setup};
 
-pub(crate) const VERB: Task = Task {
+pub(crate) const TASK: Task = Task {
     name: "fuzz",
     summary: "Fuzz the handling of manifests, checkpoints and node lifecycles",
     help: "\
@@ -144,11 +144,11 @@ fn choose(names: &[OsString]) -> Result<Vec<String>> {
     if names.is_empty() {
         return Ok(all);
     }
-    let known = |name: &OsString| {
+    let find_target = |name: &OsString| {
         let target = all.iter().find(|target| name == target.as_str()).cloned();
         target.with_context(|| format!("unknown target {name:?}; the targets are {}", all.join(", ")))
     };
-    names.iter().map(known).collect()
+    names.iter().map(find_target).collect()
 }
 
 /// Returns a cargo command with the flags for the fuzz targets.
@@ -188,12 +188,12 @@ fn run_target(bin: &Path, target: &str, corpus: &Path, options: &[OsString]) -> 
     if dictionary.is_file() {
         command.arg(format!("-dict={}", dictionary.display()));
     }
-    let files = options.iter().any(|option| !option.to_string_lossy().starts_with('-'));
-    if !files {
+    let replays_files = options.iter().any(|option| !option.to_string_lossy().starts_with('-'));
+    if !replays_files {
         // libFuzzer reads all directories and writes new inputs to the first.
         let seeds = SEEDS.iter().filter(|(name, _)| *name == target).flat_map(|(_, directories)| *directories);
-        let own = project().join("corpus").join(target);
-        command.arg(corpus).args(own.is_dir().then_some(own)).args(seeds.map(|directory| root().join(directory)));
+        let checked_in_corpus = project().join("corpus").join(target);
+        command.arg(corpus).args(checked_in_corpus.is_dir().then_some(checked_in_corpus)).args(seeds.map(|directory| root().join(directory)));
     }
     eprintln!("fuzz: {target}");
     run(&mut command).with_context(|| {

@@ -25,7 +25,7 @@ use crate::run::{cargo, output, root, run, run_quietly, target_dir, which};
 use crate::toolchain::{BARE_WASM, Toolchain, WASIP1, WASIP2, rust_lld};
 use crate::{Task, reject_extra_args, setup};
 
-pub(crate) const VERB: Task = Task {
+pub(crate) const TASK: Task = Task {
     name: "guests",
     summary: "Compile the example guests to WebAssembly, into target/guests",
     help: "\
@@ -55,7 +55,7 @@ pub(crate) fn sources() -> PathBuf {
 /// Compiles all guests. Prints only the modules that changed.
 pub(crate) fn build_all() -> Result<()> {
     let mut modules = build_all_rust()?;
-    modules.extend(build_bare()?);
+    modules.extend(build_without_wasi()?);
     modules.extend(build_all_c()?);
     // Delete the modules of removed guests, so that tests cannot pass here and fail on a clean checkout.
     for entry in dir().read_dir()?.flatten() {
@@ -91,10 +91,10 @@ pub(crate) fn build_components() -> Result<Vec<String>> {
 /// because bundling a guest requires a `husk` for the host.
 pub(crate) fn build_for_mcu() -> Result<Vec<String>> {
     build_components()?;
-    build_bare()
+    build_without_wasi()
 }
 
-fn build_bare() -> Result<Vec<String>> {
+fn build_without_wasi() -> Result<Vec<String>> {
     setup::targets(&[BARE_WASM])?;
     setup::clang()?;
     let mut modules = build_rust(BARE_WASM, &rust_guests()?.remove(BARE_WASM).unwrap_or_default())?;
@@ -165,16 +165,16 @@ fn array(value: &Value) -> &[Value] {
 }
 
 fn build_rust(target: &str, guests: &[Binary]) -> Result<Vec<String>> {
-    let builds = dir().join("build");
-    let mut build = Toolchain::require(target)?.cargo(target);
-    build.args(["build", "--release", "--target", target, "--bins"]);
-    build.arg("--manifest-path").arg(sources().join("Cargo.toml")).arg("--target-dir").arg(&builds);
+    let build_dir = dir().join("build");
+    let mut command = Toolchain::require(target)?.cargo(target);
+    command.args(["build", "--release", "--target", target, "--bins"]);
+    command.arg("--manifest-path").arg(sources().join("Cargo.toml")).arg("--target-dir").arg(&build_dir);
     for guest in guests {
-        build.args(["--package", &guest.package]);
+        command.args(["--package", &guest.package]);
     }
-    run_quietly(&mut build).with_context(|| format!("the guests for {target}"))?;
+    run_quietly(&mut command).with_context(|| format!("the guests for {target}"))?;
     let publish_one = |guest: &Binary| {
-        let built = builds.join(target).join("release").join(format!("{}.wasm", guest.name));
+        let built = build_dir.join(target).join("release").join(format!("{}.wasm", guest.name));
         publish(&built, module_name(&guest.name, target))
     };
     guests.iter().map(publish_one).collect()
@@ -239,14 +239,14 @@ fn is_older(file: &Path, directory: &Path) -> Result<bool> {
 /// Copies a module to the output directory unless it is unchanged, and returns its name.
 fn publish(built: &Path, name: String) -> Result<String> {
     let module = fs::read(built).with_context(|| format!("could not read {}", built.display()))?;
-    let place = dir().join(&name);
-    if fs::read(&place).is_ok_and(|present| present == module) {
+    let destination = dir().join(&name);
+    if fs::read(&destination).is_ok_and(|present| present == module) {
         return Ok(name);
     }
     // Replace the file atomically, because a test may be reading it.
     let stage = dir().join(format!("{name}.new"));
     fs::write(&stage, &module)?;
-    fs::rename(&stage, &place).with_context(|| format!("could not write {}", place.display()))?;
+    fs::rename(&stage, &destination).with_context(|| format!("could not write {}", destination.display()))?;
     eprintln!("guests: {name} ({} kB)", module.len().div_ceil(1000));
     Ok(name)
 }

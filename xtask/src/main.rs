@@ -36,19 +36,19 @@ struct Task {
 
 /// The subcommands, in the order in which a newcomer needs them.
 const TASKS: &[Task] = &[
-    demo::VERB,
-    test::VERB,
-    setup::VERB,
-    guests::VERB,
-    vectors::VERB,
-    sim::VERB,
-    conformance::VERB,
-    compat::VERB,
-    fuzz::VERB,
-    mutants::VERB,
-    bench::VERB,
-    boards::VERB,
-    dist::VERB,
+    demo::TASK,
+    test::TASK,
+    setup::TASK,
+    guests::TASK,
+    vectors::TASK,
+    sim::TASK,
+    conformance::TASK,
+    compat::TASK,
+    fuzz::TASK,
+    mutants::TASK,
+    bench::TASK,
+    boards::TASK,
+    dist::TASK,
 ];
 
 const ABOUT: &str = "\

@@ -12,11 +12,11 @@ use pico_args::Arguments;
 
 use crate::run::root;
 use crate::{Task, reject_extra_args};
-use listed::{LIST, Listed};
+use listed::{LIST, UncatchableMutants};
 use sample::{Mutant, sample};
 use tool::{Outcomes, Tool};
 
-pub(crate) const VERB: Task = Task {
+pub(crate) const TASK: Task = Task {
     name: "mutants",
     summary: "Run mutation tests: check that tests detect small changes to husk-core",
     help: "\
@@ -70,19 +70,19 @@ fn mutants(mut arguments: Arguments) -> Result<()> {
     if files.is_empty() {
         files = DEFAULT_FILES.iter().map(|file| format!("runtime/core/src/{file}")).collect();
     }
-    let listed = Listed::parse(&fs::read_to_string(root().join(LIST))?)?;
+    let listed = UncatchableMutants::parse(&fs::read_to_string(root().join(LIST))?)?;
     let tool = Tool::find_or_install(files)?;
     let all = tool.list()?;
-    let drawn = sample(&all, seed, size);
-    eprintln!("mutants: {} of {}, sampled with seed {seed}", drawn.len(), all.len());
+    let sampled = sample(&all, seed, size);
+    eprintln!("mutants: {} of {}, sampled with seed {seed}", sampled.len(), all.len());
 
-    let mut outcomes = tool.run("fast", &tool::FAST, &all, &drawn)?;
-    let alive: Vec<Mutant> = drawn.iter().filter(|mutant| outcomes.missed.contains(&mutant.name)).cloned().collect();
+    let mut outcomes = tool.run("fast", &tool::FAST, &all, &sampled)?;
+    let alive: Vec<Mutant> = sampled.iter().filter(|mutant| outcomes.missed.contains(&mutant.name)).cloned().collect();
     if !alive.is_empty() {
         eprintln!("mutants: {} survived; retrying with every test", alive.len());
         outcomes.replace(tool.run("all", &tool::ALL, &all, &alive)?);
     }
-    report(&drawn, &outcomes, &listed)
+    report(&sampled, &outcomes, &listed)
 }
 
 /// Number of mutants with each outcome.
@@ -96,7 +96,7 @@ struct Row {
 }
 
 impl Row {
-    fn count<'a>(mutants: impl IntoIterator<Item = &'a Mutant>, outcomes: &Outcomes, listed: &Listed) -> Self {
+    fn count<'a>(mutants: impl IntoIterator<Item = &'a Mutant>, outcomes: &Outcomes, listed: &UncatchableMutants) -> Self {
         let mut row = Self::default();
         for mutant in mutants {
             let count = if outcomes.timeout.contains(&mutant.name) {
@@ -122,25 +122,25 @@ impl Row {
 
     fn print(self, label: &str) {
         let Self { caught, timeout, unviable, listed, alive } = self;
-        let drawn = self.catchable() + unviable + listed;
-        println!("{label:<24} {drawn:>7} {caught:>7} {timeout:>7} {unviable:>8} {listed:>7} {alive:>7}");
+        let sampled = self.catchable() + unviable + listed;
+        println!("{label:<24} {sampled:>7} {caught:>7} {timeout:>7} {unviable:>8} {listed:>7} {alive:>7}");
     }
 }
 
-fn report(drawn: &[Mutant], outcomes: &Outcomes, listed: &Listed) -> Result<()> {
+fn report(sampled: &[Mutant], outcomes: &Outcomes, listed: &UncatchableMutants) -> Result<()> {
     let mut files: BTreeMap<&str, Vec<&Mutant>> = BTreeMap::new();
-    for mutant in drawn {
+    for mutant in sampled {
         files.entry(mutant.file.strip_prefix("runtime/core/src/").unwrap_or(&mutant.file)).or_default().push(mutant);
     }
     println!("\n{:<24} mutants  caught timeout unviable  listed   alive", "");
     for (file, mutants) in files {
         Row::count(mutants, outcomes, listed).print(file);
     }
-    let sum = Row::count(drawn, outcomes, listed);
+    let sum = Row::count(sampled, outcomes, listed);
     sum.print("all");
 
     let survives = |mutant: &&Mutant| outcomes.missed.contains(&mutant.name);
-    let (listed, others): (Vec<&Mutant>, Vec<&Mutant>) = drawn.iter().partition(|mutant| listed.contains(mutant));
+    let (listed, others): (Vec<&Mutant>, Vec<&Mutant>) = sampled.iter().partition(|mutant| listed.contains(mutant));
     for mutant in others.into_iter().filter(survives) {
         println!("alive: {}", mutant.name);
     }

@@ -58,7 +58,7 @@ pub(crate) fn build(binary: &str) -> Result<PathBuf> {
 }
 
 /// Builds a binary for long runs: optimised, with all assertions enabled.
-pub(crate) fn build_for_long(package: &str, binary: &str) -> Result<PathBuf> {
+pub(crate) fn build_for_long_run(package: &str, binary: &str) -> Result<PathBuf> {
     run_quietly(cargo().args(["build", "--profile", "long", "--package", package, "--bin", binary]))?;
     Ok(target_dir().join("long").join(binary))
 }

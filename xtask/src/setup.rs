@@ -14,7 +14,7 @@ use crate::sysroot::{self, Compiler};
 use crate::toolchain::{BARE_WASM, Source, Toolchain, WASIP1, WASIP2};
 use crate::{Task, debian, reject_extra_args};
 
-pub(crate) const VERB: Task = Task {
+pub(crate) const TASK: Task = Task {
     name: "setup",
     summary: "Install the prerequisites of demo and test: Wasm targets, compilers, test tools",
     help: "\
@@ -39,7 +39,7 @@ procps and systemd are installed if a program of theirs is missing. Tests that n
 a program which cannot be obtained are skipped; under CI=true that is an error.",
     run: |arguments| {
         reject_extra_args(arguments)?;
-        everything()
+        install_all()
     },
 };
 
@@ -68,7 +68,7 @@ const TEST_PROGRAMS: &[(&str, &str)] = &[
 const MINOR_VERSION: u32 = 95;
 
 /// Installs all prerequisites of `cargo xtask test`.
-pub(crate) fn everything() -> Result<()> {
+pub(crate) fn install_all() -> Result<()> {
     targets(&[WASIP2, WASIP1, BARE_WASM])?;
     clang()?;
     cxx()?;

@@ -6,9 +6,9 @@ use std::process::Command;
 use anyhow::Result;
 
 use crate::Task;
-use crate::run::{build, build_for_long, root, run, target_dir};
+use crate::run::{build, build_for_long_run, root, run, target_dir};
 
-pub(crate) const VERB: Task = Task {
+pub(crate) const TASK: Task = Task {
     name: "sim",
     summary: "Simulate random pod lifecycles and check the invariants at every step",
     help: "\
@@ -25,7 +25,7 @@ Seeds are deterministic: `cargo xtask sim --seed SEED` repeats a run.",
 
 pub(crate) fn sim(arguments: &[OsString]) -> Result<()> {
     let is_long = arguments.iter().any(|argument| argument == "--long");
-    let mut simulator = Command::new(if is_long { build_for_long("husk-sim", "sim")? } else { build("sim")? });
+    let mut simulator = Command::new(if is_long { build_for_long_run("husk-sim", "sim")? } else { build("sim")? });
     simulator.current_dir(root()).arg("--out").arg(target_dir().join("sim")).args(arguments);
     run(&mut simulator)
 }

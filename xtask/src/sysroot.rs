@@ -16,7 +16,7 @@ use crate::run::{cache_dir, output, root, run};
 use crate::toolchain::sysroot_in_use;
 
 /// Part of the cache key. Increment it when the build procedure changes.
-const RECIPE: u32 = 3;
+const BUILD_REVISION: u32 = 3;
 
 /// The distribution's compiler, with the sources of its standard library.
 pub(crate) struct Compiler {
@@ -63,7 +63,7 @@ impl Compiler {
         // FNV-1a is stable across builds of this tool, unlike the standard library's hasher.
         let hash =
             self.version.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
-        format!("{}-{hash:08x}-r{RECIPE}", self.release())
+        format!("{}-{hash:08x}-r{BUILD_REVISION}", self.release())
     }
 }
 
@@ -130,12 +130,12 @@ fn build_in(stage: &Path, compiler: &Compiler, target: &str, libc: Option<&Path>
         }
     }
     if let Some(libc) = libc {
-        let own = rlibs.join("self-contained");
-        fs::create_dir_all(&own)?;
+        let self_contained = rlibs.join("self-contained");
+        fs::create_dir_all(&self_contained)?;
         for file in files(libc)?.into_iter().filter(|file| file.extension().is_some_and(|e| e == "a" || e == "o")) {
-            fs::copy(&file, own.join(file_name(&file)))?;
+            fs::copy(&file, self_contained.join(file_name(&file)))?;
         }
-        if !own.join("crt1-command.o").is_file() {
+        if !self_contained.join("crt1-command.o").is_file() {
             bail!("{} is not a WASI C library: crt1-command.o is missing", libc.display());
         }
     }
@@ -145,14 +145,14 @@ fn build_in(stage: &Path, compiler: &Compiler, target: &str, libc: Option<&Path>
 /// Symlinks the active toolchain's linkers into the sysroot, because the distribution's compiler ships none.
 fn link_linkers(compiler: &Compiler, sysroot: &Path) -> Result<()> {
     let host = compiler.field("host").context("`rustc -vV` names no host")?;
-    let theirs = sysroot_in_use()?.join("lib/rustlib").join(host).join("bin");
-    if !theirs.join("rust-lld").is_file() {
-        bail!("no rust-lld in {}: install Rust with rustup, its linkers are needed for Wasm", theirs.display());
+    let toolchain_bin = sysroot_in_use()?.join("lib/rustlib").join(host).join("bin");
+    if !toolchain_bin.join("rust-lld").is_file() {
+        bail!("no rust-lld in {}: install Rust with rustup, its linkers are needed for Wasm", toolchain_bin.display());
     }
-    let ours = sysroot.join("lib/rustlib").join(host);
-    fs::create_dir_all(&ours)?;
-    let _ = fs::remove_file(ours.join("bin"));
-    symlink(&theirs, ours.join("bin")).with_context(|| format!("could not link to {}", theirs.display()))
+    let host_dir = sysroot.join("lib/rustlib").join(host);
+    fs::create_dir_all(&host_dir)?;
+    let _ = fs::remove_file(host_dir.join("bin"));
+    symlink(&toolchain_bin, host_dir.join("bin")).with_context(|| format!("could not link to {}", toolchain_bin.display()))
 }
 
 fn files(dir: &Path) -> Result<Vec<PathBuf>> {

@@ -19,7 +19,7 @@ use crate::tests_run::TestsRun;
 use crate::vectors::vectors;
 use crate::{Task, boards, compat, fuzz, guests, setup};
 
-pub(crate) const VERB: Task = Task {
+pub(crate) const TASK: Task = Task {
     name: "test",
     summary: "Run the checks of CI; --all adds the slow ones",
     help: "\
@@ -86,7 +86,7 @@ const BOARDS: &str = "boards";
 /// `images` follows the last required step, so that a run which ends early leaves no build behind. It starts as early
 /// as that allows, because each image ends in minutes of single-threaded linking, which later steps overlap.
 const STEPS: &[Step] = &[
-    Step::new("setup", Tier::Default, |_| setup::everything()).required(),
+    Step::new("setup", Tier::Default, |_| setup::install_all()).required(),
     Step::new("format", Tier::Default, |_| format()),
     Step::new("no-std", Tier::Default, |run| boards::mcu::clippy(run.tier)),
     Step::new("guests", Tier::Default, |_| guests::build_all()).required(),
@@ -149,9 +149,9 @@ fn select(tier: Tier, names: &[OsString]) -> Result<Vec<&'static Step>> {
         return Ok(STEPS.iter().filter(|step| step.tier <= tier).collect());
     }
     let find = |name: &str| {
-        let known = || STEPS.iter().map(|step| step.name).collect::<Vec<_>>().join(", ");
+        let step_names = || STEPS.iter().map(|step| step.name).collect::<Vec<_>>().join(", ");
         let step = STEPS.iter().find(|step| step.name == name);
-        step.with_context(|| format!("there is no step {name:?}; the steps are {}", known()))
+        step.with_context(|| format!("there is no step {name:?}; the steps are {}", step_names()))
     };
     let mut steps: Vec<&Step> = Vec::new();
     for name in names {
@@ -296,7 +296,7 @@ mod tests {
     #[test]
     fn help_lists_every_step() {
         for step in STEPS {
-            assert!(VERB.help.contains(&format!("\n  {} ", step.name)), "{}", step.name);
+            assert!(TASK.help.contains(&format!("\n  {} ", step.name)), "{}", step.name);
         }
     }
 }

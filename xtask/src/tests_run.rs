@@ -15,7 +15,7 @@ use crate::nextest::{Case, Outcome, Report, Suite};
 use crate::run::target_dir;
 
 /// Value of the source field in the line that holds a suite's start time.
-const BEGUN: &str = "begun";
+const START_TIME_MARKER: &str = "begun";
 
 /// The tests that passed or were skipped in the last run of each suite.
 #[derive(Debug, Default, PartialEq)]
@@ -83,7 +83,7 @@ impl TestsRun {
                 continue;
             };
             let suite = all.suites.entry(suite).or_default();
-            if source == BEGUN {
+            if source == START_TIME_MARKER {
                 suite.started = name.parse().unwrap_or_default();
             } else {
                 suite.cases.push(Case {
@@ -99,7 +99,7 @@ impl TestsRun {
     fn text(&self) -> String {
         let mut text = String::new();
         for (suite, run) in &self.suites {
-            text.push_str(&format!("{suite}\t{BEGUN}\t{}\n", run.started));
+            text.push_str(&format!("{suite}\t{START_TIME_MARKER}\t{}\n", run.started));
             for Case { source, name, outcome } in &run.cases {
                 match outcome {
                     Outcome::Passed => text.push_str(&format!("{suite}\t{source}\t{name}\n")),

@@ -8,7 +8,7 @@ use anyhow::Result;
 use crate::Task;
 use crate::run::{build, root, run};
 
-pub(crate) const VERB: Task = Task {
+pub(crate) const TASK: Task = Task {
     name: "vectors",
     summary: "Compare Husk's decisions with the results of upstream's functions",
     help: "\
@@ -21,7 +21,7 @@ differences. All families if none is named. `cargo xtask vectors help` lists mor
 
 pub(crate) fn vectors(arguments: &[OsString]) -> Result<()> {
     let help = arguments.iter().any(|argument| argument == "help");
-    let mut table = Command::new(build("vectors")?);
-    table.current_dir(root());
-    run(if help { table.arg("--help") } else { table.args(arguments) })
+    let mut command = Command::new(build("vectors")?);
+    command.current_dir(root());
+    run(if help { command.arg("--help") } else { command.args(arguments) })
 }

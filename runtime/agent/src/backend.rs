@@ -17,7 +17,7 @@ use serde_json::Value;
 use tokio::sync::{mpsc, watch};
 
 /// Number of lines buffered for a client that follows a log. A slower client misses lines.
-const LINES: usize = 64;
+const FOLLOW_BUFFER_LINES: usize = 64;
 
 /// Exit code for a command that cannot be started, as in a shell.
 const NOT_STARTED: i32 = 126;
@@ -59,19 +59,19 @@ impl Backend for Containers {
 
     async fn logs(&self, target: Target<'_>, previous: bool, follow: bool) -> Result<LogSource, ApiError> {
         let output = self.output(target);
-        let wanted = output.as_ref().and_then(|output| {
+        let requested = output.as_ref().and_then(|output| {
             let instances = output.instances.borrow();
             if previous { instances.previous.clone() } else { instances.last.clone() }
         });
-        let (Some(output), Some(instance)) = (output, wanted) else {
+        let (Some(output), Some(instance)) = (output, requested) else {
             return Err(no_output(target, previous));
         };
         let end = output.instances.borrow().end_of(&instance);
-        let own = |line: &Line| line.seq >= instance.first && end.is_none_or(|end| line.seq < end);
-        let lines: Vec<Line> = output.log.lines().into_iter().filter(own).collect();
+        let is_from_instance = |line: &Line| line.seq >= instance.first && end.is_none_or(|end| line.seq < end);
+        let lines: Vec<Line> = output.log.lines().into_iter().filter(is_from_instance).collect();
         let next = lines.last().map_or(instance.first, |line| line.seq + 1);
         let more = (follow && end.is_none()).then(|| {
-            let (sender, receiver) = mpsc::channel(LINES);
+            let (sender, receiver) = mpsc::channel(FOLLOW_BUFFER_LINES);
             husk_engine::task::spawn(forward_log(output, instance, next, sender));
             receiver
         });
@@ -150,16 +150,16 @@ async fn forward_log(output: Output, instance: Instance, next: u64, lines: mpsc:
     let mut follower = output.log.follow_from(next);
     let mut instances = output.instances.subscribe();
     let mut end = None;
-    let mut read = next;
-    while end.is_none_or(|end| read < end) {
+    let mut next_seq = next;
+    while end.is_none_or(|end| next_seq < end) {
         tokio::select! {
             biased;
             // Poll only until the end is known. Later lines belong to another instance.
-            known = ended(&mut instances, &instance), if end.is_none() => end = known,
+            known = wait_for_end(&mut instances, &instance), if end.is_none() => end = known,
             () = lines.closed() => return,
             line = follower.next() => match line {
                 Some(line) if end.is_none_or(|end| line.seq < end) => {
-                    read = line.seq + 1;
+                    next_seq = line.seq + 1;
                     if lines.send(log_line(line)).await.is_err() {
                         return;
                     }
@@ -171,9 +171,9 @@ async fn forward_log(output: Output, instance: Instance, next: u64, lines: mpsc:
 }
 
 /// Waits for an instance to end and returns the sequence number of the first line after it.
-async fn ended(instances: &mut watch::Receiver<Instances>, instance: &Instance) -> Option<u64> {
-    let known = instances.wait_for(|now| now.end_of(instance).is_some()).await;
-    known.ok().and_then(|now| now.end_of(instance))
+async fn wait_for_end(instances: &mut watch::Receiver<Instances>, instance: &Instance) -> Option<u64> {
+    let known = instances.wait_for(|current| current.end_of(instance).is_some()).await;
+    known.ok().and_then(|current| current.end_of(instance))
 }
 
 fn log_line(line: Line) -> LogLine {

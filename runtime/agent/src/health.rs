@@ -29,14 +29,14 @@ pub(crate) struct StoreHealth {
     /// Whether the current failure has been reported as a node event.
     is_reported: AtomicBool,
     /// Notified when a write fails because the disk is full.
-    pub(crate) filled: Notify,
+    pub(crate) disk_filled: Notify,
 }
 
 #[derive(Clone, Debug)]
 struct WriteFailure {
     reason: String,
     is_full: bool,
-    tried: Instant,
+    last_attempt: Instant,
 }
 
 /// The mutable health state of the agent.
@@ -51,11 +51,11 @@ pub(crate) struct Health {
 
 impl StoreHealth {
     /// Records a failed write.
-    pub(crate) fn failed(&self, error: &DiskError) {
+    pub(crate) fn record_failure(&self, error: &DiskError) {
         let was_full = self.is_full();
         self.set(Some(error.to_string()), error.is_full());
         if error.is_full() && !was_full {
-            self.filled.notify_one();
+            self.disk_filled.notify_one();
         }
     }
 
@@ -65,7 +65,7 @@ impl StoreHealth {
     }
 
     fn set(&self, reason: Option<String>, is_full: bool) {
-        let failure = reason.map(|reason| WriteFailure { reason, is_full, tried: Instant::now() });
+        let failure = reason.map(|reason| WriteFailure { reason, is_full, last_attempt: Instant::now() });
         *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = failure;
     }
 
@@ -142,13 +142,13 @@ impl Health {
     /// Checks the store. After a failure it retries with a test write, so that the check passes as soon as the disk
     /// recovers.
     pub(crate) async fn check_store(&self, store: Weak<Store>, clock: Clock) -> Result<(), String> {
-        let Some(WriteFailure { reason, tried, .. }) = self.store.failure() else { return Ok(()) };
+        let Some(WriteFailure { reason, last_attempt: tried, .. }) = self.store.failure() else { return Ok(()) };
         let Some(store) = store.upgrade().filter(|_| tried.elapsed() >= RETRY_INTERVAL) else { return Err(reason) };
         let now = clock.now();
         let batch = Batch::new().fact(TEST_WRITE_KEY, now.as_nanos().to_le_bytes().to_vec());
-        let tried = husk_engine::task::spawn_blocking(move || store.commit(now, batch)).await;
-        let is_full = matches!(&tried, Ok(Err(CommitError::Disk(error))) if error.is_full());
-        let reason = match tried {
+        let committed = husk_engine::task::spawn_blocking(move || store.commit(now, batch)).await;
+        let is_full = matches!(&committed, Ok(Err(CommitError::Disk(error))) if error.is_full());
+        let reason = match committed {
             Ok(Ok(_)) => None,
             Ok(Err(error)) => Some(error.to_string()),
             Err(error) => Some(error.to_string()),

@@ -33,18 +33,18 @@ pub(crate) fn for_start(opened: &Opened, node: &str, boot_id: &str) -> Vec<NodeE
 
 /// Returns events for the peripherals that became unavailable or available. Both maps hold the reason for each
 /// unavailable peripheral.
-pub(crate) fn for_devices(before: &BTreeMap<String, String>, now: &BTreeMap<String, String>) -> Vec<NodeEvent> {
-    let lost = now.iter().filter(|(name, why)| before.get(*name) != Some(why));
+pub(crate) fn for_devices(before: &BTreeMap<String, String>, current: &BTreeMap<String, String>) -> Vec<NodeEvent> {
+    let lost = current.iter().filter(|(name, why)| before.get(*name) != Some(why));
     let lost = lost.map(|(name, why)| {
         tracing::warn!(device = name, why, "a device can't be used");
         (EventKind::Warning, "DeviceUnavailable", format!("{name}: {why}"))
     });
-    let back = before.keys().filter(|name| !now.contains_key(*name));
-    let back = back.map(|name| {
+    let recovered = before.keys().filter(|name| !current.contains_key(*name));
+    let recovered = recovered.map(|name| {
         tracing::info!(device = name, "a device can be used again");
         (EventKind::Normal, "DeviceAvailable", format!("{name}: available again"))
     });
-    lost.chain(back).collect()
+    lost.chain(recovered).collect()
 }
 
 /// Records node events. A failure is only logged, because each event's source has already logged its content.

@@ -39,11 +39,11 @@ pub(crate) struct PodSync {
     base: PathBuf,
     known: HashMap<PodUid, KnownPod>,
     records: Arc<RecordWriter>,
-    notices: broadcast::Receiver<NodeUpdate>,
+    updates: broadcast::Receiver<NodeUpdate>,
     /// Updates that were received from the node and are not written yet.
     pending: StatusQueue,
     /// Whether the last write of an object failed.
-    refused: bool,
+    last_write_failed: bool,
     health: Arc<Health>,
 }
 
@@ -53,7 +53,7 @@ struct KnownPod {
     /// Whether it is a static pod, which runs regardless of clients and whose object is only a mirror.
     is_static: bool,
     /// Whether the node has forgotten the pod while a finalizer keeps its object.
-    is_over: bool,
+    is_forgotten: bool,
     /// A mirror of this static pod was deleted, so the next one needs a uid of its own.
     mirror_was_deleted: bool,
 }
@@ -70,8 +70,8 @@ impl PodSync {
         health: Arc<Health>,
     ) -> Self {
         let known = restored.iter().map(|object| (uid_of(object), KnownPod::from_object(object))).collect();
-        let (notices, pending) = (node.watch(), StatusQueue::default());
-        Self { node, objects, wall, base, known, records, notices, pending, refused: false, health }
+        let (updates, pending) = (node.watch(), StatusQueue::default());
+        Self { node, objects, wall, base, known, records, updates, pending, last_write_failed: false, health }
     }
 
     /// Sets the status of every restored pod, before the API serves requests.
@@ -109,20 +109,20 @@ impl PodSync {
         self.health.is_restored.store(true, Ordering::Relaxed);
         let mut written = self.records.written();
         loop {
-            let due = self.pending.due();
+            let due = self.pending.next_deadline();
             tokio::select! {
-                change = changes.next() => self.changed(&*change?).await?,
+                change = changes.next() => self.handle_change(&*change?).await?,
                 _ = written.changed(), if due.is_some() => self.write().await,
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => self.write().await,
-                notice = self.notices.recv() => {
-                    let has_lagged = match notice {
-                        Ok(notice) => self.receive(notice),
+                update = self.updates.recv() => {
+                    let has_lagged = match update {
+                        Ok(update) => self.receive(update),
                         Err(RecvError::Lagged(_)) => true,
                         Err(RecvError::Closed) => return Ok(()),
                     };
                     if has_lagged {
                         // Older updates that are still queued must not overwrite the current states.
-                        self.drain_notices();
+                        self.drain_updates();
                         let page = self.objects.list(&PODS.scope(None)).await?;
                         self.resync(&page.items).await;
                     } else {
@@ -153,27 +153,27 @@ impl PodSync {
             if let Some(file) =
                 file.filter(|file| is_static && object["metadata"]["annotations"][FILE_ANNOTATION] != *file)
             {
-                self.pending.moved(&uid, file.to_owned());
+                self.pending.push_file_change(&uid, file.to_owned());
             }
             if !is_on_node && (is_static || is_terminating(object)) {
-                self.pending.missed(&uid, !on_node.contains_key(&uid));
+                self.pending.push_missed_termination(&uid, !on_node.contains_key(&uid));
             }
         }
         self.write().await;
     }
 
     /// Queues an update and all others that are waiting in the channel. Returns true if updates were lost.
-    fn receive(&mut self, notice: NodeUpdate) -> bool {
-        self.pending.push(notice);
-        self.drain_notices()
+    fn receive(&mut self, update: NodeUpdate) -> bool {
+        self.pending.push(update);
+        self.drain_updates()
     }
 
     /// Queues all updates that are waiting in the channel. Returns true if updates were lost.
-    fn drain_notices(&mut self) -> bool {
+    fn drain_updates(&mut self) -> bool {
         let mut has_lagged = false;
         loop {
-            match self.notices.try_recv() {
-                Ok(notice) => self.pending.push(notice),
+            match self.updates.try_recv() {
+                Ok(update) => self.pending.push(update),
                 Err(TryRecvError::Lagged(_)) => has_lagged = true,
                 Err(TryRecvError::Empty | TryRecvError::Closed) => return has_lagged,
             }
@@ -184,6 +184,6 @@ impl PodSync {
 impl KnownPod {
     fn from_object(object: &Value) -> Self {
         let is_static = is_mirror_pod(object);
-        Self { key: key_of(object), is_static, is_over: false, mirror_was_deleted: false }
+        Self { key: key_of(object), is_static, is_forgotten: false, mirror_was_deleted: false }
     }
 }

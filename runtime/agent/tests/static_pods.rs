@@ -23,7 +23,7 @@ struct Fixture {
     dir: PathBuf,
     node: Arc<LocalNode>,
     pods: StaticPods,
-    notices: Receiver<NodeUpdate>,
+    updates: Receiver<NodeUpdate>,
     seen: Vec<NodeUpdate>,
     /// Number of marker pods that `until_scanned` has added.
     markers: usize,
@@ -48,14 +48,14 @@ impl Fixture {
             limits: NodeLimits::default(),
         };
         let node = Arc::new(LocalNode::start(config).expect("an agent"));
-        let notices = node.watch();
+        let updates = node.watch();
         let settings = StaticPodsConfig {
             check: Duration::from_millis(500),
             settle: Duration::from_millis(300),
             ..StaticPodsConfig::new(dir.clone())
         };
         let pods = StaticPods::start(settings, node.clone());
-        Self { dir, node, pods, notices, seen: Vec::new(), markers: 0, _temp_dir: place }
+        Self { dir, node, pods, updates, seen: Vec::new(), markers: 0, _temp_dir: place }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -69,7 +69,7 @@ impl Fixture {
     async fn until(&mut self, wanted: impl Fn(&NodeUpdate) -> bool) -> NodeUpdate {
         let wait = async {
             loop {
-                let notice = self.notices.recv().await.expect("the agent is running");
+                let notice = self.updates.recv().await.expect("the agent is running");
                 self.seen.push(notice.clone());
                 if wanted(&notice) {
                     return notice;
@@ -151,32 +151,32 @@ fn is_gone(notice: &NodeUpdate, uid: &PodUid) -> bool {
 // spec: META-12
 #[tokio::test(flavor = "multi_thread")]
 async fn edge_31_pod_identity_ignores_file_name_and_format() {
-    let mut world = Fixture::new();
-    world.write("web.yaml", manifest("web", ""));
-    let uid = world.until_another_runs().await;
-    fs::rename(world.path("web.yaml"), world.path("site.yml")).expect("renamed");
-    world.until_scanned().await;
-    world.assert_undisturbed(&uid);
+    let mut fixture = Fixture::new();
+    fixture.write("web.yaml", manifest("web", ""));
+    let uid = fixture.until_another_runs().await;
+    fs::rename(fixture.path("web.yaml"), fixture.path("site.yml")).expect("renamed");
+    fixture.until_scanned().await;
+    fixture.assert_undisturbed(&uid);
     // The same pod in another format, renamed over the old file as editors do.
     let json = r#"{"kind": "Pod", "apiVersion": "v1", "spec": {"containers": [{"image": "endless.wat", "name": "app"}]},
         "metadata": {"namespace": "default", "name": "web"}}"#;
-    world.write("site.yml.new", json);
-    fs::rename(world.path("site.yml.new"), world.path("site.yml")).expect("renamed");
-    world.until_scanned().await;
-    world.assert_undisturbed(&uid);
-    world.write("site.yml", format!("# a remark\n{}", manifest("web", "")));
-    world.until_scanned().await;
-    world.assert_undisturbed(&uid);
-    world.end().await;
+    fixture.write("site.yml.new", json);
+    fs::rename(fixture.path("site.yml.new"), fixture.path("site.yml")).expect("renamed");
+    fixture.until_scanned().await;
+    fixture.assert_undisturbed(&uid);
+    fixture.write("site.yml", format!("# a remark\n{}", manifest("web", "")));
+    fixture.until_scanned().await;
+    fixture.assert_undisturbed(&uid);
+    fixture.end().await;
 }
 
 // spec: EDGE-31
 // spec: META-12
 #[tokio::test(flavor = "multi_thread")]
 async fn edge_31_editor_temp_files_create_no_pods() {
-    let mut world = Fixture::new();
-    world.write("web.yaml", manifest("web", ""));
-    let uid = world.until_another_runs().await;
+    let mut fixture = Fixture::new();
+    fixture.write("web.yaml", manifest("web", ""));
+    let uid = fixture.until_another_runs().await;
     let other = manifest("web", "    workingDir: /tmp\n");
     for name in [
         ".web.yaml",
@@ -192,33 +192,33 @@ async fn edge_31_editor_temp_files_create_no_pods() {
         "sedXyZ12",
         "web",
     ] {
-        world.write(name, &other);
+        fixture.write(name, &other);
     }
     // vim renames the file and then writes a new one.
-    fs::rename(world.path("web.yaml"), world.path("web.yaml~")).expect("renamed");
-    world.write("web.yaml", manifest("web", ""));
-    world.until_scanned().await;
-    world.assert_undisturbed(&uid);
+    fs::rename(fixture.path("web.yaml"), fixture.path("web.yaml~")).expect("renamed");
+    fixture.write("web.yaml", manifest("web", ""));
+    fixture.until_scanned().await;
+    fixture.assert_undisturbed(&uid);
     // A copy with a manifest extension: the running pod is kept, and the copy is reported.
-    world.write("a-copy-of-web.yaml", &other);
-    world.until_problem("a-copy-of-web.yaml").await;
-    world.until_scanned().await;
-    world.assert_undisturbed(&uid);
-    world.end().await;
+    fixture.write("a-copy-of-web.yaml", &other);
+    fixture.until_problem("a-copy-of-web.yaml").await;
+    fixture.until_scanned().await;
+    fixture.assert_undisturbed(&uid);
+    fixture.end().await;
 }
 
 // spec: EDGE-31
 // spec: META-12
 #[tokio::test(flavor = "multi_thread")]
 async fn edge_31_edited_pod_starts_after_old_one_ends() {
-    let mut world = Fixture::new();
+    let mut fixture = Fixture::new();
     let hook = "    lifecycle: {preStop: {sleep: {seconds: 1}}}\n";
-    world.write("web.yaml", manifest("web", hook));
-    let old = world.until_another_runs().await;
-    world.write("web.yaml", manifest("web", &format!("{hook}    workingDir: /tmp\n")));
-    let new = world.until_another_runs().await;
+    fixture.write("web.yaml", manifest("web", hook));
+    let old = fixture.until_another_runs().await;
+    fixture.write("web.yaml", manifest("web", &format!("{hook}    workingDir: /tmp\n")));
+    let new = fixture.until_another_runs().await;
     assert_ne!(old, new);
-    let position = |wanted: &dyn Fn(&NodeUpdate) -> bool| world.seen.iter().position(wanted).expect("it happened");
+    let position = |wanted: &dyn Fn(&NodeUpdate) -> bool| fixture.seen.iter().position(wanted).expect("it happened");
     let event = |notice: &NodeUpdate, uid: &PodUid, reason: &str| matches!(notice, NodeUpdate::Event { event, .. } if event.pod == *uid && &*event.reason == reason);
     // The container gets TERM after its hook, not KILL.
     let ended = position(&|notice| match notice {
@@ -230,19 +230,19 @@ async fn edge_31_edited_pod_starts_after_old_one_ends() {
     assert!(position(&|notice| event(notice, &old, "Killing")) < ended);
     assert!(ended < position(&|notice| event(notice, &new, "Started")));
     // Revert the edit. The UID is derived from the content, so the old UID is reused.
-    world.write("web.yaml", manifest("web", hook));
-    world.until(|notice| is_gone(notice, &new)).await;
-    world.until(|notice| matches!(notice, NodeUpdate::Status { pod, status, .. } if *pod == old && status.phase == Phase::Running)).await;
-    world.end().await;
+    fixture.write("web.yaml", manifest("web", hook));
+    fixture.until(|notice| is_gone(notice, &new)).await;
+    fixture.until(|notice| matches!(notice, NodeUpdate::Status { pod, status, .. } if *pod == old && status.phase == Phase::Running)).await;
+    fixture.end().await;
 }
 
 // spec: EDGE-31
 // spec: META-12
 #[tokio::test(flavor = "multi_thread")]
 async fn edge_31_broken_file_keeps_pod_deleted_file_ends_it() {
-    let mut world = Fixture::new();
-    world.write("web.yaml", manifest("web", ""));
-    let uid = world.until_another_runs().await;
+    let mut fixture = Fixture::new();
+    fixture.write("web.yaml", manifest("web", ""));
+    let uid = fixture.until_another_runs().await;
     for (broken, expected) in [
         ("", "contains no object"),
         ("apiVersion: v1\nkind: Pod\nmetadata:\n  name: web\nspec:\n  cont", "web.yaml"),
@@ -256,70 +256,70 @@ async fn edge_31_broken_file_keeps_pod_deleted_file_ends_it() {
         ),
         ("\u{0}\u{1}", "web.yaml"),
     ] {
-        world.write("web.yaml", broken);
-        world.until_problem(expected).await;
-        world.until_scanned().await;
-        world.assert_undisturbed(&uid);
+        fixture.write("web.yaml", broken);
+        fixture.until_problem(expected).await;
+        fixture.until_scanned().await;
+        fixture.assert_undisturbed(&uid);
     }
-    world.write("web.yaml", manifest("web", ""));
-    world.until_scanned().await;
-    assert!(world.pods.problems().borrow().is_empty());
-    world.assert_undisturbed(&uid);
-    fs::remove_file(world.path("web.yaml")).expect("removed");
-    world.until(|notice| is_gone(notice, &uid)).await;
-    world.end().await;
+    fixture.write("web.yaml", manifest("web", ""));
+    fixture.until_scanned().await;
+    assert!(fixture.pods.problems().borrow().is_empty());
+    fixture.assert_undisturbed(&uid);
+    fs::remove_file(fixture.path("web.yaml")).expect("removed");
+    fixture.until(|notice| is_gone(notice, &uid)).await;
+    fixture.end().await;
 }
 
 // spec: META-12
 #[tokio::test(flavor = "multi_thread")]
 async fn junk_files_do_not_affect_pods() {
-    let mut world = Fixture::new();
+    let mut fixture = Fixture::new();
     for n in 0..2000 {
-        world.write(&format!("junk-{n}"), "junk");
+        fixture.write(&format!("junk-{n}"), "junk");
     }
-    fs::create_dir(world.path("folder.yaml")).expect("made");
-    std::os::unix::fs::symlink("nowhere", world.path("link.yaml")).expect("linked");
-    std::os::unix::fs::symlink("endless.wat", world.path("module.yaml")).expect("linked");
-    let made = std::process::Command::new("mkfifo").arg(world.path("pipe.yaml")).status().expect("there is mkfifo");
+    fs::create_dir(fixture.path("folder.yaml")).expect("made");
+    std::os::unix::fs::symlink("nowhere", fixture.path("link.yaml")).expect("linked");
+    std::os::unix::fs::symlink("endless.wat", fixture.path("module.yaml")).expect("linked");
+    let made = std::process::Command::new("mkfifo").arg(fixture.path("pipe.yaml")).status().expect("there is mkfifo");
     assert!(made.success());
-    let huge = fs::File::create(world.path("huge.yaml")).expect("made");
+    let huge = fs::File::create(fixture.path("huge.yaml")).expect("made");
     huge.set_len(1 << 30).expect("sparse");
-    world.write("web.yaml", manifest("web", ""));
-    let uid = world.until_another_runs().await;
-    world.until_problem("huge.yaml").await;
-    world.until_problem("module.yaml").await;
-    assert_eq!(world.pods.problems().borrow().len(), 2);
-    world.assert_undisturbed(&uid);
-    world.end().await;
+    fixture.write("web.yaml", manifest("web", ""));
+    let uid = fixture.until_another_runs().await;
+    fixture.until_problem("huge.yaml").await;
+    fixture.until_problem("module.yaml").await;
+    assert_eq!(fixture.pods.problems().borrow().len(), 2);
+    fixture.assert_undisturbed(&uid);
+    fixture.end().await;
 }
 
 // spec: META-12
 #[tokio::test(flavor = "multi_thread")]
 async fn deleted_static_pod_is_recreated() {
-    let mut world = Fixture::new();
-    world.write("web.yaml", manifest("web", ""));
-    let uid = world.until_another_runs().await;
-    world.node.delete(&uid, Some(0));
-    world.until(|notice| is_gone(notice, &uid)).await;
-    world.until(|notice| matches!(notice, NodeUpdate::Status { pod, status, .. } if *pod == uid && status.phase == Phase::Running)).await;
-    world.end().await;
+    let mut fixture = Fixture::new();
+    fixture.write("web.yaml", manifest("web", ""));
+    let uid = fixture.until_another_runs().await;
+    fixture.node.delete(&uid, Some(0));
+    fixture.until(|notice| is_gone(notice, &uid)).await;
+    fixture.until(|notice| matches!(notice, NodeUpdate::Status { pod, status, .. } if *pod == uid && status.phase == Phase::Running)).await;
+    fixture.end().await;
 }
 
 // spec: META-12
 #[tokio::test(flavor = "multi_thread")]
 async fn pods_survive_directory_replacement() {
-    let mut world = Fixture::new();
-    world.write("web.yaml", manifest("web", ""));
-    let uid = world.until_another_runs().await;
-    let aside = world.dir.with_file_name("aside");
-    fs::rename(&world.dir, &aside).expect("renamed");
-    world.until_problem("its pods keep running").await;
-    let again = world.dir.with_file_name("again");
+    let mut fixture = Fixture::new();
+    fixture.write("web.yaml", manifest("web", ""));
+    let uid = fixture.until_another_runs().await;
+    let aside = fixture.dir.with_file_name("aside");
+    fs::rename(&fixture.dir, &aside).expect("renamed");
+    fixture.until_problem("its pods keep running").await;
+    let again = fixture.dir.with_file_name("again");
     copy(&aside, &again);
-    fs::rename(again, &world.dir).expect("renamed");
-    world.until_scanned().await;
-    world.assert_undisturbed(&uid);
-    world.end().await;
+    fs::rename(again, &fixture.dir).expect("renamed");
+    fixture.until_scanned().await;
+    fixture.assert_undisturbed(&uid);
+    fixture.end().await;
 }
 
 fn copy(from: &Path, to: &Path) {

@@ -189,16 +189,16 @@ fn probe(written: &k8s::Probe) -> Probe {
         k8s::Probe { grpc: Some(_), .. } => Handler::Grpc,
         _ => Handler::Exec,
     };
-    let or = |written: Option<i32>, default: u32| {
+    let positive_or = |written: Option<i32>, default: u32| {
         written.and_then(|value| u32::try_from(value).ok()).filter(|value| *value > 0).unwrap_or(default)
     };
     Probe {
         handler,
-        initial_delay_seconds: or(written.initial_delay_seconds, 0),
-        period_seconds: or(written.period_seconds, 10),
-        timeout_seconds: or(written.timeout_seconds, 1),
-        success_threshold: or(written.success_threshold, 1),
-        failure_threshold: or(written.failure_threshold, 3),
+        initial_delay_seconds: positive_or(written.initial_delay_seconds, 0),
+        period_seconds: positive_or(written.period_seconds, 10),
+        timeout_seconds: positive_or(written.timeout_seconds, 1),
+        success_threshold: positive_or(written.success_threshold, 1),
+        failure_threshold: positive_or(written.failure_threshold, 3),
         termination_grace_period_seconds: written.termination_grace_period_seconds,
     }
 }

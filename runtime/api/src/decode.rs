@@ -82,16 +82,16 @@ impl Reader {
 }
 
 pub(crate) fn read(text: &str, file: &str, reader: Reader) -> Decoded {
-    let (nodes, stop) = yaml::documents(text);
+    let (nodes, syntax_error) = yaml::documents(text);
     let mut decoder = Decoder { file, reader, decoded: Decoded::default() };
-    let is_empty = nodes.is_empty() && stop.is_none();
+    let is_empty = nodes.is_empty() && syntax_error.is_none();
     for (index, node) in nodes {
         decoder.document(index, node, "");
     }
-    if let Some(stop) = stop {
+    if let Some(syntax_error) = syntax_error {
         let file = file.into();
         let problem =
-            Problem { file, document: stop.document, line: stop.line, path: String::new(), message: stop.message };
+            Problem { file, document: syntax_error.document, line: syntax_error.line, path: String::new(), message: syntax_error.message };
         decoder.decoded.errors.push(problem);
     }
     if is_empty {

@@ -57,8 +57,8 @@ fn section(object: &Object) -> String {
 
 fn row(field: &Field) -> String {
     let honoured = match field.only {
-        Some((these, others)) => {
-            let shown = these.iter().filter(|value| !value.is_empty()).map(|value| format!("`{value}`"));
+        Some((supported, others)) => {
+            let shown = supported.iter().filter(|value| !value.is_empty()).map(|value| format!("`{value}`"));
             format!("{}: yes; others: {}", shown.collect::<Vec<_>>().join(", "), support(others))
         }
         None => support(field.support),

@@ -9,7 +9,7 @@ use crate::yaml::{MAX_DEPTH, MAX_VALUES};
 
 /// Parses concatenated JSON values. Returns `None` if the text is not JSON, for example flow-style YAML.
 pub(crate) fn documents(text: &str) -> Option<Vec<(usize, Node)>> {
-    let mut scanner = Scanner { text, at: 0, line: 1, values: 0 };
+    let mut scanner = Scanner { text, offset: 0, line: 1, values: 0 };
     let mut documents = Vec::new();
     while scanner.peek().is_some() {
         let node = scanner.value(0)?;
@@ -20,7 +20,7 @@ pub(crate) fn documents(text: &str) -> Option<Vec<(usize, Node)>> {
 
 struct Scanner<'a> {
     text: &'a str,
-    at: usize,
+    offset: usize,
     line: usize,
     /// Number of values parsed so far, limited to `MAX_VALUES`.
     values: usize,
@@ -30,18 +30,18 @@ impl<'a> Scanner<'a> {
     /// Skips whitespace and returns the next byte without consuming it.
     fn peek(&mut self) -> Option<u8> {
         loop {
-            let byte = *self.text.as_bytes().get(self.at)?;
+            let byte = *self.text.as_bytes().get(self.offset)?;
             match byte {
                 b'\n' => self.line += 1,
                 b' ' | b'\t' | b'\r' => {}
                 _ => return Some(byte),
             }
-            self.at += 1;
+            self.offset += 1;
         }
     }
 
     fn take(&mut self, expected: u8) -> Option<()> {
-        (self.peek()? == expected).then(|| self.at += 1)
+        (self.peek()? == expected).then(|| self.offset += 1)
     }
 
     fn value(&mut self, depth: usize) -> Option<Node> {
@@ -95,24 +95,24 @@ impl<'a> Scanner<'a> {
 
     fn string(&mut self) -> Option<String> {
         self.take(b'"')?;
-        let start = self.at - 1;
+        let start = self.offset - 1;
         loop {
-            match *self.text.as_bytes().get(self.at)? {
+            match *self.text.as_bytes().get(self.offset)? {
                 b'"' => break,
-                b'\\' => self.at += 2,
-                _ => self.at += 1,
+                b'\\' => self.offset += 2,
+                _ => self.offset += 1,
             }
         }
-        self.at += 1;
-        parsed(self.text.get(start..self.at)?)
+        self.offset += 1;
+        parsed(self.text.get(start..self.offset)?)
     }
 
     fn word(&mut self) -> Option<Value> {
-        let rest = &self.text.as_bytes()[self.at..];
+        let rest = &self.text.as_bytes()[self.offset..];
         let is_part = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'+' | b'.');
         let length = rest.iter().take_while(|byte| is_part(byte)).count();
-        let word = self.text.get(self.at..self.at + length)?;
-        self.at += length;
+        let word = self.text.get(self.offset..self.offset + length)?;
+        self.offset += length;
         match word {
             "null" => Some(Value::Null),
             "true" => Some(Value::Bool(true)),

@@ -32,9 +32,9 @@ pub struct RawObject {
 pub fn json_of_yaml(text: &str) -> Result<RawObject, Problem> {
     let problem =
         |line, message: String| Problem { file: String::new(), document: 1, line, path: String::new(), message };
-    let (nodes, stop) = yaml::documents(text);
-    if let Some(stop) = stop {
-        return Err(problem(stop.line, stop.message));
+    let (nodes, syntax_error) = yaml::documents(text);
+    if let Some(syntax_error) = syntax_error {
+        return Err(problem(syntax_error.line, syntax_error.message));
     }
     let [(_, node)] = nodes.as_slice() else {
         return Err(problem(None, format!("found {} documents, expected exactly one", nodes.len())));

@@ -46,9 +46,9 @@ pub enum SettingsError {
 /// Deserializes one YAML document. An empty file yields the default value, and a key without a value is treated as
 /// absent.
 pub fn parse_settings<T: DeserializeOwned + Default>(text: &str) -> Result<T, SettingsError> {
-    let (documents, stop) = yaml::documents(text);
-    if let Some(stop) = stop {
-        return Err(SettingsError::Syntax { line: stop.line.unwrap_or(1), message: stop.message });
+    let (documents, syntax_error) = yaml::documents(text);
+    if let Some(syntax_error) = syntax_error {
+        return Err(SettingsError::Syntax { line: syntax_error.line.unwrap_or(1), message: syntax_error.message });
     }
     let node = match documents.as_slice() {
         [] => return Ok(T::default()),

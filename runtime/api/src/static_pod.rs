@@ -183,8 +183,8 @@ fn from_document(
     }
     let name = format!("{name}-{}", node_name.to_lowercase());
     meta.name = Some(name.clone());
-    let own_uid = meta.uid.take();
-    if own_uid.as_deref().is_some_and(|uid| !is_uid(uid)) {
+    let explicit_uid = meta.uid.take();
+    if explicit_uid.as_deref().is_some_and(|uid| !is_uid(uid)) {
         return Err(failed("metadata.uid", "may have letters, digits and `-` only; leave it out".into()));
     }
     pod.status = None;
@@ -204,8 +204,8 @@ fn from_document(
         return Err(references.into_iter().map(|field| (field, message.to_owned())).collect());
     }
     let content = digest(node_name, &namespace, &name, &json);
-    let uid = own_uid.unwrap_or_else(|| content.clone());
-    prefix(&mut pod, &uid, &content);
+    let uid = explicit_uid.unwrap_or_else(|| content.clone());
+    mark_as_static(&mut pod, &uid, &content);
     Ok(StaticPod { identity: Identity { namespace, name }, uid: PodUid::from(uid.as_str()), content, pod })
 }
 
@@ -241,7 +241,7 @@ pub fn images_line(pod: &str, digest: &str) -> String {
 }
 
 /// Marks a pod as static with upstream's annotations.
-fn prefix(pod: &mut Pod, uid: &str, content: &str) {
+fn mark_as_static(pod: &mut Pod, uid: &str, content: &str) {
     let seen = jiff::Timestamp::now().to_string();
     let meta = &mut pod.metadata;
     meta.uid = Some(uid.to_owned());
@@ -251,11 +251,11 @@ fn prefix(pod: &mut Pod, uid: &str, content: &str) {
     let annotations = meta.annotations.get_or_insert_default();
     annotations.extend(marks.map(|(name, value)| (format!("kubernetes.io/{name}"), value.to_owned())));
     // A static pod is never evicted by node taints.
-    let stays =
+    let no_execute_toleration =
         Toleration { operator: Some("Exists".into()), effect: Some("NoExecute".into()), ..Toleration::default() };
     let tolerations = pod.spec.get_or_insert_default().tolerations.get_or_insert_default();
-    if !tolerations.contains(&stays) {
-        tolerations.push(stays);
+    if !tolerations.contains(&no_execute_toleration) {
+        tolerations.push(no_execute_toleration);
     }
 }
 
@@ -283,13 +283,13 @@ fn references(value: &Value, path: &str) -> Vec<String> {
             .iter()
             .flat_map(|(name, value)| {
                 let path = format!("{path}.{name}");
-                let names = match value {
+                let is_reference = match value {
                     Value::Object(_) => true,
                     Value::Array(items) => !items.is_empty(),
                     Value::String(text) => name == "serviceAccountName" && !text.is_empty(),
                     _ => false,
                 };
-                if names && REFERENCES.contains(&name.as_str()) { vec![path] } else { references(value, &path) }
+                if is_reference && REFERENCES.contains(&name.as_str()) { vec![path] } else { references(value, &path) }
             })
             .collect(),
         Value::Array(items) => {

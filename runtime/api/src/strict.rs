@@ -68,7 +68,7 @@ impl Walk<'_> {
             Value::Null => return Json::Object(serde_json::Map::new()),
             _ => return self.wrong_type(node, path, "an object"),
         };
-        self.repeated(entries, |key| joined(path, key));
+        self.report_duplicate_keys(entries, |key| joined(path, key));
         let mut json = serde_json::Map::new();
         for entry in entries {
             let path = joined(path, &entry.key);
@@ -82,7 +82,7 @@ impl Walk<'_> {
                 None if object.name == "ContainerRestartRule" && entry.key == "onExit" => {
                     self.on_exit(entry, object, &path, &mut json);
                 }
-                None => self.unknown(entry, object, path),
+                None => self.report_unknown_field(entry, object, path),
             }
         }
         Json::Object(json)
@@ -153,7 +153,7 @@ impl Walk<'_> {
                 items.iter().enumerate().map(item).collect()
             }
             (Type::Map(item), Value::Map(entries)) => {
-                self.repeated(entries, |key| format!("{path}[{key}]"));
+                self.report_duplicate_keys(entries, |key| format!("{path}[{key}]"));
                 let mut json = serde_json::Map::new();
                 for entry in entries {
                     let value = self.value(&entry.value, item, &format!("{path}[{}]", entry.key));
@@ -210,7 +210,7 @@ impl Walk<'_> {
         Json::Null
     }
 
-    fn unknown(&mut self, entry: &Entry, object: &Object, path: String) {
+    fn report_unknown_field(&mut self, entry: &Entry, object: &Object, path: String) {
         let known = || object.fields.iter().map(|field| field.name);
         let message = match suggest::nearest(&entry.key, known()) {
             Some(name) => format!("unknown field; did you mean `{name}`?"),
@@ -222,7 +222,7 @@ impl Walk<'_> {
         self.push_error(entry.line, &path, FindingKind::Unknown, message);
     }
 
-    fn repeated(&mut self, entries: &[Entry], path: impl Fn(&str) -> String) {
+    fn report_duplicate_keys(&mut self, entries: &[Entry], path: impl Fn(&str) -> String) {
         let mut first = HashMap::new();
         for entry in entries {
             if let Some(line) = first.insert(entry.key.as_str(), entry.line) {

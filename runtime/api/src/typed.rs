@@ -55,10 +55,10 @@ pub(crate) fn from_json_loosely<'de, T: Deserialize<'de>>(json: &'de Value) -> R
 fn read<'de, T: Deserialize<'de>>(json: &'de Value, context: Context) -> Result<(T, Vec<String>), DecodeError> {
     let context = RefCell::new(context);
     let result = T::deserialize(&ValueDeserializer { json, path: ValuePath::Object, context: &context });
-    let Context { failed, unknown, .. } = context.into_inner();
+    let Context { error_path, unknown, .. } = context.into_inner();
     match result {
         Ok(object) => Ok((object, unknown)),
-        Err(ErrorMessage(message)) => Err(DecodeError { path: failed.unwrap_or_default(), message: *message }),
+        Err(ErrorMessage(message)) => Err(DecodeError { path: error_path.unwrap_or_default(), message: *message }),
     }
 }
 
@@ -67,7 +67,7 @@ fn read<'de, T: Deserialize<'de>>(json: &'de Value, context: Context) -> Result<
 struct Context {
     numbers_are_text: bool,
     /// Innermost path at which an error occurred.
-    failed: Option<String>,
+    error_path: Option<String>,
     /// Paths of unknown fields.
     unknown: Vec<String>,
 }
@@ -102,7 +102,7 @@ struct ValueDeserializer<'de, 'p> {
 impl<'de> ValueDeserializer<'de, '_> {
     /// Deserializes the value with `seed` and records the path on failure.
     fn deserialize_with<S: DeserializeSeed<'de>>(&self, seed: S) -> Result<S::Value, ErrorMessage> {
-        seed.deserialize(self).inspect_err(|_| self.fail())
+        seed.deserialize(self).inspect_err(|_| self.record_error_path())
     }
 
     #[inline(never)]
@@ -122,8 +122,8 @@ impl<'de> ValueDeserializer<'de, '_> {
     }
 
     #[inline(never)]
-    fn fail(&self) {
-        self.context.borrow_mut().failed.get_or_insert_with(|| self.path.to_string());
+    fn record_error_path(&self) {
+        self.context.borrow_mut().error_path.get_or_insert_with(|| self.path.to_string());
     }
 }
 
@@ -156,7 +156,7 @@ impl<'de> Deserializer<'de> for &ValueDeserializer<'de, '_> {
     // These three do not forward to `deserialize_any`, which would be instantiated with all its cases for each type.
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ErrorMessage> {
         let Value::Array(items) = self.json else { return Err(self.type_error(&visitor)) };
-        visitor.visit_seq(&mut Items { items, next: 0, of: self })
+        visitor.visit_seq(&mut Items { items, next: 0, parent: self })
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ErrorMessage> {
@@ -206,7 +206,7 @@ impl<'de> Deserializer<'de> for &ValueDeserializer<'de, '_> {
 struct Items<'de, 'p> {
     items: &'de [Value],
     next: usize,
-    of: &'p ValueDeserializer<'de, 'p>,
+    parent: &'p ValueDeserializer<'de, 'p>,
 }
 
 impl<'de> SeqAccess<'de> for Items<'de, '_> {
@@ -215,7 +215,7 @@ impl<'de> SeqAccess<'de> for Items<'de, '_> {
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, ErrorMessage> {
         let Some(item) = self.items.get(self.next) else { return Ok(None) };
         self.next += 1;
-        ValueDeserializer { json: item, path: ValuePath::Item(&self.of.path, self.next - 1), context: self.of.context }
+        ValueDeserializer { json: item, path: ValuePath::Item(&self.parent.path, self.next - 1), context: self.parent.context }
             .deserialize_with(seed)
             .map(Some)
     }
@@ -227,7 +227,7 @@ impl<'de> SeqAccess<'de> for Items<'de, '_> {
 
 struct Fields<'de, 'p> {
     fields: serde_json::map::Iter<'de>,
-    of: &'p ValuePath<'p>,
+    parent_path: &'p ValuePath<'p>,
     /// Value of the most recent key.
     value: ValueDeserializer<'de, 'p>,
 }
@@ -235,13 +235,13 @@ struct Fields<'de, 'p> {
 impl<'de: 'p, 'p> Fields<'de, 'p> {
     #[inline(never)]
     fn new(object: &'p ValueDeserializer<'de, 'p>) -> Option<Self> {
-        Some(Self { fields: object.json.as_object()?.iter(), of: &object.path, value: *object })
+        Some(Self { fields: object.json.as_object()?.iter(), parent_path: &object.path, value: *object })
     }
 
     #[inline(never)]
     fn advance(&mut self) -> Option<&'de str> {
         let (key, value) = self.fields.next()?;
-        (self.value.json, self.value.path) = (value, ValuePath::Field(self.of, key));
+        (self.value.json, self.value.path) = (value, ValuePath::Field(self.parent_path, key));
         Some(key)
     }
 }
@@ -251,7 +251,7 @@ impl<'de: 'p, 'p> MapAccess<'de> for Fields<'de, 'p> {
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, ErrorMessage> {
         let Some(key) = self.advance() else { return Ok(None) };
-        seed.deserialize(de::value::BorrowedStrDeserializer::new(key)).map(Some).inspect_err(|_| self.value.fail())
+        seed.deserialize(de::value::BorrowedStrDeserializer::new(key)).map(Some).inspect_err(|_| self.value.record_error_path())
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, ErrorMessage> {

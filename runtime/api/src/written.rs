@@ -38,13 +38,13 @@ impl Written {
 /// Returns errors if the text cannot be parsed or contains anything other than objects with an `apiVersion` and a
 /// `kind`.
 pub fn written(text: &str, file: &str) -> Result<Vec<Written>, Vec<Problem>> {
-    let (nodes, stop) = yaml::documents(text);
+    let (nodes, syntax_error) = yaml::documents(text);
     let mut collector = Collector { file, objects: Vec::new(), errors: Vec::new() };
     for (index, node) in nodes {
         collector.document(index, node, String::new());
     }
-    if let Some(stop) = stop {
-        let (document, line, message) = (stop.document, stop.line, stop.message);
+    if let Some(syntax_error) = syntax_error {
+        let (document, line, message) = (syntax_error.document, syntax_error.line, syntax_error.message);
         collector.errors.push(Problem { file: file.into(), document, line, path: String::new(), message });
     }
     if collector.errors.is_empty() { Ok(collector.objects) } else { Err(collector.errors) }

@@ -56,14 +56,14 @@ pub(crate) fn documents(text: &str) -> (Vec<(usize, Node)>, Option<ParseError>) 
             Err(error) => (error.marker().line(), format!("this is not YAML: {}", error.info())),
         };
         let document = reader.document.max(1);
-        return (reader.done, Some(ParseError { document, line: Some(line), message }));
+        return (reader.documents, Some(ParseError { document, line: Some(line), message }));
     }
-    (reader.done, None)
+    (reader.documents, None)
 }
 
 #[derive(Default)]
 struct Reader {
-    done: Vec<(usize, Node)>,
+    documents: Vec<(usize, Node)>,
     /// 1-based index of the current document.
     document: usize,
     open: Vec<Open>,
@@ -118,7 +118,7 @@ impl Reader {
                 };
                 // Check the size before copying, to stop a "billion laughs" attack.
                 let TreeSize { values, bytes, depth } = TreeSize::measure(node);
-                if !self.within(values, bytes) {
+                if !self.within_limits(values, bytes) {
                     return Err(too_large());
                 }
                 if self.open.len() + depth > MAX_DEPTH {
@@ -179,7 +179,7 @@ impl Reader {
         }
         match self.open.last_mut() {
             None if node.value == Value::Null => {}
-            None => self.done.push((self.document, node)),
+            None => self.documents.push((self.document, node)),
             Some(Open { content: Content::List(items), .. }) => items.push(node),
             Some(Open { content: Content::Map { entries, merged, key }, .. }) => match key.take() {
                 Some(Key { merges: true, .. }) => merge(merged, node)?,
@@ -190,12 +190,12 @@ impl Reader {
         Ok(())
     }
 
-    fn within(&self, values: usize, bytes: usize) -> bool {
+    fn within_limits(&self, values: usize, bytes: usize) -> bool {
         self.values.saturating_add(values) <= MAX_VALUES && self.bytes.saturating_add(bytes) <= MAX_UNFOLDED_BYTES
     }
 
     fn count(&mut self, values: usize, bytes: usize) -> Result<(), String> {
-        if !self.within(values, bytes) {
+        if !self.within_limits(values, bytes) {
             return Err(too_large());
         }
         self.values += values;

@@ -23,7 +23,7 @@ spec:
 ";
 
 /// A pod and its simulated runtime status.
-struct World {
+struct PodFixture {
     pod: k8s::Pod,
     runtime: RuntimeStatus,
     start_failures: Vec<StartFailure>,
@@ -31,7 +31,7 @@ struct World {
     now: Instant,
 }
 
-impl World {
+impl PodFixture {
     fn new() -> Self {
         let decoded = decode(MANIFEST, "pod.yaml");
         let object = decoded.documents.into_iter().next().expect("one document").object;
@@ -100,51 +100,51 @@ impl World {
 // spec: INIT-04
 #[test]
 fn initializing_pod_is_pending_and_shows_progress() {
-    let mut world = World::new();
-    assert_eq!(world.row().status, "Init:0/2");
-    world.assert_uninitialized("first second");
-    world.run("first");
-    assert_eq!(world.row().status, "Init:0/2");
+    let mut fixture = PodFixture::new();
+    assert_eq!(fixture.row().status, "Init:0/2");
+    fixture.assert_uninitialized("first second");
+    fixture.run("first");
+    assert_eq!(fixture.row().status, "Init:0/2");
 
-    world.exit("first", 1);
-    assert_eq!(world.row().status, "Init:Error");
-    world.assert_uninitialized("first second");
-    world.start_failures.push(StartFailure {
+    fixture.exit("first", 1);
+    assert_eq!(fixture.row().status, "Init:Error");
+    fixture.assert_uninitialized("first second");
+    fixture.start_failures.push(StartFailure {
         container: "first".into(),
         reason: "CrashLoopBackOff".into(),
         message: "back-off 10s restarting failed container=first pod=p_default()".into(),
     });
-    assert_eq!(world.row().status, "Init:CrashLoopBackOff");
-    world.assert_uninitialized("first second");
+    assert_eq!(fixture.row().status, "Init:CrashLoopBackOff");
+    fixture.assert_uninitialized("first second");
 
-    world.start_failures.clear();
-    world.run("first");
-    world.exit("first", 0);
-    world.run("second");
-    assert_eq!(world.row().status, "Init:1/2");
-    world.assert_uninitialized("second");
-    world.exit("second", 0);
-    assert_eq!(world.row().status, "PodInitializing");
-    world.run("app");
-    assert_eq!(world.row().status, "Running");
-    assert_eq!(world.status.phase, Phase::Running);
+    fixture.start_failures.clear();
+    fixture.run("first");
+    fixture.exit("first", 0);
+    fixture.run("second");
+    assert_eq!(fixture.row().status, "Init:1/2");
+    fixture.assert_uninitialized("second");
+    fixture.exit("second", 0);
+    assert_eq!(fixture.row().status, "PodInitializing");
+    fixture.run("app");
+    assert_eq!(fixture.row().status, "Running");
+    assert_eq!(fixture.status.phase, Phase::Running);
 }
 
 #[test]
 fn row_shows_restart_count_and_age() {
-    let mut world = World::new();
+    let mut fixture = PodFixture::new();
     for init in ["first", "second"] {
-        world.run(init);
-        world.exit(init, 0);
+        fixture.run(init);
+        fixture.exit(init, 0);
     }
-    world.run("app");
-    world.row();
-    world.now = world.now + Duration::from_secs(100);
-    world.exit("app", 1);
-    world.row();
-    world.run("app");
-    world.now = world.now + Duration::from_secs(303);
-    let row = world.row();
+    fixture.run("app");
+    fixture.row();
+    fixture.now = fixture.now + Duration::from_secs(100);
+    fixture.exit("app", 1);
+    fixture.row();
+    fixture.run("app");
+    fixture.now = fixture.now + Duration::from_secs(303);
+    let row = fixture.row();
     let cells = ["p", "1/1", "Running", "1 (5m3s ago)", "6m43s", "127.0.1.1", "<none>", "<none>", "<none>"];
     assert_eq!(row.cells(), cells);
 }

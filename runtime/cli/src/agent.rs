@@ -75,26 +75,26 @@ enum LogFormat {
 impl Agent {
     /// Runs the agent until it receives SIGTERM or SIGINT.
     pub(crate) fn run(self) -> Result<ExitCode> {
-        self.log();
+        self.init_logging();
         // Use a fixed umask, so that the modes of files created by the agent and by guests do not depend on the parent
         // process.
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
-        let file = self.file()?;
+        let file = self.read_config_file()?;
         file.gates().1.iter().for_each(|warning| tracing::warn!("{warning}"));
-        let config = self.device(&file)?;
+        let config = self.daemon_config(&file)?;
         check_open_files(config.max_pods);
         let runtime = tokio::runtime::Runtime::new().context("cannot start the async runtime")?;
         runtime.block_on(self.serve(file, config))
     }
 
-    fn file(&self) -> Result<AgentConfiguration> {
+    fn read_config_file(&self) -> Result<AgentConfiguration> {
         Ok(match &self.config {
             Some(path) => AgentConfiguration::read(path)?,
             None => AgentConfiguration::default(),
         })
     }
 
-    fn log(&self) {
+    fn init_logging(&self) {
         let requested = std::env::var("HUSK_LOG").ok().and_then(|text| log_filter(&text));
         let filtered = tracing_subscriber::registry().with(requested.or_else(|| DEFAULT_LOG.parse().ok()));
         let log = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_target(false);
@@ -108,7 +108,7 @@ impl Agent {
     }
 
     /// Merges the flags, the configuration file and the defaults, in that order of precedence.
-    fn device(&self, file: &AgentConfiguration) -> Result<DaemonConfig> {
+    fn daemon_config(&self, file: &AgentConfiguration) -> Result<DaemonConfig> {
         let husk_config = &file.husk;
         let data_dir = self.data_dir.clone().or_else(|| husk_config.data_dir.clone()).unwrap_or_else(default_data_dir);
         let data_dir =
@@ -155,24 +155,24 @@ impl Agent {
         let mut interrupt = signal(SignalKind::interrupt()).context("cannot install signal handler")?;
         let mut hang_up = signal(SignalKind::hangup()).context("cannot install signal handler")?;
         let socket = config.socket.clone();
-        let mut device = Daemon::start(config).await?;
+        let mut daemon = Daemon::start(config).await?;
         tracing::info!(socket = %socket.display(), "ready");
         notify_systemd(NotifyState::Ready);
-        tokio::spawn(feed_watchdog(Arc::downgrade(device.node())));
-        let broken = loop {
+        tokio::spawn(feed_watchdog(Arc::downgrade(daemon.node())));
+        let failure = loop {
             tokio::select! {
                 _ = terminate.recv() => break None,
                 _ = interrupt.recv() => break None,
-                _ = hang_up.recv() => self.reload(&mut file, &mut device),
-                cause = device.task_exited() => break Some(cause),
+                _ = hang_up.recv() => self.reload(&mut file, &mut daemon),
+                cause = daemon.task_exited() => break Some(cause),
             }
         };
         tracing::info!("shutting down: stopping pods");
         notify_systemd(NotifyState::Stopping);
-        let stop_timeout = device.shutdown_timeout().saturating_add(SHUTDOWN_MARGIN);
+        let stop_timeout = daemon.shutdown_timeout().saturating_add(SHUTDOWN_MARGIN);
         notify_systemd(NotifyState::Custom(&format!("EXTEND_TIMEOUT_USEC={}", stop_timeout.as_micros())));
-        device.shut_down().await?;
-        match broken {
+        daemon.shut_down().await?;
+        match failure {
             None => Ok(ExitCode::SUCCESS),
             Some(cause) => {
                 err(format_args!("husk agent failed: {cause}"));
@@ -182,9 +182,9 @@ impl Agent {
     }
 
     /// Reloads the configuration and rescans the static pod directory.
-    fn reload(&self, file: &mut AgentConfiguration, device: &mut Daemon) {
-        device.rescan();
-        let (new, config) = match self.file().and_then(|new| Ok((self.device(&new)?, new))) {
+    fn reload(&self, file: &mut AgentConfiguration, daemon: &mut Daemon) {
+        daemon.rescan();
+        let (new, config) = match self.read_config_file().and_then(|new| Ok((self.daemon_config(&new)?, new))) {
             Ok((config, new)) => (new, config),
             Err(error) => return tracing::error!("reload failed, keeping the current configuration: {error:#}"),
         };
@@ -198,7 +198,7 @@ impl Agent {
         if differences.is_empty() {
             tracing::info!("configuration unchanged");
         }
-        device.reconfigure(config.reconfiguration());
+        daemon.reconfigure(config.reconfiguration());
         check_open_files(config.max_pods);
         // Fields that need a restart keep their running value, so that the next reload reports them again.
         file.apply_reloadable(&new);
@@ -233,8 +233,8 @@ async fn feed_watchdog(node: Weak<LocalNode>) {
     let mut ticks = tokio::time::interval(watchdog_timeout / 3);
     loop {
         ticks.tick().await;
-        let Some(answers) = node.upgrade().map(|node| node.is_responsive()) else { return };
-        if matches!(tokio::time::timeout(watchdog_timeout / 3, answers).await, Ok(true)) {
+        let Some(is_responsive) = node.upgrade().map(|node| node.is_responsive()) else { return };
+        if matches!(tokio::time::timeout(watchdog_timeout / 3, is_responsive).await, Ok(true)) {
             notify_systemd(NotifyState::Watchdog);
         }
     }

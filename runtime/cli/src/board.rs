@@ -86,7 +86,7 @@ impl Board {
     }
 }
 
-fn apply(bundle: &[u8], mut link: Link, ready_within: u32) -> Result<ExitCode> {
+fn apply(bundle: &[u8], mut link: Link, ready_within_secs: u32) -> Result<ExitCode> {
     let name = printable(Bundle::read(bundle)?.manifest.name);
     link.upload(bundle, &mut |written| {
         if std::io::stderr().is_terminal() {
@@ -94,7 +94,7 @@ fn apply(bundle: &[u8], mut link: Link, ready_within: u32) -> Result<ExitCode> {
         }
     })?;
     err(format_args!("uploaded {} bytes; the board will verify them, stop its pods and restart", bundle.len()));
-    if link.apply(ready_within)? {
+    if link.apply(ready_within_secs)? {
         out(format_args!("bundle {name} is running"));
         return Ok(ExitCode::SUCCESS);
     }
@@ -107,9 +107,9 @@ fn apply(bundle: &[u8], mut link: Link, ready_within: u32) -> Result<ExitCode> {
 fn status(mut link: Link) -> Result<()> {
     let summary = link.summary()?;
     let line = |name: &str, text: String| out(format_args!("{name:<11} {}", printable(&text)));
-    let up = summary.now.saturating_sub(summary.booted).max(1);
+    let uptime_ms = summary.now.saturating_sub(summary.booted).max(1);
     line("Board:", format!("{}, firmware {}", summary.board, summary.version));
-    line("Up:", format!("{} s, asleep for {} % of the time", up / 1000, summary.slept.saturating_mul(100) / up));
+    line("Up:", format!("{} s, asleep for {} % of the time", uptime_ms / 1000, summary.slept.saturating_mul(100) / uptime_ms));
     line("Agent:", format!("{} bytes of heap and {} of stack at peak", summary.heap_peak, summary.stack_peak));
     line("Records:", format!("{} bytes written since boot", summary.written));
     match summary.bundle {

@@ -45,9 +45,9 @@ impl Kubeconfig {
     /// Adds a token and writes the kubeconfig.
     pub(crate) fn run(self) -> Result<ExitCode> {
         let Self { credentials, server, user } = self;
-        let device = server.strip_prefix("https://").filter(|device| !device.is_empty());
-        let device =
-            device.with_context(|| format!("--server {server}: expected a URL such as https://pump-3:6443"))?;
+        let host = server.strip_prefix("https://").filter(|host| !host.is_empty());
+        let host =
+            host.with_context(|| format!("--server {server}: expected a URL such as https://pump-3:6443"))?;
         ensure!(!user.contains(char::is_control), "--user {user:?}: must be one line");
         DirBuilder::new()
             .recursive(true)
@@ -67,12 +67,12 @@ impl Kubeconfig {
         let token = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
         let lacks_newline = fs::read(&tokens)?.last().is_some_and(|last| *last != b'\n');
         append(&tokens, &format!("{}{} {user}\n", if lacks_newline { "\n" } else { "" }, Credentials::digest(&token)))?;
-        let (authority, user) = (BASE64_STANDARD.encode(fs::read(&certificate)?), format!("{user}@{device}"));
+        let (authority, user) = (BASE64_STANDARD.encode(fs::read(&certificate)?), format!("{user}@{host}"));
         out(serde_json::to_string_pretty(&json!({
-            "apiVersion": "v1", "kind": "Config", "current-context": device,
-            "clusters": [{"name": device, "cluster": {"server": server, "tls-server-name": SERVER_NAME, "certificate-authority-data": authority}}],
+            "apiVersion": "v1", "kind": "Config", "current-context": host,
+            "clusters": [{"name": host, "cluster": {"server": server, "tls-server-name": SERVER_NAME, "certificate-authority-data": authority}}],
             "users": [{"name": user, "user": {"token": token}}],
-            "contexts": [{"name": device, "context": {"cluster": device, "user": user}}],
+            "contexts": [{"name": host, "context": {"cluster": host, "user": user}}],
         }))?);
         Ok(ExitCode::SUCCESS)
     }

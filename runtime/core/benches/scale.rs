@@ -22,11 +22,11 @@ const ROUNDS: usize = 300;
 fn main() {
     let mut plain = Vec::new();
     let mut fleets = SIZES.map(|size| {
-        let (bytes, fleet) = bytes_each(size, Fleet::new);
+        let (bytes, fleet) = bytes_per_pod(size, Fleet::new);
         plain.push(bytes);
         fleet
     });
-    let sized = SIZES.map(|size| bytes_each(size, Fleet::sized).0);
+    let sized = SIZES.map(|size| bytes_per_pod(size, Fleet::sized).0);
     println!("husk-core: ns (allocations) for each event, by the number of idle pods");
     println!("  {:<34}{}", "", SIZES.map(|size| format!("{size:>16}")).concat());
     for event in &EVENTS {
@@ -38,7 +38,7 @@ fn main() {
     }
 }
 
-fn bytes_each(size: usize, fleet: fn(usize) -> Fleet) -> (i64, Fleet) {
+fn bytes_per_pod(size: usize, fleet: fn(usize) -> Fleet) -> (i64, Fleet) {
     let before = live_bytes();
     let fleet = fleet(size);
     ((live_bytes() - before) / i64::try_from(size).unwrap_or(i64::MAX), fleet)

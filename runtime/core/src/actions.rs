@@ -130,19 +130,19 @@ pub fn any_regular_container_active(spec: &PodSpec, runtime: &RuntimeStatus) -> 
 fn sandbox_changed(view: PodView<'_>, actions: &mut PodActions) -> bool {
     let sandboxes = &view.runtime.sandboxes;
     let Some(newest) = sandboxes.first() else {
-        return changed(actions, 0);
+        return request_new_sandbox(actions, 0);
     };
     let ready = sandboxes.iter().filter(|s| s.ready).count();
     let wrong_network = newest.host_network != view.spec.host_network;
     let no_address = !view.spec.host_network && !newest.has_ip;
     if ready > 1 || !newest.ready || wrong_network || no_address {
-        return changed(actions, newest.attempt.wrapping_add(1));
+        return request_new_sandbox(actions, newest.attempt.wrapping_add(1));
     }
     actions.attempt = newest.attempt;
     false
 }
 
-fn changed(actions: &mut PodActions, attempt: u32) -> bool {
+fn request_new_sandbox(actions: &mut PodActions, attempt: u32) -> bool {
     actions.kill_pod = true;
     actions.create_sandbox = true;
     actions.attempt = attempt;

@@ -233,7 +233,7 @@ impl Generator<'_> {
         let mut status = match (newest, old) {
             (Some(instance), _) => self.status_from_instance(spec, instance, old),
             (None, Some(old)) => self.status_from_previous(spec, old),
-            (None, None) => self.to_be_started(spec),
+            (None, None) => self.initial_status(spec),
         };
         if let Some(previous) = instances.next() {
             status.last_state = terminated(previous);
@@ -265,12 +265,12 @@ impl Generator<'_> {
         let had_ended = old.is_some_and(|old| matches!(old.state, ContainerState::Terminated(_)));
         // `restartCount` never decreases. It increases when a container is observed running again or found lost
         // (STATE-04).
-        let one_more = old.map_or(0, |old| old.restart_count.saturating_add(1));
+        let incremented_count = old.map_or(0, |old| old.restart_count.saturating_add(1));
         match instance.state {
             InstanceState::Running => {
                 status.state = ContainerState::Running { started_at: instance.started_at.unwrap_or_default() };
                 if had_ended {
-                    status.restart_count = status.restart_count.max(one_more);
+                    status.restart_count = status.restart_count.max(incremented_count);
                 }
             }
             InstanceState::Exited => {
@@ -282,7 +282,7 @@ impl Generator<'_> {
                     end.reason = Cow::Borrowed(reasons::RESTARTING_ALL_CONTAINERS);
                 }
                 status.state = ContainerState::Terminated(end);
-                status.restart_count = one_more;
+                status.restart_count = incremented_count;
             }
             InstanceState::Created | InstanceState::Unknown => {}
         }
@@ -294,7 +294,7 @@ impl Generator<'_> {
         let waiting = ContainerStatus {
             restart_count: old.restart_count,
             last_state: old.last_state.clone(),
-            ..self.to_be_started(spec)
+            ..self.initial_status(spec)
         };
         match &old.state {
             ContainerState::Waiting { .. } => waiting,
@@ -311,7 +311,7 @@ impl Generator<'_> {
         }
     }
 
-    fn to_be_started(&self, spec: &ContainerSpec) -> ContainerStatus {
+    fn initial_status(&self, spec: &ContainerSpec) -> ContainerStatus {
         let reason = match self.input.spec.init_containers.is_empty() {
             true => reasons::CONTAINER_CREATING,
             false => reasons::POD_INITIALIZING,

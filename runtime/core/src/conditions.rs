@@ -36,7 +36,7 @@ pub fn ready_to_start_containers(input: ConditionInput<'_>, runtime: &RuntimeSta
         let host_network = input.spec.host_network;
         sandbox.ready && sandbox.host_network == host_network && (sandbox.has_ip || host_network)
     });
-    condition(reasons::POD_READY_TO_START_CONTAINERS, input.generation, Finding::plain(one_ready && usable))
+    condition(reasons::POD_READY_TO_START_CONTAINERS, input.generation, Finding::without_reason(one_ready && usable))
 }
 
 /// Generates `Initialized`: True if all init containers have completed or an app container has already started.
@@ -65,7 +65,7 @@ pub fn ready(input: ConditionInput<'_>, containers_ready: &Condition, present: &
 /// observed generation.
 pub fn all_containers_restarting(input: ConditionInput<'_>, runtime: &RuntimeStatus) -> Condition {
     let finding = match terminal_reason(input.phase) {
-        Some(reason) => Finding::no(reason, String::new()),
+        Some(reason) => Finding::unmet(reason, String::new()),
         // The condition turns False once all instances are removed.
         None if !actions::cleaned_up(input.spec, runtime)
             && actions::restart_all_wanted(input.spec, runtime, input.old) =>
@@ -76,7 +76,7 @@ pub fn all_containers_restarting(input: ConditionInput<'_>, runtime: &RuntimeSta
                 message: reasons::RESTART_ALL_CONTAINERS_STARTED_MESSAGE.into(),
             }
         }
-        None => Finding::plain(false),
+        None => Finding::without_reason(false),
     };
     condition(reasons::ALL_CONTAINERS_RESTARTING, 0, finding)
 }
@@ -114,11 +114,11 @@ struct Finding {
 }
 
 impl Finding {
-    fn plain(holds: bool) -> Self {
+    fn without_reason(holds: bool) -> Self {
         Self { holds, reason: Cow::Borrowed(""), message: String::new() }
     }
 
-    fn no(reason: &'static str, message: String) -> Self {
+    fn unmet(reason: &'static str, message: String) -> Self {
         Self { holds: false, reason: Cow::Borrowed(reason), message }
     }
 }
@@ -137,37 +137,37 @@ fn condition(kind: &'static str, observed_generation: i64, finding: Finding) -> 
 fn initialized_finding(input: ConditionInput<'_>) -> Finding {
     let Some(statuses) = input.statuses else {
         return match input.spec.init_containers.is_empty() {
-            true => Finding::plain(true),
-            false => Finding::no(reasons::UNKNOWN_CONTAINER_STATUSES, String::new()),
+            true => Finding::without_reason(true),
+            false => Finding::unmet(reasons::UNKNOWN_CONTAINER_STATUSES, String::new()),
         };
     };
-    let shortfall = Shortfall::collect(input.spec.init_containers.iter(), statuses, |container, status| {
+    let blocking = BlockingContainers::collect(input.spec.init_containers.iter(), statuses, |container, status| {
         if container.is_sidecar() { status.started } else { status.ready }
     });
-    if input.phase == Phase::Succeeded && shortfall.unknown.is_empty() {
+    if input.phase == Phase::Succeeded && blocking.unknown.is_empty() {
         return Finding { holds: true, reason: Cow::Borrowed(reasons::POD_COMPLETED), message: String::new() };
     }
     // Once initialized or started, a pod stays initialized while sidecars, or all containers, restart.
     let already = is_true(&input.old.conditions, reasons::INITIALIZED)
         || input.spec.containers.iter().any(|c| has_started(c, statuses));
-    if already || shortfall.is_empty() {
-        return Finding::plain(true);
+    if already || blocking.is_empty() {
+        return Finding::without_reason(true);
     }
-    Finding::no(reasons::CONTAINERS_NOT_INITIALIZED, shortfall.message("incomplete"))
+    Finding::unmet(reasons::CONTAINERS_NOT_INITIALIZED, blocking.message("incomplete"))
 }
 
 fn containers_ready_finding(input: ConditionInput<'_>) -> Finding {
     let Some(statuses) = input.statuses else {
-        return Finding::no(reasons::UNKNOWN_CONTAINER_STATUSES, String::new());
+        return Finding::unmet(reasons::UNKNOWN_CONTAINER_STATUSES, String::new());
     };
     let sidecars = input.spec.init_containers.iter().filter(|c| c.is_sidecar());
-    let shortfall = Shortfall::collect(sidecars.chain(&input.spec.containers), statuses, |_, status| status.ready);
+    let blocking = BlockingContainers::collect(sidecars.chain(&input.spec.containers), statuses, |_, status| status.ready);
     match terminal_reason(input.phase) {
-        Some(reason) if input.phase == Phase::Failed || shortfall.unknown.is_empty() => {
-            Finding::no(reason, String::new())
+        Some(reason) if input.phase == Phase::Failed || blocking.unknown.is_empty() => {
+            Finding::unmet(reason, String::new())
         }
-        _ if shortfall.is_empty() => Finding::plain(true),
-        _ => Finding::no(reasons::CONTAINERS_NOT_READY, shortfall.message("unready")),
+        _ if blocking.is_empty() => Finding::without_reason(true),
+        _ => Finding::unmet(reasons::CONTAINERS_NOT_READY, blocking.message("unready")),
     }
 }
 
@@ -184,35 +184,35 @@ fn gates_finding(gates: &[String], present: &[Condition]) -> Finding {
         })
         .collect();
     match failures.is_empty() {
-        true => Finding::plain(true),
-        false => Finding::no(reasons::READINESS_GATES_NOT_READY, failures.join(", ")),
+        true => Finding::without_reason(true),
+        false => Finding::unmet(reasons::READINESS_GATES_NOT_READY, failures.join(", ")),
     }
 }
 
 /// Containers that prevent a condition from being True.
 #[derive(Default)]
-struct Shortfall<'a> {
+struct BlockingContainers<'a> {
     /// Containers without a status.
     unknown: Vec<&'a str>,
     /// Containers whose status does not satisfy the condition.
     lacking: Vec<&'a str>,
 }
 
-impl<'a> Shortfall<'a> {
+impl<'a> BlockingContainers<'a> {
     fn collect(
         containers: impl Iterator<Item = &'a ContainerSpec>,
         statuses: Statuses<'_>,
         satisfies: impl Fn(&ContainerSpec, &ContainerStatus) -> bool,
     ) -> Self {
-        let mut shortfall = Self::default();
+        let mut blocking = Self::default();
         for container in containers {
             match statuses.find(&container.name) {
-                None => shortfall.unknown.push(&container.name),
-                Some(status) if !satisfies(container, status) => shortfall.lacking.push(&container.name),
+                None => blocking.unknown.push(&container.name),
+                Some(status) if !satisfies(container, status) => blocking.lacking.push(&container.name),
                 Some(_) => {}
             }
         }
-        shortfall
+        blocking
     }
 
     fn is_empty(&self) -> bool {

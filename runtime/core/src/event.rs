@@ -76,23 +76,23 @@ impl Recorder {
     pub(crate) fn record(
         &mut self,
         pod: &PodUid,
-        out: &SyncContext<'_>,
+        context: &SyncContext<'_>,
         field_path: String,
         kind: EventKind,
         reason: CowStr,
         message: String,
     ) -> Event {
-        let now = out.now;
-        let same = |event: &Event| {
+        let now = context.now;
+        let is_same_series = |event: &Event| {
             event.reason == reason && event.kind == kind && event.field_path == field_path && event.message == message
         };
-        let event = match self.series.iter().position(same).and_then(|at| self.series.remove(at)) {
+        let event = match self.series.iter().position(is_same_series).and_then(|index| self.series.remove(index)) {
             Some(event) => Event { count: event.count.saturating_add(1), last_seen: now, ..event },
             None => {
                 Event { pod: pod.clone(), field_path, kind, reason, message, count: 1, first_seen: now, last_seen: now }
             }
         };
-        if self.series.len() >= out.config.event_series {
+        if self.series.len() >= context.config.event_series {
             self.series.pop_front();
         }
         self.series.push_back(event.clone());

@@ -14,7 +14,7 @@ pub struct FieldSelector(Vec<Term>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Term {
     field: String,
-    differs: bool,
+    negated: bool,
     value: String,
 }
 
@@ -30,7 +30,7 @@ impl FieldSelector {
 
     /// Returns true if an object matches. `field` returns the value of a field, or an empty string if it is absent.
     pub fn matches<'a>(&self, field: impl Fn(&str) -> &'a str) -> bool {
-        self.0.iter().all(|term| (field(&term.field) == term.value) != term.differs)
+        self.0.iter().all(|term| (field(&term.field) == term.value) != term.negated)
     }
 
     /// Returns the fields that the selector refers to.
@@ -46,9 +46,9 @@ impl Term {
             return Err(SelectorError::new(format!("no =, == or != in {text:?}")));
         };
         let (field, rest) = text.split_at(at);
-        let differs = rest.starts_with("!=");
+        let negated = rest.starts_with("!=");
         let value = rest.strip_prefix("!=").or_else(|| rest.strip_prefix("==")).unwrap_or(&rest[1..]);
-        Ok(Self { field: field.into(), differs, value: unescape(value)? })
+        Ok(Self { field: field.into(), negated, value: unescape(value)? })
     }
 }
 
@@ -87,8 +87,8 @@ fn unescape(value: &str) -> Result<String, SelectorError> {
 
 impl fmt::Display for FieldSelector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (n, Term { field, differs, value }) in self.0.iter().enumerate() {
-            let (comma, operator) = (if n > 0 { "," } else { "" }, if *differs { "!=" } else { "=" });
+        for (n, Term { field, negated, value }) in self.0.iter().enumerate() {
+            let (comma, operator) = (if n > 0 { "," } else { "" }, if *negated { "!=" } else { "=" });
             write!(f, "{comma}{field}{operator}")?;
             for character in value.chars() {
                 if matches!(character, '\\' | ',' | '=') {

@@ -22,7 +22,7 @@ pub fn container_grace_seconds(
     reason: Option<StopReason>,
     override_seconds: Option<i64>,
 ) -> i64 {
-    let own = || {
+    let from_spec = || {
         let probe = match reason {
             Some(StopReason::LivenessProbe) => container.probe(ProbeKind::Liveness),
             Some(StopReason::StartupProbe) => container.probe(ProbeKind::Startup),
@@ -31,7 +31,7 @@ pub fn container_grace_seconds(
         let pod_grace = pod.termination_grace_period_seconds?;
         Some(probe.and_then(|probe| probe.termination_grace_period_seconds).unwrap_or(pod_grace))
     };
-    override_seconds.or(deletion_grace_seconds).or_else(own).unwrap_or(MINIMUM_CONTAINER_GRACE_SECONDS)
+    override_seconds.or(deletion_grace_seconds).or_else(from_spec).unwrap_or(MINIMUM_CONTAINER_GRACE_SECONDS)
 }
 
 /// Returns the seconds between the stop signal and KILL: the grace period left after hooks and waiting, but at least
@@ -54,12 +54,12 @@ pub struct PodGrace {
 pub fn pod_grace(current: Option<i64>, deletion: Option<i64>, requested: Option<i64>, spec: Option<i64>) -> PodGrace {
     // As upstream, zero means that no grace period is in effect.
     let in_force = current.unwrap_or(0);
-    let (mut seconds, mut asked_for) = (in_force, in_force != 0);
+    let (mut seconds, mut is_overridden) = (in_force, in_force != 0);
     for asked in [deletion, requested].into_iter().flatten() {
         seconds = if seconds == 0 { asked } else { seconds.min(asked) };
-        asked_for = true;
+        is_overridden = true;
     }
-    if !asked_for {
+    if !is_overridden {
         seconds = spec.unwrap_or(0);
     }
     let seconds = seconds.max(MINIMUM_POD_GRACE_SECONDS);

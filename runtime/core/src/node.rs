@@ -116,7 +116,7 @@ impl Node {
 
     /// Handles an input. Inputs for unknown pods or stale instances are ignored.
     pub fn handle(&mut self, now: Instant, input: Input) {
-        let now = self.clock(now);
+        let now = self.update_clock(now);
         match input {
             Input::Applied { meta, spec } => self.apply(now, meta, *spec),
             Input::Restored { record, after } => self.restore(now, *record, after),
@@ -127,11 +127,11 @@ impl Node {
             Input::GroupRemoved { name } => self.groups.forget(&name),
             Input::ProbeResult { instance, kind, run, result: outcome, message } => {
                 let result = ProbeResult { instance: &instance, kind, run, outcome, message: &message };
-                self.with_probes(now, &instance.pod, |pod, out| pod.handle_probe_result(result, out));
+                self.with_probes(now, &instance.pod, |pod, context| pod.handle_probe_result(result, context));
             }
             pod_input => {
                 let Some(uid) = pod_input.pod() else { return };
-                self.with_pod(now, &uid, |pod, out| pod.observe(pod_input, out));
+                self.with_pod(now, &uid, |pod, context| pod.observe(pod_input, context));
             }
         }
         self.retry_pending(now);
@@ -139,7 +139,7 @@ impl Node {
 
     /// Advances time to `now` and processes all timers that are due.
     pub fn advance(&mut self, now: Instant) {
-        let now = self.clock(now);
+        let now = self.update_clock(now);
         while let Some((due, _)) = self.wakes.first()
             && *due <= now
         {
@@ -147,7 +147,7 @@ impl Node {
             if let Some(pod) = self.pods.get_mut(&uid) {
                 pod.wake = None;
             }
-            self.with_probes(now, &uid, |pod, out| pod.run_due_probes(due, out));
+            self.with_probes(now, &uid, |pod, context| pod.run_due_probes(due, context));
         }
         self.advance_shutdown(now);
         self.retry_pending(now);
@@ -264,7 +264,7 @@ impl Node {
         self.pods.get(pod).or_else(|| self.removed.get(pod).map(|pod| &**pod)).filter(|pod| !pod.hidden)
     }
 
-    fn clock(&mut self, now: Instant) -> Instant {
+    fn update_clock(&mut self, now: Instant) -> Instant {
         self.now = self.now.max(now);
         self.now
     }
@@ -301,7 +301,7 @@ impl Node {
                 self.pods.iter().filter(|pod| pod.is_admitted()).map(|pod| pod.uid.clone()).collect();
             let taints = self.state.taints.clone();
             for uid in admitted {
-                self.with_pod(now, &uid, |pod, out| pod.apply_taints(&taints, out));
+                self.with_pod(now, &uid, |pod, context| pod.apply_taints(&taints, context));
             }
         }
     }
@@ -325,7 +325,7 @@ impl Node {
     }
 
     /// Restores a pod from its record.
-    fn restore(&mut self, now: Instant, record: PodRecord, after: Interruption) {
+    fn restore(&mut self, now: Instant, record: PodRecord, interruption: Interruption) {
         let mut pod = Box::new(record.into_pod());
         let uid = pod.uid.clone();
         if self.pods.contains(&uid) {
@@ -339,7 +339,7 @@ impl Node {
         self.accepted = self.accepted.max(pod.accepted.saturating_add(1));
         self.groups.join(&pod);
         // In a handover the instances keep running, so the pod continues unchanged.
-        if after == Interruption::Handover && !pod.is_finished() {
+        if interruption == Interruption::Handover && !pod.is_finished() {
             pod.mark_persisted();
             self.wakes.extend(pod.wake.map(|due| (due, uid.clone())));
             self.pods.insert(pod);
@@ -348,7 +348,7 @@ impl Node {
         }
         pod.mark_persisted();
         pod.wake = None;
-        pod.resume(after, &mut SyncContext { now, config: &self.config, actions: &mut self.actions });
+        pod.resume(interruption, &mut SyncContext { now, config: &self.config, actions: &mut self.actions });
         self.pods.insert(pod);
         self.sync_pod(now, &uid);
         self.allocations.cancel_retry();
@@ -383,15 +383,15 @@ impl Node {
     /// Sets a pod's timer to its next deadline.
     fn rearm(&mut self, now: Instant, uid: &PodUid) {
         let Some(pod) = self.pods.get_mut(uid) else { return };
-        let after = pod.next_wake(now);
-        let before = core::mem::replace(&mut pod.wake, after);
-        if before == after {
+        let new_wake = pod.next_wake(now);
+        let old_wake = core::mem::replace(&mut pod.wake, new_wake);
+        if old_wake == new_wake {
             return;
         }
-        if let Some(due) = before {
+        if let Some(due) = old_wake {
             self.wakes.remove(&(due, uid.clone()));
         }
-        if let Some(due) = after {
+        if let Some(due) = new_wake {
             self.wakes.insert((due, uid.clone()));
         }
     }
@@ -406,12 +406,12 @@ impl Node {
             }
             self.deferred.extend(deferred);
         }
-        let had = pod.charged.is_some();
+        let was_charged = pod.charged.is_some();
         self.allocations.update(pod);
         let ended = pod.is_stopped();
-        let is_released = had && pod.charged.is_none();
+        let is_released = was_charged && pod.charged.is_none();
         if ended && let Some(shutdown) = &mut self.shutdown {
-            shutdown.ended(uid);
+            shutdown.mark_stopped(uid);
         }
         self.gc.track(pod);
         if is_released {
@@ -432,7 +432,7 @@ impl Node {
         self.groups.leave(pod);
         self.gc.remove(pod);
         if let Some(shutdown) = &mut self.shutdown {
-            shutdown.ended(uid);
+            shutdown.mark_stopped(uid);
         }
     }
 

@@ -121,8 +121,8 @@ pub fn budget_status(
     let being_evicted =
         |pod: &&BudgetedPod| !pod.deleting && since_eviction(pod).is_some_and(|since| since <= EVICTION_TIMEOUT);
     // Exactly at the timeout, the pod is still listed as disrupted but counts as healthy again.
-    let counts = |pod: &BudgetedPod| since_eviction(pod).is_none_or(|since| since >= EVICTION_TIMEOUT);
-    let healthy = pods.iter().filter(|pod| pod.ready && !pod.deleting && counts(pod)).count();
+    let is_not_disrupted = |pod: &BudgetedPod| since_eviction(pod).is_none_or(|since| since >= EVICTION_TIMEOUT);
+    let healthy = pods.iter().filter(|pod| pod.ready && !pod.deleting && is_not_disrupted(pod)).count();
     let current_healthy = i32::try_from(healthy).unwrap_or(i32::MAX);
     let evicted = pods.iter().filter(being_evicted);
     Ok(BudgetStatus {
@@ -148,7 +148,7 @@ fn expected_scale(pods: &[BudgetedPod], scale: impl Fn(&str) -> Option<i32>) -> 
     let (mut expected, mut unknown) = (0_i32, Vec::new());
     for owner in owners {
         match scale(owner) {
-            Some(wanted) => expected = expected.saturating_add(wanted),
+            Some(replicas) => expected = expected.saturating_add(replicas),
             None => unknown.push(owner.into()),
         }
     }

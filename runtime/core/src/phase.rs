@@ -39,13 +39,13 @@ pub fn phase(input: PhaseInput<'_>) -> Phase {
         Containers { running: true, .. } => Phase::Running,
         Containers { stopped: false, .. } => Phase::Pending,
         // Nothing restarts in a terminal pod, so restart policies do not matter.
-        Containers { failed, .. } if input.terminal && !input.is_static => ended(failed),
+        Containers { failed, .. } if input.terminal && !input.is_static => terminal_phase(failed),
         Containers { restartable: true, .. } => Phase::Running,
-        Containers { failed, .. } => ended(failed),
+        Containers { failed, .. } => terminal_phase(failed),
     }
 }
 
-fn ended(failed: bool) -> Phase {
+fn terminal_phase(failed: bool) -> Phase {
     if failed { Phase::Failed } else { Phase::Succeeded }
 }
 
@@ -64,8 +64,8 @@ impl Init {
         for container in input.spec.init_containers.iter().filter(|c| !c.is_sidecar()) {
             match Stage::from_status(container, input.statuses) {
                 Stage::Unknown | Stage::Waiting | Stage::Running { .. } => init.pending = true,
-                Stage::Ended(last) | Stage::WaitingAgain(last) => {
-                    init.failed |= last.exit_code != 0 && !may_restart(container, input.spec.restart_policy, last);
+                Stage::Ended(last_exit) | Stage::WaitingAgain(last_exit) => {
+                    init.failed |= last_exit.exit_code != 0 && !may_restart(container, input.spec.restart_policy, last_exit);
                 }
             }
         }
@@ -116,10 +116,10 @@ impl Containers {
                 Stage::Unknown => all.unknown = true,
                 Stage::Waiting => all.waiting = true,
                 Stage::Running { .. } => all.running = true,
-                Stage::Ended(last) | Stage::WaitingAgain(last) => {
+                Stage::Ended(last_exit) | Stage::WaitingAgain(last_exit) => {
                     all.stopped = true;
-                    all.failed |= last.exit_code != 0 || matches!(stage, Stage::WaitingAgain(_));
-                    all.restartable |= may_restart(app, input.spec.restart_policy, last);
+                    all.failed |= last_exit.exit_code != 0 || matches!(stage, Stage::WaitingAgain(_));
+                    all.restartable |= may_restart(app, input.spec.restart_policy, last_exit);
                 }
             }
         }
@@ -143,7 +143,7 @@ impl<'a> Stage<'a> {
         match (&status.state, &status.last_state) {
             (ContainerState::Running { .. }, _) => Self::Running { started: status.started },
             (ContainerState::Terminated(end), _) => Self::Ended(end),
-            (ContainerState::Waiting { .. }, Some(last)) => Self::WaitingAgain(last),
+            (ContainerState::Waiting { .. }, Some(last_exit)) => Self::WaitingAgain(last_exit),
             (ContainerState::Waiting { .. }, None) => Self::Waiting,
         }
     }
@@ -151,7 +151,7 @@ impl<'a> Stage<'a> {
 
 /// Returns true if the container may run again. One removed by `RestartAllContainers` always does, regardless of its
 /// policy.
-fn may_restart(container: &ContainerSpec, pod: RestartPolicy, last: &Terminated) -> bool {
-    last.reason == reasons::RESTARTING_ALL_CONTAINERS
-        || restart::should_restart_after_exit(container, pod, last.exit_code)
+fn may_restart(container: &ContainerSpec, pod: RestartPolicy, last_exit: &Terminated) -> bool {
+    last_exit.reason == reasons::RESTARTING_ALL_CONTAINERS
+        || restart::should_restart_after_exit(container, pod, last_exit.exit_code)
 }

@@ -113,10 +113,10 @@ pub fn peer_obstacle<'a>(
     node: NodeInfo<'_>,
     peers: impl Iterator<Item = Peer<'a>> + Clone,
 ) -> Option<&'static str> {
-    let has = |key: &str| node.labels.contains_key(key);
-    let forbids = |theirs: Peer<'_>| {
-        let terms = &theirs.placement.anti_affinity;
-        terms.iter().any(|term| has(&term.topology_key) && term.matches(theirs.namespace, pod))
+    let node_has_label = |key: &str| node.labels.contains_key(key);
+    let forbids = |other: Peer<'_>| {
+        let terms = &other.placement.anti_affinity;
+        terms.iter().any(|term| node_has_label(&term.topology_key) && term.matches(other.namespace, pod))
     };
     if peers.clone().any(forbids) {
         return Some("node(s) didn't satisfy existing pods anti-affinity rules");
@@ -125,12 +125,12 @@ pub fn peer_obstacle<'a>(
         let has_match = peers.clone().any(|peer| term.matches(pod.namespace, peer));
         // The first pod of a set with affinity to itself may be scheduled without a matching peer.
         let matches_itself = || pod.placement.affinity.iter().all(|term| term.matches(pod.namespace, pod));
-        if !has(&term.topology_key) || !(has_match || matches_itself()) {
+        if !node_has_label(&term.topology_key) || !(has_match || matches_itself()) {
             return Some("node(s) didn't match pod affinity rules");
         }
     }
     let unwanted =
-        |term: &PodTerm| has(&term.topology_key) && peers.clone().any(|peer| term.matches(pod.namespace, peer));
+        |term: &PodTerm| node_has_label(&term.topology_key) && peers.clone().any(|peer| term.matches(pod.namespace, peer));
     if pod.placement.anti_affinity.iter().any(unwanted) {
         return Some("node(s) didn't match pod anti-affinity rules");
     }
@@ -145,8 +145,8 @@ impl PodTerm {
             let name = Labels::from([(NAMESPACE_NAME.to_string(), peer.namespace.to_string())]);
             selector.matches(&name)
         });
-        let own = self.namespaces.is_empty() && self.namespace_selector.is_none() && own_namespace == peer.namespace;
-        (listed || selected || own) && self.selector.matches(peer.labels)
+        let is_own_namespace = self.namespaces.is_empty() && self.namespace_selector.is_none() && own_namespace == peer.namespace;
+        (listed || selected || is_own_namespace) && self.selector.matches(peer.labels)
     }
 }
 
@@ -163,10 +163,10 @@ impl SpreadConstraint {
             return Some("node(s) didn't match pod topology spread constraints (missing required label)");
         }
         let counts = |peer: &Peer<'_>| peer.namespace == pod.namespace && self.selector.matches(peer.labels);
-        let own = u32::from(self.selector.matches(pod.labels));
+        let self_match = u32::from(self.selector.matches(pod.labels));
         let skew = match self.min_domains {
-            0 | 1 => own,
-            _ => u32::try_from(peers.filter(counts).count()).unwrap_or(u32::MAX).saturating_add(own),
+            0 | 1 => self_match,
+            _ => u32::try_from(peers.filter(counts).count()).unwrap_or(u32::MAX).saturating_add(self_match),
         };
         (skew > self.max_skew).then_some("node(s) didn't match pod topology spread constraints")
     }

@@ -161,21 +161,21 @@ impl Pod {
     }
 
     /// Applies a changed spec. Instances whose container definition differs are marked as outdated (POD-08).
-    pub(crate) fn update(&mut self, meta: PodMeta, spec: PodSpec, out: &mut SyncContext<'_>) {
+    pub(crate) fn update(&mut self, meta: PodMeta, spec: PodSpec, context: &mut SyncContext<'_>) {
         if !self.is_valid_update(&meta, &spec) {
             return;
         }
-        let known: Vec<u64> = (0..self.slots.len()).map(|index| self.container(index).hash).collect();
+        let old_hashes: Vec<u64> = (0..self.slots.len()).map(|index| self.container(index).hash).collect();
         if self.meta != meta || self.spec != spec {
             self.persisted = None;
         }
         self.pin_starting_images(&spec);
         self.update_generation(meta, &spec);
-        self.apply_spec(spec, out.now);
+        self.apply_spec(spec, context.now);
         self.add_slots();
-        for (index, before) in known.into_iter().enumerate() {
+        for (index, old_hash) in old_hashes.into_iter().enumerate() {
             let hash = self.container(index).hash;
-            if hash == before {
+            if hash == old_hash {
                 continue;
             }
             let slot = &mut self.slots[index];
@@ -203,7 +203,7 @@ impl Pod {
             && spec
                 .ephemeral_containers
                 .get(..self.spec.ephemeral_containers.len())
-                .is_some_and(|known| same_names(&self.spec.ephemeral_containers, known))
+                .is_some_and(|existing| same_names(&self.spec.ephemeral_containers, existing))
     }
 
     /// Returns true if the pod object is removed and cleanup is complete.
@@ -236,8 +236,8 @@ impl Pod {
 
     /// Adds a slot for every container that has none. The container lists only grow, through ephemeral containers.
     fn add_slots(&mut self) {
-        let known = self.slots.len();
-        let new: Vec<_> = self.spec.all_containers().skip(known).map(|(kind, c)| (kind, c.name.clone())).collect();
+        let existing_count = self.slots.len();
+        let new: Vec<_> = self.spec.all_containers().skip(existing_count).map(|(kind, c)| (kind, c.name.clone())).collect();
         self.slots.reserve_exact(new.len());
         for (kind, name) in new {
             let index = self.slots.iter().filter(|slot| slot.kind == kind).count();
@@ -283,18 +283,18 @@ impl Pod {
     /// Records an event about a container or, without a slot, about the pod.
     pub(crate) fn event(
         &mut self,
-        out: &mut SyncContext<'_>,
+        context: &mut SyncContext<'_>,
         slot: Option<usize>,
         kind: EventKind,
         reason: impl Into<CowStr>,
         message: impl Into<String>,
     ) {
         let field_path = slot.map(|slot| self.slots[slot].field_path()).unwrap_or_default();
-        let event = self.recorder.record(&self.uid, out, field_path, kind, reason.into(), message.into());
-        out.emit(Action::Record { event });
+        let event = self.recorder.record(&self.uid, context, field_path, kind, reason.into(), message.into());
+        context.emit(Action::Record { event });
     }
 }
 
-fn same_names(known: &[ContainerSpec], new: &[ContainerSpec]) -> bool {
-    known.iter().map(|container| &container.name).eq(new.iter().map(|container| &container.name))
+fn same_names(old: &[ContainerSpec], new: &[ContainerSpec]) -> bool {
+    old.iter().map(|container| &container.name).eq(new.iter().map(|container| &container.name))
 }

@@ -306,8 +306,8 @@ mod tests {
     fn erroring_probe_is_tried_three_times_then_ignored() {
         let mut readiness = Prober::new(ProbeKind::Readiness);
         begin(&mut readiness, &view("c1", true));
-        let tried = [(); 3].map(|()| readiness.finish(ProbeOutcome::Error, &PROBE));
-        assert_eq!(tried, [Finished::Retry, Finished::Retry, Finished::Done { changed: false }]);
+        let results = [(); 3].map(|()| readiness.finish(ProbeOutcome::Error, &PROBE));
+        assert_eq!(results, [Finished::Retry, Finished::Retry, Finished::Done { changed: false }]);
     }
 
     #[test]

@@ -21,7 +21,7 @@ pub struct Quantity {
     /// Whether the value was too long for upstream's 64-bit representation; see [`Quantity::scaled`].
     wide: bool,
     /// The original text, if it is in a form that is printed unchanged.
-    typed: Option<Box<str>>,
+    original_text: Option<Box<str>>,
 }
 
 /// How a quantity is printed.
@@ -54,16 +54,16 @@ const SHORT_DIGITS: usize = 18;
 
 impl Quantity {
     /// The zero quantity.
-    pub const ZERO: Self = Self { nanos: 0, notation: Notation::Decimal, wide: false, typed: None };
+    pub const ZERO: Self = Self { nanos: 0, notation: Notation::Decimal, wide: false, original_text: None };
 
     /// Creates a quantity from a whole number.
     pub const fn new(value: i64, notation: Notation) -> Self {
-        Self { nanos: value as i128 * NANO, notation, wide: false, typed: None }
+        Self { nanos: value as i128 * NANO, notation, wide: false, original_text: None }
     }
 
     /// Creates a quantity from a number of thousandths.
     pub const fn from_milli(milli: i64) -> Self {
-        Self { nanos: milli as i128 * 1_000_000, notation: Notation::Decimal, wide: false, typed: None }
+        Self { nanos: milli as i128 * 1_000_000, notation: Notation::Decimal, wide: false, original_text: None }
     }
 
     /// Parses a quantity.
@@ -85,17 +85,17 @@ impl Quantity {
         let notation = if base == Notation::Binary && below_one { Notation::Decimal } else { base };
         let wide = !kept_short && nanos != BINARY_MAX;
         let typed = (kept_short && parts.is_plain(base, exponent)).then(|| text.into());
-        Ok(Self { nanos: if parts.negative { -nanos } else { nanos }, notation, wide, typed })
+        Ok(Self { nanos: if parts.negative { -nanos } else { nanos }, notation, wide, original_text: typed })
     }
 
     /// Returns the amount in whole units, rounded away from zero and clamped to 64 bits.
     pub fn value(&self) -> i64 {
-        self.scaled(1).unwrap_or_else(|| self.extreme())
+        self.scaled(1).unwrap_or_else(|| self.saturated_value())
     }
 
     /// Returns the amount in thousandths, rounded away from zero and clamped to 64 bits.
     pub fn milli_value(&self) -> i64 {
-        self.scaled(1000).unwrap_or_else(|| self.extreme())
+        self.scaled(1000).unwrap_or_else(|| self.saturated_value())
     }
 
     /// Returns the amount times `parts` (1 for units, 1000 for thousandths), rounded away from zero, or `None` if that
@@ -117,8 +117,8 @@ impl Quantity {
     pub fn in_milli(&self) -> Self {
         const MICRO: i128 = NANO / 1000;
         let nanos = div_away_from_zero(self.nanos, MICRO) * MICRO;
-        let typed = self.typed.clone().filter(|_| nanos == self.nanos);
-        Self { nanos, typed, ..*self }
+        let typed = self.original_text.clone().filter(|_| nanos == self.nanos);
+        Self { nanos, original_text: typed, ..*self }
     }
 
     /// Returns the exact amount in billionths.
@@ -159,10 +159,10 @@ impl Quantity {
     fn with_nanos(&self, nanos: i128, other: &Self) -> Self {
         let notation = if self.is_zero() { other.notation } else { self.notation };
         // Keep the range symmetric, so that every printed value can be parsed again.
-        Self { nanos: nanos.max(-i128::MAX), notation, wide: self.wide || other.wide, typed: None }
+        Self { nanos: nanos.max(-i128::MAX), notation, wide: self.wide || other.wide, original_text: None }
     }
 
-    fn extreme(&self) -> i64 {
+    fn saturated_value(&self) -> i64 {
         if self.is_negative() { i64::MIN } else { i64::MAX }
     }
 
@@ -201,7 +201,7 @@ impl fmt::Display for Quantity {
     /// Prints the canonical form, with the largest suffix that leaves a whole number. Short forms are printed as they
     /// were written.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(typed) = &self.typed {
+        if let Some(typed) = &self.original_text {
             return f.write_str(typed);
         }
         if self.is_zero() {
@@ -304,11 +304,11 @@ impl<'a> Parts<'a> {
 
     /// Returns the notation and the exponent, which is to base 2 for [`Notation::Binary`] and to base 10 otherwise.
     fn suffix(&self) -> Result<(Notation, i32), QuantityError> {
-        let known = |table: &[(&str, i32)]| table.iter().find(|(name, _)| *name == self.suffix).map(|(_, e)| *e);
-        if let Some(exponent) = known(&DECIMAL_SUFFIXES) {
+        let lookup = |table: &[(&str, i32)]| table.iter().find(|(name, _)| *name == self.suffix).map(|(_, e)| *e);
+        if let Some(exponent) = lookup(&DECIMAL_SUFFIXES) {
             return Ok((Notation::Decimal, exponent));
         }
-        if let Some(exponent) = known(&BINARY_SUFFIXES) {
+        if let Some(exponent) = lookup(&BINARY_SUFFIXES) {
             return Ok((Notation::Binary, exponent));
         }
         match self.suffix.strip_prefix(['e', 'E']) {
@@ -325,14 +325,14 @@ impl<'a> Parts<'a> {
     }
 
     fn decimal_nanos(&self, exponent: i32) -> Result<i128, QuantityError> {
-        let (mut nanos, mut lost) = (0_i128, false);
+        let (mut nanos, mut has_remainder) = (0_i128, false);
         let mut place = i64::from(exponent) + self.whole.len() as i64 - 1;
         for digit in self.digits() {
             if place >= -9 {
                 let shifted = nanos.checked_mul(10).and_then(|n| n.checked_add(i128::from(digit)));
                 nanos = shifted.ok_or(QuantityError::OutOfRange)?;
             } else {
-                lost |= digit != 0;
+                has_remainder |= digit != 0;
             }
             place -= 1;
         }
@@ -340,7 +340,7 @@ impl<'a> Parts<'a> {
             nanos = nanos.checked_mul(10).ok_or(QuantityError::OutOfRange)?;
             place -= 1;
         }
-        nanos.checked_add(i128::from(lost)).ok_or(QuantityError::OutOfRange)
+        nanos.checked_add(i128::from(has_remainder)).ok_or(QuantityError::OutOfRange)
     }
 
     /// Returns the value in billionths, capped at the largest 64-bit number. Upstream caps only binary suffixes.

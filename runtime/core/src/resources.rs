@@ -8,7 +8,7 @@ use crate::spec::{ContainerSpec, PodSpec, ResourceList, Resources};
 /// Returns the effective requests of a pod: the sum over app containers and sidecars, or the peak during initialization
 /// if that is larger. Pod-level requests replace these where set, and the runtime class overhead is added.
 pub fn pod_requests(pod: &PodSpec) -> ResourceList {
-    let mut total = over_containers(pod, |resources| &resources.requests);
+    let mut total = aggregate_containers(pod, |resources| &resources.requests);
     set_pod_level(&mut total, pod, |resources| &resources.requests);
     add(&mut total, &pod.overhead);
     total
@@ -17,7 +17,7 @@ pub fn pod_requests(pod: &PodSpec) -> ResourceList {
 /// Returns the effective limits of a pod, by the same rules as for requests. Overhead is added only where there is a
 /// limit.
 pub fn pod_limits(pod: &PodSpec) -> ResourceList {
-    let mut total = over_containers(pod, |resources| &resources.limits);
+    let mut total = aggregate_containers(pod, |resources| &resources.limits);
     set_pod_level(&mut total, pod, |resources| &resources.limits);
     for (name, overhead) in &pod.overhead {
         if let Some(limit) = total.get_mut(name).filter(|limit| !limit.is_zero()) {
@@ -32,7 +32,7 @@ pub fn is_pod_level(resource: &str) -> bool {
     matches!(resource, "cpu" | "memory") || resource.starts_with("hugepages-")
 }
 
-fn over_containers(pod: &PodSpec, list: impl Fn(&Resources) -> &ResourceList) -> ResourceList {
+fn aggregate_containers(pod: &PodSpec, list: impl Fn(&Resources) -> &ResourceList) -> ResourceList {
     let amounts = |container: &ContainerSpec| list(&container.resources).clone();
     let mut running = ResourceList::new();
     for container in &pod.containers {
@@ -49,9 +49,9 @@ fn over_containers(pod: &PodSpec, list: impl Fn(&Resources) -> &ResourceList) ->
         } else {
             add(&mut concurrent, &sidecars);
         }
-        raise(&mut init_peak, &concurrent);
+        raise_to_max(&mut init_peak, &concurrent);
     }
-    raise(&mut running, &init_peak);
+    raise_to_max(&mut running, &init_peak);
     running
 }
 
@@ -65,7 +65,7 @@ fn add(total: &mut ResourceList, more: &ResourceList) {
     merge(total, more, |sum, amount| sum.add_saturating(amount));
 }
 
-fn raise(total: &mut ResourceList, at_least: &ResourceList) {
+fn raise_to_max(total: &mut ResourceList, at_least: &ResourceList) {
     merge(total, at_least, |max, amount| {
         if amount > max {
             max.clone_from(amount);

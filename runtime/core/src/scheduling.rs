@@ -50,9 +50,9 @@ pub enum TolerationOperator {
 impl Toleration {
     /// Returns true if this toleration matches the taint.
     pub fn tolerates(&self, taint: &Taint) -> bool {
-        let any_or = |wanted: &str, actual: &str| wanted.is_empty() || wanted == actual;
-        any_or(&self.effect, &taint.effect)
-            && any_or(&self.key, &taint.key)
+        let is_empty_or_equal = |wanted: &str, actual: &str| wanted.is_empty() || wanted == actual;
+        is_empty_or_equal(&self.effect, &taint.effect)
+            && is_empty_or_equal(&self.key, &taint.key)
             && match self.operator {
                 TolerationOperator::Equal => self.value == taint.value,
                 TolerationOperator::Exists => true,
@@ -137,7 +137,7 @@ impl NodeDemand {
 impl NodeSelectorTerm {
     fn matches(&self, node_name: &str, labels: &Labels) -> Result<bool, SelectorError> {
         let expressions: Vec<Requirement> =
-            self.expressions.iter().map(NodeSelectorRequirement::on_labels).collect::<Result<_, _>>()?;
+            self.expressions.iter().map(NodeSelectorRequirement::to_label_requirement).collect::<Result<_, _>>()?;
         let mut fields_match = true;
         for field in &self.fields {
             // As upstream, fields are ignored for a node without a name.
@@ -149,7 +149,7 @@ impl NodeSelectorTerm {
 }
 
 impl NodeSelectorRequirement {
-    fn on_labels(&self) -> Result<Requirement, SelectorError> {
+    fn to_label_requirement(&self) -> Result<Requirement, SelectorError> {
         let operator = match self.operator.as_str() {
             "In" => Operator::In,
             "NotIn" => Operator::NotIn,

@@ -108,20 +108,20 @@ impl Requirement {
     /// # Errors
     /// Fails if the key or a value is invalid, or the number of values does not suit the operator.
     pub fn new(key: &str, operator: Operator, values: Vec<String>) -> Result<Self, SelectorError> {
-        let wrong = |what: &str| Err(SelectorError::new(alloc::format!("key {key:?}: {what}")));
+        let invalid = |what: &str| Err(SelectorError::new(alloc::format!("key {key:?}: {what}")));
         if !is_qualified_name(key) {
-            return wrong("not a label key");
+            return invalid("not a label key");
         }
         match operator {
-            Operator::In | Operator::NotIn if values.is_empty() => return wrong("needs at least one value"),
-            Operator::Exists | Operator::DoesNotExist if !values.is_empty() => return wrong("takes no values"),
+            Operator::In | Operator::NotIn if values.is_empty() => return invalid("needs at least one value"),
+            Operator::Exists | Operator::DoesNotExist if !values.is_empty() => return invalid("takes no values"),
             Operator::Equals | Operator::DoubleEquals | Operator::NotEquals if values.len() != 1 => {
-                return wrong("needs one value");
+                return invalid("needs one value");
             }
             Operator::GreaterThan | Operator::LessThan
                 if values.len() != 1 || values.iter().any(|value| value.parse::<i64>().is_err()) =>
             {
-                return wrong("needs one whole number");
+                return invalid("needs one whole number");
             }
             _ => {}
         }

@@ -20,19 +20,19 @@ use crate::time::Instant;
 /// * `DisruptionTarget` is published together with the terminal phase.
 /// * `lastTransitionTime` changes only when a condition's status changes (COND-02).
 pub fn merge(old: &PodStatus, mut new: PodStatus, could_have_running_containers: bool, now: Instant) -> PodStatus {
-    let ends = !old.phase.is_terminal() && new.phase.is_terminal();
+    let becomes_terminal = !old.phase.is_terminal() && new.phase.is_terminal();
     let mut published = Vec::with_capacity(old.conditions.len().max(new.conditions.len()) + 1);
     published.extend(old.conditions.iter().filter(|c| !reasons::is_owned_by_node(&c.kind)).cloned());
     for condition in core::mem::take(&mut new.conditions) {
-        let due = reasons::is_owned_by_node(&condition.kind)
-            || (reasons::is_shared_by_node(&condition.kind) && ends && !could_have_running_containers);
-        if due {
+        let should_publish = reasons::is_owned_by_node(&condition.kind)
+            || (reasons::is_shared_by_node(&condition.kind) && becomes_terminal && !could_have_running_containers);
+        if should_publish {
             replace_or_append(&mut published, condition);
         }
     }
     new.conditions = published;
 
-    if ends && could_have_running_containers {
+    if becomes_terminal && could_have_running_containers {
         new.phase = old.phase;
         new.reason = old.reason.clone();
         new.message = old.message.clone();
@@ -71,10 +71,10 @@ pub fn check_transition(spec: &PodSpec, old: &PodStatus, new: &PodStatus) -> Res
     let apps = (false, &spec.containers, &old.container_statuses, &new.container_statuses);
     let inits = (true, &spec.init_containers, &old.init_container_statuses, &new.init_container_statuses);
     for (init, specs, old, new) in [apps, inits] {
-        let revived = old.iter().find(|was| {
-            let is = new.iter().find(|is| is.name == was.name);
-            let was_final = terminated_state(was).is_some_and(|end| is_final(spec, specs, was, end));
-            was_final && is.is_some_and(|is| terminated_state(is).is_none())
+        let revived = old.iter().find(|old_status| {
+            let new_status = new.iter().find(|new_status| new_status.name == old_status.name);
+            let was_final = terminated_state(old_status).is_some_and(|end| is_final(spec, specs, old_status, end));
+            was_final && new_status.is_some_and(|new_status| terminated_state(new_status).is_none())
         });
         if let Some(status) = revived {
             return Err(IllegalTransition { container: status.name.clone(), init });

@@ -38,13 +38,13 @@ struct Running {
     member: Member,
     left: Duration,
     /// Time since which the program has been runnable.
-    wants: Instant,
+    runnable_since: Instant,
     longest_wait: Duration,
 }
 
 /// A simulation event: a program wakes up, a CPU finishes a slice, or a quota is refilled.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Next {
+enum SimEvent {
     Wakes(usize),
     /// The program, the length of the slice, and the time used in this turn including the slice.
     Done(usize, Duration, Duration),
@@ -54,9 +54,9 @@ enum Next {
 struct Machine {
     queue: RunQueue<usize>,
     now: Instant,
-    idle: usize,
+    idle_cpus: usize,
     programs: Vec<Running>,
-    next: BinaryHeap<Reverse<(Instant, Next)>>,
+    next: BinaryHeap<Reverse<(Instant, SimEvent)>>,
 }
 
 impl Machine {
@@ -64,7 +64,7 @@ impl Machine {
         Self {
             queue: RunQueue::default(),
             now: Instant::ZERO,
-            idle: cpus,
+            idle_cpus: cpus,
             programs: Vec::new(),
             next: BinaryHeap::new(),
         }
@@ -83,12 +83,12 @@ impl Machine {
 
     fn start(&mut self, member: Member, program: Program) {
         let left = program.computes;
-        self.programs.push(Running { program, member, left, wants: self.now, longest_wait: Duration::ZERO });
-        self.next.push(Reverse((self.now, Next::Wakes(self.programs.len() - 1))));
+        self.programs.push(Running { program, member, left, runnable_since: self.now, longest_wait: Duration::ZERO });
+        self.next.push(Reverse((self.now, SimEvent::Wakes(self.programs.len() - 1))));
     }
 
     /// Adds a pod with one container, both with the same share.
-    fn single(&mut self, share: CpuShare, program: Program) -> Member {
+    fn add_single_container_pod(&mut self, share: CpuShare, program: Program) -> Member {
         let pod = self.pod(share);
         self.run(pod, share, program)
     }
@@ -102,53 +102,53 @@ impl Machine {
             self.next.pop();
             self.now = at;
             match next {
-                Next::Wakes(number) => self.enqueue(number),
-                Next::Done(number, slice, turn) => self.done(number, slice, turn),
-                Next::Refill => {}
+                SimEvent::Wakes(number) => self.enqueue(number),
+                SimEvent::Done(number, slice, turn) => self.finish_slice(number, slice, turn),
+                SimEvent::Refill => {}
             }
-            self.fill();
+            self.dispatch_to_idle_cpus();
         }
         self.now = end;
     }
 
     fn enqueue(&mut self, number: usize) {
-        self.programs[number].wants = self.now;
+        self.programs[number].runnable_since = self.now;
         self.queue.wait(self.now, self.programs[number].member, number);
     }
 
-    fn done(&mut self, number: usize, slice: Duration, turn: Duration) {
+    fn finish_slice(&mut self, number: usize, slice: Duration, turn: Duration) {
         let running = &mut self.programs[number];
         running.left = running.left.saturating_sub(slice);
         self.queue.spend(self.now, running.member, slice);
         if running.left.is_zero() {
             running.left = running.program.computes;
             let wakes = self.now + running.program.sleeps;
-            self.next.push(Reverse((wakes, Next::Wakes(number))));
+            self.next.push(Reverse((wakes, SimEvent::Wakes(number))));
         } else if self.queue.may_continue(self.now, running.member, turn) {
-            return self.slice(number, turn);
+            return self.start_slice(number, turn);
         } else {
             self.enqueue(number);
         }
-        self.idle += 1;
+        self.idle_cpus += 1;
     }
 
-    fn slice(&mut self, number: usize, turn: Duration) {
+    fn start_slice(&mut self, number: usize, turn: Duration) {
         let slice = SLICE.min(self.programs[number].left);
-        self.next.push(Reverse((self.now + slice, Next::Done(number, slice, turn + slice))));
+        self.next.push(Reverse((self.now + slice, SimEvent::Done(number, slice, turn + slice))));
     }
 
-    fn fill(&mut self) {
-        while self.idle > 0 {
+    fn dispatch_to_idle_cpus(&mut self) {
+        while self.idle_cpus > 0 {
             let Some(Turn { task: number, .. }) = self.queue.next(self.now) else { break };
-            self.idle -= 1;
+            self.idle_cpus -= 1;
             let running = &mut self.programs[number];
-            running.longest_wait = running.longest_wait.max(self.now - running.wants);
-            self.slice(number, Duration::ZERO);
+            running.longest_wait = running.longest_wait.max(self.now - running.runnable_since);
+            self.start_slice(number, Duration::ZERO);
         }
-        if self.idle > 0
+        if self.idle_cpus > 0
             && let Some(wake) = self.queue.next_wake()
         {
-            self.next.push(Reverse((wake, Next::Refill)));
+            self.next.push(Reverse((wake, SimEvent::Refill)));
         }
     }
 
@@ -169,10 +169,10 @@ impl Machine {
 }
 
 #[track_caller]
-fn assert_near(shares: &[f64], wanted: &[f64], points: f64) {
+fn assert_near(shares: &[f64], expected: &[f64], points: f64) {
     let is_near =
-        shares.len() == wanted.len() && shares.iter().zip(wanted).all(|(is, want)| (is - want).abs() <= points);
-    assert!(is_near, "{shares:?} is not {wanted:?}");
+        shares.len() == expected.len() && shares.iter().zip(expected).all(|(is, want)| (is - want).abs() <= points);
+    assert!(is_near, "{shares:?} is not {expected:?}");
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn weights_and_quotas_match_cgroups() {
 fn cpu_is_shared_in_proportion_to_requests() {
     for cpus in [1, 2] {
         let mut machine = Machine::new(cpus);
-        let members = [100, 200, 400, 300].map(|millis| machine.single(request(millis), BUSY));
+        let members = [100, 200, 400, 300].map(|millis| machine.add_single_container_pod(request(millis), BUSY));
         let all = 100.0 * cpus as f64;
         assert_near(
             &machine.shares(members, ms(10_000)),
@@ -206,7 +206,7 @@ fn cpu_is_shared_in_proportion_to_requests() {
 fn containers_divide_their_pods_share() {
     let mut machine = Machine::new(1);
     let pod = machine.pod(request(200));
-    let other = machine.single(request(200), BUSY);
+    let other = machine.add_single_container_pod(request(200), BUSY);
     let first = machine.run(pod, request(50), BUSY);
     let second = machine.run(pod, request(150), Program { computes: ms(3), sleeps: ms(9_000) });
     machine.run_for(ms(1000));
@@ -219,9 +219,9 @@ fn containers_divide_their_pods_share() {
 #[test]
 fn zero_request_gets_leftovers_and_never_starves() {
     let mut machine = Machine::new(1);
-    let least = machine.single(request(0), BUSY);
+    let least = machine.add_single_container_pod(request(0), BUSY);
     assert_near(&machine.shares([least], ms(1000)), &[100.0], 0.1);
-    let other = machine.single(request(1000), BUSY);
+    let other = machine.add_single_container_pod(request(1000), BUSY);
     let shares = machine.shares([least, other], ms(60_000));
     assert_near(&shares, &[0.2, 99.8], 0.1);
     assert!(shares[0] > 0.1, "{shares:?}");
@@ -234,14 +234,14 @@ fn limit_holds_under_any_load() {
             for cpus in [1, 2] {
                 let mut machine = Machine::new(cpus);
                 // Low requests, so that the limited container can reach its limit.
-                let others: Vec<_> = (0..busy).map(|_| machine.single(request(10), BUSY)).collect();
-                let member = machine.single(CpuShare { request: 100_000, limit: Some(millis) }, BUSY);
-                let wanted = millis as f64 / 10.0;
+                let others: Vec<_> = (0..busy).map(|_| machine.add_single_container_pod(request(10), BUSY)).collect();
+                let member = machine.add_single_container_pod(CpuShare { request: 100_000, limit: Some(millis) }, BUSY);
+                let expected = millis as f64 / 10.0;
                 // A container that needs a whole CPU and yields briefly gets it back after one quantum.
-                assert_near(&machine.shares([member], ms(10_000)), &[wanted], 1.0);
+                assert_near(&machine.shares([member], ms(10_000)), &[expected], 1.0);
                 // The others get the CPU time above the limit.
                 let others_usage: Duration = others.iter().map(|other| machine.usage(*other).cpu).sum();
-                let rest = (100.0 * cpus.min(busy + 1) as f64 - wanted).min(100.0 * busy as f64);
+                let rest = (100.0 * cpus.min(busy + 1) as f64 - expected).min(100.0 * busy as f64);
                 assert_near(&[others_usage.as_secs_f64() * 10.0], &[rest], 1.0);
             }
         }
@@ -251,9 +251,9 @@ fn limit_holds_under_any_load() {
 #[test]
 fn throttling_is_reported_in_stats() {
     let mut machine = Machine::new(1);
-    let limited = machine.single(limit(250), BUSY);
-    let modest = machine.single(limit(500), Program { computes: ms(2), sleeps: ms(48) });
-    let free = machine.single(request(100), Program { computes: ms(2), sleeps: ms(48) });
+    let limited = machine.add_single_container_pod(limit(250), BUSY);
+    let modest = machine.add_single_container_pod(limit(500), Program { computes: ms(2), sleeps: ms(48) });
+    let free = machine.add_single_container_pod(request(100), Program { computes: ms(2), sleeps: ms(48) });
     machine.run_for(ms(10_050));
     let Usage { cpu, quota } = machine.usage(limited);
     assert_near(&[cpu.as_secs_f64()], &[2.525], 0.03);
@@ -269,7 +269,7 @@ fn pod_limit_caps_all_containers_together() {
     let mut machine = Machine::new(2);
     let pod = machine.pod(limit(600));
     let members = [machine.run(pod, request(100), BUSY), machine.run(pod, request(200), BUSY)];
-    let other = machine.single(request(1), BUSY);
+    let other = machine.add_single_container_pod(request(1), BUSY);
     let [first, second, other] = machine.shares([members[0], members[1], other], ms(10_000));
     assert_near(&[first + second], &[60.0], 0.5);
     assert!(first > 15.0 && second > 15.0, "{first} {second}");
@@ -292,7 +292,7 @@ fn share_change_takes_effect_immediately() {
     machine.queue.change(machine.now, member, request(100));
     machine.start(member, BUSY);
     assert_near(&machine.shares([member], ms(5000)), &[100.0], 0.1);
-    let other = machine.single(request(100), BUSY);
+    let other = machine.add_single_container_pod(request(100), BUSY);
     assert_near(&machine.shares([member, other], ms(5000)), &[50.0, 50.0], 0.5);
     machine.queue.change(machine.now, other, request(300));
     let pod = machine.pod(request(300));
@@ -304,9 +304,9 @@ fn share_change_takes_effect_immediately() {
 fn waking_task_does_not_wait_behind_busy_ones() {
     let mut machine = Machine::new(1);
     for _ in 0..10 {
-        machine.single(request(100), BUSY);
+        machine.add_single_container_pod(request(100), BUSY);
     }
-    machine.single(request(100), Program { computes: Duration::from_micros(200), sleeps: ms(20) });
+    machine.add_single_container_pod(request(100), Program { computes: Duration::from_micros(200), sleeps: ms(20) });
     let web = machine.programs.len() - 1;
     // All start with the same virtual time, so skip the first second.
     machine.run_for(ms(1000));
@@ -324,15 +324,15 @@ fn briefly_sleeping_task_keeps_its_share() {
     {
         for others in [10, 100, 400] {
             let mut machine = Machine::new(1);
-            let busy = machine.single(request(others), BUSY);
-            let blocks = machine.single(request(400), Program { computes, sleeps });
+            let busy = machine.add_single_container_pod(request(others), BUSY);
+            let blocks = machine.add_single_container_pod(request(400), Program { computes, sleeps });
             machine.run_for(ms(1000));
             // The other program finishes any slice that it started in the meantime.
-            let could = computes.as_secs_f64() / (computes + sleeps.max(SLICE)).as_secs_f64() * 100.0;
-            let wanted = (400.0 / (400.0 + others as f64) * 100.0_f64).min(could);
+            let max_share = computes.as_secs_f64() / (computes + sleeps.max(SLICE)).as_secs_f64() * 100.0;
+            let expected = (400.0 / (400.0 + others as f64) * 100.0_f64).min(max_share);
             let [blocks, busy] = machine.shares([blocks, busy], ms(10_000));
             assert!(
-                blocks > wanted * 0.9 && blocks < wanted * 1.05,
+                blocks > expected * 0.9 && blocks < expected * 1.05,
                 "{computes:?} {sleeps:?} {others}m: {blocks} {busy}"
             );
             // The CPU never idles while a program is runnable.
@@ -345,12 +345,12 @@ fn briefly_sleeping_task_keeps_its_share() {
 fn unused_share_does_not_accumulate() {
     // Each program is single-threaded, so the first can use at most one of the two CPUs, although its share is larger.
     let mut machine = Machine::new(2);
-    let members = [4000, 200, 100].map(|millis| machine.single(request(millis), BUSY));
+    let members = [4000, 200, 100].map(|millis| machine.add_single_container_pod(request(millis), BUSY));
     assert_near(&machine.shares(members, ms(60_000)), &[100.0, 66.7, 33.3], 0.5);
     // A sleeping program does not accumulate credit either.
-    let sleeper = machine.single(request(100), Program { computes: ms(1), sleeps: ms(100_000) });
+    let sleeper = machine.add_single_container_pod(request(100), Program { computes: ms(1), sleeps: ms(100_000) });
     machine.run_for(ms(90_000));
-    let late = machine.single(request(100), BUSY);
+    let late = machine.add_single_container_pod(request(100), BUSY);
     machine.start(sleeper, BUSY);
     let [first, second, third] = members;
     assert_near(
@@ -363,10 +363,10 @@ fn unused_share_does_not_accumulate() {
 #[test]
 fn tasks_of_one_container_divide_its_share() {
     let mut machine = Machine::new(1);
-    let member = machine.single(request(100), BUSY);
+    let member = machine.add_single_container_pod(request(100), BUSY);
     machine.start(member, BUSY);
     machine.start(member, Program { computes: ms(1), sleeps: ms(10) });
-    let other = machine.single(request(100), BUSY);
+    let other = machine.add_single_container_pod(request(100), BUSY);
     assert_near(&machine.shares([member, other], ms(10_000)), &[50.0, 50.0], 0.5);
     let longest = machine.programs.iter().map(|program| program.longest_wait).max();
     assert!(longest.is_some_and(|longest| longest < ms(20)), "{longest:?}");

@@ -157,7 +157,7 @@ struct Observed {
     ever_started: BTreeSet<String>,
     status: PodStatus,
     /// The latest possible end of the grace period, once the pod is terminating.
-    spent: Option<Instant>,
+    grace_ends_at: Option<Instant>,
     rebooted: bool,
     gone: bool,
 }
@@ -172,7 +172,7 @@ struct World {
     /// The persisted records.
     stored: BTreeMap<PodUid, Vec<u8>>,
     /// Number of times that each pod name has been reused, which makes the uid unique.
-    names: [u32; PODS],
+    name_reuse_counts: [u32; PODS],
 }
 
 impl World {
@@ -185,20 +185,20 @@ impl World {
             pending: Vec::new(),
             pods: BTreeMap::new(),
             stored: BTreeMap::new(),
-            names: [0; PODS],
+            name_reuse_counts: [0; PODS],
         }
     }
 
     /// Returns the uid of the current pod with that name.
     fn uid(&self, pod: usize) -> PodUid {
-        PodUid::from(format!("p{pod}-{}", self.names[pod]).as_str())
+        PodUid::from(format!("p{pod}-{}", self.name_reuse_counts[pod]).as_str())
     }
 
     fn perform(&mut self, operation: Operation) {
         match operation {
             Operation::Apply { pod, shape } => {
                 if self.pods.get(&self.uid(pod)).is_some_and(|seen| seen.gone) {
-                    self.names[pod] += 1;
+                    self.name_reuse_counts[pod] += 1;
                 }
                 let uid = self.uid(pod);
                 if self.pods.contains_key(&uid) {
@@ -249,7 +249,7 @@ impl World {
         }
     }
 
-    fn interrupt(&mut self, after: Interruption) {
+    fn interrupt(&mut self, interruption: Interruption) {
         self.pending.clear();
         for (uid, seen) in &mut self.pods {
             // Sidecars that were running restart before the containers they serve.
@@ -260,14 +260,14 @@ impl World {
                 // The removal is reported again.
                 seen.gone = false;
             }
-            if after == Interruption::Reboot {
+            if interruption == Interruption::Reboot {
                 // All init containers have to run again, and the pod is Pending while they do.
                 seen.ever_started.clear();
                 seen.ended.retain(|name, _| !name.starts_with('i'));
                 seen.rebooted = true;
             }
         }
-        self.node = restored(self.now, self.stored.values().cloned(), after);
+        self.node = restored(self.now, self.stored.values().cloned(), interruption);
         self.drain();
     }
 
@@ -313,7 +313,7 @@ impl World {
                 self.input(Input::StartFailed { instance, reason: "CreateContainerError".into(), message: message() });
             }
             Action::Signal { instance, .. } if succeeds => self.exit(instance, Outcome::Signal(15)),
-            Action::Kill { instance } => self.killed(instance),
+            Action::Kill { instance } => self.handle_kill(instance),
             Action::RunProbe { instance, kind, run, .. } => {
                 let result = if succeeds { ProbeOutcome::Success } else { ProbeOutcome::Failure };
                 self.input(Input::ProbeResult { instance, kind, run, result, message: message() });
@@ -341,29 +341,29 @@ impl World {
     }
 
     /// Handles a kill. A pending start is answered with a start failure.
-    fn killed(&mut self, at: InstanceRef) {
-        let seen = self.pods.get(&at.pod).expect("a known pod");
-        if seen.alive.get(&*at.container) != Some(&at.attempt) {
+    fn handle_kill(&mut self, instance_ref: InstanceRef) {
+        let seen = self.pods.get(&instance_ref.pod).expect("a known pod");
+        if seen.alive.get(&*instance_ref.container) != Some(&instance_ref.attempt) {
             return;
         }
-        if seen.started.get(&*at.container) == Some(&true) {
-            self.exit(at, Outcome::Signal(9));
+        if seen.started.get(&*instance_ref.container) == Some(&true) {
+            self.exit(instance_ref, Outcome::Signal(9));
         } else {
-            self.pending.retain(|pending| !matches!(pending, Action::Start { instance } if *instance == at));
-            self.respond(Action::Start { instance: at }, false);
+            self.pending.retain(|pending| !matches!(pending, Action::Start { instance } if *instance == instance_ref));
+            self.respond(Action::Start { instance: instance_ref }, false);
         }
     }
 
-    fn exit(&mut self, at: InstanceRef, outcome: Outcome) {
-        let Some(seen) = self.pods.get_mut(&at.pod) else { return };
-        let current = seen.alive.get(&*at.container) == Some(&at.attempt);
-        if !current || seen.started.get(&*at.container) != Some(&true) {
+    fn exit(&mut self, instance_ref: InstanceRef, outcome: Outcome) {
+        let Some(seen) = self.pods.get_mut(&instance_ref.pod) else { return };
+        let current = seen.alive.get(&*instance_ref.container) == Some(&instance_ref.attempt);
+        if !current || seen.started.get(&*instance_ref.container) != Some(&true) {
             return;
         }
-        seen.alive.remove(&*at.container);
-        seen.started.remove(&*at.container);
-        seen.ended.insert(at.container.to_string(), outcome.exit_code());
-        self.input(Input::Exited { instance: at, outcome, message: String::new() });
+        seen.alive.remove(&*instance_ref.container);
+        seen.started.remove(&*instance_ref.container);
+        seen.ended.insert(instance_ref.container.to_string(), outcome.exit_code());
+        self.input(Input::Exited { instance: instance_ref, outcome, message: String::new() });
     }
 
     fn advance(&mut self, until: Instant) {
@@ -440,9 +440,9 @@ impl World {
                 let deletion = self.node.deletion(&instance.pod);
                 let seen = &self.pods[&instance.pod];
                 let apps: Vec<_> = seen.alive.keys().filter(|name| name.starts_with('a')).collect();
-                let spent = deletion.map(|deletion| deletion.timestamp).or(seen.spent);
-                let spent = spent.is_none_or(|at| at <= now);
-                assert!(apps.is_empty() || spent, "{} got its signal while {apps:?} run", instance.container);
+                let grace_ends_at = deletion.map(|deletion| deletion.timestamp).or(seen.grace_ends_at);
+                let grace_expired = grace_ends_at.is_none_or(|at| at <= now);
+                assert!(apps.is_empty() || grace_expired, "{} got its signal while {apps:?} run", instance.container);
             }
             Action::StatusChanged { pod } => {
                 let Some(status) = self.node.status(pod).cloned() else { return };
@@ -529,12 +529,12 @@ fn pairs<'a>(
 }
 
 /// Returns a new node restored from these records.
-fn restored(now: Instant, records: impl Iterator<Item = Vec<u8>>, after: Interruption) -> Node {
+fn restored(now: Instant, records: impl Iterator<Item = Vec<u8>>, interruption: Interruption) -> Node {
     let mut records: Vec<_> = records.map(|bytes| PodRecord::from_bytes(&bytes).expect("a valid record")).collect();
     records.sort_by_key(PodRecord::accepted);
     let mut node = Node::new(NodeConfig::default());
     for record in records.into_iter().map(Box::new) {
-        node.handle(now, Input::Restored { record, after });
+        node.handle(now, Input::Restored { record, after: interruption });
     }
     node
 }

@@ -34,9 +34,9 @@ async fn main() -> Result<(), Error> {
     );
     for limit in LIMITS {
         let share = CpuShare { request: limit, limit: Some(limit) };
-        let alone = used(&bench(cpus)?, &[share], 0, time).await?[0];
-        let others = used(&bench(cpus)?, &[share], OTHERS * cpus, time).await?[0];
-        let native = cgroup.as_ref().map(|cgroup| cgroup.used(limit, time)).transpose()?;
+        let alone = measure_millicores(&new_engine(cpus)?, &[share], 0, time).await?[0];
+        let others = measure_millicores(&new_engine(cpus)?, &[share], OTHERS * cpus, time).await?[0];
+        let native = cgroup.as_ref().map(|cgroup| cgroup.measure_millicores(limit, time)).transpose()?;
         let native = native.map_or_else(String::new, |native| format!("  {native:>8.1}"));
         println!("  {limit:>5}  {alone:>8.1}  {others:>14.1}{native}");
     }
@@ -44,7 +44,7 @@ async fn main() -> Result<(), Error> {
     for (threads, each) in [(1, 1), (cpus, cpus)] {
         let shares: Vec<CpuShare> =
             [100, 200, 400].into_iter().flat_map(|request| vec![CpuShare { request, limit: None }; each]).collect();
-        let used = used(&bench(threads)?, &shares, 0, time).await?;
+        let used = measure_millicores(&new_engine(threads)?, &shares, 0, time).await?;
         let sums: Vec<f64> = used.chunks(each).map(|of_one| of_one.iter().sum()).collect();
         println!("  {each} of each on {threads} threads: 1 : {:.3} : {:.3}", sums[1] / sums[0], sums[2] / sums[0]);
     }
@@ -56,8 +56,8 @@ async fn main() -> Result<(), Error> {
     for (slice, workers) in [(slice / 10, cpus), (slice * 10, cpus), (slice, 1), (slice, cpus * 2)] {
         let mut ratios = Vec::new();
         for _ in 0..5 {
-            let other = work(EngineConfig { slice, workers, ..EngineConfig::default() }, OTHERS * cpus).await?;
-            ratios.push(other / work(EngineConfig::default(), OTHERS * cpus).await?);
+            let other = fuel_per_second(EngineConfig { slice, workers, ..EngineConfig::default() }, OTHERS * cpus).await?;
+            ratios.push(other / fuel_per_second(EngineConfig::default(), OTHERS * cpus).await?);
         }
         ratios.sort_by(f64::total_cmp);
         println!(
@@ -69,7 +69,7 @@ async fn main() -> Result<(), Error> {
 }
 
 /// Returns the fuel that the given number of guests consume per second.
-async fn work(config: EngineConfig, guests: usize) -> Result<f64, Error> {
+async fn fuel_per_second(config: EngineConfig, guests: usize) -> Result<f64, Error> {
     let (engine, file) = (Engine::new(config)?, tempfile::NamedTempFile::new()?);
     fs::write(file.path(), LOOP)?;
     let mut all = Vec::new();
@@ -82,12 +82,12 @@ async fn work(config: EngineConfig, guests: usize) -> Result<f64, Error> {
     Ok((burnt() - before) as f64 / started.elapsed().as_secs_f64())
 }
 
-fn bench(workers: usize) -> Result<Engine, Error> {
+fn new_engine(workers: usize) -> Result<Engine, Error> {
     Ok(Engine::new(EngineConfig { workers, ..EngineConfig::default() })?)
 }
 
 /// Returns each guest's CPU usage in millicores, while `others` more guests compete.
-async fn used(engine: &Engine, shares: &[CpuShare], others: usize, time: Duration) -> Result<Vec<f64>, Error> {
+async fn measure_millicores(engine: &Engine, shares: &[CpuShare], others: usize, time: Duration) -> Result<Vec<f64>, Error> {
     let file = tempfile::NamedTempFile::new()?;
     fs::write(file.path(), LOOP)?;
     let image = Image::open(file.path())?;
@@ -141,7 +141,7 @@ impl Cgroup {
     }
 
     /// Returns the CPU usage of an endless loop under the limit, in millicores.
-    fn used(&self, limit: u64, time: Duration) -> Result<f64, Error> {
+    fn measure_millicores(&self, limit: u64, time: Duration) -> Result<f64, Error> {
         let quota = limit * 100;
         match self.is_v2 {
             true => fs::write(self.dir.join("cpu.max"), format!("{quota} 100000"))?,

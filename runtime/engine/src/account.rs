@@ -14,13 +14,13 @@ pub(crate) struct OutOfMemory {
     limit: u64,
     used: u64,
     /// Bytes reserved for other pods.
-    kept: u64,
+    reserved: u64,
     asked: u64,
 }
 
 impl OutOfMemory {
     fn reservation_suffix(&self) -> String {
-        if self.kept == 0 { String::new() } else { format!(", {} reserved for other pods", self.kept) }
+        if self.reserved == 0 { String::new() } else { format!(", {} reserved for other pods", self.reserved) }
     }
 }
 
@@ -50,7 +50,7 @@ impl fmt::Display for Level {
 pub(crate) struct Account {
     level: Level,
     parent: Option<Arc<Account>>,
-    held: Mutex<AccountState>,
+    state: Mutex<AccountState>,
 }
 
 #[derive(Debug)]
@@ -63,13 +63,13 @@ struct AccountState {
     /// Throttle that slows memory growth. Only set for containers.
     throttle: Option<Throttle>,
     /// For a pod, its whole reservation, used or not. For the node, the sum of the pods' unused reservations.
-    kept: Reservation,
+    reserved: Reservation,
 }
 
 impl AccountState {
     /// Returns the unused part of a pod's reservation.
     fn unused_reservation(&self) -> Reservation {
-        self.kept.without(Reservation { hard: self.used, soft: self.used })
+        self.reserved.without(Reservation { hard: self.used, soft: self.used })
     }
 }
 
@@ -109,19 +109,19 @@ enum ChargeKind {
 #[derive(Debug)]
 pub(crate) struct Charge {
     account: Arc<Account>,
-    claim: ChargeKind,
+    kind: ChargeKind,
     bytes: u64,
 }
 
 impl Charge {
     /// Creates a charge of zero bytes.
     pub(crate) fn new(account: Arc<Account>) -> Self {
-        Self { account, claim: ChargeKind::Ordinary, bytes: 0 }
+        Self { account, kind: ChargeKind::Ordinary, bytes: 0 }
     }
 
     /// Creates a charge of zero bytes that is exempt from the node's limit.
     pub(crate) fn assured(account: Arc<Account>) -> Self {
-        Self { account, claim: ChargeKind::Assured, bytes: 0 }
+        Self { account, kind: ChargeKind::Assured, bytes: 0 }
     }
 
     /// Resizes the charge to `bytes`. On error the charge is unchanged.
@@ -129,7 +129,7 @@ impl Charge {
         let none = Reservation::default();
         match bytes.checked_sub(self.bytes) {
             Some(0) => {}
-            Some(more) => self.account.charge_for_child(more, self.claim, none, none)?,
+            Some(more) => self.account.charge_for_child(more, self.kind, none, none)?,
             None => self.account.release(self.bytes - bytes),
         }
         self.bytes = bytes;
@@ -167,48 +167,48 @@ impl Account {
 
     pub(crate) fn new(level: Level, parent: Option<Arc<Self>>, limit: Option<u64>) -> Self {
         let limit = limit.unwrap_or(u64::MAX);
-        let held = AccountState { limit, used: 0, peak: 0, refused: 0, throttle: None, kept: Reservation::default() };
-        Self { level, parent, held: Mutex::new(held) }
+        let state = AccountState { limit, used: 0, peak: 0, refused: 0, throttle: None, reserved: Reservation::default() };
+        Self { level, parent, state: Mutex::new(state) }
     }
 
     /// Sets the limit unconditionally. If usage exceeds it, existing allocations remain and new ones fail.
     pub(crate) fn set_limit(&self, limit: Option<u64>) {
-        self.held().limit = limit.unwrap_or(u64::MAX);
+        self.state().limit = limit.unwrap_or(u64::MAX);
     }
 
     /// Sets the limit, or fails if current usage exceeds it (RES-11).
     pub(crate) fn change_limit(&self, limit: Option<u64>) -> Result<(), InUse> {
-        let (limit, mut held) = (limit.unwrap_or(u64::MAX), self.held());
-        if held.used > limit {
-            return Err(InUse { limit, used: held.used });
+        let (limit, mut state) = (limit.unwrap_or(u64::MAX), self.state());
+        if state.used > limit {
+            return Err(InUse { limit, used: state.used });
         }
-        held.limit = limit;
+        state.limit = limit;
         Ok(())
     }
 
     /// Sets or clears the throttle on a container's memory growth.
     pub(crate) fn set_throttle(&self, throttle: Option<Throttle>) {
-        self.held().throttle = throttle;
+        self.state().throttle = throttle;
     }
 
     /// Sets a pod's reservation (`memory.min`, `memory.low`).
-    pub(crate) fn set_reservation(&self, kept: Reservation) {
-        let mut held = self.held();
-        let before = held.unused_reservation();
-        held.kept = kept;
-        self.update_node_reservation(before, held.unused_reservation());
+    pub(crate) fn set_reservation(&self, reserved: Reservation) {
+        let mut state = self.state();
+        let before = state.unused_reservation();
+        state.reserved = reserved;
+        self.update_node_reservation(before, state.unused_reservation());
     }
 
     /// Returns the current and peak usage.
     pub(crate) fn usage(&self) -> MemoryUse {
-        let AccountState { limit, used, peak, refused, .. } = *self.held();
+        let AccountState { limit, used, peak, refused, .. } = *self.state();
         MemoryUse { used, peak, limit: (limit < u64::MAX).then_some(limit), refused }
     }
 
     pub(crate) fn has_room(&self, requested: u64) -> bool {
-        let held = self.held();
-        let has_room = held.used.saturating_add(requested) <= held.limit;
-        drop(held);
+        let state = self.state();
+        let has_room = state.used.saturating_add(requested) <= state.limit;
+        drop(state);
         has_room && self.parent.as_ref().is_none_or(|parent| parent.has_room(requested))
     }
 
@@ -230,45 +230,45 @@ impl Account {
     fn charge_for_child(
         &self,
         asked: u64,
-        claim: ChargeKind,
+        kind: ChargeKind,
         before: Reservation,
         after: Reservation,
     ) -> Result<(), OutOfMemory> {
-        let mut held = self.held();
-        let AccountState { limit, used, .. } = *held;
+        let mut state = self.state();
+        let AccountState { limit, used, .. } = *state;
         let total = used.saturating_add(asked);
         let others = match self.level {
-            Level::Node => held.kept.without(before),
+            Level::Node => state.reserved.without(before),
             Level::Pod | Level::Container => Reservation::default(),
         };
         // Other pods' soft reservations yield to a request that the pod's own reservation covers.
-        let has_claim = before.hard + before.soft >= asked;
-        let kept = others.hard + if has_claim { 0 } else { others.soft };
-        if total.saturating_add(kept) > limit && (claim, self.level) != (ChargeKind::Assured, Level::Node) {
-            held.refused += 1;
-            return Err(OutOfMemory { whose: self.level, limit, used, kept, asked });
+        let is_within_reservation = before.hard + before.soft >= asked;
+        let reserved = others.hard + if is_within_reservation { 0 } else { others.soft };
+        if total.saturating_add(reserved) > limit && (kind, self.level) != (ChargeKind::Assured, Level::Node) {
+            state.refused += 1;
+            return Err(OutOfMemory { whose: self.level, limit, used, reserved, asked });
         }
         match &self.parent {
             Some(parent) => {
                 parent.charge_for_child(
                     asked,
-                    claim,
-                    held.unused_reservation(),
-                    AccountState { used: total, ..*held }.unused_reservation(),
+                    kind,
+                    state.unused_reservation(),
+                    AccountState { used: total, ..*state }.unused_reservation(),
                 )?;
             }
-            None => held.kept = others.and(after),
+            None => state.reserved = others.and(after),
         }
-        held.used = total;
-        held.peak = held.peak.max(total);
+        state.used = total;
+        state.peak = state.peak.max(total);
         Ok(())
     }
 
     pub(crate) fn release(&self, bytes: u64) {
-        let mut held = self.held();
-        let before = held.unused_reservation();
-        held.used -= bytes;
-        self.update_node_reservation(before, held.unused_reservation());
+        let mut state = self.state();
+        let before = state.unused_reservation();
+        state.used -= bytes;
+        self.update_node_reservation(before, state.unused_reservation());
         if let Some(parent) = &self.parent {
             parent.release(bytes);
         }
@@ -276,20 +276,20 @@ impl Account {
 
     /// Returns how long the container is throttled after growing by `grown` bytes.
     pub(crate) fn throttle_delay(&self, grown: u64) -> Duration {
-        let held = self.held();
-        held.throttle.map_or(Duration::ZERO, |throttle| throttle.delay(held.used, grown))
+        let state = self.state();
+        state.throttle.map_or(Duration::ZERO, |throttle| throttle.delay(state.used, grown))
     }
 
     /// Updates the node's total after a pod's unused reservation has changed.
     fn update_node_reservation(&self, before: Reservation, after: Reservation) {
         if let (Level::Pod, Some(node)) = (self.level, &self.parent) {
-            let mut node = node.held();
-            node.kept = node.kept.without(before).and(after);
+            let mut node = node.state();
+            node.reserved = node.reserved.without(before).and(after);
         }
     }
 
-    fn held(&self) -> MutexGuard<'_, AccountState> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, AccountState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -303,13 +303,13 @@ mod tests {
     #[test]
     fn reserved_memory_stays_available_to_its_pod() {
         let node = Arc::new(Account::for_node(Some(100)));
-        let pod = |kept: Reservation| {
+        let pod = |reserved: Reservation| {
             let pod = Arc::new(Account::for_pod(node.clone(), None));
-            pod.set_reservation(kept);
+            pod.set_reservation(reserved);
             (Account::for_container(pod.clone(), None), pod)
         };
         let (guaranteed, _) = pod(Reservation { hard: 40, soft: 0 });
-        let (burstable, own) = pod(Reservation { hard: 0, soft: 20 });
+        let (burstable, burstable_pod) = pod(Reservation { hard: 0, soft: 20 });
         let (best_effort, _) = pod(NO_RESERVATION);
         assert!(best_effort.charge(40).is_ok());
         let refused = best_effort.charge(1).expect_err("60 bytes are reserved for other pods").to_string();
@@ -322,7 +322,7 @@ mod tests {
         // Released memory is reserved again for as long as the pod exists.
         burstable.release(20);
         assert!(best_effort.charge(1).is_err());
-        drop((burstable, own));
+        drop((burstable, burstable_pod));
         assert!(best_effort.charge(20).is_ok());
     }
 
@@ -330,9 +330,9 @@ mod tests {
     #[test]
     fn soft_reservation_yields_to_requests_hard_does_not() {
         let node = Arc::new(Account::for_node(Some(100)));
-        let pod = |kept: Reservation| {
+        let pod = |reserved: Reservation| {
             let pod = Arc::new(Account::for_pod(node.clone(), None));
-            pod.set_reservation(kept);
+            pod.set_reservation(reserved);
             Account::for_container(pod, None)
         };
         let first = pod(Reservation { hard: 0, soft: 60 });

@@ -40,7 +40,7 @@ pub enum Detached {
 impl Attached {
     /// Attaches `streams` to the container. If `stdin_once` is set, the container's stdin closes when the client's
     /// does.
-    pub(crate) fn new(container: &Container, streams: Streams, ends_input: bool) -> Self {
+    pub(crate) fn new(container: &Container, streams: Streams, stdin_once: bool) -> Self {
         let Streams { stdin, stdout, stderr, tty } = streams;
         // The container's `tty` setting decides, not the client's: terminal processing would corrupt the output of a
         // program that has no terminal.
@@ -57,10 +57,10 @@ impl Attached {
             }
         }
         let stdin_task = stdin.zip(container.stdin()).map(|(stdin, input)| {
-            let last = ends_input.then(|| StdinGuard(container.clone()));
+            let stdin_guard = stdin_once.then(|| StdinGuard(container.clone()));
             let control = container.0.control.clone();
             let stdin_task = container.0.context.engine.threads().spawn(async move {
-                let _last = last;
+                let _stdin_guard = stdin_guard;
                 if is_terminal {
                     terminal::edit(stdin, input, stdout, control).await;
                 } else {
@@ -177,8 +177,8 @@ impl Sink for ContainerOutput {
         self.log.write(self.stream, &bytes);
     }
 
-    fn held(&self) -> usize {
-        let for_readers: usize = self.readers().iter().flatten().map(|reader| reader.channel.held()).sum();
+    fn buffered_bytes(&self) -> usize {
+        let for_readers: usize = self.readers().iter().flatten().map(|reader| reader.channel.buffered_bytes()).sum();
         // Earlier containers' output in a shared log is not charged to this one.
         self.log.bytes(self.stream).min(self.written.load(Ordering::Relaxed).try_into().unwrap_or(usize::MAX))
             + for_readers

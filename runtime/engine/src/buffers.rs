@@ -74,9 +74,9 @@ impl Buffers {
     /// loses no lines.
     pub(crate) fn update_charges(&mut self, table: &mut ResourceTable, net: &PodNet) -> Result<(), OutOfMemory> {
         self.listings
-            .retain(|handle, _| table.get_any_mut(*handle).is_ok_and(|held| held.is::<DirectoryEntryStream>()));
+            .retain(|handle, _| table.get_any_mut(*handle).is_ok_and(|resource| resource.is::<DirectoryEntryStream>()));
         self.handles.set(self.handle_bytes(table, net))?;
-        self.output.set(self.sinks.iter().map(|sink| sink.held() as u64).sum())
+        self.output.set(self.sinks.iter().map(|sink| sink.buffered_bytes() as u64).sum())
     }
 
     /// Returns whether there is memory for a newly accepted connection. Incoming connections are outside the guest's
@@ -88,11 +88,11 @@ impl Buffers {
 
     fn handle_bytes(&self, table: &mut ResourceTable, net: &PodNet) -> u64 {
         let [mut inputs, mut outputs, mut tcp, mut udp] = [0_u64; 4];
-        for held in table.iter_mut() {
-            inputs += u64::from(held.is::<DynInputStream>());
-            outputs += u64::from(held.is::<DynOutputStream>());
-            tcp += u64::from(held.is::<TcpSocket>());
-            udp += u64::from(held.is::<UdpSocket>());
+        for resource in table.iter_mut() {
+            inputs += u64::from(resource.is::<DynInputStream>());
+            outputs += u64::from(resource.is::<DynOutputStream>());
+            tcp += u64::from(resource.is::<TcpSocket>());
+            udp += u64::from(resource.is::<UdpSocket>());
         }
         // A connection's input stream reads from the kernel buffer and has no buffer of its own.
         let bytes = (outputs + inputs.saturating_sub(tcp)) * STREAM_BUFFER + (tcp + udp) * 2 * self.socket;

@@ -114,8 +114,8 @@ impl Cache {
                 }
                 Some(_) => {
                     let Ok(metadata) = entry.metadata() else { continue };
-                    let used = metadata.modified().unwrap_or(SystemTime::UNIX_EPOCH);
-                    files.push(((name == stored, used), metadata.len(), path));
+                    let last_used = metadata.modified().unwrap_or(SystemTime::UNIX_EPOCH);
+                    files.push(((name == stored, last_used), metadata.len(), path));
                 }
                 None => {}
             }

@@ -29,7 +29,7 @@ pub(crate) struct HostCallHook {
     /// Fuel remaining at the last check. A check happens at least once per time slice.
     pub(crate) fuel_left: AtomicU64,
     /// Fuel consumed by all instances of the container.
-    pub(crate) fuel_burnt: Arc<AtomicU64>,
+    pub(crate) fuel_consumed: Arc<AtomicU64>,
 }
 
 #[async_trait]
@@ -41,15 +41,15 @@ impl CallHookHandler<Guest> for HostCallHook {
         scheduler::yield_if_quantum_expired().await;
         if store.engine().get_consume_fuel() {
             let left = store.get_fuel()?;
-            let burnt = self.fuel_left.swap(left, Ordering::Relaxed).saturating_sub(left);
-            self.fuel_burnt.fetch_add(burnt, Ordering::Relaxed);
+            let consumed = self.fuel_left.swap(left, Ordering::Relaxed).saturating_sub(left);
+            self.fuel_consumed.fetch_add(consumed, Ordering::Relaxed);
         }
         let Guest { handles, wasi, buffers, meter, net, .. } = store.data_mut();
         if handles.check(wasi.ctx().table)? {
             buffers.update_charges(wasi.ctx().table, net)?;
         }
-        let copied = (meter.held() + COPY_ALLOWANCE).min(MAX_COPIED);
-        store.set_hostcall_fuel(copied as usize);
+        let copy_limit = (meter.charged_bytes() + COPY_ALLOWANCE).min(MAX_COPIED);
+        store.set_hostcall_fuel(copy_limit as usize);
         let signal = *self.stop.borrow();
         let signal = signal.or_else(|| self.ended.borrow().is_some().then_some(signal::KILL));
         signal.map_or(Ok(()), |signal| Err(Stopped(signal).into()))

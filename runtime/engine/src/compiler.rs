@@ -135,7 +135,7 @@ impl Compiler {
         let code = status.code().and_then(|code| u8::try_from(code).ok());
         // On allocation failure, Rust's standard library prints the first message and aborts. The second is wasmtime's.
         let has_no_memory = ["memory allocation of", "out-of-memory"].iter().any(|pattern| message.contains(pattern));
-        let most = match (code, signal) {
+        let exceeded_limit = match (code, signal) {
             (Some(INVALID), _) => return ImageError::Invalid { path, detail: message },
             (Some(FAILED), _) => return ImageError::Compiler { path, detail: message },
             (Some(NO_MEMORY), _) => format!("{} bytes of memory", job.memory),
@@ -148,7 +148,7 @@ impl Compiler {
             }
             _ => return ImageError::Compiler { path, detail: format!("the compiler ended with {status}: {message}") },
         };
-        ImageError::TooCostly { path, most }
+        ImageError::TooCostly { path, most: exceeded_limit }
     }
 }
 

@@ -198,10 +198,10 @@ impl Container {
             return Err(StartError { reason: "CreateContainerError", message });
         }
         let acts_as = config.owner.as_ref().map(|owner| engine.owners().threads_for(owner)).transpose()?;
-        let mut own = root::add(&mut config, engine.scratch())?;
-        let last_words = TerminationMessageFile::prepare(&mut config, engine.scratch(), &mut own)?;
+        let mut scratch = root::add(&mut config, engine.scratch())?;
+        let message_file = TerminationMessageFile::prepare(&mut config, engine.scratch(), &mut scratch)?;
         if let Some(owner) = &config.owner {
-            root::chown_all(&own, owner)?;
+            root::chown_all(&scratch, owner)?;
         }
         let address = Arc::new(PodAddress {
             ip: config.ip,
@@ -231,7 +231,7 @@ impl Container {
             memory,
             sched_entity,
             devices,
-            acts_as,
+            owner_threads: acts_as,
             ended: watch::Sender::new(None),
             termination_message: OnceLock::new(),
         });
@@ -248,9 +248,9 @@ impl Container {
         let guest =
             context.guest(GuestParts { argv: &argv, stdio, signals: control.pending.clone(), ready: ready.clone() })?;
 
-        let (begin, stop) = (is_started.subscribe(), control.stop.subscribe());
+        let (start, stop) = (is_started.subscribe(), control.stop.subscribe());
         let inner = Inner {
-            scratch_dirs: own.iter().map(|own| own.path().to_path_buf()).collect(),
+            scratch_dirs: scratch.iter().map(|scratch| scratch.path().to_path_buf()).collect(),
             id: new_id(),
             control,
             ready,
@@ -265,11 +265,11 @@ impl Container {
         let engine = context.engine.clone();
         engine.threads().spawn(async move {
             // The guard notifies waiters however this task ends.
-            let end = ExitGuard { context, log, own };
-            let ended = end.context.run(program, guest, begin, stop).await;
+            let end = ExitGuard { context, log, scratch };
+            let ended = end.context.run(program, guest, start, stop).await;
             end.context.devices.release().await;
             end.log.flush();
-            if let Some(last_words) = last_words.and_then(|file| file.read()) {
+            if let Some(last_words) = message_file.and_then(|file| file.read()) {
                 let _ = end.context.termination_message.set(last_words);
             }
             end.context.ended.send_replace(Some(ended));
@@ -431,8 +431,8 @@ impl Container {
     /// Attaches streams to the container's subsequent output, and to its stdin if that is open. If `stdin_once` is set,
     /// the container's stdin closes when the attached stdin does (`stdinOnce`). Dropping the returned handle detaches
     /// the streams and leaves the container running.
-    pub fn attach(&self, streams: Streams, ends_input: bool) -> Attached {
-        Attached::new(self, streams, ends_input)
+    pub fn attach(&self, streams: Streams, stdin_once: bool) -> Attached {
+        Attached::new(self, streams, stdin_once)
     }
 }
 
@@ -440,7 +440,7 @@ impl Container {
 struct ExitGuard {
     context: Arc<ExecContext>,
     log: Log,
-    own: Vec<Scratch>,
+    scratch: Vec<Scratch>,
 }
 
 impl Drop for ExitGuard {
@@ -454,9 +454,9 @@ impl Drop for ExitGuard {
         let devices = self.context.devices.clone();
         self.context.engine.threads().spawn(async move { devices.release().await });
         // Removing a large directory is slow, so do it in the background.
-        let own = std::mem::take(&mut self.own);
-        if !own.is_empty() {
-            self.context.engine.threads().spawn_blocking(move || drop(own));
+        let scratch = std::mem::take(&mut self.scratch);
+        if !scratch.is_empty() {
+            self.context.engine.threads().spawn_blocking(move || drop(scratch));
         }
     }
 }
@@ -466,7 +466,7 @@ fn apply_defaults(config: &mut ContainerConfig) {
     let image = config.image.clone();
     config.working_dir = config.working_dir.take().or_else(|| image.working_dir().map(String::from));
     let mut add = |name: &str, value: &str| {
-        if !config.env.iter().any(|(known, _)| known == name) {
+        if !config.env.iter().any(|(existing, _)| existing == name) {
             config.env.push((name.to_string(), value.to_string()));
         }
     };

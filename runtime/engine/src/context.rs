@@ -36,7 +36,7 @@ pub(crate) struct ExecContext {
     pub(crate) sched_entity: SchedEntity,
     pub(crate) devices: Arc<Claims>,
     /// Threads that run with the credentials of the container's user. `None` if it runs as the agent's user.
-    pub(crate) acts_as: Option<OwnerThreads>,
+    pub(crate) owner_threads: Option<OwnerThreads>,
     pub(crate) ended: watch::Sender<Option<Ended>>,
     pub(crate) termination_message: OnceLock<Vec<u8>>,
     /// Fuel consumed by all instances.
@@ -103,12 +103,12 @@ impl ExecContext {
         &self,
         program: Arc<Program>,
         guest: Guest,
-        mut begin: watch::Receiver<bool>,
+        mut start: watch::Receiver<bool>,
         mut stop: watch::Receiver<Option<i32>>,
     ) -> Ended {
         let (stopped, ended) = (stop.clone(), self.ended.subscribe());
         let running = async {
-            if begin.wait_for(|started| *started).await.is_err() {
+            if start.wait_for(|started| *started).await.is_err() {
                 // The container was dropped before it started, so the stop branch below completes.
                 std::future::pending::<()>().await;
             }
@@ -119,9 +119,9 @@ impl ExecContext {
                 stop: stopped,
                 ended,
                 fuel_left: fuel.into(),
-                fuel_burnt: self.fuel.clone(),
+                fuel_consumed: self.fuel.clone(),
             });
-            match self.meter(&mut store, fuel) {
+            match self.configure_metering(&mut store, fuel) {
                 Ok(()) => program.run(&mut store).await,
                 Err(error) => Ended::from_error(&error),
             }
@@ -135,7 +135,7 @@ impl ExecContext {
     }
 
     /// Configures the store to yield periodically, so that the instance can be stopped at any point.
-    fn meter(&self, store: &mut wasmtime::Store<Guest>, fuel: u64) -> wasmtime::Result<()> {
+    fn configure_metering(&self, store: &mut wasmtime::Store<Guest>, fuel: u64) -> wasmtime::Result<()> {
         match self.engine.0.metering {
             Metering::Fuel => {
                 store.set_fuel(fuel)?;
@@ -151,7 +151,7 @@ impl ExecContext {
 
     /// Polls an instance with the file system credentials of the container's user.
     async fn with_credentials<T>(&self, running: impl Future<Output = T>) -> T {
-        match &self.acts_as {
+        match &self.owner_threads {
             Some(owner) => owner.run(running).await,
             None => running.await,
         }

@@ -370,7 +370,7 @@ impl Engine {
     fn known_failure(&self, module: &ModuleFile) -> Option<ImageError> {
         let path = module.path.clone();
         match self.failures().get(&module.digest)? {
-            Failure::TooCostly(most) => Some(ImageError::TooCostly { path, most: most.clone() }),
+            Failure::TooCostly(limit) => Some(ImageError::TooCostly { path, most: limit.clone() }),
             Failure::Compiler(detail, since) if since.elapsed() < RETRY_DELAY => {
                 Some(ImageError::Compiler { path, detail: detail.clone() })
             }
@@ -418,7 +418,7 @@ fn is_used(slot: &Slot) -> bool {
 fn raise_open_files() -> u64 {
     let limit = rustix::process::getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, ..limit };
-    let now = match rustix::process::setrlimit(Resource::Nofile, raised) {
+    let effective_limit = match rustix::process::setrlimit(Resource::Nofile, raised) {
         Ok(()) => limit.maximum,
         Err(error) => {
             tracing::warn!("cannot raise the open file limit from {:?}: {error}", limit.current);
@@ -426,7 +426,7 @@ fn raise_open_files() -> u64 {
         }
     };
     // `None` means unlimited.
-    now.unwrap_or(u64::MAX)
+    effective_limit.unwrap_or(u64::MAX)
 }
 
 pub(crate) fn wasmtime_config(config: &EngineConfig) -> wasmtime::Config {

@@ -17,7 +17,7 @@ use crate::terminal;
 const MAX_OUTPUT: usize = 64 * 1024;
 
 /// Maximum number of terminal input lines queued for the guest.
-const LINES: usize = 16;
+const MAX_QUEUED_LINES: usize = 16;
 
 /// Standard streams of a process, each of them optional. The process blocks while an output channel is full.
 #[derive(Debug, Default)]
@@ -63,18 +63,18 @@ impl Process {
                 None => Arc::new(NullSink),
             }
         };
-        let (stdin, keys, lines) = match stdin {
-            Some(keys) if tty => {
-                let (lines, stdin) = mpsc::channel(LINES);
-                (Some(stdin), Some(keys), Some(lines))
+        let (stdin, keystrokes, lines) = match stdin {
+            Some(keystrokes) if tty => {
+                let (lines, stdin) = mpsc::channel(MAX_QUEUED_LINES);
+                (Some(stdin), Some(keystrokes), Some(lines))
             }
             stdin => (stdin, None, None),
         };
         let stdio = Stdio { stdin, stdout: sink(&stdout), stderr: sink(&stderr), is_terminal: tty };
         let threads = context.engine.threads().clone();
         let process = Self::start_with(context, command, stdio, [stdout.clone(), stderr], Some(permit)).await?;
-        if let Some((keys, lines)) = keys.zip(lines) {
-            threads.spawn(terminal::edit(keys, lines, stdout, process.control.clone()));
+        if let Some((keystrokes, lines)) = keystrokes.zip(lines) {
+            threads.spawn(terminal::edit(keystrokes, lines, stdout, process.control.clone()));
         }
         Ok(process)
     }
@@ -192,7 +192,7 @@ struct Captured {
 }
 
 impl Sink for Capture {
-    fn held(&self) -> usize {
+    fn buffered_bytes(&self) -> usize {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).bytes.len()
     }
 

@@ -52,12 +52,12 @@ pub(crate) fn mount_files(
     files: Vec<Mount>,
     config: &mut ContainerConfig,
     scratch: &Path,
-    own: &mut Vec<Scratch>,
+    scratch_dirs: &mut Vec<Scratch>,
 ) -> Result<(), FileError> {
     let mut into_image: BTreeMap<PathBuf, Vec<Mount>> = BTreeMap::new();
     for file in files {
         let Some((rest, mount)) = find_mount(&file.guest, &config.mounts) else { continue };
-        if own.iter().any(|own| own.path() == mount.host) && rest.file_name().is_some() {
+        if scratch_dirs.iter().any(|scratch_dir| scratch_dir.path() == mount.host) && rest.file_name().is_some() {
             let dir = rest.parent().unwrap_or(Path::new(""));
             root::create_dir_all_nofollow(&mount.host, dir).map_err(|source| failed(&file, source))?;
             link_or_copy(&file, &mount.host.join(&rest), !mount.read_only).map_err(|source| failed(&file, source))?;
@@ -70,8 +70,8 @@ pub(crate) fn mount_files(
     }
     for (dir, files) in into_image {
         let first = files[0].clone();
-        let made = overlay(config, &dir, &files, scratch).map_err(|source| failed(&first, source))?;
-        own.push(made);
+        let overlay_dir = overlay(config, &dir, &files, scratch).map_err(|source| failed(&first, source))?;
+        scratch_dirs.push(overlay_dir);
     }
     Ok(())
 }
@@ -82,46 +82,46 @@ fn failed(file: &Mount, source: io::Error) -> FileError {
 
 /// Overlays a directory of the image with a new one that contains both its entries and `files`.
 fn overlay(config: &mut ContainerConfig, dir: &Path, files: &[Mount], scratch: &Path) -> io::Result<Scratch> {
-    let made = Scratch::new("files-", scratch)?;
+    let overlay_dir = Scratch::new("files-", scratch)?;
     let guest = |rest: &Path| Path::new("/").join(dir).join(rest).display().to_string();
     let writable = !config.read_only_root && files.iter().any(|file| !file.read_only);
     let names: Vec<_> =
         files.iter().filter_map(|file| relative_path(&file.guest).file_name().map(PathBuf::from)).collect();
-    for (name, target) in in_image(config, dir) {
-        let place = made.path().join(&name);
+    for (name, target) in image_entries(config, dir) {
+        let place = overlay_dir.path().join(&name);
         if names.contains(&name) {
             continue;
         }
         if target.is_dir() {
             fs::create_dir(&place)?;
-            let at = guest(&name);
-            if !config.mounts.iter().any(|mount| relative_path(&mount.guest) == relative_path(&at)) {
-                config.mounts.push(Mount::new(target, at, true));
+            let guest_path = guest(&name);
+            if !config.mounts.iter().any(|mount| relative_path(&mount.guest) == relative_path(&guest_path)) {
+                config.mounts.push(Mount::new(target, guest_path, true));
             }
         } else {
             link_or_copy(&Mount::new(target, guest(&name), true), &place, writable)?;
         }
     }
     for (file, name) in files.iter().zip(&names) {
-        link_or_copy(file, &made.path().join(name), writable)?;
+        link_or_copy(file, &overlay_dir.path().join(name), writable)?;
     }
     // Create mount points so that nested mounts appear in listings.
     for rest in
         config.mounts.iter().filter_map(|mount| relative_path(&mount.guest).strip_prefix(dir).ok().map(PathBuf::from))
     {
-        fs::create_dir_all(made.path().join(rest))?;
+        fs::create_dir_all(overlay_dir.path().join(rest))?;
     }
     config.mounts.retain(|mount| relative_path(&mount.guest) != dir);
-    config.mounts.push(Mount::new(made.path(), guest(Path::new("")), !writable));
-    Ok(made)
+    config.mounts.push(Mount::new(overlay_dir.path(), guest(Path::new("")), !writable));
+    Ok(overlay_dir)
 }
 
 /// Returns the name and resolved path of each entry in a directory of the image. Entries that resolve to outside the
 /// image are skipped.
-fn in_image(config: &ContainerConfig, dir: &Path) -> Vec<(PathBuf, PathBuf)> {
+fn image_entries(config: &ContainerConfig, dir: &Path) -> Vec<(PathBuf, PathBuf)> {
     let Some(root) = config.image.root() else { return Vec::new() };
-    let Ok(there) = root.join(dir).canonicalize() else { return Vec::new() };
-    let entries = fs::read_dir(there).into_iter().flatten().flatten();
+    let Ok(resolved_dir) = root.join(dir).canonicalize() else { return Vec::new() };
+    let entries = fs::read_dir(resolved_dir).into_iter().flatten().flatten();
     let inside = |path: &PathBuf| path.starts_with(root) && (path.is_dir() || path.is_file());
     entries.filter_map(|e| Some((e.file_name().into(), e.path().canonicalize().ok().filter(inside)?))).collect()
 }

@@ -30,15 +30,15 @@ impl HandlePool {
     /// Creates a pool of half of `open_files`, with the given per-instance limit. The other half is for the agent and
     /// the guaranteed handles.
     pub(crate) fn new(limit: usize, open_files: u64) -> Self {
-        let together = usize::try_from(open_files / 2).unwrap_or(usize::MAX);
-        Self { limit, available: AtomicUsize::new(together) }
+        let pool_size = usize::try_from(open_files / 2).unwrap_or(usize::MAX);
+        Self { limit, available: AtomicUsize::new(pool_size) }
     }
 
     /// Takes up to `requested` handles from the pool and returns how many were taken.
-    fn take(&self, wanted: usize) -> usize {
+    fn take(&self, requested: usize) -> usize {
         let mut got = 0;
         let _ = self.available.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |available| {
-            got = wanted.min(available);
+            got = requested.min(available);
             Some(available - got)
         });
         got
@@ -75,14 +75,14 @@ impl Lease {
             return Ok(false);
         }
         table.set_max_capacity(self.pool.limit);
-        let held = table.iter_mut().count();
-        let beyond = (held + MIN_HEADROOM.max(held / 4)).min(self.pool.limit).saturating_sub(GUARANTEED);
-        match beyond.checked_sub(self.shared) {
+        let open_count = table.iter_mut().count();
+        let needed_from_pool = (open_count + MIN_HEADROOM.max(open_count / 4)).min(self.pool.limit).saturating_sub(GUARANTEED);
+        match needed_from_pool.checked_sub(self.shared) {
             Some(more) => self.shared += self.pool.take(more),
-            None => self.release(self.shared - beyond),
+            None => self.release(self.shared - needed_from_pool),
         }
         let allowed = self.pool.limit.min(GUARANTEED + self.shared);
-        self.uncounted = allowed.checked_sub(held).ok_or(ResourceTableError::Full)?.saturating_sub(PER_CALL);
+        self.uncounted = allowed.checked_sub(open_count).ok_or(ResourceTableError::Full)?.saturating_sub(PER_CALL);
         Ok(true)
     }
 
@@ -115,14 +115,14 @@ mod tests {
             Self { lease: Lease::new(pool.clone()), table: ResourceTable::new(), held: Vec::new() }
         }
 
-        fn opens(&mut self) -> bool {
+        fn try_open(&mut self) -> bool {
             let opened = self.lease.check(&mut self.table).and_then(|_| self.table.push(()));
             let is_open = opened.is_ok();
             self.held.extend(opened);
             is_open
         }
 
-        fn closes(&mut self) {
+        fn close_all(&mut self) {
             for handle in self.held.drain(..) {
                 self.lease.check(&mut self.table).expect("closing stays within the quota");
                 self.table.delete(handle).expect("handle exists");
@@ -130,8 +130,8 @@ mod tests {
         }
 
         /// Opens handles until that fails, and returns how many are open.
-        fn opens_all(&mut self) -> usize {
-            while self.opens() {}
+        fn open_until_limit(&mut self) -> usize {
+            while self.try_open() {}
             self.held.len()
         }
     }
@@ -146,12 +146,12 @@ mod tests {
     fn per_instance_and_shared_limits_apply() {
         let handles = Arc::new(HandlePool::new(1000, 4000));
         let [mut first, mut second, mut third, mut late] = [(); 4].map(|()| Hog::new(&handles));
-        assert_eq!(first.opens_all(), 1000);
-        assert_eq!(second.opens_all(), 1000);
+        assert_eq!(first.open_until_limit(), 1000);
+        assert_eq!(second.open_until_limit(), 1000);
         // The pool has 2,000 handles, and each of the first two instances holds 936 of them.
-        let held = third.opens_all();
+        let held = third.open_until_limit();
         assert!(is_about(held, GUARANTEED + 128), "{held}");
-        let held = late.opens_all();
+        let held = late.open_until_limit();
         assert!(is_about(held, GUARANTEED), "{held}");
         drop((first, second, third, late));
         assert_eq!(handles.available.load(Ordering::Relaxed), 2000, "the pool is full again");
@@ -163,14 +163,14 @@ mod tests {
         let handles = Arc::new(HandlePool::new(1000, 1000));
         let [mut first, mut second] = [(); 2].map(|()| Hog::new(&handles));
         for _ in 0..GUARANTEED + 500 {
-            assert!(first.opens());
+            assert!(first.try_open());
         }
-        first.closes();
+        first.close_all();
         for _ in 0..GUARANTEED + 400 {
-            assert!(second.opens(), "the first instance returned its unused quota: {handles:?}");
+            assert!(second.try_open(), "the first instance returned its unused quota: {handles:?}");
         }
         // The first instance's table still has its old capacity.
-        let held = first.opens_all();
+        let held = first.open_until_limit();
         assert!(held <= GUARANTEED + 101, "{held}");
     }
 
@@ -180,9 +180,9 @@ mod tests {
         let mut modest = Hog::new(&handles);
         for _ in 0..1000 {
             for _ in 0..GUARANTEED {
-                assert!(modest.opens());
+                assert!(modest.try_open());
             }
-            modest.closes();
+            modest.close_all();
         }
     }
 }

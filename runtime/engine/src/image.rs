@@ -406,14 +406,14 @@ impl Image {
 
 /// Looks up a module of the image by command name.
 fn find<'a>(modules: &'a BTreeMap<String, ModuleFile>, name: &str, path: &str) -> Option<&'a ModuleFile> {
-    let at = |place: String| {
+    let lookup = |place: String| {
         let place = place.replace("//", "/");
         modules.get(&place).or_else(|| modules.get(&format!("{place}.wasm")))
     };
     if name.contains('/') {
-        return at(format!("/{}", name.trim_start_matches("./").trim_start_matches('/')));
+        return lookup(format!("/{}", name.trim_start_matches("./").trim_start_matches('/')));
     }
-    path.split(':').chain(["/"]).find_map(|dir| at(format!("{dir}/{name}")))
+    path.split(':').chain(["/"]).find_map(|dir| lookup(format!("{dir}/{name}")))
 }
 
 impl ModuleFile {
@@ -510,8 +510,8 @@ fn default_entry(
         [] => Err(ImageError::NoModule { path: path.to_path_buf() }),
         // If the only module has several names, prefer the regular file to its symlinks.
         [_] => {
-            let own = modules.values().find(|module| !module.path.is_symlink()).or_else(|| modules.values().next());
-            own.map(|module| (module.clone(), Vec::new())).ok_or(ImageError::NoModule { path: path.to_path_buf() })
+            let regular_file = modules.values().find(|module| !module.path.is_symlink()).or_else(|| modules.values().next());
+            regular_file.map(|module| (module.clone(), Vec::new())).ok_or(ImageError::NoModule { path: path.to_path_buf() })
         }
         [..] => Err(ImageError::NoEntrypoint {
             path: path.to_path_buf(),

@@ -30,17 +30,17 @@ const MAX_PARTS: usize = 256;
 #[derive(Debug)]
 pub(crate) struct MemoryLimiter {
     account: Arc<Account>,
-    held: u64,
+    charged_bytes: u64,
 }
 
 impl MemoryLimiter {
     pub(crate) fn new(account: Arc<Account>) -> Self {
-        Self { account, held: 0 }
+        Self { account, charged_bytes: 0 }
     }
 
     /// Returns the size of the instance's memories and tables, in bytes.
-    pub(crate) fn held(&self) -> u64 {
-        self.held
+    pub(crate) fn charged_bytes(&self) -> u64 {
+        self.charged_bytes
     }
 
     /// Charges the requested growth. The charge stays even if the growth then fails: wasmtime also reports failures
@@ -49,7 +49,7 @@ impl MemoryLimiter {
         // An error kills the guest, whereas `Ok(false)` would make `memory.grow` return -1. This matches Linux, where
         // exceeding the limit causes an OOM kill rather than a failed `malloc`.
         self.account.charge(bytes).map_err(wasmtime::Error::from)?;
-        self.held += bytes;
+        self.charged_bytes += bytes;
         let delay = self.account.throttle_delay(bytes);
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
@@ -107,7 +107,7 @@ impl ResourceLimiterAsync for MemoryLimiter {
 
 impl Drop for MemoryLimiter {
     fn drop(&mut self) {
-        self.account.release(self.held);
+        self.account.release(self.charged_bytes);
     }
 }
 

@@ -85,7 +85,7 @@ struct Ring {
     /// Sequence number of the next line.
     next: u64,
     /// The unterminated line of each stream.
-    open: [PendingLine; 2],
+    pending: [PendingLine; 2],
     closed: bool,
 }
 
@@ -145,7 +145,7 @@ impl Log {
     pub(crate) fn flush(&self) {
         let mut ring = self.ring();
         for stream in [Stream::Stdout, Stream::Stderr] {
-            if ring.open[stream as usize].since.is_some() {
+            if ring.pending[stream as usize].since.is_some() {
                 ring.finish(&self.0.config, stream, true);
             }
         }
@@ -196,28 +196,28 @@ impl Ring {
     fn append(&mut self, config: &LogConfig, stream: Stream, mut text: &[u8], now: SystemTime) {
         self.closed = false;
         loop {
-            let open = &mut self.open[stream as usize];
-            open.since.get_or_insert(now);
-            let room = config.max_line - open.bytes.len();
+            let pending = &mut self.pending[stream as usize];
+            pending.since.get_or_insert(now);
+            let room = config.max_line - pending.bytes.len();
             if text.len() <= room {
-                open.bytes.extend_from_slice(text);
+                pending.bytes.extend_from_slice(text);
                 return;
             }
             let (fits, rest) = text.split_at(room);
-            open.bytes.extend_from_slice(fits);
+            pending.bytes.extend_from_slice(fits);
             text = rest;
-            let tail = open.bytes.split_off(end_of_last_character(&open.bytes));
+            let tail = pending.bytes.split_off(end_of_last_character(&pending.bytes));
             self.finish(config, stream, true);
-            let open = &mut self.open[stream as usize];
-            open.bytes = tail;
+            let pending = &mut self.pending[stream as usize];
+            pending.bytes = tail;
         }
     }
 
     fn finish(&mut self, config: &LogConfig, stream: Stream, partial: bool) {
-        let open = std::mem::take(&mut self.open[stream as usize]);
-        let text: Arc<str> = String::from_utf8_lossy(&open.bytes).into();
+        let pending = std::mem::take(&mut self.pending[stream as usize]);
+        let text: Arc<str> = String::from_utf8_lossy(&pending.bytes).into();
         self.bytes[stream as usize] += text.len();
-        let time = open.since.unwrap_or_else(SystemTime::now);
+        let time = pending.since.unwrap_or_else(SystemTime::now);
         self.lines.push_back(Line { seq: self.next, stream, time, text, partial });
         self.next += 1;
         while self.lines.len() > config.max_lines

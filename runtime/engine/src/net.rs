@@ -45,24 +45,24 @@ pub(crate) struct Ports(Arc<Mutex<HashMap<(Protocol, SocketAddrV4), Listeners>>>
 #[derive(Debug)]
 struct Listeners {
     /// The address that is actually bound.
-    at: SocketAddrV4,
+    bound: SocketAddrV4,
     /// Number of listeners. A restarted container may listen before its predecessor's last socket is closed.
     count: usize,
 }
 
 impl Ports {
     /// Makes `address` reachable for guests, redirected to `bound`, until the returned guard is dropped.
-    pub(crate) fn open(&self, protocol: Protocol, address: SocketAddrV4, at: SocketAddrV4) -> OpenPort {
+    pub(crate) fn open(&self, protocol: Protocol, address: SocketAddrV4, bound: SocketAddrV4) -> OpenPort {
         let mut ports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let listeners = ports.entry((protocol, address)).or_insert(Listeners { at, count: 0 });
-        listeners.at = at;
+        let listeners = ports.entry((protocol, address)).or_insert(Listeners { bound, count: 0 });
+        listeners.bound = bound;
         listeners.count += 1;
         OpenPort { ports: self.clone(), key: (protocol, address) }
     }
 
     /// Returns the real address of a port, if guests may reach it.
     pub(crate) fn locate(&self, protocol: Protocol, address: SocketAddrV4) -> Option<SocketAddrV4> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&(protocol, address)).map(|listeners| listeners.at)
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&(protocol, address)).map(|listeners| listeners.bound)
     }
 }
 
@@ -109,26 +109,26 @@ pub(crate) struct PodAddress {
 
 impl PodAddress {
     /// Translates an address that the guest wants to bind.
-    pub(crate) fn bind(&self, wanted: SocketAddr) -> Result<SocketAddr, Refused> {
-        match unmapped(wanted.ip()) {
+    pub(crate) fn bind(&self, requested: SocketAddr) -> Result<SocketAddr, Refused> {
+        match unmapped(requested.ip()) {
             IpAddr::V4(ip) if ip == self.ip || ip.is_unspecified() || ip == Ipv4Addr::LOCALHOST => {
-                Ok(self.at(wanted.port()))
+                Ok(self.with_port(requested.port()))
             }
-            IpAddr::V6(ip) if ip.is_unspecified() || ip.is_loopback() => Ok(self.at(wanted.port())),
+            IpAddr::V6(ip) if ip.is_unspecified() || ip.is_loopback() => Ok(self.with_port(requested.port())),
             _ => Err(Refused::NotPodAddress),
         }
     }
 
     /// Translates an address that the guest wants to connect or send to, and checks that it is reachable.
-    pub(crate) fn remote(&self, protocol: Protocol, wanted: SocketAddr) -> Result<SocketAddr, Refused> {
-        let ip = match unmapped(wanted.ip()) {
+    pub(crate) fn remote(&self, protocol: Protocol, requested: SocketAddr) -> Result<SocketAddr, Refused> {
+        let ip = match unmapped(requested.ip()) {
             IpAddr::V4(ip) if ip.is_unspecified() || ip == Ipv4Addr::LOCALHOST => self.ip,
             IpAddr::V6(ip) if ip.is_unspecified() || ip.is_loopback() => self.ip,
             IpAddr::V4(ip) => ip,
             // The underlying sockets are IPv4.
             IpAddr::V6(_) => return Err(Refused::Denied),
         };
-        let address = SocketAddrV4::new(ip, wanted.port());
+        let address = SocketAddrV4::new(ip, requested.port());
         match (ip.is_loopback(), self.egress) {
             (true, _) => self.ports.locate(protocol, address).map(SocketAddr::from).ok_or(Refused::NoListener),
             (false, Egress::Allow) => Ok(address.into()),
@@ -139,14 +139,14 @@ impl PodAddress {
     /// Resolves localhost, the pod's hostname, or a name in the pod's host list.
     pub(crate) fn resolve(&self, name: &str) -> Option<Ipv4Addr> {
         let name = name.trim_end_matches('.');
-        let is = |other: &str| name.eq_ignore_ascii_case(other.trim_end_matches('.'));
-        if is("localhost") || (!self.hostname.is_empty() && is(&self.hostname)) {
+        let name_matches = |other: &str| name.eq_ignore_ascii_case(other.trim_end_matches('.'));
+        if name_matches("localhost") || (!self.hostname.is_empty() && name_matches(&self.hostname)) {
             return Some(self.ip);
         }
-        self.hosts.iter().find(|(host, _)| is(host)).map(|(_, ip)| *ip)
+        self.hosts.iter().find(|(host, _)| name_matches(host)).map(|(_, ip)| *ip)
     }
 
-    fn at(&self, port: u16) -> SocketAddr {
+    fn with_port(&self, port: u16) -> SocketAddr {
         SocketAddr::new(self.ip.into(), port)
     }
 }
@@ -202,12 +202,12 @@ impl PodNet {
     }
 
     /// Like [`PodAddress::remote`], for datagrams. Known peers are always reachable.
-    pub(crate) fn destination(&self, wanted: SocketAddr) -> Result<SocketAddr, Refused> {
-        let plain = SocketAddr::new(unmapped(wanted.ip()), wanted.port());
+    pub(crate) fn destination(&self, requested: SocketAddr) -> Result<SocketAddr, Refused> {
+        let plain = SocketAddr::new(unmapped(requested.ip()), requested.port());
         if self.peers.contains(&plain) {
             return Ok(plain);
         }
-        self.address.remote(Protocol::Udp, wanted)
+        self.address.remote(Protocol::Udp, requested)
     }
 
     /// Returns the number of listening TCP sockets.

@@ -56,8 +56,8 @@ impl Owner {
     /// Checks on a temporary thread that the credentials can be set.
     fn check(&self) -> io::Result<()> {
         let owner = self.clone();
-        let tried = std::thread::Builder::new().name("husk-owner".into()).spawn(move || owner.apply_to_thread())?;
-        tried.join().unwrap_or_else(|_| Err(io::Error::other("the credential check panicked")))
+        let check_thread = std::thread::Builder::new().name("husk-owner".into()).spawn(move || owner.apply_to_thread())?;
+        check_thread.join().unwrap_or_else(|_| Err(io::Error::other("the credential check panicked")))
     }
 }
 
@@ -73,12 +73,12 @@ impl Owners {
     /// Returns the thread pool for an owner, starting it if needed.
     pub(crate) fn threads_for(&self, owner: &Owner) -> Result<OwnerThreads, OwnerError> {
         let failed = |source| OwnerError { owner: owner.clone(), source };
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(threads) = known.get(owner).and_then(Weak::upgrade) {
+        let mut pools = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(threads) = pools.get(owner).and_then(Weak::upgrade) {
             return Ok(OwnerThreads(threads));
         }
         owner.check().map_err(failed)?;
-        known.retain(|_, threads| threads.strong_count() > 0);
+        pools.retain(|_, threads| threads.strong_count() > 0);
         let credentials = owner.clone();
         let threads = Threads::start(1, move || {
             if let Err(error) = credentials.apply_to_thread() {
@@ -91,7 +91,7 @@ impl Owners {
             }
         });
         let threads = Arc::new(threads.map_err(failed)?);
-        known.insert(owner.clone(), Arc::downgrade(&threads));
+        pools.insert(owner.clone(), Arc::downgrade(&threads));
         Ok(OwnerThreads(threads))
     }
 }

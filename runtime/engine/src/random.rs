@@ -17,12 +17,12 @@ pub(crate) fn add_to_modules(linker: &mut wasmtime::Linker<Guest>) -> wasmtime::
     linker.func_wrap_async(
         "wasi_snapshot_preview1",
         "random_get",
-        |mut caller: Caller<'_, Guest>, (at, length): (u32, u32)| {
+        |mut caller: Caller<'_, Guest>, (pointer, length): (u32, u32)| {
             Box::new(async move {
                 let (memory, guest) = memory_of(&mut caller)?.data_and_store_mut(&mut caller);
-                let wanted = memory.get_mut(at as usize..).and_then(|rest| rest.get_mut(..length as usize));
-                let wanted = wanted.ok_or_else(|| wasmtime::Error::msg("random_get: buffer is out of bounds"))?;
-                for chunk in wanted.chunks_mut(CHUNK) {
+                let buffer = memory.get_mut(pointer as usize..).and_then(|rest| rest.get_mut(..length as usize));
+                let buffer = buffer.ok_or_else(|| wasmtime::Error::msg("random_get: buffer is out of bounds"))?;
+                for chunk in buffer.chunks_mut(CHUNK) {
                     chunk.copy_from_slice(&guest.ctx().ctx.random().get_random_bytes(chunk.len() as u64)?);
                     scheduler::yield_if_quantum_expired().await;
                 }

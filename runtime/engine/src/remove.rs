@@ -88,7 +88,7 @@ impl Removal<'_> {
     fn clear(&mut self, dir: BorrowedFd<'_>, depth: usize) {
         let entries = match Dir::read_from(dir) {
             Ok(entries) => entries,
-            Err(error) => return self.failed(error),
+            Err(error) => return self.record_error(error),
         };
         for entry in entries {
             let done = entry.and_then(|entry| match entry.file_name() {
@@ -96,7 +96,7 @@ impl Removal<'_> {
                 name => self.remove(dir, name, depth),
             });
             if let Err(error) = done {
-                self.failed(error);
+                self.record_error(error);
             }
         }
     }
@@ -120,7 +120,7 @@ impl Removal<'_> {
         Ok(())
     }
 
-    fn failed(&mut self, error: Errno) {
+    fn record_error(&mut self, error: Errno) {
         self.error.get_or_insert(error);
     }
 }

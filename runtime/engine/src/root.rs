@@ -91,38 +91,38 @@ fn boot_id() -> String {
 pub(crate) fn add(config: &mut ContainerConfig, dir: &Path) -> Result<Vec<Scratch>, RootError> {
     let files = files::take_file_mounts(config)?;
     let root = add_root(config, dir).map_err(|source| RootError::Root { dir: dir.to_path_buf(), source })?;
-    let mut own: Vec<_> = root.into_iter().collect();
-    files::mount_files(files, config, dir, &mut own)?;
+    let mut scratch_dirs: Vec<_> = root.into_iter().collect();
+    files::mount_files(files, config, dir, &mut scratch_dirs)?;
     if let Some(path) = &config.working_dir {
-        add_working_dir(path, &config.mounts, &own)?;
+        add_working_dir(path, &config.mounts, &scratch_dirs)?;
     }
-    Ok(own)
+    Ok(scratch_dirs)
 }
 
 fn add_root(config: &mut ContainerConfig, dir: &Path) -> io::Result<Option<Scratch>> {
-    let has = |config: &ContainerConfig, guest: &str| config.mounts.iter().any(|mount| mount.guest == guest);
-    if has(config, "/") {
+    let has_mount = |config: &ContainerConfig, guest: &str| config.mounts.iter().any(|mount| mount.guest == guest);
+    if has_mount(config, "/") {
         return Ok(None);
     }
     if let Some(root) = config.image.root() {
         config.mounts.push(Mount::new(root, "/", true));
-        if config.read_only_root || has(config, "/tmp") {
+        if config.read_only_root || has_mount(config, "/tmp") {
             return Ok(None);
         }
-        return writable(config, dir, "/tmp").map(Some);
+        return mount_scratch_dir(config, dir, "/tmp").map(Some);
     }
-    let own = writable(config, dir, "/")?;
+    let scratch_dir = mount_scratch_dir(config, dir, "/")?;
     // Create mount points so that they appear in a listing of the root.
     for guest in config.mounts.iter().map(|mount| mount.guest.as_str()).chain(["/tmp"]) {
-        fs::create_dir_all(own.path().join(relative_path(guest)))?;
+        fs::create_dir_all(scratch_dir.path().join(relative_path(guest)))?;
     }
-    Ok(Some(own))
+    Ok(Some(scratch_dir))
 }
 
-fn add_working_dir(path: &str, mounts: &[Mount], own: &[Scratch]) -> Result<(), RootError> {
+fn add_working_dir(path: &str, mounts: &[Mount], scratch_dirs: &[Scratch]) -> Result<(), RootError> {
     let Some((rest, mount)) = find_mount(path, mounts) else { return Ok(()) };
     // In the container's own scratch directory it can be created even if the guest's mount is read-only.
-    if !mount.read_only || own.iter().any(|own| own.path() == mount.host) {
+    if !mount.read_only || scratch_dirs.iter().any(|scratch_dir| scratch_dir.path() == mount.host) {
         return create_dir_all_nofollow(&mount.host, &rest)
             .map_err(|source| RootError::WorkingDir { path: path.into(), source });
     }
@@ -134,8 +134,8 @@ fn add_working_dir(path: &str, mounts: &[Mount], own: &[Scratch]) -> Result<(), 
 
 /// Returns the innermost mount that contains `path`, and the path relative to that mount.
 pub(crate) fn find_mount<'a>(path: &str, mounts: &'a [Mount]) -> Option<(PathBuf, &'a Mount)> {
-    let wanted = relative_path(path);
-    let below = |mount: &Mount| wanted.strip_prefix(relative_path(&mount.guest)).map(Path::to_path_buf).ok();
+    let target = relative_path(path);
+    let below = |mount: &Mount| target.strip_prefix(relative_path(&mount.guest)).map(Path::to_path_buf).ok();
     let nearest = mounts.iter().filter_map(|mount| below(mount).map(|rest| (rest, mount)));
     nearest.min_by_key(|(rest, _)| rest.components().count())
 }
@@ -168,8 +168,8 @@ pub(crate) fn open_dir_nofollow(base: &Path, rest: &Path) -> io::Result<OwnedFd>
 
 /// Changes the owner of a container's scratch directories. Files in them are mounted from elsewhere and keep their
 /// owners.
-pub(crate) fn chown_all(own: &[Scratch], owner: &Owner) -> Result<(), RootError> {
-    own.iter().try_for_each(|own| chown_tree(own.path(), owner))
+pub(crate) fn chown_all(scratch_dirs: &[Scratch], owner: &Owner) -> Result<(), RootError> {
+    scratch_dirs.iter().try_for_each(|scratch_dir| chown_tree(scratch_dir.path(), owner))
 }
 
 fn chown_tree(path: &Path, owner: &Owner) -> Result<(), RootError> {
@@ -183,10 +183,10 @@ fn chown_tree(path: &Path, owner: &Owner) -> Result<(), RootError> {
     lchown(path, Some(owner.user), Some(owner.group)).map_err(failed)
 }
 
-fn writable(config: &mut ContainerConfig, dir: &Path, guest: &str) -> io::Result<Scratch> {
-    let own = Scratch::new("container-", dir)?;
-    config.mounts.push(Mount::new(own.path(), guest, config.read_only_root));
-    Ok(own)
+fn mount_scratch_dir(config: &mut ContainerConfig, dir: &Path, guest: &str) -> io::Result<Scratch> {
+    let scratch_dir = Scratch::new("container-", dir)?;
+    config.mounts.push(Mount::new(scratch_dir.path(), guest, config.read_only_root));
+    Ok(scratch_dir)
 }
 
 /// Converts a path to a relative one by dropping the root and all `.` and `..` components.

@@ -68,9 +68,9 @@ impl CpuScheduler {
     pub(crate) fn new(turns: usize, threads: &Handle, ticker: Option<Ticker>) -> Self {
         let state = Mutex::new(State { queue: RunQueue::default(), free: turns, wake_at: None });
         let shared = Shared { state, started: std::time::Instant::now(), sooner: Notify::new(), ticker };
-        let turns = Self(Arc::new(shared));
-        threads.spawn(turns.clone().run_timer());
-        turns
+        let scheduler = Self(Arc::new(shared));
+        threads.spawn(scheduler.clone().run_timer());
+        scheduler
     }
 
     /// Registers a pod.
@@ -135,18 +135,18 @@ impl CpuScheduler {
 impl PodShare {
     /// Registers a container in this pod.
     pub(crate) fn entity(&self, share: CpuShare) -> SchedEntity {
-        let turns = &self.0.scheduler;
-        let member = turns.state().queue.add(turns.now(), self.0.pod, share);
+        let scheduler = &self.0.scheduler;
+        let member = scheduler.state().queue.add(scheduler.now(), self.0.pod, share);
         let member = member.expect("the pod outlives its handle");
         SchedEntity { pod: self.clone(), member, is_alone: false }
     }
 
     /// Changes the pod's CPU weight and limit (RES-11).
     pub(crate) fn change(&self, share: CpuShare) {
-        let (turns, now) = (&self.0.scheduler, self.0.scheduler.now());
-        let mut state = turns.state();
+        let (scheduler, now) = (&self.0.scheduler, self.0.scheduler.now());
+        let mut state = scheduler.state();
         state.queue.change_pod(now, self.0.pod, share);
-        turns.dispatch(&mut state, now, None);
+        scheduler.dispatch(&mut state, now, None);
     }
 
     /// Returns the CPU usage of all the pod's containers, including those that have exited.
@@ -167,15 +167,15 @@ impl SchedEntity {
         if self.is_alone {
             self.pod.change(share);
         }
-        let (turns, now) = (self.turns(), self.turns().now());
-        let mut state = turns.state();
+        let (scheduler, now) = (self.scheduler(), self.scheduler().now());
+        let mut state = scheduler.state();
         state.queue.change(now, self.member, share);
-        turns.dispatch(&mut state, now, None);
+        scheduler.dispatch(&mut state, now, None);
     }
 
     /// Returns the CPU usage of the container's instances.
     pub(crate) fn usage(&self) -> Usage {
-        self.turns().state().queue.usage(self.member).unwrap_or_default()
+        self.scheduler().state().queue.usage(self.member).unwrap_or_default()
     }
 
     /// Runs an instance under the scheduler, charging this container.
@@ -186,14 +186,14 @@ impl SchedEntity {
             .await
     }
 
-    fn turns(&self) -> &CpuScheduler {
+    fn scheduler(&self) -> &CpuScheduler {
         &self.pod.0.scheduler
     }
 }
 
 impl Drop for SchedEntity {
     fn drop(&mut self) {
-        self.turns().state().queue.remove(self.member);
+        self.scheduler().state().queue.remove(self.member);
     }
 }
 
@@ -209,7 +209,7 @@ struct Ticket {
 /// No poll is in progress, so a wake-up is passed on to the task.
 const NOT_POLLING: u8 = 0;
 /// A poll is in progress.
-const POLLED: u8 = 1;
+const POLLING: u8 = 1;
 /// The instance was woken during the poll, so it is still runnable. This includes yielding at the end of a slice.
 const HAS_MORE: u8 = 2;
 
@@ -222,8 +222,8 @@ struct TurnRequest {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum TurnState {
     #[default]
-    Wanted,
-    Given,
+    Requested,
+    Granted,
     /// The instance was dropped.
     Cancelled,
 }
@@ -239,7 +239,7 @@ impl Ticket {
         if turn.state == TurnState::Cancelled {
             return false;
         }
-        turn.state = TurnState::Given;
+        turn.state = TurnState::Granted;
         if wakes && let Some(waker) = &turn.waker {
             waker.wake_by_ref();
         }
@@ -295,29 +295,29 @@ impl<F: Future> Future for Scheduled<'_, F> {
             self.request_turn();
         }
         if self.run_state == RunState::Queued {
-            if self.ticket.turn().state != TurnState::Given {
+            if self.ticket.turn().state != TurnState::Granted {
                 return Poll::Pending;
             }
             self.run_state = RunState::Running(Duration::ZERO);
         }
-        self.turn(context)
+        self.run_turn(context)
     }
 }
 
 impl<F: Future> Scheduled<'_, F> {
     /// Runs the instance until it blocks or is preempted. After one quantum it yields to the runtime in any case, so
     /// that timers and sockets on this thread are served.
-    fn turn(&mut self, context: &Context<'_>) -> Poll<F::Output> {
+    fn run_turn(&mut self, context: &Context<'_>) -> Poll<F::Output> {
         let started = std::time::Instant::now();
         let entity = self.entity;
-        let ticker = entity.turns().0.ticker.as_ref();
+        let ticker = entity.scheduler().0.ticker.as_ref();
         POLL.set(Some(started));
         ticker.inspect(|ticker| ticker.enter());
         // Scheduling overhead is charged as well.
         let mut used = thread_cpu_time();
-        let mut result = self.slice(&mut used);
+        let mut result = self.run_slice(&mut used);
         while result.is_none() && started.elapsed() < QUANTUM {
-            result = self.slice(&mut used);
+            result = self.run_slice(&mut used);
         }
         ticker.inspect(|ticker| ticker.leave());
         POLL.set(None);
@@ -329,22 +329,22 @@ impl<F: Future> Scheduled<'_, F> {
 
     /// Runs one slice. Returns `None` if the instance keeps its turn and is still runnable. `before` holds this
     /// thread's CPU time and is updated.
-    fn slice(&mut self, before: &mut Duration) -> Option<Poll<F::Output>> {
-        self.ticket.poll.store(POLLED, Ordering::Release);
+    fn run_slice(&mut self, before: &mut Duration) -> Option<Poll<F::Output>> {
+        self.ticket.poll.store(POLLING, Ordering::Release);
         let result = self.guest.as_mut().poll(&mut Context::from_waker(&self.waker));
         let has_more = self.ticket.poll.swap(NOT_POLLING, Ordering::AcqRel) == HAS_MORE;
         let now_used = thread_cpu_time();
         let used = now_used.saturating_sub(std::mem::replace(before, now_used));
 
-        let turns = self.entity.turns();
-        let now = turns.now();
-        let mut state = turns.state();
+        let scheduler = self.entity.scheduler();
+        let now = scheduler.now();
+        let mut state = scheduler.state();
         state.queue.spend(now, self.entity.member, used);
         let RunState::Running(so_far) = self.run_state else { return Some(result) };
         let so_far = so_far + used;
         if result.is_pending() && has_more && state.queue.may_continue(now, self.entity.member, so_far) {
             self.run_state = RunState::Running(so_far);
-            turns.dispatch(&mut state, now, None);
+            scheduler.dispatch(&mut state, now, None);
             return None;
         }
         state.free += 1;
@@ -352,20 +352,20 @@ impl<F: Future> Scheduled<'_, F> {
         if result.is_pending() && has_more {
             self.enqueue(&mut state, now);
         }
-        turns.dispatch(&mut state, now, None);
+        scheduler.dispatch(&mut state, now, None);
         Some(result)
     }
 
     fn request_turn(&mut self) {
-        let turns = self.entity.turns();
-        let now = turns.now();
-        let mut state = turns.state();
+        let scheduler = self.entity.scheduler();
+        let now = scheduler.now();
+        let mut state = scheduler.state();
         self.enqueue(&mut state, now);
-        turns.dispatch(&mut state, now, Some(&self.ticket));
+        scheduler.dispatch(&mut state, now, Some(&self.ticket));
     }
 
     fn enqueue(&mut self, state: &mut State, now: Instant) {
-        self.ticket.turn().state = TurnState::Wanted;
+        self.ticket.turn().state = TurnState::Requested;
         self.run_state = RunState::Queued;
         // A removed container gets no turns, but its instances are not polled again either.
         state.queue.wait(now, self.entity.member, self.ticket.clone());
@@ -379,15 +379,15 @@ impl<F> Drop for Scheduled<'_, F> {
             RunState::Running(_) => true,
             RunState::Queued => {
                 let mut turn = self.ticket.turn();
-                std::mem::replace(&mut turn.state, TurnState::Cancelled) == TurnState::Given
+                std::mem::replace(&mut turn.state, TurnState::Cancelled) == TurnState::Granted
             }
         };
         if had_turn {
-            let turns = self.entity.turns();
-            let now = turns.now();
-            let mut state = turns.state();
+            let scheduler = self.entity.scheduler();
+            let now = scheduler.now();
+            let mut state = scheduler.state();
             state.free += 1;
-            turns.dispatch(&mut state, now, None);
+            scheduler.dispatch(&mut state, now, None);
         }
     }
 }
@@ -400,9 +400,9 @@ thread_local! {
 /// Yields if the calling instance has run for a full quantum. Slices are measured in fuel, which host calls do not
 /// consume.
 pub(crate) async fn yield_if_quantum_expired() {
-    let mut pauses = POLL.get().is_some_and(|started| started.elapsed() >= QUANTUM);
+    let mut must_yield = POLL.get().is_some_and(|started| started.elapsed() >= QUANTUM);
     poll_fn(|context| {
-        if !std::mem::take(&mut pauses) {
+        if !std::mem::take(&mut must_yield) {
             return Poll::Ready(());
         }
         context.waker().wake_by_ref();

@@ -75,7 +75,7 @@ impl Control {
 /// The borrow is released before returning. Otherwise a destructor that reads the same channel would deadlock with a
 /// waiting sender.
 pub(crate) async fn wait_for_value<T: Clone>(channel: &mut watch::Receiver<Option<T>>) -> Option<T> {
-    channel.wait_for(Option::is_some).await.ok().and_then(|said| said.clone())
+    channel.wait_for(Option::is_some).await.ok().and_then(|value| value.clone())
 }
 
 /// The pending signals of one instance.

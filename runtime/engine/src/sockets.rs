@@ -103,20 +103,20 @@ impl Sockets<'_> {
         &mut self,
         socket: u32,
         protocol: Protocol,
-        wanted: SocketAddr,
+        requested: SocketAddr,
         error: SocketError,
     ) -> SocketResult<SocketAddr> {
         let error = error.downcast().map_err(SocketError::trap)?;
-        let SocketAddr::V4(wanted) = wanted else { return Err(error.into()) };
-        if error != ErrorCode::AccessDenied || !(1..FIRST_UNPRIVILEGED).contains(&wanted.port()) {
+        let SocketAddr::V4(requested) = requested else { return Err(error.into()) };
+        if error != ErrorCode::AccessDenied || !(1..FIRST_UNPRIVILEGED).contains(&requested.port()) {
             return Err(error.into());
         }
         // The kernel cannot detect conflicts on a substituted port, so check here.
-        if self.net.address.ports.locate(protocol, wanted).is_some() {
+        if self.net.address.ports.locate(protocol, requested).is_some() {
             return Err(ErrorCode::AddressInUse.into());
         }
-        self.net.requested_ports.insert(socket, wanted.port());
-        Ok(SocketAddr::new((*wanted.ip()).into(), 0))
+        self.net.requested_ports.insert(socket, requested.port());
+        Ok(SocketAddr::new((*requested.ip()).into(), 0))
     }
 
     fn record_family(&mut self, socket: u32, family: IpAddressFamily) {
@@ -127,9 +127,9 @@ impl Sockets<'_> {
 
     /// Makes a socket's local address reachable for other guests.
     fn open(&mut self, socket: u32, protocol: Protocol, local: IpSocketAddress) {
-        let SocketAddr::V4(at) = local.into() else { return };
-        let port = self.net.requested_ports.get(&socket).copied().unwrap_or(at.port());
-        let port = self.net.address.ports.open(protocol, SocketAddrV4::new(*at.ip(), port), at);
+        let SocketAddr::V4(bound) = local.into() else { return };
+        let port = self.net.requested_ports.get(&socket).copied().unwrap_or(bound.port());
+        let port = self.net.address.ports.open(protocol, SocketAddrV4::new(*bound.ip(), port), bound);
         self.net.open.insert(socket, port);
     }
 }

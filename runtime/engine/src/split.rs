@@ -147,15 +147,15 @@ fn split_module(sections: &mut [Section<'_>], config: SplitConfig) -> Result<()>
     for section in sections.iter() {
         spaces.read(section.id, section.content)?;
     }
-    let mut added = Added::default();
+    let mut helpers = Helpers::default();
     for section in sections.iter_mut().filter(|section| section.id == Section::CODE) {
-        section.new = split_code(section.content, &spaces, &mut added, config)?;
+        section.new = split_code(section.content, &spaces, &mut helpers, config)?;
     }
-    if added.all.is_empty() {
+    if helpers.all.is_empty() {
         return Ok(());
     }
     let (mut types, mut functions, mut names) = (Vec::new(), Vec::new(), Vec::new());
-    for (number, (bulk, params)) in added.all.iter().enumerate() {
+    for (number, (bulk, params)) in helpers.all.iter().enumerate() {
         types.extend([FUNCTION_TYPE, params.len() as u8]);
         params.iter().for_each(|param| param.encode(&mut types));
         types.push(0);
@@ -163,7 +163,7 @@ fn split_module(sections: &mut [Section<'_>], config: SplitConfig) -> Result<()>
         sum(spaces.functions, number)?.encode(&mut names);
         bulk.name().encode(&mut names);
     }
-    let count = added.all.len();
+    let count = helpers.all.len();
     let mut is_named = false;
     for section in sections {
         match section.id {
@@ -171,7 +171,7 @@ fn split_module(sections: &mut [Section<'_>], config: SplitConfig) -> Result<()>
             Section::FUNCTIONS => section.new = Some(appended(section.content, count, &functions)?),
             // Names are only for debugging, so a malformed name section is ignored.
             Section::CUSTOM if !is_named => {
-                section.new = named(section.content, count, &names).unwrap_or_default();
+                section.new = with_function_names(section.content, count, &names).unwrap_or_default();
                 is_named = section.new.is_some();
             }
             _ => {}
@@ -192,7 +192,7 @@ fn appended(content: &[u8], count: usize, items: &[u8]) -> Result<Vec<u8>> {
 }
 
 /// Returns the name section with function names appended, or `None` for any other custom section.
-fn named(content: &[u8], count: usize, names: &[u8]) -> Result<Option<Vec<u8>>> {
+fn with_function_names(content: &[u8], count: usize, names: &[u8]) -> Result<Option<Vec<u8>>> {
     const FUNCTION_NAMES: u8 = 1;
     let mut reader = BinaryReader::new(content, 0);
     if reader.read_string()? != "name" {
@@ -213,7 +213,7 @@ fn named(content: &[u8], count: usize, names: &[u8]) -> Result<Option<Vec<u8>>> 
 
 /// Returns the code section with bulk instructions replaced by calls and the helper functions appended, or `None` if
 /// nothing was replaced.
-fn split_code(content: &[u8], spaces: &IndexSpaces, added: &mut Added, config: SplitConfig) -> Result<Option<Vec<u8>>> {
+fn split_code(content: &[u8], spaces: &IndexSpaces, helpers: &mut Helpers, config: SplitConfig) -> Result<Option<Vec<u8>>> {
     let reader = CodeSectionReader::new(BinaryReader::new(content, 0))?;
     let (count, mut at) = (reader.count(), reader.original_position());
     let mut bodies = Vec::new();
@@ -223,21 +223,21 @@ fn split_code(content: &[u8], spaces: &IndexSpaces, added: &mut Added, config: S
         let function = function?;
         let start = at;
         at = function.range().end;
-        if let Some(body) = split_body(content, &function, spaces, added, config)? {
+        if let Some(body) = split_body(content, &function, spaces, helpers, config)? {
             bodies.extend(&content[copied..start]);
             body.as_slice().encode(&mut bodies);
             copied = at;
         }
     }
-    if added.all.is_empty() {
+    if helpers.all.is_empty() {
         return Ok(None);
     }
     bodies.extend(&content[copied..]);
-    for (bulk, params) in &added.all {
+    for (bulk, params) in &helpers.all {
         HelperGenerator { bulk: *bulk, params: *params, chunk: config.chunk }.function().encode(&mut bodies);
     }
     let mut out = Vec::with_capacity(bodies.len() + 5);
-    sum(count, added.all.len())?.encode(&mut out);
+    sum(count, helpers.all.len())?.encode(&mut out);
     out.extend(bodies);
     Ok(Some(out))
 }
@@ -247,7 +247,7 @@ fn split_body(
     content: &[u8],
     function: &wasmparser::FunctionBody<'_>,
     spaces: &IndexSpaces,
-    added: &mut Added,
+    helpers: &mut Helpers,
     config: SplitConfig,
 ) -> Result<Option<Vec<u8>>> {
     let Range { start, end } = function.range();
@@ -264,7 +264,7 @@ fn split_body(
         {
             out.extend(&content[copied..at]);
             out.push(CALL);
-            sum(spaces.functions, added.number(bulk, params))?.encode(&mut out);
+            sum(spaces.functions, helpers.index_of(bulk, params))?.encode(&mut out);
             copied = operators.original_position();
         }
         is_small = match operator {
@@ -289,13 +289,13 @@ const FUNCTION_TYPE: u8 = 0x60;
 
 /// The added helper functions in order, with their parameter types.
 #[derive(Default)]
-struct Added {
+struct Helpers {
     all: Vec<(Bulk, [ValType; 3])>,
     numbers: HashMap<Bulk, usize>,
 }
 
-impl Added {
-    fn number(&mut self, bulk: Bulk, params: [ValType; 3]) -> usize {
+impl Helpers {
+    fn index_of(&mut self, bulk: Bulk, params: [ValType; 3]) -> usize {
         *self.numbers.entry(bulk).or_insert_with(|| {
             self.all.push((bulk, params));
             self.all.len() - 1

@@ -35,7 +35,7 @@ pub(crate) trait Sink: Send + Sync + 'static {
     fn write(&self, bytes: Bytes);
 
     /// Returns the number of bytes of output held in memory.
-    fn held(&self) -> usize;
+    fn buffered_bytes(&self) -> usize;
 
     /// Returns whether the sink can accept more output.
     fn state(&self) -> SinkState {
@@ -63,7 +63,7 @@ pub(crate) struct NullSink;
 impl Sink for NullSink {
     fn write(&self, _: Bytes) {}
 
-    fn held(&self) -> usize {
+    fn buffered_bytes(&self) -> usize {
         0
     }
 }
@@ -75,21 +75,21 @@ pub(crate) struct Channel {
     sender: mpsc::Sender<Bytes>,
     is_terminal: bool,
     /// Chunks that did not fit in the channel, oldest first.
-    waiting: Mutex<VecDeque<Bytes>>,
+    overflow: Mutex<VecDeque<Bytes>>,
     /// Sizes of the most recent chunks, newest first. The channel only reports how many chunks it holds.
     sizes: Mutex<VecDeque<usize>>,
 }
 
 impl Channel {
     pub(crate) fn new(sender: mpsc::Sender<Bytes>, is_terminal: bool) -> Self {
-        Self { sender, is_terminal, waiting: Mutex::default(), sizes: Mutex::default() }
+        Self { sender, is_terminal, overflow: Mutex::default(), sizes: Mutex::default() }
     }
 
     /// Waits until all queued output is in the channel, or the reader is gone.
     pub(crate) async fn flush(&self) {
-        while !self.waiting().is_empty() {
+        while !self.overflow().is_empty() {
             let Ok(permit) = self.sender.reserve().await else { return };
-            if let Some(bytes) = self.waiting().pop_front() {
+            if let Some(bytes) = self.overflow().pop_front() {
                 permit.send(bytes);
             }
         }
@@ -97,22 +97,22 @@ impl Channel {
 
     /// Writes bytes without terminal processing.
     pub(crate) fn write_raw(&self, bytes: Bytes) {
-        let mut waiting = self.waiting();
+        let mut overflow = self.overflow();
         let mut sizes = self.sizes.lock().unwrap_or_else(PoisonError::into_inner);
-        sizes.truncate(self.sender.max_capacity() + waiting.len());
+        sizes.truncate(self.sender.max_capacity() + overflow.len());
         sizes.push_front(bytes.len());
-        waiting.push_back(bytes);
-        while let Some(bytes) = waiting.pop_front() {
+        overflow.push_back(bytes);
+        while let Some(bytes) = overflow.pop_front() {
             match self.sender.try_send(bytes) {
                 Ok(()) => {}
-                Err(mpsc::error::TrySendError::Full(bytes)) => return waiting.push_front(bytes),
-                Err(mpsc::error::TrySendError::Closed(_)) => return waiting.clear(),
+                Err(mpsc::error::TrySendError::Full(bytes)) => return overflow.push_front(bytes),
+                Err(mpsc::error::TrySendError::Closed(_)) => return overflow.clear(),
             }
         }
     }
 
-    fn waiting(&self) -> MutexGuard<'_, VecDeque<Bytes>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    fn overflow(&self) -> MutexGuard<'_, VecDeque<Bytes>> {
+        self.overflow.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -122,15 +122,15 @@ impl Sink for Channel {
         self.write_raw(if self.is_terminal { terminal::to_crlf(&bytes) } else { bytes });
     }
 
-    fn held(&self) -> usize {
-        let chunks = self.sender.max_capacity() - self.sender.capacity() + self.waiting().len();
+    fn buffered_bytes(&self) -> usize {
+        let chunks = self.sender.max_capacity() - self.sender.capacity() + self.overflow().len();
         self.sizes.lock().unwrap_or_else(PoisonError::into_inner).iter().take(chunks).sum()
     }
 
     fn state(&self) -> SinkState {
         if self.sender.is_closed() {
             SinkState::Closed
-        } else if self.waiting().is_empty() && self.sender.capacity() > 0 {
+        } else if self.overflow().is_empty() && self.sender.capacity() > 0 {
             SinkState::Free
         } else {
             SinkState::Full

@@ -17,7 +17,7 @@ use crate::stdio::{Channel, Sink, SinkState};
 /// Maximum line length in bytes, as on Linux. Further input is rejected with a bell.
 const MAX_LINE: usize = 4095;
 /// Maximum number of bytes in lines that the guest has not read. Further lines are rejected.
-const MAX_WAITING: usize = 64 * 1024;
+const MAX_QUEUED_BYTES: usize = 64 * 1024;
 
 const BELL: &[u8] = b"\x07";
 const INT: i32 = 2;
@@ -85,7 +85,7 @@ struct Editor {
     /// Completed lines. An empty line marks end of file.
     lines: VecDeque<Bytes>,
     /// Size of `lines` in bytes, plus one per line so that empty lines count too.
-    waiting: usize,
+    queued_bytes: usize,
     /// Pending echo output.
     echo: BytesMut,
 }
@@ -154,17 +154,17 @@ impl Editor {
 
     fn end_line(&mut self) {
         let line = std::mem::take(&mut self.line);
-        if self.waiting + line.len() + 1 > MAX_WAITING {
+        if self.queued_bytes + line.len() + 1 > MAX_QUEUED_BYTES {
             self.show(BELL);
             return;
         }
-        self.waiting += line.len() + 1;
+        self.queued_bytes += line.len() + 1;
         self.lines.push_back(line.into());
     }
 
     fn next_line(&mut self) -> Option<Bytes> {
         let line = self.lines.pop_front()?;
-        self.waiting -= line.len() + 1;
+        self.queued_bytes -= line.len() + 1;
         Some(line)
     }
 
@@ -208,12 +208,12 @@ mod tests {
             editor.key(b'\r');
             editor.echo.clear();
         }
-        assert!(editor.lines.iter().map(Bytes::len).sum::<usize>() <= MAX_WAITING);
+        assert!(editor.lines.iter().map(Bytes::len).sum::<usize>() <= MAX_QUEUED_BYTES);
         assert!(editor.lines.iter().all(|line| line.len() <= MAX_LINE + 1));
         // Empty lines from ^D count against the limit too.
         let mut editor = Editor::default();
         (0..1_000_000).for_each(|_| assert_eq!(editor.key(0x04), None));
-        assert!(editor.lines.len() <= MAX_WAITING);
+        assert!(editor.lines.len() <= MAX_QUEUED_BYTES);
     }
 
     #[test]

@@ -40,13 +40,13 @@ pub(crate) struct TerminationMessageFile {
     /// UID and GID of the guest, if it does not run as the agent's user.
     owner: Option<(u32, u32)>,
     /// Version of the file that a volume held when the container started. It is not this container's message.
-    before: Option<Stamp>,
+    initial_version: Option<Stamp>,
 }
 
 /// Identifies a version of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Stamp {
-    number: (u64, u64),
+    device_and_inode: (u64, u64),
     length: u64,
     modified: (i64, i64),
 }
@@ -54,7 +54,7 @@ struct Stamp {
 impl Stamp {
     fn from_metadata(metadata: &Metadata) -> Self {
         let modified = (metadata.mtime(), metadata.mtime_nsec());
-        Self { number: (metadata.dev(), metadata.ino()), length: metadata.len(), modified }
+        Self { device_and_inode: (metadata.dev(), metadata.ino()), length: metadata.len(), modified }
     }
 }
 
@@ -64,31 +64,31 @@ impl TerminationMessageFile {
     pub(crate) fn prepare(
         config: &mut ContainerConfig,
         scratch: &Path,
-        own: &mut Vec<Scratch>,
+        scratch_dirs: &mut Vec<Scratch>,
     ) -> Result<Option<Self>, RootError> {
         let Some(path) = config.last_words.clone() else { return Ok(None) };
         let failed = |source| RootError::TerminationMessage { path: path.clone(), source };
         let Some((rest, mount)) = find_mount(&path, &config.mounts) else { return Ok(None) };
         let (Some(dir), Some(name)) = (rest.parent(), rest.file_name()) else { return Ok(None) };
         let (dir, name) = (dir.to_path_buf(), PathBuf::from(name));
-        let is_own = own.iter().any(|own| own.path() == mount.host);
+        let is_in_scratch = scratch_dirs.iter().any(|scratch_dir| scratch_dir.path() == mount.host);
         let owner = config.owner.as_ref().map(|owner| (owner.user, owner.group));
-        let (mut file, is_volume) = if is_own && !mount.read_only {
+        let (mut file, is_volume) = if is_in_scratch && !mount.read_only {
             create_dir_all_nofollow(&mount.host, &dir).map_err(failed)?;
-            (Self { host: mount.host.clone(), dir, name, owner, before: None }, false)
+            (Self { host: mount.host.clone(), dir, name, owner, initial_version: None }, false)
         } else if !dir.as_os_str().is_empty() && is_empty_or_missing(&mount.host, &dir) {
-            let made = Scratch::new("last-words-", scratch).map_err(failed)?;
-            if is_own {
+            let new_dir = Scratch::new("last-words-", scratch).map_err(failed)?;
+            if is_in_scratch {
                 // Create the mount point so that it appears in a listing of the root.
                 create_dir_all_nofollow(&mount.host, &dir).map_err(failed)?;
             }
-            let host = made.path().to_path_buf();
+            let host = new_dir.path().to_path_buf();
             let guest = Path::new("/").join(relative_path(&path)).parent().map(|dir| dir.display().to_string());
             config.mounts.push(Mount::new(&host, guest.unwrap_or_default(), false));
-            own.push(made);
-            (Self { host, dir: PathBuf::new(), name, owner, before: None }, false)
+            scratch_dirs.push(new_dir);
+            (Self { host, dir: PathBuf::new(), name, owner, initial_version: None }, false)
         } else if !mount.read_only {
-            (Self { host: mount.host.clone(), dir, name, owner, before: None }, true)
+            (Self { host: mount.host.clone(), dir, name, owner, initial_version: None }, true)
         } else {
             return Ok(None);
         };
@@ -115,7 +115,7 @@ impl TerminationMessageFile {
                 Err(error) => return Err(error.into()),
             }
         }
-        self.before = self.open().map(|(_, metadata)| Stamp::from_metadata(&metadata));
+        self.initial_version = self.open().map(|(_, metadata)| Stamp::from_metadata(&metadata));
         Ok(())
     }
 
@@ -137,7 +137,7 @@ impl TerminationMessageFile {
     /// Reads the tail of the file. Symlinks and special files that the guest put in its place are not read.
     pub(crate) fn read(&self) -> Option<Vec<u8>> {
         let (mut file, metadata) = self.open()?;
-        if self.before == Some(Stamp::from_metadata(&metadata)) {
+        if self.initial_version == Some(Stamp::from_metadata(&metadata)) {
             return None;
         }
         file.seek(SeekFrom::Start(metadata.len().saturating_sub(MAX_BYTES))).ok()?;

@@ -64,12 +64,12 @@ pub(crate) fn context(config: WasiConfig<'_>) -> Result<WasiP1Ctx, MountError> {
 
 /// Checks an address that `sockets` has already translated, as a second line of defence.
 fn is_allowed(ip: Ipv4Addr, egress: Egress, address: SocketAddr, purpose: SocketAddrUse) -> bool {
-    let IpAddr::V4(wanted) = address.ip() else { return false };
-    let outside = !wanted.is_loopback() && egress == Egress::Allow;
+    let IpAddr::V4(requested) = address.ip() else { return false };
+    let is_allowed_egress = !requested.is_loopback() && egress == Egress::Allow;
     match purpose {
-        SocketAddrUse::TcpBind | SocketAddrUse::UdpBind => wanted == ip || (wanted.is_unspecified() && outside),
-        SocketAddrUse::TcpListen => wanted == ip,
-        SocketAddrUse::TcpConnect | SocketAddrUse::UdpSend => wanted.is_loopback() || outside,
+        SocketAddrUse::TcpBind | SocketAddrUse::UdpBind => requested == ip || (requested.is_unspecified() && is_allowed_egress),
+        SocketAddrUse::TcpListen => requested == ip,
+        SocketAddrUse::TcpConnect | SocketAddrUse::UdpSend => requested.is_loopback() || is_allowed_egress,
         // Access is controlled on the connecting side. The agent's probes and proxies connect from the host's
         // addresses.
         SocketAddrUse::TcpAccept | SocketAddrUse::UdpReceive => true,

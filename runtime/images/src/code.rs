@@ -52,12 +52,12 @@ impl CodeLayer {
 
     /// Parses the annotations of a code layer.
     pub(crate) fn of(layer: &Descriptor) -> Result<Self, String> {
-        let said = |name: &str| {
-            let said = layer.annotations.get(name);
-            said.ok_or_else(|| format!("code layer {} has no annotation `{name}`", layer.digest))
+        let annotation = |name: &str| {
+            let value = layer.annotations.get(name);
+            value.ok_or_else(|| format!("code layer {} has no annotation `{name}`", layer.digest))
         };
-        let module = said(MODULE)?.parse().map_err(|error| format!("layer {}: {MODULE}: {error}", layer.digest))?;
-        let [target, metering, engine] = [said(TARGET)?, said(METERING)?, said(ENGINE)?].map(String::clone);
+        let module = annotation(MODULE)?.parse().map_err(|error| format!("layer {}: {MODULE}: {error}", layer.digest))?;
+        let [target, metering, engine] = [annotation(TARGET)?, annotation(METERING)?, annotation(ENGINE)?].map(String::clone);
         Ok(Self { module, target, metering, engine })
     }
 
@@ -119,12 +119,12 @@ impl CodeSelection {
     /// Returns warnings about ignored code and about modules that cannot run.
     pub(crate) fn notes(&self, image: &Image) -> Vec<String> {
         let has_code = |module: [u8; 32]| self.accepted.iter().any(|code| code.module == Digest::from(module));
-        let without = image.module_files().filter(|(_, module)| !has_code(*module)).count();
-        self.build_notes(if HAS_COMPILER { 0 } else { without })
+        let modules_without_code = image.module_files().filter(|(_, module)| !has_code(*module)).count();
+        self.build_notes(if HAS_COMPILER { 0 } else { modules_without_code })
     }
 
     /// Builds the warnings, given the number of modules that cannot run for lack of code.
-    fn build_notes(&self, stuck: usize) -> Vec<String> {
+    fn build_notes(&self, unrunnable: usize) -> Vec<String> {
         let here = Target::here();
         let kinds: BTreeSet<String> = self.ignored.iter().map(CodeLayer::to_string).collect();
         let kinds = kinds.into_iter().collect::<Vec<_>>().join(", ");
@@ -135,13 +135,13 @@ impl CodeSelection {
                 "code for {kinds} is ignored: only `husk bundle import` of a bundle signed by a trusted key accepts code"
             )),
         };
-        let stuck = (stuck > 0).then(|| {
+        let unrunnable = (unrunnable > 0).then(|| {
             format!(
-                "this husk has no compiler, and {stuck} of the image's modules have no usable code for {here}: \
+                "this husk has no compiler, and {unrunnable} of the image's modules have no usable code for {here}: \
                  they will not start; build a bundle with `--target {here}` and sign it"
             )
         });
-        ignored.into_iter().chain(stuck).collect()
+        ignored.into_iter().chain(unrunnable).collect()
     }
 }
 

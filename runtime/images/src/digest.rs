@@ -62,8 +62,8 @@ impl FromStr for Digest {
     fn from_str(text: &str) -> Result<Self, NoDigest> {
         let refused = || NoDigest(text.to_owned());
         let hex = text.strip_prefix("sha256:").ok_or_else(refused)?;
-        let clean = hex.len() == 64 && hex.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
-        if !clean {
+        let is_valid = hex.len() == 64 && hex.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+        if !is_valid {
             return Err(refused());
         }
         let mut bytes = [0; 32];

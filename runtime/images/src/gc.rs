@@ -74,7 +74,7 @@ impl ImageStore {
     /// Returns the images that are neither in use nor named in `wanted`, least recently used first.
     fn unused(&self, wanted: &BTreeSet<String>) -> Result<Vec<StoredImage>, StoreError> {
         let mut unused = self.list()?;
-        unused.retain(|image| !image.in_use && !is_wanted(image, wanted));
+        unused.retain(|image| !image.in_use && !is_named_in(image, wanted));
         unused.sort_by_key(|image| (image.last_used.unwrap_or(image.imported), image.imported));
         Ok(unused)
     }
@@ -90,7 +90,7 @@ impl ImageStore {
         let mut unused = self.unused(wanted)?;
         let mut collected = Collected::default();
         if !config.maximum_age.is_zero() {
-            let (old, rest) = unused.into_iter().partition(|image| idle(image, now) > config.maximum_age);
+            let (old, rest) = unused.into_iter().partition(|image| idle_time(image, now) > config.maximum_age);
             unused = rest;
             self.remove_all(old, u64::MAX, &mut collected)?;
         }
@@ -104,10 +104,10 @@ impl ImageStore {
     }
 
     /// Removes images in order until the given number of bytes is freed. Returns the bytes freed.
-    fn remove_all(&self, images: Vec<StoredImage>, wanted: u64, collected: &mut Collected) -> Result<u64, StoreError> {
+    fn remove_all(&self, images: Vec<StoredImage>, bytes_to_free: u64, collected: &mut Collected) -> Result<u64, StoreError> {
         let mut total = 0;
         for image in images {
-            if total >= wanted {
+            if total >= bytes_to_free {
                 break;
             }
             let (removed, freed) = self.remove_unused(&[image.digest])?;
@@ -140,8 +140,8 @@ impl Disk {
         if used_percent < u128::from(config.high_threshold_percent) {
             return 0;
         }
-        let free = share(100 - config.low_threshold_percent.min(100));
-        u64::try_from(free.saturating_sub(u128::from(available))).unwrap_or(u64::MAX)
+        let target_free = share(100 - config.low_threshold_percent.min(100));
+        u64::try_from(target_free.saturating_sub(u128::from(available))).unwrap_or(u64::MAX)
     }
 }
 
@@ -151,11 +151,11 @@ fn is_old_enough(image: &StoredImage, config: &ImagesConfig) -> bool {
 
 /// Returns the time since the image was last used, or imported if it was never used. Returns zero if the clock was set
 /// back.
-fn idle(image: &StoredImage, now: SystemTime) -> Duration {
+fn idle_time(image: &StoredImage, now: SystemTime) -> Duration {
     now.duration_since(image.last_used.unwrap_or(image.imported)).unwrap_or_default()
 }
 
-fn is_wanted(image: &StoredImage, wanted: &BTreeSet<String>) -> bool {
+fn is_named_in(image: &StoredImage, wanted: &BTreeSet<String>) -> bool {
     wanted.iter().filter_map(|name| name.parse::<Reference>().ok()).any(|reference| match reference.digest() {
         Some(digest) => digest == image.digest || image.names.contains(&reference.image_id(digest)),
         None => image.names.contains(&reference.tagged()),

@@ -72,9 +72,9 @@ impl ImageStore {
 
     fn import_once(&self, path: &Path, name: Option<&str>) -> Result<Vec<Imported>, StoreError> {
         let wanted: Option<Reference> = name.map(str::parse).transpose()?;
-        let folder = fs::metadata(path).map_err(io_error_at(path))?.is_dir();
-        let layout = if folder { is_layout(path) } else { is_tar(path).map_err(io_error_at(path))? };
-        if layout {
+        let is_dir = fs::metadata(path).map_err(io_error_at(path))?.is_dir();
+        let is_oci_layout = if is_dir { is_layout(path) } else { is_tar(path).map_err(io_error_at(path))? };
+        if is_oci_layout {
             return self.import_layout(&Layout::open(path)?, wanted);
         }
         let reference = match wanted {
@@ -82,7 +82,7 @@ impl ImageStore {
             None => named_after(path)
                 .ok_or_else(|| StoreError::refused(path, "the file name is not a valid image name; specify a name"))?,
         };
-        let origin = if folder { Origin::Directory(path) } else { Origin::Module(path) };
+        let origin = if is_dir { Origin::Directory(path) } else { Origin::Module(path) };
         Ok(vec![self.stage_and_commit(&origin, &[reference.tagged()])?])
     }
 
@@ -161,7 +161,7 @@ impl ImageStore {
         let manifest = Manifest::parse(&manifest).map_err(|detail| StoreError::refused(from, detail))?;
         let config = document(manifest.config.digest)?;
         let config = manifest.image_config(&config).map_err(|detail| StoreError::refused(from, detail))?;
-        let (place, files) = match manifest.only_module() {
+        let (image_path, files) = match manifest.only_module() {
             Some(module) => (find(module.digest), None),
             None => {
                 let working_dir = config.working_dir.clone();
@@ -169,7 +169,7 @@ impl ImageStore {
                 (staging.root(), Some(files.map_err(|error| with_source_path(error, from))?))
             }
         };
-        let image = Image::open_with(place, config).map_err(|error| invalid_image_error(from, &staging, &error))?;
+        let image = Image::open_with(image_path, config).map_err(|error| invalid_image_error(from, &staging, &error))?;
         let code =
             CodeSelection::new(&manifest, signed_by.is_some()).map_err(|detail| StoreError::refused(from, detail))?;
         let notes = code.notes(&image);
@@ -317,13 +317,13 @@ fn stage_manifest(staging: &Staging, config: Descriptor, layer: Descriptor) -> R
 
 /// Writes a directory as a tar file, sorted and without timestamps or owners, so that the same files yield the same
 /// image on every node.
-fn write_tar(folder: &Path, to: fs::File) -> io::Result<()> {
+fn write_tar(dir: &Path, to: fs::File) -> io::Result<()> {
     let mut tar = tar::Builder::new(io::BufWriter::new(to));
     tar.follow_symlinks(false);
     // The position of holes depends on the file system and on how the file was copied.
     tar.sparse(false);
     tar.mode(tar::HeaderMode::Deterministic);
-    append_dir_tree(&mut tar, folder, Path::new(""))?;
+    append_dir_tree(&mut tar, dir, Path::new(""))?;
     tar.into_inner()?.flush()
 }
 
@@ -356,8 +356,8 @@ fn with_source_path(error: StoreError, from: &Path) -> StoreError {
 fn invalid_image_error(from: &Path, staging: &Staging, error: &husk_engine::ImageError) -> StoreError {
     let text = error.to_string();
     // Strip the staging directory from the message, because it means nothing to the user.
-    let place: PathBuf = staging.path().to_path_buf();
-    let inside = text.strip_prefix(&*place.to_string_lossy()).unwrap_or(&text);
+    let staging_dir: PathBuf = staging.path().to_path_buf();
+    let inside = text.strip_prefix(&*staging_dir.to_string_lossy()).unwrap_or(&text);
     let inside = inside.strip_prefix("/root").unwrap_or(inside);
     StoreError::refused(from, inside.trim_start_matches([':', ' ']))
 }

@@ -78,21 +78,21 @@ impl Index {
     /// Loads the index from a directory, or returns an empty one if there is none. Falls back to the previous version
     /// if the file is corrupt.
     pub(crate) fn load(dir: &Path) -> Result<Self, StoreError> {
-        let damaged = match read(&current(dir)) {
+        let damaged = match read(&current_path(dir)) {
             Ok(index) => return Ok(index),
-            Err(ReadError::Missing) if !previous(dir).exists() => return Ok(Self::default()),
-            Err(ReadError::Newer(version)) => return Err(newer_version_error(&current(dir), version)),
-            Err(ReadError::Unreadable(error)) => return Err(io_error_at(&current(dir))(error)),
+            Err(ReadError::Missing) if !previous_path(dir).exists() => return Ok(Self::default()),
+            Err(ReadError::Newer(version)) => return Err(newer_version_error(&current_path(dir), version)),
+            Err(ReadError::Unreadable(error)) => return Err(io_error_at(&current_path(dir))(error)),
             Err(ReadError::Missing) => "the file is missing".to_owned(),
             Err(ReadError::Damaged(detail)) => detail,
         };
-        let path = current(dir);
-        match read(&previous(dir)) {
+        let path = current_path(dir);
+        match read(&previous_path(dir)) {
             Ok(index) => {
                 tracing::warn!("{}: {damaged}; using the previous index", path.display());
                 Ok(index)
             }
-            Err(ReadError::Newer(version)) => Err(newer_version_error(&previous(dir), version)),
+            Err(ReadError::Newer(version)) => Err(newer_version_error(&previous_path(dir), version)),
             Err(_) => {
                 tracing::warn!("{}: {damaged}; images have to be imported again", path.display());
                 Ok(Self::default())
@@ -103,10 +103,10 @@ impl Index {
     /// Atomically replaces the index in a directory and syncs it to disk.
     pub(crate) fn save(&mut self, dir: &Path) -> Result<(), StoreError> {
         self.version = VERSION;
-        let (path, new) = (current(dir), dir.join("index.json.new"));
+        let (path, new) = (current_path(dir), dir.join("index.json.new"));
         let text = serde_json::to_vec_pretty(self).map_err(|error| io_error_at(&path)(error.into()))?;
         files::remove(&new).and_then(|()| files::write(&new, &text)).map_err(io_error_at(&new))?;
-        keep_previous(dir).map_err(io_error_at(&previous(dir)))?;
+        keep_previous(dir).map_err(io_error_at(&previous_path(dir)))?;
         fs::rename(&new, &path).and_then(|()| files::sync_dir(dir)).map_err(io_error_at(&path))
     }
 
@@ -164,7 +164,7 @@ fn newer_version_error(path: &Path, version: u32) -> StoreError {
 
 /// Saves the current index file as the previous version.
 fn keep_previous(dir: &Path) -> io::Result<()> {
-    let (path, new) = (current(dir), dir.join("index.json.old.new"));
+    let (path, new) = (current_path(dir), dir.join("index.json.old.new"));
     // Do not overwrite the previous version with a corrupt one.
     if read(&path).is_err() {
         return Ok(());
@@ -172,13 +172,13 @@ fn keep_previous(dir: &Path) -> io::Result<()> {
     files::remove(&new)?;
     // Fall back to a copy on file systems without hard links.
     fs::hard_link(&path, &new).or_else(|_| fs::copy(&path, &new).map(drop))?;
-    fs::rename(&new, previous(dir))
+    fs::rename(&new, previous_path(dir))
 }
 
-fn current(dir: &Path) -> PathBuf {
+fn current_path(dir: &Path) -> PathBuf {
     dir.join("index.json")
 }
 
-fn previous(dir: &Path) -> PathBuf {
+fn previous_path(dir: &Path) -> PathBuf {
     dir.join("index.json.old")
 }

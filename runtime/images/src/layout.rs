@@ -116,19 +116,19 @@ impl Layout {
     pub(crate) fn images(&self) -> Vec<(Option<Reference>, Descriptor)> {
         let images = self.index.manifests.iter().filter(|manifest| manifest.is_image());
         let images: Vec<&Descriptor> = images.collect();
-        let alone = images.len() == 1;
-        images.into_iter().map(|manifest| (self.name(manifest, alone), manifest.clone())).collect()
+        let is_only_image = images.len() == 1;
+        images.into_iter().map(|manifest| (self.name(manifest, is_only_image), manifest.clone())).collect()
     }
 
     /// Returns the name of an image. The annotation is either a full name or a tag, which is appended to the layout's
     /// file stem. A sole image without an annotation is named after the file stem.
-    fn name(&self, manifest: &Descriptor, alone: bool) -> Option<Reference> {
+    fn name(&self, manifest: &Descriptor, is_only_image: bool) -> Option<Reference> {
         let stem = self.path.file_stem()?.to_str()?.to_lowercase();
         let annotated_name = [CONTAINERD_NAME, REF_NAME].into_iter().find_map(|key| manifest.annotations.get(key));
         match annotated_name {
             Some(name) if name.contains(['/', ':', '@']) => name.parse().ok(),
             Some(tag) => format!("{stem}:{tag}").parse().ok(),
-            None if alone => stem.parse().ok(),
+            None if is_only_image => stem.parse().ok(),
             None => None,
         }
     }
@@ -215,10 +215,10 @@ impl Layout {
 }
 
 /// Returns the error for a blob whose content does not match its digest.
-pub(crate) fn wrong_digest(path: &Path, wanted: Digest, found: Digest) -> StoreError {
+pub(crate) fn wrong_digest(path: &Path, expected: Digest, found: Digest) -> StoreError {
     StoreError::refused(
         path,
-        format!("blob {wanted} has the digest {found}: it was damaged or changed; copy the image again"),
+        format!("blob {expected} has the digest {found}: it was damaged or changed; copy the image again"),
     )
 }
 
@@ -240,12 +240,12 @@ fn members(path: &Path, strictness: Strictness) -> Result<Members, StoreError> {
         if start.checked_add(size).is_none_or(|end| end > length) {
             return Err(refused(format!("the tar file is truncated within {name}; copy it again")));
         }
-        let what = member_kind(entry.header().entry_type());
+        let kind = member_kind(entry.header().entry_type());
         if strictness == Strictness::Strict {
             let escapes = Path::new(&name).components().any(|part| !matches!(part, Component::Normal(_)));
-            let is_duplicate = matches!(what, Member::File) && members.contains_key(&name);
-            match what {
-                Member::Other(what) => return Err(refused(format!("`{name}` is {what}: bundles allow only files"))),
+            let is_duplicate = matches!(kind, Member::File) && members.contains_key(&name);
+            match kind {
+                Member::Other(kind) => return Err(refused(format!("`{name}` is {kind}: bundles allow only files"))),
                 Member::File | Member::Directory if escapes && !name.is_empty() => {
                     return Err(refused(format!("the path `{name}` leads out of the bundle")));
                 }
@@ -253,7 +253,7 @@ fn members(path: &Path, strictness: Strictness) -> Result<Members, StoreError> {
                 Member::File | Member::Directory | Member::ExtendedHeader => {}
             }
         }
-        if matches!(what, Member::File) {
+        if matches!(kind, Member::File) {
             members.insert(name, (start, size));
         }
     }

@@ -20,7 +20,7 @@ const BACKOFF: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug)]
 pub(crate) struct PullLimiter {
     limit: Option<NonZeroU32>,
-    free: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 /// One lock per image name that is being pulled.
@@ -35,7 +35,7 @@ impl PullLimiter {
     /// Creates a limiter for the given number of parallel pulls, or an unlimited one for `None`.
     pub(crate) fn new(limit: Option<NonZeroU32>) -> Self {
         let permits = limit.map_or(Semaphore::MAX_PERMITS, |limit| limit.get() as usize);
-        Self { limit, free: Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS))) }
+        Self { limit, permits: Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS))) }
     }
 
     /// Returns a limiter with the given limit. It shares this one's permits if the limit is unchanged.
@@ -46,7 +46,7 @@ impl PullLimiter {
     /// Waits for a permit.
     pub(crate) async fn acquire(&self) -> Option<OwnedSemaphorePermit> {
         // The semaphore is never closed.
-        self.free.clone().acquire_owned().await.ok()
+        self.permits.clone().acquire_owned().await.ok()
     }
 }
 
@@ -54,12 +54,12 @@ impl ImageLocks {
     /// Waits until no other task is pulling the image.
     pub(crate) async fn acquire(&self, image: &Reference) -> OwnedMutexGuard<()> {
         let image_lock = {
-            let mut wanted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            wanted.retain(|_, image_lock| image_lock.strong_count() > 0);
-            let known = wanted.get(&image.to_string()).and_then(Weak::upgrade);
-            known.unwrap_or_else(|| {
+            let mut locks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            locks.retain(|_, image_lock| image_lock.strong_count() > 0);
+            let existing = locks.get(&image.to_string()).and_then(Weak::upgrade);
+            existing.unwrap_or_else(|| {
                 let image_lock = Arc::new(Turn::new(()));
-                wanted.insert(image.to_string(), Arc::downgrade(&image_lock));
+                locks.insert(image.to_string(), Arc::downgrade(&image_lock));
                 image_lock
             })
         };

@@ -22,7 +22,7 @@ const IMAGES_VARIABLE: &str = "HUSK_IMAGES";
 #[derive(Clone, Debug)]
 pub struct ImageTable {
     /// User-defined mappings, keyed by the name as written, with or without registry and tag.
-    own: BTreeMap<String, PathBuf>,
+    user_mappings: BTreeMap<String, PathBuf>,
     /// Directories of guests. The first match wins.
     dirs: Vec<PathBuf>,
     /// Images embedded in the program. A guest of the same name in `dirs` takes precedence.
@@ -64,7 +64,7 @@ pub(crate) enum Resolution {
 impl ImageTable {
     /// Creates a table from user-defined mappings, which take precedence, and the guests installed on this machine.
     pub fn new(own: impl IntoIterator<Item = (String, PathBuf)>) -> Self {
-        Self { own: own.into_iter().collect(), dirs: guest_dirs(), builtin: BuiltinImage::all() }
+        Self { user_mappings: own.into_iter().collect(), dirs: guest_dirs(), builtin: BuiltinImage::all() }
     }
 
     /// Returns whether an image name has the form of a path.
@@ -75,11 +75,11 @@ impl ImageTable {
 
     /// Returns the user-defined mapping for a name.
     pub(crate) fn user_mapping(&self, image: &str) -> Option<&PathBuf> {
-        [image, without_tag(image), short_name(image)].into_iter().find_map(|key| self.own.get(key))
+        [image, without_tag(image), short_name(image)].into_iter().find_map(|key| self.user_mappings.get(key))
     }
 
     /// Resolves a name. `base` is the directory of the manifest.
-    pub(crate) fn place(&self, image: &str, base: &Path) -> Resolution {
+    pub(crate) fn classify(&self, image: &str, base: &Path) -> Resolution {
         if let Some(path) = self.user_mapping(image) {
             return existing(path.clone(), image);
         }
@@ -98,7 +98,7 @@ impl ImageTable {
     ///
     /// The path of a built-in image is valid only in this process.
     pub fn resolve(&self, image: &str, base: &Path) -> Result<PathBuf, ResolveError> {
-        match self.place(image, base) {
+        match self.classify(image, base) {
             Resolution::File(path) => Ok(path),
             Resolution::Name(_) => self.guest(image, base).map_err(|_| ResolveError::NotFound(image.to_owned())),
             Resolution::MissingFile(message) => Err(ResolveError::MissingFile(message)),
@@ -140,7 +140,7 @@ impl ImageTable {
 
     /// Returns the names that need no path: the aliases, then the user-defined ones.
     fn names(&self) -> Vec<&str> {
-        ALIASES.iter().map(|(alias, _)| *alias).chain(self.own.keys().map(String::as_str)).collect()
+        ALIASES.iter().map(|(alias, _)| *alias).chain(self.user_mappings.keys().map(String::as_str)).collect()
     }
 
     fn not_found_message(&self, image: &str) -> String {
@@ -173,8 +173,8 @@ fn existing(path: PathBuf, image: &str) -> Resolution {
 
 /// Returns the file of this name in the manifest's directory, if it exists.
 fn beside(image: &str, base: &Path) -> Option<PathBuf> {
-    let clean = !image.is_empty() && !image.chars().any(char::is_control);
-    Some(base.join(image)).filter(|path| clean && path.exists())
+    let is_valid = !image.is_empty() && !image.chars().any(char::is_control);
+    Some(base.join(image)).filter(|path| is_valid && path.exists())
 }
 
 fn guest_in(dir: &Path, guest: &str) -> Option<PathBuf> {
@@ -200,12 +200,12 @@ fn short_name(image: &str) -> &str {
 /// Returns the directories to search for guests: those in `HUSK_IMAGES`, next to the binary, and in the build directory
 /// that contains the binary.
 fn guest_dirs() -> Vec<PathBuf> {
-    let said = env::var_os(IMAGES_VARIABLE).into_iter().flat_map(|paths| env::split_paths(&paths).collect::<Vec<_>>());
+    let from_env = env::var_os(IMAGES_VARIABLE).into_iter().flat_map(|paths| env::split_paths(&paths).collect::<Vec<_>>());
     let exe = env::current_exe().ok();
     let beside = exe.iter().filter_map(|exe| exe.parent()).flat_map(|bin| {
         [bin.join("guests"), bin.join("../guests"), bin.join("../share/husk/guests"), bin.join("../../guests")]
     });
-    said.chain(beside).filter(|dir| dir.is_dir()).collect()
+    from_env.chain(beside).filter(|dir| dir.is_dir()).collect()
 }
 
 #[cfg(test)]
@@ -217,7 +217,7 @@ mod tests {
             std::fs::write(dir.join(format!("{guest}.wasm")), b"").expect("written");
         }
         let own = BTreeMap::from([("redis".to_owned(), dir.join("web.wasm"))]);
-        ImageTable { own, dirs: vec![dir.to_owned()], builtin: &[] }
+        ImageTable { user_mappings: own, dirs: vec![dir.to_owned()], builtin: &[] }
     }
 
     /// Returns the content of the file that `image` resolves to, with two built-in images and these guest directories.
@@ -225,7 +225,7 @@ mod tests {
         static BUILTIN: &[BuiltinImage] =
             &[BuiltinImage::new("toolbox", b"built-in toolbox"), BuiltinImage::new("web", b"built-in web")];
         let dirs = dirs.iter().map(|dir| dir.to_path_buf()).collect();
-        let table = ImageTable { own: BTreeMap::new(), dirs, builtin: BUILTIN };
+        let table = ImageTable { user_mappings: BTreeMap::new(), dirs, builtin: BUILTIN };
         table
             .resolve(image, base)
             .map_err(|error| error.to_string())
@@ -265,11 +265,11 @@ mod tests {
             ("localhost:5000/library/alpine:latest", "toolbox"),
             ("toolbox", "toolbox"),
         ] {
-            assert!(matches!(table.place(image, dir.path()), Resolution::Name(_)), "{image}");
+            assert!(matches!(table.classify(image, dir.path()), Resolution::Name(_)), "{image}");
             let found = table.guest(image, dir.path()).expect(image);
             assert_eq!(found, dir.path().join(format!("{guest}.wasm")), "{image}");
         }
-        let own = table.place("example.com/redis:7", dir.path());
+        let own = table.classify("example.com/redis:7", dir.path());
         assert_eq!(own, Resolution::File(dir.path().join("web.wasm")));
     }
 
@@ -277,7 +277,7 @@ mod tests {
     fn paths_are_relative_to_the_manifest() {
         let dir = tempfile::tempdir().expect("temp dir");
         let table = table(dir.path());
-        let place = |image: &str| table.place(image, dir.path());
+        let place = |image: &str| table.classify(image, dir.path());
         assert!(matches!(place("./web.wasm"), Resolution::File(_)));
         assert!(matches!(place("web.wasm"), Resolution::File(_)));
         assert!(matches!(place("./gone.wasm"), Resolution::MissingFile(m) if m.contains("gone.wasm")));
@@ -290,8 +290,8 @@ mod tests {
         let error = |image: &str| table.guest(image, dir.path()).expect_err(image);
         assert!(error("mysql:8").contains("--image mysql=PATH"));
         assert!(error("pause:3.9").contains("cargo xtask guests"));
-        assert!(matches!(table.place("a b", dir.path()), Resolution::InvalidReference { beside: None, .. }));
+        assert!(matches!(table.classify("a b", dir.path()), Resolution::InvalidReference { beside: None, .. }));
         std::fs::write(dir.path().join("My App"), b"").expect("written");
-        assert!(matches!(table.place("My App", dir.path()), Resolution::InvalidReference { beside: Some(_), .. }));
+        assert!(matches!(table.classify("My App", dir.path()), Resolution::InvalidReference { beside: Some(_), .. }));
     }
 }

@@ -108,7 +108,7 @@ pub struct ImageUnavailable {
 impl Images {
     /// Creates the image manager for the store in `data_dir`.
     pub fn new(table: ImageTable, config: ImagesConfig, data_dir: &Path, metering: Metering) -> Self {
-        let (limiter, signed_only) = (PullLimiter::new(parallel(&config)), config.signed_only);
+        let (limiter, signed_only) = (PullLimiter::new(max_parallel_pulls(&config)), config.signed_only);
         let settings = sync::RwLock::new(Arc::new(Settings { table, config, limiter }));
         let (store, reserved) = (ImageStore::of(data_dir).for_metering(metering), sync::Mutex::default());
         let (image_locks, backoff) = (ImageLocks::default(), RegistryBackoff::default());
@@ -118,7 +118,7 @@ impl Images {
     /// Replaces the name table and the configuration. Pulls in progress keep the previous ones.
     pub fn set(&self, table: ImageTable, config: ImagesConfig) {
         let mut settings = self.0.settings.write().unwrap_or_else(PoisonError::into_inner);
-        let limiter = settings.limiter.with_limit(parallel(&config));
+        let limiter = settings.limiter.with_limit(max_parallel_pulls(&config));
         *settings = Arc::new(Settings { table, config, limiter });
     }
 
@@ -135,50 +135,50 @@ impl Images {
         context: &PullContext,
     ) -> Result<ResolvedImage, ImageUnavailable> {
         let request = PullRequest { name: name.to_owned(), base: base.to_owned(), policy };
-        let (images, settings, wanted) = (self.clone(), self.settings(), request.clone());
-        let known = blocking(move || images.present(&wanted, &settings)).await?;
-        let reference = match known {
-            Present::Here(found) => return Ok(*found),
-            Present::Wanted(reference) => reference,
+        let (images, settings, owned_request) = (self.clone(), self.settings(), request.clone());
+        let lookup = blocking(move || images.find_local(&owned_request, &settings)).await?;
+        let reference = match lookup {
+            LocalLookup::Found(found) => return Ok(*found),
+            LocalLookup::NeedsPull(reference) => reference,
         };
         // Serialize pulls of the same image, so that later callers find it present, and apply the configured limit on
         // parallel pulls.
         let settings = self.settings();
         let _image_lock = self.0.image_locks.acquire(&reference).await;
         let _permit = settings.limiter.acquire().await;
-        let (images, wanted) = (self.clone(), request.clone());
+        let (images, owned_request) = (self.clone(), request.clone());
         let (sources, named) = (settings.clone(), reference.clone());
-        let known = blocking(move || images.pull_from_sources(&wanted, &named, &sources)).await?;
-        let known = match known {
+        let lookup = blocking(move || images.pull_from_sources(&owned_request, &named, &sources)).await?;
+        let lookup = match lookup {
             SourceLookup { fetched: Some(found), .. } => return Ok(found),
-            known => known,
+            lookup => lookup,
         };
-        let Some(registries) = settings.registries(&reference, known.guest.is_ok()) else {
-            return known.fallback(None);
+        let Some(registries) = settings.registries(&reference, lookup.guest.is_ok()) else {
+            return lookup.fallback(None);
         };
-        if known.present.is_some() && self.0.backoff.is_unreachable(reference.registry()) {
-            return known.fallback(None);
+        if lookup.present.is_some() && self.0.backoff.is_unreachable(reference.registry()) {
+            return lookup.fallback(None);
         }
         (context.on_event)(PullEvent::Started);
-        match self.pull_from_registry(&reference, registries, &known, context).await {
+        match self.pull_from_registry(&reference, registries, &lookup, context).await {
             Ok(found) => Ok(found),
             Err(failure) => {
-                if known.present.is_some() {
+                if lookup.present.is_some() {
                     (context.on_event)(PullEvent::FailedWithFallback(failure.message.clone()));
                 }
-                known.fallback(Some(failure))
+                lookup.fallback(Some(failure))
             }
         }
     }
 
     /// Returns the image if it is already on the node, unless the policy requires checking for a newer one.
-    fn present(&self, request: &PullRequest, settings: &Settings) -> Result<Present, ImageUnavailable> {
+    fn find_local(&self, request: &PullRequest, settings: &Settings) -> Result<LocalLookup, ImageUnavailable> {
         let PullRequest { name, base, policy } = request;
-        let here = |found| Ok(Present::Here(Box::new(found)));
+        let here = |found| Ok(LocalLookup::Found(Box::new(found)));
         if self.0.signed_only {
             return signed_only::find(name, base, &settings.table, &self.0.store).and_then(here);
         }
-        let reference = match settings.table.place(name, base) {
+        let reference = match settings.table.classify(name, base) {
             Resolution::File(path) => return here(open(path)?),
             Resolution::MissingFile(message) => return Err(missing(*policy, message)),
             Resolution::Name(reference) => reference,
@@ -191,12 +191,12 @@ impl Images {
         let can_pull = *policy != PullPolicy::Never
             && (!settings.config.sources.is_empty() || settings.registries(&reference, guest.is_ok()).is_some());
         if can_pull && *policy == PullPolicy::Always {
-            return Ok(Present::Wanted(reference));
+            return Ok(LocalLookup::NeedsPull(reference));
         }
-        match self.0.store.hold(&reference) {
+        match self.0.store.open_leased(&reference) {
             Ok(Some(held)) => here(present(&reference, held)),
             // A damaged image may be repaired by pulling it again.
-            Ok(None) | Err(_) if can_pull => Ok(Present::Wanted(reference)),
+            Ok(None) | Err(_) if can_pull => Ok(LocalLookup::NeedsPull(reference)),
             Ok(None) => here(guest.map_err(|message| missing(*policy, message)).and_then(open)?),
             Err(error) => Err(damaged(&error)),
         }
@@ -210,9 +210,9 @@ impl Images {
         settings: &Settings,
     ) -> Result<SourceLookup, ImageUnavailable> {
         let hold =
-            || self.0.store.hold(reference).map(|held| held.map(|held| (present(reference, held.clone()), held)));
+            || self.0.store.open_leased(reference).map(|held| held.map(|held| (present(reference, held.clone()), held)));
         let guest = settings.table.guest(&request.name, &request.base);
-        let known = SourceLookup {
+        let lookup = SourceLookup {
             policy: request.policy,
             fetched: None,
             present: None,
@@ -224,15 +224,15 @@ impl Images {
         if request.policy == PullPolicy::IfNotPresent
             && let Ok(Some((_, held))) = hold()
         {
-            return Ok(SourceLookup { fetched: Some(fetched(reference, held)), ..known });
+            return Ok(SourceLookup { fetched: Some(fetched(reference, held)), ..lookup });
         }
         let mut source_errors = Vec::new();
         for source in &settings.config.sources {
             match source.pull(reference, &self.0.store) {
                 Ok(SourceResult::Pulled(digest)) => {
                     return Ok(SourceLookup {
-                        fetched: Some(self.pulled(reference, digest, request.policy)?),
-                        ..known
+                        fetched: Some(self.open_pulled(reference, digest, request.policy)?),
+                        ..lookup
                     });
                 }
                 Ok(SourceResult::Unknown(errors)) => source_errors.extend(errors),
@@ -243,8 +243,8 @@ impl Images {
         }
         source_errors.iter().for_each(|why| tracing::warn!("image {reference}: source lookup failed: {why}"));
         Ok(match hold() {
-            Ok(held) => SourceLookup { present: held.map(|(found, _)| found), source_errors, ..known },
-            Err(error) => SourceLookup { damage: Some(error.to_string()), source_errors, ..known },
+            Ok(held) => SourceLookup { present: held.map(|(found, _)| found), source_errors, ..lookup },
+            Err(error) => SourceLookup { damage: Some(error.to_string()), source_errors, ..lookup },
         })
     }
 
@@ -253,7 +253,7 @@ impl Images {
         &self,
         reference: &Reference,
         registries: &Registries,
-        known: &SourceLookup,
+        lookup: &SourceLookup,
         context: &PullContext,
     ) -> Result<ResolvedImage, PullFailure> {
         // This constant check lets the compiler omit the rest from builds without pull support.
@@ -264,7 +264,7 @@ impl Images {
         let (store, named, settings, keys) =
             (self.0.store.clone(), reference.clone(), registries.clone(), context.keys.clone());
         let pull = blocking(move || Pull::new(&store, &named, &settings, &keys)).await?;
-        let pull = if known.present.is_some() { pull.with_response_timeout(UPDATE_CHECK_TIMEOUT) } else { pull };
+        let pull = if lookup.present.is_some() { pull.with_response_timeout(UPDATE_CHECK_TIMEOUT) } else { pull };
         let pulled = match &registries.puller {
             Some(puller) => puller.pull(&pull, &mut |_| {}).await,
             None => pull.run_in_process().await,
@@ -272,23 +272,23 @@ impl Images {
         self.0.backoff.record(host, pulled.as_ref().err());
         let pulled = pulled.inspect_err(|error| tracing::warn!(image = %reference, "pull failed: {error}"))?;
         pulled.notes.iter().for_each(|note| tracing::warn!(image = %reference, "{note}"));
-        let (images, named, policy) = (self.clone(), reference.clone(), known.policy);
+        let (images, named, policy) = (self.clone(), reference.clone(), lookup.policy);
         let held = move || {
             images
-                .pulled(&named, pulled.digest, policy)
+                .open_pulled(&named, pulled.digest, policy)
                 .map_err(|error| PullFailure::new(PullErrorKind::Node, error.message))
         };
         blocking(held).await
     }
 
     /// Opens a pulled image by digest, because its name may have been reassigned meanwhile.
-    fn pulled(
+    fn open_pulled(
         &self,
         reference: &Reference,
         digest: Digest,
         policy: PullPolicy,
     ) -> Result<ResolvedImage, ImageUnavailable> {
-        let held = self.0.store.hold(&reference.with_digest(digest)).map_err(|error| damaged(&error))?;
+        let held = self.0.store.open_leased(&reference.with_digest(digest)).map_err(|error| damaged(&error))?;
         let gone = || missing(policy, format!("{digest} was removed while it was pulled"));
         held.map(|held| fetched(reference, held)).ok_or_else(gone)
     }
@@ -394,8 +394,8 @@ impl Settings {
     /// unlisted one is skipped if the name resolves to a guest, or if it has no registry and thus names a Linux image.
     fn registries(&self, image: &Reference, has_guest: bool) -> Option<&Registries> {
         let registries = self.config.registries.as_ref()?;
-        let others = !has_guest && !image.is_official();
-        (registries.is_configured(image.registry()) || others).then_some(registries)
+        let is_pullable = !has_guest && !image.is_official();
+        (registries.is_configured(image.registry()) || is_pullable).then_some(registries)
     }
 }
 
@@ -408,10 +408,10 @@ struct PullRequest {
 }
 
 /// Result of looking for an image on the node.
-enum Present {
-    Here(Box<ResolvedImage>),
+enum LocalLookup {
+    Found(Box<ResolvedImage>),
     /// The image must be pulled.
-    Wanted(Reference),
+    NeedsPull(Reference),
 }
 
 /// State of an image request after the local sources have been tried.
@@ -483,7 +483,7 @@ pub(super) fn damaged(error: &StoreError) -> ImageUnavailable {
 
 /// Returns the maximum number of parallel pulls. The default is one, as in the kubelet, because concurrent pulls slow
 /// each other down.
-fn parallel(config: &ImagesConfig) -> Option<NonZeroU32> {
+fn max_parallel_pulls(config: &ImagesConfig) -> Option<NonZeroU32> {
     config.registries.as_ref().map_or(NonZeroU32::new(1), |registries| registries.parallel)
 }
 

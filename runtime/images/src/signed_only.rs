@@ -19,14 +19,14 @@ pub(super) fn find(
     if let Some(path) = table.user_mapping(name) {
         return open(path.clone());
     }
-    let reference = match table.place(name, base) {
+    let reference = match table.classify(name, base) {
         Resolution::Name(reference) => reference,
         Resolution::File(_) | Resolution::MissingFile(_) => return Err(refused(name, "is a file")),
         Resolution::InvalidReference { invalid, .. } => {
             return Err(ImageUnavailable { reason: reasons::INVALID_IMAGE_NAME, message: invalid });
         }
     };
-    match store.hold(&reference) {
+    match store.open_leased(&reference) {
         Ok(Some(held)) if held.is_signed => Ok(present(&reference, held)),
         Ok(Some(_)) => Err(refused(name, "is not signed")),
         Ok(None) => table.guest_of_node(name).map_err(|_| refused(name, "is not on the node")).and_then(open),

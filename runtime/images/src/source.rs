@@ -76,19 +76,19 @@ fn find_in_dir(dir: &Path, reference: &Reference, errors: &mut Vec<String>) -> O
 
 fn find_at(path: &Path, reference: &Reference) -> Result<Option<Found>, StoreError> {
     let Ok(metadata) = fs::metadata(path) else { return Ok(None) };
-    let ends = |extension: &str| path.extension().is_some_and(|found| found == extension);
+    let has_extension = |extension: &str| path.extension().is_some_and(|found| found == extension);
     let layout = match metadata.is_dir() {
         true => is_layout(path),
-        false => metadata.is_file() && ends("tar") && is_tar(path).map_err(io_error_at(path))?,
+        false => metadata.is_file() && has_extension("tar") && is_tar(path).map_err(io_error_at(path))?,
     };
     if layout {
         let (layout, wanted) = (Layout::open(path)?, Some(reference.clone()));
         let image = layout.images().into_iter().find(|(name, image)| matches_reference(&wanted, name.as_ref(), image));
         return Ok(image.map(|(_, descriptor)| Found::Layout(Box::new(layout), descriptor)));
     }
-    let named = named_after(path).is_some_and(|name| name.tagged() == reference.tagged());
-    let named = named && reference.digest().is_none();
-    Ok(match (named, metadata.is_dir(), ends("wasm") || ends("wat")) {
+    let name_matches = named_after(path).is_some_and(|name| name.tagged() == reference.tagged());
+    let name_matches = name_matches && reference.digest().is_none();
+    Ok(match (name_matches, metadata.is_dir(), has_extension("wasm") || has_extension("wat")) {
         (true, true, _) => Some(Found::Folder(path.to_owned())),
         (true, false, true) => Some(Found::Module(path.to_owned())),
         _ => None,
@@ -105,7 +105,7 @@ fn import_found(found: &Found, reference: &Reference, store: &ImageStore) -> Res
     };
     // Most update checks find the image that is already stored. A damaged one is imported again.
     if let Some(digest) = origin.digest()?
-        && store.hold(&reference.with_digest(digest)).is_ok_and(|held| held.is_some())
+        && store.open_leased(&reference.with_digest(digest)).is_ok_and(|held| held.is_some())
     {
         store.add_names(digest, names)?;
         return Ok(digest);

@@ -28,9 +28,9 @@ impl Staging {
         // Sweep first, because leftovers from a power loss may occupy space that this import needs. The lock prevents
         // other sweeps until the owner file is locked.
         let _lock = store.lock_swept()?;
-        let place = store.staging();
+        let staging_dir = store.staging();
         let begin = || {
-            let dir = tempfile::Builder::new().tempdir_in(&place)?;
+            let dir = tempfile::Builder::new().tempdir_in(&staging_dir)?;
             let owner = files::create(&dir.path().join(OWNER))?;
             owner.lock()?;
             files::make_dir(&dir.path().join("blobs"))?;
@@ -41,12 +41,12 @@ impl Staging {
             fs::set_permissions(&root, Permissions::from_mode(0o755))?;
             Ok(Self { dir, _owner: owner })
         };
-        begin().map_err(io_error_at(&place))
+        begin().map_err(io_error_at(&staging_dir))
     }
 
     /// Removes the staging directories of imports that have died. The store must be locked.
-    pub(crate) fn sweep(place: &Path) {
-        for entry in fs::read_dir(place).into_iter().flatten().flatten() {
+    pub(crate) fn sweep(staging_dir: &Path) {
+        for entry in fs::read_dir(staging_dir).into_iter().flatten().flatten() {
             let owner = File::open(entry.path().join(OWNER));
             let alive = owner.is_ok_and(|owner| matches!(owner.try_lock(), Err(TryLockError::WouldBlock)));
             if !alive && let Err(error) = files::remove(&entry.path()) {
@@ -108,12 +108,12 @@ impl Staging {
                 |error| if is_full(&error) { io_error_at(&root)(error) } else { refused(error.to_string()) },
             )?;
         }
-        working_dir.map_or(Ok(()), |path| unpacker.folder(path)).map_err(io_error_at(&root))?;
+        working_dir.map_or(Ok(()), |path| unpacker.ensure_dir(path)).map_err(io_error_at(&root))?;
         tree::digest(&root).map_err(io_error_at(&root))
     }
 
     /// Moves the unpacked tree, whose digest is `files`, into the store. The store must be locked.
-    pub(crate) fn place_root(&self, to: &Path, files: Digest) -> Result<(), StoreError> {
+    pub(crate) fn move_root_into_store(&self, to: &Path, files: Digest) -> Result<(), StoreError> {
         // Keep an identical tree, because pods may have it open and would be left with an empty directory.
         if tree::digest(to).is_ok_and(|found| found == files) {
             return Ok(());
@@ -122,7 +122,7 @@ impl Staging {
     }
 
     /// Moves the blobs and the unpacked tree, if any, into the store. The store must be locked.
-    pub(crate) fn place(
+    pub(crate) fn move_into_store(
         self,
         store: &ImageStore,
         digest: Digest,
@@ -143,7 +143,7 @@ impl Staging {
             }
         }
         if let Some(files) = files {
-            self.place_root(&store.root(digest), files)?;
+            self.move_root_into_store(&store.root(digest), files)?;
         }
         Ok(manifest)
     }

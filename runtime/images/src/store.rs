@@ -188,7 +188,7 @@ impl ImageStore {
     }
 
     /// Opens and leases the named image, if it exists. It stays in the store until the result is dropped.
-    pub(crate) fn hold(&self, reference: &Reference) -> Result<Option<LeasedImage>, StoreError> {
+    pub(crate) fn open_leased(&self, reference: &Reference) -> Result<Option<LeasedImage>, StoreError> {
         let lock = self.lock_shared()?;
         let index = self.index()?;
         let digest = index.resolve(reference);
@@ -270,20 +270,20 @@ impl ImageStore {
         let config = manifest.image_config(&config).map_err(|detail| StoreError::damaged(digest, detail))?;
         let layer = |layer: &Descriptor| self.checked_blob(layer.digest);
         let found = staging.unpack(&manifest, config.working_dir.as_deref(), layer)?;
-        if record.files.is_some_and(|wanted| wanted != found) {
+        if record.files.is_some_and(|recorded| recorded != found) {
             tracing::warn!("files of image {digest} differ from the original import, although its layers are intact");
         }
         let lock = self.lock_exclusive()?;
         let mut index = self.index()?;
-        staging.place_root(&self.root(digest), found)?;
+        staging.move_root_into_store(&self.root(digest), found)?;
         if let Some(record) = index.images.get_mut(&digest).filter(|record| record.files != Some(found)) {
             record.files = Some(found);
             index.save(self.folder())?;
         }
         drop(lock);
         let record = Record { files: Some(found), ..record.clone() };
-        let again = || StoreError::Damaged { what: "the root".into(), detail: "it changed during verification".into() };
-        self.open_image(digest, &record)?.ok_or_else(again)
+        let changed_error = || StoreError::Damaged { what: "the root".into(), detail: "it changed during verification".into() };
+        self.open_image(digest, &record)?.ok_or_else(changed_error)
     }
 
     /// Verifies the digest of a blob and returns its path.
@@ -346,8 +346,8 @@ impl ImageStore {
             // The same image was imported from a signed bundle before, and that signature remains valid.
             (code, signed_by) = (known.code.clone(), known.signed_by);
         }
-        let imported = known.map_or_else(now, |known| known.imported);
-        let manifest = staging.place(self, digest, files)?;
+        let imported = known.map_or_else(unix_seconds, |known| known.imported);
+        let manifest = staging.move_into_store(self, digest, files)?;
         code.retain(|code| self.blob(code.blob).is_file());
         let manifest_blobs = manifest.blobs().map(|blob| blob.digest);
         let code_blobs = code.iter().map(|code| code.blob);
@@ -387,13 +387,13 @@ impl ImageStore {
 
     /// Returns whether only images from signed bundles are accepted, according to the node's last configuration.
     pub(crate) fn is_signed_only(&self) -> bool {
-        self.signed_only().exists()
+        self.signed_only_path().exists()
     }
 
     /// Persists whether only images from signed bundles are accepted, for processes that have no access to the
     /// configuration.
     pub fn set_signed_only(&self, signed_only: bool) -> Result<(), StoreError> {
-        let path = self.signed_only();
+        let path = self.signed_only_path();
         if signed_only == path.exists() {
             return Ok(());
         }
@@ -408,7 +408,7 @@ impl ImageStore {
         set().map_err(io_error_at(&path))
     }
 
-    fn signed_only(&self) -> PathBuf {
+    fn signed_only_path(&self) -> PathBuf {
         self.folder().join("signed-only")
     }
 
@@ -427,10 +427,10 @@ impl ImageStore {
     fn sweep(&self, index: &Index) {
         let blobs: BTreeSet<String> = index.images.values().flat_map(|record| &record.blobs).map(Digest::hex).collect();
         let images: BTreeSet<String> = index.images.keys().map(Digest::hex).collect();
-        for (folder, wanted) in [(self.blobs(), &blobs), (self.roots(), &images), (self.leases(), &images)] {
+        for (folder, referenced) in [(self.blobs(), &blobs), (self.roots(), &images), (self.leases(), &images)] {
             for entry in fs::read_dir(&folder).into_iter().flatten().flatten() {
-                let named = entry.file_name().to_str().is_some_and(|name| wanted.contains(name));
-                if !named && let Err(error) = files::remove(&entry.path()) {
+                let is_referenced = entry.file_name().to_str().is_some_and(|name| referenced.contains(name));
+                if !is_referenced && let Err(error) = files::remove(&entry.path()) {
                     tracing::warn!("failed to remove {}: {error}", entry.path().display());
                 }
             }
@@ -544,7 +544,7 @@ fn resolve(index: &Index, name: &str) -> Result<Digest, StoreError> {
     digest.filter(|digest| index.images.contains_key(digest)).ok_or_else(unknown)
 }
 
-fn now() -> u64 {
+fn unix_seconds() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 

@@ -56,16 +56,16 @@ impl Unpacker {
             LayerKind::Module => {
                 let root = self.root.try_clone()?;
                 self.count(1, 0)?;
-                self.file(&root, OsStr::new(name), layer, false)
+                self.write_file(&root, OsStr::new(name), layer, false)
             }
-            LayerKind::Tar => self.tar(layer),
-            LayerKind::TarGzip => self.tar(MultiGzDecoder::new(layer)),
+            LayerKind::Tar => self.unpack_tar(layer),
+            LayerKind::TarGzip => self.unpack_tar(MultiGzDecoder::new(layer)),
             LayerKind::Code => Ok(()),
         }
     }
 
     /// Ensures that a directory exists, such as the working directory.
-    pub(crate) fn folder(&mut self, path: &str) -> io::Result<()> {
+    pub(crate) fn ensure_dir(&mut self, path: &str) -> io::Result<()> {
         self.walk(Path::new(path).components().filter_map(|part| match part {
             Component::Normal(name) => Some(name),
             _ => None,
@@ -73,7 +73,7 @@ impl Unpacker {
         .map(drop)
     }
 
-    fn tar(&mut self, layer: impl Read) -> io::Result<()> {
+    fn unpack_tar(&mut self, layer: impl Read) -> io::Result<()> {
         let left = Cell::new(0);
         let mut archive = tar::Archive::new(LimitedReader { inner: layer, left: &left });
         let mut entries = archive.entries()?;
@@ -101,11 +101,11 @@ impl Unpacker {
         if name.as_bytes() == OPAQUE {
             return clear(&folder);
         }
-        if let Some(gone) = name.as_bytes().strip_prefix(WHITEOUT) {
-            if matches!(gone, b"" | b"." | b"..") {
+        if let Some(deleted_name) = name.as_bytes().strip_prefix(WHITEOUT) {
+            if matches!(deleted_name, b"" | b"." | b"..") {
                 return Err(Errno::INVAL.into());
             }
-            return remove(&folder, OsStr::from_bytes(gone));
+            return remove(&folder, OsStr::from_bytes(deleted_name));
         }
         let link = || {
             let target = entry.link_name()?.map(|target| target.into_owned());
@@ -114,7 +114,7 @@ impl Unpacker {
         match entry.header().entry_type() {
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
                 let is_executable = entry.header().mode().is_ok_and(|mode| mode & 0o111 != 0);
-                self.file(&folder, name, entry, is_executable)
+                self.write_file(&folder, name, entry, is_executable)
             }
             EntryType::Directory => match make_dir(&folder, name) {
                 Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
@@ -131,10 +131,10 @@ impl Unpacker {
             EntryType::Link => {
                 let target = link()?;
                 let parts = self::parts(&target)?;
-                let Some((known, parents)) = parts.split_last() else { return Err(Errno::INVAL.into()) };
+                let Some((target_name, parents)) = parts.split_last() else { return Err(Errno::INVAL.into()) };
                 let from = self.walk(parents.iter().copied())?;
                 remove(&folder, name)?;
-                rustix::fs::linkat(&from, *known, &folder, *name, AtFlags::empty())?;
+                rustix::fs::linkat(&from, *target_name, &folder, *name, AtFlags::empty())?;
                 // A hard link takes no space, but is read again whenever the image is verified.
                 let size = rustix::fs::statat(&folder, *name, AtFlags::SYMLINK_NOFOLLOW)?.st_size;
                 self.count(0, size.unsigned_abs())
@@ -144,7 +144,7 @@ impl Unpacker {
         }
     }
 
-    fn file(&mut self, folder: &OwnedFd, name: &OsStr, mut content: impl Read, is_executable: bool) -> io::Result<()> {
+    fn write_file(&mut self, folder: &OwnedFd, name: &OsStr, mut content: impl Read, is_executable: bool) -> io::Result<()> {
         remove(folder, name)?;
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let mode = Mode::from_raw_mode(if is_executable { 0o755 } else { 0o644 });

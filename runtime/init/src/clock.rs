@@ -26,8 +26,8 @@ pub(crate) fn set() {
     if built.is_some_and(|built| now >= built) && now > SystemTime::UNIX_EPOCH + ONE_YEAR {
         return;
     }
-    let known = [built, modified(&stamp_path()), rtc_time()].into_iter().flatten().max();
-    let Some(since) = known.filter(|known| *known > now).and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok())
+    let latest = [built, modified(&stamp_path()), rtc_time()].into_iter().flatten().max();
+    let Some(since) = latest.filter(|latest| *latest > now).and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok())
     else {
         return;
     };

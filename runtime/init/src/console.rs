@@ -32,19 +32,19 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) fn watch(sender: &Sender<Event>) {
     let sender = sender.clone();
     thread::spawn(move || {
-        let (stdin, mut screen) = (std::io::stdin().lock(), Screen(None));
+        let (stdin, mut foreground) = (std::io::stdin().lock(), ForegroundCommand(None));
         for line in stdin.split(b'\n').map_while(Result::ok) {
-            screen.clear();
+            foreground.finish();
             // Plugging in a cable can produce bytes that are not UTF-8.
             let line = String::from_utf8_lossy(&line);
             let args: Vec<&str> = line.split_whitespace().collect();
             match args.join(" ").as_str() {
                 "" | "status" => {
-                    screen.show(&["get", "nodes"]);
-                    screen.show(&["get", "pods", "-A"]);
+                    foreground.run(&["get", "nodes"]);
+                    foreground.run(&["get", "pods", "-A"]);
                 }
-                "events" => screen.show(&["get", "events", "-A"]),
-                _ if args.first().is_some_and(|first| READ_ONLY_COMMANDS.contains(first)) => screen.show(&args),
+                "events" => foreground.run(&["get", "events", "-A"]),
+                _ if args.first().is_some_and(|first| READ_ONLY_COMMANDS.contains(first)) => foreground.run(&args),
                 "messages" => print(&journal::files()),
                 "crashes" => print(&mounts::crashes()),
                 "help" => out(HELP),
@@ -58,17 +58,17 @@ pub(crate) fn watch(sender: &Sender<Event>) {
 
 /// The child process that is writing to the console, and its start time. It runs in the background, because it may
 /// follow a log forever or wait for a hung agent.
-struct Screen(Option<(Child, Instant)>);
+struct ForegroundCommand(Option<(Child, Instant)>);
 
-impl Screen {
+impl ForegroundCommand {
     /// Runs a client subcommand with its output on the console.
-    fn show(&mut self, arguments: &[&str]) {
-        self.clear();
+    fn run(&mut self, arguments: &[&str]) {
+        self.finish();
         self.0 = child::start(&mut child::husk(arguments)).map(|child| (child, Instant::now()));
     }
 
     /// Waits for the current command to exit, and kills it once it has run for `COMMAND_TIMEOUT`.
-    fn clear(&mut self) {
+    fn finish(&mut self) {
         let Some((mut child, started)) = self.0.take() else { return };
         // An error means that the child was already reaped.
         while let Ok(None) = child.try_wait() {

@@ -87,19 +87,19 @@ const REFUSED: io::ErrorKind = io::ErrorKind::ConnectionRefused;
 /// A DHCP transaction: the messages that share one `xid`.
 struct Transaction {
     socket: UdpSocket,
-    hardware: Vec<u8>,
+    mac_address: Vec<u8>,
     xid: u32,
 }
 
 impl Transaction {
     fn new(interface: &str) -> io::Result<Self> {
         let text = std::fs::read_to_string(format!("/sys/class/net/{interface}/address"))?;
-        let hardware: Option<Vec<u8>> = text.trim().split(':').map(|byte| u8::from_str_radix(byte, 16).ok()).collect();
+        let mac_address: Option<Vec<u8>> = text.trim().split(':').map(|byte| u8::from_str_radix(byte, 16).ok()).collect();
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, CLIENT_PORT))?;
         socket.set_broadcast(true)?;
         bind_to(&socket, interface)?;
         let xid = uuid::Uuid::new_v4().as_u128() as u32;
-        Ok(Self { socket, hardware: hardware.unwrap_or_default(), xid })
+        Ok(Self { socket, mac_address: mac_address.unwrap_or_default(), xid })
     }
 
     /// Requests a new lease, preferably for the given address.
@@ -123,18 +123,18 @@ impl Transaction {
 
     fn message(&self, kind: MessageType) -> Message {
         let none = Ipv4Addr::UNSPECIFIED;
-        let mut message = Message::new_with_id(self.xid, none, none, none, none, &self.hardware);
+        let mut message = Message::new_with_id(self.xid, none, none, none, none, &self.mac_address);
         // The client may not have an address yet at which it could receive a unicast reply.
         message.set_flags(Flags::default().set_broadcast());
         message.opts_mut().insert(DhcpOption::MessageType(kind));
-        let wanted =
+        let requested_options =
             [OptionCode::SubnetMask, OptionCode::Router, OptionCode::DomainNameServer, OptionCode::AddressLeaseTime];
-        message.opts_mut().insert(DhcpOption::ParameterRequestList(wanted.into()));
+        message.opts_mut().insert(DhcpOption::ParameterRequestList(requested_options.into()));
         message
     }
 
     /// Sends a message and waits for a reply of the given type.
-    fn exchange(&self, message: &Message, wanted: MessageType) -> io::Result<Message> {
+    fn exchange(&self, message: &Message, reply_type: MessageType) -> io::Result<Message> {
         let mut bytes = message.to_vec().map_err(io::Error::other)?;
         bytes.resize(bytes.len().max(MIN_MESSAGE_SIZE), 0);
         self.socket.send_to(&bytes, SocketAddr::from((Ipv4Addr::BROADCAST, SERVER_PORT)))?;
@@ -161,7 +161,7 @@ impl Transaction {
                 continue;
             }
             match reply.opts().msg_type() {
-                Some(kind) if kind == wanted => return Ok(reply),
+                Some(kind) if kind == reply_type => return Ok(reply),
                 Some(MessageType::Nak) => return Err(io::Error::new(REFUSED, "the server sent DHCPNAK")),
                 _ => {}
             }

@@ -84,14 +84,14 @@ pub(crate) fn is_unwritable() -> bool {
 /// Forwards an agent's log to the console and saves its last lines, which contain any panic message.
 pub(crate) fn forward_agent_log(log: impl Read + Send + 'static) {
     thread::spawn(move || {
-        let mut last = VecDeque::new();
+        let mut last_lines = VecDeque::new();
         for line in BufReader::new(log).split(b'\n').map_while(Result::ok) {
             let line = String::from_utf8_lossy(&line).into_owned();
             err(&line);
-            last.truncate(LAST_LINES - 1);
-            last.push_front(line);
+            last_lines.truncate(LAST_LINES - 1);
+            last_lines.push_front(line);
         }
-        last.iter().rev().for_each(|line| append("agent", line));
+        last_lines.iter().rev().for_each(|line| append("agent", line));
     });
 }
 

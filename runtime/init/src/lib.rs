@@ -63,7 +63,7 @@ pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
     let watchdog = Watchdog::start(&board.watchdog());
     let data = mounts::data(&board.data, &watchdog);
     board.override_by(&Path::new(DATA).join("board.yaml"));
-    watchdog.set(&board.watchdog());
+    watchdog.configure(&board.watchdog());
     clock::set();
     for dir in ["pods", "bundles", "trust.d"] {
         // Needed on a new partition. The agent reports any problem with these directories.

@@ -25,10 +25,10 @@ pub(crate) struct Link {
 
 impl Link {
     /// Waits for the named interface, or for the first one in name order.
-    pub(crate) fn wait_for(wanted: Option<&str>) -> Self {
+    pub(crate) fn wait_for(interface: Option<&str>) -> Self {
         let mut warn_at = Some(Instant::now() + WARN_AFTER);
         loop {
-            if let Some(link) = Self::find(wanted) {
+            if let Some(link) = Self::find(interface) {
                 return link;
             }
             if warn_at.take_if(|at| *at < Instant::now()).is_some() {
@@ -38,18 +38,18 @@ impl Link {
         }
     }
 
-    fn find(wanted: Option<&str>) -> Option<Self> {
+    fn find(interface: Option<&str>) -> Option<Self> {
         let names = fs::read_dir(INTERFACES).ok()?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
-        let name = names.filter(|name| wanted.map_or(name != "lo", |wanted| name == wanted)).min()?;
+        let name = names.filter(|name| interface.map_or(name != "lo", |interface| name == interface)).min()?;
         let number = |file| fs::read_to_string(Path::new(INTERFACES).join(&name).join(file)).ok()?.trim().parse().ok();
         Some(Self { index: number("ifindex")?, changes: number("carrier_changes")?, name })
     }
 
     /// Waits for `time` and returns `true`. Returns `false` early if the link changes or is no longer the selected
     /// interface.
-    pub(crate) fn is_stable_for(&self, wanted: Option<&str>, time: Duration) -> bool {
+    pub(crate) fn is_stable_for(&self, interface: Option<&str>, time: Duration) -> bool {
         let started = Instant::now();
-        while Self::find(wanted).as_ref() == Some(self) {
+        while Self::find(interface).as_ref() == Some(self) {
             let Some(left) = time.checked_sub(started.elapsed()) else { return true };
             thread::sleep(left.min(POLL_INTERVAL));
         }

@@ -73,7 +73,7 @@ pub(crate) fn data(data: &Data, watchdog: &Watchdog) -> Mounted {
     let deadline = Instant::now() + Duration::from_secs(data.wait_seconds);
     while disks::find(name).is_none() && Instant::now() < deadline {
         std::thread::sleep(Duration::from_millis(50));
-        watchdog.step();
+        watchdog.report_progress();
     }
     let flags = MountFlags::NOATIME | MountFlags::NOSUID | MountFlags::NODEV;
     match disks::find(name).map(|device| (mount(&device, DATA, kind, flags, None), device)) {

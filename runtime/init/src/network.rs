@@ -33,30 +33,30 @@ pub(crate) fn start(board: &Board) {
     {
         log(format_args!("{name}: cannot set the hostname: {error}"));
     }
-    if let Err(error) = up("lo") {
+    if let Err(error) = bring_up("lo") {
         log(format_args!("lo: cannot bring up the interface: {error}"));
     }
     let Some(network) = board.network.clone() else { return };
-    let fixed = parse(&network);
-    if fixed.is_none() && network.address != "dhcp" {
+    let static_address = parse(&network);
+    if static_address.is_none() && network.address != "dhcp" {
         // Fall back to DHCP: a board without an address could not be repaired remotely.
         let invalid = &network.address;
         log(format_args!("network.address: `{invalid}` is not a valid address such as 10.0.0.7/24; using dhcp"));
     }
-    thread::spawn(move || maintain(network.interface.as_deref(), fixed.as_ref()));
+    thread::spawn(move || maintain(network.interface.as_deref(), static_address.as_ref()));
 }
 
 /// Keeps an interface configured, with a static address or by DHCP, for as long as the board runs.
-fn maintain(interface: Option<&str>, fixed: Option<&Address>) -> ! {
+fn maintain(interface: Option<&str>, static_address: Option<&Address>) -> ! {
     let (mut client, mut assigned) = (dhcp::Client::default(), None);
     loop {
         let link = Link::wait_for(interface);
         assigned.take_if(|(index, _)| *index != link.index);
         client.reset_backoff();
         let mut attempt = || -> io::Result<Duration> {
-            up(&link.name)?;
-            let pause = if fixed.is_some() { Duration::MAX } else { client.acquire(&link.name) };
-            let address = fixed.or(client.address());
+            bring_up(&link.name)?;
+            let pause = if static_address.is_some() { Duration::MAX } else { client.acquire(&link.name) };
+            let address = static_address.or(client.address());
             if address != assigned.as_ref().map(|(_, address)| address) {
                 // The old address is removed even if `configure` fails.
                 assigned = None;
@@ -92,7 +92,7 @@ fn configure(interface: &str, address: Option<&Address>) -> io::Result<()> {
     };
     set_address(interface, *ip, *prefix)?;
     // Without a gateway the board is still reachable from its own subnet.
-    let via = match gateway.map(|gateway| (gateway, route(gateway))) {
+    let via = match gateway.map(|gateway| (gateway, add_default_route(gateway))) {
         Some((gateway, Ok(()))) => format!(" via {gateway}"),
         Some((gateway, Err(error))) => format!("; cannot use gateway {gateway}: {error}"),
         None => String::new(),
@@ -117,7 +117,7 @@ fn set_address(interface: &str, ip: Ipv4Addr, prefix: u8) -> io::Result<()> {
 }
 
 /// Adds the default route.
-fn route(gateway: Ipv4Addr) -> io::Result<()> {
+fn add_default_route(gateway: Ipv4Addr) -> io::Result<()> {
     // SAFETY: a plain C struct, for which all zeros is a valid value.
     let mut route: libc::rtentry = unsafe { mem::zeroed() };
     route.rt_dst = socket_address(Ipv4Addr::UNSPECIFIED);
@@ -127,7 +127,7 @@ fn route(gateway: Ipv4Addr) -> io::Result<()> {
     ioctl(libc::SIOCADDRT, &mut route)
 }
 
-fn up(interface: &str) -> io::Result<()> {
+fn bring_up(interface: &str) -> io::Result<()> {
     let mut request = Request::of(interface)?;
     request.ioctl(libc::SIOCGIFFLAGS)?;
     // SAFETY: the kernel has just written this member.

@@ -69,7 +69,7 @@ pub(crate) fn run(board: &Board, config: &Path, data: Mounted, watchdog: &Watchd
     watch_buttons(&sender);
     console::watch(&sender);
     let mut agent = Agent::new(config);
-    let sticks = Once::new();
+    let usb_watch_started = Once::new();
     let reboot_after = Duration::from_secs(board.watchdog().reboot_after_seconds.into());
     let mut last_healthy = Instant::now();
     let (power, reason) = loop {
@@ -77,17 +77,17 @@ pub(crate) fn run(board: &Board, config: &Path, data: Mounted, watchdog: &Watchd
             Ok(Event::Shutdown(power, reason)) => break (power, reason),
             Ok(Event::ChildExited) => agent.reap().into_iter().for_each(|status| agent.schedule_restart(status)),
             Ok(Event::Ready) => {
-                (agent.heard, agent.is_healthy) = (Instant::now(), true);
+                (agent.last_heartbeat, agent.is_healthy) = (Instant::now(), true);
                 // Wait until the agent is ready, because it creates the data directory.
-                sticks.call_once(|| usb::watch(config.to_owned()));
+                usb_watch_started.call_once(|| usb::watch(config.to_owned()));
                 log("the agent is ready; press Enter for status, or type `help`");
             }
-            Ok(Event::Heartbeat) => agent.heard = Instant::now(),
+            Ok(Event::Heartbeat) => agent.last_heartbeat = Instant::now(),
             // The senders live as long as this process, so the channel never disconnects.
             Ok(Event::ExtendTimeout(_)) | Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => {}
         }
         agent.poll();
-        watchdog.step();
+        watchdog.report_progress();
         // The board is unattended, so reboot it automatically. That recovers a stalled SD card and replays the file
         // system journal.
         match data.problem().or((!agent.is_healthy).then_some("no healthy agent")) {
@@ -110,9 +110,9 @@ struct Agent<'a> {
     /// Whether it has reported readiness and has since neither exited nor missed its heartbeat.
     is_healthy: bool,
     started: Instant,
-    heard: Instant,
+    last_heartbeat: Instant,
     backoff: Duration,
-    next: Instant,
+    next_start: Instant,
 }
 
 impl<'a> Agent<'a> {
@@ -123,9 +123,9 @@ impl<'a> Agent<'a> {
             process: None,
             is_healthy: false,
             started: now,
-            heard: now,
+            last_heartbeat: now,
             backoff: INITIAL_BACKOFF,
-            next: now,
+            next_start: now,
         };
         agent.poll();
         agent
@@ -135,11 +135,11 @@ impl<'a> Agent<'a> {
     fn poll(&mut self) {
         let now = Instant::now();
         match &mut self.process {
-            None if now >= self.next => self.start(),
-            Some(process) if now.duration_since(self.heard) > HEARTBEAT_TIMEOUT => {
+            None if now >= self.next_start => self.start(),
+            Some(process) if now.duration_since(self.last_heartbeat) > HEARTBEAT_TIMEOUT => {
                 log("the agent missed its watchdog heartbeat; restarting it");
                 let _ = process.kill();
-                (self.heard, self.is_healthy) = (now, false);
+                (self.last_heartbeat, self.is_healthy) = (now, false);
             }
             _ => {}
         }
@@ -148,7 +148,7 @@ impl<'a> Agent<'a> {
     fn start(&mut self) {
         let mut command = child::husk_with_config(&["agent"], self.config);
         command.env("NOTIFY_SOCKET", NOTIFY).env("WATCHDOG_USEC", HEARTBEAT_TIMEOUT.as_micros().to_string());
-        (self.started, self.heard) = (Instant::now(), Instant::now());
+        (self.started, self.last_heartbeat) = (Instant::now(), Instant::now());
         match command.stderr(Stdio::piped()).spawn() {
             Ok(mut process) => {
                 process.stderr.take().into_iter().for_each(journal::forward_agent_log);
@@ -156,7 +156,7 @@ impl<'a> Agent<'a> {
             }
             Err(error) => {
                 log(format_args!("cannot start the agent: {error}"));
-                self.next = Instant::now() + MAX_BACKOFF;
+                self.next_start = Instant::now() + MAX_BACKOFF;
             }
         }
     }
@@ -183,7 +183,7 @@ impl<'a> Agent<'a> {
             (None, None) => "unexpectedly".into(),
         };
         log(format_args!("the agent exited {how}; restarting in {} s", self.backoff.as_secs()));
-        self.next = Instant::now() + self.backoff;
+        self.next_start = Instant::now() + self.backoff;
         self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
     }
 
@@ -197,7 +197,7 @@ impl<'a> Agent<'a> {
                 deadline = Instant::now() + time;
             }
             self.reap();
-            watchdog.step();
+            watchdog.report_progress();
         }
         if let Some(process) = &mut self.process {
             log("the agent did not stop in time; killing it");
@@ -209,7 +209,7 @@ impl<'a> Agent<'a> {
 /// Turns signals into events: those that the usual `reboot` and `poweroff` commands send to PID 1, and the kernel's
 /// own.
 fn watch_signals(sender: &Sender<Event>) {
-    let meanings = HashMap::from([
+    let signal_events = HashMap::from([
         (SignalKind::child(), Event::ChildExited),
         (SignalKind::terminate(), Event::Shutdown(Power::Reboot, "TERM")),
         // Ctrl-Alt-Del.
@@ -224,7 +224,7 @@ fn watch_signals(sender: &Sender<Event>) {
         let local = tokio::task::LocalSet::new();
         local.block_on(&runtime, async move {
             let mut listeners = Vec::new();
-            for (kind, event) in meanings {
+            for (kind, event) in signal_events {
                 let sender = sender.clone();
                 listeners.push(tokio::task::spawn_local(async move {
                     let Ok(mut signals) = signal(kind) else { return };

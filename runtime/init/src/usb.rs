@@ -32,9 +32,9 @@ pub(crate) fn watch(config: PathBuf) {
         let (mut known, started) = (Vec::new(), Instant::now());
         loop {
             // Another drive may have received the same name since the last poll, but its device file has a new inode.
-            let with_file = |disk: PathBuf| Some((fs::metadata(&disk).ok()?.ino(), disk));
+            let with_inode = |disk: PathBuf| Some((fs::metadata(&disk).ok()?.ino(), disk));
             let present: Vec<_> =
-                disks::all().into_iter().filter(|disk| is_on_usb(disk)).filter_map(with_file).collect();
+                disks::all().into_iter().filter(|disk| is_on_usb(disk)).filter_map(with_inode).collect();
             present
                 .iter()
                 .filter(|disk| !known.contains(*disk))

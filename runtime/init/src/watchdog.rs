@@ -27,20 +27,20 @@ pub(crate) struct Watchdog(Arc<Mutex<State>>);
 struct State {
     device: Option<File>,
     /// Time of init's last progress report.
-    step: Instant,
+    last_progress: Instant,
 }
 
 impl Watchdog {
     /// Starts feeding the watchdog, and opens the device if it already exists. Its driver may still be waiting for
     /// another driver.
     pub(crate) fn start(board: &board::Watchdog) -> Self {
-        let watchdog = Self(Arc::new(Mutex::new(State { device: None, step: Instant::now() })));
+        let watchdog = Self(Arc::new(Mutex::new(State { device: None, last_progress: Instant::now() })));
         let _ = watchdog.open(board);
-        let fed = Self(watchdog.0.clone());
+        let feeder = Self(watchdog.0.clone());
         thread::spawn(move || {
             loop {
                 thread::sleep(FEED_INTERVAL);
-                let State { device, step } = &mut *fed.state();
+                let State { device, last_progress: step } = &mut *feeder.state();
                 if let Some(device) = device.as_mut().filter(|_| step.elapsed() < MAX_STEP_TIME) {
                     let _ = device.write_all(b"w");
                 }
@@ -50,7 +50,7 @@ impl Watchdog {
     }
 
     /// Switches to the given device and timeout, and logs the result.
-    pub(crate) fn set(&self, board: &board::Watchdog) {
+    pub(crate) fn configure(&self, board: &board::Watchdog) {
         self.stop();
         match self.open(board) {
             Ok(seconds) => log(format_args!("{}: timeout {seconds} s", board.device.display())),
@@ -74,8 +74,8 @@ impl Watchdog {
     }
 
     /// Reports that init is making progress.
-    pub(crate) fn step(&self) {
-        self.state().step = Instant::now();
+    pub(crate) fn report_progress(&self) {
+        self.state().last_progress = Instant::now();
     }
 
     /// Disarms the watchdog with the magic close character.

@@ -49,7 +49,7 @@ pub struct Built {
 /// Returns errors that concern the bundle as a whole.
 pub fn build(board: &'static Board, name: &str, files: &[PodFile], images: &ImageTable) -> Result<Built> {
     let mut builder = Builder { board, images, modules: Modules::default() };
-    let (mut built, mut pods, mut places, mut names) = (Built::default(), Vec::new(), Vec::new(), BTreeSet::new());
+    let (mut built, mut pods, mut pod_locations, mut names) = (Built::default(), Vec::new(), Vec::new(), BTreeSet::new());
     for PodFile { name: file, text } in files {
         let decoded = husk_api::check_for_agent(text, file, &Gates::default());
         for document in decoded.documents.iter().filter(|_| decoded.errors.is_empty()) {
@@ -70,7 +70,7 @@ pub fn build(board: &'static Board, name: &str, files: &[PodFile], images: &Imag
                 report("metadata.name", "each pod of a bundle needs a unique name");
             }
             pods.extend(builder.pod(pod, Path::new(file).parent().unwrap_or(Path::new("")), &mut report)?);
-            places.push(problem("spec", String::new()));
+            pod_locations.push(problem("spec", String::new()));
         }
         built.errors.extend(decoded.errors);
         built.warnings.extend(decoded.warnings);
@@ -78,7 +78,7 @@ pub fn build(board: &'static Board, name: &str, files: &[PodFile], images: &Imag
     if !built.errors.is_empty() {
         return Ok(built);
     }
-    ensure!((1..=MAX_PODS).contains(&places.len()), "{} pods, but a bundle needs 1 to {MAX_PODS}", places.len());
+    ensure!((1..=MAX_PODS).contains(&pod_locations.len()), "{} pods, but a bundle needs 1 to {MAX_PODS}", pod_locations.len());
     let calibration = builder.modules.add(wat::parse_str(include_str!("calibration.wat"))?)?;
     let calibration = Program::new(calibration, &[])?;
     let modules: Vec<u8> = builder.modules.all.iter().flat_map(|(_, module)| List::bytes_of(&module.place)).collect();
@@ -91,7 +91,7 @@ pub fn build(board: &'static Board, name: &str, files: &[PodFile], images: &Imag
         pods: List::new(&pods),
     };
     let mut admission = Admission::new(board, manifest.engine_heap);
-    for (pod, place) in manifest.pods.iter().zip(places) {
+    for (pod, place) in manifest.pods.iter().zip(pod_locations) {
         if let Err(rejection) = admission.admit(&pod, &mut |_, _| {}) {
             built.rejected.push(Problem { message: messages::rejection(board, rejection).1, ..place });
         }
@@ -144,7 +144,7 @@ impl Program {
     fn new(module: Module, argv: &[String]) -> Result<Self> {
         let named = argv.first().and_then(|word| module.functions.get(word));
         let function = named.or(module.functions.get("_start")).context("module exports no function `_start`")?.clone();
-        Ok(Self { function, arguments: strings(argv), memory: module.memory + GROWTH, module })
+        Ok(Self { function, arguments: nul_terminated(argv), memory: module.memory + GROWTH, module })
     }
 
     fn command(&self) -> Command<'_> {
@@ -161,11 +161,11 @@ impl Builder<'_> {
         pod.spec.get_or_insert_default().node_name = Some(self.board.name.into());
         let written = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten().chain(&spec.containers));
         let mut containers = Vec::new();
-        for (at, (written, (kind, container))) in written.zip(spec.all_containers()).enumerate() {
+        for (index, (written, (kind, container))) in written.zip(spec.all_containers()).enumerate() {
             let (path, kind) = match kind {
-                ContainerKind::Init if container.is_sidecar() => (format!("spec.initContainers[{at}]"), Kind::Sidecar),
-                ContainerKind::Init => (format!("spec.initContainers[{at}]"), Kind::Init),
-                _ => (format!("spec.containers[{}]", at - spec.init_containers.len()), Kind::App),
+                ContainerKind::Init if container.is_sidecar() => (format!("spec.initContainers[{index}]"), Kind::Sidecar),
+                ContainerKind::Init => (format!("spec.initContainers[{index}]"), Kind::Init),
+                _ => (format!("spec.containers[{}]", index - spec.init_containers.len()), Kind::App),
             };
             match self.container(&pod, written, (kind, container), dir) {
                 Ok(bytes) => containers.extend(bytes),
@@ -187,12 +187,12 @@ impl Builder<'_> {
     fn container(
         &mut self,
         pod: &k8s::Pod,
-        written: &k8s::Container,
+        api_container: &k8s::Container,
         (kind, spec): (Kind, &ContainerSpec),
         dir: &Path,
     ) -> Result<Vec<u8>, (&'static str, anyhow::Error)> {
-        let devices = self.devices(&spec.resources).map_err(|error| ("resources.limits", error))?;
-        let process = Process::new(pod, written, &()).map_err(|error| ("env", anyhow!(error)))?;
+        let devices = self.claimed_peripherals(&spec.resources).map_err(|error| ("resources.limits", error))?;
+        let process = Process::new(pod, api_container, &()).map_err(|error| ("env", anyhow!(error)))?;
         let path = self.images.resolve(&spec.image, dir).map_err(|error| ("image", anyhow!(error)))?;
         let image = Image::open(&path).map_err(|error| ("image", error.into()))?;
         let mut program = |command: &[String], args: &[String]| {
@@ -213,11 +213,11 @@ impl Builder<'_> {
 
         let (mut probes, mut hooks) = (Vec::new(), Vec::new());
         for (kind, probe) in
-            ProbeKind::ALL.into_iter().zip([&written.liveness_probe, &written.readiness_probe, &written.startup_probe])
+            ProbeKind::ALL.into_iter().zip([&api_container.liveness_probe, &api_container.readiness_probe, &api_container.startup_probe])
         {
             let Some(argv) = probe.as_ref().and_then(|probe| probe.exec.as_ref()?.command.as_ref()) else { continue };
             let field = ["livenessProbe", "readinessProbe", "startupProbe"][kind as usize];
-            let argv = husk_api::probe_command(written, argv).map_err(|error| (field, error.into()))?;
+            let argv = husk_api::probe_command(api_container, argv).map_err(|error| (field, error.into()))?;
             let program = (argv != READY_FLAG_COMMAND).then(|| program(&argv, &[])).transpose()?;
             if program.is_some()
                 && spec.probe(kind).is_some_and(|probe| probe.timeout_seconds > MAX_PROBE_TIMEOUT_SECONDS)
@@ -232,7 +232,7 @@ impl Builder<'_> {
             probes.extend(List::bytes_of(&(kind as u8, program.as_ref().map(Program::command))));
         }
         for (hook, handler) in
-            written.lifecycle.iter().flat_map(|it| [(Hook::PostStart, &it.post_start), (Hook::PreStop, &it.pre_stop)])
+            api_container.lifecycle.iter().flat_map(|it| [(Hook::PostStart, &it.post_start), (Hook::PreStop, &it.pre_stop)])
         {
             let Some(argv) = handler.as_ref().and_then(|handler| handler.exec.as_ref()?.command.as_ref()) else {
                 continue;
@@ -244,7 +244,7 @@ impl Builder<'_> {
             name: &spec.name,
             kind,
             command: main.command(),
-            env: &strings(&env),
+            env: &nul_terminated(&env),
             cpu: cpu(shares::of_container(&spec.resources)),
             fuel: shares::fuel_budget(&spec.resources),
             devices,
@@ -256,7 +256,7 @@ impl Builder<'_> {
     }
 
     /// Returns the bit set of the claimed peripherals.
-    fn devices(&self, resources: &Resources) -> Result<u32> {
+    fn claimed_peripherals(&self, resources: &Resources) -> Result<u32> {
         let Board { name, devices, .. } = self.board;
         let claims = resources
             .limits
@@ -264,7 +264,7 @@ impl Builder<'_> {
             .filter(|(it, amount)| !["cpu", "memory", FUEL].contains(&it.as_str()) && !amount.is_zero());
         claims
             .map(|(claim, amount)| match devices.iter().position(|device| device == claim) {
-                Some(at) if amount.value() == 1 => Ok(1 << at),
+                Some(index) if amount.value() == 1 => Ok(1 << index),
                 _ => bail!("{claim}: {amount}, but {name} has one each of {}", devices.join(", ")),
             })
             .sum()
@@ -287,7 +287,7 @@ fn cpu(share: CpuShare) -> Cpu {
     Cpu { request: saturated(share.request), limit: share.limit.map(saturated) }
 }
 
-fn strings(argv: &[String]) -> Vec<u8> {
+fn nul_terminated(argv: &[String]) -> Vec<u8> {
     argv.iter().flat_map(|word| word.bytes().chain([0])).collect()
 }
 
@@ -311,7 +311,7 @@ mod tests {
         let container = pod.containers.iter().next().expect("a container");
         let probe = container.probes.iter().find_map(|(_, command)| command).expect("a probe");
         let (_, hook) = container.hooks.iter().next().expect("a hook");
-        assert_eq!(probe.arguments, strings(&["check".into(), "7".into()]));
-        assert_eq!(hook.arguments, strings(&["prepare".into(), "$(PIN)".into()]));
+        assert_eq!(probe.arguments, nul_terminated(&["check".into(), "7".into()]));
+        assert_eq!(hook.arguments, nul_terminated(&["prepare".into(), "$(PIN)".into()]));
     }
 }

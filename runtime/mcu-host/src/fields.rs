@@ -29,10 +29,10 @@ const HANDLERS: [&str; 5] =
 pub(crate) fn unsupported(pod: &Value) -> Vec<(String, &'static str)> {
     let mut paths: Vec<_> = POD_FIELDS.iter().map(|(field, why)| (format!("spec.{field}"), *why)).collect();
     for list in ["initContainers", "containers"] {
-        for at in 0..pod["spec"][list].as_array().map_or(0, Vec::len) {
-            paths.push((format!("spec.{list}[{at}].ports"), NETWORK));
+        for index in 0..pod["spec"][list].as_array().map_or(0, Vec::len) {
+            paths.push((format!("spec.{list}[{index}].ports"), NETWORK));
             for handler_type in ["httpGet", "tcpSocket", "grpc"] {
-                paths.extend(HANDLERS.map(|handler| (format!("spec.{list}[{at}].{handler}.{handler_type}"), HANDLER)));
+                paths.extend(HANDLERS.map(|handler| (format!("spec.{list}[{index}].{handler}.{handler_type}"), HANDLER)));
             }
         }
     }

@@ -62,7 +62,7 @@ impl fmt::Display for Address {
 #[derive(Debug)]
 pub struct Link {
     address: Address,
-    line: File,
+    port: File,
     reader: Reader,
     /// Sequence number of the latest request, which its response repeats.
     sequence: u16,
@@ -88,7 +88,7 @@ impl Link {
         let line = open().with_context(|| format!("no board at {address}"))?;
         // Start at a random sequence number, so that a response to the previous client is not mistaken for ours.
         let sequence = uuid::Uuid::new_v4().as_u128() as u16;
-        Ok(Self { address: address.clone(), line, reader: Reader::default(), sequence })
+        Ok(Self { address: address.clone(), port: line, reader: Reader::default(), sequence })
     }
 
     /// Sends a request and waits for its acknowledgement.
@@ -102,23 +102,23 @@ impl Link {
     /// starts over if the board has lost that snapshot or the checksum does not match, and fails with
     /// [`Refusal::Interrupted`] once it has been retried for 30 seconds.
     pub fn read(&mut self, subject: Subject) -> Result<Vec<u8>> {
-        let (mut whole, start) = (Vec::new(), Instant::now());
+        let (mut data, start) = (Vec::new(), Instant::now());
         loop {
-            match self.exchange(Request::Read { subject, offset: whole.len() as u32 }) {
+            match self.exchange(Request::Read { subject, offset: data.len() as u32 }) {
                 Ok(Part { total, checksum, bytes }) => {
                     ensure!(total < MAX_RESPONSE_BYTES, "{}: the response is too large", self.address);
-                    whole.extend(&bytes);
-                    if whole.len() < total as usize && !bytes.is_empty() {
+                    data.extend(&bytes);
+                    if data.len() < total as usize && !bytes.is_empty() {
                         continue;
-                    } else if frame::checksum(&whole) == checksum {
-                        return Ok(whole);
+                    } else if frame::checksum(&data) == checksum {
+                        return Ok(data);
                     }
                 }
                 Err(error) if is_refusal(&error, Refusal::Interrupted) => {}
                 Err(error) => return Err(error),
             }
             ensure!(start.elapsed() < REQUEST_TIMEOUT, Refusal::Interrupted);
-            whole.clear();
+            data.clear();
         }
     }
 
@@ -149,17 +149,17 @@ impl Link {
     /// The board rolls back unless all pods are Ready or have Succeeded within `ready_within_secs` seconds. 0 disables
     /// the rollback. Fails with [`Refusal::Interrupted`] if the board ends up without a bundle or never switched
     /// bundles.
-    pub fn apply(&mut self, ready_within: u32) -> Result<bool> {
+    pub fn apply(&mut self, ready_within_secs: u32) -> Result<bool> {
         let before = self.summary()?.bundle.map(|bundle| (bundle.generation, bundle.slot));
         // If the first response was lost, the retransmission is rejected as `Interrupted`. The board's state then shows
         // the outcome.
-        self.send(Request::Apply { ready_within })
+        self.send(Request::Apply { ready_within: ready_within_secs })
             .or_else(|error| is_refusal(&error, Refusal::Interrupted).then_some(()).ok_or(error))?;
         loop {
-            let now = self.summary()?.bundle.ok_or(Refusal::Interrupted)?;
-            if now.is_settled {
-                ensure!(before != Some((now.generation, now.slot)), Refusal::Interrupted);
-                return Ok(before.is_none_or(|(_, slot)| slot != now.slot));
+            let current = self.summary()?.bundle.ok_or(Refusal::Interrupted)?;
+            if current.is_settled {
+                ensure!(before != Some((current.generation, current.slot)), Refusal::Interrupted);
+                return Ok(before.is_none_or(|(_, slot)| slot != current.slot));
             }
             std::thread::sleep(RETRY_INTERVAL);
         }
@@ -168,12 +168,12 @@ impl Link {
     /// Sends a request, and retransmits it with exponential backoff until the board responds or the request times out.
     fn exchange(&mut self, request: Request<'_>) -> Result<Part> {
         self.sequence = self.sequence.wrapping_add(1);
-        let mut line = [0; MAX_FRAME];
-        let bytes = frame::write(self.sequence, &request, &mut line).ok_or(Refusal::TooBig)?;
+        let mut buffer = [0; MAX_FRAME];
+        let bytes = frame::write(self.sequence, &request, &mut buffer).ok_or(Refusal::TooBig)?;
         let (start, mut wait) =
             (Instant::now(), if request == Request::Reset { REQUEST_TIMEOUT } else { RETRY_INTERVAL });
         while start.elapsed() < REQUEST_TIMEOUT {
-            let received = self.line.write_all(bytes).and_then(|()| self.receive(Instant::now() + wait));
+            let received = self.port.write_all(bytes).and_then(|()| self.receive(Instant::now() + wait));
             if let Some(answer) = received.with_context(|| format!("the connection to {} was lost", self.address))? {
                 return Ok(answer?);
             }
@@ -186,13 +186,13 @@ impl Link {
     }
 
     /// Waits for the response to the latest request. Returns `None` if it has not arrived by the deadline.
-    fn receive(&mut self, until: Instant) -> io::Result<Option<Result<Part, Refusal>>> {
+    fn receive(&mut self, deadline: Instant) -> io::Result<Option<Result<Part, Refusal>>> {
         let mut bytes = [0; MAX_FRAME];
-        while let Some(Ok(left)) = until.checked_duration_since(Instant::now()).map(TryInto::try_into) {
-            if rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(&self.line, PollFlags::IN)], Some(&left)))? == 0 {
+        while let Some(Ok(remaining)) = deadline.checked_duration_since(Instant::now()).map(TryInto::try_into) {
+            if rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(&self.port, PollFlags::IN)], Some(&remaining)))? == 0 {
                 break;
             }
-            let length @ 1.. = self.line.read(&mut bytes)? else { return Err(io::ErrorKind::UnexpectedEof.into()) };
+            let length @ 1.. = self.port.read(&mut bytes)? else { return Err(io::ErrorKind::UnexpectedEof.into()) };
             for byte in &bytes[..length] {
                 let Some(frame) = self.reader.feed(*byte).filter(|frame| frame.sequence == self.sequence) else {
                     continue;

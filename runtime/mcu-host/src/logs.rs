@@ -78,9 +78,9 @@ impl Backend for Logs {
             while is_running && !sender.is_closed() {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 let pod = objects.get(&key).await.ok()?.unwrap_or_default();
-                let now = status(&pod, &container);
+                let current = status(&pod, &container);
                 is_running =
-                    meta(&pod, "uid") == uid && now["containerID"] == cursor.id && now["state"]["running"].is_object();
+                    meta(&pod, "uid") == uid && current["containerID"] == cursor.id && current["state"]["running"].is_object();
                 let lines = cursor.read(&mut *mirror.lock().await).ok()?;
                 for line in lines {
                     sender.send(line).await.ok()?;

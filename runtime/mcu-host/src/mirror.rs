@@ -42,7 +42,7 @@ impl Mirror {
         Ok(Self {
             link,
             board,
-            wall: wall(&summary)?,
+            wall: wall_clock_epoch(&summary)?,
             objects,
             summary,
             pods: Vec::new(),
@@ -63,7 +63,7 @@ impl Mirror {
         }
         let was_reset = before.booted != self.summary.booted || before.now > self.summary.now;
         if was_reset || self.pods.is_empty() {
-            (self.wall, self.next_event) = (wall(&self.summary)?, 0);
+            (self.wall, self.next_event) = (wall_clock_epoch(&self.summary)?, 0);
             self.publish_node().await?;
         }
         for (number, state) in (0..=u8::MAX).zip(self.summary.bundle.clone().map(|it| it.pods).unwrap_or_default()) {
@@ -79,13 +79,13 @@ impl Mirror {
     }
 
     async fn forward_deletions(&mut self) -> Result<()> {
-        for (pod, (_, known)) in &mut self.published {
+        for (pod, (_, forwarded_grace)) in &mut self.published {
             let object = self.objects.get(&key(&PODS, &self.pods[usize::from(*pod)])).await?;
             let grace = object.map_or(Some(0), |object| object["metadata"]["deletionGracePeriodSeconds"].as_u64());
-            if grace != *known {
+            if grace != *forwarded_grace {
                 let grace_seconds = grace.map(crate::modules::saturated);
                 self.link.send(Request::Delete { generation: generation(&self.summary), pod: *pod, grace_seconds })?;
-                *known = grace;
+                *forwarded_grace = grace;
             }
         }
         Ok(())
@@ -181,12 +181,12 @@ impl Mirror {
         let before = self.link.summary()?;
         tokio::time::sleep(Duration::from_secs(1)).await;
         self.sync().await?;
-        let (after, window) = (&self.summary, self.summary.now.saturating_sub(before.now).max(1));
+        let (after, window_ms) = (&self.summary, self.summary.now.saturating_sub(before.now).max(1));
         let usage =
-            |micros: u64, bytes: u32| json!({"cpu": format!("{}m", micros / window), "memory": bytes.to_string()});
+            |micros: u64, bytes: u32| json!({"cpu": format!("{}m", micros / window_ms), "memory": bytes.to_string()});
         let measured = |metadata: Value, field: &str, used: Value| {
             let time = self.wall.time(Instant::from_millis(after.now));
-            json!({"metadata": metadata, "timestamp": time, "window": format!("{window}ms"), field: used})
+            json!({"metadata": metadata, "timestamp": time, "window": format!("{window_ms}ms"), field: used})
         };
         for (number, pod) in self.pods.iter().enumerate() {
             let used = containers(pod).enumerate().filter_map(|(container, name)| {
@@ -199,16 +199,16 @@ impl Mirror {
                         .find(|it| (it.pod.into(), it.container.into()) == (number, container))
                         .copied()
                 };
-                let now = find(after)?;
-                let micros = find(&before).and_then(|then| now.cpu.checked_sub(then.cpu)).unwrap_or(now.cpu);
-                Some(json!({"name": name, "usage": usage(micros, now.memory)}))
+                let current = find(after)?;
+                let micros = find(&before).and_then(|then| current.cpu.checked_sub(then.cpu)).unwrap_or(current.cpu);
+                Some(json!({"name": name, "usage": usage(micros, current.memory)}))
             });
             let used: Vec<Value> = used.collect();
             if !used.is_empty() {
                 self.put(&POD_METRICS, measured(pod["metadata"].clone(), "containers", used.into())).await?;
             }
         }
-        let awake = window.saturating_sub(after.slept.saturating_sub(before.slept));
+        let awake = window_ms.saturating_sub(after.slept.saturating_sub(before.slept));
         let used = usage(awake.saturating_mul(1000), after.bundle.as_ref().map_or(0, |bundle| bundle.memory));
         self.put(&NODE_METRICS, measured(json!({"name": self.board.name}), "usage", used)).await
     }
@@ -218,8 +218,8 @@ impl Mirror {
         (object["kind"], object["apiVersion"]) = (resource.kind.into(), resource.api_version().into());
         object["metadata"]["creationTimestamp"] = json!(self.wall.time(Instant::ZERO));
         let key = key(resource, &object);
-        let replace = |known: &mut Value| {
-            known.clone_from(&object);
+        let replace = |stored: &mut Value| {
+            stored.clone_from(&object);
             true
         };
         if self.objects.update(&key, replace).await?.is_none() {
@@ -238,6 +238,6 @@ fn generation(summary: &Summary) -> u32 {
 }
 
 /// Anchors the board's clock to the host's current time, because a board has no wall clock (RESTART-12).
-fn wall(summary: &Summary) -> Result<WallClockEpoch> {
+fn wall_clock_epoch(summary: &Summary) -> Result<WallClockEpoch> {
     Ok(WallClockEpoch(Timestamp::now().checked_sub(Duration::from_millis(summary.now))?))
 }

@@ -36,7 +36,7 @@ mod weight {
     pub(super) const TABLE: [usize; 2] = [128, 64];
     pub(super) const ELEMENT: [usize; 2] = [20, 18];
     pub(super) const SEGMENT: [usize; 2] = [24, 16];
-    pub(super) const OWN_TYPE: [usize; 2] = [32, 0];
+    pub(super) const DECLARED_TYPE: [usize; 2] = [32, 0];
 }
 
 /// Metadata of a compiled module.
@@ -88,7 +88,7 @@ impl Modules {
             |entity| if let EntityType::Func(id) = entity { signature(types[id].unwrap_func()) } else { String::new() };
         let (mut calls, mut functions) = (Vec::new(), BTreeSet::new());
         for (module, name, entity) in types.core_imports().into_iter().flatten() {
-            let known = Call::named(module, name).filter(|(_, wanted)| *wanted == signature_of(entity));
+            let known = Call::named(module, name).filter(|(_, expected)| *expected == signature_of(entity));
             let missing = || {
                 format!(
                     "it imports {module}::{name}, which boards lack with that type: build it without `std` or a C library"
@@ -100,24 +100,24 @@ impl Modules {
             functions.extend([":", ":i"].contains(&&*signature_of(entity)).then(|| name.to_owned()));
             self.heap += name.len();
         }
-        let own_types = (0..types.core_type_count_in_module()).map(|at| types.core_type_at_in_module(at));
-        for own in own_types.map(|id| types[id].unwrap_func()) {
-            if !self.types.contains(own) {
-                self.heap += weight::TYPE + (own.params().len() + own.results().len()) * weight::VALUE;
-                self.types.push(own.clone());
+        let module_types = (0..types.core_type_count_in_module()).map(|index| types.core_type_at_in_module(index));
+        for func_type in module_types.map(|id| types[id].unwrap_func()) {
+            if !self.types.contains(func_type) {
+                self.heap += weight::TYPE + (func_type.params().len() + func_type.results().len()) * weight::VALUE;
+                self.types.push(func_type.clone());
             }
         }
-        let [once, each] = estimate_heap(&binary, types)?;
-        self.heap += once;
+        let [module_heap, instance_heap] = estimate_heap(&binary, types)?;
+        self.heap += module_heap;
         self.peak = self.peak.max(self.heap + calls.len() * weight::CALL);
-        let memories = (0..types.memory_count()).map(|at| types.memory_at(at));
+        let memories = (0..types.memory_count()).map(|index| types.memory_at(index));
 
         let code = compile(&binary).map_err(|error| anyhow!("{}", error.root_cause()))?;
         let module = Module {
             number: self.all.len().try_into().context("a bundle has 256 modules at most")?,
             place: manifest::Module { offset: saturated(self.code.len()), length: saturated(code.len()) },
             memory: memories.map(|memory| memory.initial << memory.page_size_log2.unwrap_or(16)).sum(),
-            heap: saturated(each),
+            heap: saturated(instance_heap),
             calls,
             functions,
         };
@@ -132,10 +132,10 @@ impl Modules {
 fn estimate_heap(binary: &[u8], types: TypesRef<'_>) -> Result<[usize; 2]> {
     let mut parts = vec![(weight::MODULE, 1)];
     // A table takes one word per slot, regardless of its contents.
-    parts.extend((0..types.table_count()).map(|at| ([4, 4], saturated(types.table_at(at).initial))));
+    parts.extend((0..types.table_count()).map(|index| ([4, 4], saturated(types.table_at(index).initial))));
     for payload in Parser::new(0).parse_all(binary) {
         match payload? {
-            Payload::TypeSection(all) => parts.push((weight::OWN_TYPE, all.count())),
+            Payload::TypeSection(all) => parts.push((weight::DECLARED_TYPE, all.count())),
             Payload::ImportSection(all) => parts.push((weight::IMPORT, all.count())),
             Payload::FunctionSection(all) => parts.push((weight::FUNCTION, all.count())),
             Payload::TableSection(all) => parts.push((weight::TABLE, all.count())),
@@ -151,7 +151,7 @@ fn estimate_heap(binary: &[u8], types: TypesRef<'_>) -> Result<[usize; 2]> {
             _ => {}
         }
     }
-    Ok([0, 1].map(|at| parts.iter().map(|(weight, count)| weight[at] * *count as usize).sum()))
+    Ok([0, 1].map(|index| parts.iter().map(|(weight, count)| weight[index] * *count as usize).sum()))
 }
 
 /// Compiles with the settings of the engine in `husk-mcu`, which rejects code compiled with other settings.

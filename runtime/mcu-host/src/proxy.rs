@@ -30,9 +30,9 @@ impl Proxy {
         let objects = Objects::new(Arc::new(Memory::new(1024)));
         let mut mirror = Mirror::new(Link::open(address)?, objects.clone())?;
         mirror.sync().await?;
-        let device = NodeInfo { node_name: mirror.board.name.into(), ..NodeInfo::default() };
+        let node_info = NodeInfo { node_name: mirror.board.name.into(), ..NodeInfo::default() };
         let mirror = Arc::new(Mutex::new(mirror));
-        Ok(Self { api: Api::new(objects.clone(), Arc::new(Logs { mirror: mirror.clone(), objects }), device), mirror })
+        Ok(Self { api: Api::new(objects.clone(), Arc::new(Logs { mirror: mirror.clone(), objects }), node_info), mirror })
     }
 
     /// Keeps the API objects up to date until the board stops responding, and returns that error.

@@ -103,7 +103,7 @@ pub struct Places {
 pub struct Admission {
     board: &'static Board,
     /// Used amounts of pods, containers, probes, spec bytes and CPU.
-    counted: [usize; 5],
+    usage: [usize; 5],
     /// Bit set of the claimed peripherals.
     devices: u32,
     /// End offset of the last pod.
@@ -116,7 +116,7 @@ impl Admission {
     /// Creates the initial state, in which the engine occupies the first `engine_heap` bytes of the pool.
     pub fn new(board: &'static Board, engine_heap: u32) -> Self {
         let end = clamp_size(engine_heap).next_multiple_of(GUARD);
-        Self { board, counted: [0; 5], devices: 0, end, probe: 0 }
+        Self { board, usage: [0; 5], devices: 0, end, probe: 0 }
     }
 
     /// Returns the offset of the rest of the pool, where the probe region starts.
@@ -144,15 +144,15 @@ impl Admission {
                 probe = probe.max(command.map_or(0, |command| self.size(&command)));
             }
         }
-        let mut counted = self.counted;
-        let wanted = [
+        let mut usage = self.usage;
+        let requests = [
             (Resource::Pods, 1, board.pods),
             (Resource::Containers, containers, board.containers),
             (Resource::Probes, probes, board.probes),
             (Resource::Specs, pod.spec.len(), board.specs),
             (Resource::Cpu, clamp_size(pod.cpu.request), 1000),
         ];
-        for (used, (resource, requested, capacity)) in counted.iter_mut().zip(wanted) {
+        for (used, (resource, requested, capacity)) in usage.iter_mut().zip(requests) {
             *used = fit(resource, requested, *used, capacity)?;
         }
         if let taken @ 1.. = devices & self.devices {
@@ -161,7 +161,7 @@ impl Admission {
         let end = self.lay_out(pod, &mut |_, _| {});
         fit(Resource::Memory, end + probe - self.memory(), self.memory(), board.pool)?;
         self.lay_out(pod, place);
-        *self = Self { board, counted, devices: self.devices | devices, end, probe };
+        *self = Self { board, usage, devices: self.devices | devices, end, probe };
         Ok(())
     }
 
@@ -183,10 +183,10 @@ impl Admission {
                 Kind::Sidecar => &mut sidecar,
                 Kind::App => &mut app,
             };
-            let own = allocate(next, self.size(&container.command));
-            end = end.max(own.end);
+            let main_region = allocate(next, self.size(&container.command));
+            end = end.max(main_region.end);
             let (log, mailbox) = (allocate(&mut ring, self.board.log_ring), allocate(&mut ring, mailbox(&container)));
-            place(container, Places { log, mailbox, own: own.start, hooks });
+            place(container, Places { log, mailbox, own: main_region.start, hooks });
         }
         end
     }

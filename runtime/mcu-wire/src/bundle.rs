@@ -66,12 +66,12 @@ impl<'a> Bundle<'a> {
     /// Fails if the bytes are not a bundle or are corrupt.
     pub fn read(bytes: &'a [u8]) -> Result<Self, BundleError> {
         let header = header(bytes)?;
-        let number = |at: usize| u32::from_le_bytes(core::array::from_fn(|byte| header[at + byte])) as usize;
-        let body = bytes.get(SIGNATURE.end..number(8)).ok_or(BundleError::Truncated)?;
+        let read_u32 = |at: usize| u32::from_le_bytes(core::array::from_fn(|byte| header[at + byte])) as usize;
+        let body = bytes.get(SIGNATURE.end..read_u32(8)).ok_or(BundleError::Truncated)?;
         if Sha256::digest(body)[..] != header[DIGEST] {
             return Err(BundleError::Digest);
         }
-        let code = bytes.get(number(12)..number(8)).ok_or(BundleError::Malformed)?;
+        let code = bytes.get(read_u32(12)..read_u32(8)).ok_or(BundleError::Malformed)?;
         Ok(Self { manifest: postcard::from_bytes(body).map_err(|_| BundleError::Malformed)?, code })
     }
 
@@ -107,8 +107,8 @@ fn header(bytes: &[u8]) -> Result<&[u8], BundleError> {
 pub fn write(manifest: &Manifest<'_>, code: &[u8]) -> Vec<u8> {
     let mut body = postcard::to_allocvec(manifest).unwrap_or_default();
     body.resize(body.len().next_multiple_of(ALIGNMENT), 0);
-    let place = |in_body: usize| ((SIGNATURE.end + in_body) as u32).to_le_bytes();
-    let code_begins = place(body.len());
+    let encode_offset = |in_body: usize| ((SIGNATURE.end + in_body) as u32).to_le_bytes();
+    let code_begins = encode_offset(body.len());
     body.extend(code);
-    [MAGIC, &[VERSION], &place(body.len()), &code_begins, &Sha256::digest(&body), &[0; 64], &body].concat()
+    [MAGIC, &[VERSION], &encode_offset(body.len()), &code_begins, &Sha256::digest(&body), &[0; 64], &body].concat()
 }

@@ -40,23 +40,23 @@ impl<'a> Frame<'a> {
     }
 
     /// Encodes the frame into `buffer`. Returns `None` if it is too long.
-    pub fn write<'b>(&self, line: &'b mut [u8; MAX_FRAME]) -> Option<&'b [u8]> {
+    pub fn write<'b>(&self, buffer: &'b mut [u8; MAX_FRAME]) -> Option<&'b [u8]> {
         let mut content = [0; MAX_CONTENT];
         let (checked, sum) = content.get_mut(..3 + self.message.len() + 4)?.split_last_chunk_mut()?;
         checked[0] = self.version;
         checked[1..3].copy_from_slice(&self.sequence.to_le_bytes());
         checked[3..].copy_from_slice(self.message);
         *sum = checksum(checked).to_le_bytes();
-        line.fill(0);
-        let length = cobs::try_encode(&content[..3 + self.message.len() + 4], &mut line[1..]).ok()?;
-        line.get(..length + 2)
+        buffer.fill(0);
+        let length = cobs::try_encode(&content[..3 + self.message.len() + 4], &mut buffer[1..]).ok()?;
+        buffer.get(..length + 2)
     }
 }
 
 /// Encodes a message as a frame into `buffer`. Returns `None` if it is too long.
-pub fn write<'a>(sequence: u16, message: &impl Serialize, line: &'a mut [u8; MAX_FRAME]) -> Option<&'a [u8]> {
+pub fn write<'a>(sequence: u16, message: &impl Serialize, buffer: &'a mut [u8; MAX_FRAME]) -> Option<&'a [u8]> {
     let mut bytes = [0; MAX_CONTENT];
-    Frame { version: VERSION, sequence, message: postcard::to_slice(message, &mut bytes).ok()? }.write(line)
+    Frame { version: VERSION, sequence, message: postcard::to_slice(message, &mut bytes).ok()? }.write(buffer)
 }
 
 /// Decodes frames from a byte stream.

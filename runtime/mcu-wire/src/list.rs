@@ -41,13 +41,13 @@ pub struct Ring<'a> {
     buffer: &'a mut [u8],
     /// Number of bytes of `buffer` in use.
     length: usize,
-    gone: u64,
+    removed_count: u64,
 }
 
 impl<'a> Ring<'a> {
     /// Creates an empty ring in the given buffer.
     pub const fn new(buffer: &'a mut [u8]) -> Self {
-        Self { buffer, length: 0, gone: 0 }
+        Self { buffer, length: 0, removed_count: 0 }
     }
 
     /// Appends an item. Returns `false` if it does not fit.
@@ -73,13 +73,13 @@ impl<'a> Ring<'a> {
         if next_item(&mut rest).is_some() {
             let left = rest.len();
             self.buffer.copy_within(self.length - left..self.length, 0);
-            (self.length, self.gone) = (left, self.gone + 1);
+            (self.length, self.removed_count) = (left, self.removed_count + 1);
         }
     }
 
     /// Returns the number of items removed so far, which is the sequence number of the oldest remaining one.
     pub const fn gone(&self) -> u64 {
-        self.gone
+        self.removed_count
     }
 
     /// Returns the contents, encoded as a [`List`].

@@ -90,15 +90,15 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
     }
     late.sort_by(f64::total_cmp);
-    let at =
+    let percentile_ms =
         |part: f64| late.get((late.len() as f64 * part) as usize).or(late.last()).copied().unwrap_or_default() * 1e3;
     println!("  {pods} pods, a probe a second each, for {seconds} s: {} probes, {missed} missed", late.len());
     println!(
         "  late against the schedule   p1 {:.2} ms, p50 {:.2} ms, p99 {:.2} ms, most {:.2} ms",
-        at(0.01),
-        at(0.5),
-        at(0.99),
-        at(1.0)
+        percentile_ms(0.01),
+        percentile_ms(0.5),
+        percentile_ms(0.99),
+        percentile_ms(1.0)
     );
     node.shutdown().await?;
     Ok(())

@@ -41,9 +41,9 @@ use crate::hooks::HookWarning;
 use crate::host::clock::Clock;
 use crate::net::addresses::Addresses;
 use crate::pod::directory::{pod_dir, remove};
-use crate::pod::sandbox::{NodeServices, Sandbox};
+use crate::pod::sandbox::{NodeDeps, Sandbox};
 use crate::pod::upkeep::Updating;
-use crate::pod::{LocalPod, Work};
+use crate::pod::{LocalPod, SandboxOperation};
 use crate::probes::ProbeLimiter;
 use crate::stats::histories::Histories;
 use crate::stats::metrics::Metrics;
@@ -74,7 +74,7 @@ pub(crate) enum Command {
     /// Drop the deferred records of static pods that no manifest has claimed.
     ForgetUnclaimed,
     /// Reply immediately, to show that the driver is responsive.
-    Answer(oneshot::Sender<()>),
+    Ping(oneshot::Sender<()>),
     /// Reply with the states of all pods.
     ListPods(oneshot::Sender<Vec<PodState>>),
     /// Stop, as if the command channel had closed.
@@ -113,7 +113,7 @@ enum Slot {
 
 /// The dependencies of a driver.
 pub(crate) struct DriverDeps {
-    pub(crate) services: NodeServices,
+    pub(crate) deps: NodeDeps,
     pub(crate) engine: Engine,
     pub(crate) addresses: Addresses,
     pub(crate) clock: Clock,
@@ -136,7 +136,7 @@ enum Step {
 /// The state of the main task: the core, and the pods, instances and background tasks that exist on its behalf.
 pub(crate) struct Driver {
     config: KubeletConfig,
-    services: NodeServices,
+    deps: NodeDeps,
     node: Node,
     engine: Engine,
     addresses: Arc<Addresses>,
@@ -159,7 +159,7 @@ pub(crate) struct Driver {
     pressure_conditions: watch::Sender<BTreeSet<&'static str>>,
     result_sender: mpsc::UnboundedSender<TaskResult>,
     results: mpsc::UnboundedReceiver<TaskResult>,
-    notices: broadcast::Sender<NodeUpdate>,
+    updates: broadcast::Sender<NodeUpdate>,
     logs: Logs,
     metrics: Metrics,
     measures: UsageSampler,
@@ -167,10 +167,10 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    pub(crate) fn new(config: KubeletConfig, deps: DriverDeps, notices: broadcast::Sender<NodeUpdate>) -> Self {
-        let DriverDeps { services, engine, addresses, clock, logs, metrics, measures, histories, pressure_conditions } =
-            deps;
-        let (answer, results) = mpsc::unbounded_channel();
+    pub(crate) fn new(config: KubeletConfig, driver_deps: DriverDeps, updates: broadcast::Sender<NodeUpdate>) -> Self {
+        let DriverDeps { deps: services, engine, addresses, clock, logs, metrics, measures, histories, pressure_conditions } =
+            driver_deps;
+        let (result_sender, results) = mpsc::unbounded_channel();
         engine.set_memory_limit(services.machine.memory_for_pods());
         let node = NodeConfig {
             node_name: config.node_name.clone(),
@@ -180,7 +180,7 @@ impl Driver {
         };
         Self {
             config,
-            services,
+            deps: services,
             node: Node::new(node),
             engine,
             addresses: Arc::new(addresses),
@@ -192,15 +192,15 @@ impl Driver {
             instances: HashMap::new(),
             hooks: HashMap::new(),
             pulls: HashMap::new(),
-            updating: Updating::No,
+            updating: Updating::Idle,
             probe_limiter: ProbeLimiter::default(),
             disks: Disks::default(),
             pressure: PressureState::new(),
             measuring: Measuring::default(),
             pressure_conditions,
-            result_sender: answer,
+            result_sender,
             results,
-            notices,
+            updates,
             logs,
             metrics,
             measures,
@@ -210,12 +210,12 @@ impl Driver {
 
     /// Runs until the command channel closes.
     pub(crate) async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
-        let mut collection = self.services.images.gc_interval();
+        let mut collection = self.deps.images.gc_interval();
         let mut disk_checks = disks::timer();
         let mut measurements = measuring::measurements();
         let [mut memory, mut pressure] = pressure::timers();
         let mut storage = disk_usage::timer();
-        let mut changes = self.services.references.changes();
+        let mut changes = self.deps.references.changes();
         loop {
             while self.execute_pending() {}
             self.cancel_unneeded_pulls();
@@ -232,10 +232,10 @@ impl Driver {
             };
             tokio::select! {
                 command = commands.recv() => match command {
-                    Some(Command::End) | None => return self.abandon().await,
+                    Some(Command::End) | None => return self.kill_all_and_clean_up().await,
                     Some(command) => self.command(command),
                 },
-                Some(answer) = self.results.recv() => self.handle_task_result(answer),
+                Some(result) = self.results.recv() => self.handle_task_result(result),
                 Ok(()) = changes.changed() => self.references_changed(),
                 () = sleep => self.node.advance(self.now()),
                 _ = collection.tick() => self.collect_images(),
@@ -262,8 +262,8 @@ impl Driver {
         match command {
             Command::Apply(local) => {
                 let (meta, spec) = (core_meta(&local.pod), core_spec(&local.pod));
-                self.metrics.add_pod(&local.pod, self.services.users.assigns_range(&local.pod));
-                self.services.images.reserve(&PodUid::from(meta.uid.as_str()), local.image_names().collect());
+                self.metrics.add_pod(&local.pod, self.deps.users.assigns_range(&local.pod));
+                self.deps.images.reserve(&PodUid::from(meta.uid.as_str()), local.image_names().collect());
                 match self.pods.entry(PodUid::from(meta.uid.as_str())) {
                     Entry::Occupied(known) => {
                         let known = known.into_mut();
@@ -289,7 +289,7 @@ impl Driver {
             Command::SetEvictions(config) => self.set_evictions(config),
             Command::ForgetUnclaimed => self.forget_unclaimed(),
             // The caller may have stopped waiting.
-            Command::Answer(reply) => drop(reply.send(())),
+            Command::Ping(reply) => drop(reply.send(())),
             Command::ListPods(reply) => {
                 // The caller may have stopped waiting.
                 let _ = reply.send(self.states());
@@ -299,8 +299,8 @@ impl Driver {
         }
     }
 
-    fn handle_task_result(&mut self, answer: TaskResult) {
-        match answer {
+    fn handle_task_result(&mut self, task_result: TaskResult) {
+        match task_result {
             TaskResult::Input(input) => {
                 if let Input::Exited { instance, .. } = &input {
                     self.logs.ended(instance);
@@ -309,7 +309,7 @@ impl Driver {
                 if let Input::TornDown { pod, .. } = &input
                     && let Some(local) = self.pods.get_mut(pod)
                 {
-                    local.work = Work::None;
+                    local.operation = SandboxOperation::None;
                 }
                 self.handle_input(input);
             }
@@ -323,15 +323,15 @@ impl Driver {
             TaskResult::SetUp { pod, attempt, version, result } => {
                 self.handle_setup_result(pod, attempt, version, result)
             }
-            TaskResult::Created { instance, version, result } => self.created(instance, version, result),
-            TaskResult::DiskMeasured(seen) => self.handle_disk_check(seen),
+            TaskResult::Created { instance, version, result } => self.handle_create_result(instance, version, result),
+            TaskResult::DiskMeasured(check) => self.handle_disk_check(check),
             TaskResult::Collected(warning) => {
                 if let Some((reason, message)) = warning {
                     self.notify(NodeUpdate::Node { at: self.now(), kind: EventKind::Warning, reason, message });
                 }
             }
             TaskResult::Updated => {
-                if std::mem::take(&mut self.updating) == Updating::AndAgain {
+                if std::mem::take(&mut self.updating) == Updating::RunningAndStale {
                     self.update_volumes();
                 }
             }
@@ -346,7 +346,7 @@ impl Driver {
         }
     }
 
-    fn created(
+    fn handle_create_result(
         &mut self,
         instance: InstanceRef,
         version: u64,
@@ -360,7 +360,7 @@ impl Driver {
                     local.retry_on_reference_change = true;
                 }
                 self.handle_input(Input::StartFailed { instance, reason: reason.into(), message });
-                if version != self.services.version() {
+                if version != self.deps.references_version() {
                     self.references_changed();
                 }
                 return;
@@ -379,7 +379,7 @@ impl Driver {
         let checkpoint = self.checkpoint_before_start(&instance);
         let definition = self.pods.get(&instance.pod).and_then(|local| local.container(&instance.container));
         let policy = definition.map(MessagePolicy::from_container).unwrap_or_default();
-        let answer = self.result_sender.clone();
+        let sender = self.result_sender.clone();
         husk_engine::task::spawn(async move {
             tokio::select! {
                 () = checkpoint => container.start(),
@@ -387,7 +387,7 @@ impl Driver {
             }
             let outcome = container.wait().await;
             let message = instance::exit_message(&container, outcome, policy);
-            let _ = answer.send(TaskResult::Input(Input::Exited { instance, outcome, message }));
+            let _ = sender.send(TaskResult::Input(Input::Exited { instance, outcome, message }));
         });
     }
 
@@ -411,7 +411,7 @@ impl Driver {
         for step in steps {
             match step {
                 Step::Execute(action) => self.execute(action),
-                Step::Send(notice) => self.notify(notice),
+                Step::Send(update) => self.notify(update),
             }
         }
         any_steps
@@ -455,7 +455,7 @@ impl Driver {
             Action::Gone { pod } => self.notify(NodeUpdate::Gone { at: self.now(), pod }),
             Action::Forget { pod } => {
                 self.pods.remove(&pod);
-                self.services.images.release(&pod);
+                self.deps.images.release(&pod);
                 self.logs.forget(&pod);
                 self.notify(NodeUpdate::Forgotten { at: self.now(), pod });
             }
@@ -463,29 +463,29 @@ impl Driver {
         }
     }
 
-    fn notify(&self, notice: NodeUpdate) {
-        self.metrics.observe(&notice);
+    fn notify(&self, update: NodeUpdate) {
+        self.metrics.observe(&update);
         // There may be no subscribers.
-        let _ = self.notices.send(notice);
+        let _ = self.updates.send(update);
     }
 
     fn spawn_task(&self, work: impl Future<Output = TaskResult> + Send + 'static) -> AbortHandle {
-        let answer = self.result_sender.clone();
+        let sender = self.result_sender.clone();
         let task = husk_engine::task::spawn(async move {
-            let _ = answer.send(work.await);
+            let _ = sender.send(work.await);
         });
         task.abort_handle()
     }
 
     fn spawn_blocking_task(&self, work: impl FnOnce() -> TaskResult + Send + 'static) {
-        let answer = self.result_sender.clone();
+        let sender = self.result_sender.clone();
         husk_engine::task::detach(move || {
-            let _ = answer.send(work());
+            let _ = sender.send(work());
         });
     }
 
     /// Kills all guests and cleans up after the pods when the driver stops.
-    async fn abandon(mut self) {
+    async fn kill_all_and_clean_up(mut self) {
         self.hooks.drain().for_each(|(_, task)| task.abort());
         self.pulls.drain().for_each(|(_, task)| task.abort());
         for slot in self.instances.values_mut() {
@@ -497,8 +497,8 @@ impl Driver {
         let idle = async {
             while self.is_busy() {
                 // Actions that the core returns from here on are not executed.
-                let Some(answer) = self.results.recv().await else { break };
-                self.handle_task_result(answer);
+                let Some(result) = self.results.recv().await else { break };
+                self.handle_task_result(result);
             }
         };
         if tokio::time::timeout(SHUTDOWN_TIMEOUT, idle).await.is_err() {
@@ -513,6 +513,6 @@ impl Driver {
     }
 
     fn is_busy(&self) -> bool {
-        !self.instances.is_empty() || self.pods.values().any(|local| !matches!(local.work, Work::None))
+        !self.instances.is_empty() || self.pods.values().any(|local| !matches!(local.operation, SandboxOperation::None))
     }
 }

@@ -7,7 +7,7 @@ use crate::probes::http::{self, Caller, GetError};
 use crate::probes::{AddressMap, ConnectionError, Endpoint, Target};
 
 /// The result of a hook that ran, with an optional warning.
-pub(crate) type Done = Option<HookWarning>;
+pub(crate) type HookOutcome = Option<HookWarning>;
 
 /// A warning about a hook, to be recorded as an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub(crate) struct HookWarning {
 }
 
 /// Runs a hook to completion. `sleep` hooks are timed by the core.
-pub(crate) async fn run(handler: &LifecycleHandler, target: Target<'_>) -> Result<Done, String> {
+pub(crate) async fn run(handler: &LifecycleHandler, target: Target<'_>) -> Result<HookOutcome, String> {
     match (&handler.exec, &handler.http_get) {
         (Some(action), _) => {
             let done = exec(target.running, action.command.as_deref().unwrap_or_default()).await;
@@ -33,8 +33,8 @@ pub(crate) async fn run(handler: &LifecycleHandler, target: Target<'_>) -> Resul
 }
 
 /// Runs an HTTP hook. Any response status counts as delivered (HOOK-03).
-async fn get(action: &HTTPGetAction, endpoint: &Endpoint, reach: &impl AddressMap) -> Result<Done, String> {
-    let error = match deliver(action, endpoint, reach).await {
+async fn get(action: &HTTPGetAction, endpoint: &Endpoint, map_address: &impl AddressMap) -> Result<HookOutcome, String> {
+    let error = match deliver(action, endpoint, map_address).await {
         Ok(()) => return Ok(None),
         Err(error) => error,
     };
@@ -42,7 +42,7 @@ async fn get(action: &HTTPGetAction, endpoint: &Endpoint, reach: &impl AddressMa
         return Err(error.to_string());
     }
     // Fall back to HTTP, because older kubelets ignored a hook's scheme and some manifests rely on that.
-    match deliver(&plain_http(action), endpoint, reach).await {
+    match deliver(&plain_http(action), endpoint, map_address).await {
         Ok(()) => {
             let message =
                 format!("request to HTTPS lifecycle hook {endpoint} got HTTP response, retry with HTTP succeeded");
@@ -54,8 +54,8 @@ async fn get(action: &HTTPGetAction, endpoint: &Endpoint, reach: &impl AddressMa
 
 /// Sends the request and waits for the body of the response, because a handler may send its headers before it has
 /// finished.
-async fn deliver(action: &HTTPGetAction, endpoint: &Endpoint, reach: &impl AddressMap) -> Result<(), GetError> {
-    http::get(action, endpoint, Caller::Hook, reach).await?.discard_body().await;
+async fn deliver(action: &HTTPGetAction, endpoint: &Endpoint, map_address: &impl AddressMap) -> Result<(), GetError> {
+    http::get(action, endpoint, Caller::Hook, map_address).await?.discard_body().await;
     Ok(())
 }
 
@@ -95,9 +95,9 @@ mod tests {
             }
             std::future::pending::<()>().await;
         };
-        let (action, reach) = (HTTPGetAction::default(), |address: SocketAddr| address);
+        let (action, map_address) = (HTTPGetAction::default(), |address: SocketAddr| address);
         tokio::select! {
-            result = get(&action, &endpoint, &reach) => assert_eq!(result, Ok(None)),
+            result = get(&action, &endpoint, &map_address) => assert_eq!(result, Ok(None)),
             () = server => unreachable!("the server never returns"),
         }
         sent.load(Ordering::Relaxed)

@@ -25,7 +25,7 @@ use crate::host::peripherals::Peripherals;
 use crate::net::addresses::Addresses;
 use crate::pod::LocalPod;
 use crate::pod::preflight::{self, PreflightError};
-use crate::pod::sandbox::NodeServices;
+use crate::pod::sandbox::NodeDeps;
 use crate::security::users::Users;
 use crate::stats::histories::Histories;
 use crate::stats::metrics::Metrics;
@@ -66,7 +66,7 @@ pub enum KubeletError {
 pub struct Kubelet {
     commands: mpsc::UnboundedSender<Command>,
     /// A weak sender, so that subscribers see the channel close however the driver ends.
-    notices: broadcast::WeakSender<NodeUpdate>,
+    updates: broadcast::WeakSender<NodeUpdate>,
     driver: JoinHandle<()>,
     logs: Logs,
     metrics: Metrics,
@@ -74,7 +74,7 @@ pub struct Kubelet {
     pressure_conditions: watch::Sender<BTreeSet<&'static str>>,
     histories: Histories,
     engine: Engine,
-    services: NodeServices,
+    deps: NodeDeps,
     node_name: String,
     epoch: SystemTime,
 }
@@ -119,23 +119,23 @@ impl Kubelet {
         })?;
         let addresses = Addresses::for_current_user().map_err(KubeletError::Addresses)?;
         let (commands, command_receiver) = mpsc::unbounded_channel();
-        let (notices, _) = broadcast::channel(MAX_BUFFERED_UPDATES);
+        let (updates, _) = broadcast::channel(MAX_BUFFERED_UPDATES);
         let images =
             Images::new(config.images.clone(), config.images_config.clone(), &config.data_dir, config.limits.metering);
         let machine = ThisMachine::new(path, config.limits.reserved.clone(), config.limits.evictions.clone());
         let users = Users::new(path, config.limits.ids_per_pod);
         let memory = restored.as_ref().map_or_else(MemoryVolumes::none, |state| state.memory.clone());
         let (references, peripherals) = (config.references.clone(), config.devices.clone());
-        let services = NodeServices { images, references, machine, devices: peripherals, users, memory };
+        let deps = NodeDeps { images, references, machine, devices: peripherals, users, memory };
         let node_name = config.node_name.clone();
         let clock = Clock::starting_at(restored.as_ref().map_or(Instant::ZERO, |state| state.now));
         let epoch = SystemTime::now() - clock.now().since_epoch();
-        let (logs, weak_sender) = (Logs::new(config.limits.log), notices.downgrade());
+        let (logs, weak_sender) = (Logs::new(config.limits.log), updates.downgrade());
         let (measures, histories) = (UsageSampler::new(clock.now()), Histories::new(clock));
         let metrics = Metrics::new(&node_name, epoch, measures.clone());
         let pressure_conditions = watch::Sender::new(BTreeSet::new());
-        let deps = DriverDeps {
-            services: services.clone(),
+        let driver_deps = DriverDeps {
+            deps: deps.clone(),
             engine: engine.clone(),
             addresses,
             clock,
@@ -145,14 +145,14 @@ impl Kubelet {
             histories: histories.clone(),
             pressure_conditions: pressure_conditions.clone(),
         };
-        let mut driver = Driver::new(config, deps, notices);
+        let mut driver = Driver::new(config, driver_deps, updates);
         if let Some(state) = restored {
             driver.restore(state);
         }
         let driver = husk_engine::task::spawn(driver.run(command_receiver));
         Ok(Self {
             commands,
-            notices: weak_sender,
+            updates: weak_sender,
             driver,
             logs,
             metrics,
@@ -160,7 +160,7 @@ impl Kubelet {
             pressure_conditions,
             histories,
             engine,
-            services,
+            deps,
             node_name,
             epoch,
         })
@@ -169,7 +169,7 @@ impl Kubelet {
     /// Returns all problems that are known to prevent a pod from running on this node. `base` is the directory of its
     /// manifest.
     pub async fn preflight(&self, pod: &Pod, base: &Path) -> Vec<PreflightError> {
-        preflight::check(pod, base, &self.services, &self.engine).await
+        preflight::check(pod, base, &self.deps, &self.engine).await
     }
 
     /// Returns the node's Prometheus metrics.
@@ -194,17 +194,17 @@ impl Kubelet {
 
     /// Returns the machine's capacity and allocatable resources.
     pub fn machine(&self) -> &ThisMachine {
-        &self.services.machine
+        &self.deps.machine
     }
 
     /// Returns the peripherals that pods can claim.
     pub fn peripherals(&self) -> &Peripherals {
-        &self.services.devices
+        &self.deps.devices
     }
 
     /// Returns the node's image manager.
     pub fn images(&self) -> &Images {
-        &self.services.images
+        &self.deps.images
     }
 
     /// Returns the output and the running instances of all containers.
@@ -260,15 +260,15 @@ impl Kubelet {
     /// is hung or has stopped.
     pub fn is_responsive(&self) -> impl Future<Output = bool> + use<> {
         let (reply, response) = oneshot::channel();
-        let _ = self.commands.send(Command::Answer(reply));
+        let _ = self.commands.send(Command::Ping(reply));
         async { response.await.is_ok() }
     }
 
     /// Subscribes to updates. The channel closes when the kubelet stops, through [`shutdown`](Self::shutdown) or a
     /// panic.
     pub fn watch(&self) -> broadcast::Receiver<NodeUpdate> {
-        match self.notices.upgrade() {
-            Some(notices) => notices.subscribe(),
+        match self.updates.upgrade() {
+            Some(updates) => updates.subscribe(),
             None => broadcast::channel(1).1,
         }
     }

@@ -52,12 +52,12 @@ pub(crate) struct LocalPod {
     /// Whether a setup or start failed, possibly because a referenced object is missing.
     pub(crate) retry_on_reference_change: bool,
     /// The sandbox operation in progress.
-    pub(crate) work: Work,
+    pub(crate) operation: SandboxOperation,
 }
 
 /// A sandbox operation that has not completed yet.
 #[derive(Debug, Default)]
-pub(crate) enum Work {
+pub(crate) enum SandboxOperation {
     /// No operation is in progress.
     #[default]
     None,
@@ -90,7 +90,7 @@ impl LocalPod {
             sandbox: None,
             share: None,
             retry_on_reference_change: false,
-            work: Work::None,
+            operation: SandboxOperation::None,
         }
     }
 
@@ -107,7 +107,7 @@ impl LocalPod {
     }
 
     /// Stores the sandbox and sets the pod and host IPs in the object's status.
-    pub(crate) fn set_up(&mut self, sandbox: Sandbox) {
+    pub(crate) fn set_sandbox(&mut self, sandbox: Sandbox) {
         let ip = sandbox.address.ip().to_string();
         let host = Ipv4Addr::LOCALHOST.to_string();
         let status = Arc::make_mut(&mut self.pod).status.get_or_insert_default();

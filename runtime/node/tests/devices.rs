@@ -67,11 +67,11 @@ impl Board {
         self.sensor.set(TEMPERATURE, (((celsius * 2.0) as i16) << 7).cast_unsigned());
     }
 
-    fn is_on(&self) -> bool {
+    fn is_relay_on(&self) -> bool {
         !self.relay.is_high()
     }
 
-    async fn ready(&self, pod: &PodUid) -> bool {
+    async fn is_ready(&self, pod: &PodUid) -> bool {
         let pods = self.node.pods().await.expect("the agent is running");
         let status = pods.into_iter().find(|known| known.uid == *pod).and_then(|known| known.status);
         status.is_some_and(|status| {
@@ -89,7 +89,7 @@ impl Board {
     }
 
     /// Returns the contents of the pod's current readings file.
-    fn shipped(&self) -> String {
+    fn readings(&self) -> String {
         std::fs::read_to_string(self.dir.path().join("data/pods/u-1/volumes/data/readings.log")).unwrap_or_default()
     }
 }
@@ -137,13 +137,13 @@ async fn gateway_switches_relay_by_temperature() {
     let board = Board::new().await;
     board.set_temperature(20.5);
     let pod = board.apply("edge-gateway.yaml").uid;
-    until("it is ready", async || board.ready(&pod).await).await;
-    assert!(!board.is_on());
+    until("it is ready", async || board.is_ready(&pod).await).await;
+    assert!(!board.is_relay_on());
     for (celsius, is_on) in [(27.0, true), (25.0, true), (23.0, false), (26.5, true)] {
         board.set_temperature(celsius);
-        until(&format!("{celsius} degrees"), async || board.is_on() == is_on).await;
+        until(&format!("{celsius} degrees"), async || board.is_relay_on() == is_on).await;
         let line = format!("\"celsius\":{celsius:.2},\"relay\":\"{}\"", if is_on { "on" } else { "off" });
-        until(&line, async || board.shipped().contains(&line)).await;
+        until(&line, async || board.readings().contains(&line)).await;
     }
     let ip = board.ip(&pod).await;
     let metrics = tokio::task::spawn_blocking({
@@ -156,10 +156,10 @@ async fn gateway_switches_relay_by_temperature() {
         metrics.contains("gateway_temperature_celsius 26.50") && metrics.contains("gateway_relay_on 1"),
         "{metrics}"
     );
-    assert!(board.is_on());
+    assert!(board.is_relay_on());
     board.node.delete(&pod, None);
     until("it is gone", async || board.node.pods().await.expect("agent runs").is_empty()).await;
-    assert!(!board.is_on(), "the relay returns to its safe state");
+    assert!(!board.is_relay_on(), "the relay returns to its safe state");
     board.node.shutdown().await.expect("clean shutdown");
 }
 
@@ -184,7 +184,7 @@ async fn shutdown_releases_peripherals() {
     let board = Board::new().await;
     board.set_temperature(30.0);
     board.apply("edge-gateway.yaml");
-    until("it is on", async || board.is_on()).await;
+    until("it is on", async || board.is_relay_on()).await;
     let Board { node, relay, .. } = board;
     node.shutdown().await.expect("clean shutdown");
     assert!(relay.is_high(), "the active-low relay is off");

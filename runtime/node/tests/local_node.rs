@@ -47,13 +47,13 @@ fn pod() -> Pod {
 }
 
 /// Waits for a matching update, and panics on timeout.
-async fn until(notices: &mut Receiver<NodeUpdate>, wanted: impl Fn(&NodeUpdate) -> bool) {
-    let wait = async { while !wanted(&notices.recv().await.expect("the agent is running")) {} };
+async fn until(updates: &mut Receiver<NodeUpdate>, wanted: impl Fn(&NodeUpdate) -> bool) {
+    let wait = async { while !wanted(&updates.recv().await.expect("the agent is running")) {} };
     tokio::time::timeout(Duration::from_secs(60), wait).await.expect("in time");
 }
 
-async fn until_running(notices: &mut Receiver<NodeUpdate>) {
-    until(notices, |notice| matches!(notice, NodeUpdate::Status { status, .. } if status.phase == Phase::Running))
+async fn until_running(updates: &mut Receiver<NodeUpdate>) {
+    until(updates, |notice| matches!(notice, NodeUpdate::Status { status, .. } if status.phase == Phase::Running))
         .await;
 }
 
@@ -61,16 +61,16 @@ async fn until_running(notices: &mut Receiver<NodeUpdate>) {
 async fn force_deleted_pod_leaves_no_files() {
     let dir = tempfile::tempdir().expect("temp dir");
     let node = node(dir.path());
-    let mut notices = node.watch();
+    let mut updates = node.watch();
     let handle = node.apply(pod(), dir.path().to_owned());
-    until_running(&mut notices).await;
+    until_running(&mut updates).await;
     assert!(dir.path().join("data/pods/u-1/volumes/data/a/b").is_dir());
     node.delete(&handle.uid, Some(0));
-    until(&mut notices, |notice| matches!(notice, NodeUpdate::Gone { .. })).await;
+    until(&mut updates, |notice| matches!(notice, NodeUpdate::Gone { .. })).await;
     node.shutdown().await.expect("clean shutdown");
     assert!(!dir.path().join("data/pods/u-1").exists());
-    while notices.try_recv().is_ok() {}
-    assert!(matches!(notices.recv().await, Err(RecvError::Closed)));
+    while updates.try_recv().is_ok() {}
+    assert!(matches!(updates.recv().await, Err(RecvError::Closed)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -87,14 +87,14 @@ async fn immediately_deleted_pod_leaves_no_files() {
 async fn image_update_keeps_the_sandbox() {
     let dir = tempfile::tempdir().expect("temp dir");
     let node = node(dir.path());
-    let mut notices = node.watch();
+    let mut updates = node.watch();
     node.apply(pod(), dir.path().to_owned());
-    until_running(&mut notices).await;
+    until_running(&mut updates).await;
     let mut changed = pod();
     changed.spec.as_mut().expect("a spec").containers[0].image = Some("./endless.wat".into());
     node.apply(changed, dir.path().to_owned());
     // The container is stopped and restarted with the new image, in the existing sandbox.
-    until(&mut notices, |notice| match notice {
+    until(&mut updates, |notice| match notice {
         NodeUpdate::Event { event, .. } => &*event.reason == "Started" && event.count == 2,
         _ => false,
     })

@@ -19,9 +19,9 @@ struct Fixture {
     dir: TempDir,
     node: Kubelet,
     references: Arc<MemoryReferences>,
-    notices: Receiver<NodeUpdate>,
+    updates: Receiver<NodeUpdate>,
     /// The most recent status.
-    last: Option<Arc<PodStatus>>,
+    last_status: Option<Arc<PodStatus>>,
 }
 
 impl Fixture {
@@ -39,8 +39,8 @@ impl Fixture {
             limits: NodeLimits::default(),
         };
         let node = Kubelet::start(config).expect("an agent");
-        let notices = node.watch();
-        Self { dir, node, references, notices, last: None }
+        let updates = node.watch();
+        Self { dir, node, references, updates, last_status: None }
     }
 
     fn apply(&self, pod: Pod) -> PodHandle {
@@ -48,31 +48,31 @@ impl Fixture {
     }
 
     /// Waits for a matching status, unless the most recent one already matches.
-    async fn status(&mut self, wanted: impl Fn(&PodStatus) -> bool) -> Arc<PodStatus> {
-        if let Some(status) = self.last.clone().filter(|status| wanted(status)) {
+    async fn wait_for_status(&mut self, wanted: impl Fn(&PodStatus) -> bool) -> Arc<PodStatus> {
+        if let Some(status) = self.last_status.clone().filter(|status| wanted(status)) {
             return status;
         }
-        self.notice(|notice| match notice {
+        self.wait_for_update(|notice| match notice {
             NodeUpdate::Status { status, .. } if wanted(&status) => Some(status),
             _ => None,
         })
         .await
     }
 
-    async fn event(&mut self, reason: &str) -> String {
-        self.notice(|notice| match notice {
+    async fn wait_for_event(&mut self, reason: &str) -> String {
+        self.wait_for_update(|notice| match notice {
             NodeUpdate::Event { event, .. } if event.reason == reason => Some(event.message.clone()),
             _ => None,
         })
         .await
     }
 
-    async fn notice<T>(&mut self, wanted: impl Fn(NodeUpdate) -> Option<T>) -> T {
+    async fn wait_for_update<T>(&mut self, wanted: impl Fn(NodeUpdate) -> Option<T>) -> T {
         let wait = async {
             loop {
-                let notice = self.notices.recv().await.expect("the agent is running");
+                let notice = self.updates.recv().await.expect("the agent is running");
                 if let NodeUpdate::Status { status, .. } = &notice {
-                    self.last = Some(status.clone());
+                    self.last_status = Some(status.clone());
                 }
                 if let Some(found) = wanted(notice) {
                     return found;
@@ -118,7 +118,7 @@ fn secret(name: &str, data: &[(&str, &str)]) -> Secret {
 }
 
 /// Waits for a line to appear in a log.
-async fn line(log: &Log, wanted: &str) {
+async fn wait_for_line(log: &Log, wanted: &str) {
     let mut follower = log.follow();
     let wait = async { while &*follower.next().await.expect("a line").text != wanted {} };
     tokio::time::timeout(TIMEOUT, wait).await.unwrap_or_else(|_| panic!("no {wanted:?} in {:?}", log.lines()));
@@ -135,9 +135,9 @@ fn reason(status: &PodStatus) -> Option<&str> {
 // spec: META-02
 #[tokio::test(flavor = "multi_thread")]
 async fn volume_files_follow_their_sources() {
-    let world = Fixture::new();
-    world.references.put_config_map(config_map("conf", &[("a", "1"), ("gone", "x")]));
-    world.references.put_secret(secret("key", &[("key", "k1")]));
+    let fixture = Fixture::new();
+    fixture.references.put_config_map(config_map("conf", &[("a", "1"), ("gone", "x")]));
+    fixture.references.put_secret(secret("key", &[("key", "k1")]));
     let spec = "  volumes:
   - {name: conf, configMap: {name: conf}}
   - name: all
@@ -153,99 +153,99 @@ async fn volume_files_follow_their_sources() {
     - {name: all, mountPath: /all}
 ";
     let script = "while true; do echo conf $(ls /conf) $(cat /conf/a) once $(cat /once/a); echo all $(ls /all) $(cat /all/*); sleep 0.05; done";
-    let handle = world.apply(pod(script, container, spec));
+    let handle = fixture.apply(pod(script, container, spec));
     let log = &handle.logs["app"];
-    line(log, "conf a gone 1 once 1").await;
-    line(log, "all key notes k1note=\"first\"").await;
-    world.references.put_config_map(config_map("conf", &[("a", "2"), ("new", "y")]));
+    wait_for_line(log, "conf a gone 1 once 1").await;
+    wait_for_line(log, "all key notes k1note=\"first\"").await;
+    fixture.references.put_config_map(config_map("conf", &[("a", "2"), ("new", "y")]));
     // A `subPath` mount is not updated.
-    line(log, "conf a new 2 once 1").await;
-    world.references.put_secret(secret("key", &[("key", "k2")]));
-    line(log, "all key notes k2note=\"first\"").await;
-    world.references.put_config_map(config_map("later", &[("then", "t")]));
-    line(log, "all key notes then k2note=\"first\"t").await;
+    wait_for_line(log, "conf a new 2 once 1").await;
+    fixture.references.put_secret(secret("key", &[("key", "k2")]));
+    wait_for_line(log, "all key notes k2note=\"first\"").await;
+    fixture.references.put_config_map(config_map("later", &[("then", "t")]));
+    wait_for_line(log, "all key notes then k2note=\"first\"t").await;
     let mut changed = pod(script, container, spec);
     changed.metadata.annotations = Some([("note".to_owned(), "second".to_owned())].into());
-    world.apply(changed);
-    line(log, "all key notes then k2note=\"second\"t").await;
+    fixture.apply(changed);
+    wait_for_line(log, "all key notes then k2note=\"second\"t").await;
     // A volume whose source was deleted cannot be updated, so its files stay unchanged.
-    world.references.remove_secret("default", "key");
-    world.references.put_config_map(config_map("conf", &[("a", "3")]));
-    line(log, "conf a 3 once 1").await;
-    line(log, "all key notes then k2note=\"second\"t").await;
-    world.end().await;
+    fixture.references.remove_secret("default", "key");
+    fixture.references.put_config_map(config_map("conf", &[("a", "3")]));
+    wait_for_line(log, "conf a 3 once 1").await;
+    wait_for_line(log, "all key notes then k2note=\"second\"t").await;
+    fixture.end().await;
 }
 
 // spec: META-05
 #[tokio::test(flavor = "multi_thread")]
 async fn pod_waits_for_missing_volume_sources() {
-    let mut world = Fixture::new();
+    let mut fixture = Fixture::new();
     let spec = "  volumes: [{name: v, projected: {sources: [{configMap: {name: conf, items: [{key: k, path: p}]}}, {secret: {name: key}}]}}]\n";
-    let handle = world.apply(pod("cat /v/p /v/key", "    volumeMounts: [{name: v, mountPath: /v}]\n", spec));
-    let message = world.event("FailedMount").await;
+    let handle = fixture.apply(pod("cat /v/p /v/key", "    volumeMounts: [{name: v, mountPath: /v}]\n", spec));
+    let message = fixture.wait_for_event("FailedMount").await;
     assert_eq!(message, "MountVolume.SetUp failed for volume \"v\" : configmap \"conf\" not found");
-    world.status(|status| status.phase == Phase::Pending && reason(status) == Some("ContainerCreating")).await;
-    world.references.put_config_map(config_map("conf", &[("other", "x")]));
-    let message = world.event("FailedMount").await;
+    fixture.wait_for_status(|status| status.phase == Phase::Pending && reason(status) == Some("ContainerCreating")).await;
+    fixture.references.put_config_map(config_map("conf", &[("other", "x")]));
+    let message = fixture.wait_for_event("FailedMount").await;
     assert_eq!(message, "MountVolume.SetUp failed for volume \"v\" : references non-existent config key: k");
-    world.references.put_config_map(config_map("conf", &[("k", "value\n")]));
-    let message = world.event("FailedMount").await;
+    fixture.references.put_config_map(config_map("conf", &[("k", "value\n")]));
+    let message = fixture.wait_for_event("FailedMount").await;
     assert_eq!(message, "MountVolume.SetUp failed for volume \"v\" : secret \"key\" not found");
-    world.references.put_secret(secret("key", &[("key", "kept")]));
-    world.status(|status| status.phase == Phase::Succeeded).await;
-    line(&handle.logs["app"], "value").await;
-    world.end().await;
+    fixture.references.put_secret(secret("key", &[("key", "kept")]));
+    fixture.wait_for_status(|status| status.phase == Phase::Succeeded).await;
+    wait_for_line(&handle.logs["app"], "value").await;
+    fixture.end().await;
 }
 
 // spec: META-04
 // spec: STATE-02
 #[tokio::test(flavor = "multi_thread")]
 async fn container_waits_for_missing_env_sources() {
-    let mut world = Fixture::new();
+    let mut fixture = Fixture::new();
     let container = "    env:
     - {name: A, valueFrom: {configMapKeyRef: {name: conf, key: a}}}
     - {name: B, valueFrom: {secretKeyRef: {name: key, key: b}}}
     - {name: C, valueFrom: {secretKeyRef: {name: key, key: none, optional: true}}}
     envFrom: [{secretRef: {name: key}, prefix: ALL_}, {configMapRef: {name: none, optional: true}}]
 ";
-    let handle = world.apply(pod("echo $A $B ${C-none} $ALL_b", container, ""));
+    let handle = fixture.apply(pod("echo $A $B ${C-none} $ALL_b", container, ""));
     let waits = |status: &PodStatus| reason(status) == Some("CreateContainerConfigError");
-    let status = world.status(waits).await;
+    let status = fixture.wait_for_status(waits).await;
     let ContainerState::Waiting { message, .. } = &status.container_statuses[0].state else { panic!("{status:?}") };
     assert!(message.ends_with("\"key\" not found"), "{message}");
-    world.references.put_secret(secret("key", &[("b", "2")]));
-    world.event("Failed").await;
-    world.references.put_config_map(config_map("conf", &[("b", "1")]));
-    let message = world.event("Failed").await;
+    fixture.references.put_secret(secret("key", &[("b", "2")]));
+    fixture.wait_for_event("Failed").await;
+    fixture.references.put_config_map(config_map("conf", &[("b", "1")]));
+    let message = fixture.wait_for_event("Failed").await;
     assert!(message.contains("\"conf\" not found") || message.contains("couldn't find key a"), "{message}");
-    world.references.put_config_map(config_map("conf", &[("a", "1")]));
-    world.status(|status| status.phase == Phase::Succeeded).await;
-    line(&handle.logs["app"], "1 2 none 2").await;
-    world.end().await;
+    fixture.references.put_config_map(config_map("conf", &[("a", "1")]));
+    fixture.wait_for_status(|status| status.phase == Phase::Succeeded).await;
+    wait_for_line(&handle.logs["app"], "1 2 none 2").await;
+    fixture.end().await;
 }
 
 // spec: RES-06
 // spec: META-05
 #[tokio::test(flavor = "multi_thread")]
 async fn pod_exceeding_empty_dir_limit_is_evicted() {
-    let mut world = Fixture::new();
+    let mut fixture = Fixture::new();
     let spec = "  volumes: [{name: data, emptyDir: {sizeLimit: 1Mi}}, {name: more, emptyDir: {}}]\n";
     let container = "    volumeMounts: [{name: data, mountPath: /data}, {name: more, mountPath: /more}]\n";
     let much = "x=0123456789abcdef; for i in 1 2 3 4 5 6 7 8 9 10 11 12; do x=$x$x; done; mkdir /data/deep";
     let script = format!(
         "{much}; n=0; while true; do echo $x > /data/deep/$n; echo $x > /more/$n; n=$((n+1)); sleep 0.02; done"
     );
-    world.apply(pod(&script, container, spec));
-    let status = world.status(|status| status.phase == Phase::Failed).await;
+    fixture.apply(pod(&script, container, spec));
+    let status = fixture.wait_for_status(|status| status.phase == Phase::Failed).await;
     assert_eq!(status.reason, "Evicted");
     assert_eq!(status.message, "Usage of EmptyDir volume \"data\" exceeds the limit \"1Mi\". ");
-    world.end().await;
+    fixture.end().await;
 }
 
 // spec: META-04
 #[tokio::test(flavor = "multi_thread")]
 async fn env_var_is_read_from_init_container_file() {
-    let mut world = Fixture::new();
+    let mut fixture = Fixture::new();
     let spec = "  volumes: [{name: data, emptyDir: {}}]
   initContainers:
   - name: write
@@ -257,22 +257,22 @@ async fn env_var_is_read_from_init_container_file() {
     - {name: A, valueFrom: {fileKeyRef: {volumeName: data, path: d/env, key: A}}}
     - {name: B, valueFrom: {fileKeyRef: {volumeName: data, path: none, key: A, optional: true}}}
 ";
-    let handle = world.apply(pod("echo $A ${B-none}", container, spec));
-    world.status(|status| status.phase == Phase::Succeeded).await;
-    line(&handle.logs["app"], "from a file none").await;
-    world.end().await;
+    let handle = fixture.apply(pod("echo $A ${B-none}", container, spec));
+    fixture.wait_for_status(|status| status.phase == Phase::Succeeded).await;
+    wait_for_line(&handle.logs["app"], "from a file none").await;
+    fixture.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn volumes_are_private_to_the_agent_user() {
     use std::os::unix::fs::PermissionsExt as _;
-    let mut world = Fixture::new();
-    world.references.put_secret(secret("key", &[("key", "k1")]));
+    let mut fixture = Fixture::new();
+    fixture.references.put_secret(secret("key", &[("key", "k1")]));
     let spec = "  volumes: [{name: key, secret: {secretName: key, defaultMode: 0400}}]\n";
-    world.apply(pod("sleep 1000", "    volumeMounts: [{name: key, mountPath: /key}]\n", spec));
-    world.status(|status| status.phase == Phase::Running).await;
-    let volumes = world.dir.path().join("data/pods/u-1/volumes");
+    fixture.apply(pod("sleep 1000", "    volumeMounts: [{name: key, mountPath: /key}]\n", spec));
+    fixture.wait_for_status(|status| status.phase == Phase::Running).await;
+    let volumes = fixture.dir.path().join("data/pods/u-1/volumes");
     let mode = |path: &Path| std::fs::metadata(path).expect("there").permissions().mode() & 0o777;
     assert_eq!((mode(&volumes), mode(&volumes.join("key/key"))), (0o700, 0o400));
-    world.end().await;
+    fixture.end().await;
 }

@@ -88,13 +88,13 @@ impl InvariantChecker {
     }
 
     /// Records that the agent has stopped, along with all instances.
-    pub(crate) fn interrupted(&mut self, after: Interruption) {
+    pub(crate) fn interrupted(&mut self, interruption: Interruption) {
         (self.shutting_down, self.suspending) = (false, false);
         self.pressures.clear();
         self.allocatable = None;
         self.used.clear();
         for pod in &mut self.pods {
-            pod.interrupted(after);
+            pod.interrupted(interruption);
         }
     }
 
@@ -122,13 +122,13 @@ impl InvariantChecker {
 
     /// Checks every pod.
     pub(crate) fn check_all(&self, now: Instant, node: &Node) -> Result<(), Violation> {
-        let mut firsts = HashMap::<(&str, &str), u64>::new();
+        let mut oldest_by_name = HashMap::<(&str, &str), u64>::new();
         for pod in self.pods.iter().filter(|pod| pod.exists()) {
-            let first = firsts.entry((&pod.namespace, &pod.name)).or_insert(pod.accepted);
+            let first = oldest_by_name.entry((&pod.namespace, &pod.name)).or_insert(pod.accepted);
             *first = pod.accepted.min(*first);
         }
         for pod in &self.pods {
-            let blocked = firsts.get(&(&*pod.namespace, &*pod.name)).is_some_and(|first| *first != pod.accepted);
+            let blocked = oldest_by_name.get(&(&*pod.namespace, &*pod.name)).is_some_and(|first| *first != pod.accepted);
             pod.check_limit(now)?;
             if pod.exists() && !pod.gone && !blocked && !self.suspending {
                 pod.check_progress(now, node)?;
@@ -196,11 +196,11 @@ impl PodModel {
             self.uid,
             self.phase.as_str()
         );
-        let begins = sandbox || self.restart_all || !self.initialized(node) || self.misses_sidecars(node);
-        if self.deletion_requested || self.terminated_by_node || begins {
+        let is_initializing = sandbox || self.restart_all || !self.initialized(node) || self.misses_sidecars(node);
+        if self.deletion_requested || self.terminated_by_node || is_initializing {
             return Ok(());
         }
-        for container in self.containers.iter().filter(|c| c.role == Role::App && c.rules == 0) {
+        for container in self.containers.iter().filter(|c| c.role == Role::App && c.rule_count == 0) {
             let policy = container.policy.unwrap_or(self.policy);
             let is_progressing =
                 busy(container) || policy != RestartPolicy::Always || self.may_wait_for_post_start(container, node);

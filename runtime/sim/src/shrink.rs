@@ -21,10 +21,10 @@ const MAX_TRIES: u32 = 20_000;
 /// Returns a minimal case that still violates the same invariant, according to the given check.
 pub fn shrink(case: Case, broken: Violation, check: impl Fn(&Case) -> Result<(), Violation>) -> (Case, Violation) {
     let mut shrinker = Shrinker { case, broken, check, tries: 0 };
-    shrinker.cut();
+    shrinker.drop_later_events();
     loop {
         let before = shrinker.tries;
-        let smaller = shrinker.pods() | shrinker.facts() | shrinker.scenario() | shrinker.specs();
+        let smaller = shrinker.shrink_pods() | shrinker.shrink_events() | shrinker.shrink_scenario() | shrinker.shrink_specs();
         if !smaller || before >= MAX_TRIES {
             return (shrinker.case, shrinker.broken);
         }
@@ -55,16 +55,16 @@ impl<J: Fn(&Case) -> Result<(), Violation>> Shrinker<J> {
     }
 
     /// Drops the events after the violation. This may fail, because invariants about the final state need them.
-    fn cut(&mut self) {
+    fn drop_later_events(&mut self) {
         let mut smaller = self.case.clone();
         let at = HumanDuration(self.broken.at.since_epoch());
         smaller.scenario.facts.retain(|fact| fact.at <= at);
         self.try_case(smaller);
     }
 
-    fn pods(&mut self) -> bool {
+    fn shrink_pods(&mut self) -> bool {
         let mut smaller = false;
-        smaller |= self.by_parts(
+        smaller |= self.remove_ranges(
             |case| case.subjects.len(),
             |case, from, to| {
                 let dropped: Vec<_> = case.subjects.drain(from..to).map(|subject| subject.id).collect();
@@ -77,8 +77,8 @@ impl<J: Fn(&Case) -> Result<(), Violation>> Shrinker<J> {
         smaller
     }
 
-    fn facts(&mut self) -> bool {
-        self.by_parts(
+    fn shrink_events(&mut self) -> bool {
+        self.remove_ranges(
             |case| case.scenario.facts.len(),
             |case, from, to| {
                 case.scenario.facts.drain(from..to);
@@ -87,14 +87,14 @@ impl<J: Fn(&Case) -> Result<(), Violation>> Shrinker<J> {
     }
 
     /// Removes ranges of a list: halves first, then smaller ranges, and finally single elements.
-    fn by_parts(&mut self, count: impl Fn(&Case) -> usize, take_out: impl Fn(&mut Case, usize, usize)) -> bool {
+    fn remove_ranges(&mut self, count: impl Fn(&Case) -> usize, remove_range: impl Fn(&mut Case, usize, usize)) -> bool {
         let mut any = false;
         let mut size = count(&self.case).div_ceil(2);
         while size > 0 {
             let mut from = 0;
             while from < count(&self.case) {
                 let mut smaller = self.case.clone();
-                take_out(&mut smaller, from, (from + size).min(count(&self.case)));
+                remove_range(&mut smaller, from, (from + size).min(count(&self.case)));
                 if self.try_case(smaller) {
                     any = true;
                 } else {
@@ -106,14 +106,14 @@ impl<J: Fn(&Case) -> Result<(), Violation>> Shrinker<J> {
         any
     }
 
-    fn scenario(&mut self) -> bool {
-        self.within(|case| &case.scenario, |case, scenario| case.scenario = scenario)
+    fn shrink_scenario(&mut self) -> bool {
+        self.shrink_json(|case| &case.scenario, |case, scenario| case.scenario = scenario)
     }
 
-    fn specs(&mut self) -> bool {
+    fn shrink_specs(&mut self) -> bool {
         let mut any = false;
         for index in 0..self.case.subjects.len() {
-            any |= self.within(
+            any |= self.shrink_json(
                 |case| &case.subjects[index].spec,
                 |case, spec| {
                     case.subjects[index].spec = spec;
@@ -125,7 +125,7 @@ impl<J: Fn(&Case) -> Result<(), Violation>> Shrinker<J> {
     }
 
     /// Removes as much as possible from the JSON form of a value.
-    fn within<T: Serialize + DeserializeOwned + Clone>(
+    fn shrink_json<T: Serialize + DeserializeOwned + Clone>(
         &mut self,
         get: impl Fn(&Case) -> &T,
         put: impl Fn(&mut Case, T),
@@ -134,7 +134,7 @@ impl<J: Fn(&Case) -> Result<(), Violation>> Shrinker<J> {
         loop {
             let Ok(mut value) = serde_json::to_value(get(&self.case)) else { return any };
             let mut left = nth;
-            if !take_out(&mut value, &mut left) {
+            if !remove_nth(&mut value, &mut left) {
                 return any;
             }
             let smaller = serde_json::from_value::<T>(value).ok().map(|value| {
@@ -153,7 +153,7 @@ impl<J: Fn(&Case) -> Result<(), Violation>> Shrinker<J> {
 
 /// Removes the removable item at index `left`, counting from the outside in. Returns `false` if there are not that
 /// many.
-fn take_out(value: &mut Value, left: &mut usize) -> bool {
+fn remove_nth(value: &mut Value, left: &mut usize) -> bool {
     match value {
         Value::Array(list) => {
             if *left < list.len() {
@@ -161,7 +161,7 @@ fn take_out(value: &mut Value, left: &mut usize) -> bool {
                 return true;
             }
             *left -= list.len();
-            list.iter_mut().any(|element| take_out(element, left))
+            list.iter_mut().any(|element| remove_nth(element, left))
         }
         Value::Object(map) => {
             if *left < map.len() {
@@ -177,7 +177,7 @@ fn take_out(value: &mut Value, left: &mut usize) -> bool {
                 return true;
             }
             *left -= map.len();
-            map.values_mut().any(|entry| take_out(entry, left))
+            map.values_mut().any(|entry| remove_nth(entry, left))
         }
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => false,
     }
@@ -198,7 +198,7 @@ fn is_valid(subjects: &[Subject]) -> bool {
     !subjects.is_empty()
         && subjects.iter().all(|subject| {
             let spec = &subject.spec;
-            let plain = spec.init_containers.iter().filter(|container| !container.is_sidecar()).all(|container| {
+            let init_containers_valid = spec.init_containers.iter().filter(|container| !container.is_sidecar()).all(|container| {
                 container.liveness_probe.is_none()
                     && container.readiness_probe.is_none()
                     && container.startup_probe.is_none()
@@ -208,20 +208,20 @@ fn is_valid(subjects: &[Subject]) -> bool {
                     && container.resize_policy.is_empty()
             });
             let grace = spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_SECONDS);
-            let short =
+            let fits_grace_period =
                 |hook: Option<Handler>| !matches!(hook, Some(Handler::Sleep(seconds)) if i64::from(seconds) >= grace);
-            let brief = spec.all_containers().all(|(_, c)| short(c.post_start) && short(c.pre_stop));
-            let ruled = |container: &ContainerSpec| {
+            let sleep_hooks_valid = spec.all_containers().all(|(_, c)| fits_grace_period(c.post_start) && fits_grace_period(c.pre_stop));
+            let rules_valid = |container: &ContainerSpec| {
                 container.restart_policy_rules.is_empty() || container.restart_policy.is_some()
             };
-            let resized = |c: &ContainerSpec| c.resize_policy.is_empty() || spec.restart_policy != RestartPolicy::Never;
-            let signals = spec.os.is_some() || spec.all_containers().all(|(_, c)| c.stop_signal.is_none());
-            let resizable = spec.all_containers().all(|(_, container)| resized(container));
-            plain
-                && brief
-                && signals
-                && resizable
+            let resize_policy_valid = |c: &ContainerSpec| c.resize_policy.is_empty() || spec.restart_policy != RestartPolicy::Never;
+            let stop_signals_valid = spec.os.is_some() || spec.all_containers().all(|(_, c)| c.stop_signal.is_none());
+            let resize_policies_valid = spec.all_containers().all(|(_, container)| resize_policy_valid(container));
+            init_containers_valid
+                && sleep_hooks_valid
+                && stop_signals_valid
+                && resize_policies_valid
                 && !spec.containers.is_empty()
-                && spec.all_containers().all(|(_, container)| ruled(container))
+                && spec.all_containers().all(|(_, container)| rules_valid(container))
         })
 }

@@ -121,7 +121,7 @@ impl<'a> World<'a> {
 
     /// Returns the longest time that the runtime's own operations can add to a pod's removal.
     pub(crate) fn slack(scenario: &Scenario) -> Duration {
-        let takes = |of_pod| scenario.set_up(of_pod).takes.0 + scenario.tear_down(of_pod).takes.0;
+        let takes = |pod_script| scenario.set_up(pod_script).takes.0 + scenario.tear_down(pod_script).takes.0;
         scenario.pods.values().map(Some).chain([None]).map(takes).max().unwrap_or_default() + KILL_DURATION * 100
     }
 
@@ -135,7 +135,7 @@ impl<'a> World<'a> {
         let entry = self.due.first_entry().filter(|entry| entry.key().0 <= now)?;
         let due = entry.remove();
         if let Due::Response(input) = &due {
-            self.note(now, input);
+            self.on_delivery(now, input);
         }
         Some(due)
     }
@@ -148,11 +148,11 @@ impl<'a> World<'a> {
         }
         let due = std::mem::take(&mut self.due).into_iter().filter(|(_, due)| !matches!(due, Due::Response(_)));
         let earlier = |at: Instant| Instant::ZERO + at.since_epoch().saturating_sub(behind);
-        self.due = due.map(|((at, made), due)| ((earlier(at), made), due)).collect();
+        self.due = due.map(|((at, sequence), due)| ((earlier(at), sequence), due)).collect();
     }
 
     /// Updates an instance's state for an input that is being delivered.
-    fn note(&mut self, now: Instant, input: &Input) {
+    fn on_delivery(&mut self, now: Instant, input: &Input) {
         match input {
             Input::Started { instance, .. } => {
                 let Some(container) = self.container(instance) else { return };
@@ -185,7 +185,7 @@ impl<'a> World<'a> {
             Action::PullImage { instance } => self.pull(now, instance),
             Action::Start { instance } => self.start(now, instance),
             Action::Signal { instance, signal } => self.signal(now, instance, signal),
-            Action::Kill { instance } => self.end(now + KILL_DURATION, instance, Outcome::Signal(9)),
+            Action::Kill { instance } => self.schedule_exit(now + KILL_DURATION, instance, Outcome::Signal(9)),
             Action::RunProbe { instance, kind, run, timeout } => self.probe(now, instance, *kind, *run, *timeout),
             Action::RunHook { instance, hook } => self.hook(now, instance, *hook),
             Action::CancelHook { instance, hook } => {
@@ -195,8 +195,8 @@ impl<'a> World<'a> {
             }
             Action::UpdateResources { instance, revision, .. } => self.resize(now, instance, *revision),
             Action::Teardown { pod, attempt } => {
-                let Some(known) = self.pod(pod) else { return };
-                let at = now + known.tear_down.takes.0;
+                let Some(pod_state) = self.pod(pod) else { return };
+                let at = now + pod_state.tear_down.takes.0;
                 self.schedule(at, Due::Response(Input::TornDown { pod: pod.clone(), attempt: *attempt }));
             }
             Action::Gone { pod } => {
@@ -210,9 +210,9 @@ impl<'a> World<'a> {
 
     fn set_up(&mut self, now: Instant, pod: &PodUid, attempt: u32) {
         let Some(index) = self.by_uid.get(pod).copied() else { return };
-        let known = &mut self.pods[index];
-        let at = now + known.set_up.takes.0;
-        let input = if fails(&mut known.failed_set_ups, known.set_up.fails) {
+        let pod_state = &mut self.pods[index];
+        let at = now + pod_state.set_up.takes.0;
+        let input = if fails(&mut pod_state.failed_set_ups, pod_state.set_up.fails) {
             let message = "the pod's address is not free yet".into();
             Input::SandboxFailed { pod: pod.clone(), attempt, reason: "FailedCreatePodSandBox".into(), message }
         } else {
@@ -226,18 +226,18 @@ impl<'a> World<'a> {
     fn pull(&mut self, now: Instant, instance: &InstanceRef) {
         let Some(container) = self.container(instance) else { return };
         let (image, script) = (container.image.clone(), container.script.image.clone());
-        let (known, image_id) = (instance, format!("sim:{image}"));
+        let (instance_ref, image_id) = (instance, format!("sim:{image}"));
         let instance = instance.clone();
-        let (after, input) = if self.pulled.contains(&image) {
+        let (delay, input) = if self.pulled.contains(&image) {
             (Duration::ZERO, Input::ImageReady { instance, image_id, pulled: None })
-        } else if self.container(known).is_some_and(|container| fails(&mut container.failed.pulls, script.fails)) {
+        } else if self.container(instance_ref).is_some_and(|container| fails(&mut container.failed.pulls, script.fails)) {
             let (reason, message) = (script.reason.into(), script.message);
             (script.takes.0, Input::ImageFailed { instance, reason, message })
         } else {
             self.pulled.insert(image);
             (script.takes.0, Input::ImageReady { instance, image_id, pulled: Some(0) })
         };
-        self.schedule(now + after, Due::Response(input));
+        self.schedule(now + delay, Due::Response(input));
     }
 
     fn start(&mut self, now: Instant, instance: &InstanceRef) {
@@ -273,12 +273,12 @@ impl<'a> World<'a> {
         let at = now + script.takes.map_or(KILL_DURATION, |takes| takes.0);
         // An exit that is already scheduled earlier still happens.
         if self.live(instance).is_some_and(|live| live.next.is_none_or(|(due, _)| due > at)) {
-            self.end(at, instance, outcome);
+            self.schedule_exit(at, instance, outcome);
         }
     }
 
     /// Schedules the exit of a starting or running instance, replacing any start or exit that was scheduled.
-    fn end(&mut self, at: Instant, instance: &InstanceRef, outcome: Outcome) {
+    fn schedule_exit(&mut self, at: Instant, instance: &InstanceRef, outcome: Outcome) {
         let Some(live) = self.live(instance) else { return };
         if let Some(key) = live.next.take() {
             self.due.remove(&key);
@@ -294,7 +294,7 @@ impl<'a> World<'a> {
         let Some(container) = self.container(instance) else { return };
         let script = container.script.probes.of(kind);
         let started = container.live.as_ref().and_then(|live| live.since).unwrap_or(now);
-        let fails = script.fails.iter().find(|window| window_holds(window, now, started, instance.attempt));
+        let fails = script.fails.iter().find(|window| is_in_window(window, now, started, instance.attempt));
         let takes = script.takes.unwrap_or(PROBE_DURATION).0;
         let message = || script.message.clone().unwrap_or_else(|| "as the scenario says".into());
         let (result, message) = match (takes > timeout, fails) {
@@ -359,7 +359,7 @@ impl<'a> World<'a> {
 
 impl<'a> Pod<'a> {
     fn new(scenario: &'a Scenario, subject: &Subject) -> Self {
-        let of_pod = scenario.pods.get(&subject.id);
+        let pod_script = scenario.pods.get(&subject.id);
         let containers = subject.spec.all_containers().map(|(_, container)| Container {
             name: container.name.clone(),
             image: container.image.clone(),
@@ -368,8 +368,8 @@ impl<'a> Pod<'a> {
             live: None,
         });
         Self {
-            set_up: scenario.set_up(of_pod),
-            tear_down: scenario.tear_down(of_pod),
+            set_up: scenario.set_up(pod_script),
+            tear_down: scenario.tear_down(pod_script),
             failed_set_ups: 0,
             applied: false,
             gone: false,
@@ -386,7 +386,7 @@ fn fails(so_far: &mut u32, times: u32) -> bool {
     fails
 }
 
-fn window_holds(window: &Window, now: Instant, started: Instant, attempt: u32) -> bool {
+fn is_in_window(window: &Window, now: Instant, started: Instant, attempt: u32) -> bool {
     let zero = match window.since {
         Clock::Beginning => Instant::ZERO,
         Clock::Start => started,

@@ -18,12 +18,12 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 /// A deliberately false invariant: nothing starts after an OOM kill.
 #[derive(Default)]
-struct Artificial {
+struct FalseInvariant {
     out_of_memory: bool,
     broken: Option<Instant>,
 }
 
-impl Watch for Artificial {
+impl Watch for FalseInvariant {
     fn input(&mut self, _now: Instant, input: &Input) {
         use husk_core::io::{Outcome, Trap};
         self.out_of_memory |= matches!(input, Input::Exited { outcome: Outcome::Trap(Trap::OutOfMemory), .. });
@@ -38,8 +38,8 @@ impl Watch for Artificial {
     fn settled(&mut self, _now: Instant, _node: &Node) {}
 }
 
-fn artificial(case: &Case) -> Result<(), Violation> {
-    let mut watch = Artificial::default();
+fn check_false_invariant(case: &Case) -> Result<(), Violation> {
+    let mut watch = FalseInvariant::default();
     play_out(&case.subjects, &case.scenario, DAY, &mut watch)?;
     let broken = |at| Violation { rule: "nothing runs after it was out of memory", at, seen: String::new() };
     watch.broken.map_or(Ok(()), |at| Err(broken(at)))
@@ -47,9 +47,9 @@ fn artificial(case: &Case) -> Result<(), Violation> {
 
 #[test]
 fn failing_case_is_minimized() {
-    let (large, broken) = (0..).map(case).find_map(|case| Some((case.clone(), artificial(&case).err()?))).expect("one");
-    let (small, _) = shrink(large.clone(), broken.clone(), artificial);
-    assert_eq!(artificial(&small).map_err(|broken| broken.rule), Err(broken.rule));
+    let (large, broken) = (0..).map(case).find_map(|case| Some((case.clone(), check_false_invariant(&case).err()?))).expect("one");
+    let (small, _) = shrink(large.clone(), broken.clone(), check_false_invariant);
+    assert_eq!(check_false_invariant(&small).map_err(|broken| broken.rule), Err(broken.rule));
     assert!(small.subjects.len() <= 2, "{:?}", small.subjects);
     let containers: usize = small.subjects.iter().map(|subject| subject.spec.all_containers().count()).sum();
     assert!(containers <= 2, "{:?}", small.subjects);
@@ -59,14 +59,14 @@ fn failing_case_is_minimized() {
 
 #[test]
 fn written_report_reproduces_violation() {
-    let (seed, broken) = (0..).find_map(|seed| Some((seed, artificial(&case(seed)).err()?))).expect("one");
-    let (small, broken) = shrink(case(seed), broken, artificial);
+    let (seed, broken) = (0..).find_map(|seed| Some((seed, check_false_invariant(&case(seed)).err()?))).expect("one");
+    let (small, broken) = shrink(case(seed), broken, check_false_invariant);
     let dir = tempfile::tempdir().expect("temp dir");
     let (pods, scenario) = Report { case: small, broken: broken.clone() }.write(dir.path()).expect("written");
 
     let subjects = read(&fs::read_to_string(pods).expect("a manifest"));
     let scenario = Scenario::read(&scenario, &subjects).expect("a scenario");
-    let again = artificial(&Case { subjects, scenario }).expect_err("the violation is reproduced");
+    let again = check_false_invariant(&Case { subjects, scenario }).expect_err("the violation is reproduced");
     assert_eq!((again.rule, again.at), (broken.rule, broken.at));
 }
 
@@ -94,11 +94,11 @@ fn every_random_pod_is_valid() {
     };
     for seed in 0..40 {
         let case = case(seed);
-        for drawn in case.subjects {
+        for generated in case.subjects {
             // A file cannot contain two pods with the same name, so each pod gets its own.
-            let read = read(&husk_sim::manifest::manifest(std::slice::from_ref(&drawn)));
+            let read = read(&husk_sim::manifest::manifest(std::slice::from_ref(&generated)));
             assert_eq!(read.len(), 1);
-            assert_eq!(without_hashes(read[0].spec.clone()), without_hashes(drawn.spec), "seed {seed}");
+            assert_eq!(without_hashes(read[0].spec.clone()), without_hashes(generated.spec), "seed {seed}");
         }
     }
 }

@@ -22,10 +22,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let dir = scratch.path();
 
     println!("one pod, bytes on flash per hour once the back-off is at its longest:");
-    println!("  idle                    {}", hour(dir, 1, None)?);
-    println!("  runs 1 s, crashes       {}", hour(dir, 1, Some(1))?);
-    println!("  runs 11 min, crashes    {}", hour(dir, 1, Some(660))?);
-    println!("1,000 pods that run 1 s and crash: {}", hour(dir, PODS, Some(1))?);
+    println!("  idle                    {}", hourly_writes(dir, 1, None)?);
+    println!("  runs 1 s, crashes       {}", hourly_writes(dir, 1, Some(1))?);
+    println!("  runs 11 min, crashes    {}", hourly_writes(dir, 1, Some(660))?);
+    println!("1,000 pods that run 1 s and crash: {}", hourly_writes(dir, PODS, Some(1))?);
 
     let path = dir.join("thousand.redb");
     let opened = open(&path, Limits::default())?;
@@ -78,7 +78,7 @@ fn open(path: &Path, limits: Limits) -> Result<Opened, Box<dyn std::error::Error
 
 /// Returns the writes that `pods` pods cause in their second hour. Each container crashes after `life` seconds, or
 /// never if it is `None`.
-fn hour(dir: &Path, pods: usize, life: Option<u64>) -> Result<String, Box<dyn std::error::Error>> {
+fn hourly_writes(dir: &Path, pods: usize, life: Option<u64>) -> Result<String, Box<dyn std::error::Error>> {
     let path = dir.join(format!("hour-{pods}-{}.redb", life.unwrap_or(0)));
     let opened = open(&path, Limits::default())?;
     let mut running = Pods::new(opened.now, life.map(Duration::from_secs));

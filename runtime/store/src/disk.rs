@@ -19,10 +19,10 @@ const FORMAT: u8 = 1;
 const OBJECTS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("husk.objects");
 /// Maps a pod's UID to its record.
 const RECORDS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("husk.records");
-/// Maps a name to a metadata entry of the node, called a fact. [`FORMAT_FACT`] exists in every format version.
+/// Maps a name to a metadata entry of the node, called a fact. [`FORMAT_KEY`] exists in every format version.
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("husk.meta");
 
-pub(crate) const FORMAT_FACT: &str = "store.format";
+pub(crate) const FORMAT_KEY: &str = "store.format";
 
 /// Size of redb's cache. All data is in memory anyway, so it only has to hold the pages of one transaction.
 const CACHE: usize = 1 << 20;
@@ -273,7 +273,7 @@ fn read(database: &Database) -> Result<Loaded, LoadError> {
         TableError::Storage(error) => LoadError::from(redb::Error::from(error)),
         _ => damaged("it is a database of another application"),
     })?;
-    let format = meta.get(FORMAT_FACT).map_err(redb::Error::from)?.map(|value| value.value().to_vec());
+    let format = meta.get(FORMAT_KEY).map_err(redb::Error::from)?.map(|value| value.value().to_vec());
     match format.as_deref() {
         Some([FORMAT]) => {}
         Some([version]) => {
@@ -325,7 +325,7 @@ fn write(database: &Database, rows: &[Row]) -> Result<(), redb::Error> {
 
 /// Returns the row that records the format version.
 pub(crate) fn format_row() -> Row {
-    Row::Fact(FORMAT_FACT.into(), Some([FORMAT].into()))
+    Row::Fact(FORMAT_KEY.into(), Some([FORMAT].into()))
 }
 
 fn damaged(why: impl Into<String>) -> LoadError {

@@ -25,7 +25,7 @@ const CLOCK_FACT: &str = "store.clock";
 
 /// Offset of a new store's first version for each store quarantined before it, so that a watch cannot confuse their
 /// versions.
-const GENERATION: u64 = 1 << 40;
+const GENERATION_STRIDE: u64 = 1 << 40;
 
 /// Number of version ranges over which boots are spread, by a hash of the boot ID, when the disk is too full to record
 /// a reservation.
@@ -137,7 +137,7 @@ pub(crate) fn open(medium: Box<dyn Medium>, options: Options) -> Result<Opened, 
         Some(loaded) => loaded.number(RESERVED_FACT).unwrap_or(0),
         None => {
             let number = disk.medium().set_aside_number();
-            number.map_err(|error| disk.open_error("read its directory", error))?.saturating_mul(GENERATION)
+            number.map_err(|error| disk.open_error("read its directory", error))?.saturating_mul(GENERATION_STRIDE)
         }
     };
     let unwritten = unwritten_versions(&options.boot);
@@ -145,11 +145,11 @@ pub(crate) fn open(medium: Box<dyn Medium>, options: Options) -> Result<Opened, 
     let startup = Startup::new(loaded.as_ref(), options.boot);
     let rewrite = loaded.as_ref().is_none_or(Loaded::is_sparse);
     let Loaded { objects, records, facts, .. } = loaded.unwrap_or_default();
-    let own = startup.facts.iter().cloned();
+    let startup_facts = startup.facts.iter().cloned();
     let mut state = State {
         objects: objects.into_iter().map(|object| (object.key.clone(), object)).collect(),
         records: records.into_iter().collect(),
-        facts: facts.into_iter().filter(|(name, _)| !name.starts_with("store.")).chain(own).collect(),
+        facts: facts.into_iter().filter(|(name, _)| !name.starts_with("store.")).chain(startup_facts).collect(),
         history: History::new(first_version, limits.history_changes, limits.history_bytes),
         pending: Pending::new(startup.now, limits.clone()),
         version: first_version,
@@ -190,7 +190,7 @@ fn unwritten_versions(boot: &Boot) -> u64 {
     hasher.write(boot.id.as_bytes());
     let boot_range = 1 + hasher.finish() % UNWRITTEN_BOOTS;
     let time_offset = u64::try_from(boot.uptime.as_micros() / MICROS_PER_VERSION).unwrap_or(u64::MAX);
-    boot_range.saturating_mul(GENERATION).saturating_add(time_offset)
+    boot_range.saturating_mul(GENERATION_STRIDE).saturating_add(time_offset)
 }
 
 /// Startup state derived from the loaded contents.

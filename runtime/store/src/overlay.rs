@@ -10,7 +10,7 @@ const BLOCK: usize = 4096;
 
 #[derive(Debug)]
 pub(crate) struct Overlay {
-    below: Box<dyn RawFile>,
+    base: Box<dyn RawFile>,
     above: Mutex<Above>,
 }
 
@@ -23,7 +23,7 @@ struct Above {
 
 impl Overlay {
     pub(crate) fn new(below: Box<dyn RawFile>) -> Self {
-        Self { below, above: Mutex::default() }
+        Self { base: below, above: Mutex::default() }
     }
 
     fn above(&self) -> MutexGuard<'_, Above> {
@@ -31,15 +31,15 @@ impl Overlay {
     }
 
     fn len_of(&self, above: &Above) -> io::Result<u64> {
-        above.len.map_or_else(|| self.below.size(), Ok)
+        above.len.map_or_else(|| self.base.size(), Ok)
     }
 
     /// Reads a block of the underlying file, padded with zeros past its end.
     fn read_below(&self, block: u64) -> io::Result<Box<[u8; BLOCK]>> {
         let start = block * BLOCK as u64;
-        let available = usize::try_from(self.below.size()?.saturating_sub(start)).unwrap_or(BLOCK).min(BLOCK);
+        let available = usize::try_from(self.base.size()?.saturating_sub(start)).unwrap_or(BLOCK).min(BLOCK);
         let mut bytes = Box::new([0; BLOCK]);
-        self.below.read(start, &mut bytes[..available])?;
+        self.base.read(start, &mut bytes[..available])?;
         Ok(bytes)
     }
 }

@@ -44,8 +44,8 @@ impl Default for Limits {
 }
 
 /// Initial delay of the exponential back-off after a failed write.
-const RETRY_FIRST: Duration = Duration::from_secs(1);
-const RETRY_LAST: Duration = Duration::from_secs(60);
+const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(1);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(crate) struct Pending {
@@ -123,7 +123,7 @@ impl Pending {
     /// Records that a transaction with these records failed. They keep their deadlines, but are retried only after a
     /// back-off.
     pub(crate) fn failed(&mut self, now: Instant, taken: Vec<(Arc<str>, Due)>) {
-        let pause = RETRY_FIRST.saturating_mul(1 << self.failures.min(16)).min(RETRY_LAST);
+        let pause = INITIAL_RETRY_DELAY.saturating_mul(1 << self.failures.min(16)).min(MAX_RETRY_DELAY);
         self.failures += 1;
         self.retry_at = Some(now + pause);
         for (uid, due) in taken {

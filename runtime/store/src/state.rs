@@ -154,13 +154,13 @@ impl Draft<'_> {
 
     fn put(&mut self, key: ObjectKey, uid: &str, body: Vec<u8>, expect: Expect) -> Result<(), Conflict> {
         let before = self.current(&key, expect)?;
-        let same_pod = before.as_ref().filter(|before| &*before.uid == uid);
+        let same_object = before.as_ref().filter(|before| &*before.uid == uid);
         // As upstream, a write that changes nothing does not create a new version.
-        if let Some(before) = same_pod.filter(|before| *before.body == *body) {
+        if let Some(before) = same_object.filter(|before| *before.body == *body) {
             self.plan.objects.push(before.clone());
             return Ok(());
         }
-        let status = same_pod.and_then(|before| before.status.clone());
+        let status = same_object.and_then(|before| before.status.clone());
         self.version += 1;
         let object = Object { key: key.clone(), uid: uid.into(), version: self.version, body: body.into(), status };
         let object = Arc::new(object);

@@ -173,8 +173,8 @@ impl Store {
                 return Ok(self.committed(state, objects));
             }
             reserved?;
-            let own: Vec<_> = plan.rows.iter().filter_map(Row::record).collect();
-            let superseded = own.into_iter().filter_map(|uid| state.pending.unmark(&uid)).collect();
+            let record_uids: Vec<_> = plan.rows.iter().filter_map(Row::record).collect();
+            let superseded = record_uids.into_iter().filter_map(|uid| state.pending.unmark(&uid)).collect();
             let transaction = Transaction::begin(&mut state, &plan.rows, superseded, |pending| pending.take(now));
             (plan, transaction)
         };

@@ -160,7 +160,7 @@ impl Document {
             ..Timeline::default()
         };
         for container in self.containers {
-            timeline.lanes.push(container.lane()?);
+            timeline.lanes.push(container.into_lane()?);
         }
         for row in self.changes {
             let bad = || Unreadable(format!("{:?} of {:?}", row.what, row.kind));
@@ -189,7 +189,7 @@ impl Document {
                     continue;
                 }
             };
-            timeline.put(at, change.ok_or_else(bad)?);
+            timeline.add_change(at, change.ok_or_else(bad)?);
         }
         let end = instant(self.seconds);
         Ok(if self.gone { timeline.finished(end) } else { timeline.cut(end) })
@@ -197,18 +197,18 @@ impl Document {
 }
 
 impl ContainerDocument {
-    fn lane(self) -> Result<Lane, Unreadable> {
+    fn into_lane(self) -> Result<Lane, Unreadable> {
         let probed = |probe: ProbeDocument| {
             let at = instant(probe.seconds);
             let until = probe.until.map_or(at, instant);
             let count = probe.count.unwrap_or(1);
-            Ok(Probed { at, until, count, kind: kind(&probe.kind)?, ok: probe.success })
+            Ok(Probed { at, until, count, kind: parse_probe_kind(&probe.kind)?, ok: probe.success })
         };
         let exit = |exit: ExitDocument| Exit { at: instant(exit.seconds), code: exit.exit_code, reason: exit.reason };
         Ok(Lane {
             name: self.name,
             role: self.role,
-            probe_kinds: self.probe_kinds.iter().map(|word| kind(word)).collect::<Result<_, _>>()?,
+            probe_kinds: self.probe_kinds.iter().map(|word| parse_probe_kind(word)).collect::<Result<_, _>>()?,
             states: Vec::new(),
             probes: self.probes.into_iter().map(probed).collect::<Result<_, _>>()?,
             exits: self.exits.into_iter().map(exit).collect(),
@@ -219,7 +219,7 @@ impl ContainerDocument {
 
 const PHASES: [Phase; 5] = [Phase::Pending, Phase::Running, Phase::Succeeded, Phase::Failed, Phase::Unknown];
 
-fn kind(word: &str) -> Result<ProbeKind, Unreadable> {
+fn parse_probe_kind(word: &str) -> Result<ProbeKind, Unreadable> {
     let found = ProbeKind::ALL.into_iter().find(|kind| kind.as_str().eq_ignore_ascii_case(word));
     found.ok_or_else(|| Unreadable(format!("probe {word:?}")))
 }

@@ -12,7 +12,7 @@ use crate::change::Change;
 pub(crate) struct Log {
     bytes: Vec<u8>,
     /// Time of the last entry.
-    last: u64,
+    last_micros: u64,
     /// Maximum size in bytes.
     limit: Option<usize>,
     /// Time before which entries may have been discarded.
@@ -48,7 +48,7 @@ impl Log {
 
     /// Decodes all changes.
     pub(crate) fn changes(&self) -> Vec<(Instant, Change)> {
-        self.sized().map(|(at, change, _)| (at, change)).collect()
+        self.decode_with_sizes().map(|(at, change, _)| (at, change)).collect()
     }
 
     /// Releases spare capacity.
@@ -58,27 +58,27 @@ impl Log {
 
     fn write(&mut self, at: u64, change: &Change) {
         // The delta is signed, because entries may be recorded out of order.
-        let step = at.cast_signed().wrapping_sub(self.last.cast_signed());
+        let delta_micros = at.cast_signed().wrapping_sub(self.last_micros.cast_signed());
         let length = self.bytes.len();
-        let room = self.bytes.capacity() - length;
-        let entry = postcard::to_allocvec(&(step, change)).unwrap_or_default();
-        if room < entry.len() {
+        let spare_capacity = self.bytes.capacity() - length;
+        let entry = postcard::to_allocvec(&(delta_micros, change)).unwrap_or_default();
+        if spare_capacity < entry.len() {
             // Avoid doubling, which would waste up to half of the buffer in each of a thousand pods.
             self.bytes.reserve_exact(entry.len().max(64));
         }
         self.bytes.extend_from_slice(&entry);
-        self.last = at;
+        self.last_micros = at;
     }
 
     /// Decodes the changes together with their encoded sizes.
-    fn sized(&self) -> impl Iterator<Item = (Instant, Change, usize)> {
+    fn decode_with_sizes(&self) -> impl Iterator<Item = (Instant, Change, usize)> {
         let (mut rest, mut time) = (self.bytes.as_slice(), 0_i64);
         std::iter::from_fn(move || {
             // Decoding fails only at the end, because `write` produced these bytes.
-            let ((step, change), after) = postcard::take_from_bytes::<(i64, Change)>(rest).ok()?;
+            let ((delta_micros, change), after) = postcard::take_from_bytes::<(i64, Change)>(rest).ok()?;
             let size = rest.len() - after.len();
             rest = after;
-            time = time.wrapping_add(step);
+            time = time.wrapping_add(delta_micros);
             let at = Instant::ZERO + Duration::from_micros(time.cast_unsigned());
             Some((at, change, size))
         })
@@ -88,7 +88,7 @@ impl Log {
     /// to an eighth.
     fn compact(&mut self) {
         let Some(limit) = self.limit else { return };
-        let all: Vec<_> = self.sized().collect();
+        let all: Vec<_> = self.decode_with_sizes().collect();
         let mut size = 0;
         let newer = all.iter().rev().take_while(|(.., bytes)| {
             size += bytes;
@@ -106,7 +106,7 @@ impl Log {
                 self.complete_since = self.complete_since.max(Some(*at));
             }
         }
-        let mut log = Self { bytes: Vec::new(), last: 0, ..*self };
+        let mut log = Self { bytes: Vec::new(), last_micros: 0, ..*self };
         let newer = newer.iter().map(|(at, change, _)| (*at, change));
         kept.into_iter().rev().chain(newer).for_each(|(at, change)| log.write(micros(at), change));
         *self = log;

@@ -52,16 +52,16 @@ struct LaneTracker {
 impl Recorder {
     /// Creates a recorder without a size limit.
     pub fn new(origin: Instant, meta: &PodMeta, spec: &PodSpec) -> Self {
-        Self::with(origin, meta, spec, None)
+        Self::with_limit(origin, meta, spec, None)
     }
 
     /// Creates a recorder that keeps the most recent changes in about `bytes` bytes. A run of identical probe results
     /// takes one entry.
     pub fn bounded(origin: Instant, meta: &PodMeta, spec: &PodSpec, bytes: usize) -> Self {
-        Self::with(origin, meta, spec, Some(bytes))
+        Self::with_limit(origin, meta, spec, Some(bytes))
     }
 
-    fn with(origin: Instant, meta: &PodMeta, spec: &PodSpec, limit: Option<usize>) -> Self {
+    fn with_limit(origin: Instant, meta: &PodMeta, spec: &PodSpec, limit: Option<usize>) -> Self {
         let namespace = if meta.namespace.is_empty() { "default" } else { &meta.namespace };
         let mut recorder = Self {
             name: format!("{namespace}/{}", meta.name).into(),
@@ -74,7 +74,7 @@ impl Recorder {
             gone: None,
             is_bounded: limit.is_some(),
         };
-        recorder.applied(spec);
+        recorder.add_lanes(spec);
         recorder
     }
 
@@ -128,7 +128,7 @@ impl Recorder {
         let mut changes = self.log.changes();
         changes.extend(self.stretches.open().map(|(at, change)| (truncate_to_micros(at), change)));
         changes.sort_by_key(|(at, _)| *at);
-        changes.into_iter().for_each(|(at, change)| timeline.put(at, change));
+        changes.into_iter().for_each(|(at, change)| timeline.add_change(at, change));
         match self.gone {
             Some(gone) => timeline.finished(gone),
             None => timeline.cut(truncate_to_micros(now)),
@@ -138,7 +138,7 @@ impl Recorder {
     /// Records an input to the core.
     pub fn input(&mut self, now: Instant, input: &Input) {
         match input {
-            Input::Applied { spec, .. } => self.applied(spec),
+            Input::Applied { spec, .. } => self.add_lanes(spec),
             Input::ImageReady { instance, .. } | Input::ImageFailed { instance, .. } => {
                 self.change_lane(&instance.container, |lane| lane.is_pulling = false);
             }
@@ -147,13 +147,13 @@ impl Recorder {
             }
             Input::Exited { instance, .. } => {
                 self.change_lane(&instance.container, |lane| (lane.is_starting, lane.is_stopping) = (false, false));
-                let ended = self.lane(&instance.container).map(|lane| self.stretches.ended(lane));
+                let ended = self.lane(&instance.container).map(|lane| self.stretches.close(lane));
                 ended.into_iter().flatten().for_each(|(at, change)| self.log.push(at, &change));
             }
             Input::ProbeResult { instance, kind, result, .. } => {
                 let ok = matches!(result, ProbeOutcome::Success | ProbeOutcome::Warning);
                 if let Some(lane) = self.lane(&instance.container) {
-                    self.probed(now, lane, *kind, ok);
+                    self.record_probe_result(now, lane, *kind, ok);
                 }
             }
             Input::DeleteRequested { .. } => self.log.push(now, &Change::Deleted),
@@ -197,8 +197,8 @@ impl Recorder {
             self.log.push(now, &Change::Phase(status.phase));
         }
         for condition in &status.conditions {
-            let known = self.conditions.iter_mut().find(|(kind, _)| *kind == condition.kind);
-            match known {
+            let existing = self.conditions.iter_mut().find(|(kind, _)| *kind == condition.kind);
+            match existing {
                 Some((_, status)) if *status == condition.status => continue,
                 Some((_, status)) => *status = condition.status,
                 None => {
@@ -221,7 +221,7 @@ impl Recorder {
     }
 
     /// Adopts a status as the current state without logging changes, because they are already in the log.
-    pub(crate) fn assume(&mut self, status: &PodStatus) {
+    pub(crate) fn adopt_status(&mut self, status: &PodStatus) {
         self.phase = Some(status.phase);
         self.conditions =
             status.conditions.iter().map(|condition| (condition.kind.clone(), condition.status)).collect();
@@ -234,7 +234,7 @@ impl Recorder {
     }
 
     /// Adds a lane for each new container. Ephemeral containers can be added to a running pod.
-    fn applied(&mut self, spec: &PodSpec) {
+    fn add_lanes(&mut self, spec: &PodSpec) {
         for (kind, container) in spec.all_containers() {
             if self.lanes.len() < MAX_LANES && self.lane(&container.name).is_none() {
                 self.lanes.push(LaneTracker {
@@ -264,9 +264,9 @@ impl Recorder {
         self.log.push(now, &change);
     }
 
-    fn probed(&mut self, now: Instant, lane: u16, kind: ProbeKind, ok: bool) {
+    fn record_probe_result(&mut self, now: Instant, lane: u16, kind: ProbeKind, ok: bool) {
         let written = match self.is_bounded {
-            true => self.stretches.probed(now, lane, kind, ok),
+            true => self.stretches.add_result(now, lane, kind, ok),
             false => Some((now, Change::Probes { lane, kind, ok, count: 1, micros: 0 })),
         };
         if let Some((at, change)) = written {
@@ -328,13 +328,13 @@ impl LaneTracker {
             ContainerState::Running { .. } if self.is_stopping => LaneState::Stopping,
             ContainerState::Running { .. } if container.ready => LaneState::Ready,
             ContainerState::Running { .. } => LaneState::Running,
-            ContainerState::Terminated(end) => ended(end),
+            ContainerState::Terminated(end) => terminated_state(end),
         }
     }
 }
 
 /// Returns the lane state of a terminated container.
-pub(crate) fn ended(end: &Terminated) -> LaneState {
+pub(crate) fn terminated_state(end: &Terminated) -> LaneState {
     match end.exit_code {
         0 => LaneState::Succeeded(end.reason.clone()),
         code => LaneState::Failed(code, end.reason.clone()),

@@ -6,7 +6,7 @@ use husk_core::record::{Interruption as After, PodRecord};
 use husk_core::status::{ConditionStatus, ContainerState, ContainerStatus, Phase, Terminated};
 
 use crate::change::{Change, Interruption, LaneState};
-use crate::recorder::{Recorder, containers, ended};
+use crate::recorder::{Recorder, containers, terminated_state};
 
 impl Recorder {
     /// Creates a recorder for a restored pod. It starts with the history that the record implies, followed by the
@@ -23,13 +23,13 @@ impl Recorder {
             bytes,
         );
         // Push in chronological order, because the log discards entries from its front.
-        let mut known = recorder.recorded_changes(record);
-        known.sort_by_key(|(at, _)| *at);
-        known.iter().for_each(|(at, change)| recorder.log.push(*at, change));
+        let mut changes = recorder.recorded_changes(record);
+        changes.sort_by_key(|(at, _)| *at);
+        changes.iter().for_each(|(at, change)| recorder.log.push(*at, change));
         let mut events: Vec<_> = record.events().collect();
         events.sort_by_key(|event| event.last_seen);
         events.into_iter().for_each(|event| recorder.event(event.last_seen, event));
-        recorder.assume(record.status());
+        recorder.adopt_status(record.status());
         recorder.log.set_complete_since(now);
         let interruption = match after {
             After::Handover => return recorder,
@@ -43,20 +43,20 @@ impl Recorder {
     /// Returns the changes that the record implies, in no particular order.
     fn recorded_changes(&self, record: &PodRecord) -> Vec<(Instant, Change)> {
         let status = record.status();
-        let begins = |container: &ContainerStatus| match &container.state {
+        let start_time_of = |container: &ContainerStatus| match &container.state {
             ContainerState::Running { started_at } => Some(*started_at),
             ContainerState::Terminated(end) => end.started_at,
             ContainerState::Waiting { .. } => None,
         };
         let apps = status.container_statuses.iter();
-        let starts = apps.flat_map(|c| [begins(c), c.last_state.as_ref().and_then(|end| end.started_at)]).flatten();
+        let starts = apps.flat_map(|c| [start_time_of(c), c.last_state.as_ref().and_then(|end| end.started_at)]).flatten();
         let initialized = status.conditions.iter().find(|c| c.kind == INITIALIZED && c.status == ConditionStatus::True);
         let initialized = initialized.and_then(|condition| condition.last_transition_time);
-        let first = starts.chain(initialized).min().unwrap_or(self.origin);
-        let mut known = vec![(self.origin, Change::Phase(Phase::Pending))];
+        let running_since = starts.chain(initialized).min().unwrap_or(self.origin);
+        let mut changes = vec![(self.origin, Change::Phase(Phase::Pending))];
         if status.phase != Phase::Pending {
-            known.push((
-                if status.phase.is_terminal() { record.saved_at() } else { first },
+            changes.push((
+                if status.phase.is_terminal() { record.saved_at() } else { running_since },
                 Change::Phase(status.phase),
             ));
         }
@@ -67,20 +67,20 @@ impl Recorder {
                 reason: condition.reason.clone(),
                 message: condition.message.clone(),
             };
-            known.push((condition.last_transition_time.unwrap_or(self.origin), change));
+            changes.push((condition.last_transition_time.unwrap_or(self.origin), change));
         }
         if let Some(deletion) = record.deletion() {
             let grace = std::time::Duration::from_secs(deletion.grace_seconds.unsigned_abs());
             let requested_at = Instant::ZERO + deletion.timestamp.since_epoch().saturating_sub(grace);
-            known.push((requested_at, Change::Deleted));
+            changes.push((requested_at, Change::Deleted));
         }
         for container in containers(status) {
             let Some(lane) = self.lane(&container.name) else { continue };
-            let mut state = |at: Instant, state: LaneState| known.push((at, Change::State { lane, state }));
+            let mut state = |at: Instant, state: LaneState| changes.push((at, Change::State { lane, state }));
             let mut end = |end: &Terminated| {
                 let finished = end.finished_at.unwrap_or(self.origin);
                 state(end.started_at.unwrap_or(finished), LaneState::Running);
-                state(finished, ended(end));
+                state(finished, terminated_state(end));
             };
             if let Some(last) = &container.last_state {
                 end(last);
@@ -104,9 +104,9 @@ impl Recorder {
             ];
             for end in ends.into_iter().flatten() {
                 let change = Change::Exit { lane, code: end.exit_code, reason: end.reason.clone() };
-                known.push((end.finished_at.unwrap_or(self.origin), change));
+                changes.push((end.finished_at.unwrap_or(self.origin), change));
             }
         }
-        known
+        changes
     }
 }

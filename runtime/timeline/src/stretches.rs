@@ -21,7 +21,7 @@ struct Stretch {
 
 impl Stretches {
     /// Adds a probe result. Returns the previous stretch if the result differs from it.
-    pub(crate) fn probed(&mut self, now: Instant, lane: u16, kind: ProbeKind, ok: bool) -> Option<(Instant, Change)> {
+    pub(crate) fn add_result(&mut self, now: Instant, lane: u16, kind: ProbeKind, ok: bool) -> Option<(Instant, Change)> {
         let new = Stretch { from: now, to: now, count: 1, lane, kind, ok };
         match self.0.iter_mut().find(|stretch| stretch.lane == lane && stretch.kind == kind) {
             Some(stretch) if stretch.ok == ok => {
@@ -39,7 +39,7 @@ impl Stretches {
     }
 
     /// Closes and returns the stretches of a container whose instance has exited.
-    pub(crate) fn ended(&mut self, lane: u16) -> Vec<(Instant, Change)> {
+    pub(crate) fn close(&mut self, lane: u16) -> Vec<(Instant, Change)> {
         let ended = self.0.iter().filter(|stretch| stretch.lane == lane).map(Stretch::as_change).collect();
         self.0.retain(|stretch| stretch.lane != lane);
         ended

@@ -175,8 +175,8 @@ impl Timeline {
     /// are visible.
     #[must_use]
     pub fn finished(self, at: Instant) -> Self {
-        let more = (at.saturating_since(self.begin) / 25).max(Duration::from_millis(200));
-        Self { end: at + more, over: Some(at), ..self }
+        let margin = (at.saturating_since(self.begin) / 25).max(Duration::from_millis(200));
+        Self { end: at + margin, over: Some(at), ..self }
     }
 
     /// Restricts the timeline to the changes since `begin` and the states in effect at that time.
@@ -187,13 +187,13 @@ impl Timeline {
         }
         self.begin = begin.min(self.end);
         let begin = self.begin;
-        self.phases = from(self.phases, begin);
+        self.phases = changes_from(self.phases, begin);
         self.conditions = conditions_from(self.conditions, begin);
         self.events.retain(|event| event.at >= begin);
         self.deleted.retain(|at| *at >= begin);
         self.interruptions.retain(|(at, _)| *at >= begin);
         for lane in &mut self.lanes {
-            lane.states = from(std::mem::take(&mut lane.states), begin);
+            lane.states = changes_from(std::mem::take(&mut lane.states), begin);
             lane.exits.retain(|exit| exit.at >= begin);
             lane.probes.retain(|probe| probe.until >= begin);
         }
@@ -201,7 +201,7 @@ impl Timeline {
     }
 
     /// Adds a change. Changes must be added in chronological order.
-    pub(crate) fn put(&mut self, at: Instant, change: Change) {
+    pub(crate) fn add_change(&mut self, at: Instant, change: Change) {
         match change {
             Change::Phase(phase) => push_change(&mut self.phases, at, phase),
             Change::Condition { kind, status, reason, message } => self.conditions.push(ConditionChange {
@@ -211,13 +211,13 @@ impl Timeline {
                 reason: reason.into_owned(),
                 message,
             }),
-            Change::State { lane, state } => self.lane(lane, |lane| push_change(&mut lane.states, at, state)),
+            Change::State { lane, state } => self.update_lane(lane, |lane| push_change(&mut lane.states, at, state)),
             Change::Exit { lane, code, reason } => {
-                self.lane(lane, |lane| lane.exits.push(Exit { at, code, reason: reason.into_owned() }));
+                self.update_lane(lane, |lane| lane.exits.push(Exit { at, code, reason: reason.into_owned() }));
             }
             Change::Probes { lane, kind, ok, count, micros } => {
                 let until = at + Duration::from_micros(micros);
-                self.lane(lane, |lane| lane.probes.push(Probed { at, until, count, kind, ok }));
+                self.update_lane(lane, |lane| lane.probes.push(Probed { at, until, count, kind, ok }));
             }
             Change::Event { container, warning, reason, message, count } => {
                 self.events.push(Mark { at, container, warning, reason: reason.into_owned(), message, count });
@@ -228,7 +228,7 @@ impl Timeline {
         }
     }
 
-    fn lane(&mut self, lane: u16, change: impl FnOnce(&mut Lane)) {
+    fn update_lane(&mut self, lane: u16, change: impl FnOnce(&mut Lane)) {
         if let Some(lane) = self.lanes.get_mut(usize::from(lane)) {
             change(lane);
         }
@@ -236,7 +236,7 @@ impl Timeline {
 }
 
 /// Drops the changes superseded before `begin`, and moves the one in effect to `begin`.
-fn from<T>(changes: Vec<(Instant, T)>, begin: Instant) -> Vec<(Instant, T)> {
+fn changes_from<T>(changes: Vec<(Instant, T)>, begin: Instant) -> Vec<(Instant, T)> {
     let first = changes.partition_point(|(at, _)| *at <= begin).saturating_sub(1);
     changes.into_iter().skip(first).map(|(at, value)| (at.max(begin), value)).collect()
 }

@@ -9,7 +9,7 @@ use husk_core::spec::{ContainerSpec, Handler, PodMeta, PodSpec, Probe, ProbeKind
 use husk_core::{Action, Input, Instant, Node, NodeConfig};
 use husk_timeline::{Document, Interruption, Kind, LaneState, Recorder, Timeline, rows};
 
-const BYTES: usize = 8 << 10;
+const RECORDER_LIMIT_BYTES: usize = 8 << 10;
 const UID: &str = "0b1c6f0e-6a3e-4a55-9d8b-2f7f7f0d0a11";
 
 /// A node with one pod, whose containers run until they are stopped.
@@ -19,7 +19,7 @@ struct World {
     recorder: Recorder,
     /// Run time and exit code of each instance, if instances exit by themselves.
     runs: Option<(Duration, i32)>,
-    ends: Vec<(Instant, InstanceRef)>,
+    scheduled_exits: Vec<(Instant, InstanceRef)>,
     probes_succeed: bool,
 }
 
@@ -29,16 +29,16 @@ impl World {
     }
 
     /// Creates a world in which each instance exits with `code` after the given number of seconds.
-    fn ending(spec: &PodSpec, after: u64, code: i32) -> Self {
+    fn with_exiting_instances(spec: &PodSpec, after: u64, code: i32) -> Self {
         Self::with(spec, Some((Duration::from_secs(after), code)))
     }
 
     fn with(spec: &PodSpec, runs: Option<(Duration, i32)>) -> Self {
         // Like a real clock, start at a fraction of a microsecond.
         let (meta, now) = (meta(), Instant::from_nanos(1_000_000_000_777));
-        let recorder = Recorder::bounded(now, &meta, spec, BYTES);
+        let recorder = Recorder::bounded(now, &meta, spec, RECORDER_LIMIT_BYTES);
         let node = Node::new(NodeConfig { node_name: "edge-7".into(), ..NodeConfig::default() });
-        let mut world = Self { node, now, recorder, runs, ends: Vec::new(), probes_succeed: true };
+        let mut world = Self { node, now, recorder, runs, scheduled_exits: Vec::new(), probes_succeed: true };
         world.send(Input::NodeChanged { state: Box::new(NodeState { os: "linux".into(), ..NodeState::default() }) });
         world.send(Input::Applied { meta, spec: Box::new(spec.clone()) });
         world
@@ -54,7 +54,7 @@ impl World {
         let mut answers = Vec::new();
         while let Some(action) = self.node.poll_action() {
             self.recorder.action(self.now, &action);
-            answers.extend(self.answer(action));
+            answers.extend(self.response_to(action));
         }
         if let Some(status) = self.node.status(&UID.into()) {
             self.recorder.settled(self.now, status);
@@ -65,18 +65,18 @@ impl World {
         }
     }
 
-    fn answer(&mut self, action: Action) -> Option<Input> {
+    fn response_to(&mut self, action: Action) -> Option<Input> {
         Some(match action {
             Action::SetUp { pod, attempt } => Input::SandboxReady { pod, attempt, ips: vec!["127.1.0.1".into()] },
             Action::PullImage { instance } => Input::ImageReady { instance, image_id: "sha256:1".into(), pulled: None },
             Action::Start { instance } => {
                 if let Some((time, _)) = self.runs {
-                    self.ends.push((self.now + time, instance.clone()));
+                    self.scheduled_exits.push((self.now + time, instance.clone()));
                 }
                 Input::Started { instance, id: "husk://1".into() }
             }
             Action::Signal { instance, .. } | Action::Kill { instance } => {
-                self.ends.retain(|(_, other)| *other != instance);
+                self.scheduled_exits.retain(|(_, other)| *other != instance);
                 Input::Exited { instance, outcome: Outcome::Signal(15), message: String::new() }
             }
             Action::RunProbe { instance, kind, run, .. } => {
@@ -92,14 +92,14 @@ impl World {
     fn wait(&mut self, time: Duration) {
         let until = self.now + time;
         loop {
-            let end = self.ends.iter().map(|(at, _)| *at).min();
+            let end = self.scheduled_exits.iter().map(|(at, _)| *at).min();
             let next = [end, self.node.next_wake()].into_iter().flatten().min();
             let Some(next) = next.filter(|next| *next <= until) else { break };
             self.now = self.now.max(next);
             if end == Some(next)
-                && let Some(index) = self.ends.iter().position(|(at, _)| *at == next)
+                && let Some(index) = self.scheduled_exits.iter().position(|(at, _)| *at == next)
             {
-                let (_, instance) = self.ends.remove(index);
+                let (_, instance) = self.scheduled_exits.remove(index);
                 let code = self.runs.map_or(0, |(_, code)| code);
                 self.send(Input::Exited { instance, outcome: Outcome::Code(code), message: String::new() });
             } else {
@@ -167,10 +167,10 @@ fn idle_pod_stays_under_one_kilobyte() {
 
 #[test]
 fn month_of_crashes_keeps_newest_within_limit() {
-    let mut world = World::ending(&probed(ProbeKind::Readiness), 20, 3);
+    let mut world = World::with_exiting_instances(&probed(ProbeKind::Readiness), 20, 3);
     world.wait(Duration::from_secs(30 * 24 * 3600));
     let size = world.recorder.size();
-    assert!(size <= BYTES + 1024, "{size}");
+    assert!(size <= RECORDER_LIMIT_BYTES + 1024, "{size}");
     let timeline = world.timeline();
     let since = timeline.complete_since.expect("the log was compacted");
     assert!(since > timeline.begin);
@@ -188,7 +188,7 @@ fn month_of_crashes_keeps_newest_within_limit() {
 
 #[test]
 fn document_round_trips() {
-    let mut world = World::ending(&probed(ProbeKind::Readiness), 50, 3);
+    let mut world = World::with_exiting_instances(&probed(ProbeKind::Readiness), 50, 3);
     world.wait(Duration::from_secs(300));
     world.probes_succeed = false;
     world.wait(Duration::from_secs(60));
@@ -214,7 +214,7 @@ fn document_round_trips() {
 
 #[test]
 fn restored_timeline_starts_from_the_record() {
-    let mut world = World::ending(&spec(), 20, 3);
+    let mut world = World::with_exiting_instances(&spec(), 20, 3);
     world.wait(Duration::from_secs(75));
     let record = world.node.record(&UID.into()).expect("a record");
     let before = world.timeline();
@@ -223,7 +223,7 @@ fn restored_timeline_starts_from_the_record() {
         [(After::AgentRestart, Interruption::AgentRestarted), (After::Reboot, Interruption::NodeRebooted)]
     {
         let since = now + Duration::from_nanos(700);
-        let timeline = Recorder::restored(since, &record, after, BYTES).timeline(since);
+        let timeline = Recorder::restored(since, &record, after, RECORDER_LIMIT_BYTES).timeline(since);
         let received = round_trip(&timeline);
         assert_eq!(
             received.complete_since,
@@ -246,7 +246,7 @@ fn restored_timeline_starts_from_the_record() {
 
 #[test]
 fn since_keeps_states_in_effect_at_start() {
-    let mut world = World::ending(&spec(), 20, 3);
+    let mut world = World::with_exiting_instances(&spec(), 20, 3);
     world.wait(Duration::from_secs(75));
     let begin = Instant::ZERO + (world.now.since_epoch() - Duration::from_secs(15));
     let whole = world.timeline();

@@ -23,7 +23,7 @@ pub fn manifest(text: &str) {
     assert_eq!(checked.documents.len(), decoded.documents.len());
     assert!(checked.errors.len() >= decoded.errors.len(), "`check` reports fewer errors than `decode`");
     for document in &decoded.documents {
-        object(document, checked.errors.is_empty());
+        check_object(document, checked.errors.is_empty());
     }
     if let Ok(json) = serde_json::from_str(text) {
         let _ = husk_api::pod_from_json(&json);
@@ -43,7 +43,7 @@ fn check_diagnostics(decoded: &Decoded, text: &str) {
     }
 }
 
-fn object(document: &Document, valid: bool) {
+fn check_object(document: &Document, valid: bool) {
     let object = &document.object;
     check_round_trip(object);
     let Some(mut pod) = husk_api::pod_of(object) else { return };
@@ -58,11 +58,11 @@ fn object(document: &Document, valid: bool) {
             let _ = error.message();
         }
     }
-    let mut known = pod.clone();
-    known.metadata.resource_version = Some("1".into());
+    let mut stored_pod = pod.clone();
+    stored_pod.metadata.resource_version = Some("1".into());
     let subresources = [Subresource::None, Subresource::EphemeralContainers, Subresource::Resize];
     for subresource in subresources {
-        let errors = husk_api::validate_pod_update(&known, &known, subresource, &Gates::default());
+        let errors = husk_api::validate_pod_update(&stored_pod, &stored_pod, subresource, &Gates::default());
         assert!(!valid || subresource != Subresource::None || errors.is_empty(), "no-op update rejected: {errors:?}");
     }
     compute_derived_values(&pod);
@@ -112,11 +112,11 @@ fn run(pod: &k8s::Pod) {
     // Each step completes all pending actions. The pod is deleted at step 15, which leaves 24 steps for its removal.
     for step in 0..40 {
         let actions: Vec<_> = std::iter::from_fn(|| node.poll_action()).collect();
-        gone |= actions.iter().any(|order| matches!(order, Action::Gone { .. }));
+        gone |= actions.iter().any(|action| matches!(action, Action::Gone { .. }));
         if let Some(status) = node.status(&uid) {
             let _ = husk_api::status_object(status, &WallClockEpoch(Timestamp::UNIX_EPOCH));
         }
-        let responses: Vec<_> = actions.into_iter().filter_map(|order| respond(order, true)).collect();
+        let responses: Vec<_> = actions.into_iter().filter_map(|action| respond(action, true)).collect();
         let idle = responses.is_empty();
         for input in responses {
             node.handle(now, input);

@@ -210,11 +210,11 @@ pub fn crossed(first: &[u8], second: &[u8], seed: u32) -> Option<Vec<u8>> {
     let mut rng = Rng(seed.into());
     for _ in 0..8 {
         let (from, to) = (rng.below(count(&second)), rng.below(count(&first)));
-        if let (Json::Object(given), Json::Object(taken)) = (nth(&mut second, from), nth(&mut first, to))
-            && let Some(key) = given.keys().nth(rng.below(given.len())).cloned()
-            && let Some(value) = given.get(&key)
+        if let (Json::Object(source), Json::Object(target)) = (nth(&mut second, from), nth(&mut first, to))
+            && let Some(key) = source.keys().nth(rng.below(source.len())).cloned()
+            && let Some(value) = source.get(&key)
         {
-            taken.insert(key, value.clone());
+            target.insert(key, value.clone());
         }
     }
     serde_json::to_vec(&first).ok()

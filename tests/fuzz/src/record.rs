@@ -23,14 +23,14 @@ const MAX_ACTIONS: usize = 10_000;
 /// record; the rest are mutations of that record. If the third byte is [`RAW`], the rest is the record itself.
 pub fn record(bytes: &[u8]) {
     let [choice, responses, base, rest @ ..] = bytes else { return };
-    let changed = match *base {
+    let encoded = match *base {
         RAW => rest.to_vec(),
         base => {
             let bases = bases();
-            rest.chunks_exact(4).fold(bases[usize::from(base) % bases.len()].clone(), changed)
+            rest.chunks_exact(4).fold(bases[usize::from(base) % bases.len()].clone(), mutate)
         }
     };
-    let record = match PodRecord::from_bytes(&changed) {
+    let record = match PodRecord::from_bytes(&encoded) {
         Ok(record) => record,
         Err(error) => {
             assert!(error.to_string().len() < 1000);
@@ -40,9 +40,9 @@ pub fn record(bytes: &[u8]) {
     let written = record.to_bytes();
     let again = PodRecord::from_bytes(&written).unwrap_or_else(|error| panic!("round trip failed: {error}"));
     assert_eq!(again.to_bytes(), written, "encoding is not stable across a round trip");
-    let after = [Interruption::Handover, Interruption::AgentRestart, Interruption::Reboot][usize::from(choice % 3)];
+    let interruption = [Interruption::Handover, Interruption::AgentRestart, Interruption::Reboot][usize::from(choice % 3)];
     let now = if choice & 0x80 == 0 { record.saved_at() } else { Instant::from_secs(1_000) };
-    restore_and_run(record, now, after, *responses);
+    restore_and_run(record, now, interruption, *responses);
 }
 
 /// Returns records from fixed operation sequences. They are generated instead of stored, so that they always have the
@@ -50,17 +50,17 @@ pub fn record(bytes: &[u8]) {
 fn bases() -> &'static [Vec<u8>] {
     static BASES: OnceLock<Vec<Vec<u8>>> = OnceLock::new();
     BASES.get_or_init(|| {
-        let drawn = |seed: u32| -> Vec<u8> {
+        let random_bytes = |seed: u32| -> Vec<u8> {
             let next = |state: &u32| Some(state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223));
             std::iter::successors(Some(seed), next).skip(1).map(|state| (state >> 24) as u8).take(1500).collect()
         };
-        let lives = (0..SEQUENCES).filter_map(|seed| Life::arbitrary(&mut Unstructured::new(&drawn(seed))).ok());
-        lives.flat_map(crate::node::records).collect()
+        let sequences = (0..SEQUENCES).filter_map(|seed| Life::arbitrary(&mut Unstructured::new(&random_bytes(seed))).ok());
+        sequences.flat_map(crate::node::records).collect()
     })
 }
 
 /// Applies one four-byte mutation: a position, a kind and two parameter bytes.
-fn changed(mut bytes: Vec<u8>, change: &[u8]) -> Vec<u8> {
+fn mutate(mut bytes: Vec<u8>, change: &[u8]) -> Vec<u8> {
     let [at, kind, low, value] = *change else { return bytes };
     // Keep the version byte, or the rest would not be decoded.
     let at = 1 + (usize::from(at) << 3 | usize::from(low & 7)) % bytes.len().max(2);
@@ -79,12 +79,12 @@ fn changed(mut bytes: Vec<u8>, change: &[u8]) -> Vec<u8> {
 }
 
 /// Restores the record, completes the node's actions and advances time for a while, then deletes the pod.
-fn restore_and_run(record: PodRecord, mut now: Instant, after: Interruption, responses: u8) {
+fn restore_and_run(record: PodRecord, mut now: Instant, interruption: Interruption, responses: u8) {
     let uid = record.uid().clone();
     let mut node = Node::default();
-    node.handle(now, Input::Restored { record: Box::new(record), after });
+    node.handle(now, Input::Restored { record: Box::new(record), after: interruption });
     for step in 0..40_u32 {
-        for action in actions(&mut node) {
+        for action in drain_actions(&mut node) {
             // An unexpected response changes nothing and must be harmless.
             let succeeds = responses.rotate_left(step) & 1 == 0;
             if let Some(input) = respond(action, succeeds) {
@@ -99,7 +99,7 @@ fn restore_and_run(record: PodRecord, mut now: Instant, after: Interruption, res
             30 => node.handle(now, Input::DeleteRequested { pod: uid.clone(), grace_seconds: Some(5) }),
             _ => {}
         }
-        actions(&mut node);
+        drain_actions(&mut node);
         if let Some(wake) = node.next_wake() {
             assert!(wake > now, "a due timer was not processed");
             now = wake.min(now + Duration::from_secs(1_000));
@@ -108,7 +108,7 @@ fn restore_and_run(record: PodRecord, mut now: Instant, after: Interruption, res
     }
 }
 
-fn actions(node: &mut Node) -> Vec<Action> {
+fn drain_actions(node: &mut Node) -> Vec<Action> {
     let actions: Vec<_> = std::iter::from_fn(|| node.poll_action()).take(MAX_ACTIONS).collect();
     assert!(actions.len() < MAX_ACTIONS, "endless stream of actions");
     actions

@@ -13,7 +13,7 @@ const MANIFESTS: [&str; 2] = [
     include_str!("../../../examples/pods/crash-loop.yaml"),
 ];
 /// Simulated time after which a scenario is stopped.
-const UNTIL: Duration = Duration::from_secs(600);
+const SIMULATED_DURATION: Duration = Duration::from_secs(600);
 /// Size in bytes of the largest scenario that is simulated. Larger ones are only parsed.
 const MAX_SIMULATED_LEN: usize = 4096;
 
@@ -33,7 +33,7 @@ pub fn scenario(text: &str) {
         Err(error) => panic!("cannot parse the serialized scenario {written}: {error:#}"),
     }
     if text.len() <= MAX_SIMULATED_LEN
-        && let Err(error) = husk_sim::play(pods, &scenario, UNTIL, &mut NoopWatch)
+        && let Err(error) = husk_sim::play(pods, &scenario, SIMULATED_DURATION, &mut NoopWatch)
     {
         panic!("simulation failed: {error:#}");
     }

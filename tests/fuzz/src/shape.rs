@@ -199,7 +199,7 @@ impl ContainerShape {
         let rules = self.rules.iter().take(2).filter(|_| policy.is_some() && !is_sidecar);
         let [liveness, readiness, startup] =
             self.probes.map(|probe| probe.filter(|_| long_running).map(|probe| (probe, probe.spec())));
-        let plain =
+        let with_single_success =
             |probe: Option<(ProbeShape, Probe)>| probe.map(|(_, probe)| Probe { success_threshold: 1, ..probe });
         ContainerSpec {
             name,
@@ -207,9 +207,9 @@ impl ContainerShape {
             hash: 1,
             restart_policy: policy.map(Into::into),
             restart_policy_rules: rules.map(|rule| rule.spec()).collect(),
-            liveness_probe: plain(liveness),
+            liveness_probe: with_single_success(liveness),
             readiness_probe: readiness.map(|(_, probe)| Probe { termination_grace_period_seconds: None, ..probe }),
-            startup_probe: plain(startup),
+            startup_probe: with_single_success(startup),
             post_start: self.post_start.filter(|_| long_running).map(HookShape::handler),
             pre_stop: self.pre_stop.filter(|_| long_running).map(HookShape::handler),
             resources: self.amounts.map(|amounts| amounts.resources()).unwrap_or_default(),

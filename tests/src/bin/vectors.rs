@@ -26,16 +26,16 @@ struct Options {
 fn main() -> anyhow::Result<ExitCode> {
     let options = Options::parse();
     let unknown = options.families.iter().find(|name| !FAMILIES.iter().any(|(family, _)| family == name));
-    ensure!(unknown.is_none(), "unknown family {}; expected one of {}", unknown.map_or("", |name| name), known());
+    ensure!(unknown.is_none(), "unknown family {}; expected one of {}", unknown.map_or("", |name| name), family_names());
     let source = options.dir.clone().map_or(Source::Packed, Source::Directory);
     let exclusions = Exclusions::load()?;
-    let wanted = |family: &str| options.families.is_empty() || options.families.iter().any(|name| name == family);
+    let is_selected = |family: &str| options.families.is_empty() || options.families.iter().any(|name| name == family);
 
     // A panic counts as one failed case. Its backtrace would drown out the table.
     std::panic::set_hook(Box::new(|_| {}));
     println!("{:<20}{:>8}{:>8}{:>10}", "family", "passed", "failed", "excluded");
     let mut total = [0; 3];
-    for (family, answer) in FAMILIES.iter().filter(|(family, _)| wanted(family)) {
+    for (family, answer) in FAMILIES.iter().filter(|(family, _)| is_selected(family)) {
         if let (true, Some(dir)) = (options.pack, &options.dir) {
             pack(family, dir).with_context(|| format!("packing {family}"))?;
         }
@@ -51,6 +51,6 @@ fn main() -> anyhow::Result<ExitCode> {
     Ok(if total[1] == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn known() -> String {
+fn family_names() -> String {
     FAMILIES.iter().map(|(family, _)| *family).collect::<Vec<_>>().join(", ")
 }

@@ -10,7 +10,7 @@ use super::objects;
 
 pub(super) fn answer(input: &Value) -> Value {
     let spec = objects::pod_spec(&input["spec"]);
-    let known = input["statuses"].is_array();
+    let has_statuses = input["statuses"].is_array();
     let statuses = objects::list(&input["statuses"], objects::container_status);
     let present = objects::list(&input["conditions"], objects::condition);
     let old = PodStatus {
@@ -31,7 +31,7 @@ pub(super) fn answer(input: &Value) -> Value {
         spec: &spec,
         generation: input["generation"].as_i64().unwrap_or_default(),
         phase: objects::phase(&input["phase"]),
-        statuses: known.then_some(Statuses { init: &[], app: &statuses }),
+        statuses: has_statuses.then_some(Statuses { init: &[], app: &statuses }),
         old: &old,
     };
     let containers_ready = conditions::containers_ready(condition_input);

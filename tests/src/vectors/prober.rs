@@ -38,7 +38,7 @@ struct Worker {
 impl Worker {
     fn new(input: &Value) -> Self {
         // Rules require a container-level policy. The cases use `Never`, so that only the rules cause restarts.
-        let own_policy = match (flag(&input["sidecar"]), input["restartPolicyRules"].is_array()) {
+        let container_policy = match (flag(&input["sidecar"]), input["restartPolicyRules"].is_array()) {
             (true, _) => Some("Always"),
             (false, true) => Some("Never"),
             (false, false) => None,
@@ -52,7 +52,7 @@ impl Worker {
             prober: Prober::new(kind),
             probe: probe(&input["probeSpec"]),
             container: container(json!({
-                "restartPolicy": own_policy,
+                "restartPolicy": container_policy,
                 "restartPolicyRules": input["restartPolicyRules"],
             })),
             pod_policy: pod_spec(&json!({"restartPolicy": input["restartPolicy"]})).restart_policy,
@@ -67,9 +67,9 @@ impl Worker {
         }
         let id = text(&step["containerID"]);
         let view = self.view(step, &id);
-        let begun = self.prober.begin(&view, &self.probe, Instant::from_secs(NOW_SECONDS));
-        let (mut changed, mut probed) = (begun.changed, 0);
-        if begun.next == Next::Probe {
+        let decision = self.prober.begin(&view, &self.probe, Instant::from_secs(NOW_SECONDS));
+        let (mut changed, mut probed) = (decision.changed, 0);
+        if decision.next == Next::Probe {
             let outcome = outcome(&step["probe"]);
             changed |= loop {
                 probed += 1;
@@ -82,7 +82,7 @@ impl Worker {
             "result": result(self.prober.published()),
             "changed": changed,
             "probed": probed,
-            "stop": begun.next == Next::Stop,
+            "stop": decision.next == Next::Stop,
         })
     }
 

@@ -21,7 +21,7 @@ fn invalid_module_affects_only_its_pod() {
         world.create(name, &spec);
     }
     world.create("web", &shell("sleep 100000"));
-    world.running("web");
+    world.wait_until_running("web");
     for name in ["junk", "torn"] {
         world.event(name, "Failed", &format!("{name}.wasm"));
         let pod = world.pod_until(name, |pod| !pod["status"]["containerStatuses"][0]["state"]["waiting"].is_null());
@@ -33,7 +33,7 @@ fn invalid_module_affects_only_its_pod() {
     // The pod runs once the file is repaired in place.
     std::fs::write(&torn, r#"(module (memory (export "memory") 1) (func (export "_start") (loop (br 0))))"#)
         .expect("written");
-    world.running("torn");
+    world.wait_until_running("torn");
 }
 
 #[test]
@@ -47,10 +47,10 @@ fn pod_waits_for_missing_host_path() {
     world.create("web", &shell("sleep 100000"));
     let message = world.event("reader", "FailedMount", "hostPath type check failed");
     assert!(message.contains(&missing.display().to_string()), "{message}");
-    world.running("web");
+    world.wait_until_running("web");
     std::fs::create_dir(&missing).expect("a directory");
     std::fs::write(missing.join("greeting"), "hello\n").expect("written");
-    world.running("reader");
+    world.wait_until_running("reader");
     let log = world.until("a log line", |world| {
         Some(world.get("/api/v1/namespaces/default/pods/reader/log")?.body).filter(|log| !log.is_empty())
     });
@@ -78,18 +78,18 @@ fn ten_thousand_junk_files_do_not_block_pods() {
     write_manifest(&world, "beacon.yaml", MANIFEST);
     write_manifest(&world, "zebra.yaml", &MANIFEST.replace("beacon", "zebra"));
     world.start();
-    world.running("beacon-edge-7");
-    world.running("zebra-edge-7");
+    world.wait_until_running("beacon-edge-7");
+    world.wait_until_running("zebra-edge-7");
     world.create("web", &shell("sleep 100000"));
-    world.running("web");
+    world.wait_until_running("web");
     let lines = world.log().lines().count();
     assert!(lines < 200, "{lines} lines:\n{}", world.log());
     let memory = world.peak_memory();
     assert!(memory < 200 << 20, "{memory} bytes");
     // Changes are still detected and reported.
     std::fs::write(manifests.join("junk-1.yaml"), MANIFEST.replace("beacon", "late")).expect("written");
-    world.running("late-edge-7");
+    world.wait_until_running("late-edge-7");
     std::fs::remove_file(manifests.join("beacon.yaml")).expect("removed");
-    world.gone("beacon-edge-7");
+    world.wait_until_gone("beacon-edge-7");
     assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }

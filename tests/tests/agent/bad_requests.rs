@@ -45,7 +45,7 @@ fn send_huge_config_map(world: &World, chunked: bool) -> String {
 fn gigabyte_config_map_is_rejected_in_bounded_memory() {
     let mut world = World::new(&[]);
     world.create("web", &shell("sleep 100000"));
-    world.running("web");
+    world.wait_until_running("web");
     let before = world.peak_memory();
     for chunked in [false, true] {
         let response = send_huge_config_map(&world, chunked);
@@ -63,7 +63,7 @@ fn gigabyte_config_map_is_rejected_in_bounded_memory() {
     assert!(stderr.contains("long.yaml") && stderr.contains("longer than"), "{stderr}");
     let growth = world.peak_memory() - before;
     assert!(growth < 64 << 20, "peak memory grew by {growth} bytes");
-    world.running("web");
+    world.wait_until_running("web");
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn names_cannot_traverse_paths() {
         "metadata": {"name": "web", "uid": "../../../escaped"},
     });
     world.send("POST", PODS, &pod).ok();
-    let pod = world.running("web");
+    let pod = world.wait_until_running("web");
     let uid = pod["metadata"]["uid"].as_str().expect("a uid");
     assert!(!uid.contains('/'), "{uid}");
     assert!(!world.path("escaped").exists() && world.data.join("pods").join(uid).is_dir());

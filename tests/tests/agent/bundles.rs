@@ -10,7 +10,7 @@ use crate::husk::command;
 use crate::world::{World, is_ready, sleeper};
 
 /// Creates a signing key and a node that trusts it. `more` is appended to the `husk` section of the configuration.
-fn world(more: &str) -> World {
+fn world_with_trusted_key(more: &str) -> World {
     let mut world = World::without_agent(&[]);
     husk(&world, &["bundle", "keygen", "release"]);
     let key = world.path("release.pub.pem");
@@ -44,7 +44,7 @@ fn sign(world: &World, bundle: &Path) {
 }
 
 /// Copies a bundle into the bundle directory under a hidden name, then renames it.
-fn drop_in(world: &World, bundle: &Path, name: &str) {
+fn deliver(world: &World, bundle: &Path, name: &str) {
     let directory = world.data.join("bundles");
     fs::create_dir_all(&directory).expect("made");
     let hidden = directory.join(format!(".{name}"));
@@ -63,12 +63,12 @@ fn compiled_count(world: &World) -> usize {
 
 #[test]
 fn bundle_is_imported_at_startup_with_native_code() {
-    let mut world = world("");
+    let mut world = world_with_trusted_key("");
     let bundle = build(&world, "edge.tar", &["web"], &["--target", std::env::consts::ARCH]);
     sign(&world, &bundle);
-    drop_in(&world, &bundle, "edge.tar");
+    deliver(&world, &bundle, "edge.tar");
     world.start();
-    let pod = world.running("web-edge-7");
+    let pod = world.wait_until_running("web-edge-7");
     assert_eq!(pod["metadata"]["annotations"]["husk.dev/config.file"], "bundles/edge.yaml");
     assert_eq!(compiled_count(&world), 0, "the bundled native code is used");
     let message = world.event("edge-7", "BundleTaken", "bundle edge (sha256:");
@@ -76,7 +76,7 @@ fn bundle_is_imported_at_startup_with_native_code() {
     // The bundle is imported only once, even across restarts.
     world.kill();
     world.start();
-    let again = world.running("web-edge-7");
+    let again = world.wait_until_running("web-edge-7");
     assert_eq!(pod["metadata"]["uid"], again["metadata"]["uid"]);
     assert_eq!((import_count(&world), compiled_count(&world)), (1, 0));
     assert_eq!(world.terminate(), Some(0), "{}", world.log());
@@ -84,11 +84,11 @@ fn bundle_is_imported_at_startup_with_native_code() {
 
 #[test]
 fn unsigned_bundle_is_compiled_on_the_node() {
-    let mut world = world("");
+    let mut world = world_with_trusted_key("");
     let bundle = build(&world, "edge.tar", &["web"], &["--target", std::env::consts::ARCH]);
-    drop_in(&world, &bundle, "edge.tar");
+    deliver(&world, &bundle, "edge.tar");
     world.start();
-    world.running("web-edge-7");
+    world.wait_until_running("web-edge-7");
     assert_eq!(compiled_count(&world), 1);
     let message = world.event("edge-7", "BundleTaken", "not signed");
     assert!(message.contains("is ignored: only `husk bundle import` of a bundle signed by a trusted key"), "{message}");
@@ -96,31 +96,31 @@ fn unsigned_bundle_is_compiled_on_the_node() {
     let second = build(&world, "second.tar", &["other"], &[]);
     let data = world.data.clone();
     husk(&world, &["bundle", "import", &second.to_string_lossy(), "--data-dir", &data.to_string_lossy()]);
-    world.running("other-edge-7");
-    world.gone("web-edge-7");
+    world.wait_until_running("other-edge-7");
+    world.wait_until_gone("web-edge-7");
 }
 
 #[test]
 fn later_bundle_replaces_earlier_one() {
-    let mut world = world("");
+    let mut world = world_with_trusted_key("");
     world.start();
     let first = build(&world, "first.tar", &["one", "two"], &[]);
-    drop_in(&world, &first, "first.tar");
-    let one = world.running("one-edge-7");
-    let two = world.running("two-edge-7");
+    deliver(&world, &first, "first.tar");
+    let one = world.wait_until_running("one-edge-7");
+    let two = world.wait_until_running("two-edge-7");
     let second = build(&world, "second.tar", &["two", "three"], &[]);
-    drop_in(&world, &second, "second.tar");
-    world.running("three-edge-7");
-    world.gone("one-edge-7");
+    deliver(&world, &second, "second.tar");
+    world.wait_until_running("three-edge-7");
+    world.wait_until_gone("one-edge-7");
     assert_eq!(
-        world.running("two-edge-7")["metadata"]["uid"],
+        world.wait_until_running("two-edge-7")["metadata"]["uid"],
         two["metadata"]["uid"],
         "an unchanged pod keeps running"
     );
     // Both files still exist, and the second stays in effect after a restart.
     world.kill();
     world.start();
-    world.running("three-edge-7");
+    world.wait_until_running("three-edge-7");
     assert_eq!(import_count(&world), 2);
     assert!(world.pod("one-edge-7").is_none());
     // Removing the first bundle and adding it again imports it again.
@@ -128,44 +128,44 @@ fn later_bundle_replaces_earlier_one() {
     world.signal("HUP");
     let index = world.data.join("images/index.json");
     world.until("it leaves the index", |_| (!fs::read_to_string(&index).ok()?.contains("first.tar")).then_some(()));
-    drop_in(&world, &first, "first.tar");
-    assert_eq!(world.running("one-edge-7")["metadata"]["uid"], one["metadata"]["uid"]);
-    world.gone("three-edge-7");
+    deliver(&world, &first, "first.tar");
+    assert_eq!(world.wait_until_running("one-edge-7")["metadata"]["uid"], one["metadata"]["uid"]);
+    world.wait_until_gone("three-edge-7");
 }
 
 #[test]
 fn invalid_bundle_is_reported_once_and_ignored() {
-    let mut world = world("");
+    let mut world = world_with_trusted_key("");
     let good = build(&world, "good.tar", &["web"], &[]);
-    drop_in(&world, &good, "good.tar");
+    deliver(&world, &good, "good.tar");
     world.start();
-    world.running("web-edge-7");
-    let whole = fs::read(build(&world, "bad.tar", &["other"], &[])).expect("read");
-    let cut = world.path("cut.tar");
-    fs::write(&cut, &whole[..whole.len() / 2]).expect("written");
-    drop_in(&world, &cut, "cut.tar");
+    world.wait_until_running("web-edge-7");
+    let complete_bundle = fs::read(build(&world, "bad.tar", &["other"], &[])).expect("read");
+    let truncated = world.path("cut.tar");
+    fs::write(&truncated, &complete_bundle[..complete_bundle.len() / 2]).expect("written");
+    deliver(&world, &truncated, "cut.tar");
     let message = world.event("edge-7", "BundleRefused", "cut.tar");
     assert!(message.starts_with("bundle rejected, and nothing was changed: "), "{message}");
     // Later scans import new bundles, but neither read nor report this one again.
     let last = build(&world, "last.tar", &["web", "last"], &[]);
-    drop_in(&world, &last, "last.tar");
-    world.running("last-edge-7");
+    deliver(&world, &last, "last.tar");
+    world.wait_until_running("last-edge-7");
     assert_eq!(world.log().matches("cut.tar").count(), 1, "{}", world.log());
-    world.running("web-edge-7");
+    world.wait_until_running("web-edge-7");
     // A complete file under the same name counts as a new bundle.
-    fs::write(&cut, whole).expect("written");
-    drop_in(&world, &cut, "cut.tar");
-    world.running("other-edge-7");
+    fs::write(&truncated, complete_bundle).expect("written");
+    deliver(&world, &truncated, "cut.tar");
+    world.wait_until_running("other-edge-7");
 }
 
 #[test]
 fn new_trusted_key_applies_on_sighup() {
-    let mut world = world(", requireSignedBundles: true");
+    let mut world = world_with_trusted_key(", requireSignedBundles: true");
     let key = world.path("release.pub.pem");
     fs::rename(&key, world.path("away.pem")).expect("moved");
     let bundle = build(&world, "edge.tar", &["web"], &[]);
     sign(&world, &bundle);
-    drop_in(&world, &bundle, "edge.tar");
+    deliver(&world, &bundle, "edge.tar");
     world.start();
     world.event("edge-7", "InvalidKey", "release.pub.pem: ");
     let message = world.event("edge-7", "BundleRefused", "edge.tar");
@@ -175,7 +175,7 @@ fn new_trusted_key_applies_on_sighup() {
     );
     fs::rename(world.path("away.pem"), key).expect("moved");
     world.signal("HUP");
-    world.running("web-edge-7");
+    world.wait_until_running("web-edge-7");
 }
 
 #[test]
@@ -191,16 +191,16 @@ fn usb_drive_is_scanned_when_present() {
     fs::rename(bundle, world.path("mounted/edge")).expect("moved");
     fs::rename(world.path("mounted"), &usb_drive).expect("moved");
     world.signal("HUP");
-    world.running("web-edge-7");
+    world.wait_until_running("web-edge-7");
     fs::rename(&usb_drive, world.path("pulled out")).expect("moved");
     world.kill();
     world.start();
-    world.running("web-edge-7");
+    world.wait_until_running("web-edge-7");
 }
 
 #[test]
 fn required_signatures_block_unsigned_images() {
-    let mut world = world("");
+    let mut world = world_with_trusted_key("");
     fs::write(world.path("plain.wat"), sleeper("plain")).expect("written");
     let plain = world.path("plain.wat");
     let import = ["image", "import", "--name", "plain:1", "--data-dir"];
@@ -213,9 +213,9 @@ fn required_signatures_block_unsigned_images() {
     ));
     let bundle = build(&world, "edge.tar", &["web"], &[]);
     sign(&world, &bundle);
-    drop_in(&world, &bundle, "edge.tar");
+    deliver(&world, &bundle, "edge.tar");
     world.start();
-    world.running("web-edge-7");
+    world.wait_until_running("web-edge-7");
     let pod =
         |image: &str| json!({"terminationGracePeriodSeconds": 1, "containers": [{"name": "app", "image": image}]});
     for (name, image, cause) in [
@@ -224,16 +224,16 @@ fn required_signatures_block_unsigned_images() {
         ("unknown", "registry.example/unknown:1", "`registry.example/unknown:1` is not on the node"),
     ] {
         world.create(name, &pod(image));
-        let held = world.pod_until(name, |pod| {
+        let waiting_pod = world.pod_until(name, |pod| {
             pod["status"]["containerStatuses"][0]["state"]["waiting"]["reason"] == "SignatureValidationFailed"
         });
-        let message = held["status"]["containerStatuses"][0]["state"]["waiting"]["message"].to_string();
+        let message = waiting_pod["status"]["containerStatuses"][0]["state"]["waiting"]["message"].to_string();
         assert!(message.contains(cause) && message.contains("husk.requireSignedBundles"), "{message}");
     }
     // Images from the configuration, built-in guests and signed images are allowed.
     for (name, image) in [("own", "own"), ("guest", "pause"), ("signed", "registry.example/web:1")] {
         world.create(name, &pod(image));
-        world.running(name);
+        world.wait_until_running(name);
     }
     let mut import = command();
     import.args(["image", "import", "--data-dir"]).arg(&world.data).arg(&plain);
@@ -248,7 +248,7 @@ fn required_signatures_block_unsigned_images() {
 
 #[test]
 fn pod_is_replaced_when_image_content_changes() {
-    let mut world = world("");
+    let mut world = world_with_trusted_key("");
     world.start();
     build(&world, "first.tar", &["new", "own", "same"], &[]);
     // One pod has a fixed UID, which therefore does not reflect its content.
@@ -259,62 +259,62 @@ fn pod_is_replaced_when_image_content_changes() {
             "bundle build new.yaml own.yaml same.yaml --image new=new.wat --image own=new.wat --image same=same.wat -o edge.tar {more}"
         );
         husk(world, &command_line.split_whitespace().collect::<Vec<_>>());
-        drop_in(world, &world.path("edge.tar"), "edge.tar");
+        deliver(world, &world.path("edge.tar"), "edge.tar");
     };
     update(&world, "");
-    let [new, own, same] = ["new-edge-7", "own-edge-7", "same-edge-7"].map(|name| world.running(name));
+    let [new, own, same] = ["new-edge-7", "own-edge-7", "same-edge-7"].map(|name| world.wait_until_running(name));
     fs::write(world.path("new.wat"), sleeper("newer")).expect("written");
     update(&world, "--target pulley32");
     let container = |pod: &Value| pod["status"]["containerStatuses"][0].clone();
     for (name, before) in [("new-edge-7", &new), ("own-edge-7", &own)] {
         world.pod_until(name, |pod| is_ready(pod) && container(pod)["imageID"] != container(before)["imageID"]);
     }
-    assert_ne!(world.running("new-edge-7")["metadata"]["uid"], new["metadata"]["uid"]);
-    let after = world.running("same-edge-7");
+    assert_ne!(world.wait_until_running("new-edge-7")["metadata"]["uid"], new["metadata"]["uid"]);
+    let after = world.wait_until_running("same-edge-7");
     assert_eq!((&after["metadata"]["uid"], container(&after)), (&same["metadata"]["uid"], container(&same)));
 }
 
 #[test]
 fn bundle_is_reimported_once_trusted() {
     for key_comes_later in [false, true] {
-        let mut world = world("");
+        let mut world = world_with_trusted_key("");
         let (key, away) = (world.path("release.pub.pem"), world.path("away.pem"));
         let bundle = build(&world, "edge.tar", &["web"], &[]);
         if key_comes_later {
             sign(&world, &bundle);
             fs::rename(&key, &away).expect("moved");
         }
-        drop_in(&world, &bundle, "edge.tar");
+        deliver(&world, &bundle, "edge.tar");
         world.start();
-        let pod = world.running("web-edge-7");
+        let pod = world.wait_until_running("web-edge-7");
         if key_comes_later {
             fs::rename(&away, &key).expect("moved");
             world.signal("HUP");
         } else {
             sign(&world, &bundle);
-            drop_in(&world, &bundle, "edge.tar");
+            deliver(&world, &bundle, "edge.tar");
         }
         world.event("edge-7", "BundleTaken", "; signed by key sha256:");
-        assert_eq!(world.running("web-edge-7")["metadata"]["uid"], pod["metadata"]["uid"]);
+        assert_eq!(world.wait_until_running("web-edge-7")["metadata"]["uid"], pod["metadata"]["uid"]);
     }
 }
 
 #[test]
 fn rejected_bundle_does_not_replace_later_one() {
-    let mut world = world(", requireSignedBundles: true");
-    drop_in(&world, &build(&world, "first.tar", &["one"], &[]), "first.tar");
+    let mut world = world_with_trusted_key(", requireSignedBundles: true");
+    deliver(&world, &build(&world, "first.tar", &["one"], &[]), "first.tar");
     world.start();
     world.event("edge-7", "BundleRefused", "first.tar");
     let second = build(&world, "second.tar", &["two"], &[]);
     sign(&world, &second);
-    drop_in(&world, &second, "second.tar");
-    world.running("two-edge-7");
+    deliver(&world, &second, "second.tar");
+    world.wait_until_running("two-edge-7");
     world.kill();
     // The first bundle becomes acceptable. Once the third is reported, the other two have been scanned.
     world.configure("husk: {requireSignedBundles: false}\n");
-    drop_in(&world, &world.path("one.yaml"), "third.tar");
+    deliver(&world, &world.path("one.yaml"), "third.tar");
     world.start();
     world.event("edge-7", "BundleRefused", "third.tar");
     assert_eq!(import_count(&world), 1, "{}", world.log());
-    world.running("two-edge-7");
+    world.wait_until_running("two-edge-7");
 }

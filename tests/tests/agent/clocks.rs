@@ -20,7 +20,7 @@ pub(crate) fn clock_library() -> PathBuf {
 }
 
 /// Starts an agent whose wall clock and boot ID the test controls.
-fn world() -> World {
+fn world_with_fake_clock() -> World {
     let mut world = World::without_agent(&[]);
     let (wall, boot) = (world.path("wall"), world.path("boot"));
     world.environment = vec![("LD_PRELOAD", clock_library()), ("HUSK_TEST_WALL", wall), ("HUSK_TEST_BOOT", boot)];
@@ -57,7 +57,7 @@ fn time(text: &Value) -> i64 {
 }
 
 /// Returns the seconds between the container's last exit and its restart, according to the pod status.
-fn waited(pod: &Value) -> i64 {
+fn backoff_seconds(pod: &Value) -> i64 {
     let container = container(pod);
     time(&container["state"]["running"]["startedAt"]) - time(&container["lastState"]["terminated"]["finishedAt"])
 }
@@ -65,7 +65,7 @@ fn waited(pod: &Value) -> i64 {
 // spec: RESTART-12
 #[test]
 fn edge_36_wall_clock_jump_changes_no_delay() {
-    let mut world = world();
+    let mut world = world_with_fake_clock();
     let mut bounded = shell("sleep 100000");
     bounded["activeDeadlineSeconds"] = 5000.into();
     world.create("bounded", &bounded);
@@ -73,23 +73,23 @@ fn edge_36_wall_clock_jump_changes_no_delay() {
     probed["containers"][0]["readinessProbe"] = json!({"exec": {"command": ["true"]}, "periodSeconds": 1});
     world.create("probed", &probed);
     world.create("loops", &shell("sleep 1; exit 1"));
-    let bounded = world.running("bounded");
-    let probed = world.running("probed");
+    let bounded = world.wait_until_running("bounded");
+    let probed = world.wait_until_running("probed");
     let mut count = 1;
     for step in [YEAR, -2 * YEAR] {
         world.pod_until("loops", |pod| restarts(pod) >= count);
         set_wall(&world, step);
         count += 1;
-        let is_back = |pod: &Value| restarts(pod) >= count && !container(pod)["state"]["running"].is_null();
-        let pod = world.pod_until("loops", is_back);
-        let shown =
+        let has_restarted = |pod: &Value| restarts(pod) >= count && !container(pod)["state"]["running"].is_null();
+        let pod = world.pod_until("loops", has_restarted);
+        let shown_offset =
             time(&container(&pod)["state"]["running"]["startedAt"]) - k8s_openapi::jiff::Timestamp::now().as_second();
-        assert!((shown - step).abs() < DAY, "timestamps follow the wall clock: {pod}");
+        assert!((shown_offset - step).abs() < DAY, "timestamps follow the wall clock: {pod}");
         // The back-off is 10 s, then 20 s.
-        let (waited, least) = (waited(&pod), 10 << (count - 2));
-        assert!((least - 1..=2 * least).contains(&waited), "{waited} s before restart {count}: {pod}");
+        let (waited, min_backoff) = (backoff_seconds(&pod), 10 << (count - 2));
+        assert!((min_backoff - 1..=2 * min_backoff).contains(&waited), "{waited} s before restart {count}: {pod}");
         for (name, before) in [("bounded", &bounded), ("probed", &probed)] {
-            let after = world.running(name);
+            let after = world.wait_until_running(name);
             assert_eq!(container(&after)["containerID"], container(before)["containerID"], "{after}");
             assert_eq!(restarts(&after), 0);
         }
@@ -97,35 +97,35 @@ fn edge_36_wall_clock_jump_changes_no_delay() {
     // A manifest with a modification time in the future still runs, and a deleted pod still terminates.
     set_wall(&world, -2 * YEAR);
     write_manifest(&world, "beacon.yaml", MANIFEST);
-    world.running("beacon-edge-7");
+    world.wait_until_running("beacon-edge-7");
     let mut ignores_term = shell("trap '' TERM; while true; do sleep 1; done");
     ignores_term["terminationGracePeriodSeconds"] = 3.into();
     world.create("deaf", &ignores_term);
-    world.running("deaf");
+    world.wait_until_running("deaf");
     world.delete("deaf");
     set_wall(&world, -4 * YEAR);
-    world.gone("deaf");
+    world.wait_until_gone("deaf");
     assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }
 
 // spec: RESTART-12, TERM-11
 #[test]
 fn agent_resumes_after_wall_clock_change() {
-    let mut world = world();
+    let mut world = world_with_fake_clock();
     world.create("web", &shell("sleep 100000"));
     let mut ignores_term = shell("trap '' TERM; while true; do sleep 1; done");
     ignores_term["terminationGracePeriodSeconds"] = 600.into();
     world.create("deaf", &ignores_term);
     world.create("loops", &shell("exit 1"));
-    world.running("deaf");
-    let mut before = world.running("web");
+    world.wait_until_running("deaf");
+    let mut before = world.wait_until_running("web");
     let mut loops = world.pod_until("loops", |pod| restarts(pod) >= 2);
     world.delete("deaf");
     for step in [-30 * YEAR, YEAR] {
         world.kill();
         set_wall(&world, step);
         world.start();
-        let after = world.running("web");
+        let after = world.wait_until_running("web");
         assert_eq!((&before["metadata"]["uid"], restarts(&before) + 1), (&after["metadata"]["uid"], restarts(&after)));
         let state = container(&after);
         let (ended, started) = (&state["lastState"]["terminated"], &state["state"]["running"]["startedAt"]);
@@ -135,14 +135,14 @@ fn agent_resumes_after_wall_clock_change() {
         assert!(restarts(&after_loops) <= restarts(&loops) + 1, "{after_loops}");
         (before, loops) = (after, after_loops);
     }
-    world.gone("deaf");
+    world.wait_until_gone("deaf");
     assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }
 
 // spec: INIT-06, STATE-04
 #[test]
 fn reboot_reruns_init_containers() {
-    let mut world = world();
+    let mut world = world_with_fake_clock();
     let mut spec = shell("sleep 100000");
     let data = json!([{"name": "data", "mountPath": "/data"}]);
     spec["volumes"] = json!([{"name": "data", "emptyDir": {}}]);
@@ -150,18 +150,18 @@ fn reboot_reruns_init_containers() {
         "name": "setup", "image": "busybox", "command": ["sh", "-c", "echo done >> /data/count"], "volumeMounts": data,
     }]);
     world.create("web", &spec);
-    let first = world.running("web");
+    let first = world.wait_until_running("web");
     for (boot, reason, runs) in
         [("first", "AgentRestarted", 1), ("second", "NodeRebooted", 2), ("second", "AgentRestarted", 2)]
     {
-        let before = restarts(&world.running("web"));
+        let before = restarts(&world.wait_until_running("web"));
         world.kill();
         set_boot(&world, boot);
         world.start();
         if reason == "NodeRebooted" {
             world.event("edge-7", "Rebooted", &format!("Node edge-7 has been rebooted, boot id: {boot}"));
         }
-        let after = world.running("web");
+        let after = world.wait_until_running("web");
         assert_eq!(after["metadata"]["uid"], first["metadata"]["uid"]);
         assert_eq!(after["status"]["podIP"], first["status"]["podIP"]);
         assert_eq!(restarts(&after), before + 1, "{after}");

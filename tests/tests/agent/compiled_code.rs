@@ -29,7 +29,7 @@ fn pod(world: &World, name: &str) -> Value {
 fn nothing_is_compiled_twice() {
     let mut world = World::with_empty_cache(&[]);
     world.create("web", &shell("sleep 100000"));
-    world.running("web");
+    world.wait_until_running("web");
     let first = cache_files(&world);
     assert_eq!(first.len(), 1, "{:?}", first.keys());
     for graceful in [false, true] {
@@ -38,7 +38,7 @@ fn nothing_is_compiled_twice() {
             false => world.kill(),
         }
         world.start();
-        world.running("web");
+        world.wait_until_running("web");
         assert!(cache_files(&world) == first, "the cache file was rewritten");
     }
 }
@@ -47,7 +47,7 @@ fn nothing_is_compiled_twice() {
 fn corrupt_code_is_logged_and_recompiled() {
     let mut world = World::with_empty_cache(&[]);
     world.create("web", &shell("sleep 100000"));
-    world.running("web");
+    world.wait_until_running("web");
     let intact = cache_files(&world);
     let (name, (code, _)) = intact.first_key_value().expect("a file");
     let path = world.data.join("modules").join(name);
@@ -58,7 +58,7 @@ fn corrupt_code_is_logged_and_recompiled() {
         fs::write(&path, damaged).expect("written");
         let before = world.log().len();
         world.start();
-        world.running("web");
+        world.wait_until_running("web");
         let log = world.log().split_off(before);
         assert!(log.contains(name.as_str()) && log.contains("recompiling"), "{log}");
         // Compilation is deterministic.
@@ -71,7 +71,7 @@ fn corrupt_code_is_logged_and_recompiled() {
 fn cache_limit_evicts_least_recently_used_code() {
     let mut world = World::with_empty_cache(&[]);
     world.create("first", &pod(&world, "first"));
-    world.running("first");
+    world.wait_until_running("first");
     let before = cache_files(&world);
     let (oldest, (code, _)) = before.first_key_value().expect("a file");
     // Set a limit that fits two modules.
@@ -79,20 +79,20 @@ fn cache_limit_evicts_least_recently_used_code() {
     let limit = code.len() * 5 / 2;
     world.configure(&format!("husk: {{compiledCodeLimit: {limit}}}\n"));
     world.start();
-    world.running("first");
+    world.wait_until_running("first");
     for name in ["second", "third"] {
         world.create(name, &pod(&world, name));
-        world.running(name);
+        world.wait_until_running(name);
     }
-    let now = cache_files(&world);
-    assert_eq!(now.len(), 2, "{:?}", now.keys());
-    assert!(!now.contains_key(oldest) && now.values().map(|(code, _)| code.len()).sum::<usize>() <= limit);
+    let cached = cache_files(&world);
+    assert_eq!(cached.len(), 2, "{:?}", cached.keys());
+    assert!(!cached.contains_key(oldest) && cached.values().map(|(code, _)| code.len()).sum::<usize>() <= limit);
     // A running container does not need its cache file, and a restarted one recreates it.
-    world.running("first");
+    world.wait_until_running("first");
     world.kill();
     world.start();
     for name in ["first", "second", "third"] {
-        world.running(name);
+        world.wait_until_running(name);
     }
     assert_eq!(cache_files(&world).len(), 2);
 }

@@ -36,7 +36,7 @@ fn disabled_gate_drops_its_field_with_a_warning() {
     let mut static_pod = pod_object("beacon", &spec);
     static_pod["spec"]["containers"][0]["command"] = json!(["sh", "-c", "hostname; sleep 1000"]);
     std::fs::write(world.path("manifests/beacon.json"), static_pod.to_string()).expect("written");
-    let pod = world.running("beacon-edge-7");
+    let pod = world.wait_until_running("beacon-edge-7");
     assert_eq!(pod["spec"].get("hostnameOverride"), None);
     assert!(world.log().contains("HostnameOverride"), "{}", world.log());
 }
@@ -52,15 +52,15 @@ fn gates_apply_to_api_static_pods_and_apply() {
     let pod = world.create("web", &spec);
     // A dropped field does not affect derived values such as the QoS class.
     assert_eq!((pod["spec"].get("resources"), &pod["status"]["qosClass"]), (None, &json!("BestEffort")));
-    world.running("web");
+    world.wait_until_running("web");
     std::fs::write(world.path("manifests/beacon.json"), pod_object("beacon", &spec).to_string()).expect("written");
-    world.running("beacon-edge-7");
+    world.wait_until_running("beacon-edge-7");
     let file = world.path("sent.json");
     std::fs::write(&file, pod_object("sent", &spec).to_string()).expect("written");
     let socket = world.path("husk.sock").display().to_string();
     let applied = crate::husk::output(&["apply", "--socket", &socket, "-f", &file.display().to_string()]);
     assert!(applied.status.success(), "{applied:?}");
-    world.running("sent");
+    world.wait_until_running("sent");
 }
 
 // spec: NODE-06
@@ -74,7 +74,7 @@ fn field_in_use_survives_disabling_its_gate() {
     world.kill();
     world.configure("featureGates: {HostnameOverride: false}\n");
     world.start();
-    world.running("web");
+    world.wait_until_running("web");
     let labelled = world.send("PATCH", &format!("{PODS}/web"), &json!({"metadata": {"labels": {"a": "b"}}}));
     assert!(!labelled.head.contains("HostnameOverride"), "{labelled:?}");
     let pod = labelled.ok();
@@ -144,7 +144,7 @@ fn open_file_limit_is_raised_to_hard_limit() {
     });
     // The limit still suffices for a few pods.
     world.create("web", &shell("sleep 1000"));
-    world.running("web");
+    world.wait_until_running("web");
 }
 
 // spec: META-03
@@ -182,14 +182,14 @@ fn oldest_terminated_pods_are_collected_first() {
         world.pod_until(name, |pod| pod["status"]["phase"] == "Succeeded");
     }
     world.create("third", &spec);
-    world.gone("first");
+    world.wait_until_gone("first");
     world.pod_until("third", |pod| pod["status"]["phase"] == "Succeeded");
     assert!(world.pod("second").is_some());
     // The threshold also holds across a restart.
     world.kill();
     world.start();
     world.create("fourth", &spec);
-    world.gone("second");
+    world.wait_until_gone("second");
     for name in ["third", "fourth"] {
         world.pod_until(name, |pod| pod["status"]["phase"] == "Succeeded");
     }
@@ -209,12 +209,12 @@ fn client_cannot_set_static_pod_annotations() {
         assert!(refused.body.contains(&format!("metadata.annotations[{annotation}]")), "{refused:?}");
     }
     world.create("web", &shell("sleep 1000"));
-    let pod = world.running("web");
+    let pod = world.wait_until_running("web");
     for annotation in STATIC_POD_ANNOTATIONS {
         let change = json!({"metadata": {"annotations": {annotation: "file"}}});
         assert_eq!(world.send("PATCH", &format!("{PODS}/web"), &change).code, 422);
     }
     assert_eq!(world.pod("web").expect("the pod exists")["metadata"]["uid"], pod["metadata"]["uid"]);
     world.delete("web");
-    world.gone("web");
+    world.wait_until_gone("web");
 }

@@ -19,18 +19,18 @@ fn pod_resumes_after_sigkill() {
     world.create("web", &spec);
     let config = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c"}, "data": {"a": "1"}});
     world.send("POST", "/api/v1/namespaces/default/configmaps", &config).ok();
-    let mut before = world.running("web");
+    let mut before = world.wait_until_running("web");
     for round in 1..=3 {
         // Any reported status is already on disk, so the power may fail at any time.
         let count = restarts(&before);
         world.kill();
         world.start();
-        let after = world.running("web");
+        let after = world.wait_until_running("web");
         assert_eq!(before["metadata"]["uid"], after["metadata"]["uid"]);
         assert_eq!(before["status"]["podIP"], after["status"]["podIP"]);
         assert_eq!(restarts(&after), count + 1, "round {round}: {after}");
-        let last = &after["status"]["containerStatuses"][0]["lastState"]["terminated"];
-        assert_eq!(last["reason"], "AgentRestarted", "{after}");
+        let last_state = &after["status"]["containerStatuses"][0]["lastState"]["terminated"];
+        assert_eq!(last_state["reason"], "AgentRestarted", "{after}");
         let init = &after["status"]["initContainerStatuses"][0];
         assert_eq!((&init["restartCount"], &init["state"]["terminated"]["exitCode"]), (&json!(0), &json!(0)));
         before = after;
@@ -54,13 +54,13 @@ fn restored_terminal_pod_does_not_reclaim_its_ip() {
     let ip = |pod: &serde_json::Value| pod["status"]["podIP"].clone();
     let mut others = (0..10).map(|n| {
         world.create(&format!("web-{n}"), &shell("sleep 1000"));
-        world.running(&format!("web-{n}"))
+        world.wait_until_running(&format!("web-{n}"))
     });
     let web = others.find(|pod| ip(pod) == ip(&once)).expect("a released address is reused");
     let name = web["metadata"]["name"].as_str().expect("a name").to_owned();
     world.kill();
     world.start();
-    assert_eq!(ip(&world.running(&name)), ip(&web));
+    assert_eq!(ip(&world.wait_until_running(&name)), ip(&web));
     assert_eq!(ip(&world.pod("once").expect("the pod exists")), ip(&once), "the status keeps the old address");
 }
 
@@ -71,13 +71,13 @@ fn deletion_resumes_after_sigkill() {
     let mut spec = shell("trap '' TERM; echo deaf; while true; do sleep 1; done");
     spec["terminationGracePeriodSeconds"] = 60.into();
     world.create("web", &spec);
-    world.running("web");
+    world.wait_until_running("web");
     world.delete("web");
     world.pod_until("web", |pod| !pod["metadata"]["deletionTimestamp"].is_null());
     world.kill();
     world.start();
     // No container is running or restarted, so the pod is removed at once.
-    world.gone("web");
+    world.wait_until_gone("web");
 }
 
 // spec: TERM-07, TERM-11
@@ -89,7 +89,7 @@ fn requests_just_before_a_crash_take_effect() {
     for n in 0..5 {
         for name in [format!("changes-{n}"), format!("leaves-{n}")] {
             world.create(&name, &spec);
-            world.running(&name);
+            world.wait_until_running(&name);
         }
     }
     let image = |pod: &serde_json::Value| pod["status"]["containerStatuses"][0]["image"].clone();
@@ -113,7 +113,7 @@ fn requests_just_before_a_crash_take_effect() {
     world.start();
     for n in 0..5 {
         // The containers are not restarted just to wait out the grace period.
-        world.gone(&format!("leaves-{n}"));
+        world.wait_until_gone(&format!("leaves-{n}"));
     }
 }
 
@@ -130,10 +130,10 @@ fn edge_24_terminated_pod_with_finalizer_is_not_restarted() {
     world.send("POST", PODS, &pod).ok();
     world.pod_until("held", |pod| pod["status"]["phase"] == "Succeeded");
     world.delete("held");
-    let is_over = |pod: &serde_json::Value| pod["metadata"]["deletionGracePeriodSeconds"] == 0;
-    let before = world.pod_until("held", is_over);
+    let is_terminated = |pod: &serde_json::Value| pod["metadata"]["deletionGracePeriodSeconds"] == 0;
+    let before = world.pod_until("held", is_terminated);
     // Times are left out because they are rounded.
-    let ended = |pod: &serde_json::Value| {
+    let final_status = |pod: &serde_json::Value| {
         let status = &pod["status"];
         let container = &status["containerStatuses"][0];
         let exit = &container["state"]["terminated"]["exitCode"];
@@ -144,15 +144,15 @@ fn edge_24_terminated_pod_with_finalizer_is_not_restarted() {
         world.kill();
         world.start();
         let after = world.pod("held").expect("the finalizer keeps the pod");
-        assert_eq!(ended(&before), ended(&after), "{after}");
+        assert_eq!(final_status(&before), final_status(&after), "{after}");
     }
     world.create("web", &shell("sleep 1000"));
-    world.running("web");
+    world.wait_until_running("web");
     let after = world.pod("held").expect("the finalizer keeps the pod");
-    assert_eq!(ended(&before), ended(&after));
-    let free = json!({"metadata": {"finalizers": null}});
-    world.send("PATCH", &format!("{PODS}/held"), &free).ok();
-    world.gone("held");
+    assert_eq!(final_status(&before), final_status(&after));
+    let remove_finalizers = json!({"metadata": {"finalizers": null}});
+    world.send("PATCH", &format!("{PODS}/held"), &remove_finalizers).ok();
+    world.wait_until_gone("held");
     world.terminate();
     let boot = husk_store::Boot { id: "a test".into(), uptime: std::time::Duration::ZERO };
     let options = husk_store::Options::new(boot);
@@ -169,11 +169,11 @@ fn shutdown_with_grace_period_fails_pods_and_recreates_them() {
     let mut once = shell("sleep 1000");
     once["restartPolicy"] = "Never".into();
     world.create("once", &once);
-    let before = world.running("web");
-    world.running("once");
+    let before = world.wait_until_running("web");
+    world.wait_until_running("once");
     assert_eq!(world.terminate(), Some(0), "{}", world.log());
     world.start();
-    let after = world.running("web");
+    let after = world.wait_until_running("web");
     assert_ne!(before["metadata"]["uid"], after["metadata"]["uid"], "the pod is recreated");
     assert_eq!(restarts(&after), 0);
     let ended = world.pod("once").expect("the pod exists");

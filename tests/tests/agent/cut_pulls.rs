@@ -11,15 +11,15 @@ use crate::registry::{Fault, FaultyRegistry, Image, digest};
 use crate::world::World;
 
 /// Size in bytes of a layer that is downloaded in several parts.
-const BIG: u32 = 3 << 20;
+const BIG_LAYER_BYTES: u32 = 3 << 20;
 
 /// Starts an agent that pulls from this registry over plain HTTP. `more` is added to its configuration.
-fn world(registry: &FaultyRegistry, more: &str) -> World {
+fn world_with_registry(registry: &FaultyRegistry, more: &str) -> World {
     World::configured(&insecure(&[&registry.host], more))
 }
 
 /// Returns the sizes of the partially downloaded blobs.
-fn partial(world: &World) -> Vec<u64> {
+fn partial_blob_sizes(world: &World) -> Vec<u64> {
     let entries = fs::read_dir(world.data.join("images/partial")).into_iter().flatten().flatten();
     entries.map(|entry| entry.metadata().map_or(0, |metadata| metadata.len())).filter(|bytes| *bytes > 0).collect()
 }
@@ -33,25 +33,25 @@ fn layer_requests(registry: &FaultyRegistry, image: &Image) -> Vec<String> {
 // spec: STATE-02
 #[test]
 fn interrupted_pull_resumes_at_its_offset() {
-    let image = Image::big("cut", BIG);
+    let image = Image::big("cut", BIG_LAYER_BYTES);
     let registry = FaultyRegistry::start(&image, Fault::Cut { after: 1 << 20, times: 2 });
-    let mut world = world(&registry, "");
+    let mut world = world_with_registry(&registry, "");
     world.create("app", &pod_with_image(&registry.name("app:1"), ""));
-    world.running("app");
+    world.wait_until_running("app");
     let mib = 1 << 20;
     let expected = [0, mib, 2 * mib].map(|begin| format!("bytes={begin}-"));
     assert_eq!(layer_requests(&registry, &image), expected);
-    assert_eq!(partial(&world), [0; 0]);
+    assert_eq!(partial_blob_sizes(&world), [0; 0]);
 }
 
 // spec: STATE-02
 #[test]
 fn pull_succeeds_when_registry_ignores_ranges() {
-    let image = Image::big("all", BIG);
+    let image = Image::big("all", BIG_LAYER_BYTES);
     let registry = FaultyRegistry::start(&image, Fault::CutWithoutRanges { after: 1 << 20 });
-    let mut world = world(&registry, "");
+    let mut world = world_with_registry(&registry, "");
     world.create("app", &pod_with_image(&registry.name("app:1"), ""));
-    world.running("app");
+    world.wait_until_running("app");
     assert_eq!(layer_requests(&registry, &image), ["bytes=0-".to_owned(), format!("bytes={}-", 1 << 20)]);
 }
 
@@ -59,11 +59,11 @@ fn pull_succeeds_when_registry_ignores_ranges() {
 // spec: NODE-05
 #[test]
 fn pull_resumes_after_sigkill_and_refetches_corrupt_data() {
-    let image = Image::big("power", BIG);
+    let image = Image::big("power", BIG_LAYER_BYTES);
     let registry = FaultyRegistry::start(&image, Fault::Stalled { after: 2 << 20 });
-    let mut world = world(&registry, "");
+    let mut world = world_with_registry(&registry, "");
     world.create("app", &pod_with_image(&registry.name("app:1"), ""));
-    world.until("2 MiB are downloaded", |world| (partial(world) == [2 << 20]).then_some(()));
+    world.until("2 MiB are downloaded", |world| (partial_blob_sizes(world) == [2 << 20]).then_some(()));
     world.kill();
     registry.set(Fault::None);
     // Simulate data that had not reached the disk before the power loss.
@@ -74,18 +74,18 @@ fn pull_resumes_after_sigkill_and_refetches_corrupt_data() {
     bytes[(1 << 20)..].fill(0);
     fs::write(&file, bytes).expect("written");
     world.start();
-    world.running("app");
+    world.wait_until_running("app");
     let expected = ["bytes=0-".to_owned(), format!("bytes={}-", 2 << 20), "bytes=0-".to_owned()];
     assert_eq!(layer_requests(&registry, &image), expected);
-    assert_eq!(partial(&world), [0; 0]);
+    assert_eq!(partial_blob_sizes(&world), [0; 0]);
 }
 
 // spec: STATE-02
 #[test]
 fn silent_registry_times_out_without_blocking_agent() {
-    let image = Image::big("silent", BIG);
+    let image = Image::big("silent", BIG_LAYER_BYTES);
     let registry = FaultyRegistry::start(&image, Fault::Silent);
-    let mut world = world(&registry, "\"imagePullProgressTimeout\": \"1s\"");
+    let mut world = world_with_registry(&registry, "\"imagePullProgressTimeout\": \"1s\"");
     world.create("app", &pod_with_image(&registry.name("app:1"), ""));
     let message = waiting_message(&mut world, "app", "ImagePullBackOff");
     assert!(message.contains("no response within 1s"), "{message}");
@@ -94,15 +94,15 @@ fn silent_registry_times_out_without_blocking_agent() {
     let message = waiting_message(&mut world, "half", "ImagePullBackOff");
     assert!(message.contains("download interrupted: no data for 1s"), "{message}");
     registry.set(Fault::None);
-    world.running("half");
+    world.wait_until_running("half");
 }
 
 // spec: STATE-02
 #[test]
 fn pull_is_cancelled_when_its_pod_is_deleted() {
-    let image = Image::big("unwanted", BIG);
+    let image = Image::big("unwanted", BIG_LAYER_BYTES);
     let registry = FaultyRegistry::start(&image, Fault::Stalled { after: 1000 });
-    let mut world = world(&registry, "");
+    let mut world = world_with_registry(&registry, "");
     world.create("app", &pod_with_image(&registry.name("app:1"), ""));
     let volume = serde_json::json!({
         "volumes": [{"name": "files", "image": {"reference": registry.name("files:1")}}],
@@ -117,7 +117,7 @@ fn pull_is_cancelled_when_its_pod_is_deleted() {
         world.create(&format!("other-{n}"), &pod_with_image("busybox", ""));
         world.event(&format!("other-{n}"), "Started", "Container started");
         world.delete(pod);
-        world.gone(pod);
+        world.wait_until_gone(pod);
         world.until("the connection is closed", |_| (registry.aborted() > n).then_some(()));
     }
 }
@@ -125,7 +125,7 @@ fn pull_is_cancelled_when_its_pod_is_deleted() {
 // spec: STATE-02
 #[test]
 fn pulls_are_serialized_by_default() {
-    let (slow, fast) = (Image::big("slow", BIG), Image::sleeper("fast"));
+    let (slow, fast) = (Image::big("slow", BIG_LAYER_BYTES), Image::sleeper("fast"));
     let registry = FaultyRegistry::start(&slow, Fault::Stalled { after: 1000 });
     let other = FaultyRegistry::start(&fast, Fault::None);
     let config = insecure(&[&registry.host, &other.host], "");
@@ -137,7 +137,7 @@ fn pulls_are_serialized_by_default() {
     world.event("known", "Started", "Container started");
     assert_eq!(other.requests(""), [""; 0]);
     world.delete("slow");
-    world.running("next");
+    world.wait_until_running("next");
 
     world.configure(&format!("serializeImagePulls: false\n{config}"));
     world.signal("HUP");
@@ -145,7 +145,7 @@ fn pulls_are_serialized_by_default() {
     world.create("slow-again", &pod_with_image(&registry.name("app:2"), ""));
     world.until("it is being pulled", |_| (layer_requests(&registry, &slow).len() == 2).then_some(()));
     world.create("beside", &pod_with_image(&other.name("app:2"), ""));
-    world.running("beside");
+    world.wait_until_running("beside");
 }
 
 /// A 5 MiB tmpfs.
@@ -182,7 +182,7 @@ fn pull_does_not_start_without_disk_space() {
     world.create("app", &pod_with_image(&registry.name("app:1"), ""));
     let message = waiting_message(&mut world, "app", "ImagePullBackOff");
     assert!(message.contains("disk space: the image needs ") && message.contains("husk image gc"), "{message}");
-    assert_eq!((layer_requests(&registry, &image), partial(&world)), (Vec::new(), Vec::new()));
+    assert_eq!((layer_requests(&registry, &image), partial_blob_sizes(&world)), (Vec::new(), Vec::new()));
     assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }
 
@@ -191,7 +191,7 @@ fn pull_does_not_start_without_disk_space() {
 fn digest_mismatch_is_rejected() {
     let image = Image::sleeper("changed");
     let registry = FaultyRegistry::start(&image, Fault::WrongLayer);
-    let mut world = world(&registry, "");
+    let mut world = world_with_registry(&registry, "");
     world.create("layer", &pod_with_image(&registry.name("app:1"), ""));
     let message = waiting_message(&mut world, "layer", "ImagePullBackOff");
     let expected = format!("blob {} of {} bytes arrived with the digest", digest(image.layer()), image.layer().len());
@@ -201,7 +201,7 @@ fn digest_mismatch_is_rejected() {
     let message = waiting_message(&mut world, "manifest", "ImagePullBackOff");
     assert!(message.contains(&image.digest()) && message.contains("modified in transit"), "{message}");
     let left: Value = serde_json::from_slice(&self::image(&world, &["ls", "-o", "json"]).stdout).expect("JSON");
-    assert_eq!((left, partial(&world)), (Value::Array(Vec::new()), Vec::new()));
+    assert_eq!((left, partial_blob_sizes(&world)), (Value::Array(Vec::new()), Vec::new()));
 }
 
 // spec: STATE-02
@@ -253,7 +253,7 @@ fn registry_errors_have_readable_messages() {
 #[test]
 fn endless_manifest_does_not_exhaust_agent_memory() {
     let registry = FaultyRegistry::start(&Image::sleeper("x"), Fault::EndlessManifest);
-    let mut world = world(&registry, "");
+    let mut world = world_with_registry(&registry, "");
     world.create("app", &pod_with_image(&registry.name("app:1"), ""));
     let message = waiting_message(&mut world, "app", "ImagePullBackOff");
     assert!(message.contains("bytes of memory, which is its limit"), "{message}");

@@ -8,7 +8,7 @@ use crate::world::{World, shell};
 fn pod_lifecycle_shows_in_logs_events_and_metrics() {
     let mut world = World::new(&[]);
     world.create("web", &shell("echo up; sleep 1000"));
-    let pod = world.running("web");
+    let pod = world.wait_until_running("web");
     assert_eq!(pod["spec"]["nodeName"], "edge-7");
     assert!(pod["status"]["podIP"].as_str().is_some_and(|ip| ip.starts_with("127.")), "{pod}");
     let log = world.until("a log line", |world| {
@@ -26,8 +26,8 @@ fn pod_lifecycle_shows_in_logs_events_and_metrics() {
             .collect();
         reasons.iter().any(|reason| reason == "Started").then_some(reasons)
     });
-    for wanted in ["Scheduled", "Pulled", "Created", "Started"] {
-        assert!(reasons.iter().any(|reason| reason == wanted), "{wanted}: {reasons:?}");
+    for expected in ["Scheduled", "Pulled", "Created", "Started"] {
+        assert!(reasons.iter().any(|reason| reason == expected), "{expected}: {reasons:?}");
     }
     let metrics = world.get("/metrics").expect("a response");
     assert_eq!(metrics.code, 200);
@@ -35,7 +35,7 @@ fn pod_lifecycle_shows_in_logs_events_and_metrics() {
         assert!(metrics.body.lines().any(|known| known == line), "{line}: {}", metrics.body);
     }
     world.delete("web");
-    world.gone("web");
+    world.wait_until_gone("web");
     assert_eq!(world.terminate(), Some(0));
 }
 
@@ -48,7 +48,7 @@ fn client_conditions_satisfy_readiness_gates() {
     world.pod_until("gated", |pod| pod["status"]["phase"] == "Running");
     let open = json!({"status": {"conditions": [{"type": "example.com/open", "status": "True"}]}});
     world.send("PATCH", "/api/v1/namespaces/default/pods/gated/status", &open).ok();
-    world.running("gated");
+    world.wait_until_running("gated");
 }
 
 // spec: NODE-01
@@ -68,7 +68,7 @@ fn node_reports_capacity_and_can_be_cordoned() {
     };
     world.pod_until("late", is_unschedulable);
     world.send("PATCH", "/api/v1/nodes/edge-7", &json!({"spec": {"unschedulable": null}})).ok();
-    world.running("late");
+    world.wait_until_running("late");
 }
 
 #[test]

@@ -38,7 +38,7 @@ fn debugger_sees_target_volumes_environment_logs_and_process() {
             "volumes": [{"name": "data", "emptyDir": {}}],
         }),
     );
-    world.running("web");
+    world.wait_until_running("web");
     let script = "echo $COLOUR; cat /data/file; ls /proc; cat /proc/1/comm; cat /proc/1/cmdline | tr '\\000' ' '; echo; \
                 cat /proc/1/environ | tr '\\000' '\\n'; \
                 until grep -q 'stdout F first' /var/log/containers/app.log; do sleep 0.1; done; echo log-seen; \
@@ -55,5 +55,5 @@ fn debugger_sees_target_volumes_environment_logs_and_process() {
         wait_for_line(&mut world, "debugger", line);
     }
     world.delete("web");
-    world.gone("web");
+    world.wait_until_gone("web");
 }

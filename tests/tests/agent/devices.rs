@@ -16,7 +16,7 @@ const FAN: &str = "pwm.husk.dev/fan";
 const SAFE_DUTY: u64 = 200_000;
 
 /// Prepares an agent with a fan and an ADC, without starting it. `more` is appended to its configuration.
-fn world(more: &str) -> World {
+fn world_with_peripherals(more: &str) -> World {
     let mut world = World::without_agent(&[]);
     for channel in ["pwmchip0/pwm0", "iio"] {
         fs::create_dir_all(world.path(channel)).expect("a directory");
@@ -41,7 +41,7 @@ fn world(more: &str) -> World {
 }
 
 /// Returns the fan's duty cycle in nanoseconds. Tests set it to 75 %, so a value above 700,000 means that the fan runs.
-fn duty(world: &World) -> u64 {
+fn duty_cycle_ns(world: &World) -> u64 {
     let text = fs::read_to_string(world.path("pwmchip0/pwm0/duty_cycle")).expect("a file");
     text.trim().parse().unwrap_or(0)
 }
@@ -64,7 +64,7 @@ fn pod(containers: Vec<Value>) -> Value {
     json!({"restartPolicy": "Never", "terminationGracePeriodSeconds": 2, "containers": containers})
 }
 
-fn node(world: &World) -> Value {
+fn node_status(world: &World) -> Value {
     world.get("/api/v1/nodes/edge-7").expect("a response").ok()["status"].clone()
 }
 
@@ -81,7 +81,7 @@ fn unschedulable_message(world: &mut World, pod: &str) -> String {
 // spec: RES-14
 #[test]
 fn only_present_peripherals_are_allocatable() {
-    let mut world = world(
+    let mut world = world_with_peripherals(
         "    i2c.husk.dev/bus0: {path: /dev/i2c-99}
     gpio.husk.dev/relay-1: {chip: gpiochip99, line: 3, direction: output}
     spi.husk.dev/display: {path: /dev/spidev99.0}
@@ -89,7 +89,7 @@ fn only_present_peripherals_are_allocatable() {
 ",
     );
     world.start();
-    let status = node(&world);
+    let status = node_status(&world);
     for (name, usable) in [
         (FAN, "1"),
         ("adc.husk.dev/light", "1"),
@@ -110,12 +110,12 @@ fn only_present_peripherals_are_allocatable() {
         assert!(world.log().contains(&output[device.len() + 2..]), "{output}");
     }
     assert_eq!(
-        (duty(&world), fs::read_to_string(world.path("pwmchip0/pwm0/period")).expect("a file")),
+        (duty_cycle_ns(&world), fs::read_to_string(world.path("pwmchip0/pwm0/period")).expect("a file")),
         (SAFE_DUTY, "1000000".into())
     );
     // Other pods still run, and a pod that claims a missing peripheral waits for it.
     world.create("web", &shell("sleep 1000"));
-    world.running("web");
+    world.wait_until_running("web");
     world.create("reader", &pod(vec![tool("app", &["i2c.husk.dev/bus0"], &["names"])]));
     assert_eq!(
         unschedulable_message(&mut world, "reader"),
@@ -139,10 +139,10 @@ fn only_present_peripherals_are_allocatable() {
 // spec: RES-14
 #[test]
 fn peripheral_is_exclusive_to_one_container() {
-    let mut world = world("");
+    let mut world = world_with_peripherals("");
     world.start();
     world.create("first", &pod(vec![tool("app", &[FAN], &["pwm", "fan", "75", "say", "blows", "forever"])]));
-    world.until("the fan runs", |world| (duty(world) > 700_000).then_some(()));
+    world.until("the fan runs", |world| (duty_cycle_ns(world) > 700_000).then_some(()));
     world.create("second", &pod(vec![tool("app", &[FAN], &["names", "forever"])]));
     world.create("twice", &pod(vec![tool("one", &[FAN], &["names"]), tool("other", &[FAN], &["names"])]));
     world.create("unknown", &pod(vec![tool("app", &["gpio.husk.dev/relay-9"], &["names"])]));
@@ -171,21 +171,21 @@ fn peripheral_is_exclusive_to_one_container() {
         output.starts_with("nothing\n") && output.contains("pwm.husk.dev/fan: the container doesn't claim it"),
         "{output}"
     );
-    assert!(duty(&world) > 700_000);
+    assert!(duty_cycle_ns(&world) > 700_000);
     // The second pod gets the fan when the first is gone.
     world.delete("first");
-    world.gone("first");
+    world.wait_until_gone("first");
     world.until("the second pod has the fan", |world| {
         (world.container_log("second", "app")? == format!("{FAN}\n")).then_some(())
     });
-    assert_eq!(duty(&world), SAFE_DUTY);
+    assert_eq!(duty_cycle_ns(&world), SAFE_DUTY);
     // A claim for more than the capacity is never satisfied.
     let mut many = pod(vec![tool("app", &[FAN], &["names"])]);
     many["containers"][0]["resources"]["limits"][FAN] = "2".into();
     world.create("many", &many);
     world.delete("twice");
     world.delete("second");
-    world.gone("second");
+    world.wait_until_gone("second");
     assert!(unschedulable_message(&mut world, "many").contains(FAN));
 }
 
@@ -193,7 +193,7 @@ fn peripheral_is_exclusive_to_one_container() {
 // spec: INIT-08
 #[test]
 fn peripheral_passes_from_init_to_app_containers() {
-    let mut world = world("");
+    let mut world = world_with_peripherals("");
     world.start();
     let mut spec = pod(vec![tool("app", &[FAN], &["pwm", "fan", "75", "say", "blows", "forever"])]);
     spec["initContainers"] = json!([
@@ -206,8 +206,8 @@ fn peripheral_passes_from_init_to_app_containers() {
         &["names", "say", "nothing", "forever"],
     ));
     world.create("web", &spec);
-    world.running("web");
-    world.until("the fan runs", |world| (duty(world) > 700_000).then_some(()));
+    world.wait_until_running("web");
+    world.until("the fan runs", |world| (duty_cycle_ns(world) > 700_000).then_some(()));
     let output = |world: &World, container: &str| world.container_log("web", container).expect("a log");
     assert_eq!(output(&world, "first"), format!("adc.husk.dev/light\n{FAN}\n2048 1024\n"));
     assert_eq!(output(&world, "second"), format!("{FAN}\n"));
@@ -217,7 +217,7 @@ fn peripheral_passes_from_init_to_app_containers() {
 // spec: RES-14
 #[test]
 fn peripheral_is_safe_after_any_container_exit() {
-    let mut world = world("");
+    let mut world = world_with_peripherals("");
     let raw = world.path("iio/in_voltage0_raw");
     world.start();
     let fan_pod = |args: &[&str]| {
@@ -226,7 +226,7 @@ fn peripheral_is_safe_after_any_container_exit() {
         spec["containers"][0]["resources"]["limits"]["memory"] = "32Mi".into();
         spec
     };
-    let wait_for_fan = |world: &mut World| world.until("the fan runs", |world| (duty(world) > 700_000).then_some(()));
+    let wait_for_fan = |world: &mut World| world.until("the fan runs", |world| (duty_cycle_ns(world) > 700_000).then_some(()));
     for (name, args, code) in [
         ("done", &["exit", "0"][..], 0),
         ("failed", &["exit", "3"], 3),
@@ -238,88 +238,88 @@ fn peripheral_is_safe_after_any_container_exit() {
         let ended =
             world.pod_until(name, |pod| !pod["status"]["containerStatuses"][0]["state"]["terminated"].is_null());
         assert_eq!(ended["status"]["containerStatuses"][0]["state"]["terminated"]["exitCode"], code, "{name}");
-        assert_eq!(duty(&world), SAFE_DUTY, "{name}");
+        assert_eq!(duty_cycle_ns(&world), SAFE_DUTY, "{name}");
     }
     // A container that is deleted gracefully, then one that has to be killed.
     world.create("deleted", &fan_pod(&["forever"]));
     wait_for_fan(&mut world);
     world.delete("deleted");
-    world.gone("deleted");
-    assert_eq!(duty(&world), SAFE_DUTY);
+    world.wait_until_gone("deleted");
+    assert_eq!(duty_cycle_ns(&world), SAFE_DUTY);
     world.create("killed", &fan_pod(&["loop"]));
     wait_for_fan(&mut world);
     let at_once = json!({"gracePeriodSeconds": 0});
     world.send("DELETE", "/api/v1/namespaces/default/pods/killed", &at_once).ok();
-    world.until("the fan is in its safe state", |world| (duty(world) == SAFE_DUTY).then_some(()));
+    world.until("the fan is in its safe state", |world| (duty_cycle_ns(world) == SAFE_DUTY).then_some(()));
     // The agent shuts down gracefully.
     world.create("shut-down", &fan_pod(&["forever"]));
     wait_for_fan(&mut world);
     world.terminate();
-    assert_eq!(duty(&world), SAFE_DUTY);
+    assert_eq!(duty_cycle_ns(&world), SAFE_DUTY);
     // The agent is killed. The next agent restores the safe state before anything else uses the fan.
     world.start();
-    let switch = |on: bool| fs::write(&raw, if on { "1\n" } else { "0\n" }).expect("written");
-    switch(true);
+    let set_adc_high = |on: bool| fs::write(&raw, if on { "1\n" } else { "0\n" }).expect("written");
+    set_adc_high(true);
     let args = ["await", "light", "1", "pwm", "fan", "75", "forever"];
     let mut crashed = pod(vec![tool("app", &[FAN, "adc.husk.dev/light"], &args)]);
     crashed["restartPolicy"] = "Always".into();
     world.create("crashed", &crashed);
     wait_for_fan(&mut world);
     world.kill();
-    assert!(duty(&world) > 700_000, "a killed agent cannot reset the fan");
-    switch(false);
+    assert!(duty_cycle_ns(&world) > 700_000, "a killed agent cannot reset the fan");
+    set_adc_high(false);
     world.start();
-    world.until("the fan is in its safe state", |world| (duty(world) == SAFE_DUTY).then_some(()));
+    world.until("the fan is in its safe state", |world| (duty_cycle_ns(world) == SAFE_DUTY).then_some(()));
     // The restarted container gets the fan again.
-    switch(true);
+    set_adc_high(true);
     wait_for_fan(&mut world);
 }
 
 // spec: RES-14
 #[test]
 fn peripheral_is_safe_after_graceless_shutdown_with_watchdog() {
-    let mut world = world("shutdownGracePeriod: 0s\n");
+    let mut world = world_with_peripherals("shutdownGracePeriod: 0s\n");
     world.environment = vec![("WATCHDOG_USEC", "30000000".into())];
     world.start();
     let args = ["pwm", "fan", "75", "await", "light", "9999"];
     world.create("web", &pod(vec![tool("app", &[FAN, "adc.husk.dev/light"], &args)]));
-    world.until("the fan runs", |world| (duty(world) > 700_000).then_some(()));
+    world.until("the fan runs", |world| (duty_cycle_ns(world) > 700_000).then_some(()));
     // An agent that simply exits might reset the fan by luck. A hanging call shows whether it waits for its
     // peripherals.
     let _reading = File::options().write(true).open(hang_adc(&world)).expect("the guest reads");
     assert_eq!(world.terminate(), Some(0), "{}", world.log());
-    assert_eq!(duty(&world), SAFE_DUTY);
+    assert_eq!(duty_cycle_ns(&world), SAFE_DUTY);
     assert!(world.log().contains("hardware call still in progress"), "{}", world.log());
 }
 
 // spec: RES-14
 #[test]
 fn peripheral_is_made_safe_even_if_startup_fails() {
-    let mut world = world("");
+    let mut world = world_with_peripherals("");
     fs::write(world.path("pwmchip0/pwm0/duty_cycle"), "750000\n").expect("written");
     fs::write(&world.data, "no folder").expect("written");
     assert_ne!(world.run_to_exit(), Some(0));
     assert!(world.log().contains("can't use the data directory"), "{}", world.log());
-    assert_eq!(duty(&world), SAFE_DUTY);
+    assert_eq!(duty_cycle_ns(&world), SAFE_DUTY);
 }
 
 // spec: RES-14
 #[test]
 fn second_agent_does_not_touch_peripherals() {
-    let mut world = world("");
+    let mut world = world_with_peripherals("");
     world.start();
     world.create("web", &pod(vec![tool("app", &[FAN], &["pwm", "fan", "75", "forever"])]));
-    world.until("the fan runs", |world| (duty(world) > 700_000).then_some(()));
+    world.until("the fan runs", |world| (duty_cycle_ns(world) > 700_000).then_some(()));
     let [config, data] = [&world.path("config.yaml"), &world.data].map(|path| path.display().to_string());
     let refused = world.husk(&["agent", "--config", &config, "--data-dir", &data]).output().expect("husk starts");
     assert!(String::from_utf8_lossy(&refused.stderr).contains("another agent"), "{refused:?}");
-    assert!(duty(&world) > 700_000);
+    assert!(duty_cycle_ns(&world) > 700_000);
 }
 
 // spec: RES-14
 #[test]
 fn restarted_container_regains_its_peripheral() {
-    let mut world = world("");
+    let mut world = world_with_peripherals("");
     world.start();
     let mut spec = pod(vec![tool("app", &[FAN], &["names", "pwm", "fan", "75", "exit", "1"])]);
     spec["restartPolicy"] = "OnFailure".into();
@@ -337,7 +337,7 @@ fn restarted_container_regains_its_peripheral() {
 // spec: RES-14
 #[test]
 fn configured_polarity_overrides_initial_polarity() {
-    let mut world = world("");
+    let mut world = world_with_peripherals("");
     let polarity = world.path("pwmchip0/pwm0/polarity");
     fs::write(&polarity, "inversed\n").expect("written");
     world.start();
@@ -351,7 +351,7 @@ fn configured_polarity_overrides_initial_polarity() {
 
 #[test]
 fn hung_peripheral_does_not_block_shutdown() {
-    let mut world = world("");
+    let mut world = world_with_peripherals("");
     hang_adc(&world);
     world.start();
     world.event("edge-7", "DeviceUnavailable", "adc.husk.dev/light: the device does not respond");
@@ -378,7 +378,7 @@ fn serial_port_sends_and_receives_raw_bytes() {
     let (mut modem, path) = terminal();
     // Keep the slave open, or reads from the master fail.
     let _slave = File::open(&path).expect("a terminal");
-    let mut world = world(&format!("    serial.husk.dev/modem: {{path: {}, baudRate: 9600}}\n", path.display()));
+    let mut world = world_with_peripherals(&format!("    serial.husk.dev/modem: {{path: {}, baudRate: 9600}}\n", path.display()));
     world.start();
     let args = ["send", "modem", "AT+CSQ", "receive", "modem", "11", "1m", "say", "done"];
     world.create("caller", &pod(vec![tool("app", &["serial.husk.dev/modem"], &args)]));
@@ -411,7 +411,7 @@ fn unclaimed_serial_port_is_monitored_without_opening_it() {
     let links = tempfile::tempdir().expect("a directory");
     let link = links.path().join("ttyUSB0");
     std::os::unix::fs::symlink(other, &link).expect("a link");
-    let mut world = world(&format!(
+    let mut world = world_with_peripherals(&format!(
         "    serial.husk.dev/modem: {{path: {}, baudRate: 9600}}\n    serial.husk.dev/stick: {{path: {}}}\n",
         path.display(),
         link.display()
@@ -422,12 +422,12 @@ fn unclaimed_serial_port_is_monitored_without_opening_it() {
     // The event is emitted only after all peripherals have been checked.
     world.event("edge-7", "DeviceUnavailable", "serial.husk.dev/stick");
     assert_eq!(swap_speed(&modem, libc::B300), libc::B300);
-    assert_eq!(node(&world)["allocatable"]["serial.husk.dev/modem"], "1");
+    assert_eq!(node_status(&world)["allocatable"]["serial.husk.dev/modem"], "1");
 }
 
 #[test]
 fn invalid_peripheral_name_fails_startup() {
-    let mut world = world("    relay-1: {chip: gpiochip0, line: 3, direction: output}\n");
+    let mut world = world_with_peripherals("    relay-1: {chip: gpiochip0, line: 3, direction: output}\n");
     assert_ne!(world.run_to_exit(), Some(0));
     assert!(world.log().contains("husk.devices[relay-1]: a device is called KIND/NAME"), "{}", world.log());
 }
@@ -435,7 +435,7 @@ fn invalid_peripheral_name_fails_startup() {
 /// `husk run` fails instead of waiting, because it has no agent that could provide the peripheral later.
 #[test]
 fn run_rejects_unknown_peripheral_immediately() {
-    let world = world("");
+    let world = world_with_peripherals("");
     let manifest = |device: &str, args: &[&str]| {
         let pod = json!({
             "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web"}, "spec": pod(vec![tool("app", &[device], args)]),

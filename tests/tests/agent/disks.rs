@@ -20,8 +20,8 @@ fn pod_fails_when_its_disk_disappears() {
     std::fs::create_dir(&disk).expect("a directory");
     world.create("on-disk", &with_host_path(&disk));
     world.create("beside", &shell("sleep 1000"));
-    world.running("on-disk");
-    let beside = world.running("beside");
+    world.wait_until_running("on-disk");
+    let beside = world.wait_until_running("beside");
     // Simulate unplugging a USB drive: the directory disappears.
     std::fs::rename(&disk, &away).expect("renamed");
     let failed = world.pod_until("on-disk", |pod| pod["status"]["phase"] == "Failed");
@@ -37,10 +37,10 @@ fn pod_fails_when_its_disk_disappears() {
     // The pod stays Failed when the disk returns, and unrelated pods keep running.
     std::fs::rename(&away, &disk).expect("renamed");
     world.create("on-disk-again", &with_host_path(&disk));
-    world.running("on-disk-again");
+    world.wait_until_running("on-disk-again");
     assert_eq!(world.pod("on-disk").expect("the pod exists")["status"]["phase"], "Failed");
     let containers = |pod: &Value| pod["status"]["containerStatuses"].clone();
-    assert_eq!(containers(&world.running("beside")), containers(&beside));
+    assert_eq!(containers(&world.wait_until_running("beside")), containers(&beside));
 }
 
 // spec: PHASE-10
@@ -55,7 +55,7 @@ fn pod_fails_when_its_disk_is_unmounted() {
     assert_ne!(device_id(other), device_id(&disk));
     std::os::unix::fs::symlink(&disk, &mount_point).expect("linked");
     world.create("on-disk", &with_host_path(&mount_point));
-    world.running("on-disk");
+    world.wait_until_running("on-disk");
     // Simulate unmounting a USB drive: the mount point still exists, but on another file system.
     let new = world.path("new");
     std::os::unix::fs::symlink(other, &new).expect("linked");

@@ -71,9 +71,9 @@ fn eviction_is_sequential_and_spares_static_pods() {
     world.create("modest", &with_request("64Mi"));
     world.create("hog", &shell("sleep 100000"));
     for pod in ["modest", "hog"] {
-        world.running(pod);
+        world.wait_until_running(pod);
     }
-    let stays = world.running("beacon-edge-7");
+    let static_pod = world.wait_until_running("beacon-edge-7");
     assert_eq!(condition(&world, "MemoryPressure"), Some(json!("False")));
 
     world.kill();
@@ -90,11 +90,11 @@ fn eviction_is_sequential_and_spares_static_pods() {
     assert_eq!((&target["status"], &target["reason"]), (&json!("True"), &json!("TerminationByKubelet")));
     // This pod uses less than it requested, so it is evicted second, because the pressure persists.
     let modest = world.pod_until("modest", is_evicted);
-    let ended = |pod: &Value| {
+    let finished_at = |pod: &Value| {
         let at = &pod["status"]["containerStatuses"][0]["state"]["terminated"]["finishedAt"];
         at.as_str().map(str::to_owned).unwrap_or_else(|| panic!("{pod}"))
     };
-    assert!(ended(&hog) <= ended(&modest));
+    assert!(finished_at(&hog) <= finished_at(&modest));
     wait_for_condition(&mut world, "MemoryPressure", "True");
     assert_eq!(evictions(&world, "memory.available"), Some(2));
     world.event("edge-7", "EvictionThresholdMet", "Attempting to reclaim memory");
@@ -105,11 +105,11 @@ fn eviction_is_sequential_and_spares_static_pods() {
     world.create("late", &shell("sleep 100000"));
     world.event("late", "FailedScheduling", "node.kubernetes.io/memory-pressure");
     assert_eq!(world.pod("late").expect("there")["status"]["phase"], "Pending");
-    assert_eq!(world.running("beacon-edge-7")["metadata"]["uid"], stays["metadata"]["uid"]);
+    assert_eq!(world.wait_until_running("beacon-edge-7")["metadata"]["uid"], static_pod["metadata"]["uid"]);
 
     // Reloading the configuration clears the pressure.
     reload(&mut world, NO_PRESSURE);
-    world.running("late");
+    world.wait_until_running("late");
     wait_for_condition(&mut world, "MemoryPressure", "False");
     world.event("edge-7", "NodeHasSufficientMemory", "edge-7");
 }
@@ -128,7 +128,7 @@ fn hard_threshold_overrides_soft_grace_periods() {
     ignores_term["terminationGracePeriodSeconds"] = 3600.into();
     ignores_term["containers"][0]["command"][2] = "trap '' TERM; while true; do sleep 1; done".into();
     world.create("deaf", &ignores_term);
-    world.running("deaf");
+    world.wait_until_running("deaf");
     // The node reports pressure long before the soft grace period allows an eviction.
     wait_for_condition(&mut world, "MemoryPressure", "True");
     assert!(is_running(&world.pod("deaf").expect("there")));
@@ -211,7 +211,7 @@ fn disk_pressure_reclaims_images_then_evicts_largest_pod() {
     // One pod has data in its volume. The other writes to its root file system once `/cache/go` exists.
     world.create("modest", &with_volume("sleep 100000"));
     world.create("hog", &with_volume("while ! [ -e /cache/go ]; do sleep 1; done; cat /cache/go > /big; sleep 100000"));
-    let (modest, hog) = (world.running("modest"), world.running("hog"));
+    let (modest, hog) = (world.wait_until_running("modest"), world.wait_until_running("hog"));
     std::fs::write(volume(&world, &modest).join("little"), vec![7; MIB as usize]).expect("written");
     assert_eq!(condition(&world, "DiskPressure"), Some(json!("False")));
 
@@ -253,7 +253,7 @@ fn inode_pressure_evicts_pod_with_most_files() {
     for pod in ["heavy", "many"] {
         world.create(pod, &with_volume("sleep 100000"));
     }
-    let (heavy, many) = (world.running("heavy"), world.running("many"));
+    let (heavy, many) = (world.wait_until_running("heavy"), world.wait_until_running("many"));
     std::fs::write(volume(&world, &heavy).join("one"), vec![7; 32 * MIB as usize]).expect("written");
     for n in 0..2000 {
         std::fs::write(volume(&world, &many).join(n.to_string()), "").expect("written");
@@ -265,6 +265,6 @@ fn inode_pressure_evicts_pod_with_most_files() {
     let many = world.pod_until("many", is_evicted);
     assert!(message(&many).starts_with("The node was low on resource: inodes. "), "{}", message(&many));
     wait_for_condition(&mut world, "DiskPressure", "False");
-    world.running("heavy");
+    world.wait_until_running("heavy");
     assert_eq!(evictions(&world, "nodefs.inodesFree"), Some(1));
 }

@@ -48,7 +48,7 @@ fn examples_run_as_static_pods() {
     // Removing a manifest terminates its pod like a deletion.
     let listener = follow(&world, "graceful-stop-edge-7");
     std::fs::remove_file(world.path("manifests/graceful-stop.yaml")).expect("removed");
-    world.gone("graceful-stop-edge-7");
+    world.wait_until_gone("graceful-stop-edge-7");
     listener.assert_graceful_exit();
 }
 
@@ -83,7 +83,7 @@ fn assert_documented_behavior(world: &mut World, suffix: &str) {
     });
     assert_eq!(pods, PODS.map(name));
     for pod in ["red", "blue", "shop", "probes", "graceful-stop"] {
-        world.running(&name(pod));
+        world.wait_until_running(&name(pod));
     }
     // This machine has no pins or buses. A static pod is rejected, and an applied pod stays Pending.
     for (pod, device) in [("blinky", "gpio.husk.dev/led"), ("edge-gateway", "i2c.husk.dev/bus0")] {
@@ -102,12 +102,12 @@ fn assert_documented_behavior(world: &mut World, suffix: &str) {
         world.pod_until(&name(pod), |pod| phase(pod) == "Succeeded");
         assert_eq!(world.container_log(&name(pod), container), Some(lines));
     }
-    let crashes = world.pod_until(&name("crash-loop"), |pod| {
+    let crash_loop = world.pod_until(&name("crash-loop"), |pod| {
         let waiting = &container(&pod["status"], "flaky")["state"]["waiting"];
         waiting["reason"] == "CrashLoopBackOff"
     });
-    assert_eq!(phase(&crashes), "Running");
-    assert_eq!(container(&crashes["status"], "flaky")["lastState"]["terminated"]["exitCode"], 3);
+    assert_eq!(phase(&crash_loop), "Running");
+    assert_eq!(container(&crash_loop["status"], "flaky")["lastState"]["terminated"]["exitCode"], 3);
     let limits = world.pod_until(&name("limits"), |pod| phase(pod) == "Failed");
     let hungry = &container(&limits["status"], "hungry")["state"]["terminated"];
     assert_eq!((&hungry["reason"], &hungry["exitCode"]), (&json!("OOMKilled"), &json!(137)));
@@ -115,8 +115,8 @@ fn assert_documented_behavior(world: &mut World, suffix: &str) {
     let rules = world.pod_until(&name("restart-rules"), |pod| phase(pod) == "Failed");
     let worker = container(&rules["status"], "worker");
     assert_eq!((&worker["restartCount"], &worker["state"]["terminated"]["exitCode"]), (&json!(1), &json!(7)));
-    let webs = ["red", "blue"].map(|pod| world.running(&name(pod))["status"]["podIP"].clone());
-    assert_ne!(webs[0], webs[1]);
+    let web_ips = ["red", "blue"].map(|pod| world.wait_until_running(&name(pod))["status"]["podIP"].clone());
+    assert_ne!(web_ips[0], web_ips[1]);
     for pod in ["red", "blue"] {
         // The visitor may log failed attempts from before the server was up.
         let answers = format!("{} answers\n", name(pod));

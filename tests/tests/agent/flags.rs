@@ -12,7 +12,7 @@ fn json_log_has_only_json_lines() {
     std::fs::write(world.path("manifests/bad.yaml"), "kind: [nonsense\n").expect("written");
     world.start();
     world.create("web", &shell("echo \"quotes\"; sleep 1000"));
-    world.running("web");
+    world.wait_until_running("web");
     world.until("the warning is logged", |world| world.log().contains("bad.yaml").then_some(()));
     world.signal("HUP");
     world.until("the reload is logged", |world| world.log().contains("configuration unchanged").then_some(()));
@@ -30,16 +30,16 @@ fn json_log_has_only_json_lines() {
 #[test]
 fn flags_override_environment_which_overrides_file() {
     let mut world = World::without_agent(&[]);
-    let (own, data) = (world.path("data-of-the-file"), world.path("data-of-the-environment"));
+    let (data_from_file, data_from_env) = (world.path("data-of-the-file"), world.path("data-of-the-environment"));
     let (socket, pods) = (world.path("husk.sock"), world.path("manifests"));
     let config = |more: &str| {
         format!(
             "staticPodPath: {}\nhusk: {{nodeName: of-the-file, dataDir: {}{more}}}\n",
             pods.display(),
-            own.display()
+            data_from_file.display()
         )
     };
-    let started = |world: &mut World, environment: &[(&str, &std::path::Path)], flags: &[&str]| {
+    let start_agent = |world: &mut World, environment: &[(&str, &std::path::Path)], flags: &[&str]| {
         let mut agent = command();
         agent.arg("agent").env("HUSK_CONFIG", world.path("config.yaml")).args(flags);
         agent.envs(environment.iter().copied());
@@ -54,21 +54,21 @@ fn flags_override_environment_which_overrides_file() {
     // All settings come from the file, which `HUSK_CONFIG` names.
     world.configure(&config(&format!(", socket: {}", socket.display())));
     std::fs::write(pods.join("beacon.yaml"), crate::static_pods::MANIFEST).expect("written");
-    started(&mut world, &[], &[]);
+    start_agent(&mut world, &[], &[]);
     assert_eq!(nodes(&world), ["\"of-the-file\""]);
-    assert!(own.join("state.redb").exists());
-    world.running("beacon-of-the-file");
+    assert!(data_from_file.join("state.redb").exists());
+    world.wait_until_running("beacon-of-the-file");
     world.terminate();
     // The environment overrides the file, and a flag overrides both.
     world.configure(&config(", socket: /nowhere/husk.sock"));
-    started(&mut world, &[("HUSK_SOCKET", &socket), ("HUSK_DATA_DIR", &data)], &["--node-name", "of-the-flag"]);
+    start_agent(&mut world, &[("HUSK_SOCKET", &socket), ("HUSK_DATA_DIR", &data_from_env)], &["--node-name", "of-the-flag"]);
     assert_eq!(nodes(&world), ["\"of-the-flag\""]);
-    assert!(data.join("state.redb").exists());
-    world.running("beacon-of-the-flag");
+    assert!(data_from_env.join("state.redb").exists());
+    world.wait_until_running("beacon-of-the-flag");
     world.terminate();
     let flags = ["--socket", &socket.display().to_string(), "--data-dir", &world.data.display().to_string()];
     let nowhere = std::path::Path::new("/nowhere/at/all");
-    started(&mut world, &[("HUSK_SOCKET", nowhere), ("HUSK_DATA_DIR", nowhere)], &flags);
+    start_agent(&mut world, &[("HUSK_SOCKET", nowhere), ("HUSK_DATA_DIR", nowhere)], &flags);
     assert!(world.data.join("state.redb").exists());
     assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }

@@ -69,8 +69,8 @@ impl Disk {
         Filler { stop, filler }
     }
 
-    fn free(&self, world: &World, full: Filler) {
-        drop(full);
+    fn free(&self, world: &World, filler: Filler) {
+        drop(filler);
         match self {
             Self::Mounted(mount_point) => std::fs::remove_file(mount_point.join("filler")).expect("removed"),
             Self::Limited => set_file_size_limit(world, "unlimited"),
@@ -106,7 +106,7 @@ fn config_map(name: &str, bytes: usize) -> Value {
 
 /// Creates ConfigMaps until the store rejects one, and returns that error. The names of the accepted ones are appended
 /// to the list.
-fn fill_up(world: &World, accepted: &mut Vec<String>) -> Value {
+fn create_until_rejected(world: &World, accepted: &mut Vec<String>) -> Value {
     // The store's file may still have free pages.
     for _ in 0..200 {
         let name = format!("c{}", accepted.len());
@@ -123,10 +123,10 @@ fn assert_all_stored(world: &World, accepted: &[String]) {
     let list = world.get(CONFIG_MAPS).expect("a response").ok();
     let mut names: Vec<_> =
         list["items"].as_array().expect("items").iter().map(|item| &item["metadata"]["name"]).collect();
-    let mut wanted: Vec<Value> = accepted.iter().map(|name| json!(name)).collect();
+    let mut expected: Vec<Value> = accepted.iter().map(|name| json!(name)).collect();
     names.sort_by_key(|name| name.to_string());
-    wanted.sort_by_key(Value::to_string);
-    assert_eq!(names, wanted.iter().collect::<Vec<_>>());
+    expected.sort_by_key(Value::to_string);
+    assert_eq!(names, expected.iter().collect::<Vec<_>>());
 }
 
 // spec: NODE-04
@@ -149,20 +149,20 @@ fn full_disk_stops_no_pod_and_loses_no_data() {
     world.create("loops", &shell("sleep 1; exit 1"));
     std::fs::create_dir(world.path("shared")).expect("a directory");
     std::fs::write(world.path("shared/ready"), "yes").expect("written");
-    let mut flips = shell("sleep 100000");
-    flips["volumes"] = json!([{"name": "shared", "hostPath": {"path": world.path("shared")}}]);
-    flips["containers"][0]["volumeMounts"] = json!([{"name": "shared", "mountPath": "/shared"}]);
-    flips["containers"][0]["readinessProbe"] =
+    let mut readiness_toggler = shell("sleep 100000");
+    readiness_toggler["volumes"] = json!([{"name": "shared", "hostPath": {"path": world.path("shared")}}]);
+    readiness_toggler["containers"][0]["volumeMounts"] = json!([{"name": "shared", "mountPath": "/shared"}]);
+    readiness_toggler["containers"][0]["readinessProbe"] =
         json!({"exec": {"command": ["cat", "/shared/ready"]}, "periodSeconds": 1, "failureThreshold": 1});
-    world.create("flips", &flips);
-    world.running("flips");
+    world.create("flips", &readiness_toggler);
+    world.wait_until_running("flips");
     write_manifest(&world, "beacon.yaml", MANIFEST);
-    let web = world.running("web");
-    world.running("writer");
-    world.running("beacon-edge-7");
+    let web = world.wait_until_running("web");
+    world.wait_until_running("writer");
+    world.wait_until_running("beacon-edge-7");
     let mut accepted = Vec::new();
-    let full = disk.fill(&world);
-    let refused = fill_up(&world, &mut accepted);
+    let filler = disk.fill(&world);
+    let refused = create_until_rejected(&world, &mut accepted);
     let message = refused["message"].as_str().unwrap_or_default();
     assert!(refused["code"].as_u64().is_some_and(|code| code >= 500), "{refused}");
     assert!(message.contains("free space on this disk") && message.contains("was not stored"), "{refused}");
@@ -177,16 +177,16 @@ fn full_disk_stops_no_pod_and_loses_no_data() {
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "late"}, "spec": shell("sleep 100000")});
     assert!(world.send("POST", PODS, &pod).code >= 500);
     assert!(world.pod("late").is_none());
-    let same = world.running("web");
+    let same = world.wait_until_running("web");
     assert_eq!(web["status"]["containerStatuses"], same["status"]["containerStatuses"]);
-    world.running("writer");
+    world.wait_until_running("writer");
     assert_all_stored(&world, &accepted);
     std::fs::remove_file(world.path("manifests/beacon.yaml")).expect("removed");
-    world.gone("beacon-edge-7");
+    world.wait_until_gone("beacon-edge-7");
     std::fs::remove_file(world.path("shared/ready")).expect("removed");
     world.pod_until("flips", |pod| !is_ready(pod));
     std::fs::write(world.path("shared/ready"), "yes").expect("written");
-    world.running("flips");
+    world.wait_until_running("flips");
     let health = world.get("/healthz").expect("a response");
     assert_eq!(health.code, 200, "{health:?}");
     assert_eq!(world.get("/livez").expect("a response").code, 200);
@@ -204,18 +204,18 @@ fn full_disk_stops_no_pod_and_loses_no_data() {
     }
 
     // Free the space.
-    disk.free(&world, full);
+    disk.free(&world, filler);
     world.until("pods are accepted", |world| (world.send("POST", PODS, &pod).code == 201).then_some(()));
-    world.running("late");
+    world.wait_until_running("late");
     world.until("it is ready again", |world| world.get("/readyz").filter(|response| response.code == 200));
     assert_all_stored(&world, &accepted);
     let after = world.pod_until("loops", |pod| restarts(pod) > restarts(&after));
     world.kill();
     world.start();
     assert_all_stored(&world, &accepted);
-    world.running("late");
+    world.wait_until_running("late");
     assert!(restarts(&world.pod("loops").expect("the pod exists")) >= restarts(&after));
-    let again = world.running("web");
+    let again = world.wait_until_running("web");
     assert_eq!(web["metadata"]["uid"], again["metadata"]["uid"]);
     assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }
@@ -257,19 +257,19 @@ fn pod_that_filled_the_disk_can_be_deleted() {
     {
         world.create("hog", &hog);
         wait_for_disk_pressure(&mut world, "True");
-        fill_up(&world, &mut accepted);
+        create_until_rejected(&world, &mut accepted);
         if *restarts_agent {
             // The pod cannot be set up again, and its volume has to be removed all the same.
             world.kill();
             world.start();
         }
         world.send("DELETE", &format!("{PODS}/hog"), options).ok();
-        world.gone("hog");
+        world.wait_until_gone("hog");
         wait_for_disk_pressure(&mut world, "False");
         world.create(&format!("next-{n}"), &shell("sleep 100000"));
-        world.running(&format!("next-{n}"));
+        world.wait_until_running(&format!("next-{n}"));
     }
-    world.running("next-0");
+    world.wait_until_running("next-0");
     assert_all_stored(&world, &accepted);
 }
 
@@ -282,17 +282,17 @@ fn deletions_on_a_disk_that_stays_full_are_durable() {
         world.create(name, &shell("sleep 100000"));
     }
     write_manifest(&world, "beacon.yaml", MANIFEST);
-    world.running("beacon-edge-7");
-    world.running("p19");
-    let (full, mut accepted) = (disk.fill(&world), Vec::new());
-    fill_up(&world, &mut accepted);
+    world.wait_until_running("beacon-edge-7");
+    world.wait_until_running("p19");
+    let (filler, mut accepted) = (disk.fill(&world), Vec::new());
+    create_until_rejected(&world, &mut accepted);
     wait_for_disk_pressure(&mut world, "True");
     for name in &names {
         world.delete(name);
     }
     world.send("DELETE", &format!("{CONFIG_MAPS}/{}", accepted.remove(0)), &json!({})).ok();
     for name in &names {
-        world.gone(name);
+        world.wait_until_gone(name);
     }
     world.kill();
     world.start();
@@ -300,9 +300,9 @@ fn deletions_on_a_disk_that_stays_full_are_durable() {
     assert_all_stored(&world, &accepted);
     // A mirror pod is created again once there is space.
     world.delete("beacon-edge-7");
-    world.gone("beacon-edge-7");
-    disk.free(&world, full);
-    world.running("beacon-edge-7");
+    world.wait_until_gone("beacon-edge-7");
+    disk.free(&world, filler);
+    world.wait_until_running("beacon-edge-7");
 }
 
 #[test]
@@ -315,7 +315,7 @@ fn agent_runs_when_its_log_is_unwritable() {
     world.create("broken", &broken);
     std::fs::write(world.path("manifests/junk.yaml"), "junk").expect("written");
     world.create("web", &shell("sleep 100000"));
-    world.running("web");
+    world.wait_until_running("web");
     assert_eq!(world.terminate(), Some(0));
 }
 

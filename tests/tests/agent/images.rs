@@ -41,7 +41,7 @@ fn image_stays_pinned_until_its_pod_is_gone() {
     let digest = imported.trim().rsplit(' ').next().expect("a digest").to_owned();
     let container = json!({"name": "app", "image": "app:1", "imagePullPolicy": "Never"});
     world.create("web", &json!({"terminationGracePeriodSeconds": 1, "containers": [container]}));
-    let pod = world.running("web");
+    let pod = world.wait_until_running("web");
     let status = &pod["status"]["containerStatuses"][0];
     assert_eq!(status["imageID"], format!("docker.io/library/app@{digest}"));
 
@@ -53,10 +53,10 @@ fn image_stays_pinned_until_its_pod_is_gone() {
     assert_pinned(&world);
     world.kill();
     world.start();
-    world.running("web");
+    world.wait_until_running("web");
     assert_pinned(&world);
     world.delete("web");
-    world.gone("web");
+    world.wait_until_gone("web");
     world.until("the image can be removed", |world| image(world, &["rm", "app:1"]).status.success().then_some(()));
     let left: Value = serde_json::from_slice(&image(&world, &["ls", "-o", "json"]).stdout).expect("JSON");
     assert_eq!(left, json!([]));
@@ -73,14 +73,14 @@ fn images_come_from_the_configured_sources() {
     let mut world = World::new(&["--config", &config.to_string_lossy()]);
     let spec = json!({"terminationGracePeriodSeconds": 1, "containers": [{"name": "app", "image": "sensor"}]});
     world.create("sensor", &spec);
-    world.running("sensor");
+    world.wait_until_running("sensor");
     // The imported image still starts after the USB drive is removed and the node restarts.
     std::fs::remove_dir_all(source).expect("removed");
     world.kill();
     world.start();
-    world.running("sensor");
+    world.wait_until_running("sensor");
     world.create("more", &spec);
-    world.running("more");
+    world.wait_until_running("more");
     assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }
 
@@ -94,7 +94,7 @@ fn unused_images_are_collected_above_threshold() {
     }
     let container = json!({"name": "app", "image": "app:1", "imagePullPolicy": "Never"});
     world.create("web", &json!({"terminationGracePeriodSeconds": 1, "containers": [container]}));
-    let before = world.running("web");
+    let before = world.wait_until_running("web");
     let (app, old) = ("docker.io/library/app:1".to_owned(), "docker.io/library/old:1".to_owned());
     // Every disk exceeds this threshold, but images below the minimum age are kept.
     world.configure("{imageGCHighThresholdPercent: 1, imageGCLowThresholdPercent: 0, imageMinimumGCAge: 1h}\n");
@@ -106,5 +106,5 @@ fn unused_images_are_collected_above_threshold() {
     world.signal("HUP");
     world.until("only the used image remains", |world| (names(world) == [&*app]).then_some(()));
     assert!(world.log().contains("removed unused images"), "{}", world.log());
-    assert_eq!(world.running("web")["status"]["containerStatuses"], before["status"]["containerStatuses"]);
+    assert_eq!(world.wait_until_running("web")["status"]["containerStatuses"], before["status"]["containerStatuses"]);
 }

@@ -26,7 +26,7 @@ fn argument_and_environment_size_is_limited() {
         spec["containers"][0]["env"] = json!([{"name": "WORDS", "value": "x".repeat(bytes)}]);
         world.create(name, &spec);
     }
-    world.running("modest");
+    world.wait_until_running("modest");
     world.pod_until("wordy", |pod| {
         let waiting = &pod["status"]["containerStatuses"][0]["state"]["waiting"];
         waiting["reason"] == "CreateContainerError"

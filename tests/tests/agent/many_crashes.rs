@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::client::send_request;
 use crate::world::{World, is_ready, shell};
 
-const KILLS: usize = 20;
+const DEFAULT_KILLS: usize = 20;
 /// Number of concurrent writers. Each uses its own object names.
 const CLIENTS: usize = 3;
 /// Number of pod names, and of ConfigMap names, per client.
@@ -46,7 +46,7 @@ enum Kind {
 /// State of an object according to the responses that a client received. A mark is the sequence number of the last
 /// write, which the client stores in the object.
 #[derive(Clone, Debug, PartialEq)]
-enum Known {
+enum ExpectedState {
     Absent,
     Present { uid: Value, mark: Value },
     Terminating { uid: Value },
@@ -63,7 +63,7 @@ enum Request {
 /// A client that writes until the agent is killed.
 struct Client {
     rng: Rng,
-    objects: BTreeMap<(Kind, String), Known>,
+    objects: BTreeMap<(Kind, String), ExpectedState>,
     /// The request that received no response. It may or may not have taken effect.
     in_flight: Option<((Kind, String), Request)>,
     requests: u64,
@@ -76,7 +76,7 @@ impl Kind {
     }
 
     /// Returns the patch that sets an object's mark, which identifies the last write.
-    fn marked(self, mark: &Value) -> Value {
+    fn mark_patch(self, mark: &Value) -> Value {
         match self {
             Self::Pod => json!({"metadata": {"labels": {"mark": mark}}}),
             Self::ConfigMap => json!({"data": {"mark": mark}}),
@@ -84,7 +84,7 @@ impl Kind {
     }
 
     fn object(self, name: &str, mark: &Value) -> Value {
-        let mut object = self.marked(mark);
+        let mut object = self.mark_patch(mark);
         (object["apiVersion"], object["kind"]) = ("v1".into(), format!("{self:?}").into());
         object["metadata"]["name"] = name.into();
         if self == Self::Pod {
@@ -93,15 +93,15 @@ impl Kind {
         object
     }
 
-    fn known(self, object: &Value) -> Known {
+    fn expected_state_of(self, object: &Value) -> ExpectedState {
         let uid = object["metadata"]["uid"].clone();
         let mark = match self {
             Self::Pod => &object["metadata"]["labels"]["mark"],
             Self::ConfigMap => &object["data"]["mark"],
         };
         match &object["metadata"]["deletionTimestamp"] {
-            Value::Null => Known::Present { uid, mark: mark.clone() },
-            _ => Known::Terminating { uid },
+            Value::Null => ExpectedState::Present { uid, mark: mark.clone() },
+            _ => ExpectedState::Terminating { uid },
         }
     }
 }
@@ -124,7 +124,7 @@ fn spec(name: &str) -> Value {
 
 impl Client {
     fn new(number: usize, rng: Rng) -> Self {
-        let names = |kind, letter| (0..NAMES).map(move |n| ((kind, format!("{letter}{number}-{n}")), Known::Absent));
+        let names = |kind, letter| (0..NAMES).map(move |n| ((kind, format!("{letter}{number}-{n}")), ExpectedState::Absent));
         let objects = names(Kind::Pod, 'p').chain(names(Kind::ConfigMap, 'c')).collect();
         Self { rng, objects, in_flight: None, requests: 0 }
     }
@@ -136,67 +136,67 @@ impl Client {
     /// Sends one request. Returns `None` if no response arrived.
     fn request(&mut self, socket: &Path) -> Option<()> {
         let index = usize::try_from(self.rng.below(2 * NAMES as u64)).expect("it fits");
-        let ((kind, name), known) = self.objects.iter().nth(index).expect("a name");
+        let ((kind, name), expected) = self.objects.iter().nth(index).expect("a name");
         let (key, kind, path) = ((*kind, name.clone()), *kind, kind.path(name));
         self.requests += 1;
         let mark = Value::from(self.requests.to_string());
-        let request = match known {
-            Known::Absent => Request::Create { mark },
-            Known::Present { .. } if self.rng.below(4) == 0 => Request::Delete,
-            Known::Present { .. } => Request::Change { mark },
-            Known::Terminating { .. } => Request::Get,
+        let request = match expected {
+            ExpectedState::Absent => Request::Create { mark },
+            ExpectedState::Present { .. } if self.rng.below(4) == 0 => Request::Delete,
+            ExpectedState::Present { .. } => Request::Change { mark },
+            ExpectedState::Terminating { .. } => Request::Get,
         };
         self.in_flight = Some((key.clone(), request.clone()));
         let response = match &request {
             Request::Create { mark } => send_request(socket, "POST", &kind.path(""), Some(&kind.object(&key.1, mark))),
-            Request::Change { mark } => send_request(socket, "PATCH", &path, Some(&kind.marked(mark))),
+            Request::Change { mark } => send_request(socket, "PATCH", &path, Some(&kind.mark_patch(mark))),
             Request::Delete => send_request(socket, "DELETE", &path, Some(&json!({}))),
             Request::Get => send_request(socket, "GET", &path, None),
         }?;
         // A truncated response counts as no response.
         let object: Value = serde_json::from_str(&response.body).ok()?;
-        let known = match (response.code, &request) {
-            (404, Request::Get) => Known::Absent,
-            (200, Request::Delete) if kind == Kind::ConfigMap => Known::Absent,
-            (200, Request::Delete) => Known::Terminating { uid: object["metadata"]["uid"].clone() },
-            (200 | 201, _) => kind.known(&object),
+        let expected = match (response.code, &request) {
+            (404, Request::Get) => ExpectedState::Absent,
+            (200, Request::Delete) if kind == Kind::ConfigMap => ExpectedState::Absent,
+            (200, Request::Delete) => ExpectedState::Terminating { uid: object["metadata"]["uid"].clone() },
+            (200 | 201, _) => kind.expected_state_of(&object),
             _ => panic!("{request:?} of {key:?}: {response:?}"),
         };
-        self.objects.insert(key, known);
+        self.objects.insert(key, expected);
         self.in_flight = None;
         Some(())
     }
 
     /// Returns the number of objects that this client expects to exist.
-    fn known(&self) -> usize {
-        self.objects.values().filter(|known| **known != Known::Absent).count()
+    fn expected_count(&self) -> usize {
+        self.objects.values().filter(|known| **known != ExpectedState::Absent).count()
     }
 
     /// Compares the expected state with the actual objects, then adopts the actual state.
     fn compare(&mut self, actual: &BTreeMap<(Kind, String), Value>) {
         let in_flight = self.in_flight.take();
-        for (key, known) in &mut self.objects {
+        for (key, expected) in &mut self.objects {
             let request = in_flight.as_ref().filter(|(of, _)| of == key).map(|(_, request)| request);
-            let now = actual.get(key).map_or(Known::Absent, |object| key.0.known(object));
-            assert!(may_follow(known, request, &now), "{key:?} was {known:?}; {request:?} cannot give {now:?}");
-            *known = now;
+            let observed = actual.get(key).map_or(ExpectedState::Absent, |object| key.0.expected_state_of(object));
+            assert!(may_follow(expected, request, &observed), "{key:?} was {expected:?}; {request:?} cannot give {observed:?}");
+            *expected = observed;
         }
     }
 }
 
 /// Returns whether the observed state can result from the expected state and the request that was in flight, if any.
-fn may_follow(known: &Known, request: Option<&Request>, now: &Known) -> bool {
-    let was_carried_out = match (known, request, now) {
-        (Known::Absent, Some(Request::Create { mark }), Known::Present { mark: new, .. }) => new == mark,
-        (Known::Present { uid, .. }, Some(Request::Change { mark }), Known::Present { uid: same, mark: new }) => {
+fn may_follow(expected: &ExpectedState, request: Option<&Request>, observed: &ExpectedState) -> bool {
+    let was_carried_out = match (expected, request, observed) {
+        (ExpectedState::Absent, Some(Request::Create { mark }), ExpectedState::Present { mark: new, .. }) => new == mark,
+        (ExpectedState::Present { uid, .. }, Some(Request::Change { mark }), ExpectedState::Present { uid: same, mark: new }) => {
             (same, new) == (uid, mark)
         }
-        (Known::Present { uid, .. }, Some(Request::Delete), Known::Terminating { uid: same }) => same == uid,
-        (Known::Present { .. }, Some(Request::Delete), Known::Absent) => true,
-        (Known::Terminating { .. }, _, Known::Absent) => true,
+        (ExpectedState::Present { uid, .. }, Some(Request::Delete), ExpectedState::Terminating { uid: same }) => same == uid,
+        (ExpectedState::Present { .. }, Some(Request::Delete), ExpectedState::Absent) => true,
+        (ExpectedState::Terminating { .. }, _, ExpectedState::Absent) => true,
         _ => false,
     };
-    was_carried_out || now == known
+    was_carried_out || observed == expected
 }
 
 /// Observations of one pod.
@@ -204,14 +204,14 @@ struct Observed {
     ip: Value,
     restarts: BTreeMap<String, i64>,
     /// Number of init container runs at the time it was first observed to have completed.
-    setups: Option<usize>,
+    init_runs: Option<usize>,
 }
 
 /// Observations of every pod so far, by UID.
 #[derive(Default)]
-struct Reader(BTreeMap<String, Observed>);
+struct PodObserver(BTreeMap<String, Observed>);
 
-impl Reader {
+impl PodObserver {
     /// Polls the pods until the agent is killed.
     fn read(&mut self, socket: &Path, data: &Path) {
         while let Some(pods) = list(socket, Kind::Pod) {
@@ -223,7 +223,7 @@ impl Reader {
     fn observe(&mut self, pod: &Value, data: &Path) {
         let uid = pod["metadata"]["uid"].as_str().expect("a uid");
         let status = &pod["status"];
-        let fresh = Observed { ip: Value::Null, restarts: BTreeMap::new(), setups: None };
+        let fresh = Observed { ip: Value::Null, restarts: BTreeMap::new(), init_runs: None };
         let seen = self.0.entry(uid.to_owned()).or_insert(fresh);
         assert!(seen.ip.is_null() || seen.ip == status["podIP"], "IP changed from {}: {pod}", seen.ip);
         seen.ip = status["podIP"].clone();
@@ -235,12 +235,12 @@ impl Reader {
             seen.restarts.insert(name.to_owned(), count);
         }
         let is_set_up = status["initContainerStatuses"][0]["state"]["terminated"]["exitCode"] == 0;
-        assert!(is_set_up || seen.setups.is_none() || is_deleting(pod), "init status regressed: {pod}");
+        assert!(is_set_up || seen.init_runs.is_none() || is_deleting(pod), "init status regressed: {pod}");
         // The volumes of a deleted pod may be gone already.
         let count = std::fs::read_to_string(data.join(format!("pods/{uid}/volumes/data/count")));
         if let (true, Ok(count)) = (is_set_up, count) {
             let count = count.lines().count();
-            assert_eq!(*seen.setups.get_or_insert(count), count, "init container ran again: {pod}");
+            assert_eq!(*seen.init_runs.get_or_insert(count), count, "init container ran again: {pod}");
         }
     }
 }
@@ -271,13 +271,13 @@ fn from_environment(name: &str) -> Option<u64> {
 fn kills_at_random_moments_lose_nothing() {
     let now = || u64::from(SystemTime::now().duration_since(UNIX_EPOCH).expect("now").subsec_nanos());
     let seed = from_environment("HUSK_SEED").unwrap_or_else(now);
-    let kills = from_environment("HUSK_KILLS").map_or(KILLS, |kills| usize::try_from(kills).expect("it fits"));
+    let kills = from_environment("HUSK_KILLS").map_or(DEFAULT_KILLS, |kills| usize::try_from(kills).expect("it fits"));
     println!("HUSK_SEED={seed}");
     let mut rng = Rng(seed);
     let mut world = World::configured("crashLoopBackOff: {maxContainerRestartPeriod: 1s}\n");
     let (socket, data) = (world.path("husk.sock"), world.data.clone());
     let mut clients: Vec<_> = (0..CLIENTS).map(|n| Client::new(n, Rng(seed + 1 + n as u64))).collect();
-    let mut reader = Reader::default();
+    let mut reader = PodObserver::default();
     for kill in 1..=kills {
         if rng.below(4) == 0 {
             world.kill();
@@ -295,14 +295,14 @@ fn kills_at_random_moments_lose_nothing() {
         world.start();
         let actual = all_objects(&socket);
         clients.iter_mut().for_each(|client| client.compare(&actual));
-        let known: usize = clients.iter().map(Client::known).sum();
-        assert_eq!(known, actual.len(), "unexpected objects: {:?}", actual.keys());
+        let expected_count: usize = clients.iter().map(Client::expected_count).sum();
+        assert_eq!(expected_count, actual.len(), "unexpected objects: {:?}", actual.keys());
         actual.iter().filter(|((kind, _), _)| *kind == Kind::Pod).for_each(|(_, pod)| reader.observe(pod, &data));
         println!("kill {kill}: {} objects are consistent", actual.len());
     }
     // All remaining pods become ready, except those that crash.
-    let expected_to_run = |(key, known): (&(Kind, String), &Known)| {
-        let is_to_run = key.0 == Kind::Pod && matches!(known, Known::Present { .. }) && !key.1.ends_with('0');
+    let expected_to_run = |(key, known): (&(Kind, String), &ExpectedState)| {
+        let is_to_run = key.0 == Kind::Pod && matches!(known, ExpectedState::Present { .. }) && !key.1.ends_with('0');
         is_to_run.then(|| key.1.clone())
     };
     let names: Vec<String> =

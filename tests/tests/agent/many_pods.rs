@@ -11,19 +11,19 @@ const POD_COUNT: usize = 200;
 
 /// Resources that the agent holds: open files and directories on disk.
 #[derive(Debug, PartialEq)]
-struct Held {
+struct HeldResources {
     files: usize,
     directories: BTreeSet<String>,
 }
 
-fn held(world: &World) -> Held {
+fn held_resources(world: &World) -> HeldResources {
     let count = |what: &str| std::fs::read_dir(format!("/proc/{}/{what}", world.pid())).expect("it runs").count();
     let mut directories = BTreeSet::new();
     for directory in ["pods", "containers"] {
         let entries = std::fs::read_dir(world.path("data").join(directory)).into_iter().flatten().flatten();
         directories.extend(entries.map(|entry| format!("{directory}/{}", entry.file_name().to_string_lossy())));
     }
-    Held { files: count("fd"), directories }
+    HeldResources { files: count("fd"), directories }
 }
 
 fn threads(world: &World) -> usize {
@@ -35,7 +35,7 @@ fn pods(world: &World) -> Option<Vec<Value>> {
 }
 
 /// Returns the spec of a typical pod, with two kinds of volume. Every tenth pod has a probe.
-fn busy(n: usize) -> Value {
+fn typical_pod(n: usize) -> Value {
     let mut spec = shell("echo up > /data/up; sleep 100000");
     spec["volumes"] =
         json!([{"name": "data", "emptyDir": {}}, {"name": "settings", "configMap": {"name": "settings"}}]);
@@ -56,21 +56,21 @@ fn two_hundred_pods_start_and_stop_without_leaks() {
     });
     world.send("POST", "/api/v1/namespaces/default/configmaps", &settings).ok();
     // Warm up with one pod. Anything that outlives it, such as a compiled module, is not a per-pod leak.
-    world.create("first", &busy(0));
-    world.running("first");
+    world.create("first", &typical_pod(0));
+    world.wait_until_running("first");
     world.delete("first");
-    world.gone("first");
-    let has_no_pod = |held: &Held| held.directories.iter().all(|directory| !directory.starts_with("pods/"));
-    let before = world.until("its directory is removed", |world| Some(held(world)).filter(has_no_pod));
+    world.wait_until_gone("first");
+    let has_no_pod = |held: &HeldResources| held.directories.iter().all(|directory| !directory.starts_with("pods/"));
+    let before = world.until("its directory is removed", |world| Some(held_resources(world)).filter(has_no_pod));
     let baseline_threads = threads(&world);
     for n in 0..POD_COUNT {
-        world.create(&format!("p{n}"), &busy(n));
+        world.create(&format!("p{n}"), &typical_pod(n));
     }
     let all = world.until("all are ready", |world| pods(world).filter(|pods| pods.iter().all(is_ready)));
     assert_eq!(all.len(), POD_COUNT);
     let addresses: BTreeSet<_> = all.iter().filter_map(|pod| pod["status"]["podIP"].as_str()).collect();
     assert_eq!(addresses.len(), POD_COUNT, "each has its own address");
-    assert_eq!(held(&world).directories.iter().filter(|directory| directory.starts_with("pods/")).count(), POD_COUNT);
+    assert_eq!(held_resources(&world).directories.iter().filter(|directory| directory.starts_with("pods/")).count(), POD_COUNT);
     // Containers do not get a thread each.
     assert!(threads(&world) < POD_COUNT, "{} threads", threads(&world));
     for n in 0..POD_COUNT {
@@ -78,8 +78,8 @@ fn two_hundred_pods_start_and_stop_without_leaks() {
     }
     world.until("all are gone", |world| pods(world).filter(Vec::is_empty));
     // Idle worker threads linger for a while.
-    let is_released = |now: &Held| now.directories == before.directories && now.files <= before.files;
-    world.until("all resources are released", |world| Some(held(world)).filter(is_released));
+    let is_released = |now: &HeldResources| now.directories == before.directories && now.files <= before.files;
+    world.until("all resources are released", |world| Some(held_resources(world)).filter(is_released));
     world.until("idle threads have exited", |world| Some(threads(world)).filter(|now| *now <= baseline_threads));
     world.kill();
     let boot = Boot { id: "a test".into(), uptime: std::time::Duration::ZERO };

@@ -48,7 +48,7 @@ impl RunDir {
     }
 
     /// Returns the agent's directory below `/run`, and asserts that there is at most one.
-    fn agent(&self) -> Option<PathBuf> {
+    fn agent_dir(&self) -> Option<PathBuf> {
         let mut agents = fs::read_dir(self.0.path().join("husk-memory")).ok()?.map(|agent| agent.expect("read").path());
         let agent = agents.next();
         assert_eq!(agents.next(), None);
@@ -57,7 +57,7 @@ impl RunDir {
 
     /// Returns the directory of a pod's memory volumes.
     fn volumes(&self, pod: &Value) -> PathBuf {
-        self.agent().expect("the agent's directory").join(uid(pod))
+        self.agent_dir().expect("the agent's directory").join(uid(pod))
     }
 }
 
@@ -65,7 +65,7 @@ fn uid(pod: &Value) -> &str {
     pod["metadata"]["uid"].as_str().expect("a uid")
 }
 
-fn on_disk(world: &World, pod: &Value) -> PathBuf {
+fn disk_volume_path(world: &World, pod: &Value) -> PathBuf {
     world.path(&format!("data/pods/{}/volumes/mem", uid(pod)))
 }
 
@@ -89,19 +89,19 @@ fn memory_volume_is_off_disk_and_survives_restart() {
     world.start();
     let spec = with_memory("echo line >> /mem/lines; sleep 1000", "1Mi");
     world.create("web", &spec);
-    let pod = world.running("web");
+    let pod = world.wait_until_running("web");
     let volume = run.volumes(&pod).join("mem");
     world.until("a line in memory", |_| (lines(&volume) == "line\n").then_some(()));
-    assert!(!on_disk(&world, &pod).exists());
+    assert!(!disk_volume_path(&world, &pod).exists());
     world.kill();
     world.start();
     world.until("a second line", |_| (lines(&volume) == "line\nline\n").then_some(()));
     // The volume is removed both when its pod is deleted and when the pod disappeared while the agent was down.
     world.delete("web");
-    world.gone("web");
+    world.wait_until_gone("web");
     world.until("its memory is free", |_| (!volume.exists()).then_some(()));
     let left = world.create("again", &spec);
-    world.running("again");
+    world.wait_until_running("again");
     world.kill();
     fs::remove_file(world.path("data/state.redb")).expect("removed");
     assert!(run.volumes(&left).exists());
@@ -118,8 +118,8 @@ fn cleanup_does_not_follow_planted_symlink() {
     symlink(&home, run.0.path().join("husk-memory")).expect("linked");
     world.start();
     world.create("web", &with_memory("echo line >> /mem/lines; sleep 1000", "1Mi"));
-    let pod = world.running("web");
-    let volume = on_disk(&world, &pod);
+    let pod = world.wait_until_running("web");
+    let volume = disk_volume_path(&world, &pod);
     world.until("a line on the disk", |_| (lines(&volume) == "line\n").then_some(()));
     assert!(world.log().contains("medium Memory"), "{}", world.log());
     let left = fs::read_dir(&home).expect("there").map(|entry| entry.expect("read").file_name()).collect::<Vec<_>>();

@@ -48,7 +48,7 @@ fn guaranteed() -> Value {
 fn memory_is_reserved_for_guaranteed_pods() {
     let mut world = small_node("TieredReservation");
     world.create("guaranteed", &guaranteed());
-    world.running("guaranteed");
+    world.wait_until_running("guaranteed");
     let message = hog_termination_message(&mut world);
     assert!(message.contains("memory limit of the node") && message.contains("reserved for other pods"), "{message}");
     world.delete("guaranteed");
@@ -63,7 +63,7 @@ fn memory_is_reserved_for_guaranteed_pods() {
 fn policy_none_reserves_no_memory() {
     let mut world = small_node("None");
     world.create("guaranteed", &guaranteed());
-    world.running("guaranteed");
+    world.wait_until_running("guaranteed");
     let message = hog_termination_message(&mut world);
     assert!(message.contains("memory limit of the node") && !message.contains("reserved"), "{message}");
 }

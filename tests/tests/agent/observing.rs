@@ -23,26 +23,26 @@ fn health_checks_are_listed_by_name() {
     let mut world = World::new(&[]);
     world.until("it is ready", |world| world.get("/readyz").filter(|response| response.code == 200));
     let ready = world.get("/readyz?verbose").expect("a response");
-    let wanted = "[+]ping ok\n[+]syncloop ok\n[+]store ok\n[+]restore ok\n[+]shutdown ok\nreadyz check passed\n";
-    assert_eq!((ready.code, ready.body.as_str()), (200, wanted));
-    for (path, wanted) in [
+    let expected = "[+]ping ok\n[+]syncloop ok\n[+]store ok\n[+]restore ok\n[+]shutdown ok\nreadyz check passed\n";
+    assert_eq!((ready.code, ready.body.as_str()), (200, expected));
+    for (path, expected) in [
         ("/livez?verbose", "[+]ping ok\n[+]syncloop ok\nlivez check passed\n"),
         ("/healthz?verbose", "[+]ping ok\n[+]syncloop ok\nhealthz check passed\n"),
         ("/livez", "ok"),
         ("/readyz/store", "ok"),
     ] {
         let response = world.get(path).expect("a response");
-        assert_eq!((response.code, response.body.as_str()), (200, wanted), "{path}");
+        assert_eq!((response.code, response.body.as_str()), (200, expected), "{path}");
     }
     assert_eq!(world.get("/readyz/etcd").expect("a response").code, 404);
     // A node that is shutting down is live but not ready.
     let mut ignores_term = shell("trap '' TERM; echo deaf; while true; do sleep 1; done");
     ignores_term["terminationGracePeriodSeconds"] = 1000.into();
     world.create("deaf", &ignores_term);
-    world.running("deaf");
+    world.wait_until_running("deaf");
     world.signal("TERM");
-    let ending = |world: &World| world.get("/readyz").filter(|response| response.code == 500);
-    let response = world.until("it is not ready any more", ending);
+    let not_ready = |world: &World| world.get("/readyz").filter(|response| response.code == 500);
+    let response = world.until("it is not ready any more", not_ready);
     assert!(response.body.contains("[-]shutdown failed: the node is shutting down\n"), "{response:?}");
     assert_eq!(world.get("/livez").expect("a response").code, 200);
 }
@@ -61,15 +61,15 @@ fn the_node_has_events_and_a_lease() {
     }
     assert_eq!(first.len(), 2, "{first:?}");
     let lease = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/edge-7";
-    let renewed =
+    let get_lease =
         |world: &World| world.get(lease).filter(|response| response.code == 200).map(|response| response.ok());
-    let initial = world.until("the lease", renewed);
+    let initial = world.until("the lease", get_lease);
     assert_eq!(
         (&initial["spec"]["holderIdentity"], &initial["spec"]["leaseDurationSeconds"]),
         (&json!("edge-7"), &json!(40))
     );
     world.until("it is renewed", |world| {
-        renewed(world).filter(|lease| lease["spec"]["renewTime"].as_str() > initial["spec"]["renewTime"].as_str())
+        get_lease(world).filter(|lease| lease["spec"]["renewTime"].as_str() > initial["spec"]["renewTime"].as_str())
     });
 
     // A corrupt state file is quarantined, and the node reports that in an event.
@@ -77,11 +77,11 @@ fn the_node_has_events_and_a_lease() {
     std::fs::write(world.path("data/state.redb"), [0x5a; 70_000]).expect("written");
     world.start();
     let after = node_events(&world);
-    let set_aside = after.get("StateSetAside").unwrap_or_else(|| panic!("{after:?}"));
-    assert_eq!(set_aside["type"], "Warning");
+    let quarantine_event = after.get("StateSetAside").unwrap_or_else(|| panic!("{after:?}"));
+    assert_eq!(quarantine_event["type"], "Warning");
     assert!(
-        set_aside["message"].as_str().is_some_and(|message| message.contains("state.redb.corrupt-1")),
-        "{set_aside}"
+        quarantine_event["message"].as_str().is_some_and(|message| message.contains("state.redb.corrupt-1")),
+        "{quarantine_event}"
     );
     let mut describe = command();
     describe.args(["describe", "node", "edge-7"]).env("HUSK_SOCKET", world.path("husk.sock"));
@@ -102,7 +102,7 @@ fn unreadable_record_is_reported_and_spares_other_pods() {
     for (name, spec) in ["web", "lost"].map(pod_with_volume) {
         world.create(&name, &spec);
     }
-    let (before, lost) = (world.running("web"), world.running("lost"));
+    let (before, lost) = (world.wait_until_running("web"), world.wait_until_running("lost"));
     world.until("it wrote", |world| world.container_log("lost", "app").filter(|log| log == "line\n"));
     world.kill();
     let boot = Boot { id: String::new(), uptime: Duration::ZERO };
@@ -114,9 +114,9 @@ fn unreadable_record_is_reported_and_spares_other_pods() {
     opened.store.close(opened.now).expect("written");
     world.start();
     world.event("edge-7", "StateUnreadable", "pod of-nobody: ");
-    assert_eq!(world.running("web")["metadata"]["uid"], before["metadata"]["uid"]);
+    assert_eq!(world.wait_until_running("web")["metadata"]["uid"], before["metadata"]["uid"]);
     // The pod restarts and keeps its data, because its volumes belong to its API object.
-    assert_eq!(world.running("lost")["metadata"]["uid"], lost["metadata"]["uid"]);
+    assert_eq!(world.wait_until_running("lost")["metadata"]["uid"], lost["metadata"]["uid"]);
     world.until("it has its volume", |world| world.container_log("lost", "app").filter(|log| log == "line\nline\n"));
 }
 
@@ -194,7 +194,7 @@ fn metrics_parse_strictly_and_match_the_kubelet() {
     let mut spec = shell("sleep 100000");
     spec["containers"][0]["readinessProbe"] = json!({"exec": {"command": ["true"]}, "periodSeconds": 1});
     world.create("web", &spec);
-    world.running("web");
+    world.wait_until_running("web");
     let lost = json!({"containers": [{"name": "app", "image": "busybox", "env": [
         {"name": "A", "valueFrom": {"configMapKeyRef": {"name": "missing", "key": "a"}}}]}]});
     world.create("lost", &lost);

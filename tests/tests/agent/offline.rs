@@ -67,10 +67,10 @@ fn offline_node_starts_and_restores_pods() {
     world.start();
     let others: Vec<String> = interfaces(&world).lines().skip(2).map(str::to_owned).collect();
     assert!(others.len() == 1 && others[0].trim().starts_with("lo:"), "{others:?}");
-    let before = world.running("web-edge-7");
+    let before = world.wait_until_running("web-edge-7");
     world.kill();
     world.start();
-    let after = world.running("web-edge-7");
+    let after = world.wait_until_running("web-edge-7");
     assert_eq!(before["metadata"]["uid"], after["metadata"]["uid"]);
     assert_eq!(before["status"]["podIP"], after["status"]["podIP"]);
     assert_eq!(restarts(&after), restarts(&before) + 1);
@@ -83,10 +83,10 @@ fn node_without_loopback_runs_pods_without_sockets() {
     let Some(mut world) = offline_node(NO_LOOPBACK) else { return };
     write_manifest(&world, "quiet.yaml", QUIET);
     world.start();
-    let before = world.running("quiet-edge-7");
+    let before = world.wait_until_running("quiet-edge-7");
     world.kill();
     world.start();
-    let after = world.running("quiet-edge-7");
+    let after = world.wait_until_running("quiet-edge-7");
     let identity = |pod: &Value| [pod["metadata"]["uid"].clone(), pod["status"]["podIP"].clone()];
     assert_eq!(identity(&before), identity(&after));
     assert_eq!(world.terminate(), Some(0), "{}", world.log());

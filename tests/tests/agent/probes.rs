@@ -45,28 +45,28 @@ const HTTP2: (&str, &str) = ("protocol", "HTTP2");
 // spec: PROBE-09, PROBE-10, PROBE-11, PROBE-12
 #[tokio::test(flavor = "multi_thread")]
 async fn http_https_and_tcp_probes() {
-    let (old, new) = (Server::start(Protocol::Http1).await, Server::start(Protocol::Http2).await);
-    let old_tls = Server::start(Protocol::Tls(&["http/1.1"])).await;
-    let new_tls = Server::start(Protocol::Tls(&["h2"])).await;
+    let (http1, http2) = (Server::start(Protocol::Http1).await, Server::start(Protocol::Http2).await);
+    let http1_tls = Server::start(Protocol::Tls(&["http/1.1"])).await;
+    let http2_tls = Server::start(Protocol::Tls(&["h2"])).await;
     let closed = closed_port();
     // The test server responds with the status code in the path. `/to/CODE/URL` redirects to the URL.
-    let hop = format!("/to/307/https://{}/202", new_tls.address);
+    let hop = format!("/to/307/https://{}/202", http2_tls.address);
     let mut world = World::new(&[]);
     let healthy = [
-        ("http1", get(old.address, "/200", &[])),
-        ("http2", get(new.address, "/204", &[HTTP2])),
-        ("https1", get(old_tls.address, "/399", &[HTTPS])),
-        ("https2", get(new_tls.address, "/201", &[HTTPS])),
-        ("redirected", get(old.address, &hop, &[])),
-        ("away", get(old.address, "/to/302/http://elsewhere.example/500", &[])),
-        ("tcp", tcp(old.address.port())),
+        ("http1", get(http1.address, "/200", &[])),
+        ("http2", get(http2.address, "/204", &[HTTP2])),
+        ("https1", get(http1_tls.address, "/399", &[HTTPS])),
+        ("https2", get(http2_tls.address, "/201", &[HTTPS])),
+        ("redirected", get(http1.address, &hop, &[])),
+        ("away", get(http1.address, "/to/302/http://elsewhere.example/500", &[])),
+        ("tcp", tcp(http1.address.port())),
     ];
     let unhealthy = [
-        ("http1-ill", get(old.address, "/503", &[]), "HTTP probe failed with statuscode: 503"),
-        ("http2-ill", get(new.address, "/400", &[HTTP2]), "HTTP probe failed with statuscode: 400"),
-        ("https-ill", get(new_tls.address, "/500", &[HTTPS]), "HTTP probe failed with statuscode: 500"),
-        ("no-tls", get(old.address, "/200", &[HTTPS]), "server gave HTTP response to HTTPS client"),
-        ("no-http2", get(old.address, "/200", &[HTTP2]), "Readiness probe failed: Get "),
+        ("http1-ill", get(http1.address, "/503", &[]), "HTTP probe failed with statuscode: 503"),
+        ("http2-ill", get(http2.address, "/400", &[HTTP2]), "HTTP probe failed with statuscode: 400"),
+        ("https-ill", get(http2_tls.address, "/500", &[HTTPS]), "HTTP probe failed with statuscode: 500"),
+        ("no-tls", get(http1.address, "/200", &[HTTPS]), "server gave HTTP response to HTTPS client"),
+        ("no-http2", get(http1.address, "/200", &[HTTP2]), "Readiness probe failed: Get "),
         ("nobody", tcp(closed), "connect: connection refused"),
     ];
     for (name, action) in healthy
@@ -85,14 +85,14 @@ async fn http_https_and_tcp_probes() {
     }
     world.event("away", "ProbeWarning", "Readiness probe warning: Probe terminated redirects");
     for (server, version) in
-        [(&old, Version::HTTP_11), (&new, Version::HTTP_2), (&old_tls, Version::HTTP_11), (&new_tls, Version::HTTP_2)]
+        [(&http1, Version::HTTP_11), (&http2, Version::HTTP_2), (&http1_tls, Version::HTTP_11), (&http2_tls, Version::HTTP_2)]
     {
         let seen = server.seen();
         assert!(seen.iter().all(|request| request.version == version), "{seen:?}");
     }
     // The pod becomes unready when the server stops, and ready when it returns.
-    let address = new.address;
-    drop(new);
+    let address = http2.address;
+    drop(http2);
     world.event("http2", "Unhealthy", "connect: connection refused");
     wait_for_readiness(&mut world, "http2", false);
     let _again = Server::start_at(address, Protocol::Http2).await;

@@ -71,7 +71,7 @@ fn image_is_pulled_once_and_used_offline() {
     let mut world = World::configured(&insecure(&[&registry.host], ""));
     let name = registry.name("team/app:1.0");
     world.create("app", &pod_with_image(&name, ""));
-    let pod = world.running("app");
+    let pod = world.wait_until_running("app");
     assert_eq!(image_id(&pod), format!("{}@{}", registry.name("team/app"), pushed.digest()));
     world.event("app", "Pulling", &format!("Pulling image \"{name}\""));
     let pulled = world.event("app", "Pulled", "Successfully pulled image");
@@ -79,18 +79,18 @@ fn image_is_pulled_once_and_used_offline() {
     // An image that is present causes no request.
     let requests = registry.requests("GET");
     world.create("again", &pod_with_image(&name, "IfNotPresent"));
-    world.running("again");
+    world.wait_until_running("again");
     world.event("again", "Pulled", "already present on machine");
     assert_eq!(registry.requests("GET"), requests);
     registry.stop();
     world.kill();
     world.start();
-    world.running("app");
+    world.wait_until_running("app");
     // If the registry is unreachable, even `imagePullPolicy: Always` falls back to the local image.
     world.create("newest", &pod_with_image(&name, "Always"));
-    world.running("newest");
-    let tried = world.event("newest", "Failed", "Failed to pull image");
-    assert!(tried.contains("can't be reached") && tried.contains("using the image on the node"), "{tried}");
+    world.wait_until_running("newest");
+    let failure = world.event("newest", "Failed", "Failed to pull image");
+    assert!(failure.contains("can't be reached") && failure.contains("using the image on the node"), "{failure}");
     world.create("never", &pod_with_image(&registry.name("other:1"), "Never"));
     waiting_message(&mut world, "never", "ErrImageNeverPull");
     assert_eq!(world.terminate(), Some(0), "{}", world.log());
@@ -108,7 +108,7 @@ fn always_pulls_newest_and_latest_implies_always() {
             let pod = format!("{name}-{n}");
             world.create(&pod, &pod_with_image(&registry.name("app"), policy));
             let expected = [Image::sleeper("old"), Image::sleeper("new")][newest].digest();
-            let seen = world.running(&pod);
+            let seen = world.wait_until_running(&pod);
             // `IfNotPresent` keeps the first image until another pod's pull updates the tag.
             assert!(image_id(&seen).ends_with(&expected), "{pod}: {seen:?}");
         }
@@ -135,7 +135,7 @@ fn failed_pull_reports_cause_and_backs_off() {
     assert!(message.contains(&format!("has no {}", registry.name("nothing:1"))), "{message}");
     // Once the tag exists, the next attempt succeeds.
     registry.push("app", "2", &Image::sleeper("app"));
-    world.running("tag");
+    world.wait_until_running("tag");
     // The registry serves a corrupt blob.
     let corrupt = Image::sleeper("spoilt");
     registry.push("app", "spoilt", &corrupt);
@@ -184,7 +184,7 @@ fn non_wasm_images_are_rejected() {
         assert!(message.contains(&name) && message.contains(expected), "{pod}: {message}");
     }
     world.create("both", &pod_with_image(&registry.name("many:both"), ""));
-    assert!(image_id(&world.running("both")).ends_with(&wasm.digest()));
+    assert!(image_id(&world.wait_until_running("both")).ends_with(&wasm.digest()));
     // Rejected images leave nothing in the store.
     let left: Value = serde_json::from_slice(&image(&world, &["ls", "-o", "json"]).stdout).expect("JSON");
     assert_eq!(left.as_array().map(Vec::len), Some(1), "{left}");
@@ -203,12 +203,12 @@ fn image_resolves_by_manifest_or_index_digest() {
     let names = [wasm.digest(), index.digest()].map(|digest| registry.name(&format!("app@{digest}")));
     for (n, name) in names.iter().enumerate() {
         world.create(&format!("app-{n}"), &pod_with_image(name, ""));
-        assert!(image_id(&world.running(&format!("app-{n}"))).ends_with(&wasm.digest()));
+        assert!(image_id(&world.wait_until_running(&format!("app-{n}"))).ends_with(&wasm.digest()));
     }
     registry.stop();
     for (n, name) in names.iter().enumerate() {
         world.create(&format!("again-{n}"), &pod_with_image(name, "IfNotPresent"));
-        world.running(&format!("again-{n}"));
+        world.wait_until_running(&format!("again-{n}"));
     }
 }
 
@@ -241,7 +241,7 @@ fn credentials_come_from_the_pod_and_from_the_node() {
     // All matching secrets are tried.
     world.send("POST", SECRETS, &secret("right", &format!("https://{}/team", registry.host), PASSWORD)).ok();
     world.create("right", &with_secrets(&["wrong", "right"]));
-    world.running("right");
+    world.wait_until_running("right");
     assert!(!world.log().contains("hunter2") && !world.log().contains(PASSWORD), "{}", world.log());
 
     // The node's credentials apply to all pods and to `husk image pull`.
@@ -253,7 +253,7 @@ fn credentials_come_from_the_pod_and_from_the_node() {
     world.signal("HUP");
     world.until("the file is reloaded", |world| world.log().contains("husk.registryCredentials").then_some(()));
     world.create("own", &pod_with_image(&registry.name("team/own:1"), ""));
-    world.running("own");
+    world.wait_until_running("own");
 
     registry.push("team/cli", "1", &Image::sleeper("cli"));
     let cli = registry.name("team/cli:1");
@@ -283,7 +283,7 @@ fn registry_with_token_server() {
     let mut spec = pod_with_image(&name, "");
     spec["imagePullSecrets"] = json!([{"name": "key"}]);
     world.create("app", &spec);
-    world.running("app");
+    world.wait_until_running("app");
     // Only the pull scope is requested, and the password is not sent to the registry.
     let requests = tokens.requests();
     assert!(
@@ -322,7 +322,7 @@ fn private_registry_with_custom_ca() {
     let registries = json!([{"host": registry.host, "caFile": ca}]);
     let mut world = World::configured(&format!("husk: {{registries: {registries}}}\n"));
     world.create("known", &pod_with_image(&name, ""));
-    world.running("known");
+    world.wait_until_running("known");
     assert!(
         combined_output(&image(&world, &["pull", &name, "--ca-file", &ca.to_string_lossy()])).starts_with("pulled ")
     );
@@ -369,7 +369,7 @@ fn image_volumes_are_pulled_as_well() {
         }],
     });
     world.create("reader", &spec);
-    world.running("reader");
+    world.wait_until_running("reader");
     world.until("it has read", |world| world.container_log("reader", "app").filter(|text| text.contains("hello")));
 }
 

@@ -80,7 +80,7 @@ fn read_only_data_directory_fails_startup_untouched() {
         return;
     }
     world.environment = vec![("HUSK_TEST_PLACE", world.data.clone())];
-    let read_only = |world: &mut World| {
+    let assert_startup_fails = |world: &mut World| {
         world.wrapper = READ_ONLY;
         let code = world.run_to_exit();
         let log = world.log();
@@ -91,16 +91,16 @@ fn read_only_data_directory_fails_startup_untouched() {
         world.wrapper = &[];
         fs::remove_file(world.path("log")).expect("read");
     };
-    read_only(&mut world);
+    assert_startup_fails(&mut world);
     assert_eq!(fs::read_dir(&world.data).expect("a directory").count(), 0);
     // The same holds for a directory that has been used before.
     world.start();
     world.create("web", &shell("sleep 100000"));
-    let before = world.running("web");
+    let before = world.wait_until_running("web");
     world.kill();
-    read_only(&mut world);
+    assert_startup_fails(&mut world);
     world.start();
-    let after = world.running("web");
+    let after = world.wait_until_running("web");
     assert_eq!((&after["metadata"]["uid"], restarts(&after)), (&before["metadata"]["uid"], 1));
 }
 
@@ -118,7 +118,7 @@ fn disk_turning_read_only_stops_no_pod() {
         {"name": "host", "hostPath": {"path": world.data.join("host"), "type": "DirectoryOrCreate"}},
     ]);
     world.create("web", &spec);
-    let (web, beacon) = (world.running("web"), world.running("beacon-edge-7"));
+    let (web, beacon) = (world.wait_until_running("web"), world.wait_until_running("beacon-edge-7"));
     let config = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "kept"}, "data": {"a": "1"}});
     world.send("POST", CONFIG_MAPS, &config).ok();
     // Guests must sync their own writes. Simulate data that was written long ago.
@@ -146,14 +146,14 @@ fn disk_turning_read_only_stops_no_pod() {
     let before = ticks(&world);
     world.until("it still runs", |world| (ticks(world) > before + 5).then_some(()));
     for (name, before) in [("web", &web), ("beacon-edge-7", &beacon)] {
-        assert_eq!(world.running(name)["status"]["containerStatuses"], before["status"]["containerStatuses"]);
+        assert_eq!(world.wait_until_running(name)["status"]["containerStatuses"], before["status"]["containerStatuses"]);
     }
     // Restart the node with a repaired disk.
     world.kill();
     disk.remount();
     world.start();
     for (name, before) in [("web", &web), ("beacon-edge-7", &beacon)] {
-        let after = world.running(name);
+        let after = world.wait_until_running(name);
         assert_eq!(after["metadata"]["uid"], before["metadata"]["uid"]);
         assert_eq!(after["status"]["podIP"], before["status"]["podIP"]);
     }
@@ -164,7 +164,7 @@ fn disk_turning_read_only_stops_no_pod() {
     assert_eq!(kept["data"]["a"], "1");
     world.send("POST", CONFIG_MAPS, &late).ok();
     world.delete("web");
-    world.gone("web");
+    world.wait_until_gone("web");
     assert!(world.get(PODS).is_some());
     assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }

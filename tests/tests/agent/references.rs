@@ -20,10 +20,10 @@ fn wait_for_line(world: &mut World, pod: &str, line: &str) {
 }
 
 /// Waits until the container is waiting for this reason, with a message that contains the text.
-fn wait_for_reason(world: &mut World, pod: &str, reason: &str, says: &str) {
+fn wait_for_reason(world: &mut World, pod: &str, reason: &str, text: &str) {
     world.pod_until(pod, |pod| {
         let waiting = &pod["status"]["containerStatuses"][0]["state"]["waiting"];
-        waiting["reason"] == reason && waiting["message"].as_str().unwrap_or_default().contains(says)
+        waiting["reason"] == reason && waiting["message"].as_str().unwrap_or_default().contains(text)
     });
 }
 
@@ -47,7 +47,7 @@ fn pod_starts_once_referenced_objects_exist() {
     world.start();
     wait_for_reason(&mut world, "web", "CreateContainerConfigError", "\"key\" not found");
     put(&world, "Secret", "key", &json!({"b": "Mg=="}));
-    world.running("web");
+    world.wait_until_running("web");
     wait_for_line(&mut world, "web", "1 2");
 
     let mut spec = shell("cat /conf/late; echo; sleep 1000");
@@ -56,7 +56,7 @@ fn pod_starts_once_referenced_objects_exist() {
     world.create("mounts", &spec);
     world.event("mounts", "FailedMount", "MountVolume.SetUp failed for volume \"conf\" : configmap \"late\" not found");
     put(&world, "ConfigMap", "late", &json!({"late": "than never"}));
-    world.running("mounts");
+    world.wait_until_running("mounts");
     wait_for_line(&mut world, "mounts", "than never");
 }
 
@@ -79,7 +79,7 @@ fn volume_files_follow_objects_and_labels() {
     let pod =
         json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web", "labels": {"app": "web"}}, "spec": spec});
     world.send("POST", PODS, &pod).ok();
-    let before = world.running("web");
+    let before = world.wait_until_running("web");
     wait_for_line(&mut world, "web", "0 old app=\"web\"");
     put(&world, "ConfigMap", "conf", &json!({"a": "1", "b": "1"}));
     wait_for_line(&mut world, "web", "1 old app=\"web\"");
@@ -88,7 +88,7 @@ fn volume_files_follow_objects_and_labels() {
     let labels = json!({"metadata": {"labels": {"app": "shop"}}});
     world.send("PATCH", &format!("{PODS}/web"), &labels).ok();
     wait_for_line(&mut world, "web", "1 new app=\"shop\"");
-    let after = world.running("web");
+    let after = world.wait_until_running("web");
     assert_eq!(before["status"]["containerStatuses"], after["status"]["containerStatuses"], "nothing was restarted");
 
     // Updates still arrive after the agent has been down.
@@ -108,11 +108,11 @@ fn volume_files_are_updated_atomically() {
     spec["volumes"] = json!([{"name": "conf", "configMap": {"name": "conf"}}]);
     spec["containers"][0]["volumeMounts"] = json!([{"name": "conf", "mountPath": "/conf"}]);
     world.create("web", &spec);
-    let pod = world.running("web");
+    let pod = world.wait_until_running("web");
     let uid = pod["metadata"]["uid"].as_str().expect("a uid");
     let directory = world.data.join(format!("pods/{uid}/volumes/conf"));
     // A reader of `..data` gets either all old or all new files, and every file exists at all times.
-    let both = || {
+    let read_both_files = || {
         let current = directory.join(std::fs::read_link(directory.join("..data")).expect("a link"));
         let read = |name: &str| std::fs::read_to_string(current.join(name));
         Some((read("a").ok()?, read("b").ok()?))
@@ -123,7 +123,7 @@ fn volume_files_are_updated_atomically() {
         world.until("the new files", |_| {
             assert!(directory.join("a").exists() && directory.join("b").exists());
             // A directory that disappears while it is read was the old one.
-            let (a, b) = both()?;
+            let (a, b) = read_both_files()?;
             assert_eq!(a, b);
             (a == value).then_some(())
         });
@@ -146,7 +146,7 @@ fn file_key_ref_sets_a_variable() {
         {"name": "OTHER", "valueFrom": from("OTHER", true)},
     ]);
     world.create("web", &spec);
-    world.running("web");
+    world.wait_until_running("web");
     wait_for_line(&mut world, "web", "hello there none");
     spec["containers"][0]["env"] = json!([{"name": "OTHER", "valueFrom": from("OTHER", false)}]);
     world.create("lost", &spec);
@@ -171,5 +171,5 @@ fn pod_is_evicted_when_volume_exceeds_limit() {
     let message = "Usage of EmptyDir volume \"data\" exceeds the limit \"1Mi\". ";
     assert_eq!(pod["status"]["message"], message);
     world.event("greedy", "Evicted", message);
-    world.running("modest");
+    world.wait_until_running("modest");
 }

@@ -5,14 +5,14 @@ use serde_json::{Value, json};
 use crate::world::{PODS, World};
 
 /// Script that grows beyond 8 MiB once `/data/go` exists.
-const GROWS: &str = "while [ ! -e /data/go ]; do sleep 0.1; done; x=0123456789abcdef; \
+const GROW_SCRIPT: &str = "while [ ! -e /data/go ]; do sleep 0.1; done; x=0123456789abcdef; \
                      while [ ${#x} -lt 4000000 ]; do x=$x$x; done; echo grown; while true; do sleep 1; done";
 
 fn pod(resize_policy: &Value) -> Value {
     json!({
         "terminationGracePeriodSeconds": 1,
         "containers": [{
-            "name": "app", "image": "busybox", "command": ["sh", "-c", GROWS],
+            "name": "app", "image": "busybox", "command": ["sh", "-c", GROW_SCRIPT],
             "resources": resources("100m", "8Mi"),
             "resizePolicy": resize_policy,
             "volumeMounts": [{"name": "data", "mountPath": "/data"}],
@@ -47,7 +47,7 @@ fn condition<'a>(pod: &'a Value, kind: &str) -> &'a Value {
 fn resize_applies_without_restart() {
     let mut world = World::new(&[]);
     world.create("web", &pod(&json!(null)));
-    let before = world.running("web");
+    let before = world.wait_until_running("web");
     assert_eq!(app(&before)["resources"], resources("100m", "8Mi"));
     resize(&world, &resources("500m", "64Mi"));
     let after = world.pod_until("web", |pod| app(pod)["resources"] == resources("500m", "64Mi"));
@@ -76,7 +76,7 @@ fn resize_applies_without_restart() {
 fn resize_policy_restarts_container() {
     let mut world = World::new(&[]);
     world.create("web", &pod(&json!([{"resourceName": "memory", "restartPolicy": "RestartContainer"}])));
-    let before = world.running("web");
+    let before = world.wait_until_running("web");
     resize(&world, &resources("200m", "8Mi"));
     let faster = world.pod_until("web", |pod| app(pod)["resources"] == resources("200m", "8Mi"));
     assert_eq!(app(&faster)["containerID"], app(&before)["containerID"]);

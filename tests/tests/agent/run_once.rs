@@ -17,7 +17,7 @@ fn migration(world: &World, name: &str) -> Value {
     spec
 }
 
-fn runs(world: &World, name: &str) -> usize {
+fn run_count(world: &World, name: &str) -> usize {
     std::fs::read_to_string(world.path("shared").join(name)).map_or(0, |text| text.lines().count())
 }
 
@@ -25,7 +25,7 @@ fn assert_failed_after_one_run(world: &mut World, pod: &str, name: &str) {
     let failed = world.pod_until(pod, |pod| pod["status"]["phase"] == "Failed" || restarts(pod) > 0);
     let end = &failed["status"]["containerStatuses"][0]["state"]["terminated"];
     assert_eq!((&end["reason"], &end["exitCode"]), (&json!("AgentRestarted"), &json!(137)), "{failed}");
-    assert_eq!(runs(world, name), 1);
+    assert_eq!(run_count(world, name), 1);
 }
 
 // spec: TERM-11
@@ -35,13 +35,13 @@ fn never_policy_is_not_rerun_after_an_immediate_crash() {
     for name in ["one", "two", "three"] {
         let uid = world.create(name, &migration(&world, name))["metadata"]["uid"].clone();
         // Do not poll the API, which reports a status only once it is on disk.
-        world.until("the container has run", |world| (runs(world, name) > 0).then_some(()));
+        world.until("the container has run", |world| (run_count(world, name) > 0).then_some(()));
         world.kill();
         world.start();
         world.until("it has failed or run again", |world| {
-            (runs(world, name) > 1 || world.pod(name)?["status"]["phase"] == "Failed").then_some(())
+            (run_count(world, name) > 1 || world.pod(name)?["status"]["phase"] == "Failed").then_some(())
         });
-        assert_eq!(runs(&world, name), 1);
+        assert_eq!(run_count(&world, name), 1);
         assert_failed_after_one_run(&mut world, name, name);
         let directory = world.data.join("pods").join(uid.as_str().expect("a uid"));
         world.until("its volumes are removed", |_| (!directory.exists()).then_some(()));
@@ -54,8 +54,8 @@ fn static_pod_without_a_mirror_is_not_rerun_after_crash() {
     let mut world = World::new(&[]);
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "job"}, "spec": migration(&world, "job")});
     write_manifest(&world, "job.json", &pod.to_string());
-    world.running("job-edge-7");
-    world.until("the container has run", |world| (runs(world, "job") > 0).then_some(()));
+    world.wait_until_running("job-edge-7");
+    world.until("the container has run", |world| (run_count(world, "job") > 0).then_some(()));
     world.kill();
     // The state that a crash leaves between the pod's first record and its mirror pod.
     let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").expect("a boot id").trim().to_owned();

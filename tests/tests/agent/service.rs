@@ -21,14 +21,14 @@ impl MockSystemd {
         let path = world.path("notify");
         let socket = UnixDatagram::bind(&path).expect("a socket");
         world.environment = vec![("NOTIFY_SOCKET", path), ("WATCHDOG_USEC", watchdog.into())];
-        let (sender, told) = channel();
+        let (sender, notifications) = channel();
         std::thread::spawn(move || {
             let mut message = [0; 256];
             while let Ok(length) = socket.recv(&mut message)
                 && sender.send(String::from_utf8_lossy(&message[..length]).trim_end().to_owned()).is_ok()
             {}
         });
-        Self(told)
+        Self(notifications)
     }
 
     /// Waits for the next notification.
@@ -55,16 +55,16 @@ fn systemd_gets_ready_watchdog_and_stopping() {
     let mut slow = shell("trap 'sleep 2; exit 0' TERM; while true; do sleep 1; done");
     slow["terminationGracePeriodSeconds"] = 20.into();
     world.create("slow", &slow);
-    world.running("slow");
+    world.wait_until_running("slow");
     // A reload does not stop the agent, so systemd is not notified.
     world.signal("HUP");
     world.until("the reload is logged", |world| world.log().contains("configuration unchanged").then_some(()));
-    assert!(systemd.drain().iter().all(|told| told == "WATCHDOG=1"));
+    assert!(systemd.drain().iter().all(|notification| notification == "WATCHDOG=1"));
     world.signal("TERM");
     while systemd.receive() != "STOPPING=1" {}
     // The maximum shutdown time of regular and critical pods, plus one minute.
     assert_eq!(
-        std::iter::repeat_with(|| systemd.receive()).find(|told| told != "WATCHDOG=1").as_deref(),
+        std::iter::repeat_with(|| systemd.receive()).find(|notification| notification != "WATCHDOG=1").as_deref(),
         Some("EXTEND_TIMEOUT_USEC=240000000")
     );
     // The watchdog is still fed while the pods terminate.

@@ -78,10 +78,10 @@ fn interrupted_shutdown_completes_after_restart() {
     }
     world.kill();
     world.start();
-    world.gone("leaving");
+    world.wait_until_gone("leaving");
     for name in ["a", "b", "c"] {
         let old = before.iter().find(|pod| pod["metadata"]["name"] == name).expect("the pod existed");
-        let new = world.running(name);
+        let new = world.wait_until_running(name);
         assert_ne!(old["metadata"]["uid"], new["metadata"]["uid"], "{name} is recreated");
     }
     let once = world.pod_until("once", |pod| pod["status"]["phase"] == "Failed");
@@ -106,14 +106,14 @@ fn clean_restart_keeps_uid_restart_count_and_volumes() {
     }]);
     world.create("web", &spec);
     write_manifest(&world, "beacon.yaml", MANIFEST);
-    let (first, beacon) = (world.running("web"), world.running("beacon-edge-7"));
+    let (first, beacon) = (world.wait_until_running("web"), world.wait_until_running("beacon-edge-7"));
     let mut expected = "init\nstart\n".to_owned();
     for round in 0..3 {
         world.until("the log of the volume", |world| world.container_log("web", "app").filter(|log| *log == expected));
-        let pod = world.running("web");
+        let pod = world.wait_until_running("web");
         assert_eq!((&pod["metadata"]["uid"], restarts(&pod)), (&first["metadata"]["uid"], round), "{pod}");
         assert_eq!(pod["status"]["podIP"], first["status"]["podIP"]);
-        let pod = world.running("beacon-edge-7");
+        let pod = world.wait_until_running("beacon-edge-7");
         assert_eq!((&pod["metadata"]["uid"], restarts(&pod)), (&beacon["metadata"]["uid"], round), "{pod}");
         assert_eq!(world.terminate(), Some(0), "{}", world.log());
         world.start();
@@ -133,7 +133,7 @@ fn restart_a_thousand_pods(configuration: &str) -> [Vec<Value>; 2] {
     }
     let all_running = |world: &mut World| {
         // Listing 1,000 pods is expensive, so it waits for one of them first.
-        world.running("p999");
+        world.wait_until_running("p999");
         world.until("all are ready", all_ready)
     };
     let before = all_running(&mut world);
@@ -168,20 +168,20 @@ fn shutdown_with_grace_period_recreates_a_thousand_pods() {
 fn pending_pods_do_not_displace_recreated_pods() {
     let mut world = World::configured("shutdownGracePeriod: 30s\nmaxPods: 2\n");
     write_manifest(&world, "beacon.yaml", MANIFEST);
-    world.running("beacon-edge-7");
+    world.wait_until_running("beacon-edge-7");
     world.create("web", &shell("sleep 1000"));
-    world.running("web");
+    world.wait_until_running("web");
     for name in ["a", "b"] {
         world.create(name, &shell("sleep 1000"));
         world.event(name, "FailedScheduling", "Too many pods");
     }
     assert_eq!(world.terminate(), Some(0), "{}", world.log());
     world.start();
-    world.running("beacon-edge-7");
-    world.running("web");
+    world.wait_until_running("beacon-edge-7");
+    world.wait_until_running("web");
     world.pod_until("a", |pod| pod["status"]["conditions"][0]["reason"] == "Unschedulable");
     world.delete("web");
-    world.running("a");
+    world.wait_until_running("a");
 }
 
 // spec: META-12
@@ -189,11 +189,11 @@ fn pending_pods_do_not_displace_recreated_pods() {
 fn rejected_static_pod_is_admitted_again_at_the_next_start() {
     let mut world = World::configured("maxPods: 1\n");
     world.create("web", &shell("sleep 1000"));
-    world.running("web");
+    world.wait_until_running("web");
     write_manifest(&world, "beacon.yaml", MANIFEST);
     world.pod_until("beacon-edge-7", |pod| pod["status"]["reason"] == "OutOfpods");
     assert_eq!(world.terminate(), Some(0), "{}", world.log());
     world.configure("maxPods: 2\n");
     world.start();
-    world.running("beacon-edge-7");
+    world.wait_until_running("beacon-edge-7");
 }

@@ -26,14 +26,14 @@ pub(crate) fn write_manifest(world: &World, name: &str, text: &str) {
 fn deleted_mirror_pod_is_recreated() {
     let mut world = World::new(&[]);
     write_manifest(&world, "beacon.yaml", MANIFEST);
-    let first = world.running("beacon-edge-7");
+    let first = world.wait_until_running("beacon-edge-7");
     assert_eq!(first["metadata"]["annotations"]["kubernetes.io/config.source"], "file");
     world.delete("beacon-edge-7");
-    let again = world.running("beacon-edge-7");
-    let started = |pod: &serde_json::Value| pod["status"]["containerStatuses"][0]["containerID"].clone();
-    assert_eq!(started(&first), started(&again), "the container was not restarted");
+    let again = world.wait_until_running("beacon-edge-7");
+    let container_id = |pod: &serde_json::Value| pod["status"]["containerStatuses"][0]["containerID"].clone();
+    assert_eq!(container_id(&first), container_id(&again), "the container was not restarted");
     std::fs::remove_file(world.path("manifests").join("beacon.yaml")).expect("removed");
-    world.gone("beacon-edge-7");
+    world.wait_until_gone("beacon-edge-7");
 }
 
 // spec: META-12
@@ -41,10 +41,10 @@ fn deleted_mirror_pod_is_recreated() {
 fn deleting_a_mirror_pod_returns_and_leaves_the_container_running() {
     let mut world = World::new(&[]);
     write_manifest(&world, "beacon.yaml", &MANIFEST.replace("sleep 1000", "echo hello && sleep 1000"));
-    let mut mirrors = vec![world.running("beacon-edge-7")];
+    let mut mirrors = vec![world.wait_until_running("beacon-edge-7")];
     for flags in [&[][..], &["--force", "--grace-period=0"]] {
         world.husk_stdout(&[&["delete", "pod", "beacon-edge-7", "--timeout=60s"], flags].concat());
-        let mirror = world.running("beacon-edge-7");
+        let mirror = world.wait_until_running("beacon-edge-7");
         assert!(mirrors.iter().all(|old| old["metadata"]["uid"] != mirror["metadata"]["uid"]), "{mirror}");
         assert_eq!(mirror["status"]["containerStatuses"][0]["restartCount"], 0);
         mirrors.push(mirror);
@@ -54,11 +54,11 @@ fn deleting_a_mirror_pod_returns_and_leaves_the_container_running() {
     assert!(world.husk_stdout(&["describe", "pod", "beacon-edge-7"]).contains("Container started"));
     world.kill();
     world.start();
-    let restored = world.running("beacon-edge-7");
+    let restored = world.wait_until_running("beacon-edge-7");
     assert_eq!(restored["metadata"]["uid"], mirrors[2]["metadata"]["uid"]);
     assert_eq!(restored["status"]["containerStatuses"][0]["restartCount"], 1);
     std::fs::remove_file(world.path("manifests").join("beacon.yaml")).expect("removed");
-    world.gone("beacon-edge-7");
+    world.wait_until_gone("beacon-edge-7");
 }
 
 // spec: META-12, NODE-05
@@ -67,17 +67,17 @@ fn static_pods_resume_unless_manifest_was_removed() {
     let mut world = World::new(&[]);
     write_manifest(&world, "stays.yaml", &MANIFEST.replace("beacon", "stays"));
     write_manifest(&world, "goes.yaml", &MANIFEST.replace("beacon", "goes"));
-    let before = world.running("stays-edge-7");
-    world.running("goes-edge-7");
+    let before = world.wait_until_running("stays-edge-7");
+    world.wait_until_running("goes-edge-7");
     // A mirror pod is on disk once the API has returned it.
     world.kill();
     std::fs::remove_file(world.path("manifests").join("goes.yaml")).expect("removed");
     world.start();
-    let after = world.running("stays-edge-7");
+    let after = world.wait_until_running("stays-edge-7");
     for field in ["uid", "creationTimestamp"] {
         assert_eq!(before["metadata"][field], after["metadata"][field]);
     }
-    world.gone("goes-edge-7");
+    world.wait_until_gone("goes-edge-7");
 }
 
 // spec: META-12, NODE-05
@@ -99,10 +99,10 @@ fn relative_images_resolve_after_crash() {
 ";
     let (head, _) = MANIFEST.split_once("  - {name: app").expect("a container");
     write_manifest(&world, "beacon.yaml", &format!("{head}{containers}"));
-    let before = world.running("beacon-edge-7");
+    let before = world.wait_until_running("beacon-edge-7");
     world.kill();
     world.start();
-    let after = world.running("beacon-edge-7");
+    let after = world.wait_until_running("beacon-edge-7");
     assert_eq!(before["metadata"]["uid"], after["metadata"]["uid"]);
     for status in after["status"]["containerStatuses"].as_array().expect("containers") {
         assert_eq!(status["restartCount"], 1, "{after}");
@@ -114,7 +114,7 @@ fn relative_images_resolve_after_crash() {
 fn invalid_edit_is_reported_and_pod_keeps_running() {
     let mut world = World::new(&[]);
     write_manifest(&world, "beacon.yaml", MANIFEST);
-    let first = world.running("beacon-edge-7");
+    let first = world.wait_until_running("beacon-edge-7");
     write_manifest(&world, "beacon.yaml", &MANIFEST.replace("image:", "imago:"));
     let message = world.event("beacon-edge-7", "FailedValidation", "Error validating pod beacon-edge-7 from file");
     assert!(message.contains("beacon.yaml") && message.contains("imago"), "{message}");
@@ -132,8 +132,8 @@ fn invalid_edit_is_reported_and_pod_keeps_running() {
     let is_validation_error = |event: &&serde_json::Value| event["reason"] == "FailedValidation";
     let events = events["items"].as_array().expect("a list").iter().filter(is_validation_error).count();
     assert!(events < 12, "{events} events");
-    let runs = world.running("beacon-edge-7");
-    assert_eq!(first["status"]["containerStatuses"], runs["status"]["containerStatuses"]);
+    let still_running = world.wait_until_running("beacon-edge-7");
+    assert_eq!(first["status"]["containerStatuses"], still_running["status"]["containerStatuses"]);
     // The corrected file has different content, so it creates a new pod.
     write_manifest(&world, "beacon.yaml", &MANIFEST.replace("1000", "2000"));
     let uid = first["metadata"]["uid"].clone();
@@ -148,23 +148,23 @@ fn unreadable_manifest_at_restart_stops_no_pod() {
         write_manifest(&world, &format!("{name}.yaml"), &MANIFEST.replace("beacon", name));
     }
     let uid = |pod: &serde_json::Value| pod["metadata"]["uid"].clone();
-    let [broken, gone] = ["broken-edge-7", "gone-edge-7"].map(|name| uid(&world.running(name)));
+    let [broken, gone] = ["broken-edge-7", "gone-edge-7"].map(|name| uid(&world.wait_until_running(name)));
     world.kill();
     // Simulate a manifest disk that is mounted late.
     let (directory, away) = (world.path("manifests"), world.path("away"));
     std::fs::rename(&directory, &away).expect("renamed");
     world.start();
     world.event("edge-7", "FailedValidation", "can't list the static pod directory");
-    assert_eq!(uid(&world.running("broken-edge-7")), broken);
-    assert_eq!(uid(&world.running("gone-edge-7")), gone);
+    assert_eq!(uid(&world.wait_until_running("broken-edge-7")), broken);
+    assert_eq!(uid(&world.wait_until_running("gone-edge-7")), gone);
     world.kill();
     std::fs::rename(&away, &directory).expect("renamed");
     write_manifest(&world, "broken.yaml", "kind: Pod\nspec: {");
     std::fs::remove_file(directory.join("gone.yaml")).expect("removed");
     world.start();
-    world.gone("gone-edge-7");
+    world.wait_until_gone("gone-edge-7");
     world.event("broken-edge-7", "FailedValidation", "broken.yaml");
-    assert_eq!(uid(&world.running("broken-edge-7")), broken);
+    assert_eq!(uid(&world.wait_until_running("broken-edge-7")), broken);
 }
 
 // spec: META-12
@@ -172,7 +172,7 @@ fn unreadable_manifest_at_restart_stops_no_pod() {
 fn renamed_manifest_keeps_its_pod() {
     let mut world = World::new(&[]);
     write_manifest(&world, "old.yaml", MANIFEST);
-    let first = world.running("beacon-edge-7");
+    let first = world.wait_until_running("beacon-edge-7");
     let [old, new] = ["old.yaml", "new.yaml"].map(|name| world.path("manifests").join(name));
     std::fs::rename(old, new).expect("renamed");
     let moved =
@@ -186,7 +186,7 @@ fn renamed_manifest_keeps_its_pod() {
     world.kill();
     world.start();
     world.event("beacon-edge-7", "FailedValidation", "new.yaml");
-    assert_eq!(world.running("beacon-edge-7")["metadata"]["uid"], first["metadata"]["uid"]);
+    assert_eq!(world.wait_until_running("beacon-edge-7")["metadata"]["uid"], first["metadata"]["uid"]);
 }
 
 // spec: NODE-04
@@ -195,12 +195,12 @@ fn corrupt_state_is_quarantined_and_static_pods_run() {
     let mut world = World::new(&[]);
     write_manifest(&world, "beacon.yaml", MANIFEST);
     world.create("web", &shell("sleep 1000"));
-    world.running("web");
-    world.running("beacon-edge-7");
+    world.wait_until_running("web");
+    world.wait_until_running("beacon-edge-7");
     world.kill();
     std::fs::write(world.path("data/state.redb"), [0x5a; 70_000]).expect("written");
     world.start();
-    world.running("beacon-edge-7");
+    world.wait_until_running("beacon-edge-7");
     assert!(world.pod("web").is_none());
     assert!(world.log().contains("state.redb.corrupt-1"), "{}", world.log());
     assert!(world.path("data/state.redb.corrupt-1").exists());
@@ -226,7 +226,7 @@ fn corrupt_state_keeps_static_pod_volumes() {
         MANIFEST.replace("sh, -c, sleep 1000]", &format!("sh, -c, {script:?}]")).replace("busybox,", MOUNTS);
     write_manifest(&world, "beacon.yaml", &format!("{with_volumes}{VOLUMES}"));
     world.create("web", &shell("sleep 1000"));
-    let (web, beacon) = (world.running("web"), world.running("beacon-edge-7"));
+    let (web, beacon) = (world.wait_until_running("web"), world.wait_until_running("beacon-edge-7"));
     let wait_for_log = |world: &mut World, wanted: &str| {
         world.until(wanted, |world| world.container_log("beacon-edge-7", "app").filter(|log| log == wanted));
     };
@@ -243,7 +243,7 @@ fn corrupt_state_keeps_static_pod_volumes() {
     }
     world.start();
     std::fs::rename(&away, &directory).expect("renamed");
-    let after = world.running("beacon-edge-7");
+    let after = world.wait_until_running("beacon-edge-7");
     assert_eq!(beacon["metadata"]["uid"], after["metadata"]["uid"]);
     wait_for_log(&mut world, "disk\ndisk\nmemory\nmemory\n");
     // The directory of a pod that is unknown after the loss is removed.

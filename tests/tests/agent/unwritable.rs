@@ -13,7 +13,7 @@ fn chmod(directory: &Path, mode: u32) {
     fs::set_permissions(directory, Permissions::from_mode(mode)).expect("the test owns it");
 }
 
-fn world() -> World {
+fn world_without_dac_override() -> World {
     let mut world = World::without_agent(&[]);
     let is_root = fs::metadata("/proc/self").is_ok_and(|me| std::os::unix::fs::MetadataExt::uid(&me) == 0);
     if is_root {
@@ -24,7 +24,7 @@ fn world() -> World {
 
 #[test]
 fn unwritable_data_directory_fails_startup() {
-    let mut world = world();
+    let mut world = world_without_dac_override();
     fs::create_dir(&world.data).expect("a directory");
     chmod(&world.data, 0o500);
     let code = world.run_to_exit();
@@ -41,17 +41,17 @@ fn unwritable_data_directory_fails_startup() {
 
 #[test]
 fn temporarily_unwritable_directory_stops_no_pod() {
-    let mut world = world();
+    let mut world = world_without_dac_override();
     world.start();
     world.create("web", &shell("sleep 100000"));
-    let before = world.running("web");
+    let before = world.wait_until_running("web");
     let pods = world.data.join("pods");
     chmod(&pods, 0o500);
     world.create("late", &shell("sleep 100000"));
     world.event("late", "FailedCreatePodSandBox", "Permission denied");
-    let same = world.running("web");
+    let same = world.wait_until_running("web");
     assert_eq!(before["status"]["containerStatuses"], same["status"]["containerStatuses"]);
     chmod(&pods, 0o700);
-    world.running("late");
+    world.wait_until_running("late");
     assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }

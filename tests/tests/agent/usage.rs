@@ -24,8 +24,8 @@ fn top_shows_pod_and_node_usage() {
     let mut world = World::new(&[]);
     world.create("busy", &busy());
     world.create("idle", &shell("sleep 100000"));
-    world.running("busy");
-    world.running("idle");
+    world.wait_until_running("busy");
+    world.wait_until_running("idle");
     // Wait until a complete measurement window has passed.
     let cells = world.until("it is measured", |world| {
         let listed = world.husk_stdout(&["top", "pod", "--no-headers"]);

@@ -47,7 +47,7 @@ fn file_modes_ignore_the_agents_umask() {
     let mut spec = with_data(shell("cat /etc/hosts > /data/hosts && cat /etc/hostname > /data/hostname; sleep 1000"));
     spec["securityContext"] = json!({"runAsUser": 1000, "fsGroup": 3000});
     world.create("web", &spec);
-    let pod = world.running("web");
+    let pod = world.wait_until_running("web");
     let name = volume(&world, &pod, "data").join("hostname");
     let read = |_: &World| fs::read_to_string(&name).ok().filter(|read| read == "web\n");
     world.until("it has copied /etc/hostname", read);
@@ -94,7 +94,7 @@ fn file_access_uses_the_pods_user_and_groups() {
     spec["initContainers"] =
         json!([{"name": "thief", "image": "busybox", "command": ["sh", "-c", script], "volumeMounts": mounts}]);
     world.create("web", &spec);
-    let pod = world.running("web");
+    let pod = world.wait_until_running("web");
     let data = volume(&world, &pod, "data");
     let read = |name: &str| fs::read_to_string(data.join(name)).expect("it exists");
     if !is_root() {
@@ -122,7 +122,7 @@ fn run_as_non_root_defaults_to_nobody() {
     let mut spec = with_data(shell("echo x > /data/made; sleep 1000"));
     spec["securityContext"] = json!({"runAsNonRoot": true});
     world.create("web", &spec);
-    let pod = world.running("web");
+    let pod = world.wait_until_running("web");
     let made = volume(&world, &pod, "data").join("made");
     world.until("it has written", |_| made.exists().then_some(()));
     assert_eq!(owner(&made), if is_root() { (65_534, 65_534) } else { own_ids() });
@@ -198,8 +198,8 @@ fn user_namespaced_pod_gets_its_own_id_range() {
     world.create("first", &spec);
     spec["securityContext"] = json!({"runAsUser": 1000, "runAsGroup": 2000});
     world.create("second", &spec);
-    let range = |world: &mut World, name: &str| {
-        let pod = world.running(name);
+    let id_owners = |world: &mut World, name: &str| {
+        let pod = world.wait_until_running(name);
         let data = volume(world, &pod, "data");
         world.until("it has written", |_| data.join("done").exists().then_some(()));
         if is_root() {
@@ -212,7 +212,7 @@ fn user_namespaced_pod_gets_its_own_id_range() {
         }
         (owner(&data), owner(&data.join("made")))
     };
-    let (first, second) = (range(&mut world, "first"), range(&mut world, "second"));
+    let (first, second) = (id_owners(&mut world, "first"), id_owners(&mut world, "second"));
     if !is_root() {
         assert_eq!([first.0, first.1, second.0, second.1], [own_ids(); 4]);
         return;
@@ -227,9 +227,9 @@ fn user_namespaced_pod_gets_its_own_id_range() {
     // After a restart, the pods keep their ranges and files, and no other pod gets those ranges.
     world.kill();
     world.start();
-    assert_eq!((range(&mut world, "first"), range(&mut world, "second")), (first, second));
+    assert_eq!((id_owners(&mut world, "first"), id_owners(&mut world, "second")), (first, second));
     world.create("third", &spec);
-    let third = range(&mut world, "third");
+    let third = id_owners(&mut world, "third");
     assert!(![first.0, second.0].contains(&third.0), "{third:?}");
     let metric = |world: &World, name: &str| {
         let text = world.get("/metrics").expect("a response").body;
@@ -258,7 +258,7 @@ fn ids_per_pod_is_configurable() {
     spec["hostUsers"] = false.into();
     spec["securityContext"] = json!({"runAsUser": 100_000});
     world.create("web", &spec);
-    let pod = world.running("web");
+    let pod = world.wait_until_running("web");
     let made = volume(&world, &pod, "data").join("made");
     world.until("it has written", |_| made.exists().then_some(()));
     let expected = if is_root() { (2 * IDS_PER_POD + 100_000, 2 * IDS_PER_POD) } else { own_ids() };

@@ -99,7 +99,7 @@ impl World {
 
     /// Starts the agent without waiting for it.
     pub(crate) fn launch(&mut self) {
-        let mut agent = under(self.wrapper, command());
+        let mut agent = wrap_in_launcher_command(self.wrapper, command());
         agent.args(["agent", "--node-name", "edge-7", "--data-dir"]).arg(&self.data);
         agent.arg("--socket").arg(self.path("husk.sock")).arg("--static-pods").arg(self.path("manifests"));
         agent.args(&self.extra_args);
@@ -231,7 +231,7 @@ impl World {
     }
 
     /// Waits until a pod is Running and Ready, and returns it.
-    pub(crate) fn running(&mut self, name: &str) -> Value {
+    pub(crate) fn wait_until_running(&mut self, name: &str) -> Value {
         self.pod_until(name, |pod| pod["status"]["phase"] == "Running" && is_ready(pod))
     }
 
@@ -247,7 +247,7 @@ impl World {
     }
 
     /// Waits until a pod no longer exists in the API.
-    pub(crate) fn gone(&mut self, name: &str) {
+    pub(crate) fn wait_until_gone(&mut self, name: &str) {
         self.until(&format!("{name} is gone"), |world| world.pod(name).is_none().then_some(()));
     }
 
@@ -294,7 +294,7 @@ fn compiled_shell() -> PathBuf {
         let mut first = World::with_empty_cache(&[]);
         let container = json!({"name": "app", "image": "busybox", "command": ["sleep", "100000"]});
         first.create("shell", &json!({"containers": [container]}));
-        first.running("shell");
+        first.wait_until_running("shell");
         let compiled = only_file(&first.data.join("modules"));
         let _ = std::fs::remove_dir_all(&code);
         std::fs::create_dir(&code).expect("a directory");
@@ -306,7 +306,7 @@ fn compiled_shell() -> PathBuf {
 
 /// Returns a command that runs the program of `command`, with its environment, through a wrapper such as `unshare`. An
 /// empty wrapper leaves the command unchanged.
-fn under(first: &[&str], command: Command) -> Command {
+fn wrap_in_launcher_command(first: &[&str], command: Command) -> Command {
     let [program, args @ ..] = first else { return command };
     let mut outer = Command::new(program);
     outer.args(args).arg(command.get_program());

@@ -20,7 +20,7 @@ impl Board {
     /// Sends one request with these header lines. Returns `None` if there is no response.
     pub(crate) fn request_with_headers(
         &self,
-        head: &str,
+        headers: &str,
         method: &str,
         path: &str,
         body: Option<&Value>,
@@ -33,7 +33,7 @@ impl Board {
         let tls = ClientConnection::new(Arc::new(config), "husk".try_into().ok()?).ok()?;
         let tcp = TcpStream::connect(self.address?).ok()?;
         tcp.set_read_timeout(Some(Duration::from_secs(60))).ok()?;
-        send_request_over(StreamOwned::new(tls, tcp), head, method, path, body)
+        send_request_over(StreamOwned::new(tls, tcp), headers, method, path, body)
     }
 
     /// Sends one request with the kubeconfig's token. Returns `None` if there is no response.
@@ -55,24 +55,24 @@ impl Board {
     }
 
     /// Waits until a pod satisfies the predicate. The names of pods from bundles end in `-husk`.
-    pub(crate) fn pod(&self, name: &str, predicate: impl Fn(&Value) -> bool) -> Value {
+    pub(crate) fn wait_for_pod(&self, name: &str, predicate: impl Fn(&Value) -> bool) -> Value {
         until(name, || self.request("GET", &format!("{PODS}/{name}"), None).body.parse().ok().filter(&predicate))
     }
 
     /// Waits until a pod's first container is ready, and returns the pod.
-    pub(crate) fn ready(&self, name: &str) -> Value {
-        self.pod(name, |pod| app(pod)["ready"] == true)
+    pub(crate) fn wait_until_ready(&self, name: &str) -> Value {
+        self.wait_for_pod(name, |pod| app(pod)["ready"] == true)
     }
 
     /// Waits until a pod's container has terminated, and returns its exit code and reason.
     pub(crate) fn wait_for_exit(&self, name: &str) -> String {
-        let pod = self.pod(name, |pod| app(pod)["state"]["terminated"].is_object());
+        let pod = self.wait_for_pod(name, |pod| app(pod)["state"]["terminated"].is_object());
         let end = &app(&pod)["state"]["terminated"];
         format!("{} {}", end["exitCode"], end["reason"].as_str().unwrap_or_default())
     }
 
     /// Waits until a pod's log contains the text, and returns the log.
-    pub(crate) fn log(&self, name: &str, wanted: &str) -> String {
+    pub(crate) fn wait_for_log(&self, name: &str, wanted: &str) -> String {
         let log = || Some(self.request("GET", &format!("{PODS}/{name}/log"), None));
         until(wanted, || log().filter(|log| log.code == 200 && log.body.contains(wanted))).body
     }

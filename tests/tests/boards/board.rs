@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::kind::KIND;
+use crate::kind::BOARD_SPEC;
 use crate::workstation::{Workstation, stdout_of};
 
 /// Timeout for any wait. It is generous enough for an emulated board on a busy machine.
@@ -26,9 +26,9 @@ pub(crate) struct Board {
     /// Additional arguments for the emulator.
     pub(crate) extra_args: Vec<String>,
     /// Text that is added to the kernel command line.
-    pub(crate) kernel: &'static str,
+    pub(crate) kernel_args: &'static str,
     /// Text that is appended to the emulator's options for the disk.
-    pub(crate) disk: &'static str,
+    pub(crate) disk_options: &'static str,
     emulator: Option<Child>,
 }
 
@@ -44,10 +44,10 @@ impl Board {
         Self {
             workstation,
             address,
-            memory: &KIND.memory,
+            memory: &BOARD_SPEC.memory,
             extra_args: Vec::new(),
-            kernel: "",
-            disk: "",
+            kernel_args: "",
+            disk_options: "",
             emulator: None,
         }
     }
@@ -59,11 +59,11 @@ impl Board {
 
     /// Powers the board on.
     pub(crate) fn power_on(&mut self) {
-        let disk = format!("file={}{}", self.workstation.partition().display(), self.disk);
+        let disk = format!("file={}{}", self.workstation.partition().display(), self.disk_options);
         let customize =
-            |arg: &String| arg.replace("file=DISK", &disk).replace(" quiet", &format!(" quiet {}", self.kernel));
-        let mut emulator = Command::new(&KIND.command[0]);
-        emulator.args(KIND.command[1..].iter().map(customize)).args(["-m", self.memory]).args(&self.extra_args);
+            |arg: &String| arg.replace("file=DISK", &disk).replace(" quiet", &format!(" quiet {}", self.kernel_args));
+        let mut emulator = Command::new(&BOARD_SPEC.command[0]);
+        emulator.args(BOARD_SPEC.command[1..].iter().map(customize)).args(["-m", self.memory]).args(&self.extra_args);
         match self.address {
             Some(address) => {
                 let network = format!("user,id=net,restrict=on,hostfwd=tcp:{address}-:6443");
@@ -112,7 +112,7 @@ impl Board {
 
     /// Runs a script in the bundled pod `shell` and asserts that it succeeds.
     pub(crate) fn run(&self, script: &str) {
-        self.ready("shell-husk");
+        self.wait_until_ready("shell-husk");
         stdout_of(&mut self.kubectl(&["exec", "shell-husk", "--", "sh", "-c", script]));
     }
 

@@ -3,8 +3,8 @@
 use std::process::Command;
 
 use crate::board::Board;
-use crate::kind::KIND;
-use crate::workstation::{Workstation, idler, manifest, script, stdout_of};
+use crate::kind::BOARD_SPEC;
+use crate::workstation::{Workstation, idle_pod, manifest, script, stdout_of};
 
 // spec: NODE-05
 // spec: TERM-10
@@ -31,11 +31,11 @@ fn reboot_is_graceful_while_console_is_busy() {
     graceful["spec"]["restartPolicy"] = "Always".into();
     let mut board = Board::new(Workstation::with(&[graceful]));
     board.power_on();
-    board.log("polite-husk", "hello");
+    board.wait_for_log("polite-husk", "hello");
     board.query_console("logs -f polite-husk", "hello");
     board.type_line("reboot");
     board.wait_for_starts(2);
-    board.log("polite-husk", "hello");
+    board.wait_for_log("polite-husk", "hello");
     board.power_off();
     assert_eq!(board.workstation.debugfs("cat last"), "goodbye\ngoodbye\n");
 }
@@ -43,10 +43,10 @@ fn reboot_is_graceful_while_console_is_busy() {
 #[test]
 fn usb_drive_imports_only_intact_trusted_bundles_in_2038() {
     let workstation = Workstation::new();
-    workstation.bundle("husk/whole.tar", &manifest(&[idler("carried")]), &KIND.code);
+    workstation.bundle("husk/whole.tar", &manifest(&[idle_pod("carried")]), &BOARD_SPEC.code);
     let intact = std::fs::read(workstation.path("husk/whole.tar")).expect("a bundle");
     workstation.write("husk/cut.tar", &intact[..intact.len() / 2]);
-    workstation.write("stranger.yaml", manifest(&[idler("stranger")]));
+    workstation.write("stranger.yaml", manifest(&[idle_pod("stranger")]));
     workstation.husk(&["bundle", "build", "stranger.yaml", "-o", "husk/unsigned.tar"]);
     stdout_of(
         Command::new("mformat").args(["-C", "-T", "32768", "-i", "stick", "::"]).current_dir(workstation.path("")),
@@ -64,7 +64,7 @@ fn usb_drive_imports_only_intact_trusted_bundles_in_2038() {
     board.wait_for_console("3 found in directory husk; safe to unplug");
     board.wait_for_console("/run/stick/husk/cut.tar");
     assert!(board.wait_for_console("/run/stick/husk/unsigned.tar").contains("signed"));
-    let pod = board.ready("carried-husk");
+    let pod = board.wait_until_ready("carried-husk");
     assert!(pod["status"]["startTime"].to_string().contains("2038-01-20"), "{pod}");
     assert!(!board.request("GET", crate::api::PODS, None).body.contains("stranger"));
     board.cut();

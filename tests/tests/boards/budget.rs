@@ -3,7 +3,7 @@
 use husk_prerequisites::not_applicable;
 
 use crate::board::Board;
-use crate::kind::KIND;
+use crate::kind::BOARD_SPEC;
 use crate::workstation::{Workstation, job, script};
 
 fn numbers(text: &str) -> Vec<f64> {
@@ -12,7 +12,7 @@ fn numbers(text: &str) -> Vec<f64> {
 
 /// Returns the budget if it applies to this image, and otherwise reports the test as skipped.
 fn applicable<T>(budget: Option<T>, key: &str) -> Option<T> {
-    if KIND.has_compiler {
+    if BOARD_SPEC.has_compiler {
         not_applicable("budgets are for the run-only image");
         return None;
     }
@@ -24,7 +24,7 @@ fn applicable<T>(budget: Option<T>, key: &str) -> Option<T> {
 
 #[test]
 fn idle_memory_is_within_budget() {
-    let Some(budget) = applicable(KIND.budget.idle, "idle") else { return };
+    let Some(budget) = applicable(BOARD_SPEC.budget.idle, "idle") else { return };
     // Guests run inside the agent's process, so this small one reads the agent's own memory statistics.
     let mut board =
         Board::new(Workstation::with(&[job("scales", "scribe", &["show", "12", "/proc/self/smaps_rollup"])]));
@@ -32,7 +32,7 @@ fn idle_memory_is_within_budget() {
     // Send no requests, because they would keep the agent from idling.
     board.wait_for_console("1 image, 1 pod");
     std::thread::sleep(std::time::Duration::from_secs(14));
-    let log = board.log("scales-husk", "Pss:");
+    let log = board.wait_for_log("scales-husk", "Pss:");
     let bytes = numbers(log.split_once("Pss:").expect("it was waited for").1)[0] as u64 * 1024;
     println!("the agent idles with {bytes} bytes\n{log}");
     assert!(bytes <= budget);
@@ -42,7 +42,7 @@ fn idle_memory_is_within_budget() {
 /// emulator.
 #[test]
 fn boot_to_first_pod_is_within_budget() {
-    let Some(budget) = applicable(KIND.budget.boot, "boot") else { return };
+    let Some(budget) = applicable(BOARD_SPEC.budget.boot, "boot") else { return };
     let mut board = Board::new(Workstation::with(&[script("first", "cat /proc/uptime; sleep 100000")]));
     board.add_args("-icount shift=0");
     board.power_on();
@@ -50,7 +50,7 @@ fn boot_to_first_pod_is_within_budget() {
     // Send no requests, because they would add to the time.
     board.wait_for_console("1 image, 1 pod");
     std::thread::sleep(std::time::Duration::from_secs(5));
-    let [up, idle] = numbers(&board.log("first-husk", "\n"))[..] else { panic!("no times") };
+    let [up, idle] = numbers(&board.wait_for_log("first-husk", "\n"))[..] else { panic!("no times") };
     // The CPU was busy for the uptime minus the idle time. The kernel's own share does not count.
     let seconds = up - idle - kernel;
     println!("kernel boot took {kernel:.2} s of CPU time; the first pod of a new bundle ran {seconds:.2} s later");

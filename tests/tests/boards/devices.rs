@@ -4,7 +4,7 @@
 use serde_json::json;
 
 use crate::board::{Board, until};
-use crate::kind::KIND;
+use crate::kind::BOARD_SPEC;
 use crate::monitor::{LineSocket, Monitor};
 use crate::workstation::Workstation;
 
@@ -72,23 +72,23 @@ impl Monitor {
 // spec: RES-14
 #[test]
 fn examples_drive_pins_from_bus_on_smallest_machine() {
-    let (workstation, has_chip) = (Workstation::new(), !KIND.has("gpio-husk-sim"));
+    let (workstation, has_chip) = (Workstation::new(), !BOARD_SPEC.has_kernel_module("gpio-husk-sim"));
     let (gateway, blinky) = (example("edge-gateway.yaml"), example("blinky.yaml"));
     let manifests = format!("{gateway}\n---\n{blinky}{WEATHER}{}", if has_chip { DOORBELL } else { "" });
-    workstation.bundle("data/bundles/pods.tar", &manifests, &KIND.code);
+    workstation.bundle("data/bundles/pods.tar", &manifests, &BOARD_SPEC.code);
     let mut board = Board::new(workstation);
-    if !KIND.has_compiler {
-        board.memory = &KIND.budget.memory;
+    if !BOARD_SPEC.has_compiler {
+        board.memory = &BOARD_SPEC.budget.memory;
     }
-    board.kernel = if has_chip { "" } else { "loglevel=7" };
+    board.kernel_args = if has_chip { "" } else { "loglevel=7" };
     board.add_args("-qtest unix:wires,server=on,wait=off -qtest-log none -no-shutdown");
-    let mut monitor = Monitor::switch_on(&mut board);
+    let mut monitor = Monitor::power_on_and_connect(&mut board);
     let pins = |monitor: &mut Monitor| match has_chip {
         true => Some(monitor.pins()),
         false => u32::from_str_radix(board.console().rsplit_once("pins: 0x")?.1.get(..2)?, 16).ok(),
     };
-    board.ready("edge-gateway-husk");
-    board.ready("weather-husk");
+    board.wait_until_ready("edge-gateway-husk");
+    board.wait_until_ready("weather-husk");
     // The relay follows the temperature while the LED blinks.
     for (temperature, is_on) in [(30000, true), (20500, false), (30000, true)] {
         let script = format!("echo {temperature} > /sensor/temperature");
@@ -98,14 +98,14 @@ fn examples_drive_pins_from_bus_on_smallest_machine() {
         }
     }
     if has_chip {
-        let (chip, mut wires) = (monitor.chip(), LineSocket::connect(&board.workstation.path("wires")));
-        board.log("doorbell-husk", "watching");
+        let (chip, mut qtest) = (monitor.chip(), LineSocket::connect(&board.workstation.path("wires")));
+        board.wait_for_log("doorbell-husk", "watching");
         for (level, word) in [(1, "rising"), (0, "falling")] {
-            wires.send(&format!("set_irq_in {chip} unnamed-gpio-in {BUTTON} {level}"));
-            assert_eq!(wires.line().trim(), "OK");
-            board.log("doorbell-husk", word);
+            qtest.send(&format!("set_irq_in {chip} unnamed-gpio-in {BUTTON} {level}"));
+            assert_eq!(qtest.line().trim(), "OK");
+            board.wait_for_log("doorbell-husk", word);
         }
-        board.log("doorbell-husk", "rung");
+        board.wait_for_log("doorbell-husk", "rung");
         monitor.execute(&json!({"execute": "system_powerdown"}));
         board.wait_for_console("the power button was pressed");
     } else {

@@ -6,9 +6,9 @@ use serde_json::json;
 
 use crate::api::{CONFIG_MAPS, app};
 use crate::board::{Board, READY, until};
-use crate::kind::KIND;
+use crate::kind::BOARD_SPEC;
 use crate::wat::guest_with;
-use crate::workstation::{Workstation, idler, job, manifest, script, stdout_of};
+use crate::workstation::{Workstation, idle_pod, job, manifest, script, stdout_of};
 
 #[test]
 fn corrupt_partition_runs_from_memory_then_reboots() {
@@ -31,19 +31,19 @@ fn corrupt_partition_runs_from_memory_then_reboots() {
 
 #[test]
 fn board_reboots_when_partition_turns_read_only() {
-    let workstation = Workstation::with(&[idler("neighbour"), script("shell", "sleep 100000")]);
+    let workstation = Workstation::with(&[idle_pod("neighbour"), script("shell", "sleep 100000")]);
     workstation.write("data/board.yaml", "watchdog: {timeoutSeconds: 45, rebootAfterSeconds: 25}");
     // Make errors remount the file system read-only, as any journal write error does.
     stdout_of(Command::new("/sbin/tune2fs").args(["-e", "remount-ro"]).arg(workstation.partition()));
     let mut board = Board::new(workstation);
     board.power_on();
-    let before = board.ready("neighbour-husk");
+    let before = board.wait_until_ready("neighbour-husk");
     board.run("echo worn > /sys/fs/ext4/vda/trigger_fs_error");
     board.wait_for_console("data partition is no longer writable: stopping pods");
     board.wait_for_starts(2);
-    assert_eq!(board.ready("neighbour-husk")["metadata"]["uid"], before["metadata"]["uid"]);
-    board.create(&idler("applied"));
-    board.ready("applied");
+    assert_eq!(board.wait_until_ready("neighbour-husk")["metadata"]["uid"], before["metadata"]["uid"]);
+    board.create(&idle_pod("applied"));
+    board.wait_until_ready("applied");
 }
 
 #[test]
@@ -61,22 +61,22 @@ fn board_reboots_when_agent_cannot_start() {
 
 #[test]
 fn pods_survive_read_only_disk_bad_config_missing_module() {
-    let mut board = Board::new(Workstation::with(&[idler("bundled")]));
+    let mut board = Board::new(Workstation::with(&[idle_pod("bundled")]));
     board.workstation.write("data/config.yaml", "maxPod: 3");
-    board.kernel = "module_blacklist=i2c_dev";
+    board.kernel_args = "module_blacklist=i2c_dev";
     board.power_on();
     board.wait_for_console("i2c_dev.ko: cannot load kernel module");
     board.wait_for_console("falling back to /etc/husk/config.yaml");
     board.wait_for_console("/dev/i2c-0");
-    board.ready("bundled-husk");
-    board.create(&idler("applied"));
-    board.ready("applied");
+    board.wait_until_ready("bundled-husk");
+    board.create(&idle_pod("applied"));
+    board.wait_until_ready("applied");
     board.power_off();
-    board.disk = ",readonly=on";
+    board.disk_options = ",readonly=on";
     board.power_on();
     board.wait_for_console("mounted read-only; changes will not be saved");
-    board.ready("bundled-husk");
-    board.ready("applied");
+    board.wait_until_ready("bundled-husk");
+    board.wait_until_ready("applied");
 }
 
 #[test]
@@ -97,14 +97,14 @@ fn watchdog_resets_only_a_frozen_board() {
     // The kernel's suspend test mode freezes all processes, including PID 1, while interrupts continue.
     let freeze =
         "sleep 18; echo freezer > /sys/power/pm_test; echo now > /books/frozen; echo freeze > /sys/power/state";
-    let mut board = Board::new(Workstation::with(&[idler("neighbour"), script("frost", freeze)]));
+    let mut board = Board::new(Workstation::with(&[idle_pod("neighbour"), script("frost", freeze)]));
     board.workstation.write("data/board.yaml", "watchdog: {timeoutSeconds: 15}");
-    board.kernel = "suspend.pm_test_delay=100000";
+    board.kernel_args = "suspend.pm_test_delay=100000";
     board.power_on();
-    let before = board.ready("neighbour-husk");
+    let before = board.wait_until_ready("neighbour-husk");
     board.wait_for_console("softdog: Initiating system reboot");
     board.wait_for_starts(2);
-    let after = board.ready("neighbour-husk");
+    let after = board.wait_until_ready("neighbour-husk");
     assert_eq!((&after["metadata"]["uid"], &app(&after)["restartCount"]), (&before["metadata"]["uid"], &json!(1)));
     board.power_off();
     assert_eq!(board.workstation.debugfs("cat frozen"), "now\n", "the watchdog fired early");
@@ -124,20 +124,20 @@ fn board_survives_oom_full_disk_and_crashes() {
     let mut filler = job("brings-filler", "filler", &[]);
     filler["spec"]["containers"][0]["volumeMounts"][0]["readOnly"] = true.into();
     let pods =
-        [idler("neighbour"), filler, job("brings-vandal", "vandal", &["twice"]), script("shell", "sleep 100000")];
-    workstation.bundle("data/bundles/pods.tar", &manifest(&pods), &KIND.code);
+        [idle_pod("neighbour"), filler, job("brings-vandal", "vandal", &["twice"]), script("shell", "sleep 100000")];
+    workstation.bundle("data/bundles/pods.tar", &manifest(&pods), &BOARD_SPEC.code);
     let mut board = Board::new(workstation);
-    if KIND.has("ramoops") {
+    if BOARD_SPEC.has_kernel_module("ramoops") {
         // The last megabyte of RAM is hidden from the kernel and keeps its content across a reset.
-        board.kernel = "mem=127M ramoops.mem_address=0x47f00000 ramoops.mem_size=0x40000 ramoops.record_size=0x8000";
+        board.kernel_args = "mem=127M ramoops.mem_address=0x47f00000 ramoops.mem_size=0x40000 ramoops.record_size=0x8000";
     }
     board.power_on();
-    let restarts = || app(&board.ready("neighbour-husk"))["restartCount"].clone();
-    board.ready("shell-husk");
+    let restarts = || app(&board.wait_until_ready("neighbour-husk"))["restartCount"].clone();
+    board.wait_until_ready("shell-husk");
 
     board.create(&job("hog", "vandal", &["hoard"]));
     // Either the node's memory limit for pods or the eviction check triggers first.
-    let hog = board.pod("hog", |pod| pod["status"]["phase"] == "Failed");
+    let hog = board.wait_for_pod("hog", |pod| pod["status"]["phase"] == "Failed");
     assert!(board.wait_for_exit("hog") == "137 OOMKilled" || hog["status"]["reason"] == "Evicted", "{hog}");
     assert_eq!(restarts(), 0);
 
@@ -168,7 +168,7 @@ fn board_survives_oom_full_disk_and_crashes() {
     assert_eq!(restarts(), 2);
     board.query_console("messages", "kernel: Out of memory: Killed process");
     board.query_console("messages", "init: the agent exited on signal 9");
-    if KIND.has("ramoops") {
+    if BOARD_SPEC.has_kernel_module("ramoops") {
         board.query_console("crashes", "Kernel panic - not syncing: sysrq triggered crash");
     }
 }

@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 
 use crate::api::{PODS, app};
 use crate::board::Board;
-use crate::kind::KIND;
+use crate::kind::BOARD_SPEC;
 use crate::wat::{forever, guest, guest_with, module};
-use crate::workstation::{Workstation, idler, job, manifest};
+use crate::workstation::{Workstation, idle_pod, job, manifest};
 
 /// Exit code and reason after a memory fault. The next constants have the same format.
 const FAULT: &str = "139 Error";
@@ -48,7 +48,7 @@ fn attacks() -> Vec<(&'static str, String, &'static str)> {
 
 /// Returns a pod that runs the named attack under resource limits. If the attack never exits, a failing liveness probe
 /// stops it.
-fn limited(name: &str, end: &str) -> Value {
+fn attack_pod(name: &str, end: &str) -> Value {
     let mut pod = job(name, name, &[]);
     let app = &mut pod["spec"]["containers"][0];
     app["resources"] = json!({"limits": {"memory": "3Mi"}, "requests": {"memory": "1Mi"}});
@@ -66,12 +66,12 @@ fn limited(name: &str, end: &str) -> Value {
 #[test]
 fn attacks_terminate_and_foreign_code_is_not_run() {
     let (workstation, attacks) = (Workstation::new(), attacks());
-    let mut pods = vec![idler("neighbour")];
+    let mut pods = vec![idle_pod("neighbour")];
     for (name, text, end) in &attacks {
         workstation.write(&format!("{name}.wasm"), ::wat::parse_str(text).expect(name));
-        pods.push(limited(name, end));
+        pods.push(attack_pod(name, end));
     }
-    workstation.bundle("data/bundles/pods.tar", &manifest(&pods), &KIND.code);
+    workstation.bundle("data/bundles/pods.tar", &manifest(&pods), &BOARD_SPEC.code);
     workstation.bundle("data/bundles/foreign.tar", &manifest(&[job("foreign", "vandal", &["twice"])]), "x86_64");
     // Otherwise an unsigned module is rejected before the agent checks for native code.
     let config = include_str!("../../../boards/linux/rootfs/etc/husk/config.yaml");
@@ -82,15 +82,15 @@ fn attacks_terminate_and_foreign_code_is_not_run() {
     let ends: Vec<_> =
         attacks.iter().map(|(name, _, end)| (name, board.wait_for_exit(&format!("{name}-husk")), end)).collect();
     assert!(ends.iter().all(|(_, actual, end)| actual == *end), "{ends:?}");
-    assert_eq!(app(&board.ready("neighbour-husk"))["restartCount"], 0);
-    if KIND.has_compiler {
+    assert_eq!(app(&board.wait_until_ready("neighbour-husk"))["restartCount"], 0);
+    if BOARD_SPEC.has_compiler {
         assert_eq!(board.wait_for_exit("foreign-husk"), "0 Completed");
     } else {
-        let remedy = format!("`husk bundle build --target {}", KIND.code);
+        let remedy = format!("`husk bundle build --target {}", BOARD_SPEC.code);
         let refusal = board.wait_for_console("foreign.tar: this husk has no compiler");
         assert!(refusal.contains(&remedy), "{refusal}");
         assert_eq!(board.request("GET", &format!("{PODS}/foreign-husk"), None).code, 404);
         board.create(&job("plain", "/data/plain.wasm", &[]));
-        board.pod("plain", |pod| app(pod)["state"]["waiting"]["message"].to_string().contains(&remedy));
+        board.wait_for_pod("plain", |pod| app(pod)["state"]["waiting"]["message"].to_string().contains(&remedy));
     }
 }

@@ -5,13 +5,13 @@ use std::sync::LazyLock;
 use serde::Deserialize;
 
 /// Description of the board in this test run.
-pub(crate) static KIND: LazyLock<Kind> = LazyLock::new(|| {
+pub(crate) static BOARD_SPEC: LazyLock<BoardSpec> = LazyLock::new(|| {
     let description = std::env::var_os("HUSK_BOARD").expect("HUSK_BOARD names a description of a board");
     serde_json::from_slice(&std::fs::read(description).expect("a file")).expect("a description")
 });
 
 #[derive(Deserialize)]
-pub(crate) struct Kind {
+pub(crate) struct BoardSpec {
     /// Emulator command line, with `DISK` as a placeholder for the disk and without memory and network options.
     pub(crate) command: Vec<String>,
     /// Default RAM size, as the emulator's `-m` option takes it.
@@ -34,9 +34,9 @@ pub(crate) struct Budget {
     pub(crate) boot: Option<f64>,
 }
 
-impl Kind {
+impl BoardSpec {
     /// Returns whether the board's kernel has this module.
-    pub(crate) fn has(&self, module: &str) -> bool {
+    pub(crate) fn has_kernel_module(&self, module: &str) -> bool {
         self.modules.iter().any(|known| known == module)
     }
 }

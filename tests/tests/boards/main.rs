@@ -17,7 +17,7 @@ mod api;
 mod board;
 mod boot;
 mod budget;
-mod cuts;
+mod power_loss;
 mod devices;
 mod faults;
 mod guests;

@@ -32,7 +32,7 @@ pub(crate) struct Monitor(LineSocket);
 
 impl Monitor {
     /// Powers a board on with a monitor, and connects to it.
-    pub(crate) fn switch_on(board: &mut Board) -> Self {
+    pub(crate) fn power_on_and_connect(board: &mut Board) -> Self {
         board.add_args("-qmp unix:monitor,server=on,wait=off");
         board.power_on();
         let mut monitor = Self(LineSocket::connect(&board.workstation.path("monitor")));

@@ -13,7 +13,7 @@ fn dhcp_handles_late_and_replaced_router() {
         board.add_args(&format!("-netdev user,id={router},restrict=on,net={network}"));
         board.add_args(&format!("-netdev hubport,id={router}-cable,hubid=0,netdev={router}"));
     }
-    let mut monitor = Monitor::switch_on(&mut board);
+    let mut monitor = Monitor::power_on_and_connect(&mut board);
     let mut run = |lines: &[&str]| lines.iter().for_each(|line| assert_eq!(monitor.execute_hmp(line), "", "{line}"));
     run(&["set_link first off", "set_link second off", "cont"]);
     board.wait_for_console("eth0: no DHCP lease yet");
@@ -37,7 +37,7 @@ fn recreated_interface_regains_static_address() {
     board.power_on();
     // Rebind the driver, which simulates the reset of a USB adapter.
     let reset = "cd /sys/bus/virtio/drivers/virtio_net; it=$(ls | grep virtio); echo $it > unbind; echo $it > bind";
-    board.ready("shell-husk");
+    board.wait_until_ready("shell-husk");
     board.create(&script("reset", &format!("sleep 1; {reset}")));
     until("again", || (board.console().matches("eth0: 10.0.2.15/24 via 10.0.2.77").count() == 2).then_some(()));
     assert_eq!(board.wait_for_exit("reset"), "0 Completed");

@@ -22,7 +22,7 @@ impl Board {
 fn kubectl_works_with_token_and_fails_without() {
     let mut board = Board::new(Workstation::with(&[script("first", "sleep 100000")]));
     board.power_on();
-    board.ready("first-husk");
+    board.wait_until_ready("first-husk");
     board.workstation.write("second.yaml", manifest(&[script("second", "echo hello; sleep 100000")]));
     let kubectl = |line: &str| stdout_of(&mut board.kubectl(&line.split(' ').collect::<Vec<_>>()));
     assert_eq!(kubectl("apply -f second.yaml"), "pod/second created\n");

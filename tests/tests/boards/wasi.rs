@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::board::Board;
-use crate::kind::KIND;
+use crate::kind::BOARD_SPEC;
 use crate::workstation::{Workstation, job, manifest, set_mounts, stdout_of};
 
 /// Name prefix of skipped cases. They count environment variables, and a pod has additional ones such as `HOSTNAME`.
@@ -74,7 +74,7 @@ impl Case {
     fn failure(&self, board: &Board) -> Option<String> {
         let (pod, Specification { exit_code, stdout, stderr, .. }) =
             (format!("{}-husk", self.name), &self.specification);
-        let (end, log) = (board.wait_for_exit(&pod), board.log(&pod, ""));
+        let (end, log) = (board.wait_for_exit(&pod), board.wait_for_log(&pod, ""));
         println!("{}: {end}", self.module.display());
         let is_right = end.starts_with(&format!("{exit_code} ")) && log.contains(stdout) && log.contains(stderr);
         (!is_right).then(|| format!("{}: {end}\n{log}", self.module.display()))
@@ -117,7 +117,7 @@ fn wasi_conforms_to_its_specification() {
     for cases in cases.chunks(CASES_PER_BOOT) {
         let workstation = Workstation::new();
         let pods: Vec<_> = cases.iter().map(|case| case.prepare(&workstation)).collect();
-        workstation.bundle("data/bundles/pods.tar", &manifest(&pods), &KIND.code);
+        workstation.bundle("data/bundles/pods.tar", &manifest(&pods), &BOARD_SPEC.code);
         // A module with debug information takes several megabytes.
         workstation.partition_with_size("512M");
         let mut board = Board::new(workstation);

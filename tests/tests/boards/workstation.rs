@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::kind::KIND;
+use crate::kind::BOARD_SPEC;
 
 /// A directory with a signing key. Its `data` subdirectory becomes the data partition.
 pub(crate) struct Workstation(TempDir);
@@ -35,7 +35,7 @@ impl Workstation {
     /// Creates a workstation whose data partition contains a bundle with these pods.
     pub(crate) fn with(pods: &[Value]) -> Self {
         let workstation = Self::new();
-        workstation.bundle("data/bundles/pods.tar", &manifest(pods), &KIND.code);
+        workstation.bundle("data/bundles/pods.tar", &manifest(pods), &BOARD_SPEC.code);
         workstation
     }
 
@@ -120,11 +120,11 @@ pub(crate) fn pod(name: &str, image: &str, args: &[&str]) -> Value {
 
 /// Replaces a pod's volumes with these host directories, mounted at the given paths.
 pub(crate) fn set_mounts<T: Serialize>(pod: &mut Value, mounts: impl IntoIterator<Item = (T, T)>) {
-    let both = |(index, (host, guest))| {
+    let volume_and_mount = |(index, (host, guest))| {
         let name = format!("volume-{index}");
         (json!({"name": name, "hostPath": {"path": host}}), json!({"name": name, "mountPath": guest}))
     };
-    let (volumes, mounts): (Vec<_>, Vec<_>) = mounts.into_iter().enumerate().map(both).unzip();
+    let (volumes, mounts): (Vec<_>, Vec<_>) = mounts.into_iter().enumerate().map(volume_and_mount).unzip();
     pod["spec"]["volumes"] = volumes.into();
     pod["spec"]["containers"][0]["volumeMounts"] = mounts.into();
 }
@@ -144,6 +144,6 @@ pub(crate) fn script(name: &str, script: &str) -> Value {
 }
 
 /// Returns a pod that idles forever.
-pub(crate) fn idler(name: &str) -> Value {
+pub(crate) fn idle_pod(name: &str) -> Value {
     pod(name, "pause", &[])
 }

@@ -54,15 +54,15 @@ impl CommandOutput {
 impl TestAgent {
     /// Starts an agent with an empty data directory.
     pub(crate) fn start() -> Self {
-        Self::with(&[])
+        Self::start_with_flags(&[])
     }
 
     /// Starts an agent with additional flags.
-    pub(crate) fn with(flags: &[&str]) -> Self {
+    pub(crate) fn start_with_flags(flags: &[&str]) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
-        let device = Self { agent: spawn_agent(dir.path(), flags), dir };
-        device.wait_until_serving();
-        device
+        let agent = Self { agent: spawn_agent(dir.path(), flags), dir };
+        agent.wait_until_serving();
+        agent
     }
 
     /// Kills and restarts the agent, which simulates a power loss.
@@ -113,7 +113,7 @@ impl TestAgent {
 
     /// Waits until a pod is ready.
     #[track_caller]
-    pub(crate) fn ready(&self, pod: &str) {
+    pub(crate) fn wait_until_ready(&self, pod: &str) {
         let arguments = ["wait", "--for=condition=Ready", &format!("pod/{pod}"), "--timeout=60s"];
         assert_eq!(self.husk(&arguments).ok(), format!("pod/{pod} condition met\n"));
     }
@@ -164,7 +164,7 @@ pub(crate) fn until<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
 
 /// Reads output lines until each text has appeared in order, with the same timeout as [`until`].
 #[track_caller]
-pub(crate) fn line_with(child: &mut Child, wanted: &[&str]) -> Vec<String> {
+pub(crate) fn wait_for_lines(child: &mut Child, wanted: &[&str]) -> Vec<String> {
     let output = BufReader::new(child.stdout.take().expect("piped"));
     let (sender, lines) = channel();
     // A pipe cannot be read with a timeout, so a thread reads it.

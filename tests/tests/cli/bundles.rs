@@ -80,8 +80,8 @@ fn bundle_is_built_signed_verified_imported_and_removed() {
     ));
     assert!(bytes == fs::read(workspace.path("again.tar")).expect("read"), "the build is reproducible");
 
-    let made = workspace.succeeds("bundle keygen release");
-    let id = made.lines().last().and_then(|line| line.strip_prefix("key ")).expect("its id").to_owned();
+    let keygen_output = workspace.succeeds("bundle keygen release");
+    let id = keygen_output.lines().last().and_then(|line| line.strip_prefix("key ")).expect("its id").to_owned();
     assert_eq!(fs::metadata(workspace.path("release.pem")).expect("there").permissions().mode() & 0o777, 0o600);
     assert!(workspace.rejects("bundle keygen release").contains("never overwritten"));
     workspace.succeeds("bundle sign --key release.pem edge.tar");
@@ -172,7 +172,7 @@ fn errors_name_the_file_and_field() {
     workspace.write("job.yaml", "apiVersion: batch/v1\nkind: Job\nmetadata: {name: j}\nspec: {template: {spec: {restartPolicy: Never, containers: [{name: a, image: app}]}}}\n");
     workspace.write("wrong.yaml", &POD.replace("name: web", "name: Web"));
     workspace.write("text.txt", "no module");
-    for (command_line, wanted) in [
+    for (command_line, expected) in [
         (
             "web.yaml -o x.tar",
             "web.yaml:6: error: spec.containers[0].image: no image `registry.example/app:1`: map it to a file with --image app=PATH",
@@ -188,10 +188,10 @@ fn errors_name_the_file_and_field() {
         ("web.yaml --image app=app.wat -o gone/x.tar", "gone/x.tar: No such file"),
     ] {
         let output = workspace.rejects(&format!("bundle build {command_line}"));
-        assert!(output.contains(wanted), "{command_line}: {output}");
+        assert!(output.contains(expected), "{command_line}: {output}");
         assert!(!workspace.path("x.tar").exists());
     }
-    for (command_line, wanted) in [
+    for (command_line, expected) in [
         ("bundle verify web.yaml --key app.wat", "app.wat: not a public key"),
         ("bundle verify edge.tar", "no key to verify with"),
         ("bundle sign --key app.wat edge.tar", "app.wat: not a private key"),
@@ -199,7 +199,7 @@ fn errors_name_the_file_and_field() {
         ("bundle import gone.tar", "gone.tar: No such file"),
     ] {
         assert!(
-            workspace.rejects(command_line).contains(wanted),
+            workspace.rejects(command_line).contains(expected),
             "{command_line}: {}",
             workspace.rejects(command_line)
         );
@@ -265,8 +265,8 @@ fn killed_import_is_atomic() {
         workspace.succeeds("bundle import other.tar");
         let index = fs::read(workspace.path("data/images/index.json")).expect("there");
         let index: Value = serde_json::from_slice(&index).expect("JSON");
-        let has = digests.iter().find(|(_, digest, _)| *digest == index["bundles"]["edge"]["digest"]);
-        let (pod, digest, image) = has.expect("one of them");
+        let installed = digests.iter().find(|(_, digest, _)| *digest == index["bundles"]["edge"]["digest"]);
+        let (pod, digest, image) = installed.expect("one of them");
         let pods = fs::read_to_string(workspace.path("data/bundle-pods/edge.yaml")).expect("there");
         assert!(pods.contains(&format!("name: {pod}")) && pods.contains(digest.as_str().expect("text")), "{pods}");
         assert_eq!(index["bundles"]["edge"]["images"], json!([image]));

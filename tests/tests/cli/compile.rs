@@ -28,13 +28,13 @@ fn module_is_cross_compiled() {
     }
     compile("app.wasm --target aarch64 --metering epochs -o epochs").ok();
     assert!(fs::read(path("epochs")).expect("written") != fs::read(path("app.aarch64.cwasm")).expect("written"));
-    for (args, wanted) in [
+    for (args, expected) in [
         ("app.wasm --target sparc", "unknown target `sparc`"),
         ("text.wasm --target aarch64", "text.wasm: "),
         ("app.wasm --target aarch64 -o app.wasm", "the output would overwrite the module"),
     ] {
         let output = compile(args);
-        assert!(output.code == 2 && output.err.contains(wanted), "{args}: {output:?}");
+        assert!(output.code == 2 && output.err.contains(expected), "{args}: {output:?}");
     }
     assert_eq!(fs::read(path("app.wasm")).expect("there"), module);
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::agent::{TestAgent, line_with, until};
+use crate::agent::{TestAgent, wait_for_lines, until};
 use crate::subcommands::WEB;
 
 /// Timeout for any wait.
@@ -44,8 +44,8 @@ struct Terminal {
 }
 
 impl Terminal {
-    fn spawn(device: &TestAgent, arguments: &str) -> Self {
-        let husk = device.command(&[]);
+    fn spawn(test_agent: &TestAgent, arguments: &str) -> Self {
+        let husk = test_agent.command(&[]);
         let line = format!("{} {arguments}", husk.get_program().display());
         let mut script = Command::new("script");
         script
@@ -92,14 +92,14 @@ impl Terminal {
 
 #[test]
 fn interactive_shell_works_in_exec_and_debug() {
-    let device = TestAgent::start();
-    device.apply(WEB);
-    device.ready("web");
+    let test_agent = TestAgent::start();
+    test_agent.apply(WEB);
+    test_agent.wait_until_ready("web");
     for (arguments, last_line) in [
         ("exec -it web -c app -- sh", "command terminated with exit code 5\r\n"),
         ("debug -it web --image busybox --target app -c looker -- sh", "container looker terminated: Error\r\n"),
     ] {
-        let mut terminal = Terminal::spawn(&device, arguments);
+        let mut terminal = Terminal::spawn(&test_agent, arguments);
         // The first prompt may have been printed before the client attached.
         terminal.type_keys("echo $((6 * 7)) $PLAIN\r");
         terminal.wait_for("42 one two\r\n$ ");
@@ -112,18 +112,18 @@ fn interactive_shell_works_in_exec_and_debug() {
         assert!(shown.ends_with(last_line), "{arguments}: {shown:?}");
         assert_eq!(code, Some(5), "{arguments}");
     }
-    let pod = device.json(&["get", "pod", "web"]);
-    let looker = &pod["status"]["ephemeralContainerStatuses"][0];
-    assert_eq!((looker["name"].as_str(), &looker["state"]["terminated"]["exitCode"]), (Some("looker"), &5.into()));
+    let pod = test_agent.json(&["get", "pod", "web"]);
+    let debugger_status = &pod["status"]["ephemeralContainerStatuses"][0];
+    assert_eq!((debugger_status["name"].as_str(), &debugger_status["state"]["terminated"]["exitCode"]), (Some("looker"), &5.into()));
     assert_eq!(pod["status"]["containerStatuses"][0]["restartCount"], 0);
 }
 
 #[test]
 fn attach_connects_to_container_terminal() {
-    let device = TestAgent::start();
-    device.apply(&ECHO_POD.replace("stdin: true", "stdin: true\n    tty: true"));
-    device.ready("answers");
-    let mut terminal = Terminal::spawn(&device, "attach -it answers");
+    let test_agent = TestAgent::start();
+    test_agent.apply(&ECHO_POD.replace("stdin: true", "stdin: true\n    tty: true"));
+    test_agent.wait_until_ready("answers");
+    let mut terminal = Terminal::spawn(&test_agent, "attach -it answers");
     terminal.wait_for("If you don't see a command prompt, try pressing enter.");
     // A ready container may not have printed its first line yet. That line precedes the first answer.
     terminal.type_keys("first\r");
@@ -139,23 +139,23 @@ fn attach_connects_to_container_terminal() {
 
 #[test]
 fn detaching_leaves_container_running() {
-    let device = TestAgent::start();
-    device.apply(ECHO_POD);
-    device.ready("answers");
+    let test_agent = TestAgent::start();
+    test_agent.apply(ECHO_POD);
+    test_agent.wait_until_ready("answers");
     for word in ["first", "second"] {
-        let mut attach = device.command(&["attach", "-i", "answers"]);
+        let mut attach = test_agent.command(&["attach", "-i", "answers"]);
         let mut attach = attach.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("husk starts");
         let mut stdin = attach.stdin.take().expect("piped");
         stdin.write_all(format!("{word}\n").as_bytes()).expect("it reads");
-        line_with(&mut attach, &[&format!("got {word}")]);
+        wait_for_lines(&mut attach, &[&format!("got {word}")]);
         attach.kill().expect("it runs");
         attach.wait().expect("killed");
     }
-    assert_eq!(device.husk(&["logs", "answers"]).ok(), "up\ngot first\ngot second\n");
+    assert_eq!(test_agent.husk(&["logs", "answers"]).ok(), "up\ngot first\ngot second\n");
     // Without `-i`, attach shows only output from after it connected, so a second client keeps writing until then.
-    let mut watch = device.command(&["attach", "answers"]);
+    let mut watch = test_agent.command(&["attach", "answers"]);
     let mut watch = watch.stdout(Stdio::piped()).spawn().expect("husk starts");
-    let writer = device.command(&["attach", "-i", "answers"]).stdin(Stdio::piped()).stdout(Stdio::null()).spawn();
+    let writer = test_agent.command(&["attach", "-i", "answers"]).stdin(Stdio::piped()).stdout(Stdio::null()).spawn();
     let mut writer = writer.expect("husk starts");
     let mut stdin = writer.stdin.take().expect("piped");
     let writer_thread = thread::spawn(move || {
@@ -164,8 +164,8 @@ fn detaching_leaves_container_running() {
             thread::sleep(PAUSE);
         }
     });
-    line_with(&mut watch, &["got third"]);
-    device.husk(&["delete", "pod", "answers"]).ok();
+    wait_for_lines(&mut watch, &["got third"]);
+    test_agent.husk(&["delete", "pod", "answers"]).ok();
     for mut child in [watch, writer] {
         assert!(child.wait().expect("it ends with the container").code().is_some());
     }
@@ -190,20 +190,20 @@ spec:
 
 #[test]
 fn attach_returns_exit_code_of_attached_instance() {
-    let device = TestAgent::start();
-    device.apply(TWICE);
-    device.ready("twice");
-    let end = |n: u8| device.husk(&["exec", "twice", "--", "sh", "-c", &format!("echo > /data/end-{n}")]).ok();
-    let gate = Gate::proxy_for(&device);
+    let test_agent = TestAgent::start();
+    test_agent.apply(TWICE);
+    test_agent.wait_until_ready("twice");
+    let end = |n: u8| test_agent.husk(&["exec", "twice", "--", "sh", "-c", &format!("echo > /data/end-{n}")]).ok();
+    let gate = AttachProxy::proxy_for(&test_agent);
     let shown = gate.dir.path().join("shown");
-    let mut attach = device.command(&["attach", "twice"]);
+    let mut attach = test_agent.command(&["attach", "twice"]);
     attach.env("HUSK_SOCKET", gate.socket()).stdout(File::create(&shown).expect("a file"));
     let mut attach = attach.spawn().expect("husk starts");
     // Restart the container after the client has fetched the pod but before it connects.
     gate.requested.recv_timeout(TIMEOUT).expect("an attach request");
     end(1);
-    device.husk(&["wait", "--for=jsonpath={.status.containerStatuses[0].restartCount}=1", "pod/twice"]).ok();
-    device.ready("twice");
+    test_agent.husk(&["wait", "--for=jsonpath={.status.containerStatuses[0].restartCount}=1", "pod/twice"]).ok();
+    test_agent.wait_until_ready("twice");
     gate.open.send(()).expect("it waits");
     until("it shows something", || std::fs::read_to_string(&shown).ok().filter(|shown| shown.contains("life 2")));
     end(2);
@@ -211,17 +211,17 @@ fn attach_returns_exit_code_of_attached_instance() {
 }
 
 /// A proxy for the agent's socket that holds attach requests until it is opened.
-struct Gate {
+struct AttachProxy {
     dir: TempDir,
     requested: Receiver<()>,
     open: Sender<()>,
 }
 
-impl Gate {
-    fn proxy_for(device: &TestAgent) -> Self {
+impl AttachProxy {
+    fn proxy_for(test_agent: &TestAgent) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let listener = UnixListener::bind(dir.path().join("gate.sock")).expect("a socket");
-        let agent = device.socket();
+        let agent = test_agent.socket();
         let ((notify, requested), (open, opened)) = (channel(), channel());
         thread::spawn(move || {
             for mut client in listener.incoming().map_while(Result::ok) {
@@ -255,38 +255,38 @@ impl Gate {
 
 #[test]
 fn stdin_once_closes_after_first_client() {
-    let device = TestAgent::start();
-    device.apply(&ECHO_POD.replace("stdin: true", "stdin: true\n    stdinOnce: true"));
-    device.ready("answers");
-    let output = device.with_input(&["attach", "-i", "answers"], "a word\n");
+    let test_agent = TestAgent::start();
+    test_agent.apply(&ECHO_POD.replace("stdin: true", "stdin: true\n    stdinOnce: true"));
+    test_agent.wait_until_ready("answers");
+    let output = test_agent.with_input(&["attach", "-i", "answers"], "a word\n");
     assert_eq!((output.code, output.out.as_str(), output.err.as_str()), (0, "got a word\n", "over\n"));
-    device.husk(&["wait", "--for=jsonpath={.status.phase}=Succeeded", "pod/answers", "--timeout=60s"]).ok();
-    let late = device.husk(&["attach", "answers"]).failed();
+    test_agent.husk(&["wait", "--for=jsonpath={.status.phase}=Succeeded", "pod/answers", "--timeout=60s"]).ok();
+    let late = test_agent.husk(&["attach", "answers"]).failed();
     assert!(late.contains("cannot exec into a container in a completed pod; current phase is Succeeded"), "{late}");
 }
 
 #[test]
 fn debug_adds_container_to_running_pod() {
-    let device = TestAgent::start();
-    device.apply(WEB);
-    device.ready("web");
+    let test_agent = TestAgent::start();
+    test_agent.apply(WEB);
+    test_agent.wait_until_ready("web");
     let debug = ["debug", "web", "--image", "busybox", "--target", "app", "--env", "WHO=me"];
     let script = ["--", "sh", "-c", "echo $WHO $PLAIN; cat /proc/1/comm; exit 3"];
-    let output = device.husk(&[&debug[..], &["-c", "looker"], &script].concat());
+    let output = test_agent.husk(&[&debug[..], &["-c", "looker"], &script].concat());
     assert_eq!((output.code, output.out.as_str(), output.err.as_str()), (0, "", ""));
     let ended = "jsonpath={.status.ephemeralContainerStatuses[0].state.terminated.exitCode}=3";
-    device.husk(&["wait", &format!("--for={ended}"), "pod/web", "--timeout=60s"]).ok();
-    assert_eq!(device.husk(&["logs", "web", "-c", "looker"]).ok(), "me one two\nsh\n");
-    let again = device.husk(&[&debug[..], &["-c", "looker"]].concat()).failed();
+    test_agent.husk(&["wait", &format!("--for={ended}"), "pod/web", "--timeout=60s"]).ok();
+    assert_eq!(test_agent.husk(&["logs", "web", "-c", "looker"]).ok(), "me one two\nsh\n");
+    let again = test_agent.husk(&[&debug[..], &["-c", "looker"]].concat()).failed();
     assert!(again.contains("container with name \"looker\" already exists in pod web"), "{again}");
     // With `-i`, the client forwards its input and returns the container's exit code.
     let script = ["-i", "--", "sh", "-c", "read line; echo got $line; exit 4"];
-    let output = device.with_input(&[&debug[..], &script].concat(), "a word\n");
+    let output = test_agent.with_input(&[&debug[..], &script].concat(), "a word\n");
     let named = output.out.strip_prefix("Defaulting debug container name to debugger-");
     let named = named.unwrap_or_else(|| panic!("{output:?}"));
     assert_eq!((output.code, named.get(5..)), (4, Some(".\ngot a word\n")));
-    let pod = device.json(&["get", "pod", "web"]);
+    let pod = test_agent.json(&["get", "pod", "web"]);
     assert_eq!(pod["status"]["phase"], "Running");
     assert_eq!(pod["status"]["containerStatuses"][0]["restartCount"], 0);
-    assert!(device.husk(&["debug", "nobody", "--image", "busybox"]).failed().contains("(NotFound)"));
+    assert!(test_agent.husk(&["debug", "nobody", "--image", "busybox"]).failed().contains("(NotFound)"));
 }

@@ -21,8 +21,8 @@ spec:
 fn container_fields<'a>(described: &'a str, container: &str) -> Vec<(&'a str, &'a str)> {
     let head = format!("  {container}:");
     let lines = described.lines().skip_while(|line| *line != head).skip(1);
-    let own = lines.take_while(|line| line.starts_with("    "));
-    own.filter_map(|line| line.split_once(':')).map(|(name, value)| (name.trim(), value.trim())).collect()
+    let indented = lines.take_while(|line| line.starts_with("    "));
+    indented.filter_map(|line| line.split_once(':')).map(|(name, value)| (name.trim(), value.trim())).collect()
 }
 
 /// Returns the line named `state` and the detail lines that follow it.
@@ -36,12 +36,12 @@ fn state_fields<'a>(lines: &[(&'a str, &'a str)], state: &str) -> Vec<(&'a str, 
 // spec: STATE-08
 #[test]
 fn every_container_is_described_with_its_states() {
-    let device = TestAgent::start();
-    device.apply(POD);
+    let agent = TestAgent::start();
+    agent.apply(POD);
     let condition =
         "--for=jsonpath={.status.containerStatuses[?(@.name==\"crashes\")].state.waiting.reason}=CrashLoopBackOff";
-    device.husk(&["wait", condition, "pod/mixed", "--timeout=60s"]).ok();
-    let described = device.husk(&["describe", "pod", "mixed"]).ok();
+    agent.husk(&["wait", condition, "pod/mixed", "--timeout=60s"]).ok();
+    let described = agent.husk(&["describe", "pod", "mixed"]).ok();
     let is_time = |(_, value): &(&str, &str)| value.contains(':') && value.contains(',');
     for (container, state) in [("prepare", "State"), ("done", "State"), ("crashes", "Last State")] {
         let lines = container_fields(&described, container);

@@ -32,12 +32,12 @@ spec: {terminationGracePeriodSeconds: 1, containers: [{name: app, image: busybox
 
 #[test]
 fn drain_waits_for_disruption_budget() {
-    let device = TestAgent::start();
-    let Some(kubectl) = Kubectl::on(&device) else { return };
-    device.apply(MEMBERS);
-    device.apply(BUDGET);
+    let agent = TestAgent::start();
+    let Some(kubectl) = Kubectl::for_agent(&agent) else { return };
+    agent.apply(MEMBERS);
+    agent.apply(BUDGET);
     for pod in ["zk-0", "zk-1", "other"] {
-        device.ready(pod);
+        agent.wait_until_ready(pod);
     }
     let drain = ["drain", "device", "--force", "--timeout=100s"];
     let mut draining =
@@ -47,20 +47,20 @@ fn drain_waits_for_disruption_budget() {
     let refused = refused.expect("an eviction is refused");
     assert!(refused.contains("Cannot evict pod as it would violate the pod's disruption budget"), "{refused}");
     // Meanwhile no new pod is scheduled, and the protected pods keep running.
-    let node = device.json(&["get", "node", "device"]);
+    let node = agent.json(&["get", "node", "device"]);
     assert_eq!(node["spec"]["unschedulable"], true);
-    device.apply(LATE);
-    assert_eq!(device.husk(&["get", "pods", "-l", "app=zk", "-o", "name"]).ok(), "pod/zk-0\npod/zk-1\n");
-    device.husk(&["wait", "--for=delete", "pod/other", "--timeout=60s"]).ok();
-    device.husk(&["delete", "pdb", "zk"]).ok();
+    agent.apply(LATE);
+    assert_eq!(agent.husk(&["get", "pods", "-l", "app=zk", "-o", "name"]).ok(), "pod/zk-0\npod/zk-1\n");
+    agent.husk(&["wait", "--for=delete", "pod/other", "--timeout=60s"]).ok();
+    agent.husk(&["delete", "pdb", "zk"]).ok();
     let rest: Vec<String> = stderr.collect();
     assert!(draining.wait().expect("it ends").success(), "{rest:#?}");
-    assert_eq!(device.husk(&["get", "pods", "-o", "name"]).ok(), "pod/late\n");
-    let pending = device.json(&["get", "pod", "late"]);
+    assert_eq!(agent.husk(&["get", "pods", "-o", "name"]).ok(), "pod/late\n");
+    let pending = agent.json(&["get", "pod", "late"]);
     assert_eq!(pending["status"]["phase"], "Pending");
     // Uncordoning schedules the pending pod.
     assert_eq!(kubectl.run(&["uncordon", "device"]).ok(), "node/device uncordoned\n");
-    device.ready("late");
+    agent.wait_until_ready("late");
     assert_eq!(kubectl.run(&["cordon", "device"]).ok(), "node/device cordoned\n");
-    assert!(device.husk(&["get", "node", "device"]).ok().contains("SchedulingDisabled"));
+    assert!(agent.husk(&["get", "node", "device"]).ok().contains("SchedulingDisabled"));
 }

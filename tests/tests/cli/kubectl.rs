@@ -15,11 +15,11 @@ const ATTEMPTS: usize = 5;
 
 #[test]
 fn output_is_identical_to_kubectl() {
-    let device = TestAgent::start();
-    let Some(kubectl) = Kubectl::on(&device) else { return };
-    device.apply(WEB);
-    device.apply(SETTINGS);
-    device.ready("web");
+    let agent = TestAgent::start();
+    let Some(kubectl) = Kubectl::for_agent(&agent) else { return };
+    agent.apply(WEB);
+    agent.apply(SETTINGS);
+    agent.wait_until_ready("web");
     for line in [
         "get pods",
         "get pods -o wide --show-labels",
@@ -60,7 +60,7 @@ fn output_is_identical_to_kubectl() {
         let parts = |output: CommandOutput| (output.code, output.out, output.err);
         let mut last = None;
         let agree = (0..ATTEMPTS).any(|_| {
-            let (ours, theirs) = (parts(device.husk(&arguments)), parts(kubectl.run(&arguments)));
+            let (ours, theirs) = (parts(agent.husk(&arguments)), parts(kubectl.run(&arguments)));
             let is_same = ours == theirs;
             last = Some((ours, theirs));
             is_same
@@ -71,9 +71,9 @@ fn output_is_identical_to_kubectl() {
 
 #[test]
 fn kubectl_works_over_the_agents_tcp_port() {
-    let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port");
-    let device = TestAgent::with(&["--listen", &free.to_string()]);
-    let Some(kubectl) = Kubectl::at(free) else { return };
+    let address = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port");
+    let agent = TestAgent::start_with_flags(&["--listen", &address.to_string()]);
+    let Some(kubectl) = Kubectl::for_address(address) else { return };
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("web.yaml");
     std::fs::write(&file, WEB).expect("written");
@@ -86,9 +86,9 @@ fn kubectl_works_over_the_agents_tcp_port() {
     assert_eq!(kubectl.run(&["logs", "web", "-c", "app"]).ok(), "first\nsecond\n");
     let output = kubectl.run(&["exec", "web", "-c", "app", "--", "sh", "-c", "echo $NAME; exit 5"]);
     assert_eq!((output.code, output.out.as_str()), (5, "web\n"), "{output:?}");
-    assert_eq!(device.husk(&["get", "pods", "-o", "name"]).ok(), "pod/web\n", "it is the same API");
+    assert_eq!(agent.husk(&["get", "pods", "-o", "name"]).ok(), "pod/web\n", "it is the same API");
     assert_eq!(kubectl.run(&["delete", "-f", &file]).code, 0);
-    assert_eq!(device.husk(&["get", "pods", "-o", "name"]).ok(), "");
+    assert_eq!(agent.husk(&["get", "pods", "-o", "name"]).ok(), "");
 }
 
 /// A real `kubectl` with its own cache.
@@ -96,12 +96,12 @@ pub(crate) struct Kubectl(husk_kubectl::Kubectl);
 
 impl Kubectl {
     /// Connects to the agent's socket through a proxy. Returns `None` if `kubectl` is not installed.
-    pub(crate) fn on(device: &TestAgent) -> Option<Self> {
-        Self::at(tcp_proxy(device.socket()))
+    pub(crate) fn for_agent(agent: &TestAgent) -> Option<Self> {
+        Self::for_address(tcp_proxy(agent.socket()))
     }
 
     /// Connects to a TCP address. Returns `None` if `kubectl` is not installed.
-    fn at(address: SocketAddr) -> Option<Self> {
+    fn for_address(address: SocketAddr) -> Option<Self> {
         Some(Self(husk_kubectl::Kubectl::new(&husk_prerequisites::kubectl::newest()?, address)))
     }
 

@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use crate::agent::{TestAgent, line_with};
+use crate::agent::{TestAgent, wait_for_lines};
 use crate::husk::BAD_INPUT;
 
 /// A pod with one init container and two long-running containers.
@@ -40,91 +40,91 @@ pub(crate) const SETTINGS: &str = "apiVersion: v1\nkind: ConfigMap\nmetadata:\n 
 
 #[test]
 fn apply_get_describe_and_delete_a_pod() {
-    let device = TestAgent::start();
-    let result = device.with_input(&["apply", "-f", "-"], WEB);
+    let agent = TestAgent::start();
+    let result = agent.with_input(&["apply", "-f", "-"], WEB);
     assert_eq!(result.ok(), "pod/web created\n");
-    device.ready("web");
-    assert_eq!(device.with_input(&["apply", "-f", "-"], WEB).ok(), "pod/web unchanged\n");
+    agent.wait_until_ready("web");
+    assert_eq!(agent.with_input(&["apply", "-f", "-"], WEB).ok(), "pod/web unchanged\n");
     let changed = WEB.replace("note: hello", "note: goodbye");
-    assert_eq!(device.with_input(&["apply", "-f", "-"], &changed).ok(), "pod/web configured\n");
-    let table = device.husk(&["get", "po", "web", "-o", "wide", "--show-labels"]).ok();
+    assert_eq!(agent.with_input(&["apply", "-f", "-"], &changed).ok(), "pod/web configured\n");
+    let table = agent.husk(&["get", "po", "web", "-o", "wide", "--show-labels"]).ok();
     let lines: Vec<Vec<&str>> = table.lines().map(|line| line.split_whitespace().collect()).collect();
     let [header, row] = lines.as_slice() else { panic!("{table}") };
     assert_eq!(header[..5], ["NAME", "READY", "STATUS", "RESTARTS", "AGE"]);
     assert_eq!(row[..4], ["web", "2/2", "Running", "0"]);
     assert_eq!(row.last(), Some(&"app=web,tier=front"));
-    assert_eq!(device.husk(&["get", "pods", "-l", "app=web", "-o", "name"]).ok(), "pod/web\n");
-    assert_eq!(device.husk(&["get", "pods", "-l", "app=db", "-o", "name"]).ok(), "");
-    assert_eq!(device.husk(&["get", "pod", "web", "-o", "jsonpath={.metadata.annotations.note}"]).ok(), "goodbye");
+    assert_eq!(agent.husk(&["get", "pods", "-l", "app=web", "-o", "name"]).ok(), "pod/web\n");
+    assert_eq!(agent.husk(&["get", "pods", "-l", "app=db", "-o", "name"]).ok(), "");
+    assert_eq!(agent.husk(&["get", "pod", "web", "-o", "jsonpath={.metadata.annotations.note}"]).ok(), "goodbye");
     let columns = ["get", "pods", "-o", "custom-columns=POD:.metadata.name,ON:.spec.nodeName", "--no-headers"];
-    assert_eq!(device.husk(&columns).ok(), "web   device\n");
-    let yaml = device.husk(&["get", "pod", "web", "-o", "yaml"]).ok();
+    assert_eq!(agent.husk(&columns).ok(), "web   device\n");
+    let yaml = agent.husk(&["get", "pod", "web", "-o", "yaml"]).ok();
     assert!(yaml.starts_with("apiVersion: v1\nkind: Pod\nmetadata:\n") && !yaml.contains("managedFields"), "{yaml}");
-    assert_eq!(device.json(&["get", "pods", "-A"])["items"][0]["metadata"]["name"], "web");
-    let described = device.husk(&["describe", "pod", "web"]).ok();
+    assert_eq!(agent.json(&["get", "pods", "-A"])["items"][0]["metadata"]["name"], "web");
+    let described = agent.husk(&["describe", "pod", "web"]).ok();
     for part in ["device/127.", "Started", "Restart Count:  0", "QoS Class:", "Successfully assigned"] {
         assert!(described.contains(part), "{part}: {described}");
     }
-    assert_eq!(device.husk(&["delete", "pod", "web"]).ok(), "pod \"web\" deleted\n");
-    let err = device.husk(&["get", "pod", "web"]).failed();
+    assert_eq!(agent.husk(&["delete", "pod", "web"]).ok(), "pod \"web\" deleted\n");
+    let err = agent.husk(&["get", "pod", "web"]).failed();
     assert_eq!(err, "Error from server (NotFound): pods \"web\" not found\n");
 }
 
 #[test]
 fn logs_selects_the_right_container() {
-    let device = TestAgent::start();
-    device.apply(WEB);
-    device.ready("web");
-    let result = device.husk(&["logs", "web"]);
+    let agent = TestAgent::start();
+    agent.apply(WEB);
+    agent.wait_until_ready("web");
+    let result = agent.husk(&["logs", "web"]);
     assert_eq!(result.err, "Defaulted container \"app\" out of: app, helper, prepare (init)\n");
     assert_eq!(result.ok(), "first\nsecond\n");
-    assert_eq!(device.husk(&["logs", "pod/web", "-c", "app", "--tail", "1"]).ok(), "second\n");
-    assert_eq!(device.husk(&["logs", "web", "prepare"]).ok(), "prepared\n");
-    let all = device.husk(&["logs", "-l", "app=web", "--all-containers", "--prefix"]).ok();
-    let wanted = "[pod/web/prepare] prepared\n[pod/web/app] first\n[pod/web/app] second\n[pod/web/helper] help\n";
-    assert_eq!(all, wanted);
-    let with_times = device.husk(&["logs", "web", "-c", "app", "--timestamps"]).ok();
+    assert_eq!(agent.husk(&["logs", "pod/web", "-c", "app", "--tail", "1"]).ok(), "second\n");
+    assert_eq!(agent.husk(&["logs", "web", "prepare"]).ok(), "prepared\n");
+    let all = agent.husk(&["logs", "-l", "app=web", "--all-containers", "--prefix"]).ok();
+    let expected = "[pod/web/prepare] prepared\n[pod/web/app] first\n[pod/web/app] second\n[pod/web/helper] help\n";
+    assert_eq!(all, expected);
+    let with_times = agent.husk(&["logs", "web", "-c", "app", "--timestamps"]).ok();
     assert!(with_times.lines().all(|line| line.split_once(' ').is_some_and(|(time, _)| time.ends_with('Z'))));
     assert!(
-        device.husk(&["logs", "web", "-c", "nobody"]).failed().contains("container nobody is not valid for pod web")
+        agent.husk(&["logs", "web", "-c", "nobody"]).failed().contains("container nobody is not valid for pod web")
     );
-    let err = device.husk(&["logs", "web", "-c", "app", "--previous"]).failed();
+    let err = agent.husk(&["logs", "web", "-c", "app", "--previous"]).failed();
     assert!(err.contains("previous terminated container \"app\" in pod \"web\" not found"), "{err}");
     // `--follow` streams the log until the container is gone.
-    let mut following = device.command(&["logs", "-f", "web", "-c", "helper"]);
+    let mut following = agent.command(&["logs", "-f", "web", "-c", "helper"]);
     let mut following = following.stdout(Stdio::piped()).spawn().expect("husk starts");
-    line_with(&mut following, &["help"]);
-    device.husk(&["delete", "pod", "web"]).ok();
+    wait_for_lines(&mut following, &["help"]);
+    agent.husk(&["delete", "pod", "web"]).ok();
     assert!(following.wait().expect("it ends with the log").success());
 }
 
 #[test]
 fn exec_runs_programs_in_containers() {
-    let device = TestAgent::start();
-    device.apply(WEB);
-    device.ready("web");
-    let result = device.husk(&["exec", "web", "-c", "app", "--", "sh", "-c", "echo out; echo bad >&2; exit 5"]);
-    let wanted = (5, "out\n", "bad\ncommand terminated with exit code 5\n");
-    assert_eq!((result.code, result.out.as_str(), result.err.as_str()), wanted);
-    let echoed = device.with_input(&["exec", "-i", "web", "-c", "helper", "--", "cat"], "hello\nworld\n");
+    let agent = TestAgent::start();
+    agent.apply(WEB);
+    agent.wait_until_ready("web");
+    let result = agent.husk(&["exec", "web", "-c", "app", "--", "sh", "-c", "echo out; echo bad >&2; exit 5"]);
+    let expected = (5, "out\n", "bad\ncommand terminated with exit code 5\n");
+    assert_eq!((result.code, result.out.as_str(), result.err.as_str()), expected);
+    let echoed = agent.with_input(&["exec", "-i", "web", "-c", "helper", "--", "cat"], "hello\nworld\n");
     assert_eq!(echoed.ok(), "hello\nworld\n");
-    let err = device.husk(&["exec", "web", "-c", "nobody", "--", "true"]).failed();
+    let err = agent.husk(&["exec", "web", "-c", "nobody", "--", "true"]).failed();
     assert_eq!(err, "Error from server (BadRequest): container nobody is not valid for pod web\n");
 }
 
 #[test]
 fn watch_shows_pod_changes() {
-    let device = TestAgent::start();
-    let mut watching = device.command(&["get", "pods", "-w", "--output-watch-events"]);
+    let agent = TestAgent::start();
+    let mut watching = agent.command(&["get", "pods", "-w", "--output-watch-events"]);
     let mut watching = watching.stdout(Stdio::piped()).spawn().expect("husk starts");
-    let mut events = device.command(&["events", "--for", "pod/web", "-w"]);
+    let mut events = agent.command(&["events", "--for", "pod/web", "-w"]);
     let mut events = events.stdout(Stdio::piped()).spawn().expect("husk starts");
-    device.apply(WEB);
-    device.ready("web");
-    device.husk(&["delete", "pod", "web"]).ok();
-    let seen = line_with(&mut watching, &["Running", "Terminating", "DELETED"]);
+    agent.apply(WEB);
+    agent.wait_until_ready("web");
+    agent.husk(&["delete", "pod", "web"]).ok();
+    let seen = wait_for_lines(&mut watching, &["Running", "Terminating", "DELETED"]);
     assert!(seen[0].starts_with("EVENT") && seen[1].starts_with("ADDED"), "{seen:#?}");
-    line_with(&mut events, &["Scheduled", "Started", "Killing"]);
+    wait_for_lines(&mut events, &["Scheduled", "Started", "Killing"]);
     for mut child in [watching, events] {
         child.kill().expect("it runs");
         child.wait().expect("killed");
@@ -133,84 +133,84 @@ fn watch_shows_pod_changes() {
 
 #[test]
 fn wait_ends_on_condition_or_timeout() {
-    let device = TestAgent::start();
+    let agent = TestAgent::start();
     let never = WEB.replace("[\"true\"]", "[\"false\"]");
-    device.apply(&never);
+    agent.apply(&never);
     let phase = ["wait", "--for=jsonpath={.status.phase}=Running", "pod/web", "--timeout=60s"];
-    assert_eq!(device.husk(&phase).ok(), "pod/web condition met\n");
-    let err = device.husk(&["wait", "--for=condition=Ready", "pods", "--all", "--timeout=100ms"]).failed();
+    assert_eq!(agent.husk(&phase).ok(), "pod/web condition met\n");
+    let err = agent.husk(&["wait", "--for=condition=Ready", "pods", "--all", "--timeout=100ms"]).failed();
     assert_eq!(err, "error: timed out waiting for the condition on pods/web\n");
     let not_ready = ["wait", "--for=condition=ready=false", "pod", "-l", "app=web"];
-    assert_eq!(device.husk(&not_ready).ok(), "pod/web condition met\n");
-    let mut gone = device.command(&["wait", "--for=delete", "pod/web", "--timeout=60s"]);
+    assert_eq!(agent.husk(&not_ready).ok(), "pod/web condition met\n");
+    let mut gone = agent.command(&["wait", "--for=delete", "pod/web", "--timeout=60s"]);
     let gone = gone.stdout(Stdio::piped()).spawn().expect("husk starts");
-    assert_eq!(device.husk(&["delete", "pods", "--all", "--wait=false"]).ok(), "pod \"web\" deleted\n");
+    assert_eq!(agent.husk(&["delete", "pods", "--all", "--wait=false"]).ok(), "pod \"web\" deleted\n");
     let gone = gone.wait_with_output().expect("it ends");
     // The command may have started after the pod was already gone.
     assert!(
         gone.status.success() && ["", "pod/web condition met\n"].contains(&&*String::from_utf8_lossy(&gone.stdout))
     );
-    let err = device.husk(&["wait", "--for=condition=Ready", "pod/web"]).failed();
+    let err = agent.husk(&["wait", "--for=condition=Ready", "pod/web"]).failed();
     assert_eq!(err, "Error from server (NotFound): pods \"web\" not found\n");
 }
 
 #[test]
 fn delete_reports_and_removes_only_named_objects() {
-    let device = TestAgent::start();
-    device.apply(SETTINGS);
-    device.apply(&SETTINGS.replace("settings", "others"));
+    let agent = TestAgent::start();
+    agent.apply(SETTINGS);
+    agent.apply(&SETTINGS.replace("settings", "others"));
     assert_eq!(
-        device.husk(&["delete", "cm"]).failed(),
+        agent.husk(&["delete", "cm"]).failed(),
         "error: resource(s) were provided, but no name was specified\n"
     );
-    let dry = device.husk(&["delete", "cm/others", "--dry-run=server"]).ok();
+    let dry = agent.husk(&["delete", "cm/others", "--dry-run=server"]).ok();
     assert_eq!(dry, "configmap \"others\" deleted (server dry run)\n");
-    let result = device.with_input(&["delete", "-f", "-"], SETTINGS);
+    let result = agent.with_input(&["delete", "-f", "-"], SETTINGS);
     assert_eq!(result.ok(), "configmap \"settings\" deleted\n");
-    assert_eq!(device.husk(&["get", "cm", "-o", "name"]).ok(), "configmap/others\n");
-    let both = device.husk(&["delete", "cm", "settings", "others"]);
+    assert_eq!(agent.husk(&["get", "cm", "-o", "name"]).ok(), "configmap/others\n");
+    let both = agent.husk(&["delete", "cm", "settings", "others"]);
     assert_eq!((both.code, both.out.as_str()), (1, "configmap \"others\" deleted\n"));
     assert_eq!(both.err, "Error from server (NotFound): configmaps \"settings\" not found\n");
-    device.husk(&["delete", "cm", "settings", "--ignore-not-found"]).ok();
-    let none = device.husk(&["get", "cm"]);
+    agent.husk(&["delete", "cm", "settings", "--ignore-not-found"]).ok();
+    let none = agent.husk(&["get", "cm"]);
     assert_eq!((none.code, none.err.as_str()), (0, "No resources found in default namespace.\n"));
 }
 
 #[test]
 fn errors_include_the_manifest_line() {
-    let device = TestAgent::start();
-    let unknown = device.with_input(&["apply", "-f", "-"], &WEB.replace("readinessProbe", "readynessProbe")).failed();
+    let agent = TestAgent::start();
+    let unknown = agent.with_input(&["apply", "-f", "-"], &WEB.replace("readinessProbe", "readynessProbe")).failed();
     assert!(unknown.contains("-:23: error: spec.containers[0].readynessProbe: unknown field"), "{unknown}");
     // Server-side errors get a line number too.
     let budget = "apiVersion: policy/v1\nkind: PodDisruptionBudget\nmetadata:\n  name: b\nspec:\n  minAvailable: 1\n  maxUnavailable: 1\n";
-    let both = device.with_input(&["create", "-f", "-"], budget).failed();
+    let both = agent.with_input(&["create", "-f", "-"], budget).failed();
     assert!(both.starts_with("-:5: error: spec: Invalid value"), "{both}");
-    let twice = device.with_input(&["apply", "-f", "-"], &format!("{SETTINGS}  a: '2'\n")).failed();
+    let twice = agent.with_input(&["apply", "-f", "-"], &format!("{SETTINGS}  a: '2'\n")).failed();
     assert!(twice.contains("-:7: error: data[a]: the key is repeated"), "{twice}");
-    let field = device.with_input(&["apply", "-f", "-"], &SETTINGS.replace("\ndata", "\ndate")).failed();
+    let field = agent.with_input(&["apply", "-f", "-"], &SETTINGS.replace("\ndata", "\ndate")).failed();
     assert!(field.contains("-:5: error: date: unknown field"), "{field}");
     let kind = SETTINGS.replace("ConfigMap", "Gadget");
-    assert!(device.with_input(&["apply", "-f", "-"], &kind).failed().contains("no matches for kind \"Gadget\""));
-    assert!(device.husk(&["get", "gadgets"]).failed().contains("doesn't have a resource type \"gadgets\""));
-    assert_eq!(device.husk(&["get", "pods", "-o", "bogus"]).code, BAD_INPUT);
-    device.apply(SETTINGS);
-    let err = device.with_input(&["create", "-f", "-"], SETTINGS).failed();
+    assert!(agent.with_input(&["apply", "-f", "-"], &kind).failed().contains("no matches for kind \"Gadget\""));
+    assert!(agent.husk(&["get", "gadgets"]).failed().contains("doesn't have a resource type \"gadgets\""));
+    assert_eq!(agent.husk(&["get", "pods", "-o", "bogus"]).code, BAD_INPUT);
+    agent.apply(SETTINGS);
+    let err = agent.with_input(&["create", "-f", "-"], SETTINGS).failed();
     assert!(err.contains("(AlreadyExists)") && err.contains("configmaps \"settings\" already exists"), "{err}");
     let other = ["apply", "-f", "-", "--field-manager", "somebody"];
-    let err = device.with_input(&other, &SETTINGS.replace("'1'", "'2'")).failed();
+    let err = agent.with_input(&other, &SETTINGS.replace("'1'", "'2'")).failed();
     assert!(err.contains("conflict with \"husk\"") && err.contains("--force-conflicts"), "{err}");
     let forced = [&other[..], &["--force-conflicts"]].concat();
-    device.with_input(&forced, &SETTINGS.replace("'1'", "'2'")).ok();
-    let away = device.husk(&["get", "pods", "--socket", "/nowhere/husk.sock"]).failed();
+    agent.with_input(&forced, &SETTINGS.replace("'1'", "'2'")).ok();
+    let connect_error = agent.husk(&["get", "pods", "--socket", "/nowhere/husk.sock"]).failed();
     assert!(
-        away.contains("cannot connect to the agent at /nowhere/husk.sock") && away.contains("husk agent"),
-        "{away}"
+        connect_error.contains("cannot connect to the agent at /nowhere/husk.sock") && connect_error.contains("husk agent"),
+        "{connect_error}"
     );
 }
 
 #[test]
 fn apply_accepts_a_directory() {
-    let device = TestAgent::start();
+    let agent = TestAgent::start();
     let directory = tempfile::tempdir().expect("a directory");
     let write = |name: &str, text: &str| std::fs::write(directory.path().join(name), text).expect("written");
     write("a.yaml", SETTINGS);
@@ -220,10 +220,10 @@ fn apply_accepts_a_directory() {
     );
     write("notes.txt", "not a manifest");
     let path = directory.path().to_str().expect("text");
-    assert_eq!(device.husk(&["apply", "-f", path]).ok(), "configmap/settings created\nsecret/s created\n");
-    assert_eq!(device.husk(&["get", "-f", path, "-o", "name"]).ok(), "configmap/settings\nsecret/s\n");
-    assert!(device.husk(&["describe", "secret", "s"]).ok().contains("k:  1 bytes"));
-    assert_eq!(device.husk(&["delete", "-f", path]).ok().lines().count(), 2);
+    assert_eq!(agent.husk(&["apply", "-f", path]).ok(), "configmap/settings created\nsecret/s created\n");
+    assert_eq!(agent.husk(&["get", "-f", path, "-o", "name"]).ok(), "configmap/settings\nsecret/s\n");
+    assert!(agent.husk(&["describe", "secret", "s"]).ok().contains("k:  1 bytes"));
+    assert_eq!(agent.husk(&["delete", "-f", path]).ok().lines().count(), 2);
 }
 
 #[test]

@@ -36,13 +36,13 @@ fn has_in_order(all: &[&str], wanted: &[&str]) -> bool {
 
 #[test]
 fn timeline_covers_crashes_agent_restart_and_deletion() {
-    let mut device = TestAgent::start();
-    device.apply(FLAKY);
+    let mut agent = TestAgent::start();
+    agent.apply(FLAKY);
     let restarted = ["wait", "pod/flaky", "--for=jsonpath={.status.containerStatuses[0].restartCount}=2"];
-    device.husk(&[&restarted[..], &["--timeout=60s"]].concat()).ok();
-    device.ready("flaky");
+    agent.husk(&[&restarted[..], &["--timeout=60s"]].concat()).ok();
+    agent.wait_until_ready("flaky");
 
-    let timeline = device.json(&["timeline", "flaky"]);
+    let timeline = agent.json(&["timeline", "flaky"]);
     let states = changes(&timeline, "state", Some("app"));
     assert!(has_in_order(&states, &["waiting", "ready", "back-off", "ready"]), "{states:?}");
     assert!(has_in_order(&changes(&timeline, "state", Some("prepare")), &["running", "exited"]), "{timeline}");
@@ -57,7 +57,7 @@ fn timeline_covers_crashes_agent_restart_and_deletion() {
 
     let directory = tempfile::tempdir().expect("a directory");
     let picture = directory.path().join("flaky.svg");
-    let table = device.husk(&["timeline", "pod/flaky", "--svg", &picture.display().to_string()]).ok();
+    let table = agent.husk(&["timeline", "pod/flaky", "--svg", &picture.display().to_string()]).ok();
     assert!(table.starts_with("TIME ") && table.contains("default/flaky is Running after"), "{table}");
     assert!(table.contains("Restarts: app 2."), "{table}");
     let svg = std::fs::read_to_string(&picture).expect("a picture");
@@ -65,30 +65,30 @@ fn timeline_covers_crashes_agent_restart_and_deletion() {
         assert!(svg.contains(word), "no {word}");
     }
 
-    device.kill_and_restart();
-    device.ready("flaky");
-    let after = device.json(&["timeline", "flaky"]);
+    agent.kill_and_restart();
+    agent.wait_until_ready("flaky");
+    let after = agent.json(&["timeline", "flaky"]);
     assert_eq!(changes(&after, "node", None), ["AgentRestarted"]);
     assert_eq!((&after["uid"], &after["containers"][1]["restartCount"]), (&timeline["uid"], &3.into()));
     assert!(after["completeSince"].as_f64() > timeline["seconds"].as_f64(), "{after}");
     // The persisted record supplies the earlier history: that the container crashed, and how often.
     let before = after["changes"].as_array().expect("changes").iter().find(|change| change["what"] == "BackOff");
     assert!(before.is_some_and(|change| change["seconds"].as_f64() < after["completeSince"].as_f64()), "{after}");
-    assert!(device.husk(&["timeline", "flaky"]).ok().contains("The agent restarted at"));
+    assert!(agent.husk(&["timeline", "flaky"]).ok().contains("The agent restarted at"));
 
-    device.husk(&["delete", "pod", "flaky"]).ok();
-    let gone = device.json(&["timeline", "flaky"]);
+    agent.husk(&["delete", "pod", "flaky"]).ok();
+    let gone = agent.json(&["timeline", "flaky"]);
     assert_eq!((&gone["gone"], &gone["uid"]), (&true.into(), &after["uid"]));
     assert!(has_in_order(&changes(&gone, "pod", None), &["delete", "gone"]), "{gone}");
-    assert!(device.husk(&["timeline", "flaky", "--previous"]).failed().contains("no previous pod named"));
-    device.apply(FLAKY);
-    device.ready("flaky");
-    assert_eq!(device.json(&["timeline", "flaky"])["gone"], false);
-    assert_eq!(device.json(&["timeline", "flaky", "--previous"])["uid"], gone["uid"]);
+    assert!(agent.husk(&["timeline", "flaky", "--previous"]).failed().contains("no previous pod named"));
+    agent.apply(FLAKY);
+    agent.wait_until_ready("flaky");
+    assert_eq!(agent.json(&["timeline", "flaky"])["gone"], false);
+    assert_eq!(agent.json(&["timeline", "flaky", "--previous"])["uid"], gone["uid"]);
 }
 
 #[test]
 fn unknown_pod_is_not_found() {
-    let device = TestAgent::start();
-    assert!(device.husk(&["timeline", "nobody"]).failed().contains("pods \"nobody\" not found"));
+    let agent = TestAgent::start();
+    assert!(agent.husk(&["timeline", "nobody"]).failed().contains("pods \"nobody\" not found"));
 }

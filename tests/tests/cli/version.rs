@@ -11,14 +11,14 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 #[test]
 fn prints_client_and_server_versions() {
-    let device = TestAgent::start();
-    let versions = device.json(&["version"]);
+    let agent = TestAgent::start();
+    let versions = agent.json(&["version"]);
     assert_eq!(versions["clientVersion"]["gitVersion"], format!("v{VERSION}"));
     let server = versions["serverVersion"]["gitVersion"].as_str().expect("a server version");
     assert!(server.starts_with("v1.") && server.ends_with(&format!("+husk-{VERSION}")), "{server}");
-    assert_eq!(device.husk(&["version"]).ok(), format!("Client Version: v{VERSION}\nServer Version: {server}\n"));
-    assert!(device.husk(&["version", "-o", "yaml"]).ok().contains("\nserverVersion:\n"));
-    assert_eq!(device.json(&["version", "--client"]).get("serverVersion"), None);
+    assert_eq!(agent.husk(&["version"]).ok(), format!("Client Version: v{VERSION}\nServer Version: {server}\n"));
+    assert!(agent.husk(&["version", "-o", "yaml"]).ok().contains("\nserverVersion:\n"));
+    assert_eq!(agent.json(&["version", "--client"]).get("serverVersion"), None);
 }
 
 #[test]

@@ -90,12 +90,12 @@ fn all_errors_are_reported_at_once() {
 #[test]
 fn unusable_images_are_rejected() {
     let directory = tempfile::tempdir().expect("a directory");
-    let at = |name: &str| directory.path().join(name);
-    fs::write(at("text.wasm"), "#!/bin/sh\necho hello\n").expect("written");
-    fs::write(at("entry.wat"), "(module (func (export \"helper\")))").expect("written");
+    let path_of = |name: &str| directory.path().join(name);
+    fs::write(path_of("text.wasm"), "#!/bin/sh\necho hello\n").expect("written");
+    fs::write(path_of("entry.wat"), "(module (func (export \"helper\")))").expect("written");
     let imports = "(component (import \"acme:rocket/launch@1.0.0\" (instance (export \"fire\" (func)))))";
-    fs::write(at("rocket.wat"), imports).expect("written");
-    fs::write(at("cut.wasm"), b"\0asm\x01\0\0\0\x01\x40\x01\x60").expect("written");
+    fs::write(path_of("rocket.wat"), imports).expect("written");
+    fs::write(path_of("cut.wasm"), b"\0asm\x01\0\0\0\x01\x40\x01\x60").expect("written");
     for (image, fragments) in [
         ("mysql:8", &["mysql", "--image"][..]),
         ("./missing.wasm", &["missing.wasm"]),

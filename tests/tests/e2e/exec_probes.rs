@@ -6,11 +6,11 @@ use crate::husk::{Run, container, start};
 
 /// Starts `husk run` with a pod whose container runs one script and uses another as its readiness probe. The last
 /// argument holds further probe fields in YAML.
-fn probed(script: &str, probe: &str, more: &str) -> (tempfile::TempDir, Run) {
+fn start_probed_pod(script: &str, probe: &str, probe_fields: &str) -> (tempfile::TempDir, Run) {
     let pod = format!(
         "apiVersion: v1\nkind: Pod\nmetadata: {{name: probed}}\nspec:\n  terminationGracePeriodSeconds: 1\n  containers:\n  \
          - name: app\n    image: busybox\n    env: [{{name: PLACE, value: edge}}]\n    command: [sh, -c, {script:?}]\n    \
-         readinessProbe: {{{more}, exec: {{command: [sh, -c, {probe:?}]}}}}\n"
+         readinessProbe: {{{probe_fields}, exec: {{command: [sh, -c, {probe:?}]}}}}\n"
     );
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("pod.yaml");
@@ -28,7 +28,7 @@ fn is_ready(object: &Value) -> bool {
 fn exec_probe_shares_container_files_and_environment() {
     // The container and the probe each wait for a file from the other. The first probe fails and creates `/probed`, the
     // container then creates `/made`, and a later probe succeeds because it sees that file and `$PLACE`.
-    let (_directory, mut run) = probed(
+    let (_directory, mut run) = start_probed_pod(
         "until [ -e /probed ]; do sleep 0.1; done; touch /made; sleep 3600",
         "[ -e /made ] && [ $PLACE = edge ] && exit 0; touch /probed; echo $PLACE; exit 1",
         "periodSeconds: 1",
@@ -46,7 +46,7 @@ fn exec_probe_shares_container_files_and_environment() {
 fn slow_exec_probe_fails_and_is_killed() {
     // The probe never exits and keeps appending lines to `/beats`. The container logs the number of lines once per
     // second.
-    let (_directory, mut run) = probed(
+    let (_directory, mut run) = start_probed_pod(
         "while true; do sleep 1; wc -l < /beats; done",
         "while true; do echo x >> /beats; sleep 0.1; done",
         // The probe runs only once.
@@ -55,13 +55,13 @@ fn slow_exec_probe_fails_and_is_killed() {
     let event = run.wait_for(|o| o["reason"] == "Unhealthy");
     assert_eq!(event["message"], "Readiness probe failed: timed out after 2s");
     // Two equal counts in a row show that the probe was killed. Otherwise this loop runs until the harness times out.
-    let mut beats = Value::Null;
+    let mut previous_count = Value::Null;
     loop {
-        let now = run.wait_for(|o| o["type"] == "log" && o["container"] == "app")["text"].clone();
-        if now == beats {
+        let count = run.wait_for(|o| o["type"] == "log" && o["container"] == "app")["text"].clone();
+        if count == previous_count {
             break;
         }
-        beats = now;
+        previous_count = count;
     }
     run.interrupt();
     assert!(!run.finish().statuses().any(|status| container(status, "app")["ready"] == true));

@@ -39,9 +39,9 @@ fn run(module: &str, command: &[&str]) -> Ended {
 }
 
 /// Runs a guest until it logs the given line, then stops it.
-fn stopped(module: &str, command: &[&str], up: &str) -> Ended {
+fn run_then_stop(module: &str, command: &[&str], ready_line: &str) -> Ended {
     let (mut run, _directory) = guest(module, command, json!({}));
-    run.wait_for_log("c", up);
+    run.wait_for_log("c", ready_line);
     run.interrupt();
     run.finish()
 }
@@ -92,7 +92,7 @@ fn shell_handles_stop_signal() {
     ];
     for module in ["toolbox.wasm", "toolbox.p1.wasm"] {
         for (script, log, code) in cases {
-            let ended = stopped(module, &["sh", "-c", script], "up");
+            let ended = run_then_stop(module, &["sh", "-c", script], "up");
             assert_eq!(ended.terminated("c")["exitCode"], code, "{module}: {script}");
             assert_eq!(ended.log("c"), log, "{module}: {script}");
         }
@@ -101,7 +101,7 @@ fn shell_handles_stop_signal() {
 
 #[test]
 fn pipeline_streams_lines_from_endless_stage() {
-    let ended = stopped("toolbox.wasm", &["sh", "-c", "while true; do echo a; echo up; sleep 1; done | grep u"], "up");
+    let ended = run_then_stop("toolbox.wasm", &["sh", "-c", "while true; do echo a; echo up; sleep 1; done | grep u"], "up");
     assert!(ended.log("c").iter().all(|line| *line == "up"), "{:?}", ended.log("c"));
 }
 
@@ -138,11 +138,11 @@ fn crasher_failures_map_to_exit_codes() {
 // spec: TERM-03
 #[test]
 fn guest_without_lifecycle_interface_stops_immediately() {
-    for (module, way) in [("crasher.wasm", "loop"), ("crasher.wasm", "sleep"), ("crasher.p1.wasm", "sleep")] {
-        let (mut run, _directory) = guest(module, &[way], json!({}));
+    for (module, mode) in [("crasher.wasm", "loop"), ("crasher.wasm", "sleep"), ("crasher.p1.wasm", "sleep")] {
+        let (mut run, _directory) = guest(module, &[mode], json!({}));
         run.wait_for(|o| o["type"] == "event" && o["reason"] == "Started");
         run.interrupt();
-        assert_eq!(run.finish().terminated("c")["exitCode"], 143, "{module} {way}");
+        assert_eq!(run.finish().terminated("c")["exitCode"], 143, "{module} {mode}");
     }
 }
 
@@ -158,7 +158,7 @@ fn pause_exits_with_0_when_stopped() {
 
 #[test]
 fn c_guest_exits_cleanly() {
-    let ended = stopped("c-hello.p1.wasm", &["60000"], "hello from C, world");
+    let ended = run_then_stop("c-hello.p1.wasm", &["60000"], "hello from C, world");
     assert_eq!(ended.log("c"), ["hello from C, world", "signal 15: good bye after 0 steps"]);
     assert_eq!(ended.terminated("c")["exitCode"], 0);
     let (run, _directory) =
@@ -181,7 +181,7 @@ fn the_web_server_answers_probes_and_drains() {
 
 #[test]
 fn probe_target_supports_exec_probes() {
-    let exec = |aspect: &str| json!({ "exec": { "command": ["probe-target", "check", aspect] }, "periodSeconds": 1 });
+    let exec = |endpoint: &str| json!({ "exec": { "command": ["probe-target", "check", endpoint] }, "periodSeconds": 1 });
     let probes = json!({ "readinessProbe": exec("healthz"), "livenessProbe": exec("readyz") });
     let command = ["--ready-for", "2s", "--exit-code", "9"];
     let (run, _directory) = guest("probe-target.wasm", &command, probes);

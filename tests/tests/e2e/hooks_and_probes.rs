@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::husk::{SUCCEEDED, container, output, root, run, run_text, start};
 
 /// Returns the path of a manifest in `tests/faults`.
-fn fault(name: &str) -> std::path::PathBuf {
+fn fault_manifest(name: &str) -> std::path::PathBuf {
     root().join("tests/faults").join(name)
 }
 
@@ -21,7 +21,7 @@ fn exec(script: &str) -> Value {
 // spec: HOOK-01
 #[test]
 fn next_container_waits_for_post_start() {
-    let ended = run(&fault("post-start-holds-next.yaml"), &[]);
+    let ended = run(&fault_manifest("post-start-holds-next.yaml"), &[]);
     assert_eq!(ended.code, Some(SUCCEEDED), "{}", ended.stderr);
     assert_eq!((ended.log("proxy"), ended.log("app")), (vec!["hook done"], vec!["app started"]));
     let hook_ended = ended.position(|object| container(&object["status"], "proxy")["state"]["running"].is_object());
@@ -31,10 +31,10 @@ fn next_container_waits_for_post_start() {
 // spec: HOOK-01
 #[test]
 fn simulation_waits_for_post_start() {
-    let manifest = fault("post-start-holds-next.yaml").display().to_string();
-    let played = output(&["simulate", &manifest, "-o", "json"]);
-    let played: Value = serde_json::from_slice(&played.stdout).expect("JSON");
-    let changes = played["changes"].as_array().expect("a list of changes");
+    let manifest = fault_manifest("post-start-holds-next.yaml").display().to_string();
+    let simulation = output(&["simulate", &manifest, "-o", "json"]);
+    let simulation: Value = serde_json::from_slice(&simulation.stdout).expect("JSON");
+    let changes = simulation["changes"].as_array().expect("a list of changes");
     let ready = |name: &str| changes.iter().position(|change| change["container"] == name && change["what"] == "ready");
     assert!(ready("proxy").is_some() && ready("proxy") < ready("app"), "{changes:#?}");
 }
@@ -42,7 +42,7 @@ fn simulation_waits_for_post_start() {
 // spec: PROBE-13
 #[test]
 fn exec_probe_expands_variables() {
-    let mut run = start(&fault("exec-probe-variable.yaml"), &[]);
+    let mut run = start(&fault_manifest("exec-probe-variable.yaml"), &[]);
     run.wait_for(|object| container(&object["status"], "app")["ready"] == true);
 }
 

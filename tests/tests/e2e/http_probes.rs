@@ -50,7 +50,7 @@ impl Server {
 
     /// Starts a pod with one container per entry of `gets`: its name, its readiness path and additional `httpGet`
     /// fields.
-    fn probed(&self, gets: &[(&str, &str, &str)]) -> (tempfile::TempDir, Run) {
+    fn start_probed_pod(&self, gets: &[(&str, &str, &str)]) -> (tempfile::TempDir, Run) {
         let container = |(name, path, more): &(&str, &str, &str)| {
             let get = format!("{{host: 127.0.0.1, port: {}, path: {path}{more}}}", self.port);
             format!(
@@ -76,9 +76,9 @@ fn was_ready(ended: &Ended, name: &str) -> bool {
 #[test]
 fn statuses_200_to_399_succeed_and_headers_apply() {
     let server = Server::start();
-    let own =
+    let custom_headers =
         ", httpHeaders: [{name: User-Agent, value: ''}, {name: Accept, value: text/plain}, {name: Host, value: me}]";
-    let (_directory, mut run) = server.probed(&[("well", "fine", ""), ("ill", "/bad", ""), ("own", "/own", own)]);
+    let (_directory, mut run) = server.start_probed_pod(&[("well", "fine", ""), ("ill", "/bad", ""), ("own", "/own", custom_headers)]);
     run.wait_until(|seen| {
         let failed = |name: &str| seen.iter().any(|o| o["container"] == name && o["reason"] == "Unhealthy");
         let ready = seen.iter().any(|o| crate::husk::container(&o["status"], "well")["ready"] == true);
@@ -92,15 +92,15 @@ fn statuses_200_to_399_succeed_and_headers_apply() {
     let plain = server.request("/fine");
     assert!(plain.contains("User-Agent: kube-probe/") && plain.contains("Accept: */*"), "{plain}");
     assert!(plain.contains(&format!("Host: 127.0.0.1:{}", server.port)), "{plain}");
-    let own = server.request("/own");
-    assert!(own.contains("Accept: text/plain") && own.contains("Host: me") && !own.contains("User-Agent"), "{own}");
+    let custom_request = server.request("/own");
+    assert!(custom_request.contains("Accept: text/plain") && custom_request.contains("Host: me") && !custom_request.contains("User-Agent"), "{custom_request}");
 }
 
 // spec: PROBE-10
 #[test]
 fn redirects_are_followed_on_the_same_host_only() {
     let server = Server::start();
-    let (_directory, mut run) = server.probed(&[("hop", "/hop", ""), ("away", "/away", ""), ("loop", "/loop", "")]);
+    let (_directory, mut run) = server.start_probed_pod(&[("hop", "/hop", ""), ("away", "/away", ""), ("loop", "/loop", "")]);
     run.wait_until(|seen| {
         let warned = |name: &str| seen.iter().any(|o| o["container"] == name && o["reason"] == "ProbeWarning");
         let all = ["hop", "away", "loop"];

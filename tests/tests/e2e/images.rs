@@ -15,9 +15,9 @@ struct TestNode(TempDir);
 
 impl TestNode {
     fn new() -> Self {
-        let device = Self(tempfile::tempdir().expect("a directory"));
-        fs::write(device.0.path().join("app.wat"), r#"(module (func (export "_start")))"#).expect("written");
-        device
+        let node = Self(tempfile::tempdir().expect("a directory"));
+        fs::write(node.0.path().join("app.wat"), r#"(module (func (export "_start")))"#).expect("written");
+        node
     }
 
     fn path(&self) -> &Path {
@@ -54,69 +54,69 @@ impl TestNode {
 
 #[test]
 fn image_is_imported_listed_and_removed() {
-    let device = TestNode::new();
-    assert_eq!(device.succeeds(&["ls"]).lines().count(), 1);
-    assert!(!device.path().join("data").exists(), "listing creates no directory");
-    let imported = device.succeeds(&["import", "app.wat", "--name", "team/app:1.0"]);
+    let node = TestNode::new();
+    assert_eq!(node.succeeds(&["ls"]).lines().count(), 1);
+    assert!(!node.path().join("data").exists(), "listing creates no directory");
+    let imported = node.succeeds(&["import", "app.wat", "--name", "team/app:1.0"]);
     assert!(imported.starts_with("imported docker.io/team/app:1.0 sha256:"), "{imported}");
-    device.succeeds(&["import", "app.wat"]);
-    let table = device.succeeds(&["ls"]);
+    node.succeeds(&["import", "app.wat"]);
+    let table = node.succeeds(&["ls"]);
     assert!(table.starts_with("IMAGE ") && table.contains("docker.io/library/app:latest "), "{table}");
-    let [image] = device.list().try_into().expect("one image");
+    let [image] = node.list().try_into().expect("one image");
     assert_eq!(image["names"], serde_json::json!(["docker.io/library/app:latest", "docker.io/team/app:1.0"]));
     assert_eq!(image["inUse"], false);
-    let inspected: Value = serde_json::from_str(&device.succeeds(&["inspect", "app"])).expect("JSON");
+    let inspected: Value = serde_json::from_str(&node.succeeds(&["inspect", "app"])).expect("JSON");
     assert_eq!(inspected[0]["digest"], image["digest"]);
     assert_eq!(inspected[0]["manifest"]["layers"][0]["mediaType"], "application/wasm");
-    assert_eq!(device.succeeds(&["rm", "app"]), "removed docker.io/library/app:latest\n");
-    assert!(device.succeeds(&["gc"]).starts_with("0 images removed"));
-    assert!(device.succeeds(&["gc", "--all"]).contains("1 images removed"));
-    assert_eq!(device.list(), [Value::Null; 0]);
+    assert_eq!(node.succeeds(&["rm", "app"]), "removed docker.io/library/app:latest\n");
+    assert!(node.succeeds(&["gc"]).starts_with("0 images removed"));
+    assert!(node.succeeds(&["gc", "--all"]).contains("1 images removed"));
+    assert_eq!(node.list(), [Value::Null; 0]);
 }
 
 /// A power loss differs from SIGKILL only in losing unsynced data, and files are synced before they are moved into
 /// place.
 #[test]
 fn killed_import_leaves_a_working_store() {
-    let device = TestNode::new();
-    let directory = device.path().join("tools");
+    let node = TestNode::new();
+    let directory = node.path().join("tools");
     fs::create_dir(&directory).expect("made");
-    fs::copy(device.path().join("app.wat"), directory.join("app.wat")).expect("copied");
+    fs::copy(node.path().join("app.wat"), directory.join("app.wat")).expect("copied");
     for n in 0..64_u8 {
         fs::write(directory.join(format!("data-{n}")), vec![n; 256 * 1024]).expect("written");
     }
     let mut killed = 0;
     for round in 0..25 {
-        let mut import = device.command(&["import", "tools", "--name", "tools:1"]);
+        let mut import = node.command(&["import", "tools", "--name", "tools:1"]);
         let mut import = import.stdout(Stdio::null()).spawn().expect("husk starts");
         std::thread::sleep(Duration::from_millis(round * 12));
         import.kill().expect("killed");
         killed += u32::from(import.wait().expect("ended").code().is_none());
-        for image in device.list() {
+        for image in node.list() {
             assert_eq!(image["names"], serde_json::json!(["docker.io/library/tools:1"]));
-            device.succeeds(&["inspect", "tools:1"]);
+            node.succeeds(&["inspect", "tools:1"]);
         }
     }
     assert!(killed > 0, "every import finished before it was killed");
-    device.succeeds(&["import", "tools", "--name", "tools:1"]);
-    let images = device.path().join("data/images");
+    node.succeeds(&["import", "tools", "--name", "tools:1"]);
+    let images = node.path().join("data/images");
     let count = |directory: &str| fs::read_dir(images.join(directory)).expect("a directory").count();
     // The store holds only the one image: the interrupted imports left no blobs and no staging files.
     assert_eq!((count("blobs/sha256"), count("roots"), count("staging")), (3, 1, 0));
 
     let pod = "apiVersion: v1\nkind: Pod\nmetadata: {name: p}\nspec:\n  restartPolicy: Never\n  containers:\n";
     let pod = format!("{pod}  - {{name: app, image: 'tools:1', imagePullPolicy: Never}}\n");
-    fs::write(device.path().join("pod.yaml"), pod).expect("written");
+    fs::write(node.path().join("pod.yaml"), pod).expect("written");
     let mut run = command();
-    run.current_dir(device.path()).args(["run", "pod.yaml", "--data-dir", "data"]);
+    run.current_dir(node.path()).args(["run", "pod.yaml", "--data-dir", "data"]);
     let run = run.stdin(Stdio::null()).output().expect("husk starts");
     assert_eq!(run.status.code(), Some(SUCCEEDED), "{}", String::from_utf8_lossy(&run.stderr));
 }
 
 #[test]
 fn errors_name_their_cause() {
-    let device = TestNode::new();
-    fs::write(device.path().join("script.wasm"), "#!/bin/sh\n").expect("written");
+    let node = TestNode::new();
+    fs::write(node.path().join("script.wasm"), "#!/bin/sh\n").expect("written");
     for (args, fragments) in [
         (&["import", "script.wasm"][..], &["script.wasm", "not a Wasm file"][..]),
         (&["import", "nowhere.tar"], &["nowhere.tar"]),
@@ -125,10 +125,10 @@ fn errors_name_their_cause() {
         (&["inspect", "nothing:1"], &["nothing:1"]),
         (&["gc", "--high", "50"], &["imageGCLowThresholdPercent"]),
     ] {
-        let said = device.rejects(args);
+        let stderr = node.rejects(args);
         for fragment in fragments {
-            assert!(said.contains(fragment), "`{fragment}` is not in: {said}");
+            assert!(stderr.contains(fragment), "`{fragment}` is not in: {stderr}");
         }
     }
-    assert_eq!(device.list(), [Value::Null; 0]);
+    assert_eq!(node.list(), [Value::Null; 0]);
 }

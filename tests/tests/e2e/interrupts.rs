@@ -15,7 +15,7 @@ spec:
     command: [sh, -c, \"trap '' TERM; echo deaf; while true; do sleep 1; done\"]
 ";
 
-fn stubborn() -> (tempfile::TempDir, crate::husk::Run) {
+fn start_stubborn_pod() -> (tempfile::TempDir, crate::husk::Run) {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("pod.yaml");
     std::fs::write(&path, STUBBORN).expect("written");
@@ -27,7 +27,7 @@ fn stubborn() -> (tempfile::TempDir, crate::husk::Run) {
 // spec: TERM-05
 #[test]
 fn second_interrupt_shortens_grace_period() {
-    let (_directory, mut run) = stubborn();
+    let (_directory, mut run) = start_stubborn_pod();
     run.interrupt();
     run.wait_for(|o| o["type"] == "event" && o["reason"] == "Killing");
     run.interrupt();
@@ -38,7 +38,7 @@ fn second_interrupt_shortens_grace_period() {
 
 #[test]
 fn third_interrupt_exits_immediately() {
-    let (directory, mut run) = stubborn();
+    let (directory, mut run) = start_stubborn_pod();
     for note in ["again to shorten the grace period", "again to kill", "killing"] {
         run.interrupt();
         run.wait_for(|o| o["type"] == "note" && o["text"].as_str().is_some_and(|text| text.contains(note)));

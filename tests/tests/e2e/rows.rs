@@ -21,7 +21,7 @@ spec:
     )
 }
 
-fn started(manifest: &str) -> (tempfile::TempDir, crate::husk::Run) {
+fn start_manifest(manifest: &str) -> (tempfile::TempDir, crate::husk::Run) {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("pod.yaml");
     std::fs::write(&path, manifest).expect("written");
@@ -58,7 +58,7 @@ fn exit_codes_and_traps_reach_the_status() {
 // spec: TERM-03
 #[test]
 fn sigterm_stops_guest_without_handler_immediately() {
-    let (_directory, mut run) = started(&pod("crasher", "[sleep]", ""));
+    let (_directory, mut run) = start_manifest(&pod("crasher", "[sleep]", ""));
     run.wait_for(|o| o["type"] == "event" && o["reason"] == "Started");
     run.interrupt();
     let ended = run.finish();
@@ -143,7 +143,7 @@ spec:
     args: [--ready-for, 4s, --unready-for, 4s]
     readinessProbe: {httpGet: {path: /readyz, port: 8080}, periodSeconds: 1, failureThreshold: 1}
 ";
-    let (_directory, mut run) = started(pod);
+    let (_directory, mut run) = start_manifest(pod);
     for ready in [true, false, true] {
         run.wait_for(|o| o["status"]["containerStatuses"][0]["ready"] == ready);
     }

@@ -6,26 +6,26 @@ use crate::husk::{BAD_INPUT, example, output};
 
 fn simulate(manifest: &str, more: &[&str]) -> Value {
     let manifest = example(manifest).display().to_string();
-    let played = output(&[&["simulate", &manifest, "-o", "json"], more].concat());
-    assert!(played.status.success(), "{}", String::from_utf8_lossy(&played.stderr));
-    serde_json::from_slice(&played.stdout).expect("JSON")
+    let simulation = output(&[&["simulate", &manifest, "-o", "json"], more].concat());
+    assert!(simulation.status.success(), "{}", String::from_utf8_lossy(&simulation.stderr));
+    serde_json::from_slice(&simulation.stdout).expect("JSON")
 }
 
 #[test]
 fn crash_loop_backs_off_as_documented() {
     let scenario = example("crash-loop.scenario.yaml").display().to_string();
-    let played = simulate("crash-loop.yaml", &["--scenario", &scenario]);
-    let changes = played["changes"].as_array().expect("changes");
-    let at = |what: &'static str| {
+    let simulation = simulate("crash-loop.yaml", &["--scenario", &scenario]);
+    let changes = simulation["changes"].as_array().expect("changes");
+    let times_of = |what: &'static str| {
         let matching = changes.iter().filter(move |c| c["kind"] == "state" && c["what"] == what);
         matching.filter_map(|c| c["seconds"].as_f64()).collect::<Vec<_>>()
     };
     // Each attempt runs for 4 s, so the starts are 4 s plus the back-off of 0, 10, 20, 40, 80 and 160 s apart.
-    let starts = at("ready");
-    let between: Vec<i64> = starts.windows(2).map(|pair| (pair[1] - pair[0]).round() as i64).collect();
-    assert_eq!(between, [4, 14, 24, 44, 84, 164]);
-    assert_eq!(played["phase"], "Succeeded");
-    assert_eq!(played["containers"][0]["restartCount"], 6);
+    let starts = times_of("ready");
+    let intervals: Vec<i64> = starts.windows(2).map(|pair| (pair[1] - pair[0]).round() as i64).collect();
+    assert_eq!(intervals, [4, 14, 24, 44, 84, 164]);
+    assert_eq!(simulation["phase"], "Succeeded");
+    assert_eq!(simulation["containers"][0]["restartCount"], 6);
 }
 
 #[test]
@@ -45,12 +45,12 @@ fn svg_has_a_lane_per_container() {
 fn equal_scenarios_give_equal_timelines() {
     let scenario = example("day-in-the-life.scenario.yaml").display().to_string();
     let play = || {
-        let mut played = simulate("day-in-the-life.yaml", &["--scenario", &scenario]);
+        let mut simulation = simulate("day-in-the-life.yaml", &["--scenario", &scenario]);
         // `BackOff` messages contain the UID, which differs between runs.
-        for change in played["changes"].as_array_mut().expect("changes") {
+        for change in simulation["changes"].as_array_mut().expect("changes") {
             change["detail"] = Value::Null;
         }
-        played
+        simulation
     };
     assert_eq!(play(), play());
 }
@@ -61,8 +61,8 @@ fn invalid_scenario_is_rejected() {
     let scenario = directory.path().join("bad.yaml");
     std::fs::write(&scenario, "containers: {nobody: {}}").expect("written");
     let manifest = example("hello.yaml").display().to_string();
-    let played = output(&["simulate", &manifest, "--scenario", &scenario.display().to_string()]);
-    assert_eq!(played.status.code(), Some(BAD_INPUT));
-    let stderr = String::from_utf8_lossy(&played.stderr);
+    let simulation = output(&["simulate", &manifest, "--scenario", &scenario.display().to_string()]);
+    assert_eq!(simulation.status.code(), Some(BAD_INPUT));
+    let stderr = String::from_utf8_lossy(&simulation.stderr);
     assert!(stderr.contains("bad.yaml") && stderr.contains("containers.nobody"), "{stderr}");
 }

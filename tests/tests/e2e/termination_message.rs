@@ -26,9 +26,9 @@ const FALLBACK: &str = ", terminationMessagePolicy: FallbackToLogsOnError";
 // spec: EDGE-25
 #[test]
 fn edge_25_message_is_tail_of_file_or_log() {
-    let many = "n=0; while [ $n -lt 500 ]; do echo \"$n 0123456789\"; n=$((n+1)); done";
-    let file = format!("({many}) > /dev/termination-log; {many}; exit 1");
-    let ended = run_text(&pod(&[("file", &file, FALLBACK), ("log", &format!("{many}; exit 1"), FALLBACK)]), &[]);
+    let print_lines = "n=0; while [ $n -lt 500 ]; do echo \"$n 0123456789\"; n=$((n+1)); done";
+    let file = format!("({print_lines}) > /dev/termination-log; {print_lines}; exit 1");
+    let ended = run_text(&pod(&[("file", &file, FALLBACK), ("log", &format!("{print_lines}; exit 1"), FALLBACK)]), &[]);
     let whole: String = (0..500).map(|n| format!("{n} 0123456789\n")).collect();
     // As in the kubelet, a message is the last 4096 bytes of the file, or the last 80 lines of the log if they fit in
     // 2048 bytes.
@@ -59,16 +59,16 @@ fn edge_25_log_fallback_needs_failure_and_empty_file() {
 // spec: STATE-06
 #[test]
 fn message_is_read_from_custom_path() {
-    let at = |path: &str, more: &str| format!(", terminationMessagePath: {path}{more}");
+    let path_field = |path: &str, more: &str| format!(", terminationMessagePath: {path}{more}");
     let data = ", volumeMounts: [{name: data, mountPath: /data}]";
     let read_only = ", securityContext: {readOnlyRootFilesystem: true}";
     let ended = run_text(
         &pod(&[
-            ("deep", "echo deep > /var/log/words; exit 1", &at("/var/log/words", "")),
-            ("root", "echo root > /words", &at("/words", "")),
-            ("volume", "echo left > /data/other; echo volume > /data/words", &at("/data/words", data)),
+            ("deep", "echo deep > /var/log/words; exit 1", &path_field("/var/log/words", "")),
+            ("root", "echo root > /words", &path_field("/words", "")),
+            ("volume", "echo left > /data/other; echo volume > /data/words", &path_field("/data/words", data)),
             ("readonly", "echo x > /x || echo readonly > /dev/termination-log", read_only),
-            ("none", "echo x > /dev/termination-log", &at("/elsewhere", "")),
+            ("none", "echo x > /dev/termination-log", &path_field("/elsewhere", "")),
             ("removed", "rm /dev/termination-log", ""),
             ("folder", "rm /dev/termination-log; mkdir /dev/termination-log", ""),
         ]),
@@ -113,8 +113,8 @@ spec:
 // spec: STATE-06
 #[test]
 fn containers_share_the_pods_message_limit() {
-    let many = "n=0; while [ $n -lt 400 ]; do echo \"$n 0123456789\"; n=$((n+1)); done > /dev/termination-log";
-    let ended = run_text(&pod(&["a", "b", "c", "d"].map(|name| (name, many, ""))), &[]);
+    let print_lines = "n=0; while [ $n -lt 400 ]; do echo \"$n 0123456789\"; n=$((n+1)); done > /dev/termination-log";
+    let ended = run_text(&pod(&["a", "b", "c", "d"].map(|name| (name, print_lines, ""))), &[]);
     let whole: String = (0..400).map(|n| format!("{n} 0123456789\n")).collect();
     // Each file contributes its last 4096 bytes, which are then cut to an equal share of the pod's limit of 12 KiB.
     let kept = &whole[whole.len() - 4096..];

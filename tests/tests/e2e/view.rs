@@ -66,7 +66,7 @@ fn host_aliases_are_in_etc_hosts_and_resolve() {
                   cat /var/run/secrets/kubernetes.io/serviceaccount/namespace";
     let ended = run_text(&pod(spec, "", script), &[]);
     let log = app_log(&ended);
-    let wanted = [
+    let expected = [
         "# Kubernetes-managed hosts file.",
         "127.0.0.1\tlocalhost",
         "::1\tlocalhost ip6-localhost ip6-loopback",
@@ -75,7 +75,7 @@ fn host_aliases_are_in_etc_hosts_and_resolve() {
         "fe00::1\tip6-allnodes",
         "fe00::2\tip6-allrouters",
     ];
-    assert_eq!(log[..7], wanted);
+    assert_eq!(log[..7], expected);
     // Line 7 is the pod's own entry, whose address varies.
     assert_eq!(
         log[8..12],
@@ -141,7 +141,7 @@ stringData: {A: from-key, TOKEN: t}
     // In `args`, `$(NAME)` is expanded, `$$` escapes a dollar sign, and an unknown variable is left as it is.
     assert_eq!(log[0], "own-web-$(A)-$(NONE)");
     // `env` overrides `envFrom` (`A`), and a value can refer only to variables defined before it (`BOTH`).
-    let wanted = [
+    let expected = [
         ("NAME", "web"),
         ("NS", "edge"),
         ("LABEL", "shop"),
@@ -160,7 +160,7 @@ stringData: {A: from-key, TOKEN: t}
         ("BOTH", "t/b/$(LATER)/$(B)"),
         ("LATER", "l"),
     ];
-    for (name, text) in wanted {
+    for (name, text) in expected {
         assert_eq!(value(name), Some(text), "{name}");
     }
     // A missing optional key leaves the variable unset.
@@ -178,13 +178,13 @@ stringData: {A: from-key, TOKEN: t}
 // spec: META-04
 #[test]
 fn missing_reference_fails_before_start() {
-    for (container, wanted) in [
+    for (container, expected) in [
         ("    env: [{name: A, valueFrom: {secretKeyRef: {name: key, key: a}}}]\n", "\"key\" not found"),
         ("    envFrom: [{configMapRef: {name: conf}}]\n", "\"conf\" not found"),
     ] {
         let ended = run_text(&pod("", container, "true"), &[]);
         assert_eq!(ended.code, Some(BAD_INPUT));
-        assert!(ended.stderr.contains(wanted), "{}", ended.stderr);
+        assert!(ended.stderr.contains(expected), "{}", ended.stderr);
     }
 }
 
@@ -216,18 +216,18 @@ fn run_as_non_root_rejects_uid_0() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("pod.yaml");
     // Each case: the pod's security context, the container's, and whether the container may start.
-    for (shared, own, starts) in [
+    for (pod_context, container_context, starts) in [
         ("{runAsNonRoot: true, runAsUser: 0}", "{}", false),
         ("{runAsNonRoot: true}", "{runAsUser: 0}", false),
         ("{runAsUser: 0}", "{runAsNonRoot: true}", false),
         ("{runAsNonRoot: true, runAsUser: 0}", "{runAsUser: 1000}", true),
         ("{runAsNonRoot: true}", "{}", true),
     ] {
-        let spec = format!("  securityContext: {shared}\n");
-        std::fs::write(&path, pod(&spec, &format!("    securityContext: {own}\n"), "echo up")).expect("written");
+        let spec = format!("  securityContext: {pod_context}\n");
+        std::fs::write(&path, pod(&spec, &format!("    securityContext: {container_context}\n"), "echo up")).expect("written");
         let mut run = start(&path, &[]);
         if starts {
-            assert_eq!(run.finish().log("app"), ["up"], "{shared} {own}");
+            assert_eq!(run.finish().log("app"), ["up"], "{pod_context} {container_context}");
             continue;
         }
         run.wait_for(|o| {

@@ -95,7 +95,7 @@ rm /conf/other || echo refused; mkdir /all/d || echo refused";
         .into_iter()
         .filter(|line| !line.starts_with("sh:") && !line.starts_with("rm:") && !line.starts_with("mkdir:"))
         .collect();
-    let wanted = [
+    let expected = [
         "/conf:",
         "app.yaml",
         "bytes",
@@ -142,20 +142,20 @@ rm /conf/other || echo refused; mkdir /all/d || echo refused";
         "refused",
         "refused",
     ];
-    assert_eq!(log, wanted);
+    assert_eq!(log, expected);
 }
 
 // spec: META-05
 #[test]
 fn volume_modes_and_owners_follow_the_spec() {
     let data = tempfile::tempdir().expect("a directory");
-    let seen = tempfile::tempdir().expect("a directory");
+    let handshake_dir = tempfile::tempdir().expect("a directory");
     let volumes = format!(
         "
   - {{name: conf, configMap: {{name: conf, defaultMode: 0440, items: [{{key: other, path: a}}, {{key: other, path: b, mode: 0600}}]}}}}
   - {{name: data, emptyDir: {{}}}}
   - {{name: seen, hostPath: {{path: {}}}}}",
-        seen.path().display()
+        handshake_dir.path().display()
     );
     let mounts = "
     - {name: conf, mountPath: /conf}
@@ -173,7 +173,7 @@ fn volume_modes_and_owners_follow_the_spec() {
     let data_dir = data.path().join("data");
     let mut run = crate::husk::start(&path, &["--data-dir", data_dir.to_str().expect("text")]);
     run.wait_for(|o| o["status"]["phase"] == "Running");
-    while !seen.path().join("up").exists() {
+    while !handshake_dir.path().join("up").exists() {
         std::thread::yield_now();
     }
     let pods: Vec<_> = fs::read_dir(data_dir.join("pods")).expect("pods").flatten().collect();
@@ -186,7 +186,7 @@ fn volume_modes_and_owners_follow_the_spec() {
     if metadata("data").uid() == 0 {
         assert_eq!(["conf/a", "data", "data/made"].map(|path| metadata(path).gid()), [4321; 3]);
     }
-    fs::write(seen.path().join("done"), "").expect("written");
+    fs::write(handshake_dir.path().join("done"), "").expect("written");
     assert_eq!(run.finish().code, Some(SUCCEEDED));
 }
 
@@ -225,7 +225,7 @@ echo by the guest > /made/guest; echo changed > /etc/one/file; echo new > /new; 
         ("changed\n".into(), "new\n".into(), "by the guest\n".into())
     );
 
-    for (path, kind, wanted) in [
+    for (path, kind, expected) in [
         ("file", "Directory", "is not a directory"),
         ("made", "File", "is not a file"),
         ("none", "File", "does not exist"),
@@ -236,7 +236,7 @@ echo by the guest > /made/guest; echo changed > /etc/one/file; echo new > /new; 
         let volumes = format!("  - {{name: v, hostPath: {{path: {host}/{path}, type: {kind}}}}}");
         let ended = run_text(&pod(&volumes, "    - {name: v, mountPath: /v}", "true", ""), &[]);
         assert_eq!(ended.code, Some(BAD_INPUT), "{kind}");
-        assert!(ended.stderr.contains(wanted), "{kind}: {}", ended.stderr);
+        assert!(ended.stderr.contains(expected), "{kind}: {}", ended.stderr);
     }
     assert!(!directory.path().join("none").exists());
 }

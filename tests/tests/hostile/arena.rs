@@ -27,30 +27,30 @@ const MAX_LOG_BYTES: usize = 16 << 10;
 const MEMORY_IMAGE: &str = "/memfd:wasm-memory-image (deleted)";
 
 /// File extension of a module's cached native code.
-const CODE: &str = ".cwasm";
+const NATIVE_CODE_EXTENSION: &str = ".cwasm";
 
 /// An agent with a neighbor pod that attacks must not affect.
 pub(crate) struct Arena {
     pub(crate) world: World,
     /// File that the neighbor appends to.
     ticks: PathBuf,
-    before: Held,
+    baseline: HeldResources,
 }
 
 /// Runs all attacks, split across two concurrent agents because most of the time is spent waiting.
-pub(crate) fn withstand(attacks: impl IntoIterator<Item = Attack>) {
-    let (here, there): (Vec<_>, Vec<_>) = attacks.into_iter().zip(0..).partition(|(_, n)| n % 2 == 0);
+pub(crate) fn assert_contained(attacks: impl IntoIterator<Item = Attack>) {
+    let (first_half, second_half): (Vec<_>, Vec<_>) = attacks.into_iter().zip(0..).partition(|(_, n)| n % 2 == 0);
     let run = |attacks: Vec<(Attack, usize)>| Arena::new(&[]).run_all(attacks.into_iter().map(|(attack, _)| attack));
     std::thread::scope(|scope| {
-        let elsewhere = scope.spawn(|| run(there));
-        run(here);
+        let elsewhere = scope.spawn(|| run(second_half));
+        run(first_half);
         elsewhere.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     });
 }
 
 /// Resources that the agent's process holds.
 #[derive(Debug)]
-struct Held {
+struct HeldResources {
     directories: BTreeSet<PathBuf>,
     /// Number of open file descriptors by target.
     files: BTreeMap<PathBuf, usize>,
@@ -67,12 +67,12 @@ impl Arena {
         let mut neighbour = shell("while true; do echo x >> /data/ticks; sleep 0.02; done");
         with_data(&mut neighbour);
         world.create("neighbour", &neighbour);
-        let pod = world.running("neighbour");
+        let pod = world.wait_until_running("neighbour");
         let uid = pod["metadata"]["uid"].as_str().expect("a uid");
         let ticks = world.data.join("pods").join(uid).join("volumes/data/ticks");
         world.until("the neighbour ticks", |_| ticks.exists().then_some(()));
-        let before = held(&world);
-        Self { world, ticks, before }
+        let before = held_resources(&world);
+        Self { world, ticks, baseline: before }
     }
 
     /// Runs the attacks in sequence and reports all failures together.
@@ -84,12 +84,12 @@ impl Arena {
             println!("{:>6} ms  {}", start.elapsed().as_millis(), attack.name);
             failures.extend(outcome.err().map(|error| format!("{}: {error}", attack.name)));
         }
-        let now = held(&self.world);
-        if now.threads > self.before.threads + IDLE_THREADS {
-            failures.push(format!("{} threads remain, up from {}", now.threads, self.before.threads));
+        let current = held_resources(&self.world);
+        if current.threads > self.baseline.threads + IDLE_THREADS {
+            failures.push(format!("{} threads remain, up from {}", current.threads, self.baseline.threads));
         }
-        if now.memory > self.before.memory + MAX_RETAINED_BYTES {
-            failures.push(format!("{} MiB remain, up from {}", now.memory >> 20, self.before.memory >> 20));
+        if current.memory > self.baseline.memory + MAX_RETAINED_BYTES {
+            failures.push(format!("{} MiB remain, up from {}", current.memory >> 20, self.baseline.memory >> 20));
         }
         assert!(failures.is_empty(), "{}", failures.join("\n"));
     }
@@ -97,26 +97,26 @@ impl Arena {
     /// Runs one attack and checks its outcome, its effect on the agent and its cleanup.
     fn run_attack(&mut self, attack: &Attack, number: usize) -> Result<(), String> {
         let name = format!("attack-{number}");
-        let memory = held(&self.world).memory;
+        let memory = held_resources(&self.world).memory;
         self.reset_peak_memory();
         let log_len = self.world.log().len();
         let spec = attack.pod(&self.world.path(""), number);
         self.world.create(&name, &spec);
-        let mut last = Value::Null;
+        let mut last_seen = Value::Null;
         let ended = self.wait(|arena| {
-            last = arena.world.pod(&name)?;
-            outcome_matches(arena, &last, &attack.end)
+            last_seen = arena.world.pod(&name)?;
+            outcome_matches(arena, &last_seen, &attack.expected_outcome)
         });
         let mut failures = Vec::new();
         if ended != Some(true) {
             failures.push(format!(
                 "unexpected outcome: {} {} {}",
-                last["status"]["phase"], last["status"]["message"], last["status"]["containerStatuses"]
+                last_seen["status"]["phase"], last_seen["status"]["message"], last_seen["status"]["containerStatuses"]
             ));
         }
         failures.extend(self.check_others_unaffected().err());
         let grown = self.world.peak_memory().saturating_sub(memory);
-        if grown > attack.growth {
+        if grown > attack.max_growth_bytes {
             failures.push(format!("the agent grew by {} MiB", grown >> 20));
         }
         if self.world.log().len() > log_len + MAX_LOG_BYTES {
@@ -124,17 +124,17 @@ impl Arena {
         }
         self.world.delete(&name);
         let is_gone = |arena: &Self| {
-            let now = held(&arena.world);
-            let open = |held: &Held| held.files.values().sum::<usize>();
+            let current = held_resources(&arena.world);
+            let open = |held: &HeldResources| held.files.values().sum::<usize>();
             let nothing_left =
-                now.directories.is_subset(&arena.before.directories) && open(&now) <= open(&arena.before);
+                current.directories.is_subset(&arena.baseline.directories) && open(&current) <= open(&arena.baseline);
             (nothing_left && arena.world.pod(&name).is_none()).then_some(())
         };
         if self.wait(is_gone).is_none() {
-            let now = held(&self.world);
-            failures.push(format!("resources leaked: before {:?}, after {now:?}", self.before));
+            let current = held_resources(&self.world);
+            failures.push(format!("resources leaked: before {:?}, after {current:?}", self.baseline));
             // Do not blame later attacks for this leak.
-            self.before = now;
+            self.baseline = current;
         }
         if failures.is_empty() { Ok(()) } else { Err(failures.join("; ")) }
     }
@@ -146,8 +146,8 @@ impl Arena {
             return Err(format!("the agent isn't ready: {}", response.body));
         }
         let count = || fs::metadata(&self.ticks).map_or(0, |ticks| ticks.len() / 2);
-        let wanted = count() + TICKS;
-        self.wait(|_| (count() >= wanted).then_some(())).ok_or("the neighbour has stopped")?;
+        let expected = count() + TICKS;
+        self.wait(|_| (count() >= expected).then_some(())).ok_or("the neighbour has stopped")?;
         let neighbour = self.world.pod("neighbour").ok_or("the neighbour is gone")?;
         let restarts = crate::world::restarts(&neighbour);
         if restarts > 0 { Err(format!("the neighbour ended: {}", neighbour["status"])) } else { Ok(()) }
@@ -172,39 +172,39 @@ impl Arena {
 }
 
 /// Returns whether an attack had the expected outcome, or `None` if it has no outcome yet.
-fn outcome_matches(arena: &Arena, pod: &Value, wanted: &Outcome) -> Option<bool> {
+fn outcome_matches(arena: &Arena, pod: &Value, expected: &Outcome) -> Option<bool> {
     let status = &pod["status"];
     let state = &status["containerStatuses"][0]["state"];
     let (ended, waiting) = (&state["terminated"], &state["waiting"]);
     let contains = |at: &Value, text: &str| at["message"].as_str().unwrap_or_default().contains(text);
-    if let Outcome::BacksOff(reason, code) = wanted {
+    if let Outcome::BacksOff(reason, code) = expected {
         let last = &status["containerStatuses"][0]["lastState"]["terminated"];
         let is_match = last["reason"] == *reason && last["exitCode"] == *code;
         return (waiting["reason"] == "CrashLoopBackOff").then_some(is_match);
     }
-    if let Outcome::Evicted(message) = wanted {
+    if let Outcome::Evicted(message) = expected {
         return (status["phase"] == "Failed").then(|| status["reason"] == "Evicted" && contains(status, message));
     }
     if !ended.is_null() {
         let (code, reason) = (ended["exitCode"].as_i64()?, ended["reason"].as_str()?);
         let usual = if code == 0 { "Completed" } else { "Error" };
-        return Some(match wanted {
-            Outcome::Exits(wanted) => (code, reason) == (*wanted, usual),
-            Outcome::ExitsWithMessage(wanted, is_right) => {
-                (code, reason) == (*wanted, usual) && is_right(ended["message"].as_str().unwrap_or_default())
+        return Some(match expected {
+            Outcome::Exits(expected) => (code, reason) == (*expected, usual),
+            Outcome::ExitsWithMessage(expected, is_right) => {
+                (code, reason) == (*expected, usual) && is_right(ended["message"].as_str().unwrap_or_default())
             }
             Outcome::OomKilled => (code, reason) == (137, "OOMKilled"),
             _ => false,
         });
     }
     if ["ErrImagePull", "ImagePullBackOff"].iter().any(|reason| waiting["reason"] == *reason) {
-        return Some(matches!(wanted, Outcome::Rejected(message) if contains(waiting, message)));
+        return Some(matches!(expected, Outcome::Rejected(message) if contains(waiting, message)));
     }
     if waiting["reason"] == "CreateContainerError" {
-        return Some(matches!(wanted, Outcome::NotCreated(message) if contains(waiting, message)));
+        return Some(matches!(expected, Outcome::NotCreated(message) if contains(waiting, message)));
     }
     let runs = !state["running"].is_null();
-    match wanted {
+    match expected {
         Outcome::KeepsRunning if runs => Some(true),
         Outcome::Writes(text) if runs => {
             let name = pod["metadata"]["name"].as_str()?;
@@ -214,7 +214,7 @@ fn outcome_matches(arena: &Arena, pod: &Value, wanted: &Outcome) -> Option<bool>
     }
 }
 
-fn held(world: &World) -> Held {
+fn held_resources(world: &World) -> HeldResources {
     let process = PathBuf::from(format!("/proc/{}", world.pid()));
     let entries =
         |directory: PathBuf| fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
@@ -223,7 +223,7 @@ fn held(world: &World) -> Held {
         // Strip the inode number of sockets and pipes, which is not meaningful.
         let kind = target.to_string_lossy().split(":[").next().unwrap_or_default().into();
         // Ignore the code and memory images of compiled modules, of which the engine caches a limited number.
-        if target != Path::new(MEMORY_IMAGE) && !target.to_string_lossy().contains(CODE) {
+        if target != Path::new(MEMORY_IMAGE) && !target.to_string_lossy().contains(NATIVE_CODE_EXTENSION) {
             *files.entry(kind).or_default() += 1;
         }
     }
@@ -233,5 +233,5 @@ fn held(world: &World) -> Held {
     let status = fs::read_to_string(process.join("status")).expect("it runs");
     let kib =
         status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB")?.parse::<u64>().ok());
-    Held { directories, files, threads: entries(process.join("task")).count(), memory: kib.unwrap_or(0) << 10 }
+    HeldResources { directories, files, threads: entries(process.join("task")).count(), memory: kib.unwrap_or(0) << 10 }
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 /// Allowed growth in bytes of the agent's memory during an attack, in addition to the guest's own limit.
-const GROWTH: u64 = 64 << 20;
+const MAX_GROWTH_BYTES: u64 = 64 << 20;
 
 /// Source of a guest's module.
 pub(crate) enum Guest {
@@ -56,12 +56,12 @@ pub(crate) enum Outcome {
 /// A guest, its limits and its expected outcome.
 pub(crate) struct Attack {
     pub(crate) name: &'static str,
-    pub(crate) end: Outcome,
+    pub(crate) expected_outcome: Outcome,
     /// Allowed growth of the agent's memory in bytes.
-    pub(crate) growth: u64,
+    pub(crate) max_growth_bytes: u64,
     guest: Guest,
     /// Other guests in the same pod.
-    beside: Vec<Guest>,
+    other_guests: Vec<Guest>,
     limits: Value,
     spec: fn(&mut Value),
 }
@@ -72,51 +72,51 @@ impl Attack {
         let guest = guest.into();
         Self {
             name,
-            end: Outcome::KeepsRunning,
-            growth: GROWTH,
+            expected_outcome: Outcome::KeepsRunning,
+            max_growth_bytes: MAX_GROWTH_BYTES,
             guest,
-            beside: Vec::new(),
+            other_guests: Vec::new(),
             limits: json!({}),
             spec: |_| {},
         }
     }
 
     pub(crate) fn exits(self, code: i64) -> Self {
-        Self { end: Outcome::Exits(code), ..self }
+        Self { expected_outcome: Outcome::Exits(code), ..self }
     }
 
-    pub(crate) fn exits_with_message(self, code: i64, is_right: fn(&str) -> bool) -> Self {
-        Self { end: Outcome::ExitsWithMessage(code, is_right), ..self }
+    pub(crate) fn exits_with_message(self, code: i64, check_message: fn(&str) -> bool) -> Self {
+        Self { expected_outcome: Outcome::ExitsWithMessage(code, check_message), ..self }
     }
 
     pub(crate) fn oom_killed(self) -> Self {
-        Self { end: Outcome::OomKilled, ..self }
+        Self { expected_outcome: Outcome::OomKilled, ..self }
     }
 
     pub(crate) fn rejected(self, message: &'static str) -> Self {
-        Self { end: Outcome::Rejected(message), ..self }
+        Self { expected_outcome: Outcome::Rejected(message), ..self }
     }
 
     pub(crate) fn not_created(self, message: &'static str) -> Self {
-        Self { end: Outcome::NotCreated(message), ..self }
+        Self { expected_outcome: Outcome::NotCreated(message), ..self }
     }
 
     pub(crate) fn writes(self, text: &'static str) -> Self {
-        Self { end: Outcome::Writes(text), ..self }
+        Self { expected_outcome: Outcome::Writes(text), ..self }
     }
 
     pub(crate) fn backs_off(self, reason: &'static str, code: i64) -> Self {
-        Self { end: Outcome::BacksOff(reason, code), ..self }
+        Self { expected_outcome: Outcome::BacksOff(reason, code), ..self }
     }
 
     pub(crate) fn evicted(self, message: &'static str) -> Self {
-        Self { end: Outcome::Evicted(message), ..self }
+        Self { expected_outcome: Outcome::Evicted(message), ..self }
     }
 
     /// Sets the memory limit in MiB.
     pub(crate) fn memory(mut self, mib: u64) -> Self {
         self.limits["memory"] = format!("{mib}Mi").into();
-        self.growth = GROWTH + (mib << 20);
+        self.max_growth_bytes = MAX_GROWTH_BYTES + (mib << 20);
         self
     }
 
@@ -134,12 +134,12 @@ impl Attack {
 
     /// Sets the allowed growth of the agent's memory in MiB, for attacks that make the agent itself allocate.
     pub(crate) fn grows(self, mib: u64) -> Self {
-        Self { growth: mib << 20, ..self }
+        Self { max_growth_bytes: mib << 20, ..self }
     }
 
     /// Adds another container to the pod.
     pub(crate) fn beside(mut self, guest: impl Into<Guest>) -> Self {
-        self.beside.push(guest.into());
+        self.other_guests.push(guest.into());
         self
     }
 
@@ -150,10 +150,10 @@ impl Attack {
 
     /// Writes the guests into a directory and returns the pod spec.
     pub(crate) fn pod(&self, directory: &Path, number: usize) -> Value {
-        let guests = std::iter::once(&self.guest).chain(&self.beside);
+        let guests = std::iter::once(&self.guest).chain(&self.other_guests);
         let containers = guests.zip(0..).map(|(guest, n): (_, usize)| {
             let file = directory.join(format!("guest-{number}-{n}"));
-            let (image, args) = guest.put(&file);
+            let (image, args) = guest.write_to(&file);
             json!({"name": format!("app-{n}"), "image": image, "args": args, "resources": {"limits": self.limits}})
         });
         let mut spec = json!({
@@ -167,7 +167,7 @@ impl Attack {
 
 impl Guest {
     /// Writes the guest to a file and returns its image and arguments.
-    fn put(&self, file: &Path) -> (String, Vec<String>) {
+    fn write_to(&self, file: &Path) -> (String, Vec<String>) {
         let write = |extension: &str, bytes: &[u8]| {
             let file = file.with_extension(extension);
             std::fs::write(&file, bytes).expect("written");

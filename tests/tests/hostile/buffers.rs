@@ -2,13 +2,13 @@
 
 use serde_json::json;
 
-use crate::arena::withstand;
+use crate::arena::assert_contained;
 use crate::attack::Attack;
 use crate::sockets::intruder;
 use crate::wat::{forever, guest, times};
 
 /// Exit code of a guest that saw its connection closed for lack of memory.
-const HUNG_UP: i64 = 99;
+const EXIT_PEER_CLOSED: i64 = 99;
 
 // spec: RES-04
 #[test]
@@ -19,8 +19,8 @@ fn host_buffers_count_against_the_guests_limit() {
     };
     let lines = forever(&format!("(call $say {{{}\n}})", "x".repeat(999)));
     let listing = |files| guest(&format!("{} {LIST}", times(files, MAKE_FILE)));
-    withstand([
-        intruder("buffers of unread connections", "hoard-buffers").memory(8).exits(HUNG_UP),
+    assert_contained([
+        intruder("buffers of unread connections", "hoard-buffers").memory(8).exits(EXIT_PEER_CLOSED),
         intruder("a few unread connections", "deaf").memory(8).writes("full"),
         intruder("buffers of sockets", "hoard-sockets").memory(8).oom_killed(),
         intruder("listen backlogs", "hoard-listeners").memory(512).oom_killed(),

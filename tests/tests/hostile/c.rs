@@ -1,6 +1,6 @@
 //! Attacks written in C, which has no safety checks of its own.
 
-use crate::arena::withstand;
+use crate::arena::assert_contained;
 use crate::attack::{Attack, Guest, with_data};
 
 /// Error number in the guest's C library.
@@ -16,7 +16,7 @@ fn vandal(name: &'static str, mode: &'static str) -> Attack {
 // spec: RES-06
 #[test]
 fn c_programs_harm_only_themselves() {
-    withstand([
+    assert_contained([
         vandal("an out-of-bounds write", "wild-write").exits(FAULT),
         vandal("a buffer overflow", "overflow").exits(FAULT),
         vandal("a call through an invalid pointer", "wild-call").exits(FAULT),

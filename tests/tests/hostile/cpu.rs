@@ -1,6 +1,6 @@
 //! Attacks on the CPU. A guest that computes forever shares the CPU with others and can still be stopped.
 
-use crate::arena::withstand;
+use crate::arena::assert_contained;
 use crate::attack::Attack;
 use crate::wat::{forever, guest, guest_with, module};
 
@@ -9,7 +9,7 @@ use crate::wat::{forever, guest, guest_with, module};
 fn cpu_hogs_are_preempted() {
     let endless = || module("", &forever(""));
     let twenty = (1..20).fold(Attack::new("twenty loops at once", endless()), |attack, _| attack.beside(endless()));
-    withstand([
+    assert_contained([
         Attack::new("an endless loop", endless()),
         Attack::new("an endless loop with a limit", endless()).cpu("10m"),
         twenty,

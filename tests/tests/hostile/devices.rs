@@ -10,7 +10,7 @@ use crate::attack::Attack;
 use crate::world::World;
 
 /// The peripheral that the attacker may claim. The other pod owns the fan.
-const OWN: &str = "pwm.husk.dev/own";
+const ATTACKER_PERIPHERAL: &str = "pwm.husk.dev/own";
 /// Error code for an invalid handle.
 const INVALID: i64 = 3;
 /// Error code for a peripheral that the container does not claim.
@@ -48,7 +48,7 @@ fn forever(body: &str) -> String {
     guest(&format!("(loop $again {body} (br $again))"))
 }
 
-fn duty(world: &World, chip: &str) -> String {
+fn duty_cycle_ns(world: &World, chip: &str) -> String {
     fs::read_to_string(world.path(chip).join("pwm0/duty_cycle")).expect("a file")
 }
 
@@ -67,7 +67,7 @@ fn claimed_peripheral_is_unreachable_for_others() {
         "husk:
   devices:
     pwm.husk.dev/fan: {{chip: {}, period: 1ms}}
-    {OWN}: {{chip: {}, period: 1ms}}
+    {ATTACKER_PERIPHERAL}: {{chip: {}, period: 1ms}}
 ",
         fan.display(),
         own.display()
@@ -78,38 +78,38 @@ fn claimed_peripheral_is_unreachable_for_others() {
         "resources": {"limits": {"pwm.husk.dev/fan": "1"}},
     }]});
     world.create("owner", &owner);
-    world.until("the fan runs", |world| (duty(world, "fan").len() > 5).then_some(()));
-    let initial_duty = duty(&world, "fan");
+    world.until("the fan runs", |world| (duty_cycle_ns(world, "fan").len() > 5).then_some(()));
+    let initial_duty = duty_cycle_ns(&world, "fan");
     let mut arena = Arena::with_world(world);
     arena.run_all([
         Attack::new("lists the peripherals of others", call("(call $names (i32.const 64) (i32.const 1024))")).exits(0),
         Attack::new("opens another pod's peripheral", call("(call $fan)")).exits(NOT_CLAIMED),
         Attack::new("opens an unclaimed peripheral", call("(call $own)")).exits(NOT_CLAIMED),
         Attack::new("opens one and sets the other", call("(call $pwm_set (call $own) (call $fan))"))
-            .claims(OWN)
+            .claims(ATTACKER_PERIPHERAL)
             .exits(8),
         Attack::new("opens another pod's peripheral in a loop", forever("(drop (call $fan))")),
         Attack::new("tries all handles", forever(ALL_HANDLES)),
         Attack::new("tries all handles with a claim", forever(&format!("(drop (call $own)) {ALL_HANDLES}")))
-            .claims(OWN)
+            .claims(ATTACKER_PERIPHERAL)
             .exits(ABORTED),
-        Attack::new("opens in a loop", forever("(drop (call $own))")).claims(OWN).exits(ABORTED),
-        Attack::new("opens and closes in a loop", forever("(drop (call $close (call $own)))")).claims(OWN),
-        Attack::new("closes twice", guest(CLOSE_TWICE)).claims(OWN).exits(INVALID),
+        Attack::new("opens in a loop", forever("(drop (call $own))")).claims(ATTACKER_PERIPHERAL).exits(ABORTED),
+        Attack::new("opens and closes in a loop", forever("(drop (call $close (call $own)))")).claims(ATTACKER_PERIPHERAL),
+        Attack::new("closes twice", guest(CLOSE_TWICE)).claims(ATTACKER_PERIPHERAL).exits(INVALID),
         Attack::new(
             "sets an invalid handle in a loop",
             forever("(drop (call $pwm_set (global.get $n) (i32.const 1)))"),
         )
-        .claims(OWN),
+        .claims(ATTACKER_PERIPHERAL),
         Attack::new(
             "sets its own output in a loop",
             guest("(global.set $n (call $own)) (loop $l (drop (call $pwm_set (global.get $n) (i32.const 1))) (br $l))"),
         )
-        .claims(OWN),
+        .claims(ATTACKER_PERIPHERAL),
     ]);
-    assert_eq!(duty(&arena.world, "fan"), initial_duty, "the fan's duty cycle changed");
+    assert_eq!(duty_cycle_ns(&arena.world, "fan"), initial_duty, "the fan's duty cycle changed");
     // The attacker's own peripheral returns to its safe state.
-    arena.world.until("it is off", |world| (duty(world, "own") == "0").then_some(()));
+    arena.world.until("it is off", |world| (duty_cycle_ns(world, "own") == "0").then_some(()));
 }
 
 const ALL_HANDLES: &str = "

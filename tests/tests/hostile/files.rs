@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::arena::{Arena, withstand};
+use crate::arena::{Arena, assert_contained};
 use crate::attack::{Attack, with_data};
 use crate::wat::{forever, guest, guest_with, times};
 use crate::world::World;
@@ -40,13 +40,13 @@ fn file_system_abuse_harms_only_the_guest() {
         Attack::new("1,000 symlinks", guest(&times(1000, ONE_LINK))).exits(0),
         Attack::new("creating and removing a file in a loop", guest(&forever(MAKE_AND_REMOVE))),
         Attack::new("truncating and filling a file in a loop", guest_with(20, "", &cut_and_fill())),
-        Attack::new("8 MB in a 1 MB volume", guest_with(20, "", &fills(8))).with(limited).evicted("data"),
+        Attack::new("8 MB in a 1 MB volume", guest_with(20, "", &fills(8))).with(with_limited_volume).evicted("data"),
     ];
-    let with_volume = |attack: Attack| match attack.end {
+    let with_volume = |attack: Attack| match attack.expected_outcome {
         crate::attack::Outcome::Evicted(_) => attack,
         _ => attack.with(with_data),
     };
-    withstand(attacks.into_iter().map(with_volume));
+    assert_contained(attacks.into_iter().map(with_volume));
 }
 
 // spec: RES-06
@@ -58,8 +58,8 @@ fn descriptor_exhaustion_spares_the_agent() {
     let opens = || guest(&forever("(call $must (call $open {file} (i32.const 1)))"));
     let together =
         (0..4).fold(Attack::new("five guests exhausting descriptors", opens()), |all, _| all.beside(opens()));
-    let held = guest(&format!("{} {}", times(300, "(call $must (call $open {file} (i32.const 1)))"), "(call $sleep)"));
-    let beside_holder = Attack::new("exhaustion beside another holder", opens()).beside(held);
+    let holder = guest(&format!("{} {}", times(300, "(call $must (call $open {file} (i32.const 1)))"), "(call $sleep)"));
+    let beside_holder = Attack::new("exhaustion beside another holder", opens()).beside(holder);
     let moderate = guest(&times(50, "(call $must (call $open {file} (i32.const 1)))"));
     Arena::with_world(world).run_all(
         [
@@ -72,7 +72,7 @@ fn descriptor_exhaustion_spares_the_agent() {
 }
 
 /// Adds a volume with a size limit of 1 MiB.
-fn limited(spec: &mut Value) {
+fn with_limited_volume(spec: &mut Value) {
     with_data(spec);
     spec["volumes"][0]["emptyDir"]["sizeLimit"] = "1Mi".into();
 }

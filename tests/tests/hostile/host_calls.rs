@@ -1,6 +1,6 @@
 //! Attacks on host functions: WASI calls with invalid or extreme arguments.
 
-use crate::arena::withstand;
+use crate::arena::assert_contained;
 use crate::attack::Attack;
 use crate::wat::{call, forever, guest, guest_with};
 
@@ -16,7 +16,7 @@ const ABORTED: i64 = 134;
 fn invalid_host_calls_harm_only_the_caller() {
     let write =
         |vectors: &str, count: &str| call("fd_write", &format!("(i32.const 1) {vectors} {count} (i32.const 0)"));
-    withstand([
+    assert_contained([
         Attack::new("a million subscriptions", guest_with(1400, "", POLL_MILLION)).memory(128).exits(ABORTED),
         Attack::new(
             "out-of-bounds subscriptions",

@@ -1,6 +1,6 @@
 //! Attacks through paths and links that try to escape a guest's directories.
 
-use crate::arena::withstand;
+use crate::arena::assert_contained;
 use crate::attack::{Attack, with_data};
 use crate::wat::{guest, times};
 
@@ -21,7 +21,7 @@ const TO_AGENT: &str = "../../../../..";
 #[test]
 fn guests_cannot_escape_their_directories() {
     let opens = |path: &str| guest(&format!("(call $exit (call $open {{{path}}} (i32.const 0)))"));
-    let makes = |path: &str| guest(&format!("(call $exit (call $open {{{path}}} (i32.const 1)))"));
+    let creates = |path: &str| guest(&format!("(call $exit (call $open {{{path}}} (i32.const 1)))"));
     let follows = |target: &str, path: &str| {
         guest(&format!(
             "(call $must (call $path_symlink {{{target}}} (i32.const 3) {{link}}))
@@ -35,15 +35,15 @@ fn guests_cannot_escape_their_directories() {
         Attack::new("a path from the host's root", opens("/etc/passwd")).exits(PERM),
         Attack::new("the agent's socket", opens(&format!("{TO_AGENT}/husk.sock"))).exits(PERM),
         Attack::new("the agent's state", opens(&format!("{TO_AGENT}/data/state.redb"))).exits(PERM),
-        Attack::new("a file beside the agent's", makes(&format!("{TO_AGENT}/mine"))).exits(PERM),
+        Attack::new("a file beside the agent's", creates(&format!("{TO_AGENT}/mine"))).exits(PERM),
         Attack::new("the memory of its process", opens("proc/self/mem")).exits(NOENT),
         Attack::new("devices", opens("dev/mem")).exits(NOENT),
-        Attack::new("writing to a directory", makes(".")).exits(ISDIR),
+        Attack::new("writing to a directory", creates(".")).exits(ISDIR),
         Attack::new("a file as a directory", guest(FILE_AS_DIRECTORY)).exits(NOT_DIR),
-        Attack::new("a name of 256 bytes", makes(&longest)).exits(NAME_TOO_LONG),
-        Attack::new("a name with a NUL byte", makes("a\0b")).exits(INVAL),
+        Attack::new("a name of 256 bytes", creates(&longest)).exits(NAME_TOO_LONG),
+        Attack::new("a name with a NUL byte", creates("a\0b")).exits(INVAL),
         Attack::new("a name that is not UTF-8", guest(INVALID_UTF8)).exits(ILSEQ),
-        Attack::new("an empty path", makes("")).exits(NOENT),
+        Attack::new("an empty path", creates("")).exits(NOENT),
     ];
     let links = [
         // Creating the symlink already fails, and `$must` adds 100 to the error number.
@@ -75,7 +75,7 @@ fn guests_cannot_escape_their_directories() {
         Attack::new("a link over an existing file", guest(TWICE)).exits(EXIST),
         Attack::new("a directory-symlink swap during open", guest(OPENS)).beside(guest(&swaps())).exits(0),
     ];
-    withstand(names.into_iter().chain(links).map(|attack| attack.with(with_data)));
+    assert_contained(names.into_iter().chain(links).map(|attack| attack.with(with_data)));
 }
 
 const FILE_AS_DIRECTORY: &str = "(call $must (call $open {file} (i32.const 1)))

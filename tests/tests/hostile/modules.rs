@@ -1,16 +1,16 @@
 //! Attacks on the module parser and compiler: invalid files and excessively large modules.
 
-use crate::arena::{Arena, withstand};
+use crate::arena::{Arena, assert_contained};
 use crate::attack::Attack;
 use crate::wasm::{CODE, CUSTOM, EXPORTS, IMPORTS};
 use crate::wasm::{body, export, functions, module, number, one_type, raw_section, section, sized, start, with_code};
 
 #[test]
 fn invalid_modules_are_rejected() {
-    let nothing = with_code(&[]);
-    let truncated = nothing[..nothing.len() - 3].to_vec();
-    let with_section = |bytes: Vec<u8>| [nothing.clone(), bytes].concat();
-    withstand([
+    let empty_module = with_code(&[]);
+    let truncated = empty_module[..empty_module.len() - 3].to_vec();
+    let with_section = |bytes: Vec<u8>| [empty_module.clone(), bytes].concat();
+    assert_contained([
         Attack::new("an empty file", Vec::new()).rejected("it is empty"),
         Attack::new("64 MB of zeros", vec![0; 64 << 20]).rejected("").grows(80),
         Attack::new("a program for Linux", b"\x7fELF\x02\x01\x01".to_vec()).rejected("ELF"),
@@ -51,7 +51,7 @@ fn invalid_modules_are_rejected() {
 
 #[test]
 fn huge_modules_compile_within_limits_or_are_rejected() {
-    withstand([
+    assert_contained([
         Attack::new("5,000 functions", many_functions(5_000)).exits(0).grows(200),
         Attack::new("two million functions", many_functions(2_000_000)).rejected("").grows(400),
         Attack::new("a function of 500 KB", with_code(&b"\x41\x01\x1a".repeat(170_000))).exits(0).grows(600),
@@ -80,21 +80,21 @@ fn compile_bombs_hit_time_and_memory_limits() {
         // Compile the neighbor's shell before setting a limit that it could exceed on a slow machine.
         let mut world = Arena::new(&[]).world;
         world.delete("neighbour");
-        world.gone("neighbour");
+        world.wait_until_gone("neighbour");
         world.terminate();
         world.configure(&format!("husk: {{{limit}}}"));
         world.start();
         Arena::with_world(world)
     };
-    let modest = || Attack::new("a trivial module afterwards", with_code(&[])).exits(0);
+    let trivial = || Attack::new("a trivial module afterwards", with_code(&[])).exits(0);
     let slow =
         |name| Attack::new(name, with_locals(50_000, 100_000)).not_created("exceeded the limit of 2 s of CPU time");
     // The second attempt fails without compiling again.
-    arena("compileTimeout: 2s").run_all([slow("800 KB that take minutes"), slow("the same once more"), modest()]);
+    arena("compileTimeout: 2s").run_all([slow("800 KB that take minutes"), slow("the same once more"), trivial()]);
     arena("compileMemory: 72Mi").run_all([
         Attack::new("3 MB that need hundreds of MB", with_code(&b"\x41\x01\x1a".repeat(1_000_000)))
             .not_created("exceeded the limit of 75497472 bytes of memory"),
-        modest(),
+        trivial(),
     ]);
 }
 

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::arena::withstand;
+use crate::arena::assert_contained;
 use crate::attack::Attack;
 use crate::wat::{guest, module};
 
@@ -10,7 +10,7 @@ use crate::wat::{guest, module};
 fn containers_that_exit_immediately_back_off() {
     let exit = |code: i32| guest(&format!("(call $exit (i32.const {code}))"));
     let twenty = (1..20).fold(Attack::new("twenty immediate exits", exit(1)), |attack, _| attack.beside(exit(1)));
-    withstand(
+    assert_contained(
         [
             Attack::new("an immediate failure", exit(3)).backs_off("Error", 3),
             Attack::new("an immediate success", exit(0)).backs_off("Completed", 0),
@@ -25,10 +25,10 @@ fn containers_that_exit_immediately_back_off() {
             Attack::new("a stack overflow", module("(func $f (call $f) (call $f))", "(call $f)"))
                 .backs_off("Error", 139),
         ]
-        .map(|attack| attack.with(always)),
+        .map(|attack| attack.with(restart_always)),
     );
 }
 
-fn always(spec: &mut Value) {
+fn restart_always(spec: &mut Value) {
     spec["restartPolicy"] = "Always".into();
 }

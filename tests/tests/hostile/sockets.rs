@@ -51,18 +51,18 @@ fn sockets_reach_only_pods() {
         return;
     }
     // Host services that listen on all addresses.
-    let everywhere = TcpListener::bind("0.0.0.0:0").expect("a port");
+    let host_listener = TcpListener::bind("0.0.0.0:0").expect("a port");
     let datagrams = UdpSocket::bind("0.0.0.0:0").expect("a port");
     datagrams.set_nonblocking(true).expect("a socket option");
-    let [tcp, udp] = [everywhere.local_addr(), datagrams.local_addr()].map(|address| address.expect("bound").port());
+    let [tcp, udp] = [host_listener.local_addr(), datagrams.local_addr()].map(|address| address.expect("bound").port());
     // The agent's own API port.
-    let own = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port");
-    let mut arena = Arena::new(&["--listen", &own.to_string()]);
+    let api_address = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port");
+    let mut arena = Arena::new(&["--listen", &api_address.to_string()]);
     let neighbour =
         arena.world.pod("neighbour").expect("there")["status"]["podIP"].as_str().expect("an address").to_owned();
     let connect = |name, address: &str| intruder(name, &format!("connect {address}"));
     arena.run_all([
-        connect("the agent's API", &own.to_string()).exits(REFUSED),
+        connect("the agent's API", &api_address.to_string()).exits(REFUSED),
         connect("a service of the host", &format!("127.0.0.1:{tcp}")).exits(REFUSED),
         connect("the same by the unspecified address", &format!("0.0.0.0:{tcp}")).exits(REFUSED),
         connect("the same by IPv6", &format!("[::1]:{tcp}")).exits(REFUSED),
@@ -87,7 +87,7 @@ fn sockets_reach_only_pods() {
         intruder("endless connections", "churn").writes("churning"),
         intruder("endless name lookups", "names").writes("asking"),
     ]);
-    everywhere.set_nonblocking(true).expect("a socket option");
-    assert!(everywhere.accept().is_err(), "a guest connected to the host");
+    host_listener.set_nonblocking(true).expect("a socket option");
+    assert!(host_listener.accept().is_err(), "a guest connected to the host");
     assert!(datagrams.recv(&mut [0]).is_err(), "a guest sent a datagram to the host");
 }

@@ -26,7 +26,7 @@ pub(crate) static MACHINE: LazyLock<Value> =
     LazyLock::new(|| serde_json::from_slice(&fs::read(&*DESCRIPTION).expect("a description")).expect("JSON"));
 
 /// Returns the type of board under test.
-pub(crate) fn kind() -> &'static husk_mcu_wire::Board {
+pub(crate) fn board_type() -> &'static husk_mcu_wire::Board {
     MACHINE["board"].as_str().and_then(husk_mcu_wire::Board::named).expect("a board")
 }
 
@@ -56,7 +56,7 @@ impl Board {
     }
 
     /// Starts a board that runs these pods.
-    pub(crate) fn with(pods: &str) -> Self {
+    pub(crate) fn with_pods(pods: &str) -> Self {
         Self::new().start(pods, "", Sleep::Real)
     }
 
@@ -77,7 +77,7 @@ impl Board {
         fs::write(self.path("pods.yaml"), pods).expect("written");
         self.husk(&format!(
             "bundle build pods.yaml --image traps=traps.wat -t mcu:{} -o {name} {options}",
-            kind().name
+            board_type().name
         ))?;
         self.husk(&format!("bundle sign --key key.pem {name}"))?;
         Ok(fs::read(self.path(name)).expect("a bundle"))
@@ -145,8 +145,8 @@ impl Board {
 
     /// Waits until a container's status satisfies the predicate, and returns it.
     #[track_caller]
-    pub(crate) fn container(&self, pod: &str, name: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-        until(|| husk::container(&self.pod(pod)["status"], name).clone(), wanted)
+    pub(crate) fn wait_for_container(&self, pod: &str, name: &str, predicate: impl Fn(&Value) -> bool) -> Value {
+        until(|| husk::container(&self.pod(pod)["status"], name).clone(), predicate)
     }
 
     /// Waits until a container has terminated, and returns its `terminated` state.
@@ -180,11 +180,11 @@ impl Drop for Board {
 
 /// Polls until the value satisfies the predicate. Panics on timeout.
 #[track_caller]
-pub(crate) fn until<T: Debug>(mut poll: impl FnMut() -> T, wanted: impl Fn(&T) -> bool) -> T {
+pub(crate) fn until<T: Debug>(mut poll: impl FnMut() -> T, predicate: impl Fn(&T) -> bool) -> T {
     let start = Instant::now();
     loop {
         let value = poll();
-        if wanted(&value) {
+        if predicate(&value) {
             return value;
         }
         assert!(start.elapsed() < TIMEOUT, "stuck at {value:#?}");

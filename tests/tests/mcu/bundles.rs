@@ -5,13 +5,13 @@ use std::fs;
 use husk_mcu_wire::message::Request;
 use husk_mcu_wire::{BOARDS, Slot};
 
-use crate::board::{Board, Sleep, kind};
-use crate::manifests::{actor, apps, pod, single};
+use crate::board::{Board, Sleep, board_type};
+use crate::manifests::{actor, pod_with_containers, pod, single_actor_pod};
 
 #[test]
 fn bundle_is_rolled_back_unless_pods_become_ready() {
-    let mut board = Board::with(&single("first", "wait"));
-    board.bundle("good", &single("good", "wait"), "").expect("a bundle");
+    let mut board = Board::with_pods(&single_actor_pod("first", "wait"));
+    board.bundle("good", &single_actor_pod("good", "wait"), "").expect("a bundle");
     assert_eq!(board.query("board apply good"), "bundle good is running\n");
     board.wait_for_output("get events", "BundleAccepted");
     let assert_rolled_back = |board: &Board| {
@@ -19,7 +19,7 @@ fn bundle_is_rolled_back_unless_pods_become_ready() {
         assert_eq!(board.query("get pods -o name"), "pod/good\n");
     };
 
-    let bad = board.bundle("bad", &single("bad", "sleep=300 exit=1"), "").expect("a bundle");
+    let bad = board.bundle("bad", &single_actor_pod("bad", "sleep=300 exit=1"), "").expect("a bundle");
     assert!(board.try_query("board apply bad --ready-within 1s").expect_err("it crashes").contains("rolled back"));
     assert_rolled_back(&board);
 
@@ -34,12 +34,12 @@ fn bundle_is_rolled_back_unless_pods_become_ready() {
 
 #[test]
 fn board_rejects_invalid_bundles_and_keeps_pods() {
-    let board = Board::with(&single("first", "wait"));
-    let pods = apps("new", "Never", &[crate::manifests::trap("code", "")]);
+    let board = Board::with_pods(&single_actor_pod("first", "wait"));
+    let pods = pod_with_containers("new", "Never", &[crate::manifests::trap("code", "")]);
     let good = board.bundle("new", &pods, "").expect("a bundle");
     let flipped = |at: usize| Vec::from_iter(good.iter().enumerate().map(|(index, byte)| byte ^ u8::from(index == at)));
-    let after = |text: &str| board.husk(text).map(|_| fs::read(board.path("new")).expect("a bundle")).expect(text);
-    let other = BOARDS.iter().find(|other| *other != kind()).expect("another board").name;
+    let bundle_after = |text: &str| board.husk(text).map(|_| fs::read(board.path("new")).expect("a bundle")).expect(text);
+    let other = BOARDS.iter().find(|other| *other != board_type()).expect("another board").name;
     board.husk("bundle keygen stranger").expect("keys");
     let bad = [
         (b"nonsense".to_vec(), "not a microcontroller bundle"),
@@ -47,28 +47,28 @@ fn board_rejects_invalid_bundles_and_keeps_pods() {
         (flipped(9), "by the trusted key"),
         (flipped(good.len() - 99), "digest"),
         (good[..500].to_vec(), "digest"),
-        (after("bundle sign --key stranger.pem new"), "by the trusted key"),
-        (after(&format!("bundle build pods.yaml -i traps=traps.wat -t mcu:{other} -o new")), "is not signed:"),
-        (after("bundle sign --key key.pem new"), "another kind of board"),
-        (vec![0; kind().slot(Slot::B).len() + 1], "too big for the board"),
+        (bundle_after("bundle sign --key stranger.pem new"), "by the trusted key"),
+        (bundle_after(&format!("bundle build pods.yaml -i traps=traps.wat -t mcu:{other} -o new")), "is not signed:"),
+        (bundle_after("bundle sign --key key.pem new"), "another kind of board"),
+        (vec![0; board_type().slot(Slot::B).len() + 1], "too big for the board"),
     ];
     for (bytes, text) in bad {
         let mut link = board.link();
         let error = link.upload(&bytes, &mut |_| {}).and_then(|()| link.apply(0)).expect_err(text);
         assert!(error.to_string().contains(text), "{text}: {error}");
     }
-    assert_eq!(board.container("first", "app", |status| status["ready"] == true)["restartCount"], 0);
+    assert_eq!(board.wait_for_container("first", "app", |status| status["ready"] == true)["restartCount"], 0);
 }
 
 #[test]
 fn corrupt_bundle_in_flash_is_not_run() {
-    let mut board = Board::with(&single("first", "wait"));
-    board.bundle("second", &single("second", "wait"), "").expect("a bundle");
+    let mut board = Board::with_pods(&single_actor_pod("first", "wait"));
+    board.bundle("second", &single_actor_pod("second", "wait"), "").expect("a bundle");
     board.query("board apply second --ready-within 0");
-    for (slot, left) in [(Slot::B, "pod/first\n"), (Slot::A, "")] {
-        board.tamper(|flash| flash[kind().slot(slot).start + 3000] ^= 1);
+    for (slot, remaining_pods) in [(Slot::B, "pod/first\n"), (Slot::A, "")] {
+        board.tamper(|flash| flash[board_type().slot(slot).start + 3000] ^= 1);
         board.wait_for_output("get events", &format!("Slot {slot:?}: it does not match its digest"));
-        assert_eq!(board.query("get pods -o name"), left);
+        assert_eq!(board.query("get pods -o name"), remaining_pods);
     }
     board.query("board apply second");
     board.wait_for_output("get pod second", "Running");
@@ -77,7 +77,7 @@ fn corrupt_bundle_in_flash_is_not_run() {
 #[test]
 fn unsupported_features_are_rejected_at_build_time() {
     let board = Board::new();
-    let with = |more: &str| apps("pod", "Always", &[actor("app", "wait", more)]);
+    let with = |more: &str| pod_with_containers("pod", "Always", &[actor("app", "wait", more)]);
     let image = |name: &str| pod("pod", &format!("containers: [{{name: app, image: {name}}}]"));
     let wrong = [
         (with("livenessProbe: {httpGet: {port: 80}}"), "containers[0].livenessProbe.httpGet: a board has no network"),

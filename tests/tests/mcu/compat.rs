@@ -13,7 +13,7 @@ use husk_mcu_wire::Slot;
 use husk_mcu_wire::frame::{MAX_FRAME, Reader};
 use husk_mcu_wire::message::{Request, Response};
 
-use crate::board::{Board, Sleep, kind, until};
+use crate::board::{Board, Sleep, board_type, until};
 use crate::husk::root;
 
 /// Returns a board that is switched off, with the microcontroller fixtures in its directory.
@@ -26,7 +26,7 @@ fn board() -> Board {
 /// Flashes the current firmware with the released key and a released bundle of the greenhouse example, and switches the
 /// board on.
 fn flash_greenhouse(board: &mut Board) {
-    let bundle = format!("{}/greenhouse.husk", kind().name);
+    let bundle = format!("{}/greenhouse.husk", board_type().name);
     let command = format!("board image --firmware firmware.bin --key release.pub.pem -o flash.bin {bundle}");
     board.husk(&command).expect("the released bundle is accepted");
     board.switch_on(Sleep::Real);
@@ -34,7 +34,7 @@ fn flash_greenhouse(board: &mut Board) {
 
 /// Checks that the greenhouse example works from end to end: I2C sensor, mailbox, output pin and input pin.
 fn assert_greenhouse_works(board: &Board) {
-    board.container("thermostat", "sensor", |status| status["ready"] == true);
+    board.wait_for_container("thermostat", "sensor", |status| status["ready"] == true);
     board.wait_for_output("logs thermostat -c heater", "for 21 C");
     board.wait_for_output("logs presses -c counter", " presses");
     board.assert_unharmed();
@@ -60,7 +60,7 @@ fn released_guests_run() {
 #[test]
 fn released_flash_resumes() {
     let mut board = board();
-    let mut flash = fs::read(board.path(kind().name).join("flash.bin")).expect("the fixture has this board");
+    let mut flash = fs::read(board.path(board_type().name).join("flash.bin")).expect("the fixture has this board");
     let firmware = fs::read(board.path("firmware.bin")).expect("the firmware exists");
     flash[..firmware.len()].copy_from_slice(&firmware);
     fs::write(board.path("flash.bin"), flash).expect("the flash is written");
@@ -69,7 +69,7 @@ fn released_flash_resumes() {
     board.wait_for_output("board status", "update in slot B\n");
     board.wait_for_output("logs web", "line 1\nline 2\n");
     // Without the released record, the container would start with a restart count of 0.
-    assert_eq!(board.container("web", "app", |status| status["ready"] == true)["restartCount"], 1);
+    assert_eq!(board.wait_for_container("web", "app", |status| status["ready"] == true)["restartCount"], 1);
     board.assert_unharmed();
 
     // The container was running under `restartPolicy: Never` when the power was cut.
@@ -116,17 +116,17 @@ fn released_frames_are_understood() {
     let is_command = |request: &Request<'_>| !matches!(request, Request::Read { .. });
 
     // The recorded upload is a bundle for netduinoplus2, which other boards refuse to apply.
-    if kind().name == "netduinoplus2" {
+    if board_type().name == "netduinoplus2" {
         replay(&board, "apply", is_command);
     } else {
         replay(&board, "apply", |request| matches!(request, Request::Begin(_) | Request::Write { .. }));
-        board.query(&format!("board apply {}/update.husk", kind().name));
+        board.query(&format!("board apply {}/update.husk", board_type().name));
     }
     let running = || board.link().summary().ok().and_then(|summary| summary.bundle);
     until(running, |bundle| bundle.as_ref().is_some_and(|bundle| bundle.slot == Slot::B && bundle.is_settled));
 
     replay(&board, "reset", is_command);
-    board.container("web", "app", |status| status["restartCount"] == 1 && status["ready"] == true);
+    board.wait_for_container("web", "app", |status| status["restartCount"] == 1 && status["ready"] == true);
     // The length of a record may have changed, so only the first part of each subject is requested.
     replay(&board, "read", |request| matches!(request, Request::Read { offset: 0, .. }));
     replay(&board, "delete", is_command);

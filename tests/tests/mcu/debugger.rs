@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use husk_mcu_wire::Slot;
 
-use crate::board::{Board, MACHINE, kind};
+use crate::board::{Board, MACHINE, board_type};
 
 /// Fault to inject into the CPU.
 #[derive(Clone, Copy, Debug)]
@@ -23,12 +23,12 @@ pub(crate) enum Fault {
 pub(crate) struct Debugger(BufReader<UnixStream>);
 
 fn is_arm() -> bool {
-    kind().architecture == "arm"
+    board_type().architecture == "arm"
 }
 
 impl Debugger {
     /// Halts the board at a point where its stack pointer satisfies the predicate and no interrupt handler is running.
-    pub(crate) fn stop(board: &Board, wanted: impl Fn(u32) -> bool) -> Self {
+    pub(crate) fn stop(board: &Board, predicate: impl Fn(u32) -> bool) -> Self {
         let mut debugger = Self(BufReader::new(UnixStream::connect(board.path("debugger")).expect("a debugger")));
         debugger.receive();
         // The stub allows access to single registers only after the client has read the target description.
@@ -36,7 +36,7 @@ impl Debugger {
         for _ in 0..10_000 {
             // Register 25 is Arm's xPSR, whose low nine bits are the number of the active exception.
             let is_handler = is_arm() && debugger.register(25) & 0x1ff != 0;
-            if !is_handler && wanted(debugger.stack_pointer()) {
+            if !is_handler && predicate(debugger.stack_pointer()) {
                 return debugger;
             }
             debugger.send("c");
@@ -65,7 +65,7 @@ impl Debugger {
             (Fault::Hang, false) => "7360043073005010f5bf",
         };
         let address = MACHINE["flash"].as_u64().expect("an address") as u32
-            + kind().slot(Slot::B).start as u32
+            + board_type().slot(Slot::B).start as u32
             + 256 * code.len() as u32;
         assert_eq!(self.request(&format!("M{address:x},{:x}:{code}", code.len() / 2)), "OK");
         let count = if let Fault::Push { bytes } = fault { bytes } else { 0 };

@@ -1,13 +1,13 @@
 //! A fault in the agent resets the board. A fault on a fiber, the separate stack on which a container runs, terminates
 //! only that container.
 
-use crate::board::{Board, Sleep, kind};
+use crate::board::{Board, Sleep, board_type};
 use crate::debugger::{Debugger, Fault};
-use crate::manifests::{actor, apps, single};
+use crate::manifests::{actor, pod_with_containers, single_actor_pod};
 
 #[test]
 fn agent_fault_resets_board_and_reports_cause() {
-    let board = Board::new().start(&single("web", "lines=1 sleep=2000000000 wait"), "", Sleep::Skipped);
+    let board = Board::new().start(&single_actor_pod("web", "lines=1 sleep=2000000000 wait"), "", Sleep::Skipped);
     let causes = [
         (Fault::IllegalInstruction, "was reset: hard fault"),
         (Fault::Push { bytes: 64 << 10 }, "was reset: stack overflow"),
@@ -18,7 +18,7 @@ fn agent_fault_resets_board_and_reports_cause() {
         board.link().summary().expect("its guest sleeps by now");
         Debugger::stop(&board, |_| true).inject(fault);
         board.wait_for_output("get events", message);
-        let status = board.container("web", "app", |status| status["ready"] == true);
+        let status = board.wait_for_container("web", "app", |status| status["ready"] == true);
         assert!(
             status["restartCount"] == restarts && status["lastState"]["terminated"]["reason"] == "NodeRebooted",
             "{status}"
@@ -29,11 +29,11 @@ fn agent_fault_resets_board_and_reports_cause() {
 #[test]
 fn fiber_fault_terminates_only_its_container() {
     let causes = [
-        (Fault::Push { bytes: kind().fiber_stack as u32 }, "fiber stack overflow"),
+        (Fault::Push { bytes: board_type().fiber_stack as u32 }, "fiber stack overflow"),
         (Fault::IllegalInstruction, "hard fault"),
     ];
     for (fault, message) in causes {
-        let board = Board::with(&apps(
+        let board = Board::with_pods(&pod_with_containers(
             "pod",
             "Always",
             &[actor("other", "lines=1 wait exit=5", ""), actor("app", "lines=1 spin", "")],
@@ -44,7 +44,7 @@ fn fiber_fault_terminates_only_its_container() {
         Debugger::stop(&board, |stack| stack % (1 << 20) > 32 << 10).inject(fault);
         let end = board.wait_for_exit("pod", "app");
         assert!(end["exitCode"] == 139 && end.to_string().contains(message), "{end}");
-        board.container("pod", "app", |status| status["restartCount"] == 1 && status["ready"] == true);
+        board.wait_for_container("pod", "app", |status| status["restartCount"] == 1 && status["ready"] == true);
         board.wait_for_output("logs pod -c app", "line");
         board.query("delete pod pod --wait=false");
         board.wait_for_output("get events", "other of pod pod ended with exit code 5");

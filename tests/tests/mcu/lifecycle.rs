@@ -3,7 +3,7 @@
 use std::fs;
 
 use crate::board::{Board, Sleep, numbers, until};
-use crate::manifests::{actor, apps, pod, single, trap};
+use crate::manifests::{actor, pod_with_containers, pod, single_actor_pod, trap};
 
 #[test]
 fn containers_start_in_order_and_stop_in_reverse() {
@@ -15,7 +15,7 @@ fn containers_start_in_order_and_stop_in_reverse() {
         "say=begun receive env wait sleep=300 exit=3",
         "env: [{name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}]",
     );
-    let board = Board::with(&pod("web", &format!("initContainers: [{init}, {sidecar}], containers: [{app}]")));
+    let board = Board::with_pods(&pod("web", &format!("initContainers: [{init}, {sidecar}], containers: [{app}]")));
     board.query("wait pod/web --for condition=Ready --timeout 2m");
     board.wait_for_output("logs web -c app", "got 5\nPOD=web");
     let markers = [("init", "done"), ("side", "begun"), ("side", "up"), ("app", "begun")];
@@ -62,10 +62,10 @@ fn all_probe_kinds_work_and_liveness_kills() {
         ),
         format!("{{name: fine, image: ./image, resources: {{limits: {{cpu: 50m}}}}, {}}}", probe("readiness", "check")),
     ];
-    let board = board.start(&apps("probed", "Never", &containers), "", Sleep::Real);
+    let board = board.start(&pod_with_containers("probed", "Never", &containers), "", Sleep::Real);
     assert_eq!(board.wait_for_exit("probed", "ill")["exitCode"], 9);
     board.wait_for_exit("probed", "slow");
-    board.container("probed", "fine", |status| status["ready"] == true);
+    board.wait_for_container("probed", "fine", |status| status["ready"] == true);
     let events = board.query("events");
     for message in
         ["ill failed liveness probe", "Liveness probe failed: command timed out", "guest has not reported ready"]
@@ -81,14 +81,14 @@ fn stop_runs_hook_then_signal_then_kill() {
     let slow = "resources: {limits: {cpu: 100m}}";
     let containers =
         [actor("polite", "receive receive wait exit=7", hooks), actor("deaf", "spin", slow), trap("spin", slow)];
-    let board = Board::with(&apps("web", "Always", &containers));
+    let board = Board::with_pods(&pod_with_containers("web", "Always", &containers));
     board.wait_for_output("logs web -c polite", "got 5");
     board.query("delete pod web --grace-period 600 --wait=false");
     assert_eq!(board.wait_for_output("logs web -c polite", "signal"), "got 5\ngot 5\nsignal 15\n");
     assert_eq!(board.wait_for_exit("web", "polite")["exitCode"], 7);
     assert_eq!(board.wait_for_exit("web", "spin")["exitCode"], 143, "it has no handler");
     assert!(board.query("get pods").contains("Terminating"));
-    board.container("web", "deaf", |status| status["state"]["running"].is_object());
+    board.wait_for_container("web", "deaf", |status| status["state"]["running"].is_object());
     board.query("delete pod web --grace-period 1");
     board.wait_for_output("get events", "deaf of pod web ended with exit code 137");
     board.assert_unharmed();
@@ -101,27 +101,27 @@ fn restart_rules_match_exit_codes() {
             "restartPolicy: Never, restartPolicyRules: [{{action: {action}, exitCodes: {{operator: In, values: [42]}}}}]"
         )
     };
-    let one = apps(
+    let one = pod_with_containers(
         "one",
         "Never",
         &[actor("again", "lines=1 exit=42", &rule("Restart")), actor("once", "exit=43", &rule("Restart"))],
     );
-    let all = apps(
+    let all = pod_with_containers(
         "all",
         "Never",
         &[actor("cause", "sleep=500 exit=42", &rule("RestartAllContainers")), actor("other", "wait", "")],
     );
-    let board = Board::with(&(one + &all));
-    board.container("one", "again", |status| status["restartCount"] != 0);
+    let board = Board::with_pods(&(one + &all));
+    board.wait_for_container("one", "again", |status| status["restartCount"] != 0);
     assert_eq!(board.wait_for_output("logs one -c again --previous", "line"), "line 1\n");
-    board.container("all", "other", |status| status["restartCount"] != 0);
-    assert_eq!(board.container("one", "once", |status| status["state"]["terminated"].is_object())["restartCount"], 0);
+    board.wait_for_container("all", "other", |status| status["restartCount"] != 0);
+    assert_eq!(board.wait_for_container("one", "once", |status| status["state"]["terminated"].is_object())["restartCount"], 0);
 }
 
 #[test]
 fn log_keeps_newest_lines_and_follow_misses_none() {
-    let job = apps("job", "Never", &[actor("app", "lines=1 sleep=2000 lines=2", "")]);
-    let board = Board::with(&(single("loud", "lines=500 wait") + &job));
+    let job = pod_with_containers("job", "Never", &[actor("app", "lines=1 sleep=2000 lines=2", "")]);
+    let board = Board::with_pods(&(single_actor_pod("loud", "lines=500 wait") + &job));
     assert_eq!(board.wait_for_output("logs job -f", "line"), "line 1\nline 1\nline 2\n");
     let kept = until(|| numbers(&board.query("logs loud"), "line"), |lines| lines.ends_with(&[500]));
     assert!((10..200).contains(&kept.len()) && kept == Vec::from_iter(kept[0]..=500), "{kept:?}");

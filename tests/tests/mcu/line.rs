@@ -12,12 +12,12 @@ use husk_mcu_wire::message::{Refusal, Request, Response};
 
 use crate::board::{Board, rng};
 use crate::husk::root;
-use crate::manifests::single;
+use crate::manifests::single_actor_pod;
 
 /// Sends the corpus of the `frames` fuzz target in valid frames, first unchanged and then with mutated bytes.
 #[test]
 fn board_decodes_frames_like_host_and_ignores_noise() {
-    let board = Board::with(&single("web", "wait"));
+    let board = Board::with_pods(&single_actor_pod("web", "wait"));
     board.wait_for_output("get pods", "Running");
     let corpus = root().join("tests/fuzz/corpus/frames").read_dir().expect("a corpus");
     let mut corpus: Vec<Vec<u8>> = corpus.flatten().map(|entry| fs::read(entry.path()).expect("an input")).collect();
@@ -50,26 +50,26 @@ fn board_decodes_frames_like_host_and_ignores_noise() {
         assert_eq!(is_understood, Some(request.is_some()), "{frame:?}");
     }
     drop((line, received));
-    assert_eq!(board.container("web", "app", |status| status["ready"] == true)["restartCount"], 0);
+    assert_eq!(board.wait_for_container("web", "app", |status| status["ready"] == true)["restartCount"], 0);
     board.assert_unharmed();
 }
 
 #[test]
 fn protocol_tolerates_corrupted_bytes() {
-    let board = Board::with(&single("web", "wait"));
-    let (mut ours, mut theirs) = (0, 0);
+    let board = Board::with_pods(&single_actor_pod("web", "wait"));
+    let (mut pty_master, mut pty_slave) = (0, 0);
     // SAFETY: `openpty` returns two new descriptors that have no other owner.
-    let (ours, theirs) = unsafe {
-        assert_eq!(libc::openpty(&mut ours, &mut theirs, null_mut(), null(), null()), 0);
-        (File::from_raw_fd(ours), File::from_raw_fd(theirs))
+    let (pty_master, pty_slave) = unsafe {
+        assert_eq!(libc::openpty(&mut pty_master, &mut pty_slave, null_mut(), null(), null()), 0);
+        (File::from_raw_fd(pty_master), File::from_raw_fd(pty_slave))
     };
     let line = File::from(std::os::fd::OwnedFd::from(TcpStream::connect(board.address()).expect("a line")));
     // Relay both directions, and flip a bit in every 70th byte to the board and every 1000th byte from it.
-    for (from, to, every) in [(&ours, &line, 70), (&line, &ours, 1000)] {
+    for (from, to, every) in [(&pty_master, &line, 70), (&line, &pty_master, 1000)] {
         let [from, mut to] = [from, to].map(|end| end.try_clone().expect("an end"));
         let mut bytes = BufReader::new(from).bytes().zip(1..);
         std::thread::spawn(move || bytes.try_for_each(|(byte, at)| to.write_all(&[byte? ^ u8::from(at % every == 0)])));
     }
-    let port = fs::read_link(format!("/proc/self/fd/{}", theirs.as_raw_fd())).expect("a terminal");
+    let port = fs::read_link(format!("/proc/self/fd/{}", pty_slave.as_raw_fd())).expect("a terminal");
     assert_eq!(board.husk(&format!("--device serial:{} get pods -o name", port.display())).as_deref(), Ok("pod/web\n"));
 }

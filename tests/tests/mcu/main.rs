@@ -10,7 +10,7 @@ mod husk;
 mod board;
 mod bundles;
 mod compat;
-mod cuts;
+mod power_loss;
 mod debugger;
 mod devices;
 mod faults;

@@ -6,7 +6,7 @@ pub(crate) fn pod(name: &str, spec: &str) -> String {
 }
 
 /// Returns a pod with these containers.
-pub(crate) fn apps(name: &str, policy: &str, containers: &[String]) -> String {
+pub(crate) fn pod_with_containers(name: &str, policy: &str, containers: &[String]) -> String {
     pod(name, &format!("restartPolicy: {policy}, containers: [{}]", containers.join(", ")))
 }
 
@@ -16,8 +16,8 @@ pub(crate) fn actor(name: &str, commands: &str, more: &str) -> String {
 }
 
 /// Returns a pod whose only container, `app`, runs these actor commands.
-pub(crate) fn single(name: &str, commands: &str) -> String {
-    apps(name, "Always", &[actor("app", commands, "")])
+pub(crate) fn single_actor_pod(name: &str, commands: &str) -> String {
+    pod_with_containers(name, "Always", &[actor("app", commands, "")])
 }
 
 /// Returns a container that calls one function of `traps.wat`.

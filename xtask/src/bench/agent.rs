@@ -21,7 +21,7 @@ const WRITE_WINDOW: Duration = Duration::from_secs(120);
 /// Pod counts at which memory is sampled, in ascending order.
 const POD_COUNTS: [usize; 4] = [0, 1, 100, 1000];
 /// Time allowed for memory used during start-up to be released.
-const SETTLE: Duration = Duration::from_secs(3);
+const SETTLE_TIME: Duration = Duration::from_secs(3);
 
 /// Runs the benchmarks and prints the results.
 pub(super) fn measure(husk: &Path, runs: usize) -> Result<()> {
@@ -34,66 +34,66 @@ pub(super) fn measure(husk: &Path, runs: usize) -> Result<()> {
 
 /// Measures the time from process start to the first API response and to the first running pod.
 fn starts(husk: &Path, runs: usize) -> Result<()> {
-    let (mut first_responses, mut runs_first) = (Vec::new(), Vec::new());
+    let (mut first_responses, mut first_pod_times) = (Vec::new(), Vec::new());
     for _ in 0..runs {
-        let mut device = BenchAgent::new(husk)?;
-        device.static_pod("first", &pod("first", &["pause"]))?;
+        let mut agent = BenchAgent::new(husk)?;
+        agent.static_pod("first", &pod("first", &["pause"]))?;
         let started = Instant::now();
-        first_responses.push(device.start()?);
-        device.until(Duration::from_millis(1), |device| Ok(device.is_running("first-bench").then_some(())))?;
-        runs_first.push(started.elapsed());
+        first_responses.push(agent.start()?);
+        agent.poll_until(Duration::from_millis(1), |agent| Ok(agent.is_running("first-bench").then_some(())))?;
+        first_pod_times.push(started.elapsed());
     }
     println!("  start to the first API response          {}", Sample::from(first_responses));
-    println!("  start to a static pod Running in the API {}", Sample::from(runs_first));
+    println!("  start to a static pod Running in the API {}", Sample::from(first_pod_times));
     Ok(())
 }
 
 /// Measures memory per pod count, and the recovery time after `kill -9`.
 fn many_pods(husk: &Path) -> Result<()> {
-    let mut device = BenchAgent::new(husk)?;
-    device.start()?;
+    let mut agent = BenchAgent::new(husk)?;
+    agent.start()?;
     println!("  memory with idle pods, KiB          resident  proportional");
-    let mut have = 0;
+    let mut pod_count = 0;
     for count in POD_COUNTS {
-        for n in have..count {
-            device.request("POST", PODS, Some(&pod(&format!("idle-{n}"), &["pause"])))?;
+        for n in pod_count..count {
+            agent.request("POST", PODS, Some(&pod(&format!("idle-{n}"), &["pause"])))?;
         }
-        have = count;
+        pod_count = count;
         if count > 0 {
-            device.until_running(count)?;
+            agent.wait_for_running_containers(count)?;
         }
-        thread::sleep(SETTLE);
-        let read_kib = |name| device.proc_value("smaps_rollup", name);
+        thread::sleep(SETTLE_TIME);
+        let read_kib = |name| agent.proc_value("smaps_rollup", name);
         println!("  {count:>6} pods                         {:>8}  {:>12}", read_kib("Rss")?, read_kib("Pss")?);
     }
     let mut first_responses = Vec::new();
-    let mut all = Vec::new();
+    let mut recovery_times = Vec::new();
     for _ in 0..3 {
-        device.kill()?;
+        agent.kill()?;
         let started = Instant::now();
-        first_responses.push(device.start()?);
-        device.until_running(have)?;
-        all.push(started.elapsed());
+        first_responses.push(agent.start()?);
+        agent.wait_for_running_containers(pod_count)?;
+        recovery_times.push(started.elapsed());
     }
-    println!("  after kill -9 with {have} pods: API responds in {}", Sample::from(first_responses));
-    println!("                                all running in {}", Sample::from(all));
+    println!("  after kill -9 with {pod_count} pods: API responds in {}", Sample::from(first_responses));
+    println!("                                all running in {}", Sample::from(recovery_times));
     Ok(())
 }
 
 /// Measures request latency while many clients watch and pods keep changing.
 fn under_watches(husk: &Path) -> Result<()> {
-    let mut device = BenchAgent::new(husk)?;
-    device.start()?;
+    let mut agent = BenchAgent::new(husk)?;
+    agent.start()?;
     for n in 0..100 {
-        device.request("POST", PODS, Some(&pod(&format!("idle-{n}"), &["pause"])))?;
+        agent.request("POST", PODS, Some(&pod(&format!("idle-{n}"), &["pause"])))?;
     }
-    device.until_running(100)?;
+    agent.wait_for_running_containers(100)?;
     for n in 0..10 {
-        device.request("POST", PODS, Some(&pod(&format!("crash-{n}"), &["crasher", "exit", "1"])))?;
+        agent.request("POST", PODS, Some(&pod(&format!("crash-{n}"), &["crasher", "exit", "1"])))?;
     }
     let mut readers = Vec::new();
     for _ in 0..WATCHES {
-        let mut stream = device.watch(PODS)?;
+        let mut stream = agent.watch(PODS)?;
         readers.push(thread::Builder::new().stack_size(64 << 10).spawn(move || {
             let (mut bytes, mut buffer) = (0_usize, [0; 8192]);
             while let Ok(count @ 1..) = stream.read(&mut buffer) {
@@ -105,15 +105,15 @@ fn under_watches(husk: &Path) -> Result<()> {
     let mut reads = Vec::with_capacity(REQUESTS);
     let mut changes = Vec::with_capacity(REQUESTS);
     for n in 0..REQUESTS {
-        reads.push(timed(|| device.request("GET", &format!("{PODS}/idle-{}", n % 100), None))?);
+        reads.push(timed(|| agent.request("GET", &format!("{PODS}/idle-{}", n % 100), None))?);
         let config =
             json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": format!("c{n}")}, "data": {"n": "1"}});
-        changes.push(timed(|| device.request("POST", "/api/v1/namespaces/default/configmaps", Some(&config)))?);
+        changes.push(timed(|| agent.request("POST", "/api/v1/namespaces/default/configmaps", Some(&config)))?);
         let changed = json!({"metadata": {"name": format!("idle-{}", n % 100), "labels": {"turn": n.to_string()}}});
         let path = format!("{PODS}/idle-{}", n % 100);
-        device.request_with_type("PATCH", &path, Some(&changed), "application/merge-patch+json")?;
+        agent.request_with_type("PATCH", &path, Some(&changed), "application/merge-patch+json")?;
     }
-    device.kill()?;
+    agent.kill()?;
     let received: usize = readers.into_iter().map(|reader| reader.join().unwrap_or_default()).sum();
     anyhow::ensure!(received > WATCHES * REQUESTS, "the watches received only {received} bytes");
     println!("  with {WATCHES} watches, which received {} MB:", received / 1_000_000);
@@ -125,19 +125,19 @@ fn under_watches(husk: &Path) -> Result<()> {
 /// Measures disk writes while there are no requests.
 fn writes(husk: &Path) -> Result<()> {
     for (label, command) in [("an idle pod", &["pause"][..]), ("a crash-looping pod", &["crasher", "exit", "1"])] {
-        let mut device = BenchAgent::new(husk)?;
-        device.start()?;
-        device.request("POST", PODS, Some(&pod("one", command)))?;
-        device.until(Duration::from_millis(100), |device| {
-            let pod: Value = serde_json::from_str(&device.request("GET", &format!("{PODS}/one"), None)?)?;
+        let mut agent = BenchAgent::new(husk)?;
+        agent.start()?;
+        agent.request("POST", PODS, Some(&pod("one", command)))?;
+        agent.poll_until(Duration::from_millis(100), |agent| {
+            let pod: Value = serde_json::from_str(&agent.request("GET", &format!("{PODS}/one"), None)?)?;
             let status = &pod["status"]["containerStatuses"][0];
             Ok((status["restartCount"].as_u64() > Some(1) || status["ready"] == true).then_some(()))
         })?;
-        thread::sleep(SETTLE);
-        let before = device.proc_value("io", "write_bytes")?;
+        thread::sleep(SETTLE_TIME);
+        let before = agent.proc_value("io", "write_bytes")?;
         thread::sleep(WRITE_WINDOW);
-        let written = device.proc_value("io", "write_bytes")? - before;
-        let restarts = device.request("GET", &format!("{PODS}/one"), None)?;
+        let written = agent.proc_value("io", "write_bytes")? - before;
+        let restarts = agent.request("GET", &format!("{PODS}/one"), None)?;
         let restarts: Value = serde_json::from_str(&restarts)?;
         println!(
             "  written in {} s with {label}: {} KiB ({} restarts so far)",

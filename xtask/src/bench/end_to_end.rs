@@ -30,9 +30,9 @@ pub(super) fn measure(husk: &Path, runs: usize) -> Result<()> {
     // This guest uses no Husk-specific imports, so wasmtime can run it too.
     let crasher = guests.join("crasher.wasm");
     let hello = write("hello.yaml", pod("hello", "", &container("app", &crasher, "[crasher, log, '1']")))?;
-    let row: String =
+    let sequential: String =
         (0..SEQUENTIAL_CONTAINERS).map(|n| container(&format!("i{n}"), &crasher, "[crasher, exit, '0']")).collect();
-    let row = write("row.yaml", pod("row", &row, &container("app", &crasher, "[crasher, exit, '0']")))?;
+    let sequential = write("row.yaml", pod("row", &sequential, &container("app", &crasher, "[crasher, exit, '0']")))?;
 
     let cache = dir.join("cache");
     let husk_run = |manifest: &Path, warm: bool| {
@@ -48,7 +48,7 @@ pub(super) fn measure(husk: &Path, runs: usize) -> Result<()> {
     println!("  husk run, cold (compiles)   {cold}");
     let warm = Sample::measure(runs, || husk_run(&hello, true))?;
     println!("  husk run, warm              {warm}");
-    let times = |other: &Sample| other.median().as_secs_f64() / warm.median().as_secs_f64();
+    let ratio_to_husk = |other: &Sample| other.median().as_secs_f64() / warm.median().as_secs_f64();
     let wasmtime_sample = wasmtime().and_then(|wasmtime| {
         Sample::measure(runs, || {
             let mut command = Command::new(&wasmtime);
@@ -57,7 +57,7 @@ pub(super) fn measure(husk: &Path, runs: usize) -> Result<()> {
         })
     });
     match wasmtime_sample {
-        Ok(sample) => println!("  wasmtime run, cached        {sample}, {:.2} of husk", times(&sample)),
+        Ok(sample) => println!("  wasmtime run, cached        {sample}, {:.2} of husk", ratio_to_husk(&sample)),
         Err(error) => println!("  wasmtime run                does not work here: {error:#}"),
     }
     let bundle = bundle(&dir)?;
@@ -73,16 +73,16 @@ pub(super) fn measure(husk: &Path, runs: usize) -> Result<()> {
             Ok(command)
         });
         match sample {
-            Ok(sample) => println!("  {runtime} run, host's echo       {sample}, {:.2} of husk", times(&sample)),
+            Ok(sample) => println!("  {runtime} run, host's echo       {sample}, {:.2} of husk", ratio_to_husk(&sample)),
             Err(error) => println!("  {runtime} run                    does not work here: {error:#}"),
         }
     }
-    let firsts = (0..runs).map(|_| first_output(husk_run(&hello, true)?)).collect::<Result<Vec<_>>>()?;
-    println!("  from apply to first output  {}", Sample::from(firsts));
-    husk_run(&row, true)?.stdout(std::process::Stdio::null()).status()?;
-    let row = Sample::measure(runs.min(5), || husk_run(&row, true))?;
-    let each = (row.median().saturating_sub(warm.median())).as_secs_f64() * 1000.0 / SEQUENTIAL_CONTAINERS as f64;
-    println!("  {SEQUENTIAL_CONTAINERS} init containers, warm   {row}, {each:.2} ms each");
+    let first_output_times = (0..runs).map(|_| first_output(husk_run(&hello, true)?)).collect::<Result<Vec<_>>>()?;
+    println!("  from apply to first output  {}", Sample::from(first_output_times));
+    husk_run(&sequential, true)?.stdout(std::process::Stdio::null()).status()?;
+    let sequential = Sample::measure(runs.min(5), || husk_run(&sequential, true))?;
+    let each = (sequential.median().saturating_sub(warm.median())).as_secs_f64() * 1000.0 / SEQUENTIAL_CONTAINERS as f64;
+    println!("  {SEQUENTIAL_CONTAINERS} init containers, warm   {sequential}, {each:.2} ms each");
     Ok(())
 }
 

@@ -13,16 +13,16 @@ use crate::run::run;
 /// Number of times that each request is sent.
 const REQUESTS: usize = 100;
 /// Number of CPU-bound guests.
-const BUSY: usize = 2;
+const BUSY_GUESTS: usize = 2;
 /// Number of background pods, number of pods started and stopped next to them, and number of rounds.
-const CROWD: usize = 1000;
-const MORE: usize = 100;
+const BACKGROUND_PODS: usize = 1000;
+const PODS_PER_ROUND: usize = 100;
 const ROUNDS: usize = 5;
 /// Number of pods in a day's churn, and number started at once.
-const DAY: usize = 2880;
+const PODS_PER_DAY: usize = 2880;
 const BATCH: usize = 40;
 /// Time allowed for idle threads to exit.
-const SETTLE: Duration = Duration::from_secs(12);
+const SETTLE_TIME: Duration = Duration::from_secs(12);
 /// Polling interval for fast operations.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -44,30 +44,30 @@ pub(super) fn measure(husk: &Path, examples: &Path) -> Result<()> {
 pub(super) fn load(husk: &Path) -> Result<()> {
     println!("\nload");
     single_cpu(husk)?;
-    crowd(husk)?;
+    start_stop_rates(husk)?;
     churn(husk)
 }
 
 /// Measures the pod start and stop rates next to 1,000 running pods.
-fn crowd(husk: &Path) -> Result<()> {
-    let mut device = BenchAgent::new(husk)?;
-    device.start()?;
+fn start_stop_rates(husk: &Path) -> Result<()> {
+    let mut agent = BenchAgent::new(husk)?;
+    agent.start()?;
     let names = |prefix: &str, count: usize| (0..count).map(|n| format!("{prefix}-{n}")).collect::<Vec<_>>();
-    apply(&device, &names("idle", CROWD))?;
-    device.until_running(CROWD)?;
+    apply(&agent, &names("idle", BACKGROUND_PODS))?;
+    agent.wait_for_running_containers(BACKGROUND_PODS)?;
     let (mut starts, mut ends) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
         let started = Instant::now();
-        apply(&device, &names("more", MORE))?;
-        device.until_running(CROWD + MORE)?;
+        apply(&agent, &names("more", PODS_PER_ROUND))?;
+        agent.wait_for_running_containers(BACKGROUND_PODS + PODS_PER_ROUND)?;
         starts.push(started.elapsed());
         let started = Instant::now();
-        delete(&device, &names("more", MORE))?;
+        delete(&agent, &names("more", PODS_PER_ROUND))?;
         ends.push(started.elapsed());
     }
-    let rate = |times: Vec<Duration>| MORE as f64 / Sample::from(times).median().as_secs_f64();
+    let rate = |times: Vec<Duration>| PODS_PER_ROUND as f64 / Sample::from(times).median().as_secs_f64();
     println!(
-        "  with {CROWD} idle pods, {MORE} more at once, medians of {ROUNDS}: {:.0} started and {:.0} deleted per second",
+        "  with {BACKGROUND_PODS} idle pods, {PODS_PER_ROUND} more at once, medians of {ROUNDS}: {:.0} started and {:.0} deleted per second",
         rate(starts),
         rate(ends)
     );
@@ -76,38 +76,38 @@ fn crowd(husk: &Path) -> Result<()> {
 
 /// Measures resource leaks over a day's churn, at one pod every 30 seconds.
 fn churn(husk: &Path) -> Result<()> {
-    let mut device = BenchAgent::new(husk)?;
-    device.start()?;
+    let mut agent = BenchAgent::new(husk)?;
+    agent.start()?;
     let names: Vec<String> = (0..BATCH).map(|n| format!("p-{n}")).collect();
     println!("  pods started and ended    resident KiB  threads  open files");
-    for round in 0..=DAY / BATCH {
-        if round % (DAY / BATCH / 4) == 0 && round > 0 {
-            std::thread::sleep(SETTLE);
-            let (resident, threads) = (device.proc_value("status", "VmRSS")?, device.proc_value("status", "Threads")?);
-            println!("  {:>23}   {resident:>12}  {threads:>7}  {:>10}", round * BATCH, device.open_files()?);
+    for round in 0..=PODS_PER_DAY / BATCH {
+        if round % (PODS_PER_DAY / BATCH / 4) == 0 && round > 0 {
+            std::thread::sleep(SETTLE_TIME);
+            let (resident, threads) = (agent.proc_value("status", "VmRSS")?, agent.proc_value("status", "Threads")?);
+            println!("  {:>23}   {resident:>12}  {threads:>7}  {:>10}", round * BATCH, agent.open_files()?);
         }
-        apply(&device, &names)?;
-        device.until_running(BATCH)?;
-        delete(&device, &names)?;
+        apply(&agent, &names)?;
+        agent.wait_for_running_containers(BATCH)?;
+        delete(&agent, &names)?;
     }
     Ok(())
 }
 
-fn apply(device: &BenchAgent, names: &[String]) -> Result<()> {
+fn apply(agent: &BenchAgent, names: &[String]) -> Result<()> {
     for name in names {
-        device.request("POST", PODS, Some(&pod(name, &["pause"])))?;
+        agent.request("POST", PODS, Some(&pod(name, &["pause"])))?;
     }
     Ok(())
 }
 
 /// Deletes pods and waits until they are gone.
-fn delete(device: &BenchAgent, names: &[String]) -> Result<()> {
+fn delete(agent: &BenchAgent, names: &[String]) -> Result<()> {
     for name in names {
-        device.request("DELETE", &format!("{PODS}/{name}?gracePeriodSeconds=1"), None)?;
+        agent.request("DELETE", &format!("{PODS}/{name}?gracePeriodSeconds=1"), None)?;
     }
     for name in names {
-        device.until(POLL_INTERVAL, |device| {
-            Ok(device.request("GET", &format!("{PODS}/{name}"), None).is_err().then_some(()))
+        agent.poll_until(POLL_INTERVAL, |agent| {
+            Ok(agent.request("GET", &format!("{PODS}/{name}"), None).is_err().then_some(()))
         })?;
     }
     Ok(())
@@ -115,32 +115,32 @@ fn delete(device: &BenchAgent, names: &[String]) -> Result<()> {
 
 /// Measures API latency on a single CPU.
 fn single_cpu(husk: &Path) -> Result<()> {
-    println!("an agent on one CPU, idle and with {BUSY} CPU-bound guests");
-    for busy in [0, BUSY] {
-        let mut device = BenchAgent::new(husk)?;
-        device.start_under(&["taskset", "-c", "0"])?;
+    println!("an agent on one CPU, idle and with {BUSY_GUESTS} CPU-bound guests");
+    for busy in [0, BUSY_GUESTS] {
+        let mut agent = BenchAgent::new(husk)?;
+        agent.start_with_wrapper(&["taskset", "-c", "0"])?;
         for n in 0..busy {
-            device.request("POST", PODS, Some(&pod(&format!("busy-{n}"), &["crasher", "loop"])))?;
+            agent.request("POST", PODS, Some(&pod(&format!("busy-{n}"), &["crasher", "loop"])))?;
         }
         if busy > 0 {
-            device.until_running(busy)?;
+            agent.wait_for_running_containers(busy)?;
         }
         let (mut reads, mut starts, mut ends) = (Vec::new(), Vec::new(), Vec::new());
         for n in 0..REQUESTS {
             let (name, path) = (format!("p{n}"), format!("{PODS}/p{n}"));
             let started = Instant::now();
-            device.request("POST", PODS, Some(&pod(&name, &["pause"])))?;
-            device.until(POLL_INTERVAL, |device| Ok(device.is_running(&name).then_some(())))?;
+            agent.request("POST", PODS, Some(&pod(&name, &["pause"])))?;
+            agent.poll_until(POLL_INTERVAL, |agent| Ok(agent.is_running(&name).then_some(())))?;
             starts.push(started.elapsed());
             let started = Instant::now();
-            device.request("GET", &path, None)?;
+            agent.request("GET", &path, None)?;
             reads.push(started.elapsed());
             let started = Instant::now();
-            device.request("DELETE", &format!("{path}?gracePeriodSeconds=1"), None)?;
-            device.until(POLL_INTERVAL, |device| Ok(device.request("GET", &path, None).is_err().then_some(())))?;
+            agent.request("DELETE", &format!("{path}?gracePeriodSeconds=1"), None)?;
+            agent.poll_until(POLL_INTERVAL, |agent| Ok(agent.request("GET", &path, None).is_err().then_some(())))?;
             ends.push(started.elapsed());
         }
-        device.kill()?;
+        agent.kill()?;
         println!("  {busy} busy: get a pod           {}", Sample::from(reads));
         println!("          apply until running {}", Sample::from(starts));
         println!("          delete until gone   {}", Sample::from(ends));

@@ -13,10 +13,10 @@ use crate::run::target_dir;
 /// Runs the benchmark and prints the results.
 pub(super) fn measure(husk: &Path) -> Result<()> {
     println!("\nmemory of husk run with idle pods (resident, KiB)");
-    let mut one = None;
+    let mut baseline = None;
     for count in [1, 100, 1000] {
         let resident = resident_with(husk, count)?;
-        let base = *one.get_or_insert(resident);
+        let base = *baseline.get_or_insert(resident);
         let each = if count > 1 { (resident.saturating_sub(base)) as f64 / (count - 1) as f64 } else { 0.0 };
         println!("  {count:>5} pods  {resident:>8}  {each:>8.1} per additional pod");
     }

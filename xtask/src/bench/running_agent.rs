@@ -49,11 +49,11 @@ impl BenchAgent {
 
     /// Starts the agent and returns the time until its API responded.
     pub(super) fn start(&mut self) -> Result<Duration> {
-        self.start_under(&[])
+        self.start_with_wrapper(&[])
     }
 
     /// Starts the agent through a wrapper command, such as `taskset`.
-    pub(super) fn start_under(&mut self, wrapper: &[&str]) -> Result<Duration> {
+    pub(super) fn start_with_wrapper(&mut self, wrapper: &[&str]) -> Result<Duration> {
         let started = Instant::now();
         let guests = target_dir().join("guests");
         let mut command = match wrapper {
@@ -73,7 +73,7 @@ impl BenchAgent {
         let log = fs::File::options().create(true).append(true).open(self.dir.join("log"))?;
         let agent = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn();
         self.agent = Some(agent.with_context(|| self.husk.display().to_string())?);
-        self.until(Duration::from_millis(1), |device| Ok(device.request("GET", "/livez", None).is_ok().then_some(())))?;
+        self.poll_until(Duration::from_millis(1), |bench_agent| Ok(bench_agent.request("GET", "/livez", None).is_ok().then_some(())))?;
         Ok(started.elapsed())
     }
 
@@ -136,16 +136,16 @@ impl BenchAgent {
     }
 
     /// Waits until `count` containers are running.
-    pub(super) fn until_running(&self, count: usize) -> Result<()> {
+    pub(super) fn wait_for_running_containers(&self, count: usize) -> Result<()> {
         let line = format!("kubelet_running_containers{{container_state=\"running\"}} {count}");
-        self.until(POLL_INTERVAL, |device| {
-            let metrics = device.request("GET", "/metrics", None)?;
+        self.poll_until(POLL_INTERVAL, |bench_agent| {
+            let metrics = bench_agent.request("GET", "/metrics", None)?;
             Ok(metrics.lines().any(|value| value == line).then_some(()))
         })
     }
 
     /// Polls `check` every `pause` until it returns a value.
-    pub(super) fn until<T>(&self, pause: Duration, check: impl Fn(&Self) -> Result<Option<T>>) -> Result<T> {
+    pub(super) fn poll_until<T>(&self, pause: Duration, check: impl Fn(&Self) -> Result<Option<T>>) -> Result<T> {
         let started = Instant::now();
         while started.elapsed() < TIMEOUT {
             if let Some(found) = check(self)? {

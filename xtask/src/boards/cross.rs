@@ -137,7 +137,7 @@ impl Cross {
         if !cached.is_dir() {
             eprintln!("boards: fetching musl for {} ({SUITE}; unpacked, not installed)", self.architecture);
             let scratch = cached.with_extension(format!("new-{}", std::process::id()));
-            let outcome = self.fetch(&scratch).and_then(|made| Ok(fs::rename(made, &cached)?));
+            let outcome = self.fetch(&scratch).and_then(|assembled| Ok(fs::rename(assembled, &cached)?));
             let _ = fs::remove_dir_all(&scratch);
             outcome?;
         }
@@ -145,18 +145,18 @@ impl Cross {
     }
 
     fn fetch(&self, scratch: &Path) -> Result<PathBuf> {
-        let (files, made) = (scratch.join("files"), scratch.join("made"));
+        let (files, assembled) = (scratch.join("files"), scratch.join("made"));
         Apt::new(scratch, SUITE, Some(self.architecture))?.unpack("musl-dev", &files)?;
-        fs::create_dir(&made)?;
+        fs::create_dir(&assembled)?;
         for part in ["include", "lib"] {
-            fs::rename(files.join("usr").join(part).join(self.triplet().replace("gnu", "musl")), made.join(part))?;
+            fs::rename(files.join("usr").join(part).join(self.triplet().replace("gnu", "musl")), assembled.join(part))?;
         }
-        let lib = made.join("lib");
+        let lib = assembled.join("lib");
         for name in ["crtbegin.o", "crtend.o", "libgcc.a"] {
             fs::copy(self.file(name)?, lib.join(name))?;
         }
         run(self.tool("gcc").current_dir(&lib).args(["-Os", "-c"]).arg(boards_dir().join("no-unwind.c")))?;
         run(self.tool("ar").current_dir(&lib).args(["rcs", "libunwind.a", "no-unwind.o"]))?;
-        Ok(made)
+        Ok(assembled)
     }
 }

@@ -32,31 +32,31 @@ pub(super) fn build(board: &Board, flavour: Flavour) -> Result<PathBuf> {
         Flavour::WithCompiler => ("terse,compile,pull", board.budget.with_compiler),
     };
     // Use one target directory per target: Cargo locks the whole directory, and boards are built in parallel.
-    let builds = target_dir().join("boards").join(&board.target);
+    let build_dir = target_dir().join("boards").join(&board.target);
     let cross = Cross::find(&board.target)?;
     let libc = cross.libc()?;
     // A board has no shared libraries.
     let mut flags = vec!["-Ctarget-feature=+crt-static", "-Crelocation-model=static"];
     flags.extend(libc.rustc.iter().map(String::as_str));
     flags.extend(cross.flags);
-    let mut build = small::cargo_for("rustc", &board.target, "std,panic_abort", &flags)?;
-    build.env("TARGET_CC", cross.gcc);
-    build.env("TARGET_CFLAGS", format!("{} -fno-asynchronous-unwind-tables", libc.gcc));
-    build.args(["--package", "husk", "--bin", "husk", "--no-default-features", "--features", features]);
-    build.args(["--profile", PROFILE, "--target-dir"]).arg(&builds);
+    let mut cargo = small::cargo_for("rustc", &board.target, "std,panic_abort", &flags)?;
+    cargo.env("TARGET_CC", cross.gcc);
+    cargo.env("TARGET_CFLAGS", format!("{} -fno-asynchronous-unwind-tables", libc.gcc));
+    cargo.args(["--package", "husk", "--bin", "husk", "--no-default-features", "--features", features]);
+    cargo.args(["--profile", PROFILE, "--target-dir"]).arg(&build_dir);
     // A copy is stripped below. The original keeps its symbols for debugging.
-    build.args(["--", "-Cstrip=none", "-Clink-arg=-lgcc"]);
-    build.args(small::FINAL_FLAGS).args(cross.final_flags);
-    run_quietly(&mut build).with_context(|| format!("husk for {}", board.target))?;
-    let program = board.output().join("husk");
-    let built = builds.join(&board.target).join(PROFILE).join("husk");
-    fs::write(&program, strip(board, &fs::read(built)?)?)?;
-    let bytes = fs::metadata(&program)?.len();
+    cargo.args(["--", "-Cstrip=none", "-Clink-arg=-lgcc"]);
+    cargo.args(small::FINAL_FLAGS).args(cross.final_flags);
+    run_quietly(&mut cargo).with_context(|| format!("husk for {}", board.target))?;
+    let stripped_path = board.output().join("husk");
+    let unstripped_path = build_dir.join(&board.target).join(PROFILE).join("husk");
+    fs::write(&stripped_path, strip(board, &fs::read(unstripped_path)?)?)?;
+    let bytes = fs::metadata(&stripped_path)?.len();
     ensure!(
         bytes <= budget,
         "{}: {bytes} bytes, but the budget.toml of {} allows only {budget}",
-        program.display(),
+        stripped_path.display(),
         board.name
     );
-    Ok(program)
+    Ok(stripped_path)
 }

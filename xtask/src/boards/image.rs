@@ -53,7 +53,7 @@ pub(super) fn build(board: &Board, flavour: Flavour) -> Result<Image> {
     if let Some(card) = &board.card {
         card::gather(board, card, &kernel, &boot)?;
     }
-    let mut archive = root(board, &kernel)?;
+    let mut archive = root_archive(board, &kernel)?;
     let image = Image {
         kernel: boot.join("kernel"),
         initramfs: boot.join("initramfs.cpio.gz"),
@@ -70,7 +70,7 @@ pub(super) fn build(board: &Board, flavour: Flavour) -> Result<Image> {
 }
 
 /// Returns the initramfs contents, except for the husk binary.
-fn root(board: &Board, kernel: &Unpacked) -> Result<Archive> {
+fn root_archive(board: &Board, kernel: &Unpacked) -> Result<Archive> {
     let mut archive = Archive::default();
     for dir in ["proc", "sys", "dev", "run", "tmp", "data"] {
         archive.directory(dir);
@@ -86,12 +86,12 @@ fn root(board: &Board, kernel: &Unpacked) -> Result<Archive> {
     }
     let names: Vec<&str> =
         board.kernel.modules.iter().map(String::as_str).chain(COMMON_MODULES.iter().copied()).collect();
-    let (mut first, mut later) = (kernel.modules(&names)?, kernel.modules(USB_MODULES)?);
-    first.extend(own_modules::build(board, kernel)?);
-    later.retain(|module| !first.contains(module));
-    for (order, modules) in [("lib/modules/order", first), ("lib/modules/order.sticks", later)] {
+    let (mut boot_modules, mut usb_modules) = (kernel.modules(&names)?, kernel.modules(USB_MODULES)?);
+    boot_modules.extend(own_modules::build(board, kernel)?);
+    usb_modules.retain(|module| !boot_modules.contains(module));
+    for (order_file, modules) in [("lib/modules/order", boot_modules), ("lib/modules/order.sticks", usb_modules)] {
         for (name, content) in modules {
-            archive.append(order, &format!("{name}\n"));
+            archive.append(order_file, &format!("{name}\n"));
             archive.file(&format!("lib/modules/{name}"), 0o644, strip(board, &content)?);
         }
     }

@@ -140,7 +140,7 @@ impl Mcu {
 
         let bytes = fs::read(target_dir().join("boards/firmware").join(&self.target).join("release").join(&self.name))?;
         let elf = ElfFile32::<LE>::parse(&*bytes).ok().context("the firmware is not a valid ELF file")?;
-        let flat = self.flat(&elf).context("the firmware has segments outside the flash")?;
+        let flat = self.flash_image(&elf).context("the firmware has segments outside the flash")?;
         let is_static = |kind| matches!(kind, SectionKind::Data | SectionKind::UninitializedData);
         let statics = elf.sections().filter(|section| is_static(section.kind()) && section.name() != Ok(".stack"));
         // The static `POOL` (`4POOL` in its mangled name) has a fixed size per board and does not count against the
@@ -162,7 +162,7 @@ impl Mcu {
     }
 
     /// Returns the firmware as a flat flash image.
-    fn flat(&self, elf: &ElfFile32<'_, LE>) -> Option<Vec<u8>> {
+    fn flash_image(&self, elf: &ElfFile32<'_, LE>) -> Option<Vec<u8>> {
         let mut flat = Vec::new();
         for segment in
             elf.elf_program_headers().iter().filter(|it| it.p_type(LE) == elf::PT_LOAD && it.p_filesz(LE) > 0)
@@ -185,14 +185,14 @@ impl Mcu {
             pods.push(root().join("examples/mcu/greenhouse.yaml"));
         }
         let (bundle, target) = (self.output().join("pods.husk"), format!("mcu:{}", self.board));
-        let with = |args: &[&str], file: &Path| {
+        let husk_command = |args: &[&str], file: &Path| {
             let mut command = Command::new(&husk);
             command.args(args).arg(file);
             command
         };
-        run(with(&["bundle", "build", "--target", &target, "-o"], &bundle).args(pods))?;
-        run(with(&["bundle", "sign", "--key"], &private).arg(&bundle))?;
-        let mut image = with(&["board", "image", "--firmware", "firmware.bin", "-o", "flash.bin", "--key"], &public);
+        run(husk_command(&["bundle", "build", "--target", &target, "-o"], &bundle).args(pods))?;
+        run(husk_command(&["bundle", "sign", "--key"], &private).arg(&bundle))?;
+        let mut image = husk_command(&["board", "image", "--firmware", "firmware.bin", "-o", "flash.bin", "--key"], &public);
         run(image.arg(&bundle).current_dir(self.output()))?;
         eprintln!("boards: running until Ctrl-C; try {} --device tcp:{SERIAL_ADDRESS} get pods", husk.display());
         let mut qemu = debian::program(&emulator.command[0], &emulator.package)?;

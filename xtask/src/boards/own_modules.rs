@@ -88,13 +88,13 @@ fn fetch(board: &Board, name: &str, scratch: &Path, cached: &Path) -> Result<()>
         bail!("the headers come from Debian packages, which need a Debian-based system");
     }
     debian::install(&["make"])?;
-    let (theirs, ours, unpacked) = (scratch.join("board"), scratch.join("here"), scratch.join("unpacked"));
-    let apt = Apt::new(&theirs, &board.kernel.suite, Some(&board.kernel.architecture))?;
+    let (board_apt_dir, host_apt_dir, unpacked) = (scratch.join("board"), scratch.join("here"), scratch.join("unpacked"));
+    let apt = Apt::new(&board_apt_dir, &board.kernel.suite, Some(&board.kernel.architecture))?;
     apt.unpack(name, &unpacked)?;
     apt.unpack(&apt.resolve_metapackage(name, "linux-headers-")?, &unpacked)?;
     let tools = apt.resolve_metapackage(name, "linux-kbuild-")?;
     // The build tools run on the host, regardless of the board's architecture.
-    let apt = Apt::new(&ours, &board.kernel.suite, None)?;
+    let apt = Apt::new(&host_apt_dir, &board.kernel.suite, None)?;
     apt.unpack(&tools, &unpacked)?;
     apt.unpack("libc6", &unpacked.join("libc"))?;
     with_own_libc(&unpacked, &Path::new("usr/lib").join(&tools).join("scripts/mod"), cached)?;

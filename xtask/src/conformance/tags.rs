@@ -27,13 +27,13 @@ pub(crate) fn scan(text: &str) -> (Vec<Claim>, Vec<InvalidClaim>) {
         scanner.line(index + 1, line);
     }
     scanner.reject_pending("the tag is at the end of the file");
-    (scanner.claims, scanner.strays)
+    (scanner.claims, scanner.invalid_claims)
 }
 
 #[derive(Default)]
 struct Scanner {
     claims: Vec<Claim>,
-    strays: Vec<InvalidClaim>,
+    invalid_claims: Vec<InvalidClaim>,
     /// Indentation and name of each open inline module.
     modules: Vec<(usize, String)>,
     preamble: Preamble,
@@ -45,7 +45,7 @@ struct Preamble {
     /// Line of the first tag.
     tag: Option<usize>,
     rows: Vec<String>,
-    unreadable: Option<String>,
+    invalid_id: Option<String>,
     is_test: bool,
     ignored: bool,
     /// Number of unclosed brackets in a multi-line attribute.
@@ -81,8 +81,8 @@ impl Scanner {
         preamble.rows.extend(edge_case(name).filter(|_| preamble.is_test));
         let reason = match preamble.tag {
             _ if preamble.ignored && !preamble.rows.is_empty() => "the test is ignored".to_owned(),
-            Some(_) if preamble.unreadable.is_some() => {
-                format!("{:?} is not a valid row ID; write `// spec: ID, ID`", preamble.unreadable.unwrap_or_default())
+            Some(_) if preamble.invalid_id.is_some() => {
+                format!("{:?} is not a valid row ID; write `// spec: ID, ID`", preamble.invalid_id.unwrap_or_default())
             }
             Some(_) if !preamble.is_test => format!("{name} is not a test, or its attribute is above the tag"),
             _ if preamble.rows.is_empty() => return,
@@ -92,13 +92,13 @@ impl Scanner {
                 return self.claims.push(Claim { rows: preamble.rows, test, line: number });
             }
         };
-        self.strays.push(InvalidClaim { line: preamble.tag.unwrap_or(number), reason });
+        self.invalid_claims.push(InvalidClaim { line: preamble.tag.unwrap_or(number), reason });
     }
 
     /// Rejects any pending tag, because it is not followed by a function.
     fn reject_pending(&mut self, reason: &str) {
         let preamble = std::mem::take(&mut self.preamble);
-        self.strays.extend(preamble.tag.map(|line| InvalidClaim { line, reason: reason.to_owned() }));
+        self.invalid_claims.extend(preamble.tag.map(|line| InvalidClaim { line, reason: reason.to_owned() }));
     }
 }
 
@@ -109,11 +109,11 @@ impl Preamble {
             if is_row(word) {
                 self.rows.push(word.to_owned());
             } else {
-                self.unreadable = Some(word.to_owned());
+                self.invalid_id = Some(word.to_owned());
             }
         }
-        if self.rows.is_empty() && self.unreadable.is_none() {
-            self.unreadable = Some(String::new());
+        if self.rows.is_empty() && self.invalid_id.is_none() {
+            self.invalid_id = Some(String::new());
         }
     }
 
@@ -160,15 +160,15 @@ mod tests {
     use super::*;
 
     fn claims(text: &str) -> Vec<(String, String)> {
-        let (claims, strays) = scan(text);
-        assert_eq!(strays, []);
+        let (claims, invalid_claims) = scan(text);
+        assert_eq!(invalid_claims, []);
         claims.into_iter().map(|claim| (claim.rows.join(" "), claim.test)).collect()
     }
 
-    fn strays(text: &str) -> Vec<(usize, String)> {
-        let (claims, strays) = scan(text);
+    fn invalid_claims(text: &str) -> Vec<(usize, String)> {
+        let (claims, invalid_claims) = scan(text);
         assert_eq!(claims, []);
-        strays.into_iter().map(|stray| (stray.line, stray.reason)).collect()
+        invalid_claims.into_iter().map(|stray| (stray.line, stray.reason)).collect()
     }
 
     fn claim(rows: &str, test: &str) -> (String, String) {
@@ -202,22 +202,22 @@ mod tests {
     #[test]
     fn ignored_test_claims_nothing() {
         let ignored = || vec![(1, "the test is ignored".to_owned())];
-        assert_eq!(strays("// spec: POD-01\n#[test]\n#[ignore]\nfn a() {}\n"), ignored());
-        assert_eq!(strays("// spec: POD-01\n#[ignore = \"slow\"]\n#[test]\nfn a() {}\n"), ignored());
-        assert_eq!(strays("// spec: POD-01\n#[test]\n#[cfg_attr(not(slow), ignore)]\nfn a() {}\n"), ignored());
-        assert_eq!(strays("#[test]\n#[ignore]\nfn edge_01_a() {}\n"), [(3, "the test is ignored".to_owned())]);
+        assert_eq!(invalid_claims("// spec: POD-01\n#[test]\n#[ignore]\nfn a() {}\n"), ignored());
+        assert_eq!(invalid_claims("// spec: POD-01\n#[ignore = \"slow\"]\n#[test]\nfn a() {}\n"), ignored());
+        assert_eq!(invalid_claims("// spec: POD-01\n#[test]\n#[cfg_attr(not(slow), ignore)]\nfn a() {}\n"), ignored());
+        assert_eq!(invalid_claims("#[test]\n#[ignore]\nfn edge_01_a() {}\n"), [(3, "the test is ignored".to_owned())]);
     }
 
     #[test]
     fn tags_above_anything_else_are_errors() {
         for text in ["// spec: POD-01\nfn a() {}\n", "#[test]\n\n// spec: POD-01\nfn a() {}\n"] {
-            assert!(strays(text)[0].1.starts_with("a is not a test"), "{text}");
+            assert!(invalid_claims(text)[0].1.starts_with("a is not a test"), "{text}");
         }
         for text in ["// spec: POD-01\n", "// spec: POD-01\n\n#[test]\nfn a() {}\n", "// spec: POD-01\nmacro!();\n"] {
-            assert_eq!(strays(text)[0].0, 1, "{text}");
+            assert_eq!(invalid_claims(text)[0].0, 1, "{text}");
         }
         for text in ["// spec: POD-1\n#[test]\nfn a() {}\n", "// spec:\n#[test]\nfn a() {}\n"] {
-            assert!(strays(text)[0].1.contains("is not a valid row ID"), "{text}");
+            assert!(invalid_claims(text)[0].1.contains("is not a valid row ID"), "{text}");
         }
     }
 }

@@ -56,25 +56,25 @@ impl Target {
 /// Compiles `husk` with its default features and returns the path of the binary.
 pub(super) fn build(target: &Target, profile: &str) -> Result<PathBuf> {
     install_standard_library(target.triple)?;
-    let builds = super::dir().join("build");
-    let mut build = cargo();
-    build.args(["rustc", "--locked", "--package", "husk", "--bin", "husk", "--profile", profile]);
-    build.args(["--target", target.triple, "--target-dir"]).arg(&builds);
+    let build_dir = super::dir().join("build");
+    let mut command = cargo();
+    command.args(["rustc", "--locked", "--package", "husk", "--bin", "husk", "--profile", profile]);
+    command.args(["--target", target.triple, "--target-dir"]).arg(&build_dir);
     // Only the final crate needs the flag, so the dependencies are those of an ordinary build.
-    build.args(["--", "-Ctarget-feature=+crt-static"]);
-    build.env("HUSK_PREBUILT_GUESTS", guests::dir());
+    command.args(["--", "-Ctarget-feature=+crt-static"]);
+    command.env("HUSK_PREBUILT_GUESTS", guests::dir());
     if target.triple != host()? {
         let gcc = Cross::with_glibc(target.architecture)?.gcc;
         let suffix = target.triple.replace('-', "_");
-        build.env(format!("CC_{suffix}"), gcc).env(format!("CARGO_TARGET_{}_LINKER", suffix.to_uppercase()), gcc);
+        command.env(format!("CC_{suffix}"), gcc).env(format!("CARGO_TARGET_{}_LINKER", suffix.to_uppercase()), gcc);
     }
-    run_quietly(&mut build).with_context(|| format!("cannot build husk for {}", target.triple))?;
+    run_quietly(&mut command).with_context(|| format!("cannot build husk for {}", target.triple))?;
     let directory = match profile {
         "dev" | "test" => "debug",
         "bench" => "release",
         other => other,
     };
-    let binary = builds.join(target.triple).join(directory).join("husk");
+    let binary = build_dir.join(target.triple).join(directory).join("husk");
     ensure_static(&binary)?;
     Ok(binary)
 }

@@ -10,9 +10,9 @@ pub(super) const LIST: &str = "runtime/core/mutants.txt";
 
 /// The reason for each listed mutant, by ID.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Listed(BTreeMap<String, String>);
+pub(super) struct UncatchableMutants(BTreeMap<String, String>);
 
-impl Listed {
+impl UncatchableMutants {
     /// Parses the list: one mutant per line, followed by its indented reason. Lines that start with `#` are comments.
     pub(super) fn parse(text: &str) -> Result<Self> {
         let mut all: Vec<(String, String)> = Vec::new();
@@ -45,7 +45,7 @@ mod tests {
 
     #[test]
     fn reason_follows_its_mutant() {
-        let listed = Listed::parse("# why\n\na.rs: replace < with <= in f\n  because\n  of this\n").unwrap_or_default();
+        let listed = UncatchableMutants::parse("# why\n\na.rs: replace < with <= in f\n  because\n  of this\n").unwrap_or_default();
         assert_eq!(
             listed.0.into_iter().collect::<Vec<_>>(),
             [("a.rs: replace < with <= in f".into(), "because of this".into())]
@@ -54,7 +54,7 @@ mod tests {
 
     #[test]
     fn mutant_without_reason_is_rejected() {
-        assert!(Listed::parse("a.rs: replace < with <= in f\n").is_err());
-        assert!(Listed::parse("  a reason for nothing\n").is_err());
+        assert!(UncatchableMutants::parse("a.rs: replace < with <= in f\n").is_err());
+        assert!(UncatchableMutants::parse("  a reason for nothing\n").is_err());
     }
 }

@@ -54,10 +54,10 @@ impl Agent<'_> {
             // Resource updates never reach the core on a microcontroller.
             Action::UpdateResources { .. } => {}
             Action::Start { instance } => self.start(instance)?,
-            Action::Signal { instance, signal } => self.signal(self.running(&instance)?, signal::number(&signal)?)?,
-            Action::Kill { instance } => self.signal(self.running(&instance)?, KILL)?,
+            Action::Signal { instance, signal } => self.signal(self.running_container(&instance)?, signal::number(&signal)?)?,
+            Action::Kill { instance } => self.signal(self.running_container(&instance)?, KILL)?,
             Action::RunProbe { instance, kind, run, timeout } => {
-                let (at, role) = (self.running(&instance)?, Role::Probe { kind, run, timeout });
+                let (at, role) = (self.running_container(&instance)?, Role::Probe { kind, run, timeout });
                 let container = &self.containers[at];
                 match container.spec.probes.iter().find(|probe| probe.0 == kind as u8)?.1 {
                     Some(command) => self.spawn(at, role, command, self.probe_region),
@@ -66,12 +66,12 @@ impl Agent<'_> {
                 }
             }
             Action::RunHook { instance, hook } => {
-                let at = self.running(&instance)?;
+                let at = self.running_container(&instance)?;
                 let (_, command) = self.containers[at].spec.hooks.iter().find(|known| known.0 == hook as u8)?;
                 self.spawn(at, Role::Hook(hook), command, self.containers[at].regions.1);
             }
             Action::CancelHook { instance, hook } => {
-                let wanted = (self.running(&instance)?, Role::Hook(hook));
+                let wanted = (self.running_container(&instance)?, Role::Hook(hook));
                 self.remove(self.processes.iter().position(|process| (process.container, process.role) == wanted)?);
             }
         }
@@ -79,7 +79,7 @@ impl Agent<'_> {
     }
 
     /// Returns the index of the container in which `instance` is running.
-    fn running(&self, instance: &InstanceRef) -> Option<usize> {
+    fn running_container(&self, instance: &InstanceRef) -> Option<usize> {
         self.containers
             .iter()
             .position(|container| container.live.as_ref().is_some_and(|live| live.instance == *instance))
@@ -110,18 +110,18 @@ impl Agent<'_> {
 
     fn spawn(&mut self, container: usize, role: Role, command: Command<'static>, region: usize) {
         let (region, paused) = (Region::new(self.board, &command, region), self.now());
-        let process = Process { container, role, command, region, instance: None, paused, deadline: None };
+        let process = Process { container, role, command, region, instance: None, paused_at: paused, deadline: None };
         if self.processes.push(process).is_err() {
             self.on_process_exit(container, role, (Outcome::Signal(KILL), "too many processes".into()));
         }
     }
 
-    fn signal(&mut self, at: usize, signal: i32) -> Option<()> {
-        let container = &mut self.containers[at];
+    fn signal(&mut self, container_index: usize, signal: i32) -> Option<()> {
+        let container = &mut self.containers[container_index];
         if signal != KILL && container.spec.handles_signals {
             container.live.as_mut()?.signal = Some(if NAMED_SIGNALS.contains(&signal) { signal } else { TERM });
         } else if signal::ends_by_default(signal) {
-            self.on_process_exit(at, Role::Main, (Outcome::Signal(signal), String::new()));
+            self.on_process_exit(container_index, Role::Main, (Outcome::Signal(signal), String::new()));
         }
         Some(())
     }
@@ -136,15 +136,15 @@ impl Agent<'_> {
     }
 
     /// Handles the exit of a process. When a container's main process exits, all its other processes are terminated.
-    pub(crate) fn on_process_exit(&mut self, at: usize, role: Role, (outcome, message): Termination) {
+    pub(crate) fn on_process_exit(&mut self, container_index: usize, role: Role, (outcome, message): Termination) {
         if role != Role::Main {
-            return self.report(at, role, if outcome == Outcome::Code(0) { Ok(()) } else { Err("command failed") });
+            return self.report(container_index, role, if outcome == Outcome::Code(0) { Ok(()) } else { Err("command failed") });
         }
-        while let Some(process) = self.processes.iter().position(|process| process.container == at) {
+        while let Some(process) = self.processes.iter().position(|process| process.container == container_index) {
             self.remove(process);
         }
-        self.release_devices(self.containers[at].spec.devices);
-        let container = &mut self.containers[at];
+        self.release_devices(self.containers[container_index].spec.devices);
+        let container = &mut self.containers[container_index];
         let Some(Live { instance, share, .. }) = container.live.take() else { return };
         self.queue.remove(share);
         // The status of a deleted pod is gone before a client can read it, so record the exit code as an event.
@@ -158,8 +158,8 @@ impl Agent<'_> {
 
     /// Reports the result of a probe or hook. The message never comes from a guest, because each distinct message costs
     /// an event on the agent's heap.
-    pub(crate) fn report(&mut self, at: usize, role: Role, result: Result<(), &'static str>) {
-        let Some(instance) = self.containers[at].live.as_ref().map(|live| live.instance.clone()) else { return };
+    pub(crate) fn report(&mut self, container_index: usize, role: Role, result: Result<(), &'static str>) {
+        let Some(instance) = self.containers[container_index].live.as_ref().map(|live| live.instance.clone()) else { return };
         match role {
             Role::Main => {}
             Role::Hook(hook) => {

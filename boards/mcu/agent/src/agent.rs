@@ -167,16 +167,16 @@ impl Agent<'_> {
         let ring =
             |at: Range<usize>| Ring::new(unsafe { core::slice::from_raw_parts_mut((pool + at.start) as _, at.len()) });
         // Admission has checked the table capacities, so these pushes cannot fail.
-        for (number, wanted) in manifest.pods.iter().take(MAX_PODS).enumerate() {
+        for (number, pod_entry) in manifest.pods.iter().take(MAX_PODS).enumerate() {
             let (pod, first) = (self.pods.len(), self.containers.len());
-            let admitted = admission.admit(&wanted, &mut |spec, places| {
-                let (number, rooms) = ((self.containers.len() - first) as u8, (pool + places.own, pool + places.hooks));
+            let admitted = admission.admit(&pod_entry, &mut |spec, places| {
+                let (number, regions) = ((self.containers.len() - first) as u8, (pool + places.own, pool + places.hooks));
                 let (log, mailbox) = (ring(places.log), ring(places.mailbox));
-                let _ = self.containers.push(Container { pod, number, spec, regions: rooms, log, mailbox, live: None });
+                let _ = self.containers.push(Container { pod, number, spec, regions, log, mailbox, live: None });
             });
             if admitted.is_ok() {
                 let uid = manifest::uid(self.slots.generation, number).as_str().into();
-                let share = self.queue.add_pod(self.now(), share(wanted.cpu));
+                let share = self.queue.add_pod(self.now(), share(pod_entry.cpu));
                 let number = number as u8;
                 let _ = self.pods.push(Pod { number, uid, share, revision: 0, is_unsaved: false, is_urgent: false });
             }
@@ -205,8 +205,8 @@ impl Agent<'_> {
     fn create(&mut self, pod: usize, manifest: &Manifest<'_>) {
         let Pod { number, uid, .. } = &self.pods[pod];
         let is_new = self.node.status(uid).is_none() && !self.slots.is_deleted(*number);
-        let wanted = manifest.pods.iter().nth((*number).into()).filter(|_| is_new);
-        if let Some(Ok((meta, spec))) = wanted.map(|pod| postcard::from_bytes::<(PodMeta, Box<PodSpec>)>(pod.spec)) {
+        let pod_entry = manifest.pods.iter().nth((*number).into()).filter(|_| is_new);
+        if let Some(Ok((meta, spec))) = pod_entry.map(|pod| postcard::from_bytes::<(PodMeta, Box<PodSpec>)>(pod.spec)) {
             self.send_input(Input::Applied { meta: PodMeta { uid: (*uid.0).into(), ..meta }, spec });
         }
     }

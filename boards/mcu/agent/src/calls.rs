@@ -51,21 +51,21 @@ impl Agent<'_> {
         let now = self.now();
         let process = &mut self.processes[process];
         let container = &mut self.containers[process.container];
-        let asked = process.instance.as_ref().and_then(|instance| instance.shared.pending_call);
-        let (Some(instance), Some(live), Some(asked)) = (&mut process.instance, &mut container.live, asked) else {
+        let pending = process.instance.as_ref().and_then(|instance| instance.shared.pending_call);
+        let (Some(instance), Some(live), Some(pending)) = (&mut process.instance, &mut container.live, pending) else {
             return Ok(CallResult::Waits(None));
         };
-        let HostCall { call, arguments: [a, b, c, d], wide } = asked;
+        let HostCall { call, arguments: [a, b, c, d], wide } = pending;
         let (mut memory, is_main) = (instance.memory(), process.role == Role::Main);
         let on_timeout =
-            |answer| match u64::try_from(wide).ok().map(|ms| after(process.paused, Duration::from_millis(ms))) {
+            |answer| match u64::try_from(wide).ok().map(|ms| deadline_after(process.paused_at, Duration::from_millis(ms))) {
                 Some(due) if due <= now => CallResult::Answered(answer),
                 until => CallResult::Waits(until),
             };
         Ok(CallResult::Answered(match call {
-            Call::ArgsSizes => sizes(&mut memory, process.command.arguments, a, b)?,
+            Call::ArgsSizes => write_string_sizes(&mut memory, process.command.arguments, a, b)?,
             Call::Args => strings(&mut memory, process.command.arguments, a, b)?,
-            Call::EnvironSizes => sizes(&mut memory, container.spec.env, a, b)?,
+            Call::EnvironSizes => write_string_sizes(&mut memory, container.spec.env, a, b)?,
             Call::Environ => strings(&mut memory, container.spec.env, a, b)?,
             Call::Time => memory.put(c, &now.as_nanos().to_le_bytes()).map(|()| 0)?,
             Call::Write if !matches!(a, 1 | 2) => BADF,
@@ -79,7 +79,7 @@ impl Agent<'_> {
                 }
                 memory.put(d, &(text.len() as u32).to_le_bytes()).map(|()| 0)?
             }
-            Call::Poll => return sleep(&mut memory, asked.arguments, process.paused, now),
+            Call::Poll => return sleep(&mut memory, pending.arguments, process.paused_at, now),
             Call::Yield => 0,
             Call::Exit => return Ok(CallResult::Ended((Outcome::Code(a.cast_signed()), String::new()))),
             Call::SignalNext | Call::SignalWait => match live.signal.take_if(|_| is_main) {
@@ -113,7 +113,7 @@ impl Agent<'_> {
                 let (share, claims) = (live.share, container.spec.devices);
                 let all = self.board.devices.iter().copied().zip(&mut *self.hardware.devices).enumerate();
                 let claimed = all.filter(|(at, _)| claims >> at & 1 == 1).map(|(_, device)| device);
-                let answer = devices::serve(claimed, call, asked.arguments, &mut memory)?;
+                let answer = devices::serve(claimed, call, pending.arguments, &mut memory)?;
                 // The CPU busy-waits on a bus, so charge that time to the container.
                 self.queue.spend(self.now(), share, self.now() - now);
                 answer
@@ -124,12 +124,12 @@ impl Agent<'_> {
 
 /// Returns the deadline of a wait. Adds 1 ms, because the current clock tick may be nearly over and a wait must not end
 /// early.
-fn after(start: Instant, wait: Duration) -> Instant {
+fn deadline_after(start: Instant, wait: Duration) -> Instant {
     if wait.is_zero() { start } else { start + wait + Duration::from_millis(1) }
 }
 
 /// Implements `args_sizes_get` and `environ_sizes_get` for a list of NUL-terminated strings.
-fn sizes(memory: &mut Memory<'_>, strings: &[u8], count: u32, size: u32) -> Result<i32, BadAddress> {
+fn write_string_sizes(memory: &mut Memory<'_>, strings: &[u8], count: u32, size: u32) -> Result<i32, BadAddress> {
     memory.put(count, &(strings.iter().filter(|byte| **byte == 0).count() as u32).to_le_bytes())?;
     memory.put(size, &(strings.len() as u32).to_le_bytes()).map(|()| 0)
 }
@@ -168,7 +168,7 @@ fn sleep(memory: &mut Memory<'_>, arguments: [u32; 4], start: Instant, now: Inst
         return Ok(CallResult::Answered(NOTSUP));
     }
     let nanos = u64::from(high) << 32 | u64::from(low);
-    let due = if flags & 1 == 1 { Instant::from_nanos(nanos) } else { after(start, Duration::from_nanos(nanos)) };
+    let due = if flags & 1 == 1 { Instant::from_nanos(nanos) } else { deadline_after(start, Duration::from_nanos(nanos)) };
     if now < due {
         return Ok(CallResult::Waits(Some(due)));
     }

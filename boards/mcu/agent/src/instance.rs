@@ -45,7 +45,7 @@ pub(crate) struct Shared {
     /// Size of the linear memory in bytes.
     pub(crate) size: usize,
     /// Linear memory size that was requested and denied.
-    refused: Option<usize>,
+    denied_size: Option<usize>,
     /// The pending host call.
     pub(crate) pending_call: Option<HostCall>,
     /// Return value of the host call, delivered when the guest resumes.
@@ -106,7 +106,7 @@ impl Instance {
             }
         });
         let limit = self.shared.region.memory.len();
-        let (trap, message) = match (entered, polled, self.shared.refused) {
+        let (trap, message) = match (entered, polled, self.shared.denied_size) {
             (Ok(()), Poll::Pending, _) => return Ok(self.fuel_consumed()),
             (Ok(()), Poll::Ready(Ok(code)), _) => return Err((Outcome::Code(code), String::new())),
             (Err(Cause::StackOverflow), ..) => (Trap::Fault, "fiber stack overflow".into()),
@@ -223,7 +223,7 @@ impl ResourceLimiter for RegionProvider {
         // Growth beyond the module's own maximum fails without a trap, as WebAssembly specifies.
         let is_allowed = maximum.is_none_or(|maximum| wanted <= maximum);
         if is_allowed && wanted > self.byte_capacity() {
-            shared(|shared| shared.refused = Some(wanted));
+            shared(|shared| shared.denied_size = Some(wanted));
             return Err(wasmtime::Trap::AllocationTooLarge.into());
         }
         Ok(is_allowed)

@@ -64,7 +64,7 @@ pub(crate) struct Process {
     pub(crate) region: Region,
     pub(crate) instance: Option<Instance>,
     /// Time at which the last slice ended.
-    pub(crate) paused: Instant,
+    pub(crate) paused_at: Instant,
     /// Deadline of a probe. The timeout starts when the probe gets its memory region.
     pub(crate) deadline: Option<Instant>,
 }

@@ -90,8 +90,8 @@ impl Agent<'_> {
         let tail = |ring: &Ring<'_>, buffer| write(&(ring.gone(), ring.bytes()), buffer);
         let written = match (subject, self.cached_response.take()) {
             (Subject::Object(pod), _) => return self.object(pod),
-            (_, shown) if !is_first_part => {
-                Some(shown.filter(|shown| shown.0 == subject).ok_or(Refusal::Interrupted)?.1)
+            (_, cached) if !is_first_part => {
+                Some(cached.filter(|cached| cached.0 == subject).ok_or(Refusal::Interrupted)?.1)
             }
             (Subject::Summary, _) => write(&self.summary(), self.scratch),
             (Subject::Record(pod), _) => {

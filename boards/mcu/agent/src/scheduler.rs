@@ -17,11 +17,11 @@ use crate::instance::Instance;
 use crate::pods::{Process, Role};
 
 /// Fuel per slice, after which the agent regains control: one or two milliseconds on a Cortex-M4.
-const SLICE: u32 = 5000;
+const SLICE_FUEL: u32 = 5000;
 /// Cost of suspending and resuming a guest, in fuel.
 const SWITCH_FUEL: u64 = 200;
 /// Duration of the CPU calibration in milliseconds.
-const CALIBRATION: u64 = 50;
+const CALIBRATION_MS: u64 = 50;
 
 impl Agent<'_> {
     /// Measures the fuel consumed per second, using memory that is not yet assigned.
@@ -36,7 +36,7 @@ impl Agent<'_> {
         let mut slices = core::iter::from_fn(|| instance.run(processor).ok()).fuse();
         slices.next();
         let (start, mut fuel) = (clock.now(), 0);
-        while clock.now() < start + CALIBRATION
+        while clock.now() < start + CALIBRATION_MS
             && let Some(consumed) = slices.next()
         {
             fuel += consumed + SWITCH_FUEL;
@@ -50,30 +50,30 @@ impl Agent<'_> {
     unsafe fn instantiate(&self, command: &Command<'static>, region: Region, fuel: Option<u64>) -> Option<Instance> {
         let entry = (self.programs.ok()?.get(usize::from(command.module))?, command.function);
         // SAFETY: guaranteed by the caller.
-        Some(unsafe { Instance::new(self.hardware.processor, entry, region, (fuel.unwrap_or(u64::MAX), SLICE)) })
+        Some(unsafe { Instance::new(self.hardware.processor, entry, region, (fuel.unwrap_or(u64::MAX), SLICE_FUEL)) })
     }
 
     /// Makes runnable the processes that can proceed. Returns the earliest wake-up time of the others.
     #[inline(never)]
     pub(crate) fn poll_processes(&mut self) -> Option<Instant> {
         let (now, mut due) = (self.now(), None);
-        for at in 0..self.processes.len() {
-            let deadline = self.processes[at].deadline;
-            let served = match &self.processes[at].instance {
+        for process_index in 0..self.processes.len() {
+            let deadline = self.processes[process_index].deadline;
+            let served = match &self.processes[process_index].instance {
                 _ if deadline.is_some_and(|deadline| deadline <= now) => {
-                    let (container, role) = self.remove(at);
+                    let (container, role) = self.remove(process_index);
                     self.report(container, role, Err("command timed out"));
                     return Some(now);
                 }
-                None => self.start_process(at),
-                Some(instance) if instance.shared.pending_call.is_some() => self.serve(at),
+                None => self.start_process(process_index),
+                Some(instance) if instance.shared.pending_call.is_some() => self.serve(process_index),
                 Some(_) => CallResult::Waits(None),
             };
             match served {
-                CallResult::Answered(answer) => self.enqueue(at, answer),
+                CallResult::Answered(answer) => self.enqueue(process_index, answer),
                 CallResult::Waits(until) => due = [due, until, deadline].into_iter().flatten().min(),
                 CallResult::Ended(ended) => {
-                    let (container, role) = self.remove(at);
+                    let (container, role) = self.remove(process_index);
                     self.on_process_exit(container, role, ended);
                     return Some(now);
                 }
@@ -83,22 +83,22 @@ impl Agent<'_> {
     }
 
     /// Instantiates a process, unless an earlier process holds or is waiting for its memory region.
-    fn start_process(&mut self, at: usize) -> CallResult {
-        let Process { container, command, region, role, .. } = &self.processes[at];
-        if self.processes[..at].iter().any(|earlier| earlier.region.overlaps(region)) {
+    fn start_process(&mut self, process_index: usize) -> CallResult {
+        let Process { container, command, region, role, .. } = &self.processes[process_index];
+        if self.processes[..process_index].iter().any(|earlier| earlier.region.overlaps(region)) {
             return CallResult::Waits(None);
         }
         // SAFETY: no earlier process holds the region, and later ones wait.
         let instance = unsafe { self.instantiate(command, region.clone(), self.containers[*container].spec.fuel) };
         let deadline = if let Role::Probe { timeout, .. } = role { Some(self.now() + *timeout) } else { None };
-        let process = &mut self.processes[at];
+        let process = &mut self.processes[process_index];
         (process.instance, process.deadline) = (instance, deadline);
         CallResult::Answered(0)
     }
 
-    fn enqueue(&mut self, at: usize, answer: i32) {
+    fn enqueue(&mut self, process_index: usize, answer: i32) {
         let now = self.now();
-        let process = &mut self.processes[at];
+        let process = &mut self.processes[process_index];
         if let (Some(instance), Some(live)) = (&mut process.instance, &mut self.containers[process.container].live) {
             (instance.shared.pending_call, instance.shared.answer) = (None, answer);
             let ticket = process.role.ticket();
@@ -116,24 +116,24 @@ impl Agent<'_> {
         let Some(Turn { member, task: (container, ticket) }) = self.queue.next(start) else { return false };
         self.containers[usize::from(container)].live.iter_mut().for_each(|live| live.queued &= !ticket);
         let has_ticket = |process: &Process| (process.container, process.role.ticket()) == (container.into(), ticket);
-        let Some(at) = self.processes.iter().position(has_ticket) else { return true };
-        let Some(instance) = &mut self.processes[at].instance else { return true };
+        let Some(process_index) = self.processes.iter().position(has_ticket) else { return true };
+        let Some(instance) = &mut self.processes[process_index].instance else { return true };
         let (consumed, has_pending_call) =
             (instance.run(self.hardware.processor), instance.shared.pending_call.is_some());
         let now = self.now();
-        self.processes[at].paused = now;
+        self.processes[process_index].paused_at = now;
         // The last slice is charged in full, which covers the creation and teardown of the instance.
-        let fuel = consumed.as_ref().map_or(SLICE.into(), |consumed| *consumed) + SWITCH_FUEL;
+        let fuel = consumed.as_ref().map_or(SLICE_FUEL.into(), |consumed| *consumed) + SWITCH_FUEL;
         let used =
-            Duration::from_nanos(fuel.saturating_mul(1_000_000_000) / u64::from(self.fuel_per_second.max(SLICE)));
+            Duration::from_nanos(fuel.saturating_mul(1_000_000_000) / u64::from(self.fuel_per_second.max(SLICE_FUEL)));
         // Some instructions, such as floating point, are slow for their fuel, so charge at least the elapsed time, less
         // 1 ms of clock error.
         self.queue.spend(now, member, used.max((now - start).saturating_sub(Duration::from_millis(1))));
         match consumed {
             Ok(_) if has_pending_call => {}
-            Ok(_) => self.enqueue(at, 0),
+            Ok(_) => self.enqueue(process_index, 0),
             Err(ended) => {
-                let (container, role) = self.remove(at);
+                let (container, role) = self.remove(process_index);
                 self.on_process_exit(container, role, ended);
             }
         }

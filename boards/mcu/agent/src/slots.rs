@@ -146,8 +146,8 @@ impl Agent<'_> {
     pub(crate) fn apply(&mut self, ready_within: u32) -> Result<(), Refusal> {
         self.upload.ok_or(Refusal::Interrupted)?;
         self.verify(self.slots.active.other()).map_err(Refusal::Bundle)?;
-        let is_tried = ready_within > 0 && self.manifest.is_some();
-        let mut next = self.slots.switched(if is_tried { Trial::Due(ready_within) } else { Trial::None });
+        let needs_trial = ready_within > 0 && self.manifest.is_some();
+        let mut next = self.slots.switched(if needs_trial { Trial::Due(ready_within) } else { Trial::None });
         next.deleted[next.active as usize] = 0;
         for pod in self.pods.iter().filter(|pod| self.node.deletion(&pod.uid).is_some()) {
             next.deleted[self.slots.active as usize] |= 1 << pod.number;

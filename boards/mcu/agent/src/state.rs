@@ -33,19 +33,19 @@ pub(crate) struct WriteBudget {
     /// Bytes written since boot.
     pub(crate) written: u64,
     /// Time in milliseconds at which all writes so far would have completed at [`RATE`].
-    paid_at: u64,
+    drained_at: u64,
     /// Index of the pod to check first. It rotates so that a crash-looping pod cannot consume the whole budget.
     next: usize,
 }
 
 impl WriteBudget {
     fn allows(&self, now: u64) -> bool {
-        self.paid_at < now + BURST * 1000 / RATE
+        self.drained_at < now + BURST * 1000 / RATE
     }
 
     fn add(&mut self, now: u64, bytes: u64) {
         self.written += bytes;
-        self.paid_at = self.paid_at.max(now) + bytes * 1000 / RATE;
+        self.drained_at = self.drained_at.max(now) + bytes * 1000 / RATE;
     }
 }
 
@@ -62,7 +62,7 @@ impl Agent<'_> {
             let is_final = || {
                 pod.is_urgent
                     || self.node.deletion(&pod.uid).is_some()
-                    || self.node.status(&pod.uid).is_some_and(|now| now.phase.is_terminal())
+                    || self.node.status(&pod.uid).is_some_and(|status| status.phase.is_terminal())
             };
             if pod.is_unsaved
                 && self.update_state != UpdateState::ShuttingDown

@@ -43,7 +43,7 @@ struct InternalFlash(pac::FLASH);
 
 impl InternalFlash {
     /// Invalidates the flash data cache after a write or erase, because it still holds the old contents.
-    fn changed<E>(&mut self, done: Result<(), E>) -> Result<(), FlashError> {
+    fn invalidate_cache<E>(&mut self, done: Result<(), E>) -> Result<(), FlashError> {
         self.0.acr().modify(|_, acr| acr.dcen().clear_bit());
         self.0.acr().modify(|_, acr| acr.dcrst().set_bit());
         self.0.acr().modify(|_, acr| acr.dcrst().clear_bit().dcen().set_bit());
@@ -59,12 +59,12 @@ impl Flash for InternalFlash {
     fn erase(&mut self, at: usize) -> Result<(), FlashError> {
         let sector = self.0.sector(at).ok_or(FlashError)?;
         let done = self.0.unlocked().erase(sector.number);
-        self.changed(done)
+        self.invalidate_cache(done)
     }
 
     fn write(&mut self, at: usize, bytes: &[u8]) -> Result<(), FlashError> {
         let done = self.0.unlocked().program(at, bytes.iter());
-        self.changed(done)
+        self.invalidate_cache(done)
     }
 }
 

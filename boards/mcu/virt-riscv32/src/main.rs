@@ -12,14 +12,14 @@ use riscv::register::mie;
 const DATA: Register<u8> = unsafe { Register::at(0x1000_0000) };
 const INTERRUPTS: Register<u8> = unsafe { Register::at(0x1000_0001) };
 const FIFO: Register<u8> = unsafe { Register::at(0x1000_0002) };
-const LINE: Register<u8> = unsafe { Register::at(0x1000_0005) };
-const PRIORITY: Register<u32> = unsafe { Register::at(0x0c00_0000 + 4 * UART) };
+const LINE_STATUS: Register<u8> = unsafe { Register::at(0x1000_0005) };
+const PRIORITY: Register<u32> = unsafe { Register::at(0x0c00_0000 + 4 * UART_IRQ) };
 const ENABLED: Register<u32> = unsafe { Register::at(0x0c00_2000) };
 const CLAIM: Register<u32> = unsafe { Register::at(0x0c20_0004) };
 const ALARM: [Register<u32>; 2] = unsafe { [Register::at(0x0200_4000), Register::at(0x0200_4004)] };
 const TIME: [Register<u32>; 2] = unsafe { [Register::at(0x0200_bff8), Register::at(0x0200_bffc)] };
-const SWITCH: Register<u32> = unsafe { Register::at(0x0010_0000) };
-const UART: usize = 10;
+const RESET_CONTROL: Register<u32> = unsafe { Register::at(0x0010_0000) };
+const UART_IRQ: usize = 10;
 
 const TICKS_PER_MILLI: u64 = 10_000;
 /// Watchdog timeout in milliseconds.
@@ -30,11 +30,11 @@ struct Uart;
 
 impl Console for Uart {
     fn read(&mut self) -> Option<u8> {
-        (LINE.read() & 1 != 0).then(|| DATA.read())
+        (LINE_STATUS.read() & 1 != 0).then(|| DATA.read())
     }
 
     fn write(&mut self, byte: u8) {
-        while LINE.read() & 1 << 5 == 0 {}
+        while LINE_STATUS.read() & 1 << 5 == 0 {}
         DATA.write(byte);
     }
 }
@@ -65,7 +65,7 @@ impl Clock for Timer {
         riscv::interrupt::free(|| {
             set_alarm(millis);
             CLAIM.write(CLAIM.read());
-            if LINE.read() & 1 == 0 {
+            if LINE_STATUS.read() & 1 == 0 {
                 // SAFETY: interrupts are masked, so the external interrupt is never taken.
                 unsafe {
                     mie::set_mext();
@@ -86,7 +86,7 @@ impl Watchdog for Timer {
 
 #[unsafe(no_mangle)]
 fn reset_board() -> ! {
-    SWITCH.write(0x7777);
+    RESET_CONTROL.write(0x7777);
     loop {
         riscv::asm::wfi();
     }
@@ -99,7 +99,7 @@ fn main() -> ! {
     FIFO.write(0xc1);
     INTERRUPTS.write(1);
     PRIORITY.write(1);
-    ENABLED.write(1 << UART);
+    ENABLED.write(1 << UART_IRQ);
     Timer.feed();
     // SAFETY: the timer interrupt's handler resets the board.
     unsafe {

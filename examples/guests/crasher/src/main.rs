@@ -40,9 +40,9 @@ fn main() {
 fn crash(args: &[String]) -> Result<u8, String> {
     let mut args = args.iter().map(String::as_str);
     loop {
-        let way = args.next().ok_or("no mode given")?;
-        let mut value = |what: &str| args.next().ok_or(format!("{way} needs {what}"));
-        match way {
+        let mode = args.next().ok_or("no mode given")?;
+        let mut value = |what: &str| args.next().ok_or(format!("{mode} needs {what}"));
+        match mode {
             "--after" => thread::sleep(duration::parse(value("a time")?)?),
             "--once" => {
                 let file = Path::new(value("a file")?);

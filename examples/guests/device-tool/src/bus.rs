@@ -22,19 +22,19 @@ impl Step {
         let (kind, rest) = arg.split_at_checked(1)?;
         match kind {
             "r" => Some(Self::Read(vec![0; rest.parse::<u16>().ok()?.into()])),
-            "w" => Some(Self::Write(bytes(rest)?)),
-            "x" => Some(Self::Transfer(bytes(rest)?)),
+            "w" => Some(Self::Write(parse_hex(rest)?)),
+            "x" => Some(Self::Transfer(parse_hex(rest)?)),
             "d" => Some(Self::Delay(rest.parse::<u32>().ok()?.checked_mul(1000)?)),
             _ => None,
         }
     }
 
     /// Consumes and parses all leading arguments that are steps.
-    fn all(args: &mut Args<'_>) -> Vec<Self> {
+    fn parse_all(args: &mut Args<'_>) -> Vec<Self> {
         std::iter::from_fn(|| Self::parse(args.next_if(|arg| Self::parse(arg).is_some())?)).collect()
     }
 
-    fn show(steps: &[Self]) {
+    fn print_received(steps: &[Self]) {
         for step in steps {
             if let Self::Read(bytes) | Self::Transfer(bytes) = step {
                 println!("{}", bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>());
@@ -43,7 +43,7 @@ impl Step {
     }
 }
 
-fn bytes(digits: &str) -> Option<Vec<u8>> {
+fn parse_hex(digits: &str) -> Option<Vec<u8>> {
     let pairs = digits.as_bytes().chunks(2);
     pairs
         .map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok().filter(|pair| pair.len() == 2)?, 16).ok())
@@ -53,7 +53,7 @@ fn bytes(digits: &str) -> Option<Vec<u8>> {
 pub(crate) fn i2c(args: &mut Args<'_>) -> Result<(), String> {
     let mut bus = I2c::open(args.require("a bus")?).map_err(error_text)?;
     let address = u8::try_from(args.number("an address")?).map_err(error_text)?;
-    let mut steps = Step::all(args);
+    let mut steps = Step::parse_all(args);
     let mut operations = Vec::new();
     for step in &mut steps {
         operations.push(match step {
@@ -63,13 +63,13 @@ pub(crate) fn i2c(args: &mut Args<'_>) -> Result<(), String> {
         });
     }
     bus.transaction(address, &mut operations).map_err(error_text)?;
-    Step::show(&steps);
+    Step::print_received(&steps);
     Ok(())
 }
 
 pub(crate) fn spi(args: &mut Args<'_>) -> Result<(), String> {
     let mut device = Spi::open(args.require("a device")?).map_err(error_text)?;
-    let mut steps = Step::all(args);
+    let mut steps = Step::parse_all(args);
     let mut operations: Vec<_> = steps
         .iter_mut()
         .map(|step| match step {
@@ -80,7 +80,7 @@ pub(crate) fn spi(args: &mut Args<'_>) -> Result<(), String> {
         })
         .collect();
     device.transaction(&mut operations).map_err(error_text)?;
-    Step::show(&steps);
+    Step::print_received(&steps);
     Ok(())
 }
 

@@ -68,8 +68,8 @@ fn run(words: &mut Args<'_>) -> Result<u8, String> {
             }
             "await" => {
                 let mut channel = Adc::open(words.require("a channel")?).map_err(error_text)?;
-                let wanted = i64::from(words.number("a raw value")?);
-                while i64::from(channel.read().map_err(error_text)?.raw) < wanted {
+                let threshold = i64::from(words.number("a raw value")?);
+                while i64::from(channel.read().map_err(error_text)?.raw) < threshold {
                     std::thread::sleep(Duration::from_millis(20));
                 }
             }

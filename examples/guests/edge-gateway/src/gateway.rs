@@ -16,9 +16,9 @@ use crate::spool::SpoolWriter;
 use crate::thermostat::Thermostat;
 
 /// Number of periods without a reading after which the gateway is unhealthy.
-const PERIODS: u32 = 3;
+const MAX_MISSED_PERIODS: u32 = 3;
 /// Time allowed for requests in progress to finish after a stop signal.
-const DRAIN: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) fn run(settings: &Settings) -> Result<(), String> {
     let mut gateway = Gateway::new(settings)?;
@@ -30,12 +30,12 @@ pub(crate) fn run(settings: &Settings) -> Result<(), String> {
     );
     let served = serve_beside(
         listener,
-        DRAIN,
+        DRAIN_TIMEOUT,
         &mut gateway,
         |gateway, request, _| gateway.answer(request),
         |gateway| {
             let started = Instant::now();
-            gateway.work();
+            gateway.sample();
             Some(started + gateway.period)
         },
     );
@@ -50,7 +50,7 @@ struct Gateway {
     spool: SpoolWriter,
     period: Duration,
     /// The latest reading and the time it was taken.
-    last: Option<(Reading, Instant)>,
+    latest_reading: Option<(Reading, Instant)>,
     readings: u64,
     /// Number of failed readings.
     failures: u64,
@@ -69,7 +69,7 @@ impl Gateway {
             spool: SpoolWriter::new(&settings.spool)
                 .map_err(|error| format!("{}: {error}", settings.spool.display()))?,
             period: settings.period,
-            last: None,
+            latest_reading: None,
             readings: 0,
             failures: 0,
             lost: 0,
@@ -78,7 +78,7 @@ impl Gateway {
     }
 
     /// Takes one reading, updates the relay and spools the result.
-    fn work(&mut self) {
+    fn sample(&mut self) {
         let read = self.sensor.read();
         let was_on = self.thermostat.is_on();
         let driven = self.thermostat.update(read.as_ref().ok().copied());
@@ -98,7 +98,7 @@ impl Gateway {
         let Ok(celsius) = read else { return };
         let reading = Reading { at: SystemTime::now(), celsius, relay };
         self.readings += 1;
-        self.last = Some((reading, Instant::now()));
+        self.latest_reading = Some((reading, Instant::now()));
         match self.spool.put(&reading.line()) {
             Ok(lost) => self.lost += lost as u64,
             Err(error) => {
@@ -112,7 +112,7 @@ impl Gateway {
 
     fn is_healthy(&self) -> bool {
         !self.is_failing
-            && self.last.is_some_and(|(_, at)| at.elapsed() < self.period * PERIODS + Duration::from_secs(1))
+            && self.latest_reading.is_some_and(|(_, at)| at.elapsed() < self.period * MAX_MISSED_PERIODS + Duration::from_secs(1))
     }
 
     fn answer(&self, request: &Request) -> Response {
@@ -133,7 +133,7 @@ impl Gateway {
                 let _ = writeln!(text, "gateway_{name} {value}");
             }
         };
-        let celsius = self.last.filter(|_| !self.is_failing).map(|(reading, _)| format!("{:.2}", reading.celsius));
+        let celsius = self.latest_reading.filter(|_| !self.is_failing).map(|(reading, _)| format!("{:.2}", reading.celsius));
         add("temperature_celsius", "gauge", "The last temperature.", celsius);
         add("relay_on", "gauge", "Whether the relay is on.", Some(u8::from(self.thermostat.is_on()).to_string()));
         add("readings_total", "counter", "Temperatures that were read.", Some(self.readings.to_string()));
@@ -161,7 +161,7 @@ mod tests {
         _dir: tempfile::TempDir,
     }
 
-    fn world() -> Fixture {
+    fn fixture() -> Fixture {
         let dir = tempfile::tempdir().expect("a directory");
         let place = |name: &str| {
             let place = dir.path().join(name);
@@ -181,8 +181,8 @@ mod tests {
 
     #[test]
     fn gateway_calibrates_switches_relay_and_ships() {
-        let world = world();
-        let settings = Settings { reference: Some(21.5), ..world.settings.clone() };
+        let fixture = fixture();
+        let settings = Settings { reference: Some(21.5), ..fixture.settings.clone() };
         let (chip, relay) = (native::i2c_registers("bus0", 0x48), native::output("relay-1"));
         chip.set(TEMPERATURE, register(20.5));
         calibrate::run(&settings).expect("the sensor is steady");
@@ -190,7 +190,7 @@ mod tests {
         assert_eq!(get(&gateway, "/healthz").0, 503, "nothing was read yet");
         for (celsius, is_on) in [(20.5, false), (25.5, true), (23.5, true), (22.5, false)] {
             chip.set(TEMPERATURE, register(celsius));
-            gateway.work();
+            gateway.sample();
             assert_eq!(relay.get(), is_on, "{celsius} plus an offset of 1");
             assert_eq!(get(&gateway, "/healthz").0, 200);
         }
@@ -205,11 +205,11 @@ mod tests {
         }
         // The sensor is disconnected while the relay is on.
         chip.set(TEMPERATURE, register(30.0));
-        gateway.work();
+        gateway.sample();
         assert!(relay.get());
         native::i2c("bus0", |_, _| Err(husk_guest::devices::I2cError::NotAllowed));
         gateway.sensor = Sensor::calibrated(&settings).expect("it was calibrated");
-        gateway.work();
+        gateway.sample();
         assert_eq!((relay.get(), get(&gateway, "/healthz").0), (false, 503));
         let (_, metrics) = get(&gateway, "/metrics");
         assert!(
@@ -225,17 +225,17 @@ mod tests {
 
     #[test]
     fn errors_name_the_missing_prerequisite() {
-        let world = world();
-        let error = Gateway::new(&world.settings).map(drop).expect_err("nothing is claimed");
+        let fixture = fixture();
+        let error = Gateway::new(&fixture.settings).map(drop).expect_err("nothing is claimed");
         assert!(error.contains("gpio.husk.dev/relay-1"), "{error}");
         native::output("relay-1");
-        let error = Gateway::new(&world.settings).map(drop).expect_err("no bus is claimed");
+        let error = Gateway::new(&fixture.settings).map(drop).expect_err("no bus is claimed");
         assert!(error.contains("i2c.husk.dev/bus0") || error.contains("offset"), "{error}");
         native::i2c_registers("bus0", 0x49);
-        let error = Gateway::new(&world.settings).map(drop).expect_err("it is not calibrated");
+        let error = Gateway::new(&fixture.settings).map(drop).expect_err("it is not calibrated");
         assert!(error.contains("edge-gateway calibrate"), "{error}");
-        assert!(calibrate::run(&world.settings).expect_err("it is not there").contains("address not acknowledged"));
-        sensor::write_offset(&world.settings, 0.0).expect("room");
-        assert!(Gateway::new(&world.settings).is_ok());
+        assert!(calibrate::run(&fixture.settings).expect_err("it is not there").contains("address not acknowledged"));
+        sensor::write_offset(&fixture.settings, 0.0).expect("room");
+        assert!(Gateway::new(&fixture.settings).is_ok());
     }
 }

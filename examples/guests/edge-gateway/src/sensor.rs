@@ -15,7 +15,7 @@ pub(crate) struct Sensor {
 }
 
 /// Returns the path of the file in which `calibrate` stores the offset.
-fn file(settings: &Settings) -> std::path::PathBuf {
+fn offset_path(settings: &Settings) -> std::path::PathBuf {
     settings.calibration.join("offset")
 }
 
@@ -31,7 +31,7 @@ impl Sensor {
 
     /// Opens the sensor with the offset that `calibrate` stored.
     pub(crate) fn calibrated(settings: &Settings) -> Result<Self, String> {
-        Ok(Self { offset: read_offset(&file(settings))?, ..Self::raw(settings)? })
+        Ok(Self { offset: read_offset(&offset_path(settings))?, ..Self::raw(settings)? })
     }
 
     /// Returns the temperature in degrees Celsius.
@@ -60,7 +60,7 @@ fn read_offset(file: &Path) -> Result<f32, String> {
 
 /// Stores the sensor's offset.
 pub(crate) fn write_offset(settings: &Settings, offset: f32) -> Result<(), String> {
-    let file = file(settings);
+    let file = offset_path(settings);
     // Replace the file atomically, because the next start reads it.
     let new = file.with_extension("new");
     let written = std::fs::write(&new, format!("{offset}\n")).and_then(|()| std::fs::rename(&new, &file));

@@ -40,7 +40,7 @@ pub(crate) fn tail(settings: &Settings) -> Result<(), String> {
 
 /// Moves all spooled readings to the log and returns their number.
 pub(crate) fn ship(settings: &Settings) -> io::Result<usize> {
-    let waiting = spool::waiting(&settings.spool)?;
+    let waiting = spool::pending_files(&settings.spool)?;
     let log = settings.data.join(LOG);
     for file in &waiting {
         let line = fs::read(file)?;
@@ -98,7 +98,7 @@ mod tests {
         assert_eq!(read("readings.log.1"), "5\n6\n");
         assert_eq!(read("readings.log.2"), "3\n4\n");
         assert_eq!(fs::read_dir(&settings.data).expect("a directory").count(), 3);
-        assert!(spool::waiting(&settings.spool).expect("a directory").is_empty());
+        assert!(spool::pending_files(&settings.spool).expect("a directory").is_empty());
         // With a limit of one file, rotation starts that file again.
         let settings = Settings { data: place("single"), files: 1, ..settings };
         for line in ["a\n", "b\n", "c\n"] {

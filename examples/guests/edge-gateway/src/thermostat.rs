@@ -18,14 +18,14 @@ impl<R: OutputPin> Thermostat<R> {
 
     /// Updates the relay from a temperature, which is `None` if the reading failed.
     pub(crate) fn update(&mut self, celsius: Option<f32>) -> Result<(), R::Error> {
-        let wanted = match celsius {
+        let should_be_on = match celsius {
             Some(celsius) if celsius > self.on_above => true,
             Some(celsius) if celsius >= self.off_below => self.is_on,
             _ => false,
         };
         // Set the pin every time, because an earlier write may have failed.
-        self.relay.set_state(PinState::from(wanted))?;
-        self.is_on = wanted;
+        self.relay.set_state(PinState::from(should_be_on))?;
+        self.is_on = should_be_on;
         Ok(())
     }
 

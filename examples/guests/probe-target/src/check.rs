@@ -21,29 +21,29 @@ pub(crate) fn run(args: &[String]) -> u8 {
 }
 
 fn query(args: &[String]) -> Result<(String, bool), String> {
-    let mut aspect = "healthz";
-    let mut number = std::env::var("PORT").unwrap_or_else(|_| "8080".to_owned());
+    let mut endpoint = "healthz";
+    let mut port_text = std::env::var("PORT").unwrap_or_else(|_| "8080".to_owned());
     let mut args = args.iter();
     while let Some(arg) = args.next() {
         match arg.as_str() {
-            "startup" | "healthz" | "readyz" => aspect = arg,
-            "--port" => number = args.next().ok_or("--port needs a value")?.clone(),
+            "startup" | "healthz" | "readyz" => endpoint = arg,
+            "--port" => port_text = args.next().ok_or("--port needs a value")?.clone(),
             other => match other.strip_prefix("--port=") {
-                Some(value) => number = value.to_owned(),
+                Some(value) => port_text = value.to_owned(),
                 None => return Err(format!("{other}: unknown argument; expected startup, healthz, readyz or --port")),
             },
         }
     }
-    let port = port(&number)?;
-    let answer = fetch(port, aspect).unwrap_or_else(|error| format!("no answer from port {port}: {error}"));
+    let port = port(&port_text)?;
+    let answer = fetch(port, endpoint).unwrap_or_else(|error| format!("no answer from port {port}: {error}"));
     let line = answer.lines().next().unwrap_or("no answer").to_owned();
     let is_healthy = line.split(' ').nth(1) == Some("200") && line.starts_with("HTTP/");
     Ok((line, is_healthy))
 }
 
-fn fetch(port: u16, aspect: &str) -> std::io::Result<String> {
+fn fetch(port: u16, endpoint: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
-    write!(stream, "GET /{aspect} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
+    write!(stream, "GET /{endpoint} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
     Ok(answer)

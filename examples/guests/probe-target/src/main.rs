@@ -47,7 +47,7 @@ fn run() -> u8 {
     info!("listening on port {}", script.port);
     let started = Instant::now();
     health::ready(true);
-    let served = serve(listener, script.stop_takes, |request, _| {
+    let served = serve(listener, script.stop_delay, |request, _| {
         let age = started.elapsed();
         let mut response = match request.path.as_str() {
             "/status" => Response::text(200, script.describe(age)),
@@ -78,8 +78,8 @@ fn stop(script: &Script, signal: Signal) -> u8 {
             signals::wait(None);
         }
     }
-    info!("{signal}: stopping takes {:?}", script.stop_takes);
-    let end = Instant::now() + script.stop_takes;
+    info!("{signal}: stopping takes {:?}", script.stop_delay);
+    let end = Instant::now() + script.stop_delay;
     while Instant::now() < end {
         // Further signals have no effect. `SIGKILL` is never delivered here.
         signals::wait(Some(end.saturating_duration_since(Instant::now())));

@@ -36,11 +36,11 @@ impl Schedule {
         let Some(mut age) = age.checked_sub(self.after) else { return false };
         let Some(good) = self.good else { return true };
         let Some(bad) = self.bad else { return age < good };
-        let round = good + bad;
-        if repeats && !round.is_zero() {
-            age = Duration::from_nanos((age.as_nanos() % round.as_nanos()) as u64);
+        let cycle = good + bad;
+        if repeats && !cycle.is_zero() {
+            age = Duration::from_nanos((age.as_nanos() % cycle.as_nanos()) as u64);
         }
-        age < good || age >= round
+        age < good || age >= cycle
     }
 }
 
@@ -49,7 +49,7 @@ impl Schedule {
 pub(crate) struct Script {
     pub(crate) port: u16,
     pub(crate) delay: Duration,
-    pub(crate) stop_takes: Duration,
+    pub(crate) stop_delay: Duration,
     pub(crate) ignores_stop: bool,
     pub(crate) exit_code: u8,
     start_after: Duration,
@@ -63,7 +63,7 @@ impl Script {
         let mut script = Script {
             port: port(&std::env::var("PORT").unwrap_or_else(|_| "8080".to_owned()))?,
             delay: Duration::ZERO,
-            stop_takes: Duration::ZERO,
+            stop_delay: Duration::ZERO,
             ignores_stop: false,
             exit_code: 0,
             start_after: Duration::ZERO,
@@ -87,7 +87,7 @@ impl Script {
                 "--unready-for" => script.ready.bad = Some(duration::parse(value()?)?),
                 "--repeat" => script.repeats = true,
                 "--delay" => script.delay = duration::parse(value()?)?,
-                "--stop-takes" => script.stop_takes = duration::parse(value()?)?,
+                "--stop-takes" => script.stop_delay = duration::parse(value()?)?,
                 "--ignore-stop" => script.ignores_stop = true,
                 "--exit-code" => {
                     let code = value()?;
@@ -101,8 +101,8 @@ impl Script {
     }
 
     /// Returns whether an endpoint is healthy at the given uptime, or `None` if there is no such endpoint.
-    pub(crate) fn is_healthy(&self, aspect: &str, age: Duration) -> Option<bool> {
-        let schedule = match aspect {
+    pub(crate) fn is_healthy(&self, endpoint: &str, age: Duration) -> Option<bool> {
+        let schedule = match endpoint {
             "startup" => &Schedule::default(),
             "healthz" => &self.live,
             "readyz" => &self.ready,
@@ -114,9 +114,9 @@ impl Script {
 
     pub(crate) fn describe(&self, age: Duration) -> String {
         let mut text = format!("age {:.1} s\n", age.as_secs_f64());
-        for aspect in ["startup", "healthz", "readyz"] {
-            let is_healthy = self.is_healthy(aspect, age) == Some(true);
-            text.push_str(&format!("{aspect} {}\n", if is_healthy { "ok" } else { "failing" }));
+        for endpoint in ["startup", "healthz", "readyz"] {
+            let is_healthy = self.is_healthy(endpoint, age) == Some(true);
+            text.push_str(&format!("{endpoint} {}\n", if is_healthy { "ok" } else { "failing" }));
         }
         text
     }
@@ -130,10 +130,10 @@ pub(crate) fn port(text: &str) -> Result<u16, String> {
 mod tests {
     use super::*;
 
-    fn healthy(args: &str, aspect: &str, seconds: &[u64]) -> Vec<bool> {
+    fn healthy(args: &str, endpoint: &str, seconds: &[u64]) -> Vec<bool> {
         let args: Vec<String> = args.split_whitespace().map(str::to_owned).collect();
         let script = Script::parse(&args).unwrap();
-        seconds.iter().map(|age| script.is_healthy(aspect, Duration::from_secs(*age)).unwrap()).collect()
+        seconds.iter().map(|age| script.is_healthy(endpoint, Duration::from_secs(*age)).unwrap()).collect()
     }
 
     #[test]

@@ -102,16 +102,16 @@ fn wait(listener: Option<&TcpListener>, connections: &[Connection], due: Option<
     if let Some(listener) = listener {
         add(listener.as_raw_fd(), libc::POLLIN);
     }
-    let mut longest = due.map_or(SIGNAL_PERIOD, |due| SIGNAL_PERIOD.min(due.saturating_duration_since(now)));
+    let mut max_wait = due.map_or(SIGNAL_PERIOD, |due| SIGNAL_PERIOD.min(due.saturating_duration_since(now)));
     for connection in connections {
         match &connection.state {
             State::Reading => add(connection.stream.as_raw_fd(), libc::POLLIN),
-            State::Holding { due, .. } => longest = longest.min(due.saturating_duration_since(now)),
+            State::Holding { due, .. } => max_wait = max_wait.min(due.saturating_duration_since(now)),
             State::Writing { .. } => add(connection.stream.as_raw_fd(), libc::POLLOUT),
         }
     }
     // Round up so that the deadline has passed when the wait ends.
-    let timeout = i32::try_from(longest.as_micros().div_ceil(1000)).unwrap_or(i32::MAX);
+    let timeout = i32::try_from(max_wait.as_micros().div_ceil(1000)).unwrap_or(i32::MAX);
     if polled.is_empty() {
         std::thread::sleep(Duration::from_millis(u64::from(timeout.unsigned_abs())));
         return;

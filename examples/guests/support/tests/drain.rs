@@ -15,7 +15,7 @@ fn connect(address: SocketAddr, text: &str) -> TcpStream {
     stream
 }
 
-fn rest(mut stream: TcpStream) -> String {
+fn read_to_end(mut stream: TcpStream) -> String {
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();
     answer
@@ -39,28 +39,28 @@ fn serves_requests_and_drains_on_stop() {
         })
     });
 
-    let answer = rest(connect(address, "GET /one HTTP/1.1\r\nConnection: close\r\n\r\n"));
+    let answer = read_to_end(connect(address, "GET /one HTTP/1.1\r\nConnection: close\r\n\r\n"));
     assert!(answer.starts_with("HTTP/1.1 200 OK\r\n") && answer.ends_with("\r\n\r\n/one false"), "{answer}");
-    let answer = rest(connect(address, "HEAD /one HTTP/1.0\r\n\r\n"));
+    let answer = read_to_end(connect(address, "HEAD /one HTTP/1.0\r\n\r\n"));
     assert!(answer.contains("Content-Length: 10\r\n") && answer.ends_with("\r\n\r\n"), "{answer}");
-    let answer = rest(connect(address, "POST / HTTP/1.0\r\n\r\n"));
+    let answer = read_to_end(connect(address, "POST / HTTP/1.0\r\n\r\n"));
     assert!(answer.starts_with("HTTP/1.1 405 "), "{answer}");
-    let answer = rest(connect(address, "nonsense\r\n\r\n"));
+    let answer = read_to_end(connect(address, "nonsense\r\n\r\n"));
     assert!(answer.starts_with("HTTP/1.1 400 "), "{answer}");
     // Two pipelined requests on one connection.
-    let answer = rest(connect(address, "GET /a HTTP/1.1\r\n\r\nGET /b HTTP/1.1\r\nConnection: close\r\n\r\n"));
+    let answer = read_to_end(connect(address, "GET /a HTTP/1.1\r\n\r\nGET /b HTTP/1.1\r\nConnection: close\r\n\r\n"));
     assert_eq!(answer.matches("HTTP/1.1 200 OK").count(), 2, "{answer}");
 
     let idle = connect(address, "");
     let slow = connect(address, "GET /slow HTTP/1.1\r\n\r\n");
     let mut unfinished = connect(address, "GET /unfinished HT");
     // The response to this request shows that the server has received the earlier ones.
-    rest(connect(address, "GET /stop HTTP/1.1\r\nConnection: close\r\n\r\n"));
-    assert_eq!(rest(idle), "", "an idle connection is closed");
+    read_to_end(connect(address, "GET /stop HTTP/1.1\r\nConnection: close\r\n\r\n"));
+    assert_eq!(read_to_end(idle), "", "an idle connection is closed");
     unfinished.write_all(b"TP/1.1\r\n\r\n").unwrap();
-    let answer = rest(unfinished);
+    let answer = read_to_end(unfinished);
     assert!(answer.ends_with("/unfinished true") && answer.contains("Connection: close"), "{answer}");
-    assert!(rest(slow).ends_with("/slow false"));
+    assert!(read_to_end(slow).ends_with("/slow false"));
     assert_eq!(server.join().unwrap().unwrap(), Signal::Term);
     assert!(TcpStream::connect(address).is_err(), "the listener is closed");
 }

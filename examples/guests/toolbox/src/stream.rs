@@ -46,7 +46,7 @@ impl Data {
 /// A consumer that processes lines as they are written.
 pub(crate) trait LineSink {
     /// Accepts bytes, which need not be whole lines.
-    fn take(&self, bytes: &[u8]) -> io::Result<()>;
+    fn write_bytes(&self, bytes: &[u8]) -> io::Result<()>;
 }
 
 impl Stream {
@@ -97,7 +97,7 @@ impl Write for Stream {
             Stream::Stderr => io::stderr().write(bytes),
             Stream::Output(file) => (&**file).write(bytes),
             Stream::Sink(sink) => sink.borrow_mut().write(bytes),
-            Stream::Live(sink) => sink.take(bytes).map(|()| bytes.len()),
+            Stream::Live(sink) => sink.write_bytes(bytes).map(|()| bytes.len()),
             Stream::Null => Ok(bytes.len()),
             Stream::Stdin | Stream::Input(_) | Stream::Source(_) => Err(not_open_for("writing")),
         }

@@ -25,7 +25,7 @@ pub(crate) fn respond(root: Option<&Path>, request: &Request) -> Response {
             _ => Response::status(404),
         };
     };
-    let Some(relative) = request.decoded_path().as_deref().and_then(inside) else { return Response::status(400) };
+    let Some(relative) = request.decoded_path().as_deref().and_then(relative_path) else { return Response::status(400) };
     let mut file = root.join(relative);
     if file.is_dir() {
         if !request.path.ends_with('/') {
@@ -43,7 +43,7 @@ pub(crate) fn respond(root: Option<&Path>, request: &Request) -> Response {
 }
 
 /// Returns the path relative to the root, or `None` if it would escape the root.
-fn inside(path: &str) -> Option<PathBuf> {
+fn relative_path(path: &str) -> Option<PathBuf> {
     let mut relative = PathBuf::new();
     for part in path.split('/') {
         match part {

@@ -18,7 +18,7 @@ use husk_guest::{error, health, info};
 use options::Options;
 
 /// Drain timeout. It is below the default grace period of 30 s, so that the last responses are sent before `SIGKILL`.
-const DRAIN: Duration = Duration::from_secs(25);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(25);
 
 fn main() {
     husk_guest::exit(run())
@@ -52,7 +52,7 @@ fn run() -> u8 {
         None => info!("serving the built-in page on port {}", options.port),
     }
     health::ready(true);
-    let served = serve(listener, DRAIN, |request, context| {
+    let served = serve(listener, DRAIN_TIMEOUT, |request, context| {
         let response = match request.path.as_str() {
             "/healthz" if context.is_draining => Response::text(503, "stopping\n"),
             "/healthz" => Response::text(200, "ok\n"),

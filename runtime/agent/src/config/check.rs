@@ -17,9 +17,9 @@ const MIN_COMPILE_MEMORY: i64 = 16 << 20;
 impl AgentConfiguration {
     /// Checks the constraints that the types cannot express.
     pub(super) fn check(&self) -> Result<(), String> {
-        for (field, known, expected) in [("apiVersion", &self.api_version, API_VERSION), ("kind", &self.kind, KIND)] {
-            if let Some(known) = known.as_ref().filter(|known| *known != expected) {
-                return Err(format!("{field}: `{known}` is not supported: write {expected}, or leave it out"));
+        for (field, actual, expected) in [("apiVersion", &self.api_version, API_VERSION), ("kind", &self.kind, KIND)] {
+            if let Some(actual) = actual.as_ref().filter(|actual| *actual != expected) {
+                return Err(format!("{field}: `{actual}` is not supported: write {expected}, or leave it out"));
             }
         }
         let period = self.crash_loop_back_off.max_container_restart_period.map(|span| span.0);

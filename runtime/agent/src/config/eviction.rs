@@ -18,12 +18,12 @@ impl AgentConfiguration {
         let mut thresholds = match &self.eviction_hard {
             None => defaults.thresholds,
             Some(hard) => {
-                let hard = read("evictionHard", hard)?.into_iter();
+                let hard = parse_amounts("evictionHard", hard)?.into_iter();
                 hard.map(|(signal, least)| Threshold { signal, least, grace_period: None, reclaim: Amount::Of(0) })
                     .collect()
             }
         };
-        for (signal, least) in read("evictionSoft", &self.eviction_soft)? {
+        for (signal, least) in parse_amounts("evictionSoft", &self.eviction_soft)? {
             let name = signal.as_str();
             let grace_period = self.eviction_soft_grace_period.get(name).map(|span| span.0);
             let grace_period =
@@ -47,13 +47,13 @@ impl AgentConfiguration {
     }
 
     fn reclaim(&self) -> Result<BTreeMap<Signal, Amount>, String> {
-        Ok(read("evictionMinimumReclaim", &self.eviction_minimum_reclaim)?.into_iter().collect())
+        Ok(parse_amounts("evictionMinimumReclaim", &self.eviction_minimum_reclaim)?.into_iter().collect())
     }
 }
 
 /// Parses a map from signal names to amounts. `field` is the map's name, for error messages.
-fn read(field: &str, amounts: &Amounts) -> Result<Vec<(Signal, Amount)>, String> {
-    let read = |(name, text): (&String, &String)| {
+fn parse_amounts(field: &str, amounts: &Amounts) -> Result<Vec<(Signal, Amount)>, String> {
+    let parse_entry = |(name, text): (&String, &String)| {
         let signal = Signal::named(name).ok_or_else(|| match name.as_str() {
             "pid.available" => format!("{field}.{name}: pods have no processes here; leave it out"),
             _ => {
@@ -64,7 +64,7 @@ fn read(field: &str, amounts: &Amounts) -> Result<Vec<(Signal, Amount)>, String>
         let amount = text.parse().map_err(|error| format!("{field}.{name}: {error}"))?;
         Ok((signal, amount))
     };
-    amounts.iter().map(read).collect()
+    amounts.iter().map(parse_entry).collect()
 }
 
 #[cfg(test)]

@@ -43,9 +43,9 @@ impl<F: Fn(&str) -> Option<OsString>> ProcessEnv<F> {
         if self.is_root {
             return system();
         }
-        let own = self.dir("XDG_STATE_HOME").or_else(|| self.dir("XDG_DATA_HOME"));
-        let own = own.or_else(|| self.dir("HOME").map(|home| home.join(".local/state")));
-        own.map_or_else(system, |dir| dir.join("husk"))
+        let user_dir = self.dir("XDG_STATE_HOME").or_else(|| self.dir("XDG_DATA_HOME"));
+        let user_dir = user_dir.or_else(|| self.dir("HOME").map(|home| home.join(".local/state")));
+        user_dir.map_or_else(system, |dir| dir.join("husk"))
     }
 
     /// Returns the directory that a variable names. As the XDG specification requires, a relative path is ignored.

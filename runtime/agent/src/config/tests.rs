@@ -43,11 +43,11 @@ fn accepts_upstream_sample_configurations() {
 #[test]
 fn memory_qos_needs_configuration_and_feature_gate() {
     let parse = |text: &str| AgentConfiguration::from_yaml(text).expect("valid").limits().memory_qos;
-    let wanted = include_str!("../../tests/seeds/memory-qos.yaml");
-    let is = MemoryQos { throttling_factor: Some(0.9), reservation: ReservationPolicy::TieredReservation };
-    assert_eq!(parse(wanted), is);
+    let yaml = include_str!("../../tests/seeds/memory-qos.yaml");
+    let expected = MemoryQos { throttling_factor: Some(0.9), reservation: ReservationPolicy::TieredReservation };
+    assert_eq!(parse(yaml), expected);
     assert_eq!(parse("maxPods: 5"), MemoryQos::default());
-    assert_eq!(parse(&format!("{wanted}\nfeatureGates: {{MemoryQoS: false}}")), MemoryQos::default());
+    assert_eq!(parse(&format!("{yaml}\nfeatureGates: {{MemoryQoS: false}}")), MemoryQos::default());
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn differences_report_changed_and_reloadable_fields() {
     let parse = |text: &str| AgentConfiguration::from_yaml(text).expect("valid");
     let before = parse("{maxPods: 5, staticPodPath: /a, husk: {nodeName: a, images: {x: /x.wasm}}}");
     let after = parse("{maxPods: 6, shutdownGracePeriod: 1m, husk: {nodeName: b, images: {x: /y.wasm}}}");
-    let named = |list: &[(&str, bool)]| -> Vec<_> { list.iter().map(|(n, now)| ((*n).to_owned(), *now)).collect() };
+    let named = |list: &[(&str, bool)]| -> Vec<_> { list.iter().map(|(n, is_reloadable)| ((*n).to_owned(), *is_reloadable)).collect() };
     let mut differences = before.differences(&after);
     differences.sort();
     let expected = [
@@ -67,12 +67,12 @@ fn differences_report_changed_and_reloadable_fields() {
     ];
     assert_eq!(differences, named(&expected));
     assert_eq!(before.differences(&before), []);
-    let mut now = before.clone();
-    now.apply_reloadable(&after);
-    let still: Vec<_> = differences.into_iter().filter(|(_, takes_effect)| !takes_effect).collect();
-    let mut left = now.differences(&after);
-    left.sort();
-    assert_eq!(left, still);
+    let mut reloaded = before.clone();
+    reloaded.apply_reloadable(&after);
+    let need_restart: Vec<_> = differences.into_iter().filter(|(_, takes_effect)| !takes_effect).collect();
+    let mut remaining = reloaded.differences(&after);
+    remaining.sort();
+    assert_eq!(remaining, need_restart);
 }
 
 #[test]

@@ -63,7 +63,7 @@ impl Daemon {
     /// Triggers an immediate scan of the static pod and bundle directories.
     pub fn rescan(&self) {
         if let Some(inbox) = &self.inbox {
-            inbox.look();
+            inbox.rescan();
         }
         if let Some(static_pods) = &self.static_pods {
             static_pods.rescan();
@@ -107,10 +107,10 @@ impl Daemon {
         if let Some(static_pods) = static_pods {
             static_pods.stop().await;
         }
-        let mut notices = node.watch();
+        let mut updates = node.watch();
         node.send_input(Input::Shutdown { grace, critical });
         let stopped = async {
-            while !matches!(notices.recv().await, Ok(NodeUpdate::ShutDown { .. }) | Err(RecvError::Closed)) {}
+            while !matches!(updates.recv().await, Ok(NodeUpdate::ShutDown { .. }) | Err(RecvError::Closed)) {}
         };
         if tokio::time::timeout(timeout, stopped).await.is_err() {
             tracing::warn!("pods remain after the shutdown grace period");

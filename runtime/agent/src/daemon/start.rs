@@ -87,7 +87,7 @@ impl Daemon {
         tasks.spawn(named("the pods", pod_sync.run()));
         tasks.spawn(named("the node's state", node_status.run()));
         tasks.spawn(named("the devices", node.peripherals().clone().monitor()));
-        tasks.spawn(named("the records", state.records.clone().write(state.version.clone())));
+        tasks.spawn(named("the records", state.records.clone().run(state.version.clone())));
         tasks.spawn(named("the references", state.references.clone().follow(state.objects.clone())));
         let inbox = start_bundles(&config, &state.objects, &node, &mut tasks).await;
         let static_pods = start_static_pods(&config, &state.objects, &node, recovery, &mut tasks);
@@ -102,12 +102,12 @@ impl Daemon {
 async fn open_store(config: &KubeletConfig, on_change: watch::Sender<u64>) -> Result<Opened, DaemonError> {
     // A crash may have left an output active, so peripherals are reset before anything that can fail or be slow. If
     // another agent is still running, they belong to it until it releases the store.
-    let is_alone = !Store::is_in_use(&config.data_dir.join(STATE_FILE));
-    if is_alone {
+    let is_only_agent = !Store::is_in_use(&config.data_dir.join(STATE_FILE));
+    if is_only_agent {
         config.devices.check().await;
     }
     let opened = open(&config.data_dir, on_change).await?;
-    if !is_alone {
+    if !is_only_agent {
         config.devices.check().await;
     }
     if let Some(set_aside) = &opened.set_aside {
@@ -132,7 +132,7 @@ async fn recover(
     let Opened { store, now, interruption, records, unreadable, degraded, .. } = opened;
     let state = State::new(store, Clock::starting_at(now), version);
     if let Some(error) = &degraded {
-        state.health.store.failed(error);
+        state.health.store.record_failure(error);
     }
     let data_dir = &config.node.data_dir;
     // The store is locked by now, so no other agent uses this directory.

@@ -9,7 +9,7 @@ use crate::status::pod_object::{self, is_mirror_pod, is_terminating, object_uid,
 
 impl PodSync {
     /// Handles a change of a pod object.
-    pub(super) async fn changed(&mut self, change: &Change) -> Result<(), StorageError> {
+    pub(super) async fn handle_change(&mut self, change: &Change) -> Result<(), StorageError> {
         match (&change.after, &change.before) {
             (Some(object), before) => {
                 self.apply_desired(object, before.as_ref());
@@ -22,7 +22,7 @@ impl PodSync {
             }
             (None, Some(before)) => {
                 let uid = uid_of(before);
-                if self.known.get(&uid).is_some_and(|known| known.is_over) {
+                if self.known.get(&uid).is_some_and(|known| known.is_forgotten) {
                     self.known.remove(&uid);
                     self.records.forget(&uid);
                 } else if let Some(known) = self.known.get_mut(&uid).filter(|known| known.is_static) {
@@ -44,7 +44,7 @@ impl PodSync {
             return;
         }
         let is_new = !self.known.contains_key(&uid);
-        if is_new && is_terminating(object) && (before.is_some() || is_over(object)) {
+        if is_new && is_terminating(object) && (before.is_some() || has_zero_grace_period(object)) {
             // The node has already terminated the pod: this change is stale, or a finalizer keeps the object.
             return;
         }
@@ -68,6 +68,6 @@ impl PodSync {
 }
 
 /// Returns whether the pod was deleted with a grace period of zero, so that nothing of it may run.
-fn is_over(object: &Value) -> bool {
+fn has_zero_grace_period(object: &Value) -> bool {
     object["metadata"]["deletionGracePeriodSeconds"] == 0
 }

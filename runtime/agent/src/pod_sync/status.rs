@@ -26,29 +26,29 @@ impl PodSync {
         let events = std::mem::take(&mut self.pending.node_events);
         node_events::record(&self.objects, self.node.node_name(), events).await;
         let ready = self.pending.take_ready(is_durable);
-        let mut refused = None;
+        let mut write_error = None;
         for (uid, mut update) in ready {
-            if refused.is_some() && update.needs_disk() {
+            if write_error.is_some() && update.needs_disk() {
                 self.pending.requeue(uid, update);
             } else if let Err(error) = self.write_update(&uid, &mut update).await {
-                refused = Some(error);
+                write_error = Some(error);
                 self.pending.requeue(uid, update);
             }
         }
-        match &refused {
-            Some(error) if !self.refused => {
+        match &write_error {
+            Some(error) if !self.last_write_failed => {
                 tracing::warn!(%error, "cannot remove terminated pods yet; retrying")
             }
-            None if self.refused && self.pending.is_empty() => tracing::info!("terminated pods can be removed again"),
+            None if self.last_write_failed && self.pending.is_empty() => tracing::info!("terminated pods can be removed again"),
             Some(_) | None => {}
         }
-        self.refused = refused.is_some() || self.refused && !self.pending.is_empty();
+        self.last_write_failed = write_error.is_some() || self.last_write_failed && !self.pending.is_empty();
     }
 
     /// Writes a pod's pending updates, clearing each one that succeeds.
     async fn write_update(&mut self, uid: &PodUid, update: &mut PendingUpdate) -> Result<(), StorageError> {
         if update.replaces_predecessor {
-            self.gone(uid).await?;
+            self.remove_object(uid).await?;
             self.known.remove(uid);
             update.replaces_predecessor = false;
         }
@@ -59,7 +59,7 @@ impl PodSync {
             self.write_status(uid, &state).await?;
         }
         if let Some(file) = &update.file {
-            self.write_file(uid, file).await?;
+            self.write_file_annotation(uid, file).await?;
             update.file = None;
         }
         // Write the events first, because the pod may be removed next.
@@ -67,22 +67,22 @@ impl PodSync {
             self.write_event(&event).await?;
         }
         if update.is_gone {
-            self.gone(uid).await?;
+            self.remove_object(uid).await?;
             update.is_gone = false;
         }
         if update.is_forgotten {
-            self.forgotten(uid).await?;
+            self.handle_forgotten(uid).await?;
         }
         Ok(())
     }
 
     /// Handles a pod that the node has forgotten and whose object may remain. The record is removed last, because it
     /// holds the pod's outcome.
-    async fn forgotten(&mut self, uid: &PodUid) -> Result<(), StorageError> {
+    async fn handle_forgotten(&mut self, uid: &PodUid) -> Result<(), StorageError> {
         if let Some(known) = self.known.get_mut(uid).filter(|known| !known.is_static)
             && self.objects.get(&known.key).await?.is_some_and(|object| uid_of(&object) == *uid)
         {
-            known.is_over = true;
+            known.is_forgotten = true;
             return Ok(());
         }
         self.known.remove(uid);
@@ -104,15 +104,15 @@ impl PodSync {
 
     /// Records the manifest's file name in the mirror pod. After a restart, this identifies the pod of a file that
     /// cannot be read.
-    async fn write_file(&self, uid: &PodUid, file: &str) -> Result<(), StorageError> {
+    async fn write_file_annotation(&self, uid: &PodUid, file: &str) -> Result<(), StorageError> {
         let Some(known) = self.known.get(uid).filter(|known| known.is_static) else { return Ok(()) };
-        let is_new = |object: &mut Value| {
-            let known = &mut object["metadata"]["annotations"][FILE_ANNOTATION];
-            let is_new = *known != file;
-            *known = file.into();
+        let set_annotation = |object: &mut Value| {
+            let annotation = &mut object["metadata"]["annotations"][FILE_ANNOTATION];
+            let is_new = *annotation != file;
+            *annotation = file.into();
             is_new
         };
-        let written = self.objects.update(&known.key, |object| uid_of(object) == *uid && is_new(object));
+        let written = self.objects.update(&known.key, |object| uid_of(object) == *uid && set_annotation(object));
         written.await.map(drop)
     }
 
@@ -126,7 +126,7 @@ impl PodSync {
     }
 
     /// Removes the object of a pod that the node has terminated.
-    async fn gone(&mut self, uid: &PodUid) -> Result<(), StorageError> {
+    async fn remove_object(&mut self, uid: &PodUid) -> Result<(), StorageError> {
         let Some(known) = self.known.get(uid) else { return Ok(()) };
         if known.is_static {
             self.remove_mirror(&known.key, uid).await

@@ -48,15 +48,15 @@ pub(super) struct PendingUpdate {
 
 impl StatusQueue {
     /// Queues an update from the node.
-    pub(super) fn push(&mut self, notice: NodeUpdate) {
-        match notice {
-            NodeUpdate::Event { event, .. } => self.by_pod(event.pod.clone()).events.push(event),
+    pub(super) fn push(&mut self, update: NodeUpdate) {
+        match update {
+            NodeUpdate::Event { event, .. } => self.entry(event.pod.clone()).events.push(event),
             NodeUpdate::Status { pod, status, views, deletion, .. } => {
                 self.state(&pod, State { status, views, deletion })
             }
-            NodeUpdate::Moved { pod, file, .. } => self.moved(&pod, file),
-            NodeUpdate::Gone { pod, .. } => self.by_pod(pod).is_gone = true,
-            NodeUpdate::Forgotten { pod, .. } => self.by_pod(pod).is_forgotten = true,
+            NodeUpdate::Moved { pod, file, .. } => self.push_file_change(&pod, file),
+            NodeUpdate::Gone { pod, .. } => self.entry(pod).is_gone = true,
+            NodeUpdate::Forgotten { pod, .. } => self.entry(pod).is_forgotten = true,
             NodeUpdate::Node { kind, reason, message, .. } => self.node_events.push((kind, reason, message)),
             NodeUpdate::ShutDown { .. } => {}
         }
@@ -64,7 +64,7 @@ impl StatusQueue {
 
     /// Queues a pod's current state.
     pub(super) fn state(&mut self, pod: &PodUid, state: State) {
-        let update = self.by_pod(pod.clone());
+        let update = self.entry(pod.clone());
         if update.is_forgotten {
             // The status belongs to a new static pod with the uid of one whose end has not been written yet.
             (update.is_gone, update.is_forgotten, update.replaces_predecessor) = (false, false, true);
@@ -73,19 +73,19 @@ impl StatusQueue {
     }
 
     /// Queues a change of the pod's manifest file.
-    pub(super) fn moved(&mut self, pod: &PodUid, file: String) {
-        self.by_pod(pod.clone()).file = Some(file);
+    pub(super) fn push_file_change(&mut self, pod: &PodUid, file: String) {
+        self.entry(pod.clone()).file = Some(file);
     }
 
     /// Schedules another attempt to create the mirror of a static pod.
     pub(super) fn retry_mirror(&mut self, pod: &PodUid) {
-        let update = self.by_pod(pod.clone());
+        let update = self.entry(pod.clone());
         (update.needs_mirror, update.deadline, update.write_failed) = (true, Instant::now() + RETRY_DELAY, true);
     }
 
     /// Queues the termination of a pod whose update was missed.
-    pub(super) fn missed(&mut self, pod: &PodUid, is_forgotten: bool) {
-        let update = self.by_pod(pod.clone());
+    pub(super) fn push_missed_termination(&mut self, pod: &PodUid, is_forgotten: bool) {
+        let update = self.entry(pod.clone());
         update.is_gone = true;
         update.is_forgotten |= is_forgotten;
     }
@@ -114,7 +114,7 @@ impl StatusQueue {
     }
 
     /// Returns the earliest deadline.
-    pub(super) fn due(&self) -> Option<Instant> {
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
         self.by_pod.values().map(|update| update.deadline).min()
     }
 
@@ -122,7 +122,7 @@ impl StatusQueue {
         self.by_pod.is_empty()
     }
 
-    fn by_pod(&mut self, pod: PodUid) -> &mut PendingUpdate {
+    fn entry(&mut self, pod: PodUid) -> &mut PendingUpdate {
         self.by_pod.entry(pod).or_insert_with_key(|pod| {
             self.order.push(pod.clone());
             PendingUpdate::new()

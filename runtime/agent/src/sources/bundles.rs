@@ -46,8 +46,8 @@ fn prepare_state(dir: &Path, data_dir: &Path, signed_only: bool) -> Vec<String> 
         note(data_dir, error.to_string());
     }
     // Create the drop directory only inside the data directory, never on the mount point of an absent USB drive.
-    let own = [Some(pods_dir(data_dir)), dir.starts_with(data_dir).then(|| dir.to_path_buf())];
-    for path in own.into_iter().flatten() {
+    let dirs_to_create = [Some(pods_dir(data_dir)), dir.starts_with(data_dir).then(|| dir.to_path_buf())];
+    for path in dirs_to_create.into_iter().flatten() {
         if let Err(error) = files::make_dir(&path) {
             note(&path, error.to_string());
         }

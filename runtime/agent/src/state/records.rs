@@ -20,7 +20,7 @@ pub(crate) struct RecordWriter {
     clock: Clock,
     health: Arc<Health>,
     /// Wakes the write loop when a record has changed or a write has finished.
-    marked: Notify,
+    wake: Notify,
     /// Held during a write, so that many waiting containers share a transaction and do not each block a thread.
     writing: Mutex<()>,
     /// A counter that is incremented whenever records may have been written.
@@ -30,17 +30,17 @@ pub(crate) struct RecordWriter {
 impl Checkpointer for RecordWriter {
     fn persist(&self, now: Instant, record: &PodRecord, urgency: Urgency) {
         self.store.persist(now, &record.uid().0, record.to_bytes(), urgency);
-        self.marked.notify_one();
+        self.wake.notify_one();
     }
 
     fn flush(&self) -> Pin<Box<dyn Future<Output = io::Result<()>> + Send + '_>> {
-        Box::pin(self.blocking(Store::flush))
+        Box::pin(self.run_blocking(Store::flush))
     }
 }
 
 impl RecordWriter {
     pub(crate) fn new(store: Arc<Store>, clock: Clock, health: Arc<Health>) -> Self {
-        Self { store, clock, health, marked: Notify::new(), writing: Mutex::new(()), written: watch::Sender::new(0) }
+        Self { store, clock, health, wake: Notify::new(), writing: Mutex::new(()), written: watch::Sender::new(0) }
     }
 
     /// Returns whether a pod has a change that must be durable and is not on disk yet.
@@ -51,7 +51,7 @@ impl RecordWriter {
     /// Removes the record of a pod whose containers and object are both gone.
     pub(crate) fn forget(&self, pod: &PodUid) {
         self.store.forget(self.clock.now(), &pod.0);
-        self.marked.notify_one();
+        self.wake.notify_one();
     }
 
     /// Returns whether writes to the disk are currently failing.
@@ -65,7 +65,7 @@ impl RecordWriter {
     }
 
     /// Writes records as they become due, for the lifetime of the agent. `version` signals writes by the API server.
-    pub(crate) async fn write(self: Arc<Self>, mut version: watch::Receiver<u64>) {
+    pub(crate) async fn run(self: Arc<Self>, mut version: watch::Receiver<u64>) {
         loop {
             let wait = self.store.next_wake().map(|at| self.clock.until(at));
             let due = async {
@@ -75,10 +75,10 @@ impl RecordWriter {
                 }
             };
             tokio::select! {
-                () = self.marked.notified() => {}
+                () = self.wake.notified() => {}
                 // The sender is owned by the store, which `self` keeps alive, so this cannot fail.
                 _ = version.changed() => {}
-                () = due => log_failure(self.blocking(Store::advance).await),
+                () = due => log_failure(self.run_blocking(Store::advance).await),
             }
             self.written.send_modify(|times| *times += 1);
         }
@@ -86,16 +86,16 @@ impl RecordWriter {
 
     /// Writes all pending records. A failure is logged.
     pub(crate) async fn write_pending(&self) {
-        log_failure(self.blocking(Store::flush).await);
+        log_failure(self.run_blocking(Store::flush).await);
     }
 
-    async fn blocking(&self, work: fn(&Store, Instant) -> Result<(), DiskError>) -> io::Result<()> {
+    async fn run_blocking(&self, work: fn(&Store, Instant) -> Result<(), DiskError>) -> io::Result<()> {
         let _writing = self.writing.lock().await;
         let (store, now) = (self.store.clone(), self.clock.now());
         let written = husk_engine::task::spawn_blocking(move || work(&store, now)).await.map_err(io::Error::other)?;
         // Wakes the write loop, which reports the write to the pods' statuses and schedules a retry.
-        self.marked.notify_one();
-        written.inspect_err(|error| self.health.store.failed(error)).map_err(io::Error::other)
+        self.wake.notify_one();
+        written.inspect_err(|error| self.health.store.record_failure(error)).map_err(io::Error::other)
     }
 }
 

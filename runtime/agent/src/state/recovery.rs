@@ -86,7 +86,7 @@ pub(crate) async fn gather(
     let mut by_uid: HashMap<PodUid, Shared> = page.items.into_iter().map(|object| (uid_of(&object), object)).collect();
     let with_volumes = unreadable.iter().map(|record| PodUid::from(&*record.uid)).collect();
     let mut recovery = Recovery { objects, store, now, bases, wall, with_volumes, recovered: RecoveredPods::default() };
-    let recreates = records.iter().any(PodRecord::awaits_recreation);
+    let any_recreated = records.iter().any(PodRecord::awaits_recreation);
     for record in records {
         let pod = by_uid.get(record.uid()).and_then(|object| pod_object::pod_of(object));
         let Some((pod, object)) = pod.and_then(|pod| Some((pod, by_uid.remove(record.uid())?))) else {
@@ -99,7 +99,7 @@ pub(crate) async fn gather(
         } else if is_admitted_again(&record) {
             recovery.discard(record.uid());
             recovery.remove_mirror(&object).await;
-        } else if recreates && record.is_waiting() && !is_deleted && !is_mirror_pod(&object) {
+        } else if any_recreated && record.is_waiting() && !is_deleted && !is_mirror_pod(&object) {
             // Restored now, it would take the resources of a pod that was running before the shutdown.
             recovery.recovered.deferred.push(record);
             recovery.set_new_status(&object).await;

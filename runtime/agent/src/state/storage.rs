@@ -39,7 +39,7 @@ impl StoreStorage {
         written.map_err(|error| StorageError::Failed(error.to_string()))?.map_err(|error| match error {
             CommitError::Conflict(_) => StorageError::Conflict,
             CommitError::Disk(disk_error) => {
-                self.health.store.failed(&disk_error);
+                self.health.store.record_failure(&disk_error);
                 StorageError::Failed(format!("the change was not stored: {disk_error}, then repeat the request"))
             }
             CommitError::Invalid(_) => StorageError::Failed(error.to_string()),
@@ -61,8 +61,8 @@ impl Storage for StoreStorage {
         let list =
             self.store.list(husk_store::Scope { resource: &scope.resource, namespace: scope.namespace.as_deref() });
         let after = after.map(key_of);
-        let left = list.objects.iter().filter(|object| after.as_ref().is_none_or(|after| object.key > *after));
-        Ok(Page { revision: list.version, items: left.map(|object| value_of(object)).collect::<Result<_, _>>()? })
+        let remaining = list.objects.iter().filter(|object| after.as_ref().is_none_or(|after| object.key > *after));
+        Ok(Page { revision: list.version, items: remaining.map(|object| value_of(object)).collect::<Result<_, _>>()? })
     }
 
     async fn put(&self, key: &Key, expected: Expected, mut object: Value) -> Result<Shared, StorageError> {

@@ -37,7 +37,7 @@ impl DiskMonitor {
 
     /// Resolves when a write to the store fails for lack of space.
     pub(crate) async fn write_refused(&self) {
-        self.health.store.filled.notified().await;
+        self.health.store.disk_filled.notified().await;
     }
 
     /// Checks the disk and the store, and returns the node events for what has changed.

@@ -18,36 +18,36 @@ pub(crate) struct MetricsStorage {
 impl MetricsStorage {
     /// Returns all objects of a resource, sorted by key.
     fn all(&self, resource: &str) -> Vec<(Key, Shared)> {
-        let Some(measured) = self.measures.last() else { return Vec::new() };
+        let Some(sample) = self.measures.last() else { return Vec::new() };
         if resource == NODE_METRICS.qualified() {
-            return self.node(&measured).into_iter().collect();
+            return self.node(&sample).into_iter().collect();
         }
-        let mut pods: Vec<(Key, Shared)> = measured.pods.values().filter_map(|pod| object(&measured, pod)).collect();
+        let mut pods: Vec<(Key, Shared)> = sample.pods.values().filter_map(|pod| pod_metrics(&sample, pod)).collect();
         pods.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
         pods
     }
 
-    fn node(&self, measured: &UsageSample) -> Option<(Key, Shared)> {
-        let machine = measured.machine?;
-        let metadata = json!({"name": self.node_name, "creationTimestamp": time(measured)});
-        let mut object = head(measured, NODE_METRICS.kind, metadata);
+    fn node(&self, sample: &UsageSample) -> Option<(Key, Shared)> {
+        let machine = sample.machine?;
+        let metadata = json!({"name": self.node_name, "creationTimestamp": time(sample)});
+        let mut object = common_fields(sample, NODE_METRICS.kind, metadata);
         object["usage"] = usage(machine.cores, machine.memory);
         Some((NODE_METRICS.key("", &self.node_name), Arc::new(object)))
     }
 }
 
-fn object(measured: &UsageSample, pod: &PodResourceUsage) -> Option<(Key, Shared)> {
+fn pod_metrics(sample: &UsageSample, pod: &PodResourceUsage) -> Option<(Key, Shared)> {
     let meta = &pod.pod.metadata;
     let (namespace, name) = (meta.namespace.as_deref()?, meta.name.as_deref()?);
     // Like metrics-server, omit a pod that has no running containers.
     if pod.containers.is_empty() {
         return None;
     }
-    let mut metadata = json!({"name": name, "namespace": namespace, "creationTimestamp": time(measured)});
+    let mut metadata = json!({"name": name, "namespace": namespace, "creationTimestamp": time(sample)});
     if let Some(labels) = &meta.labels {
         metadata["labels"] = json!(labels);
     }
-    let mut object = head(measured, POD_METRICS.kind, metadata);
+    let mut object = common_fields(sample, POD_METRICS.kind, metadata);
     let containers = pod
         .containers
         .iter()
@@ -56,18 +56,18 @@ fn object(measured: &UsageSample, pod: &PodResourceUsage) -> Option<(Key, Shared
     Some((POD_METRICS.key(namespace, name), Arc::new(object)))
 }
 
-fn head(measured: &UsageSample, kind: &str, metadata: Value) -> Value {
+fn common_fields(sample: &UsageSample, kind: &str, metadata: Value) -> Value {
     json!({
         "kind": kind,
         "apiVersion": POD_METRICS.api_version(),
         "metadata": metadata,
-        "timestamp": time(measured),
-        "window": window(measured.window),
+        "timestamp": time(sample),
+        "window": window(sample.window),
     })
 }
 
-fn time(measured: &UsageSample) -> String {
-    let time = Timestamp::try_from(measured.time).unwrap_or_default();
+fn time(sample: &UsageSample) -> String {
+    let time = Timestamp::try_from(sample.time).unwrap_or_default();
     Timestamp::from_second(time.as_second()).unwrap_or_default().to_string()
 }
 
@@ -84,7 +84,7 @@ fn usage(cores: f64, bytes: u64) -> Value {
 #[async_trait]
 impl Storage for MetricsStorage {
     fn revision(&self) -> u64 {
-        self.measures.last().map_or(0, |measured| measured.number)
+        self.measures.last().map_or(0, |sample| sample.number)
     }
 
     async fn get(&self, key: &Key) -> Result<Option<Shared>, StorageError> {

@@ -70,8 +70,8 @@ impl NodeStatusUpdater {
         let mut max_pods = self.max_pods.clone();
         let mut pressure = self.node.pressure_conditions();
         let mut unusable = self.node.peripherals().unusable();
-        let (mut known, now) = (BTreeMap::new(), unusable.borrow_and_update().clone());
-        self.report_devices(&mut known, now).await;
+        let (mut reported, current) = (BTreeMap::new(), unusable.borrow_and_update().clone());
+        self.report_devices(&mut reported, current).await;
         loop {
             tokio::select! {
                 _ = ticks.tick() => {
@@ -84,8 +84,8 @@ impl NodeStatusUpdater {
                 Ok(()) = pressure.changed() => self.write().await?,
                 Ok(()) = unusable.changed() => {
                     self.report().await;
-                    let now = unusable.borrow_and_update().clone();
-                    self.report_devices(&mut known, now).await;
+                    let current = unusable.borrow_and_update().clone();
+                    self.report_devices(&mut reported, current).await;
                 }
                 change = changes.next() => {
                     let change = change?;
@@ -107,14 +107,14 @@ impl NodeStatusUpdater {
 
     async fn write(&self) -> Result<(), StorageError> {
         let pressure = self.node.pressure_conditions().borrow().clone();
-        let mut capacity = self.with_pods(self.node.machine().refresh());
+        let mut capacity = self.with_max_pods(self.node.machine().refresh());
         capacity.extend(self.node.peripherals().capacity());
-        let written =
+        let to_strings =
             |list: &ResourceList| list.iter().map(|(name, amount)| (name.clone(), amount.to_string())).collect();
         let fields = NodeReport {
             name: self.node.node_name().to_owned(),
-            capacity: written(&capacity),
-            allocatable: written(&self.allocatable()),
+            capacity: to_strings(&capacity),
+            allocatable: to_strings(&self.allocatable()),
             info: info(),
             memory_pressure: pressure.contains(Pressure::Memory.condition()),
             disk_pressure: pressure.contains(Pressure::Disk.condition()) || self.disk.is_full(),
@@ -124,19 +124,19 @@ impl NodeStatusUpdater {
     }
 
     /// Records events for the peripherals that became unavailable or available.
-    async fn report_devices(&self, known: &mut BTreeMap<String, String>, now: BTreeMap<String, String>) {
-        let events = node_events::for_devices(known, &now);
+    async fn report_devices(&self, reported: &mut BTreeMap<String, String>, current: BTreeMap<String, String>) {
+        let events = node_events::for_devices(reported, &current);
         node_events::record(&self.objects, self.node.node_name(), events).await;
-        *known = now;
+        *reported = current;
     }
 
     fn allocatable(&self) -> ResourceList {
-        let mut list = self.with_pods(ResourceList::clone(&self.node.machine().allocatable()));
+        let mut list = self.with_max_pods(ResourceList::clone(&self.node.machine().allocatable()));
         list.extend(self.node.peripherals().allocatable());
         list
     }
 
-    fn with_pods(&self, mut list: ResourceList) -> ResourceList {
+    fn with_max_pods(&self, mut list: ResourceList) -> ResourceList {
         list.insert("pods".into(), Quantity::new(i64::from(*self.max_pods.borrow()), Notation::Decimal));
         list
     }

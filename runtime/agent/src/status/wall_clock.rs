@@ -23,12 +23,12 @@ impl WallClock {
 
     /// Returns the current mapping from node time to timestamps.
     pub(crate) fn now(&self) -> WallClockEpoch {
-        let present = zero(&self.clock);
-        let mut known = self.zero.lock().unwrap_or_else(PoisonError::into_inner);
-        if present.duration_since(*known).abs() > STEP_THRESHOLD {
-            *known = present;
+        let measured = zero(&self.clock);
+        let mut stored = self.zero.lock().unwrap_or_else(PoisonError::into_inner);
+        if measured.duration_since(*stored).abs() > STEP_THRESHOLD {
+            *stored = measured;
         }
-        WallClockEpoch(*known)
+        WallClockEpoch(*stored)
     }
 }
 

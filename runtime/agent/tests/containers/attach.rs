@@ -5,7 +5,7 @@ use husk_prerequisites::kubectl;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
-use crate::world::{Fixture, shell_pod, within};
+use crate::fixture::{Fixture, shell_pod, within};
 
 /// Returns a pod that echoes its input.
 fn echo_pod(name: &str, once: bool) -> Value {
@@ -19,11 +19,11 @@ fn echo_pod(name: &str, once: bool) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn detaching_leaves_the_container_running() {
-    let world = Fixture::start().await;
-    world.create(&echo_pod("web", false)).await;
-    world.running("web").await;
+    let fixture = Fixture::start().await;
+    fixture.create(&echo_pod("web", false)).await;
+    fixture.wait_until_running("web").await;
     for (n, program) in kubectl::oldest_and_newest().iter().enumerate() {
-        let kubectl = Kubectl::new(program, world.address);
+        let kubectl = Kubectl::new(program, fixture.address);
         let mut child = kubectl.start(&["attach", "-i", "web"]);
         let (mut stdin, stdout) = (child.stdin.take().expect("a pipe"), child.stdout.take().expect("a pipe"));
         stdin.write_all(format!("word {n}\n").as_bytes()).await.expect("written");
@@ -31,24 +31,24 @@ async fn detaching_leaves_the_container_running() {
         assert_eq!(line, Some(format!("got word {n}")), "{program:?}");
         child.kill().await.expect("killed");
     }
-    let (_, text) = world.client().get("/api/v1/namespaces/default/pods/web/log").await;
+    let (_, text) = fixture.client().get("/api/v1/namespaces/default/pods/web/log").await;
     let echoed =
         kubectl::oldest_and_newest().iter().enumerate().map(|(n, _)| format!("got word {n}\n")).collect::<String>();
     assert_eq!(text, format!("up\n{echoed}"), "its input is still open");
-    assert_eq!(world.status("web").await["phase"], "Running");
+    assert_eq!(fixture.status("web").await["phase"], "Running");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stdin_once_closes_after_first_attach() {
-    let world = Fixture::start().await;
+    let fixture = Fixture::start().await;
     for (n, program) in kubectl::oldest_and_newest().iter().enumerate() {
-        let (name, kubectl) = (format!("web-{n}"), Kubectl::new(program, world.address));
-        world.create(&echo_pod(&name, true)).await;
-        world.running(&name).await;
+        let (name, kubectl) = (format!("web-{n}"), Kubectl::new(program, fixture.address));
+        fixture.create(&echo_pod(&name, true)).await;
+        fixture.wait_until_running(&name).await;
         let attached = kubectl.with_input(&["attach", "-i", &name], "a word\n").await;
         assert_eq!(attached.out, "got a word\n", "{program:?}: {attached:?}");
         assert_eq!((attached.code, attached.err.contains("over\n")), (0, true), "{attached:?}");
-        world.container(&name, "main", "has ended", |status| status["state"]["terminated"]["exitCode"] == 0).await;
+        fixture.wait_for_container(&name, "main", "has ended", |status| status["state"]["terminated"]["exitCode"] == 0).await;
         let late = kubectl.run(&["attach", &name]).await.failed();
         assert!(late.contains("completed pod"), "{late}");
     }
@@ -56,15 +56,15 @@ async fn stdin_once_closes_after_first_attach() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn attach_without_stdin_streams_output() {
-    let world = Fixture::start().await;
-    world.create(&shell_pod("web", "while :; do echo tick; sleep 0.05; done")).await;
-    world.running("web").await;
+    let fixture = Fixture::start().await;
+    fixture.create(&shell_pod("web", "while :; do echo tick; sleep 0.05; done")).await;
+    fixture.wait_until_running("web").await;
     let Some(program) = kubectl::oldest_and_newest().pop() else { return };
-    let mut child = Kubectl::new(&program, world.address).start(&["attach", "web"]);
+    let mut child = Kubectl::new(&program, fixture.address).start(&["attach", "web"]);
     let mut ticks = [0; 10];
     within("ticks", child.stdout.as_mut().expect("a pipe").read_exact(&mut ticks)).await.expect("read");
     assert_eq!(&ticks, b"tick\ntick\n");
-    let deleted = world.client().send("DELETE", "/api/v1/namespaces/default/pods/web", &Value::Null).await;
+    let deleted = fixture.client().send("DELETE", "/api/v1/namespaces/default/pods/web", &Value::Null).await;
     assert!(deleted.0 < 300, "{deleted:?}");
     assert_eq!(CommandOutput::from(within("kubectl ends", child.wait_with_output()).await.expect("it ran")).code, 0);
 }

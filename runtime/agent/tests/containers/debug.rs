@@ -6,39 +6,39 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::ChildStdout;
 
-use crate::world::{Fixture, TIMEOUT, shell_pod, within};
+use crate::fixture::{Fixture, TIMEOUT, shell_pod, within};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn debug_container_sees_target_files_and_env() {
-    let world = Fixture::start().await;
+    let fixture = Fixture::start().await;
     let mut pod = shell_pod("web", "echo secret > /data/file; echo up; sleep 86400");
     pod["spec"]["volumes"] = json!([{"name": "data", "emptyDir": {}}]);
     let main = &mut pod["spec"]["containers"][0];
     main["volumeMounts"] = json!([{"name": "data", "mountPath": "/data"}]);
     main["env"] = json!([{"name": "COLOUR", "value": "green"}]);
-    world.create(&pod).await;
-    world.running("web").await;
+    fixture.create(&pod).await;
+    fixture.wait_until_running("web").await;
     for (n, program) in kubectl::oldest_and_newest().iter().enumerate() {
-        let kubectl = Kubectl::new(program, world.address);
+        let kubectl = Kubectl::new(program, fixture.address);
         let name = format!("debugger-{n}");
         let script = "until [ -e /data/file ]; do sleep 0.05; done; echo $COLOUR $(cat /data/file); exit 3";
         let named = ["debug", "web", "--image=toolbox", "--profile=general", "--target=main", "-c", &name];
         kubectl.run(&[&named[..], &["--", "sh", "-c", script]].concat()).await.ok();
-        world.container("web", &name, "has ended", |status| status["state"]["terminated"]["exitCode"] == 3).await;
+        fixture.wait_for_container("web", &name, "has ended", |status| status["state"]["terminated"]["exitCode"] == 3).await;
         assert_eq!(kubectl.run(&["logs", "web", "-c", &name]).await.ok(), "green secret\n", "{program:?}");
     }
-    let status = world.status("web").await;
+    let status = fixture.status("web").await;
     assert_eq!((&status["phase"], &status["containerStatuses"][0]["restartCount"]), (&json!("Running"), &json!(0)));
     assert!(status["ephemeralContainerStatuses"].as_array().into_iter().flatten().all(|s| s["restartCount"] == 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn debug_container_reads_stdin() {
-    let world = Fixture::start().await;
-    world.create(&shell_pod("web", "sleep 86400")).await;
-    world.running("web").await;
+    let fixture = Fixture::start().await;
+    fixture.create(&shell_pod("web", "sleep 86400")).await;
+    fixture.wait_until_running("web").await;
     for (n, program) in kubectl::oldest_and_newest().iter().enumerate() {
-        let kubectl = Kubectl::new(program, world.address);
+        let kubectl = Kubectl::new(program, fixture.address);
         let name = format!("debugger-{n}");
         let script = "read line; echo \"got $line\"";
         let named = ["debug", "-i", "web", "--image=toolbox", "--profile=general", "-c", &name];
@@ -63,11 +63,11 @@ async fn until(screen: &mut ChildStdout, wanted: &str) {
 // spec: EPH-06
 #[tokio::test(flavor = "multi_thread")]
 async fn interactive_shell_works_with_debug_and_exec() {
-    let world = Fixture::start().await;
-    world.create(&shell_pod("web", "sleep 86400")).await;
-    world.running("web").await;
+    let fixture = Fixture::start().await;
+    fixture.create(&shell_pod("web", "sleep 86400")).await;
+    fixture.wait_until_running("web").await;
     for (n, program) in kubectl::oldest_and_newest().iter().enumerate() {
-        let kubectl = Kubectl::new(program, world.address);
+        let kubectl = Kubectl::new(program, fixture.address);
         let commands = [
             format!("debug -it web --image=toolbox --profile=general --target=main -c debugger-{n}"),
             "exec -it web -- sh".to_owned(),

@@ -4,21 +4,21 @@ use husk_kubectl::{CommandOutput, Kubectl};
 use husk_prerequisites::kubectl;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::world::{Fixture, shell_pod, within};
+use crate::fixture::{Fixture, shell_pod, within};
 
 /// Starts a node with one running pod.
-async fn world_with_pod() -> Fixture {
-    let world = Fixture::start().await;
-    world.create(&shell_pod("web", "echo up; sleep 86400")).await;
-    world.running("web").await;
-    world
+async fn fixture_with_pod() -> Fixture {
+    let fixture = Fixture::start().await;
+    fixture.create(&shell_pod("web", "echo up; sleep 86400")).await;
+    fixture.wait_until_running("web").await;
+    fixture
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn exec_has_its_own_output_and_exit_code() {
-    let world = world_with_pod().await;
+    let fixture = fixture_with_pod().await;
     for program in kubectl::oldest_and_newest() {
-        let kubectl = Kubectl::new(&program, world.address);
+        let kubectl = Kubectl::new(&program, fixture.address);
         for code in [0, 3, 126, 255] {
             let script = format!("echo out; echo bad >&2; exit {code}");
             let output = kubectl.run(&["exec", "web", "--", "sh", "-c", &script]).await;
@@ -36,10 +36,10 @@ async fn exec_has_its_own_output_and_exit_code() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn exec_streams_fifty_megabytes_unchanged() {
-    let world = world_with_pod().await;
+    let fixture = fixture_with_pod().await;
     let sent: Vec<u8> = (0..50 << 20).map(|at: u32| (at.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
     let Some(program) = kubectl::oldest_and_newest().pop() else { return };
-    let mut child = Kubectl::new(&program, world.address).start(&["exec", "-i", "web", "--", "cat"]);
+    let mut child = Kubectl::new(&program, fixture.address).start(&["exec", "-i", "web", "--", "cat"]);
     let (mut stdin, mut stdout) = (child.stdin.take().expect("a pipe"), child.stdout.take().expect("a pipe"));
     let sending = {
         let sent = sent.clone();
@@ -54,20 +54,20 @@ async fn exec_streams_fifty_megabytes_unchanged() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn exec_process_ends_with_its_client() {
-    let world = world_with_pod().await;
+    let fixture = fixture_with_pod().await;
     let Some(program) = kubectl::oldest_and_newest().pop() else { return };
     let script = "while :; do echo alive >> /tmp/signs; echo alive; sleep 0.02; done";
-    let kubectl = Kubectl::new(&program, world.address);
+    let kubectl = Kubectl::new(&program, fixture.address);
     let mut child = kubectl.start(&["exec", "web", "--", "sh", "-c", script]);
     let mut stdout = child.stdout.take().expect("a pipe");
     within("the process starts", stdout.read_u8()).await.expect("read");
     child.kill().await.expect("killed");
-    let mut signs = String::new();
-    world
+    let mut previous_count = String::new();
+    fixture
         .until("the process exits", async || {
-            let now = kubectl.run(&["exec", "web", "--", "sh", "-c", "wc -l < /tmp/signs; sleep 0.2"]).await.ok();
-            let is_dead = now == signs;
-            signs = now;
+            let count = kubectl.run(&["exec", "web", "--", "sh", "-c", "wc -l < /tmp/signs; sleep 0.2"]).await.ok();
+            let is_dead = count == previous_count;
+            previous_count = count;
             is_dead.then_some(())
         })
         .await;

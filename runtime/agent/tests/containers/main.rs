@@ -6,4 +6,4 @@ mod client;
 mod debug;
 mod exec;
 mod logs;
-mod world;
+mod fixture;

@@ -40,19 +40,19 @@ struct GateSpec {
     /// Default in Kubernetes.
     upstream: bool,
     /// Default in Husk.
-    here: bool,
+    husk_default: bool,
     /// Description of the gated feature.
     description: &'static str,
 }
 
 /// Defines a gate that has the same default in Husk as in Kubernetes.
 const fn switch(gate: Gate, name: &'static str, upstream: bool, description: &'static str) -> GateSpec {
-    GateSpec { gate, name, upstream, here: upstream, description }
+    GateSpec { gate, name, upstream, husk_default: upstream, description }
 }
 
 /// Defines a gate that is disabled by default in Kubernetes but enabled by default in Husk.
 const fn enabled_in_husk(gate: Gate, name: &'static str, description: &'static str) -> GateSpec {
-    GateSpec { gate, name, upstream: false, here: true, description }
+    GateSpec { gate, name, upstream: false, husk_default: true, description }
 }
 
 /// All configurable gates, in the order of [`Gate`].
@@ -155,9 +155,9 @@ impl Gates {
     const fn by_default(upstream: bool) -> Self {
         let (mut bits, mut index) = (0, 0);
         while index < SWITCHES.len() {
-            let GateSpec { gate, upstream: there, here, .. } = &SWITCHES[index];
+            let GateSpec { gate, upstream: upstream_default, husk_default, .. } = &SWITCHES[index];
             assert!(*gate as usize == index, "`SWITCHES` must be in the order of `Gate`");
-            if if upstream { *there } else { *here } {
+            if if upstream { *upstream_default } else { *husk_default } {
                 bits |= 1 << index;
             }
             index += 1;
@@ -234,8 +234,8 @@ impl std::fmt::Debug for Gates {
 pub fn gate_table_markdown() -> String {
     let word = |on: bool| if on { "on" } else { "off" };
     let mut table = page_header();
-    for GateSpec { name, upstream, here, description, .. } in &SWITCHES {
-        table.push_str(&format!("| `{name}` | {} | {} | {description} |\n", word(*upstream), word(*here)));
+    for GateSpec { name, upstream, husk_default, description, .. } in &SWITCHES {
+        table.push_str(&format!("| `{name}` | {} | {} | {description} |\n", word(*upstream), word(*husk_default)));
     }
     let fixed = |on: bool| {
         let names = FIXED.iter().filter(|(_, fixed)| *fixed == on).map(|(name, _)| format!("`{name}`"));

@@ -98,16 +98,16 @@ pub(super) fn match_fields(annotations: &Annotations, spec: &k8s::PodSpec, path:
     }
 }
 
-fn same_profile(written: &str, mechanism: &str, kind: &str, file: Option<&str>, path: &Path, errors: &mut Errors) {
+fn same_profile(annotation: &str, mechanism: &str, kind: &str, file: Option<&str>, path: &Path, errors: &mut Errors) {
     let is_same = match kind {
-        "Unconfined" => written == "unconfined",
-        "RuntimeDefault" => written == "runtime/default" || (mechanism == "seccomp" && written == "docker/default"),
-        "Localhost" => written.starts_with(LOCALHOST),
+        "Unconfined" => annotation == "unconfined",
+        "RuntimeDefault" => annotation == "runtime/default" || (mechanism == "seccomp" && annotation == "docker/default"),
+        "Localhost" => annotation.starts_with(LOCALHOST),
         _ => return,
     };
     if !is_same {
         errors.forbidden(&path.child("type"), format!("{mechanism} type in annotation and field must match"));
-    } else if kind == "Localhost" && written.strip_prefix(LOCALHOST) != file {
+    } else if kind == "Localhost" && annotation.strip_prefix(LOCALHOST) != file {
         let rule = format!("{mechanism} profile in annotation and field must match");
         errors.forbidden(&path.child("localhostProfile"), rule);
     }

@@ -25,8 +25,8 @@ pub(super) fn aws_disk(volume: &k8s::Volume, path: &Path, errors: &mut Errors) {
 
 fn partition(number: Option<i32>, path: &Path, errors: &mut Errors) {
     // 0 selects the whole disk and is valid, although upstream's message omits it.
-    let fits = (0..=255).contains(&number.unwrap_or_default());
-    errors.invalid_if(!fits, &path.child("partition"), "must be between 1 and 255, inclusive");
+    let is_valid = (0..=255).contains(&number.unwrap_or_default());
+    errors.invalid_if(!is_valid, &path.child("partition"), "must be between 1 and 255, inclusive");
 }
 
 pub(super) fn nfs(volume: &k8s::Volume, path: &Path, errors: &mut Errors) {
@@ -61,13 +61,13 @@ fn iscsi_name(name: &str, path: &Path, errors: &mut Errors) {
             && characters.as_str().len() == length
             && characters.all(|c| c.is_ascii_alphanumeric())
     };
-    let fits = match (name.get(..3), name.get(3..)) {
+    let is_valid = match (name.get(..3), name.get(3..)) {
         (Some("iqn"), _) => name.match_indices("iqn.").any(|(at, _)| is_qualified_iscsi_name(&name[at + 4..])),
         (Some("eui"), Some(rest)) => id(rest, 16),
         (Some("naa"), Some(rest)) => id(rest, 32),
         _ => return errors.invalid(path, "must be valid format starting with iqn, eui, or naa"),
     };
-    errors.invalid_if(!fits, path, "must be valid format");
+    errors.invalid_if(!is_valid, path, "must be valid format");
 }
 
 /// Returns whether `text` has the form `2001-04.com.example:target`.
@@ -79,11 +79,11 @@ fn is_qualified_iscsi_name(text: &str) -> bool {
         _ => byte.is_ascii_digit(),
     });
     let authority = date_and_authority.get(8..).unwrap_or_default();
-    let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
+    let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
     let is_forbidden = |c: char| matches!(c, ',' | ';' | '*' | '&' | '$' | '|' | ' ' | '\t' | '\n' | '\r' | '\u{c}');
     is_date
         && !authority.is_empty()
-        && authority.bytes().all(fits)
+        && authority.bytes().all(is_valid)
         && !target.is_empty()
         && !target.contains(is_forbidden)
 }

@@ -89,20 +89,20 @@ fn owners(owners: &[OwnerReference], path: &Path, errors: &mut Errors) {
 
 /// Validates a `managedFields` entry. Husk does not use these entries, but stores only valid ones.
 fn managed_fields(entry: &ManagedFieldsEntry, path: &Path, errors: &mut Errors) {
-    let written = |text: &Option<String>| text.clone().unwrap_or_default();
-    let operation = written(&entry.operation);
+    let or_empty = |text: &Option<String>| text.clone().unwrap_or_default();
+    let operation = or_empty(&entry.operation);
     let is_known = ["Apply", "Update"].contains(&operation.as_str());
     errors.invalid_if(!is_known, &path.child("operation"), "must be `Apply` or `Update`");
-    let is_known = ["", "FieldsV1"].contains(&written(&entry.fields_type).as_str());
+    let is_known = ["", "FieldsV1"].contains(&or_empty(&entry.fields_type).as_str());
     errors.invalid_if(!is_known, &path.child("fieldsType"), "must be `FieldsV1`");
-    let (manager, manager_path) = (written(&entry.manager), path.child("manager"));
+    let (manager, manager_path) = (or_empty(&entry.manager), path.child("manager"));
     if manager.len() > MAX_MANAGER_BYTES {
         errors.too_long(&manager_path, MAX_MANAGER_BYTES);
     }
     for (at, _) in manager.char_indices().filter(|(_, c)| c.is_control() || (c.is_whitespace() && *c != ' ')) {
         errors.invalid(&manager_path, format!("should only contain printable characters (at position {at})"));
     }
-    if written(&entry.subresource).len() > MAX_SUBRESOURCE_BYTES {
+    if or_empty(&entry.subresource).len() > MAX_SUBRESOURCE_BYTES {
         errors.too_long(&path.child("subresource"), MAX_SUBRESOURCE_BYTES);
     }
 }

@@ -35,7 +35,7 @@ pub(super) fn validate(old: &k8s::Pod, new: &k8s::Pod, gates: &Gates, errors: &m
     object_meta(&old.metadata, &new.metadata, &Path::new("metadata"), errors);
     metadata_and_spec(new, gates, errors);
     let path = Path::new("spec");
-    if known_class(old) != qos_class(&core_spec(new)).as_str() {
+    if current_qos_class(old) != qos_class(&core_spec(new)).as_str() {
         errors.invalid(&path, "Pod QOS Class may not change as a result of resizing");
     }
     errors.forbidden_if(!is_supported(old), &path, "Pod running on node without support for resize");
@@ -78,7 +78,7 @@ fn with_resources(old: &[k8s::Container], new: &[k8s::Container]) -> Vec<k8s::Co
 }
 
 /// Returns the QoS class from the pod's status, or computes it if the status has none.
-fn known_class(pod: &k8s::Pod) -> String {
+fn current_qos_class(pod: &k8s::Pod) -> String {
     let stated = pod.status.as_ref().and_then(|status| status.qos_class.clone()).filter(|class| !class.is_empty());
     stated.unwrap_or_else(|| qos_class(&core_spec(pod)).as_str().into())
 }
@@ -104,7 +104,7 @@ fn pod_level(old: &k8s::PodSpec, masked: &mut k8s::PodSpec, path: &Path, errors:
         let Some(new) = new else {
             return errors.forbidden(&resources_path, "pod-level resources cannot be removed");
         };
-        removed(old, new, "pod-level resource", &resources_path, errors);
+        forbid_removals(old, new, "pod-level resource", &resources_path, errors);
     }
     let mut reset = new.as_ref().map(|new| k8s::ResourceRequirements {
         claims: new.claims.clone(),
@@ -154,7 +154,7 @@ fn containers(old: &k8s::PodSpec, mut masked: k8s::PodSpec, path: &Path, errors:
         for (index, (old, new)) in old.iter().zip(new).enumerate() {
             let path = path.child(list).index(index).child("resources");
             let written = |container: &k8s::Container| container.resources.clone().unwrap_or_default();
-            removed(&written(old), &written(new), "resource", &path, errors);
+            forbid_removals(&written(old), &written(new), "resource", &path, errors);
         }
     }
     for (container, old) in masked.containers.iter_mut().zip(&old.containers) {
@@ -182,7 +182,7 @@ fn containers(old: &k8s::PodSpec, mut masked: k8s::PodSpec, path: &Path, errors:
     }
 }
 
-fn removed(
+fn forbid_removals(
     old: &k8s::ResourceRequirements,
     new: &k8s::ResourceRequirements,
     what: &str,

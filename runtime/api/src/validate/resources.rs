@@ -100,12 +100,12 @@ fn amount_rules(name: &str, amount: &Quantity, path: &Path, errors: &mut Errors)
     errors.invalid_if(amount.is_negative(), path, "must be greater than or equal to 0");
     let is_fraction = amount.milli_value() % 1000 != 0;
     errors.invalid_if(is_integer_resource(name) && is_fraction, path, "must be an integer");
-    if is_huge_page(name) && !fills_pages(name, amount) {
+    if is_huge_page(name) && !is_multiple_of_page_size(name, amount) {
         errors.invalid(path, format!("{amount} is not positive integer multiple of {name}"));
     }
 }
 
-fn fills_pages(name: &str, amount: &Quantity) -> bool {
+fn is_multiple_of_page_size(name: &str, amount: &Quantity) -> bool {
     let page = name.strip_prefix("hugepages-").and_then(amount::parse);
     page.is_some_and(|page| {
         page.milli_value() > 0 && page.milli_value() % 1000 == 0 && amount.value() % page.value() == 0

@@ -97,7 +97,7 @@ fn pod_update_rules() {
 
 #[test]
 fn resize_rules() {
-    let both = |cpu: &str| json!({"requests": {"cpu": cpu}});
+    let cpu_request = |cpu: &str| json!({"requests": {"cpu": cpu}});
     let names = |first: &str, second: &str| {
         spec(json!({"containers": [{"name": first, "image": "i"}, {"name": second, "image": "i"}]}))
     };
@@ -111,10 +111,10 @@ fn resize_rules() {
     let running = |resources: Value| {
         let status = json!({"name": "c", "image": "", "imageID": "", "ready": true, "restartCount": 0,
             "resources": resources, "state": {"running": {}}});
-        json!({"spec": {"containers": [{"resources": both("1")}]}, "status": {"containerStatuses": [status]}})
+        json!({"spec": {"containers": [{"resources": cpu_request("1")}]}, "status": {"containerStatuses": [status]}})
     };
     let stated = json!({
-        "spec": {"containers": [{"resources": both("1")}]},
+        "spec": {"containers": [{"resources": cpu_request("1")}]},
         "status": {"qosClass": "Guaranteed"},
     });
     let claims = |cpu: &str| {
@@ -146,7 +146,7 @@ fn resize_rules() {
             (
                 "validateContainerResize: any removed resource is reported",
                 container(json!({"resources": {"requests": {"cpu": "1", "ephemeral-storage": "1Gi"}}})),
-                container(json!({"resources": both("1")})),
+                container(json!({"resources": cpu_request("1")})),
                 &[
                     "Forbidden spec.containers[0].resources.requests: resource requests cannot be removed",
                     "Forbidden spec: only cpu and memory resources are mutable",

@@ -21,13 +21,13 @@ pub(crate) async fn run_controller(registry: &Registry) -> Result<(), StorageErr
     let mut changes =
         registry.objects().watch(scope.clone(), registry.objects().storage(&scope.resource).revision())?;
     let mut tasks = JoinSet::new();
-    let begin = |tasks: &mut JoinSet<()>, namespace: &Shared| {
+    let spawn_if_terminating = |tasks: &mut JoinSet<()>, namespace: &Shared| {
         if is_terminating(namespace) {
             tasks.spawn(terminate(registry.clone(), namespace.clone()));
         }
     };
     for namespace in registry.objects().list(&scope).await?.items {
-        begin(&mut tasks, &namespace);
+        spawn_if_terminating(&mut tasks, &namespace);
     }
     loop {
         tokio::select! {
@@ -36,7 +36,7 @@ pub(crate) async fn run_controller(registry: &Registry) -> Result<(), StorageErr
                 // Start only one task per namespace, when its deletion begins.
                 let was_terminating = change.before.as_ref().is_some_and(is_terminating);
                 if let Some(namespace) = change.after.as_ref().filter(|_| !was_terminating) {
-                    begin(&mut tasks, namespace);
+                    spawn_if_terminating(&mut tasks, namespace);
                 }
             }
             Some(_) = tasks.join_next() => {}
@@ -106,14 +106,14 @@ async fn clear(registry: &Registry, resource: &'static Resource, namespace: &str
 async fn finalize(registry: &Registry, name: &str, uid: &str) -> Result<(), ApiError> {
     let key = NAMESPACES.key("", name);
     let failed = |error| api_error(error, &NAMESPACES, name);
-    let emptied = |namespace: &mut Value| {
-        let is_own = namespace["metadata"]["uid"] == uid && !namespace["spec"]["finalizers"].is_null();
-        if let Some(spec) = namespace["spec"].as_object_mut().filter(|_| is_own) {
+    let clear_finalizers = |namespace: &mut Value| {
+        let needs_update = namespace["metadata"]["uid"] == uid && !namespace["spec"]["finalizers"].is_null();
+        if let Some(spec) = namespace["spec"].as_object_mut().filter(|_| needs_update) {
             spec.remove("finalizers");
         }
-        is_own
+        needs_update
     };
-    match registry.objects().update(&key, emptied).await.map_err(failed)? {
+    match registry.objects().update(&key, clear_finalizers).await.map_err(failed)? {
         Some(namespace) if is_removable(&namespace) => registry.objects().remove(&key, uid).await.map_err(failed),
         _ => Ok(()),
     }

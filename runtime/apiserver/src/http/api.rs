@@ -16,7 +16,7 @@ pub struct Api(Arc<Inner>);
 struct Inner {
     registry: Registry,
     backend: Arc<dyn Backend>,
-    ending: watch::Sender<bool>,
+    shutdown: watch::Sender<bool>,
     checks: OnceLock<Vec<Check>>,
 }
 
@@ -24,7 +24,7 @@ impl Api {
     /// Creates the API over an object store and the backend that runs the pods.
     pub fn new(objects: Objects, backend: Arc<dyn Backend>, node_info: NodeInfo) -> Self {
         let registry = Registry::new(objects, node_info);
-        Self(Arc::new(Inner { registry, backend, ending: watch::Sender::new(false), checks: OnceLock::new() }))
+        Self(Arc::new(Inner { registry, backend, shutdown: watch::Sender::new(false), checks: OnceLock::new() }))
     }
 
     /// Adds checks to the health endpoints. Only the first call has an effect.
@@ -60,13 +60,13 @@ impl Api {
 
     /// Ends all long-running requests: watches and followed logs.
     pub fn end(&self) {
-        self.0.ending.send_replace(true);
+        self.0.shutdown.send_replace(true);
     }
 
     /// Resolves when the server shuts down.
     pub(crate) async fn ended(&self) {
         // This cannot fail, because `self` owns the sender.
-        let _ = self.0.ending.subscribe().wait_for(|ending| *ending).await;
+        let _ = self.0.shutdown.subscribe().wait_for(|ending| *ending).await;
     }
 }
 

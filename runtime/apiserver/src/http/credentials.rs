@@ -60,7 +60,7 @@ impl Credentials {
 
     /// Returns whether a request has a valid bearer token. Only digests are compared, so timing reveals nothing about
     /// the tokens.
-    pub(crate) fn admit(&self, headers: &HeaderMap) -> bool {
+    pub(crate) fn is_authorized(&self, headers: &HeaderMap) -> bool {
         let token = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
         token.is_some_and(|token| self.digests.contains(&Self::digest(token)))
     }

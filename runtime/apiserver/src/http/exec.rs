@@ -40,7 +40,7 @@ const RESIZE: u8 = 4;
 const CLOSE: u8 = 255;
 
 /// WebSocket close code for a normal closure.
-const NORMAL: u16 = 1000;
+const NORMAL_CLOSURE: u16 = 1000;
 
 /// Number of chunks buffered in each direction.
 const QUEUE_LENGTH: usize = 16;
@@ -140,7 +140,7 @@ impl Handshake {
 }
 
 /// The client side of a process's streams.
-struct Ends {
+struct ClientStreams {
     input: Input,
     stdout: Option<mpsc::Receiver<Bytes>>,
     stderr: Option<mpsc::Receiver<Bytes>>,
@@ -151,7 +151,7 @@ struct Input {
     resize: Option<mpsc::Sender<TerminalSize>>,
 }
 
-fn pipes([stdin, stdout, stderr]: [bool; 3], tty: bool) -> (Streams, Ends) {
+fn pipes([stdin, stdout, stderr]: [bool; 3], tty: bool) -> (Streams, ClientStreams) {
     fn pipe<T>(requested: bool) -> (Option<mpsc::Sender<T>>, Option<mpsc::Receiver<T>>) {
         let (sender, receiver) = mpsc::channel(QUEUE_LENGTH);
         if requested { (Some(sender), Some(receiver)) } else { (None, None) }
@@ -162,15 +162,15 @@ fn pipes([stdin, stdout, stderr]: [bool; 3], tty: bool) -> (Streams, Ends) {
     let (stderr_end, stderr) = pipe(stderr && !tty);
     let (resize, resize_end) = pipe(tty);
     let streams = Streams { stdin: stdin_end, stdout: stdout_end, stderr: stderr_end, resize: resize_end };
-    (streams, Ends { input: Input { stdin, resize }, stdout, stderr })
+    (streams, ClientStreams { input: Input { stdin, resize }, stdout, stderr })
 }
 
 /// Relays data between a client and a process until either ends.
-async fn serve<C: AsyncRead + AsyncWrite + Send>(connection: C, ends: Ends, exit: BoxFuture<Exit>) {
+async fn serve<C: AsyncRead + AsyncWrite + Send>(connection: C, ends: ClientStreams, exit: BoxFuture<Exit>) {
     let (reader, writer) = tokio::io::split(connection);
     let (reader, writer) = (Reader::new(reader, Role::Server).await, Writer::new(writer, Role::Server).await);
     let (pings, pongs) = mpsc::channel(QUEUE_LENGTH);
-    let Ends { input, stdout, stderr } = ends;
+    let ClientStreams { input, stdout, stderr } = ends;
     tokio::select! {
         // Reading ends when the client disconnects, which drops the process's future.
         error = receive(reader, input, pings) => tracing::debug!(%error, "a client is gone"),
@@ -228,11 +228,11 @@ async fn send(
             break;
         }
         tokio::select! {
-            piece = piece(&mut stdout) => match piece {
+            piece = next_chunk(&mut stdout) => match piece {
                 Some(bytes) => writer.channel(STDOUT, &bytes).await?,
                 None => stdout = None,
             },
-            piece = piece(&mut stderr) => match piece {
+            piece = next_chunk(&mut stderr) => match piece {
                 Some(bytes) => writer.channel(STDERR, &bytes).await?,
                 None => stderr = None,
             },
@@ -251,11 +251,11 @@ async fn send(
     // Writing to memory can't fail.
     let _ = serde_json::to_writer(&mut status, &exit_status(&outcome));
     writer.channel(ERROR, &status.into_inner()).await?;
-    writer.close(NORMAL).await
+    writer.close(NORMAL_CLOSURE).await
 }
 
 /// Receives the next chunk of a stream. Never resolves if the stream is absent.
-async fn piece(stream: &mut Option<mpsc::Receiver<Bytes>>) -> Option<Bytes> {
+async fn next_chunk(stream: &mut Option<mpsc::Receiver<Bytes>>) -> Option<Bytes> {
     match stream {
         Some(stream) => stream.recv().await,
         None => std::future::pending().await,

@@ -37,7 +37,7 @@ impl HealthEndpoint {
         }
     }
 
-    fn has(self, check: &Check) -> bool {
+    fn includes(self, check: &Check) -> bool {
         self == Self::Ready || check.is_vital
     }
 }
@@ -45,7 +45,7 @@ impl HealthEndpoint {
 /// Serves a health endpoint or one of its checks. Returns `None` if the named check does not exist.
 pub(crate) async fn serve(api: &Api, endpoint: HealthEndpoint, name: Option<&str>, query: &Query) -> Option<Response> {
     let ping = ping();
-    let all = || std::iter::once(&ping).chain(api.checks()).filter(|check| endpoint.has(check));
+    let all = || std::iter::once(&ping).chain(api.checks()).filter(|check| endpoint.includes(check));
     if let Some(name) = name {
         let check = all().find(|check| check.name == name)?;
         return Some(match (check.look)().await {

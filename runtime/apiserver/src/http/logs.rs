@@ -64,7 +64,7 @@ impl LogOptions {
         })
     }
 
-    fn has(&self, line: &LogLine) -> bool {
+    fn includes(&self, line: &LogLine) -> bool {
         self.since.is_none_or(|since| line.time >= since)
     }
 }
@@ -83,7 +83,7 @@ pub(crate) async fn serve(api: &Api, location: &Location, query: &Query) -> Resu
     tokio::spawn(async move {
         tokio::select! {
             // An error means only that the client disconnected or the byte limit was reached.
-            _ = send(source, &options, Sink { chunks, left: options.limit }) => {}
+            _ = send(source, &options, Sink { chunks, remaining_bytes: options.limit }) => {}
             () = api.ended() => {}
         }
     });
@@ -95,20 +95,20 @@ struct Done;
 
 struct Sink {
     chunks: mpsc::Sender<Bytes>,
-    left: Option<u64>,
+    remaining_bytes: Option<u64>,
 }
 
 impl Sink {
     async fn send(&mut self, chunk: Bytes) -> Result<(), Done> {
-        let length = self.left.map_or(chunk.len(), |left| chunk.len().min(usize::try_from(left).unwrap_or(usize::MAX)));
-        self.left = self.left.map(|left| left - length as u64);
+        let length = self.remaining_bytes.map_or(chunk.len(), |left| chunk.len().min(usize::try_from(left).unwrap_or(usize::MAX)));
+        self.remaining_bytes = self.remaining_bytes.map(|left| left - length as u64);
         self.chunks.send(chunk.slice(..length)).await.map_err(|_| Done)?;
-        if self.left == Some(0) { Err(Done) } else { Ok(()) }
+        if self.remaining_bytes == Some(0) { Err(Done) } else { Ok(()) }
     }
 }
 
 async fn send(source: LogSource, options: &LogOptions, mut sink: Sink) -> Result<(), Done> {
-    let lines: Vec<&LogLine> = source.lines.iter().filter(|line| options.has(line)).collect();
+    let lines: Vec<&LogLine> = source.lines.iter().filter(|line| options.includes(line)).collect();
     let first = options.tail.map_or(0, |tail| first_of_tail(&lines, tail));
     let mut chunk = BytesMut::new();
     let mut is_continuation = false;
@@ -130,7 +130,7 @@ async fn send(source: LogSource, options: &LogOptions, mut sink: Sink) -> Result
             () = sink.chunks.closed() => return Err(Done),
         };
         let Some(line) = line else { return Ok(()) };
-        if options.has(&line) {
+        if options.includes(&line) {
             write(&line, options.timestamps && !is_continuation, &mut chunk);
             is_continuation = line.partial;
             sink.send(chunk.split().freeze()).await?;
@@ -170,7 +170,7 @@ mod tests {
     async fn sent(query: &str, lines: Vec<LogLine>) -> String {
         let options = LogOptions::from_query(&Query::parse(query)).expect("a query");
         let (chunks, mut receiver) = mpsc::channel(QUEUE_LENGTH);
-        let _ = send(LogSource { lines, more: None }, &options, Sink { chunks, left: options.limit }).await;
+        let _ = send(LogSource { lines, more: None }, &options, Sink { chunks, remaining_bytes: options.limit }).await;
         let mut text = Vec::new();
         while let Some(chunk) = receiver.recv().await {
             text.extend_from_slice(&chunk);

@@ -18,10 +18,10 @@ pub(crate) enum Form {
 /// Returns the first supported format in an `Accept` header.
 pub(crate) fn form(accept: Option<&str>) -> Result<Form, ApiError> {
     let Some(accept) = accept.filter(|accept| !accept.trim().is_empty()) else { return Ok(Form::Json) };
-    accept.split(',').find_map(offered).ok_or_else(ApiError::not_acceptable)
+    accept.split(',').find_map(parse_media_range).ok_or_else(ApiError::not_acceptable)
 }
 
-fn offered(clause: &str) -> Option<Form> {
+fn parse_media_range(clause: &str) -> Option<Form> {
     let mut parts = clause.split(';').map(str::trim);
     let media_type = parts.next()?;
     let mut kind = "";

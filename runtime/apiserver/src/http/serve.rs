@@ -133,7 +133,7 @@ async fn accept(api: Api, listener: Listener, permits: Arc<Semaphore>) {
         let accepting = async {
             // The semaphore is never closed.
             let permit = permits.clone().acquire_owned().await;
-            (permit, next(&listener).await)
+            (permit, accept_one(&listener).await)
         };
         let (permit, accepted) = tokio::select! {
             accepted = accepting => accepted,
@@ -143,17 +143,17 @@ async fn accept(api: Api, listener: Listener, permits: Arc<Semaphore>) {
         let api = api.clone();
         match accepted {
             Ok((stream, peer)) => {
-                addresses.retain(|_, held| Arc::strong_count(held) > 1);
-                let held = match &peer {
+                addresses.retain(|_, address_slot| Arc::strong_count(address_slot) > 1);
+                let address_slot = match &peer {
                     Peer::Remote(address, _) => addresses.entry(*address).or_default().clone(),
                     Peer::ThisUser | Peer::ThisMachine => Arc::default(),
                 };
-                if Arc::strong_count(&held) - 1 > MAX_CONNECTIONS_PER_ADDRESS {
+                if Arc::strong_count(&address_slot) - 1 > MAX_CONNECTIONS_PER_ADDRESS {
                     continue;
                 }
                 connections.spawn(async move {
                     connection(api, stream, peer).await;
-                    drop((permit, held));
+                    drop((permit, address_slot));
                 });
             }
             Err(error) => {
@@ -184,7 +184,7 @@ enum Peer {
     Remote(IpAddr, Arc<Credentials>),
 }
 
-async fn next(listener: &Listener) -> io::Result<(Box<dyn Stream>, Peer)> {
+async fn accept_one(listener: &Listener) -> io::Result<(Box<dyn Stream>, Peer)> {
     let (listener, credentials) = match listener {
         Listener::Unix(listener) => return Ok((Box::new(listener.accept().await?.0), Peer::ThisUser)),
         Listener::Tcp(listener) => (listener, None),
@@ -216,7 +216,7 @@ async fn connection(api: Api, mut stream: Box<dyn Stream>, peer: Peer) {
         let refused = match &peer {
             Peer::ThisUser => None,
             Peer::ThisMachine => reject_foreign_origin(&request).as_ref().map(respond::error),
-            Peer::Remote(_, credentials) => (!credentials.admit(request.headers())).then(unauthorized),
+            Peer::Remote(_, credentials) => (!credentials.is_authorized(request.headers())).then(unauthorized),
         };
         async move {
             let response: Response<Payload> = match refused {

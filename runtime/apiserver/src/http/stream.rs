@@ -50,7 +50,7 @@ pub(crate) async fn watch(api: &Api, req: &ObjectRequest) -> Result<Response, Ap
         return Err(api_error(error, resource, ""));
     }
     // Without a starting revision, the client first receives the existing objects.
-    let (first, since) = if initial == Some(true) || (since == 0 && initial != Some(false)) {
+    let (initial_objects, since) = if initial == Some(true) || (since == 0 && initial != Some(false)) {
         let page = storage.list(&scope, None).await.map_err(|error| api_error(error, resource, ""))?;
         (page.items, page.revision)
     } else if since == 0 {
@@ -62,8 +62,8 @@ pub(crate) async fn watch(api: &Api, req: &ObjectRequest) -> Result<Response, Ap
     let (frames, receiver) = mpsc::channel(QUEUE_LENGTH);
     let writer = Writer { frames, form: req.form, include, resource, selection, columns_sent: false };
     let timeout = req.query.count("timeoutSeconds")?.filter(|seconds| *seconds > 0).map(Duration::from_secs);
-    let end = Instant::now() + timeout.unwrap_or(DEFAULT_TIMEOUT).min(MAX_TIMEOUT);
-    let feed = Feed { writer, first, since, end, bookmarks, marks_initial: initial == Some(true) && bookmarks };
+    let deadline = Instant::now() + timeout.unwrap_or(DEFAULT_TIMEOUT).min(MAX_TIMEOUT);
+    let feed = Feed { writer, initial_objects, since, deadline, bookmarks, marks_initial: initial == Some(true) && bookmarks };
     let api = api.clone();
     tokio::spawn(async move {
         tokio::select! {
@@ -81,9 +81,9 @@ struct Disconnected;
 /// State of one watch request.
 struct Feed {
     writer: Writer,
-    first: Vec<Shared>,
+    initial_objects: Vec<Shared>,
     since: u64,
-    end: Instant,
+    deadline: Instant,
     /// Whether the client accepts bookmarks.
     bookmarks: bool,
     /// Whether to send a bookmark after the initial objects.
@@ -92,7 +92,7 @@ struct Feed {
 
 impl Feed {
     async fn run(mut self, watch: Result<Watch, StorageError>) -> Result<(), Disconnected> {
-        for object in std::mem::take(&mut self.first) {
+        for object in std::mem::take(&mut self.initial_objects) {
             if self.writer.selection.matches(&object) {
                 self.writer.object("ADDED", &object).await?;
             }
@@ -106,7 +106,7 @@ impl Feed {
         };
         let mut next_bookmark = Instant::now() + BOOKMARK_PERIOD;
         loop {
-            let wake = next_bookmark.min(self.end);
+            let wake = next_bookmark.min(self.deadline);
             let frames = self.writer.frames.clone();
             tokio::select! {
                 change = watch.next() => match change {
@@ -117,7 +117,7 @@ impl Feed {
                     if self.bookmarks {
                         self.writer.bookmark(watch.revision(), false).await?;
                     }
-                    if Instant::now() >= self.end {
+                    if Instant::now() >= self.deadline {
                         return Ok(());
                     }
                     next_bookmark = Instant::now() + BOOKMARK_PERIOD;
@@ -147,16 +147,16 @@ impl Writer {
                 // The object was deleted or no longer matches the selectors. Send its last matching state with the
                 // current revision.
                 let removed = change.removed.as_ref().filter(|_| after.is_none());
-                let known = match (removed, &change.before) {
+                let last_state = match (removed, &change.before) {
                     (Some(removed), _) => (**removed).clone(),
                     (None, Some(before)) => {
-                        let mut known = (**before).clone();
-                        set_revision(&mut known, change.revision);
-                        known
+                        let mut last_state = (**before).clone();
+                        set_revision(&mut last_state, change.revision);
+                        last_state
                     }
                     (None, None) => return Ok(()),
                 };
-                self.object("DELETED", &known).await
+                self.object("DELETED", &last_state).await
             }
             _ => Ok(()),
         }

@@ -48,18 +48,18 @@ pub(crate) struct Correlator {
     /// Message hashes per group of similar events.
     similar: LruCache<Vec<u64>>,
     /// Per object, the time at which its token bucket is full again.
-    refilled: LruCache<Option<Instant>>,
+    full_at: LruCache<Option<Instant>>,
 }
 
 impl Correlator {
     /// Registers an event and returns how to record it.
     pub(crate) fn correlate(&mut self, now: Instant, event: EventFields<'_>) -> Verdict {
         let group = hash(event.object.iter().chain(&event.type_and_reason).copied());
-        let verdict = self.compare(now, group, hash([event.message]));
+        let verdict = self.aggregate(now, group, hash([event.message]));
         if self.try_acquire(now, hash(event.object.iter().copied())) { verdict } else { Verdict::Dropped }
     }
 
-    fn compare(&mut self, now: Instant, group: u64, message: u64) -> Verdict {
+    fn aggregate(&mut self, now: Instant, group: u64, message: u64) -> Verdict {
         let (before, messages) = self.similar.touch(now, group);
         if now.saturating_duration_since(before) > AGGREGATION_INTERVAL {
             messages.clear();
@@ -75,7 +75,7 @@ impl Correlator {
     }
 
     fn try_acquire(&mut self, now: Instant, object: u64) -> bool {
-        let (_, refilled) = self.refilled.touch(now, object);
+        let (_, refilled) = self.full_at.touch(now, object);
         let then = refilled.unwrap_or(now).max(now) + REFILL;
         let is_allowed = then.saturating_duration_since(now) <= REFILL * BURST;
         if is_allowed {
@@ -163,6 +163,6 @@ mod tests {
             let now = now + Duration::from_nanos(u64::try_from(n).expect("small"));
             assert_eq!(correlate(&mut correlator, now, &n.to_string(), "Pulled", "x"), Verdict::Own);
         }
-        assert_eq!((correlator.similar.0.len(), correlator.refilled.0.len()), (CACHE_CAPACITY, CACHE_CAPACITY));
+        assert_eq!((correlator.similar.0.len(), correlator.full_at.0.len()), (CACHE_CAPACITY, CACHE_CAPACITY));
     }
 }

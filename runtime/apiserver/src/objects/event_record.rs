@@ -98,20 +98,20 @@ impl Objects {
     ) -> Result<(), StorageError> {
         let (kind, involved) = about.reference(node);
         let text = |field: &str| involved["metadata"][field].as_str().unwrap_or_default();
-        let (uid, what) = (text("uid"), [event.kind.as_str(), &*event.reason]);
+        let (uid, type_and_reason) = (text("uid"), [event.kind.as_str(), &*event.reason]);
         let compared =
-            EventFields { object: &[component(event), kind, uid], type_and_reason: what, message: &event.message };
+            EventFields { object: &[component(event), kind, uid], type_and_reason, message: &event.message };
         let verdict =
             self.correlator.lock().unwrap_or_else(PoisonError::into_inner).correlate(time::Instant::now(), compared);
         let (series, event, count) = match verdict {
             Verdict::Dropped => return Ok(()),
             Verdict::Own => {
-                let series = hash([uid, &event.field_path, what[0], what[1], &event.message]);
+                let series = hash([uid, &event.field_path, type_and_reason[0], type_and_reason[1], &event.message]);
                 (series, event.clone(), count)
             }
             Verdict::Combined => {
                 let message = format!("(combined from similar events): {}", event.message);
-                (hash([uid, what[0], what[1]]), Event { message, count: 1, ..event.clone() }, None)
+                (hash([uid, type_and_reason[0], type_and_reason[1]]), Event { message, count: 1, ..event.clone() }, None)
             }
         };
         self.write_event((about, node), series, &event, times, count).await

@@ -91,9 +91,9 @@ fn status_json(budget: &Value, status: &Result<BudgetStatus, BudgetError>) -> Va
     let reason = condition_reason(status);
     let message = status.as_ref().err().map(ToString::to_string).unwrap_or_default();
     let numbers = status.clone().unwrap_or_default();
-    let is_true = if numbers.disruptions_allowed > 0 { "True" } else { "False" };
+    let condition_status = if numbers.disruptions_allowed > 0 { "True" } else { "False" };
     let before = budget["status"]["conditions"].as_array().and_then(|conditions| conditions.first());
-    let since = before.filter(|condition| condition["status"] == is_true).map(|c| c["lastTransitionTime"].clone());
+    let since = before.filter(|condition| condition["status"] == condition_status).map(|c| c["lastTransitionTime"].clone());
     let disrupted: Map<String, Value> =
         numbers.disrupted_pods.iter().map(|(name, at)| (name.clone(), timestamp(*at).to_string().into())).collect();
     let mut status = json!({
@@ -104,7 +104,7 @@ fn status_json(budget: &Value, status: &Result<BudgetStatus, BudgetError>) -> Va
         "observedGeneration": budget["metadata"]["generation"],
         "conditions": [{
             "type": "DisruptionAllowed",
-            "status": is_true,
+            "status": condition_status,
             "reason": reason,
             "message": message,
             "observedGeneration": budget["metadata"]["generation"],

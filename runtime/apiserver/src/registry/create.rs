@@ -54,7 +54,7 @@ pub(super) async fn create(
     }
     (resource.strategy.prepare_create)(&mut object);
     if let Some(applier) = applier {
-        applier.created(&decoded.value, &mut object, resource);
+        applier.record_create(&decoded.value, &mut object, resource);
     }
     let prefix = object["metadata"]["generateName"].as_str().unwrap_or_default().to_owned();
     let is_generated = !prefix.is_empty() && object["metadata"]["name"].as_str().unwrap_or_default().is_empty();

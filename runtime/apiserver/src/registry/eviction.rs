@@ -107,10 +107,10 @@ async fn add_disruption_condition(registry: &Registry, key: &Key, options: &mut 
         "type": "DisruptionTarget", "status": "True", "reason": reason, "message": message,
         "lastTransitionTime": now().to_string(),
     });
-    let mut holds = Ok(());
+    let mut precondition_result = Ok(());
     let changed = registry.objects().update(key, |pod| {
-        holds = delete::preconditions(&PODS, &key.name, pod, options);
-        if holds.is_err() {
+        precondition_result = delete::preconditions(&PODS, &key.name, pod, options);
+        if precondition_result.is_err() {
             return false;
         }
         let mut conditions = pod["status"]["conditions"].as_array().cloned().unwrap_or_default();
@@ -122,7 +122,7 @@ async fn add_disruption_condition(registry: &Registry, key: &Key, options: &mut 
         true
     });
     changed.await.map_err(|error| api_error(error, &PODS, &key.name))?;
-    holds?;
+    precondition_result?;
     options.preconditions.get_or_insert_default().resource_version = None;
     Ok(())
 }

@@ -26,7 +26,7 @@ pub(crate) fn read(
     validation: FieldValidation,
 ) -> Result<(DecodedObject, Vec<String>), ApiError> {
     let object = &decoded.value;
-    kind(resource, object)?;
+    check_kind(resource, object)?;
     let version = resource.api_version();
     let decode_error = |why: &str| {
         let kind = resource.kind;
@@ -47,7 +47,7 @@ pub(crate) fn read(
     }
 }
 
-fn kind(resource: &Resource, object: &Value) -> Result<(), ApiError> {
+fn check_kind(resource: &Resource, object: &Value) -> Result<(), ApiError> {
     let text = |field: &str| object[field].as_str().unwrap_or_default();
     let (version, kind) = (text("apiVersion"), text("kind"));
     if kind.is_empty() {

@@ -125,7 +125,7 @@ fn candidate(
     decoded: &RawObject,
 ) -> Result<(Option<Value>, Vec<String>), ApiError> {
     let (resource, validation) = (target.resource, requested.validation);
-    let door = target.subresource.map_or(Endpoint::Main, |subresource| subresource.door);
+    let endpoint = target.subresource.map_or(Endpoint::Main, |subresource| subresource.door);
     let (reading, mut warnings) = incoming::read(resource, decoded, validation)?;
     let mut object = reading.object;
     apply_path_identity(resource, &mut object, target.namespace, target.name)?;
@@ -143,7 +143,7 @@ fn candidate(
     }
     // Most subresources replace the new object with the old one, but `managedFields` must be preserved for all of them.
     let managed = object["metadata"]["managedFields"].take();
-    let mut strategy_warnings = (resource.strategy.prepare_update)(current, &mut object, door);
+    let mut strategy_warnings = (resource.strategy.prepare_update)(current, &mut object, endpoint);
     strategy_warnings.extend((resource.strategy.drop_disabled)(Some(current), &mut object, registry.node_info()));
     if let Some(metadata) = object["metadata"].as_object_mut() {
         match managed {
@@ -163,13 +163,13 @@ fn candidate(
         object["metadata"]["generation"] = (generation + 1).into();
     }
     if !requested.is_apply && object != **current {
-        requested.applier.updated(current, &mut object, resource);
+        requested.applier.record_update(current, &mut object, resource);
     }
     if object == **current {
         return Ok((None, warnings));
     }
     let mut errors: Vec<_> = reading.refused.into_iter().filter(|error| !old.refused.contains(error)).collect();
-    errors.extend((resource.strategy.validate_update)(current, &object, door, registry.node_info()));
+    errors.extend((resource.strategy.validate_update)(current, &object, endpoint, registry.node_info()));
     if errors.is_empty() {
         Ok((Some(object), warnings))
     } else {

@@ -62,11 +62,11 @@ const METRICS: Resource = Resource {
 /// Placeholder strategy. It is never used, because no verb writes metrics.
 const READ_ONLY: Strategy = Strategy {
     read: |_| Err("metrics are read-only".into()),
-    default: typed::no_change,
-    prepare_create: typed::no_change,
-    prepare_update: typed::keep_nothing,
-    drop_disabled: typed::all_enabled,
-    settle: typed::settled,
+    default: typed::noop_mutation,
+    prepare_create: typed::noop_mutation,
+    prepare_update: typed::noop_prepare_update,
+    drop_disabled: typed::noop_drop_disabled,
+    settle: typed::noop_settle,
     validate: |_, _| Vec::new(),
     validate_update: |_, _, _, _| Vec::new(),
     removal: Removal::AtOnce,

@@ -41,8 +41,8 @@ pub static NAMESPACES: Resource = Resource {
             new["spec"] = old["spec"].clone();
             typed::keep_status(old, new, endpoint)
         },
-        drop_disabled: typed::all_enabled,
-        settle: typed::settled,
+        drop_disabled: typed::noop_drop_disabled,
+        settle: typed::noop_settle,
         validate: typed::validate::<Namespace>,
         validate_update: typed::validate_update::<Namespace>,
         removal: Removal::WithContents,

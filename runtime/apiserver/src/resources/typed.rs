@@ -16,11 +16,11 @@ use crate::resource::{DecodedObject, Endpoint, NodeInfo, Removal, Strategy};
 pub(super) const fn plain<T: DeserializeOwned + Serialize + ObjectRules>() -> Strategy {
     Strategy {
         read: read::<T>,
-        default: no_change,
-        prepare_create: no_change,
-        prepare_update: keep_nothing,
-        drop_disabled: all_enabled,
-        settle: settled,
+        default: noop_mutation,
+        prepare_create: noop_mutation,
+        prepare_update: noop_prepare_update,
+        drop_disabled: noop_drop_disabled,
+        settle: noop_settle,
         validate: validate::<T>,
         validate_update: validate_update::<T>,
         removal: Removal::AtOnce,
@@ -75,20 +75,20 @@ pub(super) fn keep_status(old: &Value, new: &mut Value, endpoint: Endpoint) -> V
 }
 
 /// The `prepare_update` step for kinds in which an update may change every field. Returns no warnings.
-pub(super) fn keep_nothing(_: &Value, _: &mut Value, _: Endpoint) -> Vec<String> {
+pub(super) fn noop_prepare_update(_: &Value, _: &mut Value, _: Endpoint) -> Vec<String> {
     Vec::new()
 }
 
 /// The `default` or `prepare_create` step for kinds that have no defaults or no server-set fields.
-pub(super) fn no_change(_: &mut Value) {}
+pub(super) fn noop_mutation(_: &mut Value) {}
 
 /// The `drop_disabled` step for kinds without feature-gated fields. Returns no warnings.
-pub(super) fn all_enabled(_: Option<&Value>, _: &mut Value, _: &NodeInfo) -> Vec<String> {
+pub(super) fn noop_drop_disabled(_: Option<&Value>, _: &mut Value, _: &NodeInfo) -> Vec<String> {
     Vec::new()
 }
 
 /// The `settle` step for kinds without fields that derive from the node, as a pod's `spec.nodeName` does.
-pub(super) fn settled(_: &mut Value, _: &NodeInfo) {}
+pub(super) fn noop_settle(_: &mut Value, _: &NodeInfo) {}
 
 /// Sets a field, or removes it if `value` is null.
 pub(super) fn put(object: &mut Value, field: &str, value: Value) {

@@ -39,7 +39,7 @@ async fn field_validation_handles_unknown_and_duplicate_fields() {
     let (code, _, message) = client.send("POST", path, &[], twice).await.error();
     assert_eq!(code, 400);
     assert!(message.ends_with("strict decoding error: duplicate field \"data.a\""), "{message}");
-    server.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
@@ -60,7 +60,7 @@ async fn unsupported_fields_warn_or_fail() {
     let (code, _, message) = client.post(PODS, &impossible).await.error();
     assert_eq!(code, 422);
     assert!(message.contains("spec.containers[0].volumeDevices: Forbidden"), "{message}");
-    server.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
@@ -88,7 +88,7 @@ async fn each_validation_error_is_a_cause() {
         ("spec.restartPolicy", "FieldValueNotSupported"),
     ];
     assert_eq!(reported, expected);
-    server.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
@@ -126,7 +126,7 @@ async fn malformed_bodies_are_rejected() {
     let (code, _, message) = client.post("/api/v1/namespaces/default/configmaps", &map).await.error();
     assert_eq!(code, 422);
     assert!(message.contains("Too long"), "{message}");
-    server.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
@@ -159,7 +159,7 @@ async fn unknown_paths_methods_and_formats_are_rejected() {
     let mut elsewhere = pod("web");
     elsewhere["metadata"]["namespace"] = "other".into();
     assert_eq!(client.post(PODS, &elsewhere).await.error().0, 400);
-    server.end().await;
+    server.shut_down().await;
 }
 
 /// Most clients send the whole request before reading the response, so the server must drain a body that it rejects.
@@ -189,7 +189,7 @@ async fn error_is_delivered_despite_unread_body() {
         let answer = answer.unwrap_or_else(|error| panic!("{method} {path}: {error}"));
         assert_eq!(answer, format!("HTTP/1.1 {code}"), "{method} {path}");
     }
-    server.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
@@ -216,7 +216,7 @@ async fn invalid_patches_are_rejected() {
     }
     let path = format!("{PODS}/none");
     assert_eq!(client.patch(&path, STRATEGIC, &json!({})).await.error().0, 404);
-    server.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
@@ -241,5 +241,5 @@ async fn cross_origin_requests_are_rejected() {
     }
     let elsewhere = husk_apiserver::Listener::tcp("0.0.0.0:0".parse().expect("an address")).await;
     assert_eq!(elsewhere.expect_err("no loopback").kind(), std::io::ErrorKind::InvalidInput);
-    server.end().await;
+    server.shut_down().await;
 }

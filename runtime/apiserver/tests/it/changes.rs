@@ -36,7 +36,7 @@ async fn replace_requires_current_resource_version() {
     other["metadata"] = json!({"name": "n"});
     assert_eq!(client.put(MAP, &other).await.error().0, 400);
     assert_eq!(client.put(&format!("{maps}/n"), &other).await.error().0, 404);
-    server.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
@@ -66,7 +66,7 @@ async fn all_patch_formats_are_applied() {
     assert_eq!(code, 415);
     let stale = json!({"metadata": {"resourceVersion": "1", "labels": {"a": "2"}}});
     assert_eq!(client.patch(WEB, MERGE, &stale).await.error().0, 409);
-    server.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
@@ -99,7 +99,7 @@ async fn server_side_apply_creates_and_changes() {
     let forced = path.replace("force=false", "force=true");
     assert_eq!(client.patch(&forced, APPLY, &desired).await.ok()["metadata"]["labels"]["tier"], "front");
     assert_eq!(client.patch(WEB, APPLY, &pod("web")).await.error().0, 400, "without a manager");
-    server.end().await;
+    server.shut_down().await;
 }
 
 // spec: POD-06
@@ -132,7 +132,7 @@ async fn immutable_fields_cannot_change() {
     }
     let moved = json!({"metadata": {"uid": "another"}});
     assert_eq!(client.patch(WEB, MERGE, &moved).await.error().0, 409);
-    server.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
@@ -142,8 +142,8 @@ async fn clients_may_set_only_custom_conditions() {
     client.post(PODS, &pod("web")).await.ok();
     let status = format!("{WEB}/status");
     until("the pod is ready", async || condition(&client.get(WEB).await.ok(), "Ready").cloned()).await;
-    let own = json!({"status": {"conditions": [{"type": "example.com/load-balanced", "status": "True"}]}});
-    let changed = client.patch(&status, STRATEGIC, &own).await.ok();
+    let custom = json!({"status": {"conditions": [{"type": "example.com/load-balanced", "status": "True"}]}});
+    let changed = client.patch(&status, STRATEGIC, &custom).await.ok();
     assert_eq!(condition(&changed, "example.com/load-balanced").map(|c| &c["status"]), Some(&json!("True")));
     assert_eq!(condition(&changed, "Ready").map(|c| &c["status"]), Some(&json!("True")));
     let built_in = json!({"status": {"conditions": [{"type": "Ready", "status": "False"}]}});
@@ -156,7 +156,7 @@ async fn clients_may_set_only_custom_conditions() {
     // The main endpoint ignores status changes.
     let by_main = client.patch(WEB, STRATEGIC, &json!({"status": {"phase": "Failed"}})).await.ok();
     assert_eq!(by_main["status"]["phase"], "Running");
-    server.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
@@ -183,7 +183,7 @@ async fn subresources_track_managed_fields() {
     let added = apply("ephemeralcontainers", "m", debug).await.ok();
     let managed = added["metadata"]["managedFields"].as_array().expect("managers").clone();
     assert!(managed.iter().any(|managed| managed["subresource"] == "ephemeralcontainers"), "{managed:?}");
-    server.end().await;
+    server.shut_down().await;
 }
 
 // spec: EPH-01
@@ -205,7 +205,7 @@ async fn ephemeral_containers_are_add_only_via_subresource() {
     let (code, _, message) = client.patch(&subresource, STRATEGIC, &gone).await.error();
     assert_eq!(code, 422);
     assert!(message.contains("may not be removed"), "{message}");
-    server.end().await;
+    server.shut_down().await;
 }
 
 // spec: EPH-05
@@ -225,7 +225,7 @@ async fn static_pods_reject_ephemeral_containers() {
     let (code, _, message) = client.patch(&format!("{WEB}/ephemeralcontainers"), STRATEGIC, &debug).await.error();
     assert_eq!(code, 422);
     assert!(message.contains("static pods do not support ephemeral containers"), "{message}");
-    server.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
@@ -251,7 +251,7 @@ async fn resize_changes_only_resources() {
     let (code, _, message) = client.patch(&resize, STRATEGIC, &qos).await.error();
     assert_eq!(code, 422);
     assert!(message.contains("QOS Class"), "{message}");
-    server.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
@@ -269,5 +269,5 @@ async fn secret_string_data_is_encoded() {
     let (code, _, message) = client.patch(&format!("{secrets}/s"), MERGE, &json!({"data": null})).await.error();
     assert_eq!(code, 422);
     assert!(message.contains("field is immutable when `immutable` is set"), "{message}");
-    server.end().await;
+    server.shut_down().await;
 }

@@ -22,7 +22,7 @@ fn resource(kind: &str) -> &'static Resource {
     RESOURCES.iter().find(|resource| resource.kind == kind).expect("it is served")
 }
 
-async fn running(client: &Client, path: &str) -> Value {
+async fn wait_until_running(client: &Client, path: &str) -> Value {
     until(&format!("{path} runs"), async || {
         Some(client.get(path).await.ok()).filter(|pod| pod["status"]["phase"] == "Running")
     })
@@ -32,7 +32,7 @@ async fn running(client: &Client, path: &str) -> Value {
 /// Creates a pod that ignores SIGTERM, and waits until its trap is installed.
 async fn pod_ignoring_sigterm(client: &Client) -> Value {
     client.post(PODS, &shell_pod("web", "trap '' TERM; echo deaf; while :; do sleep 0.05; done")).await.ok();
-    let pod = running(client, WEB).await;
+    let pod = wait_until_running(client, WEB).await;
     until("SIGTERM is ignored", async || {
         client.get(&format!("{WEB}/log")).await.bytes.starts_with(b"deaf").then_some(())
     })
@@ -40,7 +40,7 @@ async fn pod_ignoring_sigterm(client: &Client) -> Value {
     pod
 }
 
-async fn gone(client: &Client, path: &str) {
+async fn wait_until_gone(client: &Client, path: &str) {
     until(&format!("{path} is gone"), async || (client.get(path).await.code == 404).then_some(())).await;
 }
 
@@ -49,13 +49,13 @@ async fn pod_is_removed_after_node_terminates_it() {
     let server = Server::start().await;
     let client = server.client();
     client.post(PODS, &pod("web")).await.ok();
-    running(&client, WEB).await;
+    wait_until_running(&client, WEB).await;
     let deleted = client.delete(WEB).await.ok();
     assert_eq!(deleted["metadata"]["deletionGracePeriodSeconds"], 5);
     assert_eq!(deleted["metadata"]["generation"], 2);
     assert!(deleted["metadata"]["deletionTimestamp"].is_string());
-    gone(&client, WEB).await;
-    server.end().await;
+    wait_until_gone(&client, WEB).await;
+    server.shut_down().await;
 }
 
 // spec: TERM-06
@@ -71,8 +71,8 @@ async fn zero_grace_deletes_immediately_and_frees_name() {
     assert_ne!(first["metadata"]["uid"], second["metadata"]["uid"]);
     while watch.event().await.0 != "DELETED" {}
     // Killing the first pod must not affect the second.
-    assert_eq!(running(&client, WEB).await["metadata"]["uid"], second["metadata"]["uid"]);
-    server.end().await;
+    assert_eq!(wait_until_running(&client, WEB).await["metadata"]["uid"], second["metadata"]["uid"]);
+    server.shut_down().await;
 }
 
 #[tokio::test]
@@ -98,7 +98,7 @@ async fn grace_only_shrinks_and_preconditions_hold() {
     {
         assert_eq!(delete_with(&client, WEB, &broken).await.error().0, 400, "{broken}");
     }
-    server.end().await;
+    server.shut_down().await;
 }
 
 // spec: POD-07
@@ -123,7 +123,7 @@ async fn finalizers_block_removal_and_cannot_be_added() {
     assert!(message.contains("no new finalizers can be added if the object is being deleted"), "{message}");
     client.patch(WEB, MERGE, &json!({"metadata": {"finalizers": null}})).await.ok();
     assert_eq!(client.get(WEB).await.code, 404);
-    server.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
@@ -142,7 +142,7 @@ async fn a_collection_is_deleted_by_selector() {
     let status = client.delete(&format!("{maps}/b")).await.ok();
     assert_eq!((&status["status"], &status["details"]["name"]), (&json!("Success"), &json!("b")));
     assert_eq!(client.delete("/api/v1/namespaces").await.error().0, 405);
-    server.end().await;
+    server.shut_down().await;
 }
 
 // spec: DISR-01
@@ -155,7 +155,7 @@ async fn eviction_respects_disruption_budget() {
         let mut pod = pod(name);
         pod["metadata"]["labels"] = json!({"app": "web"});
         client.post(PODS, &pod).await.ok();
-        running(&client, &format!("{PODS}/{name}")).await;
+        wait_until_running(&client, &format!("{PODS}/{name}")).await;
     }
     let budget = json!({"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": {"name": "web"},
         "spec": {"minAvailable": 1, "selector": {"matchLabels": {"app": "web"}}}});
@@ -191,9 +191,9 @@ async fn eviction_respects_disruption_budget() {
     assert_eq!(cause["reason"], "DisruptionBudget");
     assert_eq!(cause["message"], "The disruption budget web needs 1 healthy pods and has 1 currently");
     assert!(!refused.headers.contains_key("retry-after"), "clients would retry silently");
-    gone(&client, &format!("{PODS}/a")).await;
+    wait_until_gone(&client, &format!("{PODS}/a")).await;
     assert_eq!(evict("none", json!(null)).await.error().0, 404);
-    server.end().await;
+    server.shut_down().await;
 }
 
 // spec: DISR-02
@@ -237,7 +237,7 @@ async fn budget_status_follows_its_pods() {
         (&short["conditions"][0]["status"], &short["conditions"][0]["reason"]),
         (&json!("False"), &json!("InsufficientPods"))
     );
-    server.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
@@ -251,15 +251,15 @@ async fn namespace_is_deleted_with_its_contents() {
     let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "m"}});
     client.post("/api/v1/namespaces/team/configmaps", &map).await.ok();
     client.post("/api/v1/namespaces/team/pods", &pod("web")).await.ok();
-    running(&client, "/api/v1/namespaces/team/pods/web").await;
+    wait_until_running(&client, "/api/v1/namespaces/team/pods/web").await;
     let deleted = client.delete("/api/v1/namespaces/team").await.ok();
     assert_eq!(deleted["status"]["phase"], "Terminating");
     let (code, _, message) = client.post("/api/v1/namespaces/team/configmaps", &map).await.error();
     assert!(code == 404 || code == 403 && message.contains("because it is being terminated"), "{code} {message}");
-    gone(&client, "/api/v1/namespaces/team").await;
+    wait_until_gone(&client, "/api/v1/namespaces/team").await;
     assert_eq!(client.get("/api/v1/namespaces/team/configmaps").await.ok()["items"], json!([]));
     assert_eq!(client.post("/api/v1/namespaces/team/configmaps", &map).await.error().0, 404);
-    server.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
@@ -273,7 +273,7 @@ async fn system_namespaces_cannot_be_deleted() {
         assert_eq!(message, format!("namespaces \"{name}\" is forbidden: this namespace may not be deleted"));
         assert!(client.get(&path).await.ok()["metadata"]["deletionTimestamp"].is_null());
     }
-    server.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
@@ -293,16 +293,16 @@ async fn finalizers_keep_an_empty_namespace() {
     assert_eq!(client.get(team).await.ok()["status"]["phase"], "Terminating");
     client.patch(team, MERGE, &json!({"metadata": {"finalizers": null}})).await.ok();
     assert_eq!(client.get(team).await.code, 404);
-    server.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
 async fn oldest_events_are_pruned_for_all_writers() {
     let server = Server::start().await;
     let client = server.client();
-    let begun = Timestamp::now().as_second() - 2000;
+    let start_second = Timestamp::now().as_second() - 2000;
     for n in 0..1500 {
-        let at = Timestamp::from_second(begun + n).expect("a time");
+        let at = Timestamp::from_second(start_second + n).expect("a time");
         if n % 10 == 0 {
             let time = at.to_string();
             let event = json!({
@@ -311,7 +311,7 @@ async fn oldest_events_are_pruned_for_all_writers() {
             });
             client.post("/api/v1/namespaces/default/events", &event).await.ok();
         } else {
-            let event = Event { message: n.to_string(), ..killing() };
+            let event = Event { message: n.to_string(), ..killing_event() };
             let times = EventTimes { first: at, last: at };
             let about = json!({"metadata": {"namespace": "default", "name": "web", "uid": format!("u-{n}")}});
             server.api.objects().record_event(&about, &event, times, "device").await.expect("the write succeeds");
@@ -328,7 +328,7 @@ async fn oldest_events_are_pruned_for_all_writers() {
     assert!((900..=1000).contains(&left.len()), "{}", left.len());
     let newest: Vec<i64> = (1500 - i64::try_from(left.len()).expect("few")..1500).collect();
     assert_eq!(left, newest);
-    server.end().await;
+    server.shut_down().await;
 }
 
 // spec: NODE-02
@@ -340,9 +340,9 @@ async fn noisy_pod_does_not_displace_other_events() {
     let now = Timestamp::now();
     let times = EventTimes { first: now, last: now };
     let objects = server.api.objects();
-    objects.record_event(&for_pod("quiet"), &killing(), times, "device").await.expect("the write succeeds");
+    objects.record_event(&for_pod("quiet"), &killing_event(), times, "device").await.expect("the write succeeds");
     for n in 0..3000 {
-        let event = Event { reason: "Unhealthy".into(), message: format!("probe failed: {n}"), ..killing() };
+        let event = Event { reason: "Unhealthy".into(), message: format!("probe failed: {n}"), ..killing_event() };
         objects.record_event(&for_pod("noisy"), &event, times, "device").await.expect("the write succeeds");
     }
     let list = client.get("/api/v1/namespaces/default/events").await.ok();
@@ -354,10 +354,10 @@ async fn noisy_pod_does_not_displace_other_events() {
     // Of the 25 events that pass the rate limit, nine are stored separately and the rest are combined.
     let expected = json!(["(combined from similar events): probe failed: 24", 16]);
     assert_eq!(combined.iter().map(|event| json!([event["message"], event["count"]])).collect::<Vec<_>>(), [expected]);
-    server.end().await;
+    server.shut_down().await;
 }
 
-fn killing() -> Event {
+fn killing_event() -> Event {
     Event {
         pod: "uid".into(),
         field_path: String::new(),
@@ -377,7 +377,7 @@ async fn events_are_not_recorded_in_deleted_namespace() {
     let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "team"}});
     client.post("/api/v1/namespaces", &namespace).await.ok();
     let existing = client.post("/api/v1/namespaces/team/pods", &pod("web")).await.ok();
-    let event = killing();
+    let event = killing_event();
     let times = EventTimes { first: Timestamp::now(), last: Timestamp::now() };
     let record = async || {
         server.api.objects().record_event(&existing, &event, times, "device").await.expect("the write succeeds");
@@ -385,7 +385,7 @@ async fn events_are_not_recorded_in_deleted_namespace() {
     };
     assert_eq!(record().await, Some(1));
     client.delete("/api/v1/namespaces/team").await.ok();
-    gone(&client, "/api/v1/namespaces/team").await;
+    wait_until_gone(&client, "/api/v1/namespaces/team").await;
     assert_eq!(record().await, Some(0));
-    server.end().await;
+    server.shut_down().await;
 }

@@ -44,7 +44,7 @@ async fn every_kubectl_version_manages_objects() {
         assert_eq!(kubectl.run(&["delete", "cm", "settings"]).await.ok(), "configmap \"settings\" deleted\n");
         let err = kubectl.run(&["get", "cm", "settings"]).await.failed();
         assert!(err.contains("Error from server (NotFound): configmaps \"settings\" not found"), "{err}");
-        server.end().await;
+        server.shut_down().await;
     }
 }
 
@@ -70,6 +70,6 @@ async fn every_kubectl_version_discovers_and_creates_resources() {
         assert_eq!(kubectl.json(&["get", "secret", "s", "-n", "team"]).await["data"]["a"], "MQ==");
         kubectl.run(&["delete", "namespace", "team"]).await.ok();
         assert!(kubectl.run(&["get", "ns", "team"]).await.failed().contains("not found"));
-        server.end().await;
+        server.shut_down().await;
     }
 }

@@ -10,13 +10,13 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt, BufReader, Lines};
 use crate::server::{NODE, Server, pod, shell_pod};
 use crate::until::within;
 
-async fn ready(kubectl: &Kubectl, name: &str) {
+async fn wait_until_ready(kubectl: &Kubectl, name: &str) {
     let out = kubectl.run(&["wait", "--for=condition=Ready", &format!("pod/{name}"), "--timeout=60s"]).await.ok();
     assert_eq!(out, format!("pod/{name} condition met\n"));
 }
 
 /// Reads lines until one contains `text`.
-async fn line_with<R: AsyncBufRead + Unpin>(lines: &mut Lines<R>, text: &str) {
+async fn wait_for_line<R: AsyncBufRead + Unpin>(lines: &mut Lines<R>, text: &str) {
     let found = async { while !lines.next_line().await.expect("it reads").expect("more output").contains(text) {} };
     within(&format!("a line with {text:?}"), found).await;
 }
@@ -28,7 +28,7 @@ async fn pod_lifecycle_works_with_every_kubectl_version() {
         let kubectl = Kubectl::new(&program, server.address);
         let manifest = shell_pod("web", "echo up; trap 'exit 0' TERM; while :; do sleep 0.05; done").to_string();
         assert_eq!(kubectl.with_input(&["apply", "-f", "-"], &manifest).await.ok(), "pod/web created\n", "{program:?}");
-        ready(&kubectl, "web").await;
+        wait_until_ready(&kubectl, "web").await;
         let wide = kubectl.run(&["get", "pods", "-o", "wide"]).await.ok();
         assert!(
             wide.contains("web") && wide.contains("1/1") && wide.contains("Running") && wide.contains(NODE),
@@ -58,15 +58,15 @@ async fn pod_lifecycle_works_with_every_kubectl_version() {
         assert!(err.contains("is invalid") && err.contains("pod updates may not change fields"), "{err}");
         let mut watching = kubectl.start(&["get", "pods", "-w"]);
         let mut lines = BufReader::new(watching.stdout.take().expect("a pipe")).lines();
-        line_with(&mut lines, "Running").await;
+        wait_for_line(&mut lines, "Running").await;
         assert_eq!(
             kubectl.run(&["delete", "pod", "web"]).await.ok().trim_end_matches(" from default namespace\n").trim_end(),
             "pod \"web\" deleted"
         );
-        line_with(&mut lines, "Terminating").await;
+        wait_for_line(&mut lines, "Terminating").await;
         watching.kill().await.expect("it runs");
         assert!(kubectl.run(&["get", "pod", "web"]).await.failed().contains("NotFound"));
-        server.end().await;
+        server.shut_down().await;
     }
 }
 
@@ -76,7 +76,7 @@ async fn exec_works_with_websocket_kubectl_versions() {
         let server = Server::start().await;
         let kubectl = Kubectl::new(&program, server.address);
         kubectl.with_input(&["create", "-f", "-"], &pod("web").to_string()).await.ok();
-        ready(&kubectl, "web").await;
+        wait_until_ready(&kubectl, "web").await;
         let output = kubectl.run(&["exec", "web", "--", "sh", "-c", "sleep 0.1; echo out; echo bad >&2; exit 3"]).await;
         assert_eq!(output.code, 3, "{program:?}: {output:?}");
         assert_eq!(output.out, "out\n");
@@ -85,7 +85,7 @@ async fn exec_works_with_websocket_kubectl_versions() {
         assert_eq!(echoed, "hello\nworld\n");
         let err = kubectl.run(&["exec", "web", "-c", "other", "--", "true"]).await.failed();
         assert!(err.contains("container other") || err.contains("other is not valid"), "{err}");
-        server.end().await;
+        server.shut_down().await;
     }
 }
 
@@ -102,20 +102,20 @@ async fn a_node_is_cordoned_and_drained() {
             let mut pod = pod(name);
             pod["metadata"]["labels"]["guarded"] = "yes".into();
             kubectl.with_input(&["create", "-f", "-"], &pod.to_string()).await.ok();
-            ready(&kubectl, name).await;
+            wait_until_ready(&kubectl, name).await;
         }
         kubectl.run(&["cordon", NODE]).await.ok();
         assert!(kubectl.run(&["get", "nodes"]).await.ok().contains("Ready,SchedulingDisabled"));
         // One pod may be evicted. The other is blocked until the budget is deleted.
         let mut drain = kubectl.start(&["drain", NODE, "--force", "--timeout=120s"]);
         let mut lines = BufReader::new(drain.stderr.take().expect("a pipe")).lines();
-        line_with(&mut lines, "disruption budget").await;
+        wait_for_line(&mut lines, "disruption budget").await;
         kubectl.run(&["delete", "pdb", "b"]).await.ok();
         let code = drain.wait().await.expect("it runs").code();
         assert_eq!(code, Some(0), "{program:?}");
         assert_eq!(kubectl.json(&["get", "pods"]).await["items"].as_array().map(Vec::len), Some(0));
         kubectl.run(&["uncordon", NODE]).await.ok();
-        server.end().await;
+        server.shut_down().await;
     }
 }
 
@@ -125,7 +125,7 @@ async fn events_are_shown_with_their_pod() {
         let server = Server::start().await;
         let kubectl = Kubectl::new(&program, server.address);
         kubectl.with_input(&["create", "-f", "-"], &pod("web").to_string()).await.ok();
-        ready(&kubectl, "web").await;
+        wait_until_ready(&kubectl, "web").await;
         let pods = RESOURCES.iter().find(|resource| resource.kind == "Pod").expect("pods");
         let objects = server.api.objects();
         let object = objects.get(&pods.key("default", "web")).await.expect("memory").expect("a pod");
@@ -150,6 +150,6 @@ async fn events_are_shown_with_their_pod() {
         assert!(pod_events.contains("BackOff") && pod_events.contains("x3"), "{program:?}: {pod_events}");
         let described = kubectl.run(&["describe", "pod", "web"]).await.ok();
         assert!(described.contains("Back-off restarting failed container main"), "{described}");
-        server.end().await;
+        server.shut_down().await;
     }
 }

@@ -40,7 +40,7 @@ async fn created_pod_has_server_defaults() {
     assert_eq!(again.json()["details"], details);
     let missing = client.get(&format!("{PODS}/none")).await;
     assert_eq!(missing.error(), (404, "NotFound".into(), "pods \"none\" not found".into()));
-    server.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
@@ -56,7 +56,7 @@ async fn unix_socket_is_private_and_serves_the_api() {
     assert_eq!(client.post(PODS, &pod("web")).await.code, 201);
     let taken = husk_apiserver::Listener::unix(&socket).expect_err("it is served");
     assert_eq!(taken.kind(), std::io::ErrorKind::AddrInUse);
-    server.end().await;
+    server.shut_down().await;
     // A stale socket is replaced.
     drop(std::os::unix::net::UnixListener::bind(&socket));
 }
@@ -69,7 +69,7 @@ async fn a_dry_run_leaves_nothing_behind() {
     assert_eq!(created["spec"]["dnsPolicy"], "ClusterFirst");
     assert_eq!(client.get(&format!("{PODS}/web")).await.code, 404);
     assert_eq!(client.post(&format!("{PODS}?dryRun=Some"), &pod("web")).await.code, 400);
-    server.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
@@ -81,7 +81,7 @@ async fn names_are_generated() {
     let (first, second) = (client.post(MAPS, &map).await.ok(), client.post(MAPS, &map).await.ok());
     let name = |map: &Value| map["metadata"]["name"].as_str().expect("a name").to_owned();
     assert!(name(&first).starts_with("job-") && name(&first) != name(&second));
-    server.end().await;
+    server.shut_down().await;
 }
 
 // spec: POD-12
@@ -112,7 +112,7 @@ async fn lists_are_selected_by_labels_and_fields() {
     for query in ["labelSelector=a+b", "labelSelector=,", "fieldSelector=spec.bogus%3D1", "fieldSelector=x"] {
         assert_eq!(client.get(&format!("{PODS}?{query}")).await.error().0, 400, "{query}");
     }
-    server.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
@@ -137,7 +137,7 @@ async fn long_lists_are_paginated() {
     assert_eq!(all, ["m0", "m1", "m2", "m3", "m4"]);
     assert!(versions.iter().all(|version| *version == versions[0]));
     assert_eq!(client.get(&format!("{MAPS}?limit=2&continue=nonsense")).await.error().0, 400);
-    server.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
@@ -174,7 +174,7 @@ async fn a_table_has_the_columns_of_its_resource() {
     let metadata = client.get_as(PODS, "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1").await.ok();
     assert_eq!(metadata["kind"], "PartialObjectMetadataList");
     assert!(metadata["items"][0]["spec"].is_null());
-    server.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
@@ -217,5 +217,5 @@ async fn legacy_and_aggregated_discovery_agree() {
     );
     assert_eq!(client.get("/openapi/v2").await.bytes, "");
     assert_eq!(client.get("/version/").await.ok()["minor"], "36");
-    server.end().await;
+    server.shut_down().await;
 }

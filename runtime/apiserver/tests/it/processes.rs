@@ -84,14 +84,14 @@ impl Processes {
                 None => {
                     let (stop_sender, stop_receiver) = watch::channel(grace);
                     stop_senders.insert(uid, stop_sender);
-                    tokio::spawn(self.clone().pod(change.key.clone(), pod, stop_receiver));
+                    tokio::spawn(self.clone().run_pod(change.key.clone(), pod, stop_receiver));
                 }
             }
         }
     }
 
     /// Runs a single-container pod to completion.
-    async fn pod(self: Arc<Self>, key: Key, pod: Shared, mut end: watch::Receiver<Option<i64>>) {
+    async fn run_pod(self: Arc<Self>, key: Key, pod: Shared, mut end: watch::Receiver<Option<i64>>) {
         let container = &pod["spec"]["containers"][0];
         let name = container["name"].as_str().expect("a name").to_owned();
         let command: Vec<&str> =
@@ -101,22 +101,22 @@ impl Processes {
         let Some((program, arguments)) = command.split_first() else { return };
         let mut child = piped(Command::new(program).args(arguments)).spawn().expect("a process");
         let reading = tokio::spawn(read_lines(child.stdout.take().expect("a pipe"), output.clone()));
-        let running = json!({"running": {"startedAt": second()}});
-        self.status(&key, &pod, "Running", &name, &running).await;
+        let running = json!({"running": {"startedAt": now_rfc3339()}});
+        self.write_status(&key, &pod, "Running", &name, &running).await;
         let code = tokio::select! {
             status = child.wait() => status.ok().and_then(|status| status.code()),
             _ = end.wait_for(Option::is_some) => None,
         };
         let code = match code {
             Some(code) => code,
-            None => stopped(&mut child, end).await,
+            None => terminate(&mut child, end).await,
         };
         let _ = reading.await;
         output.close();
         let reason = if code == 0 { "Completed" } else { "Error" };
         let ended =
-            json!({"terminated": {"exitCode": code, "reason": reason, "startedAt": second(), "finishedAt": second()}});
-        self.status(&key, &pod, if code == 0 { "Succeeded" } else { "Failed" }, &name, &ended).await;
+            json!({"terminated": {"exitCode": code, "reason": reason, "startedAt": now_rfc3339(), "finishedAt": now_rfc3339()}});
+        self.write_status(&key, &pod, if code == 0 { "Succeeded" } else { "Failed" }, &name, &ended).await;
         // Complete a pending deletion.
         let is_deleted = |pod: &Shared| !pod["metadata"]["deletionTimestamp"].is_null();
         if self.objects.get(&key).await.expect("memory").as_ref().is_some_and(is_deleted) {
@@ -124,9 +124,9 @@ impl Processes {
         }
     }
 
-    async fn status(&self, key: &Key, pod: &Shared, phase: &str, container: &str, state: &Value) {
+    async fn write_status(&self, key: &Key, pod: &Shared, phase: &str, container: &str, state: &Value) {
         let ready = phase == "Running";
-        let condition = |kind: &str, is_true: bool| json!({"type": kind, "status": if is_true { "True" } else { "False" }, "lastTransitionTime": second()});
+        let condition = |kind: &str, is_true: bool| json!({"type": kind, "status": if is_true { "True" } else { "False" }, "lastTransitionTime": now_rfc3339()});
         let changed = self.objects.update(key, |object| {
             if object["metadata"]["uid"] != pod["metadata"]["uid"] {
                 return false;
@@ -135,7 +135,7 @@ impl Processes {
             status["phase"] = phase.into();
             status["podIP"] = "127.1.2.3".into();
             status["podIPs"] = json!([{"ip": "127.1.2.3"}]);
-            status["startTime"] = second().into();
+            status["startTime"] = now_rfc3339().into();
             let kept = status["conditions"].as_array().cloned().unwrap_or_default();
             let mut conditions = vec![condition("Ready", ready), condition("PodScheduled", true)];
             conditions.extend(kept.into_iter().filter(|c| c["type"] != "Ready" && c["type"] != "PodScheduled"));
@@ -156,7 +156,7 @@ impl Processes {
 }
 
 /// Sends SIGTERM, and SIGKILL when the grace period in `end` (in seconds) expires. Returns the exit code.
-async fn stopped(child: &mut Child, mut end: watch::Receiver<Option<i64>>) -> i32 {
+async fn terminate(child: &mut Child, mut end: watch::Receiver<Option<i64>>) -> i32 {
     let id = child.id().map(|id| id.to_string()).unwrap_or_default();
     let _ = Command::new("kill").arg(&id).status().await;
     loop {
@@ -277,6 +277,6 @@ fn uid(pod: &Value) -> &str {
     pod["metadata"]["uid"].as_str().expect("a uid")
 }
 
-fn second() -> String {
+fn now_rfc3339() -> String {
     Timestamp::from_second(Timestamp::now().as_second()).expect("a time").to_string()
 }

@@ -34,8 +34,8 @@ impl Server {
         let dir = tempfile::tempdir().expect("a directory");
         let objects = Objects::new(Arc::new(memory)).with("events", Arc::new(Memory::default()));
         let processes = Arc::new(Processes::new(objects.clone()));
-        let device = NodeInfo { node_name: NODE.into(), agent_version: "0.1.0".into(), ..NodeInfo::default() };
-        let api = Api::new(objects.clone(), processes.clone(), device);
+        let node_info = NodeInfo { node_name: NODE.into(), agent_version: "0.1.0".into(), ..NodeInfo::default() };
+        let api = Api::new(objects.clone(), processes.clone(), node_info);
         let tcp = Listener::tcp("127.0.0.1:0".parse().expect("an address")).await.expect("a port");
         let unix = Listener::unix(&dir.path().join("api.sock")).expect("a socket");
         let address = tcp.address().expect("an address");
@@ -83,7 +83,7 @@ impl Server {
     }
 
     /// Shuts the server down and waits for it.
-    pub(crate) async fn end(self) {
+    pub(crate) async fn shut_down(self) {
         let Self { api, serving, running, dir, .. } = self;
         api.end();
         within("the server ends", serving).await.expect("it ends");

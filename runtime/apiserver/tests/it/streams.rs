@@ -17,7 +17,7 @@ use crate::until::{until, within};
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const WEB: &str = "/api/v1/namespaces/default/pods/web";
 
-async fn phase(client: &Client, path: &str, phase: &str) {
+async fn wait_for_phase(client: &Client, path: &str, phase: &str) {
     until(&format!("{path} is {phase}"), async || {
         (client.get(path).await.ok()["status"]["phase"] == phase).then_some(())
     })
@@ -133,7 +133,7 @@ async fn logs_can_be_limited_and_followed() {
     );
     let gate = Gate::new(&server);
     client.post(PODS, &shell_pod("web", &format!("echo one; echo two; {}; echo three", gate.wait()))).await.ok();
-    phase(&client, WEB, "Running").await;
+    wait_for_phase(&client, WEB, "Running").await;
     let mut lines = client.follow(&format!("{WEB}/log?follow=true"), "").await;
     let mut received = vec![lines.next().await.expect("one"), lines.next().await.expect("two")];
     gate.open();
@@ -141,7 +141,7 @@ async fn logs_can_be_limited_and_followed() {
         received.push(line);
     }
     assert_eq!(received, ["one", "two", "three"]);
-    phase(&client, WEB, "Succeeded").await;
+    wait_for_phase(&client, WEB, "Succeeded").await;
     let text = async |query: &str| {
         let answer = client.get(&format!("{WEB}/log?{query}")).await;
         (answer.code, String::from_utf8_lossy(&answer.bytes).into_owned())
@@ -154,7 +154,7 @@ async fn logs_can_be_limited_and_followed() {
     assert_eq!(text("previous=true").await.0, 400);
     assert_eq!(text("container=other").await.0, 400);
     assert_eq!(text("tailLines=x").await.0, 400);
-    server.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
@@ -162,7 +162,7 @@ async fn exec_relays_streams_and_exit_code() {
     let server = Server::start().await;
     let client = server.client();
     client.post(PODS, &shell_pod("web", "while :; do sleep 0.05; done")).await.ok();
-    phase(&client, WEB, "Running").await;
+    wait_for_phase(&client, WEB, "Running").await;
     let command = "command=sh&command=-c&command=cat%3B+echo+bad+%3E%262%3B+exit+3";
     let path = format!("{WEB}/exec?{command}&stdin=true&stdout=true&stderr=true");
     let mut session = Session::open(&client, &path, "v5.channel.k8s.io").await.expect("a session");
@@ -184,7 +184,7 @@ async fn exec_relays_streams_and_exit_code() {
     let path = format!("{WEB}/exec?command=no-such-program&stdout=1");
     let mut session = Session::open(&client, &path, "v5.channel.k8s.io").await.expect("a session");
     assert_eq!(session.end().await.2["reason"], "InternalError");
-    server.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
@@ -192,7 +192,7 @@ async fn exec_handles_large_output_and_disconnect() {
     let server = Server::start().await;
     let client = server.client();
     client.post(PODS, &shell_pod("web", "while :; do sleep 0.05; done")).await.ok();
-    phase(&client, WEB, "Running").await;
+    wait_for_phase(&client, WEB, "Running").await;
     let path = format!("{WEB}/exec?command=head&command=-c&command=1000000&command=/dev/zero&stdout=1");
     let mut session = Session::open(&client, &path, "v5.channel.k8s.io").await.expect("a session");
     assert_eq!(session.end().await.0.len(), 1_000_000);
@@ -210,7 +210,7 @@ async fn exec_handles_large_output_and_disconnect() {
     assert!(process.exists(), "{process:?} runs while its client is connected");
     drop(session);
     until("the process exits after the disconnect", async || (!process.exists()).then_some(())).await;
-    server.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
@@ -219,8 +219,8 @@ async fn invalid_exec_requests_are_rejected() {
     let client = server.client();
     client.post(PODS, &shell_pod("web", "while :; do sleep 0.05; done")).await.ok();
     client.post(PODS, &shell_pod("done", "true")).await.ok();
-    phase(&client, WEB, "Running").await;
-    phase(&client, &format!("{PODS}/done"), "Succeeded").await;
+    wait_for_phase(&client, WEB, "Running").await;
+    wait_for_phase(&client, &format!("{PODS}/done"), "Succeeded").await;
     let refused = async |path: &str, protocol: &str| {
         Session::open(&client, &format!("{PODS}/{path}"), protocol).await.err().map(|(code, _)| code)
     };
@@ -235,7 +235,7 @@ async fn invalid_exec_requests_are_rejected() {
     let (code, _, message) = client.send("POST", &format!("{WEB}/exec?command=ls&stdout=1"), &spdy, "").await.error();
     assert_eq!(code, 400);
     assert!(message.contains("kubectl 1.30"), "{message}");
-    server.end().await;
+    server.shut_down().await;
 }
 
 #[tokio::test]
@@ -244,12 +244,12 @@ async fn attach_streams_new_output() {
     let client = server.client();
     let gate = Gate::new(&server);
     client.post(PODS, &shell_pod("web", &format!("{}; echo 8; echo 9", gate.wait()))).await.ok();
-    phase(&client, WEB, "Running").await;
+    wait_for_phase(&client, WEB, "Running").await;
     let path = format!("{WEB}/attach?stdout=1&stderr=1");
     let mut session = Session::open(&client, &path, "v5.channel.k8s.io").await.expect("a session");
     gate.open();
     let (stdout, _, status) = session.end().await;
     assert_eq!(stdout, "8\n9\n");
     assert_eq!(status["status"], "Success");
-    server.end().await;
+    server.shut_down().await;
 }

@@ -51,7 +51,7 @@ impl Build {
             Some(name) => name.clone(),
             None => name_from_output(&self.output)?,
         };
-        let (pods, problems) = self.pods();
+        let (pods, problems) = self.read_pod_files();
         let paths: HashMap<String, &PathBuf> =
             pods.iter().zip(&self.files).map(|((file, _), path)| (file.name.clone(), path)).collect();
         if !problems.is_empty() {
@@ -63,7 +63,7 @@ impl Build {
                 .into_iter()
                 .zip(&self.files)
                 .map(|((file, _), path)| PodFile { name: path.display().to_string(), ..file });
-            return self.for_mcu(board, &name, &files.collect::<Vec<_>>());
+            return self.build_for_mcu(board, &name, &files.collect::<Vec<_>>());
         }
         let targets: BTreeSet<Target> =
             self.target.iter().map(|target| target.parse()).collect::<Result<_, _>>().context("--target")?;
@@ -91,11 +91,11 @@ impl Build {
     }
 
     #[cfg(feature = "mcu")]
-    fn for_mcu(&self, board: &str, name: &str, files: &[PodFile]) -> Result<ExitCode> {
-        let known: Vec<_> = husk_mcu_wire::BOARDS.iter().map(|board| format!("mcu:{}", board.name)).collect();
+    fn build_for_mcu(&self, board: &str, name: &str, files: &[PodFile]) -> Result<ExitCode> {
+        let known_targets: Vec<_> = husk_mcu_wire::BOARDS.iter().map(|board| format!("mcu:{}", board.name)).collect();
         let board = husk_mcu_wire::Board::named(board).filter(|_| self.target.len() == 1);
         let board =
-            board.with_context(|| format!("--target: an MCU bundle needs exactly one of {}", known.join(", ")))?;
+            board.with_context(|| format!("--target: an MCU bundle needs exactly one of {}", known_targets.join(", ")))?;
         anyhow::ensure!(bundle::is_bundle_name(name), "--name: up to 100 lower case letters, digits, `-` and `.`");
         anyhow::ensure!(
             Metering::from(self.metering) == Metering::Fuel,
@@ -118,7 +118,7 @@ impl Build {
     }
 
     /// Reads the manifests. Returns each file with its directory, and a problem for each file that cannot be read.
-    fn pods(&self) -> (Vec<(PodFile, PathBuf)>, Vec<Problem>) {
+    fn read_pod_files(&self) -> (Vec<(PodFile, PathBuf)>, Vec<Problem>) {
         let (mut pods, mut problems) = (Vec::new(), Vec::new());
         for path in &self.files {
             let read = match path.file_name().map(|name| name.to_string_lossy().into_owned()) {

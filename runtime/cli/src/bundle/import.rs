@@ -56,17 +56,17 @@ impl Import {
     }
 }
 
-fn print_imported(taken: &TakenBundle) {
-    for image in &taken.images {
+fn print_imported(imported: &TakenBundle) {
+    for image in &imported.images {
         let name = image.names.first().map_or(NO_NAME, String::as_str);
         out(format_args!("image {name} {}", image.digest));
         for note in &image.notes {
             err(format_args!("{}: {name}: {note}", style::yellow("warning")));
         }
     }
-    taken.pods.iter().for_each(|pod| out(format_args!("pod {pod}")));
-    let replaces = taken.replaces.map(|before| format!("; replaces {before}")).unwrap_or_default();
-    out(format_args!("imported {taken}{replaces}"));
+    imported.pods.iter().for_each(|pod| out(format_args!("pod {pod}")));
+    let replaces = imported.replaces.map(|before| format!("; replaces {before}")).unwrap_or_default();
+    out(format_args!("imported {imported}{replaces}"));
 }
 
 impl Ls {
@@ -76,8 +76,8 @@ impl Ls {
         let mut rows = vec![["BUNDLE", "DIGEST", "IMAGES", "SIGNED BY", "IMPORTED"].map(String::from)];
         rows.extend(bundles.into_iter().map(|bundle| {
             let key = bundle.signed_by.map_or_else(|| NO_NAME.to_owned(), |key| key.hex()[..12].to_owned());
-            let taken = Timestamp::try_from(bundle.imported).map_or_else(|_| "unknown".into(), |at| format!("{at:.0}"));
-            [bundle.name, bundle.digest.hex()[..12].to_owned(), bundle.images.to_string(), key, taken]
+            let imported_at = Timestamp::try_from(bundle.imported).map_or_else(|_| "unknown".into(), |at| format!("{at:.0}"));
+            [bundle.name, bundle.digest.hex()[..12].to_owned(), bundle.images.to_string(), key, imported_at]
         }));
         out(crate::cells::columns(&rows));
         Ok(ExitCode::SUCCESS)

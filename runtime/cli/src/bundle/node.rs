@@ -34,8 +34,8 @@ impl NodeArgs {
             Some(path) => AgentConfiguration::read(path)?,
             None => AgentConfiguration::default(),
         };
-        let own = &configuration.husk;
-        let data_dir = self.data_dir.clone().or_else(|| own.data_dir.clone());
+        let husk_config = &configuration.husk;
+        let data_dir = self.data_dir.clone().or_else(|| husk_config.data_dir.clone());
         Ok(Settings { data_dir: data_dir.unwrap_or_else(husk_agent::default_data_dir), configuration })
     }
 }
@@ -43,17 +43,17 @@ impl NodeArgs {
 impl Settings {
     /// Returns the node's trusted keys. Prints a warning for each file that is not a valid key.
     pub(crate) fn trust(&self) -> Trust {
-        let own = &self.configuration.husk;
-        let (trust, problems) = Trust::read(&trusted_keys(own.trusted_keys.as_deref(), &self.data_dir));
+        let husk_config = &self.configuration.husk;
+        let (trust, problems) = Trust::read(&trusted_keys(husk_config.trusted_keys.as_deref(), &self.data_dir));
         problems.iter().for_each(warn);
-        trust.signed_only(own.require_signed_bundles.unwrap_or(false))
+        trust.signed_only(husk_config.require_signed_bundles.unwrap_or(false))
     }
 
     /// Returns the properties of the node that will run the pods.
     pub(crate) fn node(&self) -> ForNode {
-        let own = ForNode::default();
-        let name = self.configuration.husk.node_name.clone().unwrap_or(own.name);
-        ForNode { name, gates: self.configuration.gates().0, metering: self.configuration.limits().metering, ..own }
+        let defaults = ForNode::default();
+        let name = self.configuration.husk.node_name.clone().unwrap_or(defaults.name);
+        ForNode { name, gates: self.configuration.gates().0, metering: self.configuration.limits().metering, ..defaults }
     }
 
     /// Returns `keys` as the trusted keys, or the node's trusted keys if `keys` is empty.

@@ -56,40 +56,40 @@ impl Apply {
         let agent = self.connection.agent().with_known_warnings(warnings);
         let resources = Resources::discover(&agent).await?;
         let mut printer = self.output.clone().map(Printer::new);
-        for_each_reporting(objects, async |found| {
-            let placed = found.placed(&resources, &self.namespace)?;
-            let Outcome { object, action } = self.apply(&agent, &placed).await?;
+        for_each_reporting(objects, async |manifest_object| {
+            let resolved = manifest_object.resolve(&resources, &self.namespace)?;
+            let Outcome { object, action } = self.apply(&agent, &resolved).await?;
             match &mut printer {
-                Some(printer) => printer.object(&object, &placed.target.resource),
+                Some(printer) => printer.object(&object, &resolved.target.resource),
                 None => {
                     let dry = if self.dry_run == "server" { " (server dry run)" } else { "" };
-                    line(format_args!("{} {action}{dry}", placed.named(&object)))
+                    line(format_args!("{} {action}{dry}", resolved.named(&object)))
                 }
             }
         })
         .await
     }
 
-    async fn apply(&self, agent: &Agent, placed: &ResolvedObject) -> Result<Outcome, Failure> {
-        if placed.target.name.is_none() {
-            let metadata = &placed.found.written.json["metadata"];
+    async fn apply(&self, agent: &Agent, resolved: &ResolvedObject) -> Result<Outcome, Failure> {
+        if resolved.target.name.is_none() {
+            let metadata = &resolved.source.written.json["metadata"];
             return Err(Failure::other(if metadata["generateName"].is_string() {
                 "cannot use generate name with apply: use `husk create`"
             } else {
                 "resource name may not be empty: set metadata.name"
             }));
         }
-        let path = placed.target.path(placed.namespace.as_deref());
+        let path = resolved.target.path(resolved.namespace.as_deref());
         let before = agent.find(ApiRequest::get(&path)).await?;
         let query = Query::default()
             .with("fieldManager", &self.field_manager)
             .with("fieldValidation", "Strict")
             .with("force", self.force_conflicts)
             .maybe("dryRun", (self.dry_run == "server").then_some("All"));
-        let body = placed.found.object(placed.namespace.as_deref()).to_string();
+        let body = resolved.source.object(resolved.namespace.as_deref()).to_string();
         let request = ApiRequest { method: "PATCH", body: Some((PATCH, body.into())), ..ApiRequest::get(path) };
         let applied = agent.status_and_json(request.query(query)).await;
-        let (code, object) = applied.map_err(|error| conflicts(placed.found.explain(error, "applying")))?;
+        let (code, object) = applied.map_err(|error| with_conflict_advice(resolved.source.explain(error, "applying")))?;
         let version = |object: &Value| object["metadata"]["resourceVersion"].clone();
         let action = match before {
             None if code == 201 => "created",
@@ -101,7 +101,7 @@ impl Apply {
 }
 
 /// Adds advice on resolving field manager conflicts to an error.
-fn conflicts(error: Failure) -> Failure {
+fn with_conflict_advice(error: Failure) -> Failure {
     match error {
         Failure::Server(status) if status.causes.iter().any(|cause| cause.reason == "FieldManagerConflict") => {
             Failure::Other(format!(

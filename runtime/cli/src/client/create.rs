@@ -37,29 +37,29 @@ impl Create {
         let agent = self.connection.agent().with_known_warnings(warnings);
         let resources = Resources::discover(&agent).await?;
         let mut printer = self.output.clone().map(Printer::new);
-        for_each_reporting(objects, async |found| self.create(&agent, &resources, found, &mut printer).await).await
+        for_each_reporting(objects, async |manifest_object| self.create(&agent, &resources, manifest_object, &mut printer).await).await
     }
 
     async fn create(
         &self,
         agent: &Agent,
         resources: &Resources,
-        found: ManifestObject,
+        manifest_object: ManifestObject,
         printer: &mut Option<Printer>,
     ) -> Result<(), Failure> {
-        let placed = found.placed(resources, &self.namespace)?;
+        let resolved = manifest_object.resolve(resources, &self.namespace)?;
         let query = Query::default()
             .with("fieldManager", "husk-create")
             .with("fieldValidation", "Strict")
             .maybe("dryRun", (self.dry_run == "server").then_some("All"));
-        let path = placed.target.resource.collection(placed.namespace.as_deref());
-        let request = ApiRequest::with("POST", path, &placed.found.object(placed.namespace.as_deref()));
-        let object = agent.json(request.query(query)).await.map_err(|error| placed.found.explain(error, "creating"))?;
+        let path = resolved.target.resource.collection(resolved.namespace.as_deref());
+        let request = ApiRequest::with("POST", path, &resolved.source.object(resolved.namespace.as_deref()));
+        let object = agent.json(request.query(query)).await.map_err(|error| resolved.source.explain(error, "creating"))?;
         match printer {
-            Some(printer) => printer.object(&object, &placed.target.resource),
+            Some(printer) => printer.object(&object, &resolved.target.resource),
             None => {
                 let dry = if self.dry_run == "server" { " (server dry run)" } else { "" };
-                line(format_args!("{} created{dry}", placed.named(&object)))
+                line(format_args!("{} created{dry}", resolved.named(&object)))
             }
         }
     }

@@ -74,7 +74,7 @@ impl Debug {
         let container = match &self.container {
             Some(container) => container.clone(),
             None => {
-                let container = format!("debugger-{}", suffix());
+                let container = format!("debugger-{}", random_suffix());
                 if !self.quiet {
                     line(format_args!("Defaulting debug container name to {container}."))?;
                 }
@@ -169,7 +169,7 @@ impl Debug {
     }
 }
 
-fn suffix() -> String {
+fn random_suffix() -> String {
     Uuid::new_v4()
         .into_bytes()
         .iter()

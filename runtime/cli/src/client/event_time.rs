@@ -8,10 +8,10 @@ use super::output::text;
 /// Returns the sort key of an event: the time of its last occurrence. Times have a resolution of one second, so ties
 /// are broken by resource version.
 pub(crate) fn sort_key(event: &Value) -> (Option<Timestamp>, u64) {
-    (last(event), text(&event["metadata"]["resourceVersion"]).parse().unwrap_or_default())
+    (last_seen(event), text(&event["metadata"]["resourceVersion"]).parse().unwrap_or_default())
 }
 
-fn last(event: &Value) -> Option<Timestamp> {
+fn last_seen(event: &Value) -> Option<Timestamp> {
     time(&event["series"]["lastObservedTime"])
         .or_else(|| time(&event["lastTimestamp"]))
         .or_else(|| time(&event["eventTime"]))

@@ -63,7 +63,7 @@ impl Events {
         let version = list["metadata"]["resourceVersion"].clone();
         let OutputFormat::Table { .. } = self.output else {
             return self
-                .objects(
+                .print_objects(
                     &agent,
                     &resources,
                     events,
@@ -100,7 +100,7 @@ impl Events {
     }
 
     /// Prints the events in a format other than the table. With `--watch`, continues by watching `request`.
-    async fn objects(
+    async fn print_objects(
         &self,
         agent: &Agent,
         resources: &Resources,

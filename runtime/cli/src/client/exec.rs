@@ -111,19 +111,19 @@ pub(crate) async fn attach(
     options: StreamOptions,
 ) -> Result<(), Failure> {
     let query = Query::default().with("container", container);
-    let process =
+    let container_id =
         stream_process(agent, &path(namespace, pod, "attach"), query, options).await?.map_or(Value::Null, Value::from);
     // Like upstream, the server reports only that the stream ended. The exit code is in the pod status.
     let pods = Resources::discover(agent).await?.by_kind("v1", "Pod");
     let pods = pods.ok_or_else(|| Failure::other("the server doesn't have a resource type \"pods\""))?;
     let target = Target { resource: pods, name: Some(pod.to_owned()) };
     let end = until(agent, &target, Some(namespace), |pod| {
-        let Some(pod) = pod.filter(|_| !process.is_null()) else { return Ok(Some(Value::Null)) };
+        let Some(pod) = pod.filter(|_| !container_id.is_null()) else { return Ok(Some(Value::Null)) };
         let status = containers::status(pod, container);
         let mut ends = [&status["state"]["terminated"], &status["lastState"]["terminated"]].into_iter();
-        let end = ends.find(|end| end["containerID"] == process).cloned();
+        let end = ends.find(|end| end["containerID"] == container_id).cloned();
         // The status may no longer record that run of the container.
-        Ok(end.or_else(|| (status["containerID"] != process).then_some(Value::Null)))
+        Ok(end.or_else(|| (status["containerID"] != container_id).then_some(Value::Null)))
     });
     let end = end.await?;
     if end.is_null() {

@@ -37,7 +37,7 @@ pub(crate) struct ManifestObject {
 /// An object read from a manifest, with its resource and namespace on the server.
 #[derive(Clone, Debug)]
 pub(crate) struct ResolvedObject {
-    pub(crate) found: ManifestObject,
+    pub(crate) source: ManifestObject,
     pub(crate) target: Target,
     pub(crate) namespace: Option<String>,
 }
@@ -118,9 +118,9 @@ impl Files {
         Ok(paths)
     }
 
-    fn collect_dir(&self, folder: &Path, paths: &mut Vec<PathBuf>) -> Result<(), Failure> {
-        let failed = |error: std::io::Error| Failure::Other(format!("{}: {error}", folder.display()));
-        let mut entries = std::fs::read_dir(folder).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(failed)?;
+    fn collect_dir(&self, dir: &Path, paths: &mut Vec<PathBuf>) -> Result<(), Failure> {
+        let failed = |error: std::io::Error| Failure::Other(format!("{}: {error}", dir.display()));
+        let mut entries = std::fs::read_dir(dir).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(failed)?;
         entries.sort_by_key(std::fs::DirEntry::file_name);
         for entry in entries {
             let path = entry.path();
@@ -142,15 +142,15 @@ impl Files {
         resources: &Resources,
         namespace: &Namespace,
     ) -> Result<Vec<(Target, Option<String>)>, Failure> {
-        let placed = |found: ManifestObject| found.placed(resources, namespace);
-        let placed = self.objects()?.into_iter().map(placed).collect::<Result<Vec<_>, _>>()?;
+        let resolve = |found: ManifestObject| found.resolve(resources, namespace);
+        let placed = self.objects()?.into_iter().map(resolve).collect::<Result<Vec<_>, _>>()?;
         Ok(placed.into_iter().map(|placed| (placed.target, placed.namespace)).collect())
     }
 }
 
 impl ManifestObject {
     /// Resolves the object's resource and namespace on the server.
-    pub(crate) fn placed(self, resources: &Resources, namespace: &Namespace) -> Result<ResolvedObject, Failure> {
+    pub(crate) fn resolve(self, resources: &Resources, namespace: &Namespace) -> Result<ResolvedObject, Failure> {
         let json = &self.written.json;
         let (version, kind, name) = (text(&json["apiVersion"]), text(&json["kind"]), name_of(json));
         let object_namespace =
@@ -173,7 +173,7 @@ impl ManifestObject {
         }
         let namespace = resource.is_namespaced.then(|| object_namespace.unwrap_or(namespace.name()).to_owned());
         let name = Some(name.to_owned()).filter(|name| !name.is_empty());
-        Ok(ResolvedObject { target: Target { resource, name }, namespace, found: self })
+        Ok(ResolvedObject { target: Target { resource, name }, namespace, source: self })
     }
 
     /// Lists the versions or kinds that the agent does serve, for an error message.

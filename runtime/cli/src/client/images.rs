@@ -20,19 +20,19 @@ pub(crate) fn make_absolute(written: &mut Written, manifest: &Path, file: &str) 
         let Some(spec) = written.json.pointer_mut(pointer) else { continue };
         for list in CONTAINERS {
             for (index, container) in items(spec, list).enumerate() {
-                if let Some(wanted) = container.get_mut("image").and_then(|image| absolute(image, dir)) {
-                    missing.push((format!("{path}.{list}[{index}].image"), wanted));
+                if let Some(missing_path) = container.get_mut("image").and_then(|image| absolute(image, dir)) {
+                    missing.push((format!("{path}.{list}[{index}].image"), missing_path));
                 }
             }
         }
         for (index, volume) in items(spec, "volumes").enumerate() {
-            if let Some(wanted) = volume.pointer_mut("/image/reference").and_then(|image| absolute(image, dir)) {
-                missing.push((format!("{path}.volumes[{index}].image.reference"), wanted));
+            if let Some(missing_path) = volume.pointer_mut("/image/reference").and_then(|image| absolute(image, dir)) {
+                missing.push((format!("{path}.volumes[{index}].image.reference"), missing_path));
             }
         }
     }
-    let problem = |(field, wanted): (String, String)| {
-        let message = format!("{wanted} does not exist: image paths are relative to the manifest's directory");
+    let problem = |(field, missing_path): (String, String)| {
+        let message = format!("{missing_path} does not exist: image paths are relative to the manifest's directory");
         written.problem(file, &field, message)
     };
     missing.into_iter().map(problem).collect()

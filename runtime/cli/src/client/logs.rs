@@ -110,7 +110,7 @@ impl Logs {
         }
         if !self.follow {
             for log in &logs {
-                match self.copy(&agent, log).await {
+                match self.print_log(&agent, log).await {
                     Err(Failure::Server(status)) if self.ignore_errors => {
                         output::line(format_args!("error: {}", status.message))?;
                     }
@@ -130,7 +130,7 @@ impl Logs {
         let mut following = JoinSet::new();
         for log in logs {
             let (this, agent) = (this.clone(), agent.clone());
-            following.spawn(async move { this.copy(&agent, &log).await });
+            following.spawn(async move { this.print_log(&agent, &log).await });
         }
         while let Some(ended) = following.join_next().await {
             let ended = ended.map_err(Failure::other)?;
@@ -158,7 +158,7 @@ impl Logs {
         }
     }
 
-    async fn copy(&self, agent: &Agent, log: &Log) -> Result<(), Failure> {
+    async fn print_log(&self, agent: &Agent, log: &Log) -> Result<(), Failure> {
         let has_selector = self.selectors.selector.is_some();
         let tail = self.tail.unwrap_or(if has_selector { SELECTOR_TAIL } else { ALL });
         let query = Query::default()

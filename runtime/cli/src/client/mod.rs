@@ -105,23 +105,23 @@ pub(crate) enum ClientCommand {
 impl ClientCommand {
     /// Runs the subcommand and prints any error.
     pub(crate) fn run(self) -> ExitCode {
-        Self::finish(self.done())
+        Self::run_to_exit_code(self.dispatch())
     }
 
     /// Runs the subcommand against a microcontroller instead of an agent.
     #[cfg(feature = "mcu")]
     pub(crate) fn run_on(self, device: &husk_mcu_host::Address) -> ExitCode {
-        Self::finish(async {
+        Self::run_to_exit_code(async {
             let proxy = husk_mcu_host::Proxy::open(device).await.map_err(connection::board_failure)?;
             let proxy = connection::BOARD.get_or_init(|| proxy);
             tokio::select! {
-                done = self.done() => done,
+                done = self.dispatch() => done,
                 error = proxy.follow() => Err(connection::board_failure(error)),
             }
         })
     }
 
-    fn finish(work: impl Future<Output = Result<(), Failure>>) -> ExitCode {
+    fn run_to_exit_code(work: impl Future<Output = Result<(), Failure>>) -> ExitCode {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let done = match runtime {
             Ok(runtime) => runtime.block_on(work),
@@ -136,7 +136,7 @@ impl ClientCommand {
         }
     }
 
-    async fn done(self) -> Result<(), Failure> {
+    async fn dispatch(self) -> Result<(), Failure> {
         match self {
             Self::Get(get) => get.run().await,
             #[cfg(feature = "tools")]

@@ -107,7 +107,7 @@ impl Printer {
         if self.format == OutputFormat::Name {
             return objects.iter().try_for_each(|(object, resource)| self.object(object, resource));
         }
-        let items: Vec<Value> = objects.iter().map(|(object, _)| self.shown(object)).collect();
+        let items: Vec<Value> = objects.iter().map(|(object, _)| self.printable_object(object)).collect();
         self.write_document(
             &json!({"apiVersion": "v1", "kind": "List", "metadata": {"resourceVersion": ""}, "items": items}),
         )
@@ -121,7 +121,7 @@ impl Printer {
                 self.rows(rows)
             }
             OutputFormat::Name => line(format_args!("{}/{}", resource.prefix(), name_of(object))),
-            _ => self.write_document(&self.shown(object)),
+            _ => self.write_document(&self.printable_object(object)),
         }
     }
 
@@ -129,7 +129,7 @@ impl Printer {
     pub(crate) fn event(&mut self, event_type: &str, object: &Value, resource: &Resource) -> Result<(), Failure> {
         match self.format {
             OutputFormat::Json | OutputFormat::Yaml => {
-                self.write_document(&json!({"type": event_type, "object": self.shown(object)}))
+                self.write_document(&json!({"type": event_type, "object": self.printable_object(object)}))
             }
             _ => self.object(object, resource),
         }
@@ -146,7 +146,7 @@ impl Printer {
         self.table.write(&rows)
     }
 
-    fn shown(&self, object: &Value) -> Value {
+    fn printable_object(&self, object: &Value) -> Value {
         let mut shown = object.clone();
         if !self.keeps_managed_fields
             && let Some(metadata) = shown["metadata"].as_object_mut()

@@ -84,7 +84,7 @@ pub(crate) async fn stream_process(
     let status = relay(TokioIo::new(connection), options).await;
     // Leave raw mode first, so that newlines in further output return to the first column.
     drop(raw_mode);
-    exit(&status?)?;
+    exit_result(&status?)?;
     Ok(container_id)
 }
 
@@ -170,7 +170,7 @@ async fn send(
 }
 
 /// Converts the process's final `Status` to a result.
-fn exit(status: &Value) -> Result<(), Failure> {
+fn exit_result(status: &Value) -> Result<(), Failure> {
     if status["status"] == "Success" {
         return Ok(());
     }

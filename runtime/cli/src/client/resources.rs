@@ -85,7 +85,7 @@ impl Resources {
             for group in items(&list["items"]) {
                 for version in items(&group["versions"]) {
                     let resources = items(&version["resources"]);
-                    all.extend(resources.iter().map(|resource| Arc::new(read(group, version, resource))));
+                    all.extend(resources.iter().map(|resource| Arc::new(parse_resource(group, version, resource))));
                 }
             }
         }
@@ -122,7 +122,7 @@ pub(crate) fn items(value: &Value) -> &[Value] {
     value.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
-fn read(group: &Value, version: &Value, resource: &Value) -> Resource {
+fn parse_resource(group: &Value, version: &Value, resource: &Value) -> Resource {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let texts = |value: &Value| items(value).iter().map(text).collect();
     Resource {

@@ -21,7 +21,7 @@ impl Columns {
             for (column, cell) in row.iter().enumerate() {
                 let width = cell.chars().count() + PADDING;
                 match self.widths.get_mut(column) {
-                    Some(known) => *known = width.max(*known),
+                    Some(column_width) => *column_width = width.max(*column_width),
                     None => self.widths.push(width.max(MIN_WIDTH)),
                 }
             }

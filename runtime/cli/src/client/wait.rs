@@ -118,8 +118,8 @@ impl Wait {
             let timed_out = || {
                 Failure::Other(format!("timed out waiting for the condition on {}/{name}", target.resource.qualified()))
             };
-            let left = deadline.saturating_duration_since(tokio::time::Instant::now());
-            match with_timeout(Some(left), self.wait_for_object(&agent, target, namespace.as_deref()), timed_out)
+            let remaining = deadline.saturating_duration_since(tokio::time::Instant::now());
+            match with_timeout(Some(remaining), self.wait_for_object(&agent, target, namespace.as_deref()), timed_out)
                 .await?
             {
                 Met::Now => line(format_args!("{} condition met", named(&target.resource, name))),

@@ -31,7 +31,7 @@ pub(super) fn json() -> Result<String> {
 pub(super) fn inspect(store: &ImageStore, name: &str) -> Result<Value> {
     match (store.find(name), ImageTable::new([]).builtin(name)) {
         (Err(StoreError::Unknown(_)), Some(image)) => Ok(describe(image)),
-        (found, _) => list::inspected(store, &found?),
+        (found, _) => list::inspect_json(store, &found?),
     }
 }
 

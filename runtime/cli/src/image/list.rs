@@ -30,20 +30,20 @@ pub(crate) fn table(images: &[StoredImage]) -> String {
 
 /// Returns the images as a JSON array.
 pub(crate) fn json(images: &[StoredImage]) -> Result<String> {
-    let images: Vec<Value> = images.iter().map(described).collect();
+    let images: Vec<Value> = images.iter().map(summary_json).collect();
     Ok(serde_json::to_string_pretty(&images)?)
 }
 
 /// Describes an image, including its manifest and configuration.
-pub(crate) fn inspected(store: &ImageStore, image: &StoredImage) -> Result<Value> {
+pub(crate) fn inspect_json(store: &ImageStore, image: &StoredImage) -> Result<Value> {
     let (manifest, config) = store.documents(image.digest)?;
-    let mut value = described(image);
+    let mut value = summary_json(image);
     value["manifest"] = serde_json::from_str(&manifest)?;
     value["config"] = serde_json::from_str(&config)?;
     Ok(value)
 }
 
-fn described(image: &StoredImage) -> Value {
+fn summary_json(image: &StoredImage) -> Value {
     json!({
         "digest": image.digest.to_string(),
         "names": image.names,

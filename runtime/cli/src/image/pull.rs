@@ -43,7 +43,7 @@ impl Pull {
     /// Pulls the images in order. A failure does not stop the remaining ones.
     pub(super) fn run(&self, store: &ImageStore) -> Result<ExitCode> {
         let names: Vec<Reference> = self.names.iter().map(|name| name.parse()).collect::<Result<_, _>>()?;
-        let (registries, keys) = (self.registries(&names)?, self.keys()?);
+        let (registries, keys) = (self.registries(&names)?, self.keyring()?);
         let mut code = ExitCode::SUCCESS;
         for name in &names {
             match self.pull_one(store, name, &registries, &keys) {
@@ -91,7 +91,7 @@ impl Pull {
         Ok(registries)
     }
 
-    fn keys(&self) -> Result<Keyring> {
+    fn keyring(&self) -> Result<Keyring> {
         let mut keys = Keyring::default();
         match &self.creds_file {
             Some(file) => {
@@ -115,19 +115,19 @@ fn docker_config_path() -> Option<PathBuf> {
 struct ProgressLine<'a> {
     name: &'a Reference,
     is_terminal: bool,
-    last: Option<Instant>,
+    last_drawn: Option<Instant>,
 }
 
 impl<'a> ProgressLine<'a> {
     fn new(name: &'a Reference) -> Self {
-        Self { name, is_terminal: io::stderr().is_terminal(), last: None }
+        Self { name, is_terminal: io::stderr().is_terminal(), last_drawn: None }
     }
 
     fn progress(&mut self, Progress { done, total }: Progress) {
-        if !self.is_terminal || self.last.is_some_and(|last| last.elapsed() < REFRESH) {
+        if !self.is_terminal || self.last_drawn.is_some_and(|last| last.elapsed() < REFRESH) {
             return;
         }
-        self.last = Some(Instant::now());
+        self.last_drawn = Some(Instant::now());
         let percent = u128::from(done) * 100 / u128::from(total.max(1));
         let _ = write!(io::stderr().lock(), "\r\x1b[K{}: {} of {} ({percent} %)", self.name, bytes(done), bytes(total));
     }
@@ -135,7 +135,7 @@ impl<'a> ProgressLine<'a> {
 
 impl Drop for ProgressLine<'_> {
     fn drop(&mut self) {
-        if self.last.is_some() {
+        if self.last_drawn.is_some() {
             let _ = write!(io::stderr().lock(), "\r\x1b[K");
         }
     }

@@ -47,13 +47,13 @@ impl DataDir {
 
 /// Removes the directories left behind by runs that were killed.
 fn remove_abandoned(dir: &Path) {
-    let Ok(me) = fs::metadata("/proc/self") else { return };
+    let Ok(this_process) = fs::metadata("/proc/self") else { return };
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let is_ours = entry.file_name().to_str().is_some_and(|name| name.starts_with(PREFIX));
         // This is the metadata of the entry itself, so a planted symlink is not followed.
         let Ok(metadata) = entry.metadata() else { continue };
         let is_old = metadata.modified().is_ok_and(|time| time.elapsed().is_ok_and(|age| age > MIN_AGE));
-        if !(is_ours && is_old && metadata.is_dir() && metadata.uid() == me.uid()) {
+        if !(is_ours && is_old && metadata.is_dir() && metadata.uid() == this_process.uid()) {
             continue;
         }
         let path = entry.path();

@@ -12,12 +12,12 @@ pub(crate) struct Interrupts {
 impl Interrupts {
     /// Installs the handlers, so that the signals do not terminate the process immediately.
     pub(crate) fn catch() -> Self {
-        let of = |kind| signal(kind).ok();
+        let listen = |kind| signal(kind).ok();
         Self {
-            int: of(SignalKind::interrupt()),
-            term: of(SignalKind::terminate()),
+            int: listen(SignalKind::interrupt()),
+            term: listen(SignalKind::terminate()),
             // Under `nohup`, keep running when the terminal closes.
-            hup: if hang_up_is_ignored() { None } else { of(SignalKind::hangup()) },
+            hup: if hang_up_is_ignored() { None } else { listen(SignalKind::hangup()) },
         }
     }
 

@@ -26,8 +26,8 @@ impl Json {
         Ok(Self { wall: WallClockEpoch(epoch), started: Timestamp::now() })
     }
 
-    fn write(&self, after: Duration, kind: &str, pod: Option<&PodRef>, rest: Value) -> io::Result<()> {
-        let time = self.started.saturating_add(after).unwrap_or(self.started);
+    fn write(&self, elapsed: Duration, kind: &str, pod: Option<&PodRef>, rest: Value) -> io::Result<()> {
+        let time = self.started.saturating_add(elapsed).unwrap_or(self.started);
         let mut object = json!({ "type": kind, "time": time.to_string() });
         if let (Some(object), Value::Object(rest)) = (object.as_object_mut(), rest) {
             if let Some((namespace, name)) = pod.and_then(|pod| pod.name.split_once('/')) {
@@ -43,7 +43,7 @@ impl Json {
 }
 
 impl Reporter for Json {
-    fn update(&mut self, after: Duration, pod: &PodRef, update: &Update) -> io::Result<()> {
+    fn update(&mut self, elapsed: Duration, pod: &PodRef, update: &Update) -> io::Result<()> {
         let (kind, rest) = match update {
             Update::Event(event) => {
                 let kind = match event.kind {
@@ -78,10 +78,10 @@ impl Reporter for Json {
             }
             Update::Gone => ("gone", json!({})),
         };
-        self.write(after, kind, Some(pod), rest)
+        self.write(elapsed, kind, Some(pod), rest)
     }
 
-    fn note(&mut self, after: Duration, text: &str) -> io::Result<()> {
-        self.write(after, "note", None, json!({ "text": text }))
+    fn note(&mut self, elapsed: Duration, text: &str) -> io::Result<()> {
+        self.write(elapsed, "note", None, json!({ "text": text }))
     }
 }

@@ -16,22 +16,22 @@ const NAME_WIDTH: usize = 14;
 /// Writes plain text lines.
 pub(crate) struct Lines {
     /// Whether there are several pods, so that container names need a pod prefix.
-    several: bool,
+    has_several_pods: bool,
     /// Last reported phase of each pod, by index.
     phases: Vec<Option<Phase>>,
     /// Last reported readiness of each pod, by index.
     ready: Vec<bool>,
-    ends: Terminations,
+    terminations: Terminations,
 }
 
 impl Lines {
     /// Creates a reporter for standard output.
     pub(crate) fn new(pods: usize) -> Self {
-        Self { several: pods > 1, phases: vec![None; pods], ready: vec![false; pods], ends: Terminations::default() }
+        Self { has_several_pods: pods > 1, phases: vec![None; pods], ready: vec![false; pods], terminations: Terminations::default() }
     }
 
     /// Formats an update as lines.
-    fn format_update(&mut self, after: Duration, pod_ref: &PodRef, update: &Update) -> Vec<String> {
+    fn format_update(&mut self, elapsed: Duration, pod_ref: &PodRef, update: &Update) -> Vec<String> {
         match update {
             Update::Event(event) => {
                 let container = event.container();
@@ -40,10 +40,10 @@ impl Lines {
                     EventKind::Normal => event.reason.to_string(),
                 };
                 let times = if event.count > 1 { format!(" (x{})", event.count) } else { String::new() };
-                vec![self.line(after, pod_ref, container, &format!("{reason}: {}{times}", printable(&event.message)))]
+                vec![self.line(elapsed, pod_ref, container, &format!("{reason}: {}{times}", printable(&event.message)))]
             }
             Update::Status(status, _) => {
-                let ended = self.ends.new_in(pod_ref.index, status);
+                let ended = self.terminations.take_unreported(pod_ref.index, status);
                 let mut lines: Vec<_> = ended
                     .into_iter()
                     .map(|(name, end)| {
@@ -54,37 +54,37 @@ impl Lines {
                         } else {
                             format!(": {}", printable(&end.message))
                         };
-                        self.line(after, pod_ref, Some(name), &format!("{how}{message}"))
+                        self.line(elapsed, pod_ref, Some(name), &format!("{how}{message}"))
                     })
                     .collect();
                 let is_ready = status.conditions.iter().any(|c| c.kind == "Ready" && c.status == ConditionStatus::True);
                 if std::mem::replace(&mut self.ready[pod_ref.index], is_ready) != is_ready {
                     let label = if is_ready { "Ready" } else { "not Ready" };
-                    lines.push(self.line(after, pod_ref, None, label));
+                    lines.push(self.line(elapsed, pod_ref, None, label));
                 }
                 if self.phases[pod_ref.index].replace(status.phase) != Some(status.phase) {
-                    lines.push(self.line(after, pod_ref, None, &phase(status.phase, &status.reason, &status.message)));
+                    lines.push(self.line(elapsed, pod_ref, None, &phase(status.phase, &status.reason, &status.message)));
                 }
                 lines
             }
             Update::Log(container, line) => {
                 vec![self.line(
-                    after,
+                    elapsed,
                     pod_ref,
                     Some(container),
                     &format!("{} {}", style::faint("|"), printable(&line.text)),
                 )]
             }
             Update::Lost(container, lines) => {
-                vec![self.line(after, pod_ref, Some(container), &style::yellow(&lost_lines_message(*lines)))]
+                vec![self.line(elapsed, pod_ref, Some(container), &style::yellow(&lost_lines_message(*lines)))]
             }
-            Update::Gone => vec![self.line(after, pod_ref, None, "gone")],
+            Update::Gone => vec![self.line(elapsed, pod_ref, None, "gone")],
         }
     }
 
-    fn line(&self, after: Duration, pod_ref: &PodRef, container: Option<&str>, text: &str) -> String {
+    fn line(&self, elapsed: Duration, pod_ref: &PodRef, container: Option<&str>, text: &str) -> String {
         let pod = pod_ref.name.rsplit('/').next().unwrap_or(&pod_ref.name);
-        let name = match (container, self.several) {
+        let name = match (container, self.has_several_pods) {
             (Some(container), true) => format!("{pod}/{container}"),
             (Some(container), false) => container.to_owned(),
             (None, true) => pod.to_owned(),
@@ -92,23 +92,23 @@ impl Lines {
         };
         let padded = format!("{name:<NAME_WIDTH$}");
         let color = name.bytes().map(usize::from).sum::<usize>() + pod_ref.index;
-        format!("{} {} {text}", style::faint(&format!("{:>8.2}s", after.as_secs_f64())), style::named(color, &padded))
+        format!("{} {} {text}", style::faint(&format!("{:>8.2}s", elapsed.as_secs_f64())), style::named(color, &padded))
     }
 }
 
 impl Reporter for Lines {
-    fn update(&mut self, after: Duration, pod_ref: &PodRef, update: &Update) -> io::Result<()> {
-        self.format_update(after, pod_ref, update).iter().try_for_each(|line| print(line))
+    fn update(&mut self, elapsed: Duration, pod_ref: &PodRef, update: &Update) -> io::Result<()> {
+        self.format_update(elapsed, pod_ref, update).iter().try_for_each(|line| print(line))
     }
 
-    fn note(&mut self, after: Duration, text: &str) -> io::Result<()> {
-        print(&note(after, text))
+    fn note(&mut self, elapsed: Duration, text: &str) -> io::Result<()> {
+        print(&note(elapsed, text))
     }
 }
 
 /// Formats a line about the run as a whole.
-fn note(after: Duration, text: &str) -> String {
-    format!("{} {:<NAME_WIDTH$} {text}", style::faint(&format!("{:>8.2}s", after.as_secs_f64())), "husk")
+fn note(elapsed: Duration, text: &str) -> String {
+    format!("{} {:<NAME_WIDTH$} {text}", style::faint(&format!("{:>8.2}s", elapsed.as_secs_f64())), "husk")
 }
 
 fn phase(phase: Phase, reason: &str, message: &str) -> String {

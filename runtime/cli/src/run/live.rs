@@ -33,13 +33,13 @@ pub(crate) struct Live {
     terminal: Terminal<CrosstermBackend<io::Stdout>>,
     /// State of each pod, by index. `None` until its first status arrives.
     pods: Vec<Option<Pod>>,
-    ends: Terminations,
+    terminations: Terminations,
     /// Roles of the containers of each pod.
     roles: Vec<HashMap<String, &'static str>>,
     /// Number of ticks so far, which selects the spinner frame.
     ticks: usize,
     /// Time from the start of the run to the last redraw.
-    last: Duration,
+    last_drawn: Duration,
     footer: String,
     /// Time from the node's epoch to the start of the run.
     offset: Duration,
@@ -62,16 +62,16 @@ impl Live {
     /// Creates a view on standard output. `epoch` is the wall-clock time at which the node started.
     pub(crate) fn new(found: &[ManifestPod], epoch: SystemTime) -> io::Result<Self> {
         let roles: Vec<_> = found.iter().map(|found| roles(&found.pod)).collect();
-        let wanted = 2 + roles.iter().map(|roles| 1 + roles.len()).sum::<usize>();
-        let rows = u16::try_from(wanted).unwrap_or(MAX_ROWS).min(MAX_ROWS);
+        let needed_rows = 2 + roles.iter().map(|roles| 1 + roles.len()).sum::<usize>();
+        let rows = u16::try_from(needed_rows).unwrap_or(MAX_ROWS).min(MAX_ROWS);
         let terminal = terminal(rows)?;
         Ok(Self {
             terminal,
             pods: found.iter().map(|_| None).collect(),
-            ends: Terminations::default(),
+            terminations: Terminations::default(),
             roles,
             ticks: 0,
-            last: Duration::ZERO,
+            last_drawn: Duration::ZERO,
             footer: "Ctrl-C stops gracefully".to_owned(),
             // The run starts as soon as the reporter exists.
             offset: SystemTime::now().duration_since(epoch).unwrap_or_default(),
@@ -79,7 +79,7 @@ impl Live {
     }
 
     /// Writes a line above the view.
-    fn above(&mut self, line: Line<'_>) {
+    fn print_above(&mut self, line: Line<'_>) {
         let width = usize::from(self.terminal.size().map_or(80, |size| size.width)).max(20);
         for rows in wrapped(&line, width).chunks(ROWS_AT_ONCE) {
             // A failed write to the terminal must not stop the pods.
@@ -92,10 +92,10 @@ impl Live {
         }
     }
 
-    fn draw(&mut self, after: Duration) {
+    fn draw(&mut self, elapsed: Duration) {
         let height = usize::from(self.terminal.get_frame().area().height);
-        let rows = self.view(after, height);
-        self.last = after;
+        let rows = self.view(elapsed, height);
+        self.last_drawn = elapsed;
         let _ = self.terminal.draw(|frame| {
             let area = frame.area();
             for (row, y) in rows.into_iter().zip(area.y..area.bottom()) {
@@ -105,12 +105,12 @@ impl Live {
     }
 
     /// Returns at most `height` rows: an empty row, the pods and the footer.
-    fn view(&self, after: Duration, height: usize) -> Vec<Line<'static>> {
+    fn view(&self, elapsed: Duration, height: usize) -> Vec<Line<'static>> {
         let max_rows = height.saturating_sub(2);
-        let mut rows = self.pods(after, |_| true);
+        let mut rows = self.pod_rows(elapsed, |_| true);
         if rows.len() > max_rows {
             // Hide finished pods. Their results are already in the output above.
-            rows = self.pods(after, |pod| !pod.is_finished());
+            rows = self.pod_rows(elapsed, |pod| !pod.is_finished());
         }
         if rows.len() > max_rows {
             let more = rows.len() - max_rows.saturating_sub(1);
@@ -122,24 +122,24 @@ impl Live {
         rows
     }
 
-    fn pods(&self, after: Duration, shown: impl Fn(&Pod) -> bool) -> Vec<Line<'static>> {
+    fn pod_rows(&self, elapsed: Duration, shown: impl Fn(&Pod) -> bool) -> Vec<Line<'static>> {
         let mut rows = Vec::new();
         for (index, pod) in self.pods.iter().enumerate() {
             let Some(pod) = pod.as_ref().filter(|pod| shown(pod)) else { continue };
-            rows.push(self.header(pod, after));
+            rows.push(self.header_row(pod, elapsed));
             if pod.gone {
                 continue;
             }
             for container in containers(&pod.status) {
                 let view = pod.views.iter().find(|view| view.name == container.name);
                 let role = self.roles[index].get(&container.name).copied().unwrap_or_default();
-                rows.push(self.container(container, view, after, role));
+                rows.push(self.container_row(container, view, elapsed, role));
             }
         }
         rows
     }
 
-    fn header(&self, pod: &Pod, after: Duration) -> Line<'static> {
+    fn header_row(&self, pod: &Pod, elapsed: Duration) -> Line<'static> {
         let phase = pod.status.phase;
         let color = match phase {
             Phase::Pending => Color::Yellow,
@@ -150,7 +150,7 @@ impl Live {
         };
         let bold = Style::new().add_modifier(Modifier::BOLD);
         let ip = pod.status.pod_ips.first().map(|ip| format!("  {ip}")).unwrap_or_default();
-        let seconds = HumanDuration(Duration::from_secs(after.as_secs()));
+        let seconds = HumanDuration(Duration::from_secs(elapsed.as_secs()));
         let label = if pod.gone { format!("{}, gone", phase.as_str()) } else { phase.as_str().to_owned() };
         Line::from(vec![
             Span::styled("● ", color),
@@ -161,11 +161,11 @@ impl Live {
         ])
     }
 
-    fn container(
+    fn container_row(
         &self,
         container: &ContainerStatus,
         view: Option<&ContainerView>,
-        after: Duration,
+        elapsed: Duration,
         role: &str,
     ) -> Line<'static> {
         let spinner = SPINNER[self.ticks % SPINNER.len()];
@@ -177,7 +177,7 @@ impl Live {
                 ("✔", Color::Green, format!("exit 0 {}", end.reason))
             }
             ContainerState::Terminated(end) => ("✘", Color::Red, format!("exit {} {}", end.exit_code, end.reason)),
-            ContainerState::Waiting { reason, .. } => match retry.map(|at| left(at, self.offset + after)) {
+            ContainerState::Waiting { reason, .. } => match retry.map(|at| time_until(at, self.offset + elapsed)) {
                 Some(left) => ("↻", Color::Yellow, format!("{reason}, retry in {left}")),
                 None if reason == "PodInitializing" => ("○", Color::DarkGray, reason.to_string()),
                 None => (spinner, Color::Yellow, reason.to_string()),
@@ -207,16 +207,16 @@ impl Live {
 }
 
 impl Reporter for Live {
-    fn update(&mut self, after: Duration, pod_ref: &PodRef, update: &Update) -> io::Result<()> {
+    fn update(&mut self, elapsed: Duration, pod_ref: &PodRef, update: &Update) -> io::Result<()> {
         let pod = &mut self.pods[pod_ref.index];
         match update {
             Update::Status(status, views) => {
                 let (status, views) = (status.clone(), views.clone());
-                for (name, end) in self.ends.new_in(pod_ref.index, &status) {
+                for (name, end) in self.terminations.take_unreported(pod_ref.index, &status) {
                     let color = if end.exit_code == 0 { Color::Green } else { Color::Red };
                     let text = format!("exit {} ({})", end.exit_code, end.reason);
-                    let line = prefixed(after, name, Span::styled(text, color));
-                    self.above(line);
+                    let line = prefixed(elapsed, name, Span::styled(text, color));
+                    self.print_above(line);
                 }
                 let gone = self.pods[pod_ref.index].as_ref().is_some_and(|pod| pod.gone);
                 self.pods[pod_ref.index] = Some(Pod { name: pod_ref.name.clone(), status, views, gone });
@@ -231,38 +231,38 @@ impl Reporter for Live {
                 let style = if warning { Style::new().fg(Color::Yellow) } else { faint() };
                 let text = format!("{}: {}", event.reason, printable(&event.message));
                 let name = event.container().unwrap_or("pod").to_owned();
-                self.above(prefixed(after, &name, Span::styled(text, style)));
+                self.print_above(prefixed(elapsed, &name, Span::styled(text, style)));
             }
             Update::Lost(container, lines) => {
-                self.above(prefixed(after, container, Span::styled(lost_lines_message(*lines), Color::Yellow)));
+                self.print_above(prefixed(elapsed, container, Span::styled(lost_lines_message(*lines), Color::Yellow)));
             }
             Update::Log(container, line) => {
-                let mut row = prefixed(after, container, Span::styled("│ ", faint()));
+                let mut row = prefixed(elapsed, container, Span::styled("│ ", faint()));
                 row.spans.push(Span::raw(printable(&line.text)));
-                self.above(row);
+                self.print_above(row);
             }
         }
-        self.draw(after);
+        self.draw(elapsed);
         Ok(())
     }
 
-    fn note(&mut self, after: Duration, text: &str) -> io::Result<()> {
+    fn note(&mut self, elapsed: Duration, text: &str) -> io::Result<()> {
         self.footer = text.to_owned();
         // The terminal has echoed ^C into the view.
         let _ = self.terminal.clear();
-        self.draw(after);
+        self.draw(elapsed);
         Ok(())
     }
 
-    fn tick(&mut self, after: Duration) -> io::Result<()> {
+    fn tick(&mut self, elapsed: Duration) -> io::Result<()> {
         self.ticks += 1;
-        self.draw(after);
+        self.draw(elapsed);
         Ok(())
     }
 
     fn finish(&mut self) {
         self.footer.clear();
-        self.draw(self.last);
+        self.draw(self.last_drawn);
         // Move the cursor so that the shell prompt appears below the view.
         let bottom = self.terminal.get_frame().area().bottom().saturating_sub(1);
         let _ = self.terminal.set_cursor_position((0, bottom));
@@ -286,8 +286,8 @@ fn terminal(rows: u16) -> io::Result<Terminal<CrosstermBackend<io::Stdout>>> {
     Terminal::with_options(backend, TerminalOptions { viewport: Viewport::Inline(rows) })
 }
 
-fn prefixed(after: Duration, name: &str, text: Span<'static>) -> Line<'static> {
-    let time = Span::styled(format!("{:>7.1}s ", after.as_secs_f64()), faint());
+fn prefixed(elapsed: Duration, name: &str, text: Span<'static>) -> Line<'static> {
+    let time = Span::styled(format!("{:>7.1}s ", elapsed.as_secs_f64()), faint());
     Line::from(vec![time, Span::styled(format!("{name:<14} "), Style::new().fg(Color::Cyan)), text])
 }
 
@@ -314,7 +314,7 @@ fn wrapped(line: &Line<'_>, width: usize) -> Vec<Line<'static>> {
 }
 
 /// Returns the time until `at`, rounded up to whole seconds. `now` is measured from the node's epoch.
-fn left(at: Instant, now: Duration) -> HumanDuration {
+fn time_until(at: Instant, now: Duration) -> HumanDuration {
     let left = at.since_epoch().saturating_sub(now);
     HumanDuration(Duration::from_secs(left.as_secs_f64().ceil() as u64))
 }

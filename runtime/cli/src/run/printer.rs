@@ -43,14 +43,14 @@ pub(crate) enum Delivery {
 impl Printer {
     /// Starts the thread.
     pub(crate) fn start(mut reporter: Box<dyn Reporter>) -> io::Result<Self> {
-        let (queue, mut told) = mpsc::channel(QUEUE);
+        let (queue, mut receiver) = mpsc::channel(QUEUE);
         let (finished, done) = oneshot::channel();
         std::thread::Builder::new().name("printer".into()).spawn(move || {
-            while let Some(told) = told.blocking_recv() {
-                let shown = match told {
-                    Message::Update(after, pod, update) => reporter.update(after, &pod, &update),
-                    Message::Note(after, text) => reporter.note(after, &text),
-                    Message::Tick(after) => reporter.tick(after),
+            while let Some(message) = receiver.blocking_recv() {
+                let shown = match message {
+                    Message::Update(elapsed, pod, update) => reporter.update(elapsed, &pod, &update),
+                    Message::Note(elapsed, text) => reporter.note(elapsed, &text),
+                    Message::Tick(elapsed) => reporter.tick(elapsed),
                     Message::End => break,
                 };
                 if shown.is_err_and(|error| error.kind() == io::ErrorKind::BrokenPipe) {
@@ -64,28 +64,28 @@ impl Printer {
     }
 
     /// Queues an update about a pod.
-    pub(crate) fn update(&mut self, after: Duration, pod: &PodRef, update: Update) {
-        self.enqueue(Message::Update(after, pod.clone(), update));
+    pub(crate) fn update(&mut self, elapsed: Duration, pod: &PodRef, update: Update) {
+        self.enqueue(Message::Update(elapsed, pod.clone(), update));
     }
 
     /// Queues a message about the run as a whole.
-    pub(crate) fn note(&mut self, after: Duration, text: &str) {
-        self.enqueue(Message::Note(after, text.to_owned()));
+    pub(crate) fn note(&mut self, elapsed: Duration, text: &str) {
+        self.enqueue(Message::Note(elapsed, text.to_owned()));
     }
 
     /// Queues a tick. It is dropped if the queue is full.
-    pub(crate) fn tick(&mut self, after: Duration) {
+    pub(crate) fn tick(&mut self, elapsed: Duration) {
         if self.backlog.is_empty() {
-            self.report_lost(after);
-            let _ = self.queue.try_send(Message::Tick(after));
+            self.report_lost(elapsed);
+            let _ = self.queue.try_send(Message::Tick(elapsed));
         }
     }
 
-    fn report_lost(&mut self, after: Duration) {
+    fn report_lost(&mut self, elapsed: Duration) {
         if self.lost > 0 {
             let text = format!("{} updates were dropped: the output was not read fast enough", self.lost);
             self.lost = 0;
-            self.note(after, &text);
+            self.note(elapsed, &text);
         }
     }
 
@@ -105,8 +105,8 @@ impl Printer {
             self.backlog.clear();
             return Delivery::ReaderGone;
         };
-        if let Some(told) = self.backlog.pop_front() {
-            permit.send(told);
+        if let Some(message) = self.backlog.pop_front() {
+            permit.send(message);
         }
         Delivery::Queued
     }
@@ -122,11 +122,11 @@ impl Printer {
     }
 
     /// Waits until everything has been written.
-    pub(crate) async fn finish(&mut self, after: Duration) {
+    pub(crate) async fn finish(&mut self, elapsed: Duration) {
         if self.drain().await == Delivery::ReaderGone {
             return;
         }
-        self.report_lost(after);
+        self.report_lost(elapsed);
         self.backlog.push_back(Message::End);
         if self.drain().await == Delivery::Queued {
             // Fails if the reader goes away in the meantime.

@@ -36,13 +36,13 @@ pub(crate) enum Update {
 /// Displays updates. It runs on its own thread and may block on output. A broken pipe means that the reader has gone.
 pub(crate) trait Reporter: Send {
     /// Reports an update about a pod. `elapsed` is the time since the start of the run.
-    fn update(&mut self, after: Duration, pod: &PodRef, update: &Update) -> io::Result<()>;
+    fn update(&mut self, elapsed: Duration, pod: &PodRef, update: &Update) -> io::Result<()>;
 
     /// Reports a message about the run as a whole.
-    fn note(&mut self, after: Duration, text: &str) -> io::Result<()>;
+    fn note(&mut self, elapsed: Duration, text: &str) -> io::Result<()>;
 
     /// Called periodically, to refresh the display.
-    fn tick(&mut self, _after: Duration) -> io::Result<()> {
+    fn tick(&mut self, _elapsed: Duration) -> io::Result<()> {
         Ok(())
     }
 
@@ -78,7 +78,7 @@ pub(crate) struct Terminations {
 
 impl Terminations {
     /// Returns the terminations in `status` that have not been returned before, with their container names.
-    pub(crate) fn new_in<'a>(&mut self, pod: usize, status: &'a PodStatus) -> Vec<(&'a str, &'a Terminated)> {
+    pub(crate) fn take_unreported<'a>(&mut self, pod: usize, status: &'a PodStatus) -> Vec<(&'a str, &'a Terminated)> {
         let ended =
             containers(status).filter_map(|container| Some((container.name.as_str(), last_termination(container)?)));
         ended

@@ -48,10 +48,10 @@ pub(crate) struct Session {
     /// Whether the reader of the output has gone.
     reader_gone: bool,
     interrupts: Interrupts,
-    notices: broadcast::Receiver<NodeUpdate>,
-    logs: Vec<Followed>,
+    node_updates: broadcast::Receiver<NodeUpdate>,
+    logs: Vec<FollowedLog>,
     /// Log lines that were read but not yet displayed, sorted by time.
-    waiting: Vec<(Duration, PodRef, Arc<str>, Line)>,
+    pending_lines: Vec<(Duration, PodRef, Arc<str>, Line)>,
     /// Notified when any log grows.
     grown: Arc<Notify>,
     pods: HashMap<PodUid, PodState>,
@@ -61,12 +61,12 @@ pub(crate) struct Session {
     timeout: Option<Duration>,
     timed_out: bool,
     /// Number of interrupts received.
-    interrupted: u32,
+    interrupt_count: u32,
 }
 
 /// A container's log and the read position in it. The log is bounded, so a guest that writes faster than the output is
 /// read loses lines.
-struct Followed {
+struct FollowedLog {
     pod_ref: PodRef,
     container: Arc<str>,
     follower: Follower,
@@ -74,7 +74,7 @@ struct Followed {
     missed: u64,
 }
 
-impl Followed {
+impl FollowedLog {
     /// Returns the next line if one is available, without waiting.
     fn next(&mut self) -> Option<Line> {
         match pin!(self.follower.next()).poll(&mut Context::from_waker(Waker::noop())) {
@@ -101,7 +101,7 @@ impl Session {
         interrupts: Interrupts,
         timeout: Option<HumanDuration>,
     ) -> Self {
-        let notices = node.watch();
+        let node_updates = node.watch();
         let offset = SystemTime::now().duration_since(node.epoch()).unwrap_or_default();
         let (grown, mut all_logs, mut pods) = (Arc::new(Notify::new()), Vec::new(), HashMap::new());
         for (index, found) in found.into_iter().enumerate() {
@@ -110,7 +110,7 @@ impl Session {
             for (container, log) in logs {
                 notify_on_growth(&log, &grown);
                 let (pod_ref, follower) = (pod_ref.clone(), log.follow());
-                all_logs.push(Followed { pod_ref, container: container.into(), follower, missed: 0 });
+                all_logs.push(FollowedLog { pod_ref, container: container.into(), follower, missed: 0 });
             }
             pods.insert(uid, PodState { pod_ref, phase: Phase::Pending, reaped: false, gone: false });
         }
@@ -119,16 +119,16 @@ impl Session {
             printer,
             reader_gone: false,
             interrupts,
-            notices,
+            node_updates,
             logs: all_logs,
-            waiting: Vec::new(),
+            pending_lines: Vec::new(),
             grown,
             pods,
             started: Instant::now(),
             offset,
             timeout: timeout.map(|span| span.0),
             timed_out: false,
-            interrupted: 0,
+            interrupt_count: 0,
         }
     }
 
@@ -147,13 +147,13 @@ impl Session {
             tokio::select! {
                 // Order matters: user input first, and log lines only after all earlier notifications.
                 biased;
-                _ = self.interrupts.next() => self.interrupted(),
+                _ = self.interrupts.next() => self.on_interrupt(),
                 () = &mut time_is_up, if !ran_out => {
                     ran_out = true;
                     self.on_timeout();
                 }
-                notice = self.notices.recv() => match notice {
-                    Ok(notice) => self.notice(notice),
+                notice = self.node_updates.recv() => match notice {
+                    Ok(notice) => self.on_node_update(notice),
                     Err(error) => {
                         // This loop never blocks, so it should not fall behind.
                         let cause = match error {
@@ -183,7 +183,7 @@ impl Session {
     /// Flushes the remaining output and shuts the node down. An interrupt or a timeout cuts the wait for the reader
     /// short.
     async fn end(mut self, outcome: Outcome) -> Outcome {
-        let impatient = self.timed_out || self.interrupted > 0;
+        let limits_flush_time = self.timed_out || self.interrupt_count > 0;
         let mut interrupts = std::mem::replace(&mut self.interrupts, Interrupts::none());
         let shown = async {
             self.printer.drain().await;
@@ -193,7 +193,7 @@ impl Session {
             self.printer.finish(self.started.elapsed()).await;
         };
         let give_up = async {
-            match impatient {
+            match limits_flush_time {
                 true => tokio::time::sleep(FLUSH_TIMEOUT).await,
                 false => std::future::pending().await,
             }
@@ -227,7 +227,7 @@ impl Session {
         if all_succeeded { Outcome::Succeeded } else { Outcome::Failed }
     }
 
-    fn notice(&mut self, notice: NodeUpdate) {
+    fn on_node_update(&mut self, notice: NodeUpdate) {
         let (at, pod, update) = match notice {
             NodeUpdate::Event { at, event } => (at, event.pod.clone(), Update::Event(event)),
             NodeUpdate::Status { at, pod, status, views, .. } => (at, pod, Update::Status(status, views)),
@@ -259,7 +259,7 @@ impl Session {
     /// were any. Lines that are not read fast enough stay in their log, which drops the oldest.
     fn show_lines(&mut self, before: Option<Duration>) -> bool {
         // Share the capacity equally, so that a noisy container cannot crowd out the others.
-        let share = self.printer.log_capacity().saturating_sub(self.waiting.len()).div_ceil(self.logs.len().max(1));
+        let share = self.printer.log_capacity().saturating_sub(self.pending_lines.len()).div_ceil(self.logs.len().max(1));
         for log in &mut self.logs {
             for _ in 0..share {
                 let Some(line) = log.next() else { break };
@@ -270,20 +270,20 @@ impl Session {
                     log.missed = missed;
                 }
                 let at = line.time.duration_since(self.node.epoch()).unwrap_or_default();
-                self.waiting.push((at, log.pod_ref.clone(), Arc::clone(&log.container), line));
+                self.pending_lines.push((at, log.pod_ref.clone(), Arc::clone(&log.container), line));
             }
         }
-        self.waiting.sort_by_key(|(at, ..)| *at);
-        let count = before.map_or(self.waiting.len(), |before| self.waiting.partition_point(|(at, ..)| *at <= before));
-        for (at, pod_ref, container, line) in self.waiting.drain(..count) {
+        self.pending_lines.sort_by_key(|(at, ..)| *at);
+        let count = before.map_or(self.pending_lines.len(), |before| self.pending_lines.partition_point(|(at, ..)| *at <= before));
+        for (at, pod_ref, container, line) in self.pending_lines.drain(..count) {
             self.printer.update(at.saturating_sub(self.offset), &pod_ref, Update::Log(container, line));
         }
         count > 0
     }
 
-    fn interrupted(&mut self) {
-        self.interrupted += 1;
-        let (grace, note) = match self.interrupted {
+    fn on_interrupt(&mut self) {
+        self.interrupt_count += 1;
+        let (grace, note) = match self.interrupt_count {
             1 => (None, "stopping gracefully; Ctrl-C again to shorten the grace period"),
             2 => (Some(SHORT_GRACE), "stopping with a short grace period; Ctrl-C again to kill"),
             _ => (Some(0), "killing"),

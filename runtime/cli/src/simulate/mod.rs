@@ -70,9 +70,9 @@ impl Simulate {
         };
         let until = self.until.or(scenario.until).unwrap_or(DEFAULT_UNTIL);
         let mut recorders = Recorders::new(&subjects);
-        let (end, broken) = match husk_sim::play(&subjects, &scenario, until.0, &mut recorders) {
+        let (end, violation) = match husk_sim::play(&subjects, &scenario, until.0, &mut recorders) {
             Ok(end) => (end, None),
-            Err(broken) => (End::Cut(broken.at), Some(broken)),
+            Err(violation) => (End::Cut(violation.at), Some(violation)),
         };
         let timelines = recorders.timelines(end);
         match self.output {
@@ -96,8 +96,8 @@ impl Simulate {
             let picture = svg::draw(timeline, &self.subtitle(found, timeline));
             std::fs::write(path, picture).with_context(|| format!("cannot write the diagram {}", path.display()))?;
         }
-        let Some(broken) = broken else { return Ok(ExitCode::SUCCESS) };
-        err(format_args!("{}: {broken}", style::red("error")));
+        let Some(violation) = violation else { return Ok(ExitCode::SUCCESS) };
+        err(format_args!("{}: {violation}", style::red("error")));
         err("this is a bug in Husk: please report it with the manifest and the scenario");
         Ok(ExitCode::from(INTERNAL))
     }

@@ -16,18 +16,18 @@ pub(crate) fn table(timeline: &Timeline) -> String {
         rows.iter().map(|row| cell(row).chars().count()).max().unwrap_or(0).max(title.len())
     };
     let after = |row: &Row| HumanDuration(timeline.after(row.at)).to_string();
-    let t = rows.iter().map(|row| after(row).len()).max().unwrap_or(0).max("AFTER".len());
-    let (w, x) = (width(subject_name, "CONTAINER"), width(|row| &row.what, "WHAT"));
+    let time_width = rows.iter().map(|row| after(row).len()).max().unwrap_or(0).max("AFTER".len());
+    let (container_width, what_width) = (width(subject_name, "CONTAINER"), width(|row| &row.what, "WHAT"));
     let mut out = String::new();
     let mut line = |clock: &str, [after, who, kind, what, detail]: [&str; 5]| {
-        let text = format!("{clock}{after:>t$}  {who:<w$}  {kind:<9}  {what:<x$}  {detail}");
+        let text = format!("{clock}{after:>time_width$}  {who:<container_width$}  {kind:<9}  {what:<what_width$}  {detail}");
         out.push_str(text.trim_end());
         out.push('\n');
     };
-    let is_real = timeline.start.is_some();
+    let has_wall_clock = timeline.start.is_some();
     let titles = ["CONTAINER", "KIND", "WHAT", "DETAIL"];
     let [who_title, kind, what, detail] = titles;
-    match is_real {
+    match has_wall_clock {
         true => line(&format!("{:<19}  ", "TIME"), ["AFTER", who_title, kind, what, detail]),
         false => line("", ["TIME", who_title, kind, what, detail]),
     }

@@ -28,22 +28,22 @@ pub(super) fn compute(view: PodView<'_>, actions: &mut PodActions) -> bool {
     }
     let mut initialized = any_regular_container_active(view.spec, view.runtime);
     // True once a later container is known to have been started. Only sidecars need handling after that.
-    let mut passed = initialized;
+    let mut later_started = initialized;
     let mut start = alloc::vec::Vec::new();
     for (index, container) in containers.iter().enumerate().rev() {
         let Some(instance) = view.runtime.newest(&container.name) else {
-            if passed && container.is_sidecar() {
+            if later_started && container.is_sidecar() {
                 start.push(index);
             }
             continue;
         };
-        if passed && !container.is_sidecar() {
+        if later_started && !container.is_sidecar() {
             continue;
         }
         match evaluate(view, index, container, instance, actions, &mut start) {
             Step::Stay => {}
             Step::Next if index + 1 == containers.len() => initialized = true,
-            Step::Next if !passed => start.push(index + 1),
+            Step::Next if !later_started => start.push(index + 1),
             Step::Next => {}
             Step::Fail => {
                 actions.kill_pod = true;
@@ -51,9 +51,9 @@ pub(super) fn compute(view: PodView<'_>, actions: &mut PodActions) -> bool {
                 return false;
             }
         }
-        passed = true;
+        later_started = true;
     }
-    if !passed {
+    if !later_started {
         start.push(0);
     }
     start.sort_unstable();
@@ -83,7 +83,7 @@ fn evaluate(
             Step::Stay
         }
         (InstanceState::Running, false) => Step::Stay,
-        (InstanceState::Running, true) => sidecar(view, index, container, instance, actions, start),
+        (InstanceState::Running, true) => evaluate_running_sidecar(view, index, container, instance, actions, start),
         (InstanceState::Exited, false) if instance.exit_code == 0 && instance.stopped_for.is_none() => Step::Next,
         (InstanceState::Exited, false) => {
             if view.deleting || !restart::should_restart_exited(container, policy, instance) {
@@ -103,7 +103,7 @@ fn evaluate(
     }
 }
 
-fn sidecar(
+fn evaluate_running_sidecar(
     view: PodView<'_>,
     index: usize,
     container: &ContainerSpec,

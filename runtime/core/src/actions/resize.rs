@@ -35,8 +35,8 @@ pub(super) fn keep(
     actions: &mut PodActions,
 ) -> bool {
     let Some(current) = view.actuated.and_then(|all| all.get(&container.name)) else { return true };
-    let wanted = &container.resources;
-    let change = |resource| Change::between(resource, wanted, current);
+    let desired = &container.resources;
+    let change = |resource| Change::between(resource, desired, current);
     let (cpu, memory) = (change(CPU), change(MEMORY));
     let needs_restart = |resource: &str, change: &Change| {
         let policy = container.resize_policy.get(resource).copied().unwrap_or_default();
@@ -60,15 +60,15 @@ struct Change {
 }
 
 impl Change {
-    fn between(resource: &str, wanted: &Resources, current: &Resources) -> Self {
+    fn between(resource: &str, desired: &Resources, current: &Resources) -> Self {
         let amount = |list: &ResourceList| match list.get(resource) {
             None => 0,
             Some(quantity) if resource == CPU => quantity.milli_value(),
             Some(quantity) => quantity.value(),
         };
         Self {
-            limit: (amount(&wanted.limits), amount(&current.limits)),
-            request: (amount(&wanted.requests), amount(&current.requests)),
+            limit: (amount(&desired.limits), amount(&current.limits)),
+            request: (amount(&desired.requests), amount(&current.requests)),
         }
     }
 
@@ -78,8 +78,8 @@ impl Change {
 
     /// Adds the container to `updates`. Decreases come before increases, so that the sum never overshoots.
     fn add_to(&self, name: &str, updates: &mut Vec<String>) {
-        let (wanted, current) = if self.limit.0 != self.limit.1 { self.limit } else { self.request };
-        match wanted.cmp(&current) {
+        let (desired, current) = if self.limit.0 != self.limit.1 { self.limit } else { self.request };
+        match desired.cmp(&current) {
             core::cmp::Ordering::Greater => updates.push(name.into()),
             core::cmp::Ordering::Less => updates.insert(0, name.into()),
             core::cmp::Ordering::Equal => {}

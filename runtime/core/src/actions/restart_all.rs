@@ -21,8 +21,8 @@ pub fn wanted(spec: &PodSpec, runtime: &RuntimeStatus, status: &PodStatus) -> bo
             return false;
         }
         let statuses = status.init_container_statuses.iter().chain(&status.container_statuses);
-        let mut own = statuses.filter(|known| known.name == container.name);
-        own.any(|known| match &known.state {
+        let mut matching = statuses.filter(|container_status| container_status.name == container.name);
+        matching.any(|container_status| match &container_status.state {
             ContainerState::Terminated(end) => restart::asks_to_restart_all(container, end.exit_code),
             ContainerState::Waiting { .. } | ContainerState::Running { .. } => false,
         })
@@ -57,13 +57,13 @@ pub(super) fn reset_list(view: PodView<'_>) -> Vec<ContainerToReset> {
     let is_trigger = |container: &ContainerSpec, found: &Instance| {
         has_ended(found) && restart::asks_to_restart_all(container, found.exit_code)
     };
-    let (last, first): (Vec<_>, Vec<_>) = instances.partition(|(container, _, found)| is_trigger(container, found));
+    let (triggers, others): (Vec<_>, Vec<_>) = instances.partition(|(container, _, found)| is_trigger(container, found));
     let reset = |(container, instance, found): (&ContainerSpec, usize, &Instance)| ContainerToReset {
         name: container.name.clone(),
         instance,
         kill: found.state != InstanceState::Exited,
     };
-    first.into_iter().chain(last).map(reset).collect()
+    others.into_iter().chain(triggers).map(reset).collect()
 }
 
 fn has_ended(instance: &Instance) -> bool {

@@ -17,13 +17,13 @@ const CREDIT: VirtualTime = 20_000_000;
 #[derive(Clone, Debug)]
 pub(super) struct SchedEntity {
     weight: u64,
-    used: VirtualTime,
+    virtual_runtime: VirtualTime,
     is_ready: bool,
 }
 
 impl SchedEntity {
     pub(super) fn new(weight: u64) -> Self {
-        Self { weight, used: 0, is_ready: false }
+        Self { weight, virtual_runtime: 0, is_ready: false }
     }
 
     /// Returns the time slice: at most [`QUANTUM`], and short enough that briefly sleeping entities keep their credit.
@@ -63,19 +63,19 @@ impl<K> Default for Order<K> {
 
 impl<K: Copy + Ord> Order<K> {
     /// Marks the entity as runnable.
-    pub(super) fn add(&mut self, key: K, competitor: &mut SchedEntity) {
-        if !competitor.is_ready {
-            competitor.is_ready = true;
-            competitor.used = competitor.used.max(self.clock.saturating_sub(competitor.credit()));
-            self.ready.insert((competitor.used, key));
+    pub(super) fn add(&mut self, key: K, entity: &mut SchedEntity) {
+        if !entity.is_ready {
+            entity.is_ready = true;
+            entity.virtual_runtime = entity.virtual_runtime.max(self.clock.saturating_sub(entity.credit()));
+            self.ready.insert((entity.virtual_runtime, key));
         }
     }
 
     /// Marks the entity as not runnable, because it is idle or throttled.
-    pub(super) fn remove(&mut self, key: K, competitor: &mut SchedEntity) {
-        if competitor.is_ready {
-            competitor.is_ready = false;
-            self.ready.remove(&(competitor.used, key));
+    pub(super) fn remove(&mut self, key: K, entity: &mut SchedEntity) {
+        if entity.is_ready {
+            entity.is_ready = false;
+            self.ready.remove(&(entity.virtual_runtime, key));
         }
     }
 
@@ -90,23 +90,23 @@ impl<K: Copy + Ord> Order<K> {
         self.ready.is_empty()
     }
 
-    /// Returns true if a runnable entity had less virtual time than `competitor` at the start of the current time
+    /// Returns true if a runnable entity had less virtual time than `entity` at the start of the current time
     /// slice. `so_far` is the CPU time used in that slice.
-    pub(super) fn has_better(&self, competitor: &SchedEntity, so_far: Duration) -> bool {
-        let began = competitor.used.saturating_sub(competitor.in_virtual_time(so_far));
-        self.ready.first().is_some_and(|(used, _)| *used < began)
+    pub(super) fn has_better(&self, entity: &SchedEntity, so_far: Duration) -> bool {
+        let runtime_at_slice_start = entity.virtual_runtime.saturating_sub(entity.in_virtual_time(so_far));
+        self.ready.first().is_some_and(|(used, _)| *used < runtime_at_slice_start)
     }
 
     /// Charges `used` CPU time to the entity.
-    pub(super) fn spend(&mut self, key: K, competitor: &mut SchedEntity, used: Duration) {
-        let was_ready = competitor.is_ready;
-        self.remove(key, competitor);
-        competitor.used = competitor.used.saturating_add(competitor.in_virtual_time(used));
+    pub(super) fn spend(&mut self, key: K, entity: &mut SchedEntity, used: Duration) {
+        let was_ready = entity.is_ready;
+        self.remove(key, entity);
+        entity.virtual_runtime = entity.virtual_runtime.saturating_add(entity.in_virtual_time(used));
         if was_ready {
-            self.add(key, competitor);
+            self.add(key, entity);
         } else if self.ready.is_empty() {
             // The CPU was uncontended, so the other entities gain no credit from this usage.
-            self.clock = self.clock.max(competitor.used);
+            self.clock = self.clock.max(entity.virtual_runtime);
         }
     }
 }

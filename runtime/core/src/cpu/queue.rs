@@ -47,12 +47,12 @@ pub struct RunQueue<T> {
     /// Throttled pods and containers, as release time, pod and optional container.
     throttled: BTreeSet<(Instant, u64, Option<u64>)>,
     /// The last id that was assigned. Ids are never reused.
-    numbers: u64,
+    last_id: u64,
 }
 
 impl<T> Default for RunQueue<T> {
     fn default() -> Self {
-        Self { pods: BTreeMap::new(), order: Order::default(), throttled: BTreeSet::new(), numbers: 0 }
+        Self { pods: BTreeMap::new(), order: Order::default(), throttled: BTreeSet::new(), last_id: 0 }
     }
 }
 
@@ -73,7 +73,7 @@ struct Container<T> {
 /// Scheduling state common to pods and containers.
 #[derive(Clone, Debug)]
 struct Account {
-    competitor: SchedEntity,
+    entity: SchedEntity,
     quota: Option<Quota>,
     is_throttled: bool,
     used: Duration,
@@ -84,7 +84,7 @@ struct Account {
 impl Account {
     fn new(now: Instant, share: CpuShare) -> Self {
         Self {
-            competitor: SchedEntity::new(share.weight()),
+            entity: SchedEntity::new(share.weight()),
             quota: share.quota().map(|quota| Quota::new(now, quota)),
             is_throttled: false,
             used: Duration::ZERO,
@@ -93,7 +93,7 @@ impl Account {
     }
 
     fn change(&mut self, now: Instant, share: CpuShare) {
-        self.competitor.set_weight(share.weight());
+        self.entity.set_weight(share.weight());
         match (&mut self.quota, share.quota()) {
             (Some(quota), Some(new)) => quota.change(now, new),
             (quota, new) => {
@@ -140,7 +140,7 @@ impl Account {
 impl<T> RunQueue<T> {
     /// Adds a pod. `share` applies to all its containers together.
     pub fn add_pod(&mut self, now: Instant, share: CpuShare) -> Pod {
-        let pod = self.number();
+        let pod = self.next_id();
         let group = Group { account: Account::new(now, share), order: Order::default(), members: BTreeMap::new() };
         self.pods.insert(pod, Box::new(group));
         Pod(pod)
@@ -148,7 +148,7 @@ impl<T> RunQueue<T> {
 
     /// Adds a container to a pod. Returns `None` if the pod does not exist.
     pub fn add(&mut self, now: Instant, pod: Pod, share: CpuShare) -> Option<Member> {
-        let number = self.number();
+        let number = self.next_id();
         let container = Container { account: Account::new(now, share), waiting: VecDeque::new() };
         self.pods.get_mut(&pod.0)?.members.insert(number, Box::new(container));
         Some(Member { pod: pod.0, number })
@@ -157,7 +157,7 @@ impl<T> RunQueue<T> {
     /// Removes a pod and drops the tasks that wait in its containers.
     pub fn remove_pod(&mut self, pod: Pod) {
         if let Some(mut group) = self.pods.remove(&pod.0) {
-            self.order.remove(pod.0, &mut group.account.competitor);
+            self.order.remove(pod.0, &mut group.account.entity);
         }
     }
 
@@ -165,9 +165,9 @@ impl<T> RunQueue<T> {
     pub fn remove(&mut self, member: Member) {
         let Some(group) = self.pods.get_mut(&member.pod) else { return };
         if let Some(mut container) = group.members.remove(&member.number) {
-            group.order.remove(member.number, &mut container.account.competitor);
+            group.order.remove(member.number, &mut container.account.entity);
             if group.order.is_empty() {
-                self.order.remove(member.pod, &mut group.account.competitor);
+                self.order.remove(member.pod, &mut group.account.entity);
             }
         }
     }
@@ -210,9 +210,9 @@ impl<T> RunQueue<T> {
         let container = group.members.get_mut(&number)?;
         let task = container.waiting.pop_front()?;
         if container.waiting.is_empty() {
-            group.order.remove(number, &mut container.account.competitor);
+            group.order.remove(number, &mut container.account.entity);
             if group.order.is_empty() {
-                self.order.remove(pod, &mut group.account.competitor);
+                self.order.remove(pod, &mut group.account.entity);
             }
         }
         Some(Turn { member: Member { pod, number }, task })
@@ -223,10 +223,10 @@ impl<T> RunQueue<T> {
         let Member { pod, number } = member;
         let Some(group) = self.pods.get_mut(&pod) else { return };
         let Some(container) = group.members.get_mut(&number) else { return };
-        group.order.spend(number, &mut container.account.competitor, used);
-        self.order.spend(pod, &mut group.account.competitor, used);
+        group.order.spend(number, &mut container.account.entity, used);
+        self.order.spend(pod, &mut group.account.entity, used);
         if let Some(until) = container.account.spend(now, used) {
-            group.order.remove(number, &mut container.account.competitor);
+            group.order.remove(number, &mut container.account.entity);
             if !container.waiting.is_empty() {
                 container.account.wait_if_throttled(now);
             }
@@ -239,7 +239,7 @@ impl<T> RunQueue<T> {
             self.throttled.insert((until, pod, None));
         }
         if group.account.is_throttled || group.order.is_empty() {
-            self.order.remove(pod, &mut group.account.competitor);
+            self.order.remove(pod, &mut group.account.entity);
         }
     }
 
@@ -252,7 +252,7 @@ impl<T> RunQueue<T> {
         if group.account.is_throttled || container.account.is_throttled {
             return false;
         }
-        let (pod_entity, container_entity) = (&group.account.competitor, &container.account.competitor);
+        let (pod_entity, container_entity) = (&group.account.entity, &container.account.entity);
         let has_better = self.order.has_better(pod_entity, so_far) || group.order.has_better(container_entity, so_far);
         let is_over = so_far >= pod_entity.quantum().min(container_entity.quantum());
         !has_better && (!is_over || self.order.is_empty())
@@ -286,7 +286,7 @@ impl<T> RunQueue<T> {
             match (until, number) {
                 (Some(until), _) => _ = self.throttled.insert((until, pod, number)),
                 (None, Some(number)) => self.make_runnable(pod, number),
-                (None, None) if !group.order.is_empty() => self.order.add(pod, &mut group.account.competitor),
+                (None, None) if !group.order.is_empty() => self.order.add(pod, &mut group.account.entity),
                 (None, None) => {}
             }
         }
@@ -299,9 +299,9 @@ impl<T> RunQueue<T> {
         if container.account.is_throttled || container.waiting.is_empty() {
             return;
         }
-        group.order.add(number, &mut container.account.competitor);
+        group.order.add(number, &mut container.account.entity);
         if !group.account.is_throttled {
-            self.order.add(pod, &mut group.account.competitor);
+            self.order.add(pod, &mut group.account.entity);
         }
     }
 
@@ -309,8 +309,8 @@ impl<T> RunQueue<T> {
         self.pods.get_mut(&member.pod)?.members.get_mut(&member.number).map(Box::as_mut)
     }
 
-    fn number(&mut self) -> u64 {
-        self.numbers += 1;
-        self.numbers
+    fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
     }
 }

@@ -52,7 +52,7 @@ impl Quota {
         Self {
             per_period,
             left: per_period,
-            period: period(now),
+            period: period_index(now),
             is_counted: false,
             waits_since: None,
             stats: QuotaStats::default(),
@@ -104,26 +104,26 @@ impl Quota {
     }
 
     fn refill(&mut self, now: Instant) {
-        let now = period(now);
-        let passed = now.saturating_sub(self.period);
-        if passed == 0 {
+        let current_period = period_index(now);
+        let elapsed_periods = current_period.saturating_sub(self.period);
+        if elapsed_periods == 0 {
             return;
         }
-        self.period = now;
+        self.period = current_period;
         self.is_counted = false;
         // A debt of more than one period's quota takes whole periods to repay.
-        let owed = self.left.saturating_neg().max(0) / self.per_period;
-        let in_debt = owed.cast_unsigned().min(passed);
+        let owed_periods = self.left.saturating_neg().max(0) / self.per_period;
+        let in_debt = owed_periods.cast_unsigned().min(elapsed_periods);
         self.stats.periods += in_debt;
         if self.waits_since.is_some() {
             self.stats.throttled_periods += in_debt;
         }
-        let passed = i64::try_from(passed).unwrap_or(i64::MAX);
-        self.left = self.left.saturating_add(self.per_period.saturating_mul(passed)).min(self.per_period);
+        let elapsed_periods = i64::try_from(elapsed_periods).unwrap_or(i64::MAX);
+        self.left = self.left.saturating_add(self.per_period.saturating_mul(elapsed_periods)).min(self.per_period);
     }
 }
 
-fn period(at: Instant) -> u64 {
+fn period_index(at: Instant) -> u64 {
     at.as_nanos() / PERIOD_NANOS
 }
 

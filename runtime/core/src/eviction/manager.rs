@@ -66,10 +66,10 @@ impl EvictionManager {
     /// Replaces the configuration. Thresholds that remain keep their state.
     pub fn configure(&mut self, config: EvictionConfig) {
         self.config = config;
-        let is_known = |(signal, kind): &(Signal, Kind)| {
-            self.config.thresholds.iter().any(|known| (known.signal, Kind::from_threshold(known)) == (*signal, *kind))
+        let is_configured = |(signal, kind): &(Signal, Kind)| {
+            self.config.thresholds.iter().any(|threshold| (threshold.signal, Kind::from_threshold(threshold)) == (*signal, *kind))
         };
-        self.met_since.retain(|key, _| is_known(key));
+        self.met_since.retain(|key, _| is_configured(key));
     }
 
     /// Returns the resources that are under pressure or were within `evictionPressureTransitionPeriod`.
@@ -83,8 +83,8 @@ impl EvictionManager {
         let sampled = self.config.thresholds.iter().filter(|known| observations.contains_key(&known.signal));
         for threshold in sampled {
             let key = (threshold.signal, Kind::from_threshold(threshold));
-            let Some(least) = observations[&threshold.signal]
-                .and_then(|left| threshold.is_met(left, self.met_since.contains_key(&key)))
+            let Some(amounts) = observations[&threshold.signal]
+                .and_then(|observation| threshold.is_met(observation, self.met_since.contains_key(&key)))
             else {
                 self.met_since.remove(&key);
                 continue;
@@ -92,8 +92,8 @@ impl EvictionManager {
             let since = *self.met_since.entry(key).or_insert(now);
             let verdict = Verdict::Short {
                 signal: threshold.signal,
-                threshold: least.0,
-                available: least.1,
+                threshold: amounts.0,
+                available: amounts.1,
                 grace_seconds: match threshold.grace_period {
                     None => Some(0),
                     Some(period) if now.saturating_since(since) >= period => Some(self.config.max_pod_grace_seconds),
@@ -133,10 +133,10 @@ impl Kind {
 impl Threshold {
     /// Returns the threshold and the available amount if the threshold is met. It stays met until the minimum reclaim
     /// is reached.
-    fn is_met(&self, left: Observation, was_met: bool) -> Option<(u64, u64)> {
-        let least = self.least.resolve(left.capacity);
-        let enough = if was_met { least.saturating_add(self.reclaim.resolve(left.capacity)) } else { least };
-        (left.available < enough).then_some((least, left.available))
+    fn is_met(&self, observation: Observation, was_met: bool) -> Option<(u64, u64)> {
+        let least = self.least.resolve(observation.capacity);
+        let enough = if was_met { least.saturating_add(self.reclaim.resolve(observation.capacity)) } else { least };
+        (observation.available < enough).then_some((least, observation.available))
     }
 }
 
@@ -222,93 +222,93 @@ mod tests {
         Threshold { grace_period: Some(Duration::from_secs(seconds)), ..hard(signal, least) }
     }
 
-    fn judge(thresholds: Vec<Threshold>) -> EvictionManager {
+    fn new_manager(thresholds: Vec<Threshold>) -> EvictionManager {
         let transition = Duration::from_secs(10);
         EvictionManager::new(EvictionConfig { thresholds, max_pod_grace_seconds: 60, transition })
     }
 
-    fn left(available: u64) -> Observations {
+    fn memory_available(available: u64) -> Observations {
         [(MEMORY, Some(Observation { available, capacity: 1000 }))].into()
     }
 
-    fn short(threshold: u64, available: u64, grace_seconds: Option<i64>) -> Vec<Verdict> {
+    fn threshold_met(threshold: u64, available: u64, grace_seconds: Option<i64>) -> Vec<Verdict> {
         vec![Verdict::Short { signal: MEMORY, threshold, available, grace_seconds }]
     }
 
     // spec: RES-09
     #[test]
     fn hard_threshold_is_immediate_soft_waits_for_grace() {
-        let mut judge = judge(vec![hard(MEMORY, 100), soft(MEMORY, 200, 30)]);
-        assert_eq!(judge.judge(at(0), &left(200)), []);
-        assert_eq!(judge.judge(at(1), &left(199)), short(200, 199, None), "pressure, but no eviction yet");
-        assert_eq!(judge.shortages().collect::<Vec<_>>(), [Pressure::Memory]);
-        assert_eq!(judge.judge(at(30), &left(150)), short(200, 150, None));
-        assert_eq!(judge.judge(at(31), &left(150)), short(200, 150, Some(60)));
+        let mut manager = new_manager(vec![hard(MEMORY, 100), soft(MEMORY, 200, 30)]);
+        assert_eq!(manager.judge(at(0), &memory_available(200)), []);
+        assert_eq!(manager.judge(at(1), &memory_available(199)), threshold_met(200, 199, None), "pressure, but no eviction yet");
+        assert_eq!(manager.shortages().collect::<Vec<_>>(), [Pressure::Memory]);
+        assert_eq!(manager.judge(at(30), &memory_available(150)), threshold_met(200, 150, None));
+        assert_eq!(manager.judge(at(31), &memory_available(150)), threshold_met(200, 150, Some(60)));
         // The grace period restarts after a recovery.
-        assert_eq!(judge.judge(at(32), &left(200)), []);
-        assert_eq!(judge.judge(at(33), &left(199)), short(200, 199, None));
-        assert_eq!(judge.judge(at(40), &left(99)), short(100, 99, Some(0)), "the hard threshold takes precedence");
+        assert_eq!(manager.judge(at(32), &memory_available(200)), []);
+        assert_eq!(manager.judge(at(33), &memory_available(199)), threshold_met(200, 199, None));
+        assert_eq!(manager.judge(at(40), &memory_available(99)), threshold_met(100, 99, Some(0)), "the hard threshold takes precedence");
     }
 
     // spec: RES-09
     #[test]
     fn soft_and_hard_thresholds_are_tracked_separately() {
         // The hard threshold is higher, so the soft one is met later.
-        let mut judge = judge(vec![hard(MEMORY, 300), soft(MEMORY, 200, 30)]);
-        assert_eq!(judge.judge(at(0), &left(250)), short(300, 250, Some(0)));
-        judge.judge(at(29), &left(150));
-        judge.configure(EvictionConfig { thresholds: vec![soft(MEMORY, 200, 30)], ..judge.config.clone() });
-        assert_eq!(judge.judge(at(30), &left(150)), short(200, 150, None), "met since 29");
-        assert_eq!(judge.judge(at(59), &left(150)), short(200, 150, Some(60)));
+        let mut manager = new_manager(vec![hard(MEMORY, 300), soft(MEMORY, 200, 30)]);
+        assert_eq!(manager.judge(at(0), &memory_available(250)), threshold_met(300, 250, Some(0)));
+        manager.judge(at(29), &memory_available(150));
+        manager.configure(EvictionConfig { thresholds: vec![soft(MEMORY, 200, 30)], ..manager.config.clone() });
+        assert_eq!(manager.judge(at(30), &memory_available(150)), threshold_met(200, 150, None), "met since 29");
+        assert_eq!(manager.judge(at(59), &memory_available(150)), threshold_met(200, 150, Some(60)));
         // The hard threshold stays met when the soft one no longer is.
-        let mut judge = self::judge(vec![hard(MEMORY, 300), soft(MEMORY, 200, 30)]);
-        judge.judge(at(0), &left(150));
-        assert_eq!(judge.judge(at(1), &left(250)), short(300, 250, Some(0)));
-        assert_eq!(judge.judge(at(31), &left(150)), short(300, 150, Some(0)), "the soft threshold's timer restarted");
-        judge.configure(EvictionConfig { thresholds: vec![soft(MEMORY, 200, 30)], ..judge.config.clone() });
-        assert_eq!(judge.judge(at(32), &left(150)), short(200, 150, None));
+        let mut manager = self::new_manager(vec![hard(MEMORY, 300), soft(MEMORY, 200, 30)]);
+        manager.judge(at(0), &memory_available(150));
+        assert_eq!(manager.judge(at(1), &memory_available(250)), threshold_met(300, 250, Some(0)));
+        assert_eq!(manager.judge(at(31), &memory_available(150)), threshold_met(300, 150, Some(0)), "the soft threshold's timer restarted");
+        manager.configure(EvictionConfig { thresholds: vec![soft(MEMORY, 200, 30)], ..manager.config.clone() });
+        assert_eq!(manager.judge(at(32), &memory_available(150)), threshold_met(200, 150, None));
     }
 
     // spec: RES-09
     #[test]
     fn pressure_persists_for_transition_period() {
-        let mut judge = judge(vec![hard(MEMORY, 100)]);
-        assert_eq!(judge.judge(at(0), &left(99)), short(100, 99, Some(0)));
-        assert_eq!(judge.judge(at(5), &left(100)), []);
-        assert_eq!(judge.judge(at(6), &left(99)), short(100, 99, Some(0)));
-        assert_eq!(judge.judge(at(15), &left(500)), []);
-        assert_eq!(judge.shortages().count(), 1);
-        assert_eq!(judge.judge(at(16), &left(500)), [Verdict::Over(Pressure::Memory)]);
-        assert_eq!(judge.shortages().count(), 0);
-        assert_eq!(judge.judge(at(17), &left(500)), []);
-        assert_eq!(judge.judge(at(18), &[(MEMORY, None)].into()), [], "an unknown value is not pressure");
+        let mut manager = new_manager(vec![hard(MEMORY, 100)]);
+        assert_eq!(manager.judge(at(0), &memory_available(99)), threshold_met(100, 99, Some(0)));
+        assert_eq!(manager.judge(at(5), &memory_available(100)), []);
+        assert_eq!(manager.judge(at(6), &memory_available(99)), threshold_met(100, 99, Some(0)));
+        assert_eq!(manager.judge(at(15), &memory_available(500)), []);
+        assert_eq!(manager.shortages().count(), 1);
+        assert_eq!(manager.judge(at(16), &memory_available(500)), [Verdict::Over(Pressure::Memory)]);
+        assert_eq!(manager.shortages().count(), 0);
+        assert_eq!(manager.judge(at(17), &memory_available(500)), []);
+        assert_eq!(manager.judge(at(18), &[(MEMORY, None)].into()), [], "an unknown value is not pressure");
     }
 
     // spec: RES-09
     #[test]
     fn pressure_ends_when_threshold_is_removed() {
-        let mut judge = judge(vec![hard(MEMORY, 100)]);
-        judge.judge(at(0), &left(99));
-        judge.configure(EvictionConfig { thresholds: vec![], ..judge.config.clone() });
-        assert_eq!(judge.judge(at(9), &left(99)), []);
-        assert_eq!(judge.judge(at(10), &left(99)), [Verdict::Over(Pressure::Memory)]);
+        let mut manager = new_manager(vec![hard(MEMORY, 100)]);
+        manager.judge(at(0), &memory_available(99));
+        manager.configure(EvictionConfig { thresholds: vec![], ..manager.config.clone() });
+        assert_eq!(manager.judge(at(9), &memory_available(99)), []);
+        assert_eq!(manager.judge(at(10), &memory_available(99)), [Verdict::Over(Pressure::Memory)]);
     }
 
     // spec: RES-09
     #[test]
     fn threshold_clears_after_minimum_reclaim() {
-        let mut judge = judge(vec![Threshold { reclaim: Amount::Of(50), ..hard(MEMORY, 100) }]);
-        assert_eq!(judge.judge(at(0), &left(120)), [], "the threshold was not met before");
-        assert_eq!(judge.judge(at(1), &left(99)), short(100, 99, Some(0)));
-        assert_eq!(judge.judge(at(2), &left(149)), short(100, 149, Some(0)));
-        assert_eq!(judge.judge(at(3), &left(150)), []);
-        assert_eq!(judge.judge(at(4), &left(120)), []);
+        let mut manager = new_manager(vec![Threshold { reclaim: Amount::Of(50), ..hard(MEMORY, 100) }]);
+        assert_eq!(manager.judge(at(0), &memory_available(120)), [], "the threshold was not met before");
+        assert_eq!(manager.judge(at(1), &memory_available(99)), threshold_met(100, 99, Some(0)));
+        assert_eq!(manager.judge(at(2), &memory_available(149)), threshold_met(100, 149, Some(0)));
+        assert_eq!(manager.judge(at(3), &memory_available(150)), []);
+        assert_eq!(manager.judge(at(4), &memory_available(120)), []);
     }
 
     // spec: RES-09
     #[test]
     fn disk_pressure_covers_bytes_and_inodes() {
-        let mut manager = judge(vec![
+        let mut manager = new_manager(vec![
             hard(Signal::NodefsAvailable, 100),
             hard(Signal::ImagefsAvailable, 150),
             hard(Signal::NodefsInodesFree, 5),
@@ -327,7 +327,7 @@ mod tests {
             ["imagefs.available is 149, threshold is 150"]
         );
         assert_eq!(messages(manager.judge(at(3), &observations(150, 4))), ["nodefs.inodesFree is 4, threshold is 5"]);
-        assert_eq!(manager.judge(at(4), &left(0)), [], "no disk signal was sampled");
+        assert_eq!(manager.judge(at(4), &memory_available(0)), [], "no disk signal was sampled");
         assert_eq!(manager.shortages().collect::<Vec<_>>(), [Pressure::Disk, Pressure::Inodes]);
     }
 }

@@ -166,9 +166,9 @@ mod tests {
     // spec: RES-09
     #[test]
     fn default_covers_memory_only_and_scales_down() {
-        let of = |capacity| EvictionConfig::default().reserved(Signal::MemoryAvailable, capacity);
-        assert_eq!(of(256 << 20), (256 << 20) / 20);
-        assert_eq!(of(16 << 30), 100 << 20);
+        let reserved_memory = |capacity| EvictionConfig::default().reserved(Signal::MemoryAvailable, capacity);
+        assert_eq!(reserved_memory(256 << 20), (256 << 20) / 20);
+        assert_eq!(reserved_memory(16 << 30), 100 << 20);
         assert_eq!(EvictionConfig::default().reserved(Signal::NodefsAvailable, 1 << 30), 0);
     }
 

@@ -144,7 +144,7 @@ impl Allocations {
 
     /// Returns the terminating pods, then the admitted pods with a priority below `priority`.
     pub(super) fn preemption_candidates(&self, priority: i32) -> impl Iterator<Item = &PodUid> {
-        let lower_priority = self.admitted.iter().take_while(move |(theirs, _)| *theirs < priority).map(|(_, uid)| uid);
+        let lower_priority = self.admitted.iter().take_while(move |(other_priority, _)| *other_priority < priority).map(|(_, uid)| uid);
         self.terminating.iter().chain(lower_priority.filter(|uid| !self.terminating.contains(*uid)))
     }
 
@@ -204,7 +204,7 @@ impl Node {
         }
         match self.unschedulable_reason(pod, &self.allocations.used_or_reserved(pod), &[]) {
             None => self.admit(now, uid),
-            Some(obstacle) => self.handle_unschedulable(now, uid, obstacle),
+            Some(cause) => self.handle_unschedulable(now, uid, cause),
         }
     }
 
@@ -221,24 +221,24 @@ impl Node {
 
     pub(super) fn admit(&mut self, now: Instant, uid: &PodUid) {
         let taints = self.state.taints.clone();
-        self.with_pod(now, uid, |pod, out| {
-            pod.admit(out);
-            pod.apply_taints(&taints, out);
+        self.with_pod(now, uid, |pod, context| {
+            pod.admit(context);
+            pod.apply_taints(&taints, context);
         });
     }
 
     /// Handles a pod that cannot be admitted: it stays pending, preempts other pods, or is rejected.
-    pub(super) fn handle_unschedulable(&mut self, now: Instant, uid: &PodUid, obstacle: UnschedulableReason) {
+    pub(super) fn handle_unschedulable(&mut self, now: Instant, uid: &PodUid, cause: UnschedulableReason) {
         let Some(pod) = self.pods.get(uid) else { return };
-        if pod.nomination.is_some() && !matches!(obstacle, UnschedulableReason::InsufficientResources(_)) {
+        if pod.nomination.is_some() && !matches!(cause, UnschedulableReason::InsufficientResources(_)) {
             // The pod is blocked by something other than resources, so release its reservation.
             self.with_pod(now, uid, |pod, _| pod.nomination = None);
         }
         let Some(pod) = self.pods.get(uid) else { return };
         let (is_static, critical) = (pod.meta.is_static, pod.spec.has_critical_priority());
-        match obstacle {
+        match cause {
             UnschedulableReason::Rejected(reason, message) => {
-                self.with_pod(now, uid, |pod, out| pod.reject(reason, message, out))
+                self.with_pod(now, uid, |pod, context| pod.reject(reason, message, context))
             }
             UnschedulableReason::Gated => {
                 self.mark_pending(now, uid, reasons::SCHEDULING_GATED, reasons::SCHEDULING_GATED_MESSAGE.into())
@@ -252,7 +252,7 @@ impl Node {
                     // A static pod bypasses the scheduler, so it is rejected instead of queued.
                     Some(first) if is_static && !is_preempting => {
                         let (reason, message) = (first.status_reason(), first.message());
-                        self.with_pod(now, uid, |pod, out| pod.reject(reason, message, out));
+                        self.with_pod(now, uid, |pod, context| pod.reject(reason, message, context));
                     }
                     _ => {
                         let reasons = lacking.iter().map(Insufficient::reason).collect();
@@ -264,7 +264,7 @@ impl Node {
     }
 
     pub(super) fn mark_pending(&mut self, now: Instant, uid: &PodUid, reason: &'static str, message: String) {
-        self.with_pod(now, uid, |pod, out| pod.mark_pending(reason, message, out));
+        self.with_pod(now, uid, |pod, context| pod.mark_pending(reason, message, context));
     }
 
     /// Returns why a pod cannot be admitted if `used` is allocated. The last argument lists pods that would be admitted
@@ -294,7 +294,7 @@ impl Node {
     /// Checks a static pod, to which only node affinity and node pressure apply.
     fn unsuitable_for_static(&self, pod: &Pod) -> Option<UnschedulableReason> {
         let placement = Placement { demand: pod.spec.placement.demand.clone(), ..Placement::default() };
-        let node = NodeInfo { taints: &[], cordoned: false, ..self.site() };
+        let node = NodeInfo { taints: &[], cordoned: false, ..self.node_info() };
         if let Some(reason) = placement::node_obstacle(&placement, node) {
             let message = format!("Predicate NodeAffinity failed: {reason}");
             return Some(UnschedulableReason::Rejected("NodeAffinity".into(), message));
@@ -314,7 +314,7 @@ impl Node {
                 "node(s) had untolerated taint {node.kubernetes.io/not-ready: }".into(),
             ));
         }
-        if let Some(reason) = placement::node_obstacle(placement, self.site()) {
+        if let Some(reason) = placement::node_obstacle(placement, self.node_info()) {
             return Some(UnschedulableReason::Unsuitable(reason));
         }
         if let Some(pressure) = self.blocking_pressure(pod) {
@@ -327,17 +327,17 @@ impl Node {
             !placement.affinity.is_empty() || !placement.anti_affinity.is_empty() || !placement.spread.is_empty();
         let reason = if has_peer_constraints {
             let all = self.pods.iter().filter(|peer| peer.holds_resources() || planned.contains(&peer.uid));
-            placement::peer_obstacle(pod.as_peer(), self.site(), all.map(Pod::as_peer))
+            placement::peer_obstacle(pod.as_peer(), self.node_info(), all.map(Pod::as_peer))
         } else {
             // Only pods with anti-affinity can block this pod.
             let blockers =
                 self.allocations.with_anti_affinity.iter().chain(planned).filter_map(|uid| self.pods.get(uid));
-            placement::peer_obstacle(pod.as_peer(), self.site(), blockers.map(Pod::as_peer))
+            placement::peer_obstacle(pod.as_peer(), self.node_info(), blockers.map(Pod::as_peer))
         };
         reason.map(|reason| UnschedulableReason::Unsuitable(reason.into()))
     }
 
-    fn site(&self) -> NodeInfo<'_> {
+    fn node_info(&self) -> NodeInfo<'_> {
         let state = &self.state;
         NodeInfo {
             name: &self.config.node_name,

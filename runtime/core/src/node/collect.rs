@@ -40,7 +40,7 @@ impl Node {
             && self.gc.terminal.len() > threshold
             && let Some((.., uid)) = self.gc.terminal.pop_first()
         {
-            self.with_pod(now, &uid, |pod, out| pod.delete(Some(0), out));
+            self.with_pod(now, &uid, |pod, context| pod.delete(Some(0), context));
         }
     }
 }

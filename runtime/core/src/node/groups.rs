@@ -49,7 +49,7 @@ impl Groups {
         }
     }
 
-    fn remember(&mut self, group: Group) {
+    fn insert_group(&mut self, group: Group) {
         self.forget(&group.name);
         if let Some(parent) = parent_of(&group) {
             self.children.entry(parent).or_default().insert(group.name.clone());
@@ -100,7 +100,7 @@ struct Plan {
 
 impl Node {
     pub(super) fn apply_group(&mut self, _now: Instant, group: Group) {
-        self.groups.remember(group);
+        self.groups.insert_group(group);
         self.allocations.request_retry();
     }
 
@@ -128,9 +128,9 @@ impl Node {
                 self.apply_plan(now, plan, true, &message);
             }
             Some((min, children)) => {
-                let (mut taken, mut planned) = (ResourceList::new(), Vec::new());
+                let (mut planned_resources, mut planned) = (ResourceList::new(), Vec::new());
                 let plans: Vec<Plan> =
-                    children.iter().map(|child| self.plan(child, &mut taken, &mut planned)).collect();
+                    children.iter().map(|child| self.plan(child, &mut planned_resources, &mut planned)).collect();
                 let enough = plans.iter().filter(|plan| plan.enough).count();
                 let message = format!("{enough} of the {min} groups that have to be placed together");
                 for plan in plans {
@@ -142,20 +142,20 @@ impl Node {
 
     /// Plans which members of a group can be admitted, given the resources and pods that the same plan already
     /// includes.
-    fn plan(&self, name: &GroupName, taken: &mut ResourceList, planned: &mut Vec<PodUid>) -> Plan {
+    fn plan(&self, name: &GroupName, planned_resources: &mut ResourceList, planned: &mut Vec<PodUid>) -> Plan {
         let gang = self.groups.known.get(name).and_then(|group| group.gang);
-        let (taken_before, planned_before) = (taken.clone(), planned.len());
-        let (mut have, mut admitted, mut unschedulable) = (0, Vec::new(), Vec::new());
+        let (resources_before, planned_before) = (planned_resources.clone(), planned.len());
+        let (mut already_admitted, mut admitted, mut unschedulable) = (0, Vec::new(), Vec::new());
         for pod in self.groups.members(name).filter_map(|uid| self.pods.get(uid)) {
             if pod.is_admitted() {
-                have += 1;
+                already_admitted += 1;
             } else if pod.is_waiting() && !pod.is_terminating() {
                 let mut used = self.allocations.used_or_reserved(pod);
-                admission::charge(&mut used, taken);
+                admission::charge(&mut used, planned_resources);
                 match self.unschedulable_reason(pod, &used, planned) {
-                    Some(obstacle) => unschedulable.push((pod.uid.clone(), obstacle)),
+                    Some(cause) => unschedulable.push((pod.uid.clone(), cause)),
                     None => {
-                        admission::charge(taken, &charge_of(pod));
+                        admission::charge(planned_resources, &charge_of(pod));
                         planned.push(pod.uid.clone());
                         admitted.push(pod.uid.clone());
                     }
@@ -163,28 +163,28 @@ impl Node {
             }
         }
         // Under the `basic` policy each pod is admitted independently.
-        let need = gang.unwrap_or(1);
-        let count = (have + admitted.len(), need);
-        let enough = count.0 >= need;
+        let min_count = gang.unwrap_or(1);
+        let count = (already_admitted + admitted.len(), min_count);
+        let enough = count.0 >= min_count;
         if !enough {
-            *taken = taken_before;
+            *planned_resources = resources_before;
             planned.truncate(planned_before);
         }
         Plan { admitted, unschedulable, enough, count }
     }
 
     fn apply_plan(&mut self, now: Instant, plan: Plan, parent_satisfied: bool, message: &String) {
-        let go = plan.enough && parent_satisfied;
+        let can_admit = plan.enough && parent_satisfied;
         for uid in plan.admitted {
-            if go {
+            if can_admit {
                 self.admit(now, &uid);
             } else {
                 let message = admission::unschedulable(Vec::from([format!("node(s) had room for only {message}")]));
                 self.mark_pending(now, &uid, reasons::UNSCHEDULABLE, message);
             }
         }
-        for (uid, obstacle) in plan.unschedulable {
-            match obstacle {
+        for (uid, cause) in plan.unschedulable {
+            match cause {
                 // There is no preemption for part of a group.
                 UnschedulableReason::InsufficientResources(lacking) => {
                     let reasons: Vec<String> = lacking.iter().map(admission::Insufficient::reason).collect();

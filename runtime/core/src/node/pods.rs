@@ -19,12 +19,12 @@ pub(super) struct Pods {
 
 impl Pods {
     pub(super) fn get(&self, uid: &PodUid) -> Option<&Pod> {
-        self.count();
+        self.count_access();
         self.all.get(uid).map(|pod| &**pod)
     }
 
     pub(super) fn get_mut(&mut self, uid: &PodUid) -> Option<&mut Pod> {
-        self.count();
+        self.count_access();
         self.all.get_mut(uid).map(|pod| &mut **pod)
     }
 
@@ -43,13 +43,13 @@ impl Pods {
     /// Iterates over all pods. Use this only for node-wide operations, not for events about one pod.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Pod> + Clone {
         self.all.values().map(|pod| {
-            self.count();
+            self.count_access();
             &**pod
         })
     }
 
     /// Counts one pod access in tests, which check that an event does not scan unrelated pods.
-    fn count(&self) {
+    fn count_access(&self) {
         #[cfg(test)]
         self.accesses.set(self.accesses.get() + 1);
     }

@@ -29,7 +29,7 @@ impl Node {
         self.with_pod(now, uid, |pod, _| pod.nomination = terminating);
         let preemptor = uid.to_string();
         for victim in chosen {
-            self.with_pod(now, &victim, |pod, out| pod.preempt(&preemptor, out));
+            self.with_pod(now, &victim, |pod, context| pod.preempt(&preemptor, context));
         }
         is_freeing
     }
@@ -66,10 +66,10 @@ impl Node {
         let mut chosen = Vec::new();
         for candidate in candidates {
             let Some(charge) = &candidate.charged else { continue };
-            let mut with = used.clone();
-            admission::charge(&mut with, charge);
-            if fits(&with) {
-                used = with;
+            let mut used_if_kept = used.clone();
+            admission::charge(&mut used_if_kept, charge);
+            if fits(&used_if_kept) {
+                used = used_if_kept;
             } else {
                 chosen.push(candidate.uid.clone());
             }

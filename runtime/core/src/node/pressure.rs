@@ -35,17 +35,17 @@ impl Node {
         let Some(uid) = self.select_victim(pressure, shortage) else { return };
         self.victim = Some(uid.clone());
         let usage = shortage.usage.iter().find(|usage| usage.pod == uid);
-        self.with_pod(now, &uid, |pod, out| {
+        self.with_pod(now, &uid, |pod, context| {
             let message = eviction::message(pressure, shortage, &pod.spec, usage);
-            let own = pod.spec.termination_grace_period_seconds.unwrap_or(0);
-            pod.event(out, None, EventKind::Warning, reasons::EVICTED, message.clone());
+            let pod_grace_seconds = pod.spec.termination_grace_period_seconds.unwrap_or(0);
+            pod.event(context, None, EventKind::Warning, reasons::EVICTED, message.clone());
             let verdict = NodeVerdict {
                 reason: CowStr::Borrowed(reasons::EVICTED),
                 message,
                 disruption: Some(Disruption::TerminationByKubelet),
-                grace_seconds: Some(own.min(grace)),
+                grace_seconds: Some(pod_grace_seconds.min(grace)),
             };
-            pod.terminate(verdict, out);
+            pod.terminate(verdict, context);
         });
     }
 
@@ -55,7 +55,7 @@ impl Node {
         let is_evictable = |uid: &&PodUid| self.pods.get(uid).is_some_and(|pod| !pod.spec.is_critical(&pod.meta));
         let terminating: Vec<PodUid> = self.allocations.terminating_pods().filter(is_evictable).cloned().collect();
         for uid in &terminating {
-            self.with_pod(now, uid, |pod, out| pod.shorten_grace(grace_seconds, out));
+            self.with_pod(now, uid, |pod, context| pod.shorten_grace(grace_seconds, context));
         }
         terminating.iter().any(|uid| self.pods.get(uid).is_some_and(|pod| pod.will_reclaim(now, pressure)))
     }

@@ -16,11 +16,11 @@ impl Node {
     /// Grants, defers or rejects a pod's requested resize, if it has one.
     pub(super) fn try_resize(&mut self, now: Instant, uid: &PodUid) {
         let Some(pod) = self.pods.get(uid) else { return };
-        let Some(wanted) = pod.resize_wanted() else { return };
-        match self.resize_rejection(pod, wanted) {
-            Some((pending, message)) => self.with_pod(now, uid, |pod, out| pod.reject_resize(pending, message, out)),
+        let Some(desired) = pod.resize_wanted() else { return };
+        match self.resize_rejection(pod, desired) {
+            Some((pending, message)) => self.with_pod(now, uid, |pod, context| pod.reject_resize(pending, message, context)),
             None => {
-                self.with_pod(now, uid, |pod, out| pod.grant_resize(out));
+                self.with_pod(now, uid, |pod, context| pod.grant_resize(context));
                 if let Some(pod) = self.pods.get_mut(uid) {
                     self.allocations.recharge(pod);
                 }
@@ -30,19 +30,19 @@ impl Node {
 
     /// Retries the deferred resizes in order.
     pub(super) fn retry_resizes(&mut self, now: Instant) {
-        let deferred: Vec<PodUid> = self.deferred.iter().map(|place| place.pod.clone()).collect();
+        let deferred: Vec<PodUid> = self.deferred.iter().map(|key| key.pod.clone()).collect();
         for uid in deferred {
             self.try_resize(now, &uid);
         }
     }
 
-    fn resize_rejection(&self, pod: &Pod, wanted: ResourceList) -> Option<(Pending, String)> {
+    fn resize_rejection(&self, pod: &Pod, desired: ResourceList) -> Option<(Pending, String)> {
         if pod.meta.is_static {
             return Some((Pending::Infeasible, String::from("In-place resize of static-pods is not supported")));
         }
         let allocatable = self.state.allocatable.as_ref()?;
         for resource in ["memory", "cpu"] {
-            let (Some(requested), Some(capacity)) = (wanted.get(resource), admission::capacity(allocatable, resource))
+            let (Some(requested), Some(capacity)) = (desired.get(resource), admission::capacity(allocatable, resource))
             else {
                 continue;
             };
@@ -62,7 +62,7 @@ impl Node {
         if let Some(charged) = &pod.charged {
             admission::release(&mut used, charged);
         }
-        let lacking = admission::insufficient(&self.state, &used, &with_pod_count(wanted));
+        let lacking = admission::insufficient(&self.state, &used, &with_pod_count(desired));
         lacking.first().map(|lacking| (Pending::Deferred, lacking.message()))
     }
 }

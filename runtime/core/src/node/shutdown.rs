@@ -40,8 +40,8 @@ impl Shutdown {
     /// Returns when the next step that stops any pod is due, or when the last step ends.
     pub(super) fn next_wake(&self, allocations: &Allocations) -> Option<Instant> {
         let (mut due, mut steps) = (self.until, self.steps.iter().rev().peekable());
-        while let Some((from, period)) = steps.next() {
-            if allocations.any_active_in_range(*from, steps.peek().map(|(next, _)| *next)) {
+        while let Some((min_priority, period)) = steps.next() {
+            if allocations.any_active_in_range(*min_priority, steps.peek().map(|(next, _)| *next)) {
                 break;
             }
             due = due + *period;
@@ -53,7 +53,7 @@ impl Shutdown {
         self.over
     }
 
-    pub(super) fn ended(&mut self, uid: &PodUid) {
+    pub(super) fn mark_stopped(&mut self, uid: &PodUid) {
         self.waits_for.remove(uid);
     }
 }
@@ -77,15 +77,15 @@ impl Node {
             && !shutdown.over
             && (shutdown.waits_for.is_empty() || shutdown.until <= now)
         {
-            let Some((from, period)) = shutdown.steps.pop() else {
+            let Some((min_priority, period)) = shutdown.steps.pop() else {
                 shutdown.over = true;
                 return;
             };
             let below = shutdown.steps.last().map(|(next, _)| *next);
             // A step without pods sets no timer, so it may be processed after it was due.
-            let start = if self.allocations.any_active_in_range(from, below) { now } else { shutdown.until.min(now) };
+            let start = if self.allocations.any_active_in_range(min_priority, below) { now } else { shutdown.until.min(now) };
             shutdown.until = start + period;
-            let in_step = |priority: i32| priority >= from && below.is_none_or(|below| priority < below);
+            let in_step = |priority: i32| priority >= min_priority && below.is_none_or(|below| priority < below);
             let all: Vec<PodUid> = self
                 .pods
                 .iter()
@@ -102,18 +102,18 @@ impl Node {
 
     fn end_for_shutdown(&mut self, now: Instant, uid: &PodUid, period: Duration, suspends: bool) {
         let period = i64::try_from(period.as_secs()).unwrap_or(i64::MAX);
-        self.with_pod(now, uid, |pod, out| {
+        self.with_pod(now, uid, |pod, context| {
             if suspends {
-                return pod.suspend(period, out);
+                return pod.suspend(period, context);
             }
-            let own = pod.spec.termination_grace_period_seconds.unwrap_or(period);
+            let pod_grace_seconds = pod.spec.termination_grace_period_seconds.unwrap_or(period);
             let verdict = NodeVerdict {
                 reason: CowStr::Borrowed(reasons::TERMINATED),
                 message: reasons::TERMINATED_MESSAGE.into(),
                 disruption: Some(Disruption::TerminationByKubelet),
-                grace_seconds: Some(own.min(period)),
+                grace_seconds: Some(pod_grace_seconds.min(period)),
             };
-            pod.terminate(verdict, out);
+            pod.terminate(verdict, context);
         });
     }
 }

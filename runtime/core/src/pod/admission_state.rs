@@ -27,17 +27,17 @@ pub(crate) enum AdmissionState {
 
 impl Pod {
     /// Marks the pod as admitted.
-    pub(crate) fn admit(&mut self, out: &mut SyncContext<'_>) {
+    pub(crate) fn admit(&mut self, context: &mut SyncContext<'_>) {
         self.seat = AdmissionState::Taken;
         self.nomination = None;
-        self.status.start_time = Some(out.now);
+        self.status.start_time = Some(context.now);
         let (namespace, name) = (&self.meta.namespace, &self.meta.name);
-        let message = alloc::format!("Successfully assigned {namespace}/{name} to {}", out.config.node_name);
-        self.event(out, None, EventKind::Normal, "Scheduled", message);
+        let message = alloc::format!("Successfully assigned {namespace}/{name} to {}", context.config.node_name);
+        self.event(context, None, EventKind::Normal, "Scheduled", message);
     }
 
     /// Keeps the pod pending. Records an event when the reason or message changes.
-    pub(crate) fn mark_pending(&mut self, reason: &'static str, message: String, out: &mut SyncContext<'_>) {
+    pub(crate) fn mark_pending(&mut self, reason: &'static str, message: String, context: &mut SyncContext<'_>) {
         let state = AdmissionState::Waiting { reason: CowStr::Borrowed(reason), message };
         if self.seat == state {
             return;
@@ -45,23 +45,23 @@ impl Pod {
         if let AdmissionState::Waiting { message, .. } = &state
             && reason != reasons::SCHEDULING_GATED
         {
-            self.event(out, None, EventKind::Warning, "FailedScheduling", message.clone());
+            self.event(context, None, EventKind::Warning, "FailedScheduling", message.clone());
         }
         self.seat = state;
     }
 
     /// Rejects the pod: it enters phase Failed and never runs.
-    pub(crate) fn reject(&mut self, reason: impl Into<CowStr>, message: String, out: &mut SyncContext<'_>) {
+    pub(crate) fn reject(&mut self, reason: impl Into<CowStr>, message: String, context: &mut SyncContext<'_>) {
         let reason = reason.into();
         self.seat = AdmissionState::Refused;
-        self.status.start_time = Some(out.now);
+        self.status.start_time = Some(context.now);
         let event =
-            self.recorder.record(&self.uid, out, String::new(), EventKind::Warning, reason.clone(), message.clone());
-        out.emit(Action::Record { event });
+            self.recorder.record(&self.uid, context, String::new(), EventKind::Warning, reason.clone(), message.clone());
+        context.emit(Action::Record { event });
         let message = alloc::format!("Pod was rejected: {message}");
         self.start_termination(
             Cause::Node(NodeVerdict { reason, message, disruption: None, grace_seconds: Some(0) }),
-            out,
+            context,
         );
     }
 
@@ -107,7 +107,7 @@ impl Pod {
             qos_class: self.status.qos_class,
             ..PodStatus::default()
         };
-        if let Some(Cause::Node(verdict)) = self.ending.as_ref().map(|ending| &ending.cause) {
+        if let Some(Cause::Node(verdict)) = self.ending.as_ref().map(|termination| &termination.cause) {
             new.phase = Phase::Failed;
             new.reason = verdict.reason.clone();
             new.message = verdict.message.clone();

@@ -20,31 +20,31 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Pod {
     /// Sets the `DisruptionTarget` condition and deletes the pod, with the given grace period or its own.
-    pub(crate) fn disrupt(&mut self, disruption: Disruption, grace_seconds: Option<i64>, out: &mut SyncContext<'_>) {
+    pub(crate) fn disrupt(&mut self, disruption: Disruption, grace_seconds: Option<i64>, context: &mut SyncContext<'_>) {
         if !self.status.phase.is_terminal() {
-            self.set_condition(self.disruption_target(disruption, disruption.message().into()), out);
+            self.set_condition(self.disruption_target(disruption, disruption.message().into()), context);
         }
-        self.delete(grace_seconds, out);
+        self.delete(grace_seconds, context);
     }
 
     /// Terminates the pod on the node's behalf. The object remains, in phase Failed.
     ///
     /// If the pod is already terminating, only its grace period is shortened (edge case 19).
-    pub(crate) fn terminate(&mut self, verdict: NodeVerdict, out: &mut SyncContext<'_>) {
+    pub(crate) fn terminate(&mut self, verdict: NodeVerdict, context: &mut SyncContext<'_>) {
         let grace = verdict.grace_seconds;
         if self.ending.is_none() {
-            self.start_termination(Cause::Node(verdict), out);
+            self.start_termination(Cause::Node(verdict), context);
         }
         if let Some(grace) = grace {
-            self.shorten_grace(grace, out);
+            self.shorten_grace(grace, context);
         }
     }
 
     /// Limits the remaining grace period of stopping containers to `seconds`.
-    pub(crate) fn shorten_grace(&mut self, seconds: i64, out: &mut SyncContext<'_>) {
+    pub(crate) fn shorten_grace(&mut self, seconds: i64, context: &mut SyncContext<'_>) {
         let Ok(grace) = u64::try_from(seconds) else { return };
         for index in 0..self.slots.len() {
-            self.shrink_stop(index, out.now + Duration::from_secs(grace), out);
+            self.shorten_stop_deadline(index, context.now + Duration::from_secs(grace), context);
         }
     }
 
@@ -78,17 +78,17 @@ impl Pod {
     }
 
     /// Evicts the pod for exceeding one of its own limits, which is not a disruption.
-    pub(super) fn limit_exceeded(&mut self, message: String, out: &mut SyncContext<'_>) {
+    pub(super) fn limit_exceeded(&mut self, message: String, context: &mut SyncContext<'_>) {
         if self.ending.is_some() || !self.is_admitted() {
             return;
         }
-        self.event(out, None, EventKind::Warning, reasons::EVICTED, message.clone());
+        self.event(context, None, EventKind::Warning, reasons::EVICTED, message.clone());
         let reason = CowStr::Borrowed(reasons::EVICTED);
-        self.terminate(NodeVerdict { reason, message, disruption: None, grace_seconds: Some(0) }, out);
+        self.terminate(NodeVerdict { reason, message, disruption: None, grace_seconds: Some(0) }, context);
     }
 
     /// Updates the eviction deadline for `NoExecute` taints. Called on admission and when the taints change (DISR-05).
-    pub(crate) fn apply_taints(&mut self, taints: &[Taint], out: &mut SyncContext<'_>) {
+    pub(crate) fn apply_taints(&mut self, taints: &[Taint], context: &mut SyncContext<'_>) {
         // Static pods are never evicted for taints.
         if self.meta.is_static || !self.is_admitted() || self.ending.is_some() {
             return;
@@ -97,26 +97,26 @@ impl Pod {
             None => None,
             // A running timer is not reset, because the taint may be old. A new taint can only shorten it.
             Some(seconds) => {
-                let due = out.now + Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
+                let due = context.now + Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
                 Some(self.taint_deadline.map_or(due, |running| running.min(due)))
             }
         };
         if due.is_none() && self.taint_deadline.is_some() {
             let message = alloc::format!("Cancelling deletion of Pod {}/{}", self.meta.namespace, self.meta.name);
-            self.event(out, None, EventKind::Normal, "TaintManagerEviction", message);
+            self.event(context, None, EventKind::Normal, "TaintManagerEviction", message);
         }
         self.taint_deadline = due;
     }
 
     /// Deletes the pod if its toleration of a `NoExecute` taint has expired.
-    pub(super) fn evict_if_toleration_expired(&mut self, out: &mut SyncContext<'_>) {
-        if self.ending.is_some() || self.taint_deadline.is_none_or(|due| due > out.now) {
+    pub(super) fn evict_if_toleration_expired(&mut self, context: &mut SyncContext<'_>) {
+        if self.ending.is_some() || self.taint_deadline.is_none_or(|due| due > context.now) {
             return;
         }
         self.taint_deadline = None;
         let message = alloc::format!("Marking for deletion Pod {}/{}", self.meta.namespace, self.meta.name);
-        self.event(out, None, EventKind::Normal, "TaintManagerEviction", message);
-        self.disrupt(Disruption::DeletionByTaintManager, None, out);
+        self.event(context, None, EventKind::Normal, "TaintManagerEviction", message);
+        self.disrupt(Disruption::DeletionByTaintManager, None, context);
     }
 
     pub(super) fn disruption_target(&self, disruption: Disruption, message: String) -> Condition {
@@ -131,9 +131,9 @@ impl Pod {
     }
 
     /// Preempts the pod in favour of a pod with higher priority (RES-08).
-    pub(crate) fn preempt(&mut self, preemptor: &str, out: &mut SyncContext<'_>) {
-        let message = alloc::format!("Preempted by pod {preemptor} on node {}", out.config.node_name);
-        self.event(out, None, EventKind::Normal, "Preempted", message);
-        self.disrupt(Disruption::PreemptionByScheduler, None, out);
+    pub(crate) fn preempt(&mut self, preemptor: &str, context: &mut SyncContext<'_>) {
+        let message = alloc::format!("Preempted by pod {preemptor} on node {}", context.config.node_name);
+        self.event(context, None, EventKind::Normal, "Preempted", message);
+        self.disrupt(Disruption::PreemptionByScheduler, None, context);
     }
 }

@@ -26,12 +26,12 @@ impl Pod {
     /// Applies the metadata of an update. A direct change is observed immediately. One that needs a container restart
     /// or resize is observed once that is done.
     pub(super) fn update_generation(&mut self, mut meta: PodMeta, spec: &PodSpec) {
-        let wanted = self.wanted_spec();
+        let previous_spec = self.wanted_spec();
         if self.generation.counted_here && meta.generation == 0 {
-            meta.generation = self.meta.generation.saturating_add(i64::from(wanted != *spec));
+            meta.generation = self.meta.generation.saturating_add(i64::from(previous_spec != *spec));
         }
         self.meta = meta;
-        if direct_fields(&wanted) != direct_fields(spec) {
+        if direct_fields(&previous_spec) != direct_fields(spec) {
             self.generation.observed = self.meta.generation;
         }
     }

@@ -26,7 +26,7 @@ const START_ERROR_CODE: i32 = 128;
 
 impl Pod {
     /// Applies an input for this pod. Stale inputs are ignored.
-    pub(crate) fn observe(&mut self, input: Input, out: &mut SyncContext<'_>) {
+    pub(crate) fn observe(&mut self, input: Input, context: &mut SyncContext<'_>) {
         match input {
             // Handled by the node.
             Input::Applied { .. }
@@ -38,35 +38,35 @@ impl Pod {
             | Input::GroupRemoved { .. }
             // Probe results have their own entry point in `probing.rs`.
             | Input::ProbeResult { .. } => {}
-            Input::DeleteRequested { grace_seconds, .. } => self.delete(grace_seconds, out),
+            Input::DeleteRequested { grace_seconds, .. } => self.delete(grace_seconds, context),
             Input::SandboxReady { attempt, ips, .. } => self.sandbox_ready(attempt, ips),
-            Input::SandboxFailed { attempt, reason, message, .. } => self.sandbox_failed(attempt, reason, message, out),
-            Input::TryAgain { .. } => self.try_again(out.now),
-            Input::ImagePulling { instance } => self.image_pulling(&instance, out),
+            Input::SandboxFailed { attempt, reason, message, .. } => self.sandbox_failed(attempt, reason, message, context),
+            Input::TryAgain { .. } => self.try_again(context.now),
+            Input::ImagePulling { instance } => self.image_pulling(&instance, context),
             Input::ImageReady { instance, image_id, pulled } => {
-                self.image_ready(&instance, image_id, pulled, out);
+                self.image_ready(&instance, image_id, pulled, context);
             }
-            Input::ImageFailed { instance, reason, message } => self.image_failed(&instance, reason, message, out),
-            Input::Started { instance, id } => self.started(&instance, id, false, out),
-            Input::StartFailed { instance, reason, message } => self.start_failed(&instance, reason, message, out),
-            Input::Exited { instance, outcome, message } => self.exited(&instance, outcome, message, out),
-            Input::HookDone { instance, hook, result } => self.hook_done(&instance, hook, result, out),
+            Input::ImageFailed { instance, reason, message } => self.image_failed(&instance, reason, message, context),
+            Input::Started { instance, id } => self.handle_started(&instance, id, false, context),
+            Input::StartFailed { instance, reason, message } => self.start_failed(&instance, reason, message, context),
+            Input::Exited { instance, outcome, message } => self.handle_exited(&instance, outcome, message, context),
+            Input::HookDone { instance, hook, result } => self.hook_done(&instance, hook, result, context),
             Input::Remark { instance, reason, message } => {
                 let index = self.slot_named(&instance.container);
-                if let Some(index) = index.filter(|index| self.slots[*index].is_at(instance.attempt)) {
-                    self.event(out, Some(index), EventKind::Warning, reason, message);
+                if let Some(index) = index.filter(|index| self.slots[*index].is_current_attempt(instance.attempt)) {
+                    self.event(context, Some(index), EventKind::Warning, reason, message);
                 }
             }
-            Input::ConditionSet { condition, .. } => self.condition_set(condition, out),
-            Input::Evict { disruption, grace_seconds, .. } => self.disrupt(disruption, grace_seconds, out),
-            Input::LimitExceeded { message, .. } => self.limit_exceeded(message, out),
+            Input::ConditionSet { condition, .. } => self.condition_set(condition, context),
+            Input::Evict { disruption, grace_seconds, .. } => self.disrupt(disruption, grace_seconds, context),
+            Input::LimitExceeded { message, .. } => self.limit_exceeded(message, context),
             Input::ResourcesUpdated { instance, revision } => self.resources_updated(&instance, revision),
             Input::ResourcesFailed { instance, revision, message } => {
-                self.resources_failed(&instance, revision, message, out);
+                self.resources_failed(&instance, revision, message, context);
             }
             Input::TornDown { attempt, .. } => {
                 if self.sandbox == (SandboxState::TearingDown { attempt }) {
-                    self.torn_down();
+                    self.mark_torn_down();
                 }
             }
         }
@@ -86,44 +86,44 @@ impl Pod {
         self.runtime.ips = ips;
     }
 
-    fn sandbox_failed(&mut self, attempt: u32, reason: CowStr, message: String, out: &mut SyncContext<'_>) {
+    fn sandbox_failed(&mut self, attempt: u32, reason: CowStr, message: String, context: &mut SyncContext<'_>) {
         if self.sandbox != (SandboxState::SettingUp { attempt }) {
             return;
         }
-        self.sandbox = SandboxState::None { retry_at: Some(out.now + SANDBOX_RETRY) };
-        let event = self.recorder.record(&self.uid, out, String::new(), EventKind::Warning, reason, message);
-        out.emit(Action::Record { event });
+        self.sandbox = SandboxState::None { retry_at: Some(context.now + SANDBOX_RETRY) };
+        let event = self.recorder.record(&self.uid, context, String::new(), EventKind::Warning, reason, message);
+        context.emit(Action::Record { event });
     }
 
     fn try_again(&mut self, now: Instant) {
-        if let SandboxState::None { retry_at: Some(at) } = &mut self.sandbox {
-            *at = now.min(*at);
+        if let SandboxState::None { retry_at: Some(retry_at) } = &mut self.sandbox {
+            *retry_at = now.min(*retry_at);
         }
         let holds = self.slots.iter_mut().filter_map(|slot| slot.hold.as_mut());
         for hold in holds.filter(|hold| hold.reason == reasons::CREATE_CONTAINER_CONFIG_ERROR) {
-            hold.retry_at = hold.retry_at.map(|at| now.min(at));
+            hold.retry_at = hold.retry_at.map(|retry_at| now.min(retry_at));
         }
     }
 
-    fn started(&mut self, at: &InstanceRef, id: String, ended: bool, out: &mut SyncContext<'_>) {
-        let Some(index) = self.slot_named(&at.container) else { return };
+    fn handle_started(&mut self, instance: &InstanceRef, id: String, has_exited: bool, context: &mut SyncContext<'_>) {
+        let Some(index) = self.slot_named(&instance.container) else { return };
         let SlotState::Starting { attempt, image_id, hash, unwanted } = &mut self.slots[index].state else { return };
-        if *attempt != at.attempt {
+        if *attempt != instance.attempt {
             return;
         }
         let (image_id, hash, unwanted) = (core::mem::take(image_id), *hash, *unwanted);
         let (post_start, current) = (self.container(index).post_start, self.container(index).hash);
-        self.event(out, Some(index), EventKind::Normal, "Created", "Container created");
-        self.event(out, Some(index), EventKind::Normal, "Started", "Container started");
+        self.event(context, Some(index), EventKind::Normal, "Created", "Container created");
+        self.event(context, Some(index), EventKind::Normal, "Started", "Container started");
         let post_start = match post_start {
             None => HookRun::Over,
             // Skip the hook if the instance is to be killed or has already exited.
-            _ if unwanted.is_some() || ended => HookRun::Over,
+            _ if unwanted.is_some() || has_exited => HookRun::Over,
             Some(Handler::Sleep(seconds)) => {
-                HookRun::Sleeping { until: out.now + Duration::from_secs(u64::from(seconds)) }
+                HookRun::Sleeping { until: context.now + Duration::from_secs(u64::from(seconds)) }
             }
             Some(_) => {
-                out.emit(Action::RunHook { instance: at.clone(), hook: Hook::PostStart });
+                context.emit(Action::RunHook { instance: instance.clone(), hook: Hook::PostStart });
                 HookRun::Running
             }
         };
@@ -133,23 +133,23 @@ impl Pod {
         slot.hold = None;
         slot.started_hash = Some(hash);
         // KILL was already requested.
-        let stop = unwanted.map(|reason| Stop::killed(reason, out.now));
-        slot.state = SlotState::Live(Live { attempt: at.attempt, post_start, stop });
+        let stop = unwanted.map(|reason| Stop::killed(reason, context.now));
+        slot.state = SlotState::Live(Live { attempt: instance.attempt, post_start, stop });
         // The container is Running only after `postStart` has finished (HOOK-01).
         let state = if post_start == HookRun::Over { InstanceState::Running } else { InstanceState::Created };
         self.push_instance(Instance {
-            name: String::from(&*at.container),
+            name: String::from(&*instance.container),
             id,
             state,
             restart_count,
-            created_at: Some(out.now),
-            started_at: Some(out.now),
+            created_at: Some(context.now),
+            started_at: Some(context.now),
             image_id,
             changed: hash != current,
             ..Instance::default()
         });
         if state == InstanceState::Running && unwanted.is_none() {
-            self.arm_probes(index, out);
+            self.arm_probes(index, context);
         }
     }
 
@@ -165,10 +165,10 @@ impl Pod {
         });
     }
 
-    fn start_failed(&mut self, at: &InstanceRef, reason: CowStr, message: String, out: &mut SyncContext<'_>) {
-        let Some(index) = self.slot_named(&at.container) else { return };
+    fn start_failed(&mut self, instance: &InstanceRef, reason: CowStr, message: String, context: &mut SyncContext<'_>) {
+        let Some(index) = self.slot_named(&instance.container) else { return };
         let SlotState::Starting { attempt, image_id, hash, unwanted } = &mut self.slots[index].state else { return };
-        if *attempt != at.attempt {
+        if *attempt != instance.attempt {
             return;
         }
         let (image_id, hash, unwanted) = (core::mem::take(image_id), *hash, unwanted.is_some());
@@ -177,20 +177,20 @@ impl Pod {
             return;
         }
         let event_message = format!("Error: {message}");
-        self.event(out, Some(index), EventKind::Warning, "Failed", event_message);
+        self.event(context, Some(index), EventKind::Warning, "Failed", event_message);
         if reason == reasons::RUN_CONTAINER_ERROR {
             // A container that was created but failed to start counts as terminated (STATE-03).
             let slot = &mut self.slots[index];
             let restart_count = slot.restarts;
             slot.restarts = slot.restarts.saturating_add(1);
-            slot.last_exit = Some(out.now);
+            slot.last_exit = Some(context.now);
             self.push_instance(Instance {
-                name: String::from(&*at.container),
-                id: format!("{}-{}-{}", self.uid, at.container, at.attempt),
+                name: String::from(&*instance.container),
+                id: format!("{}-{}-{}", self.uid, instance.container, instance.attempt),
                 state: InstanceState::Exited,
                 restart_count,
-                created_at: Some(out.now),
-                finished_at: Some(out.now),
+                created_at: Some(context.now),
+                finished_at: Some(context.now),
                 exit_code: START_ERROR_CODE,
                 reason: CowStr::Borrowed(reasons::START_ERROR),
                 message: message.clone(),
@@ -203,22 +203,22 @@ impl Pod {
                 return;
             }
         }
-        self.schedule_retry(index, reason, message, out);
+        self.schedule_retry(index, reason, message, context);
     }
 
-    fn exited(&mut self, at: &InstanceRef, outcome: Outcome, message: String, out: &mut SyncContext<'_>) {
-        let Some(index) = self.slot_named(&at.container) else { return };
-        if matches!(&self.slots[index].state, SlotState::Starting { attempt, .. } if *attempt == at.attempt) {
+    fn handle_exited(&mut self, instance: &InstanceRef, outcome: Outcome, message: String, context: &mut SyncContext<'_>) {
+        let Some(index) = self.slot_named(&instance.container) else { return };
+        if matches!(&self.slots[index].state, SlotState::Starting { attempt, .. } if *attempt == instance.attempt) {
             // An exit also serves as the response to the start.
-            let id = format!("{}-{}-{}", self.uid, at.container, at.attempt);
-            self.started(at, id, true, out);
+            let id = format!("{}-{}-{}", self.uid, instance.container, instance.attempt);
+            self.handle_started(instance, id, true, context);
         }
         let slot = &mut self.slots[index];
-        let Some(live) = slot.current(at.attempt) else { return };
+        let Some(live) = slot.current(instance.attempt) else { return };
         let stopped_for = live.stop.as_ref().map(|stop| stop.reason);
         let post_start = live.post_start;
         let pre_stop = live.stop.as_ref().map_or(HookRun::Over, |stop| stop.pre_stop);
-        let past_deadline = self.ending.as_ref().is_some_and(|ending| ending.cause == Cause::DeadlineExceeded);
+        let past_deadline = self.ending.as_ref().is_some_and(|termination| termination.cause == Cause::DeadlineExceeded);
         let reason = match outcome.reason() {
             reasons::ERROR if past_deadline && stopped_for == Some(StopReason::PodEnds) => reasons::DEADLINE_EXCEEDED,
             reason => reason,
@@ -226,15 +226,15 @@ impl Pod {
         slot.state = SlotState::Idle;
         slot.hold = None;
         // A stop for a node shutdown does not count for the crash-loop back-off.
-        slot.last_exit = (stopped_for != Some(StopReason::Interrupted)).then_some(out.now);
+        slot.last_exit = (stopped_for != Some(StopReason::Interrupted)).then_some(context.now);
         for (hook, run) in [(Hook::PostStart, post_start), (Hook::PreStop, pre_stop)] {
             if run == HookRun::Running {
-                out.emit(Action::CancelHook { instance: at.clone(), hook });
+                context.emit(Action::CancelHook { instance: instance.clone(), hook });
             }
         }
-        if let Some(newest) = self.runtime.instances.iter_mut().find(|i| *i.name == *at.container) {
+        if let Some(newest) = self.runtime.instances.iter_mut().find(|i| *i.name == *instance.container) {
             newest.state = InstanceState::Exited;
-            newest.finished_at = Some(out.now);
+            newest.finished_at = Some(context.now);
             newest.exit_code = outcome.exit_code();
             newest.signal = outcome.signal();
             newest.reason = CowStr::Borrowed(reason);
@@ -242,42 +242,42 @@ impl Pod {
             newest.stopped_for = stopped_for;
         }
         if outcome == Outcome::Trap(Trap::OutOfMemory) {
-            let message = format!("Container {} exceeded its memory limit and was killed", at.container);
-            self.event(out, Some(index), EventKind::Warning, "OOMKilling", message);
+            let message = format!("Container {} exceeded its memory limit and was killed", instance.container);
+            self.event(context, Some(index), EventKind::Warning, "OOMKilling", message);
         }
         if stopped_for.is_none() {
-            self.record_exit_event(index, outcome, out);
+            self.record_exit_event(index, outcome, context);
         }
-        self.disarm_probes(index, out);
+        self.disarm_probes(index, context);
     }
 
     /// Records an event for an exit that the node did not request (PHASE-06).
-    fn record_exit_event(&mut self, index: usize, outcome: Outcome, out: &mut SyncContext<'_>) {
+    fn record_exit_event(&mut self, index: usize, outcome: Outcome, context: &mut SyncContext<'_>) {
         let (name, code, reason) = (self.slots[index].name.clone(), outcome.exit_code(), outcome.reason());
         match code {
-            0 => self.event(out, Some(index), EventKind::Normal, "Completed", format!("Container {name} completed")),
+            0 => self.event(context, Some(index), EventKind::Normal, "Completed", format!("Container {name} completed")),
             _ => {
                 let message = format!("Container {name} failed with exit code {code} ({reason})");
-                self.event(out, Some(index), EventKind::Warning, "Failed", message);
+                self.event(context, Some(index), EventKind::Warning, "Failed", message);
             }
         }
     }
 
-    fn hook_done(&mut self, at: &InstanceRef, hook: Hook, result: Result<(), String>, out: &mut SyncContext<'_>) {
-        let Some(index) = self.slot_named(&at.container) else { return };
-        let Some(live) = self.slots[index].current(at.attempt) else { return };
+    fn hook_done(&mut self, instance: &InstanceRef, hook: Hook, result: Result<(), String>, context: &mut SyncContext<'_>) {
+        let Some(index) = self.slot_named(&instance.container) else { return };
+        let Some(live) = self.slots[index].current(instance.attempt) else { return };
         match hook {
             Hook::PostStart if live.post_start == HookRun::Running => {
                 live.post_start = HookRun::Over;
                 match result {
-                    Ok(()) => self.post_start_finished(index, out),
+                    Ok(()) => self.post_start_finished(index, context),
                     Err(error) => {
                         // The error may contain secrets, and events are widely readable.
                         let message = "PostStartHook failed";
-                        self.event(out, Some(index), EventKind::Warning, "FailedPostStartHook", message);
+                        self.event(context, Some(index), EventKind::Warning, "FailedPostStartHook", message);
                         let reason = CowStr::Borrowed(reasons::POST_START_HOOK_ERROR);
                         self.slots[index].hold = Some(Hold { reason, message: error, retry_at: None, then: None });
-                        self.stop_failed_hook(index, out);
+                        self.stop_failed_hook(index, context);
                     }
                 }
             }
@@ -286,7 +286,7 @@ impl Pod {
                 stop.pre_stop = HookRun::Over;
                 if result.is_err() {
                     let message = "PreStopHook failed";
-                    self.event(out, Some(index), EventKind::Warning, "FailedPreStopHook", message);
+                    self.event(context, Some(index), EventKind::Warning, "FailedPreStopHook", message);
                 }
             }
             Hook::PostStart => {}
@@ -294,34 +294,34 @@ impl Pod {
     }
 
     /// Marks the container as Running and starts its probes (HOOK-01).
-    pub(super) fn post_start_finished(&mut self, index: usize, out: &mut SyncContext<'_>) {
+    pub(super) fn post_start_finished(&mut self, index: usize, context: &mut SyncContext<'_>) {
         let name = self.slots[index].name.clone();
         if let Some(newest) = self.runtime.instances.iter_mut().find(|i| *i.name == *name) {
             newest.state = InstanceState::Running;
         }
-        self.arm_probes(index, out);
+        self.arm_probes(index, context);
     }
 
-    fn condition_set(&mut self, condition: Condition, out: &mut SyncContext<'_>) {
+    fn condition_set(&mut self, condition: Condition, context: &mut SyncContext<'_>) {
         if !reasons::BUILT_IN_CONDITIONS.contains(&&*condition.kind) {
-            self.set_condition(condition, out);
+            self.set_condition(condition, context);
         }
     }
 
     /// Sets a condition and publishes the status if the condition changed.
-    pub(super) fn set_condition(&mut self, condition: Condition, out: &mut SyncContext<'_>) {
+    pub(super) fn set_condition(&mut self, condition: Condition, context: &mut SyncContext<'_>) {
         let conditions = &mut self.status.conditions;
-        let known = conditions.iter_mut().find(|known| known.kind == condition.kind);
+        let existing = conditions.iter_mut().find(|existing| existing.kind == condition.kind);
         let since =
-            known.as_ref().and_then(|known| known.last_transition_time.filter(|_| known.status == condition.status));
-        let condition = Condition { last_transition_time: since.or(Some(out.now)), ..condition };
-        match known {
-            Some(known) if *known == condition => return,
-            Some(known) => *known = condition,
+            existing.as_ref().and_then(|existing| existing.last_transition_time.filter(|_| existing.status == condition.status));
+        let condition = Condition { last_transition_time: since.or(Some(context.now)), ..condition };
+        match existing {
+            Some(existing) if *existing == condition => return,
+            Some(existing) => *existing = condition,
             None => conditions.push(condition),
         }
         if !self.gone {
-            out.emit(Action::StatusChanged { pod: self.uid.clone() });
+            context.emit(Action::StatusChanged { pod: self.uid.clone() });
         }
     }
 }

@@ -39,7 +39,7 @@ pub(crate) struct ProbeResult<'a> {
 
 impl Pod {
     /// Starts the probes of a running container. Those without an initial delay are due immediately.
-    pub(super) fn arm_probes(&mut self, index: usize, out: &SyncContext<'_>) {
+    pub(super) fn arm_probes(&mut self, index: usize, context: &SyncContext<'_>) {
         if self.gone {
             return;
         }
@@ -51,26 +51,26 @@ impl Pod {
             if probes.iter().all(|task| task.prober.kind() != kind) {
                 probes.reserve_exact(1);
                 let prober = Prober::new(kind);
-                probes.push(ProbeTask { prober, due: None, asked: None, tick: out.now, next_run: 0 });
+                probes.push(ProbeTask { prober, due: None, asked: None, tick: context.now, next_run: 0 });
             }
         }
         for task in probes {
-            (task.due, task.asked) = (Some(out.now), None);
+            (task.due, task.asked) = (Some(context.now), None);
         }
     }
 
     /// Resets the probes of an exited container: runs in flight become stale and published results are withdrawn.
-    pub(super) fn disarm_probes(&mut self, index: usize, out: &SyncContext<'_>) {
+    pub(super) fn disarm_probes(&mut self, index: usize, context: &SyncContext<'_>) {
         for task in &mut self.slots[index].probes {
-            (task.due, task.asked) = (Some(out.now), None);
+            (task.due, task.asked) = (Some(context.now), None);
         }
     }
 
     /// Stops all but the readiness probes of a terminating pod (PROBE-05). Their runs in flight become stale.
-    pub(super) fn retire_probes(&mut self, out: &SyncContext<'_>) {
+    pub(super) fn stop_liveness_and_startup_probes(&mut self, context: &SyncContext<'_>) {
         let tasks = self.slots.iter_mut().flat_map(|slot| &mut slot.probes);
         for task in tasks.filter(|task| task.prober.kind() != ProbeKind::Readiness) {
-            (task.due, task.asked) = (Some(out.now), None);
+            (task.due, task.asked) = (Some(context.now), None);
         }
     }
 
@@ -88,17 +88,17 @@ impl Pod {
 
     /// Runs the due probes if nothing else is due. Returns true if the pod needs a full sync, because something else is
     /// due or, rarely, a verdict changed.
-    pub(crate) fn run_due_probes(&mut self, due: Instant, out: &mut SyncContext<'_>) -> bool {
+    pub(crate) fn run_due_probes(&mut self, due: Instant, context: &mut SyncContext<'_>) -> bool {
         let just_before = Instant::from_nanos(due.as_nanos().saturating_sub(1));
         let others = self.next_wake_except_probes(just_before);
-        others.is_some_and(|at| at <= out.now) || self.drive_probes(out)
+        others.is_some_and(|at| at <= context.now) || self.drive_probes(context)
     }
 
     /// Applies a probe result. Returns true if the pod needs a full sync.
-    pub(crate) fn handle_probe_result(&mut self, result: ProbeResult<'_>, out: &mut SyncContext<'_>) -> bool {
-        let overdue = self.wake.is_some_and(|due| due <= out.now);
-        let changed = self.record_probe_result(result, out);
-        overdue || changed || self.drive_probes(out)
+    pub(crate) fn handle_probe_result(&mut self, result: ProbeResult<'_>, context: &mut SyncContext<'_>) -> bool {
+        let overdue = self.wake.is_some_and(|due| due <= context.now);
+        let changed = self.record_probe_result(result, context);
+        overdue || changed || self.drive_probes(context)
     }
 
     /// Stops the probes of all containers.
@@ -109,12 +109,12 @@ impl Pod {
     }
 
     /// Evaluates every probe that is due. Returns true if a verdict changed.
-    pub(super) fn drive_probes(&mut self, out: &mut SyncContext<'_>) -> bool {
+    pub(super) fn drive_probes(&mut self, context: &mut SyncContext<'_>) -> bool {
         let mut changed = false;
         for index in 0..self.slots.len() {
             for task in 0..self.slots[index].probes.len() {
-                if self.slots[index].probes[task].due.is_some_and(|due| due <= out.now) {
-                    changed |= self.drive_probe(index, task, out);
+                if self.slots[index].probes[task].due.is_some_and(|due| due <= context.now) {
+                    changed |= self.drive_probe(index, task, context);
                 }
             }
         }
@@ -122,7 +122,7 @@ impl Pod {
     }
 
     /// Evaluates one due probe and requests a run if it may start. Returns true if its verdict changed.
-    fn drive_probe(&mut self, index: usize, task: usize, out: &mut SyncContext<'_>) -> bool {
+    fn drive_probe(&mut self, index: usize, task: usize, context: &mut SyncContext<'_>) -> bool {
         let kind = self.slots[index].probes[task].prober.kind();
         let name = self.slots[index].name.clone();
         let Some(probe) = self.container(index).probe(kind).cloned() else {
@@ -133,7 +133,7 @@ impl Pod {
         // (PROBE-03).
         let started_up = self.slots[index].started_up;
         let period = Duration::from_secs(u64::from(probe.period_seconds));
-        let spread_start = out.config.spread_probes_after;
+        let spread_start = context.config.spread_probes_after;
         let since = |instance: &Instance| {
             let since = started_up.or(instance.started_at)?;
             let spreads = spread_start.is_some_and(|spread_start| since.saturating_since(spread_start) < period);
@@ -146,7 +146,7 @@ impl Pod {
             instance: newest.map(|instance| InstanceView {
                 id: &instance.id,
                 state: match instance.state {
-                    InstanceState::Running => Seen::Running { since: since(instance).unwrap_or(out.now) },
+                    InstanceState::Running => Seen::Running { since: since(instance).unwrap_or(context.now) },
                     // If the container restarts, its start re-arms the prober. Otherwise the prober stays idle.
                     InstanceState::Exited => Seen::Ended { will_restart: true },
                     InstanceState::Created | InstanceState::Unknown => Seen::Waiting,
@@ -159,17 +159,17 @@ impl Pod {
         // Waiting for the initial delay is the only case in which time alone makes the probe due. That does not apply
         // if the probe is also blocked by a pending startup probe or by its own verdict.
         let delay = Duration::from_secs(u64::from(probe.initial_delay_seconds));
-        let only_time = view.instance.is_some_and(|instance| instance.started != (kind == ProbeKind::Startup));
-        let later = newest
-            .filter(|instance| only_time && instance.state == InstanceState::Running)
+        let waits_only_for_delay = view.instance.is_some_and(|instance| instance.started != (kind == ProbeKind::Startup));
+        let delay_ends_at = newest
+            .filter(|instance| waits_only_for_delay && instance.state == InstanceState::Running)
             .and_then(since)
             .map(|since| since + delay)
-            .filter(|at| *at > out.now);
+            .filter(|at| *at > context.now);
         let task = &mut self.slots[index].probes[task];
         // Measure from the due time. The driver wakes slightly late, which would otherwise lengthen every period.
-        let tick = task.due.unwrap_or(out.now);
-        let decision = task.prober.begin(&view, &probe, out.now);
-        task.due = if decision.next == Next::Wait && !task.prober.is_on_hold() { later } else { None };
+        let tick = task.due.unwrap_or(context.now);
+        let decision = task.prober.begin(&view, &probe, context.now);
+        task.due = if decision.next == Next::Wait && !task.prober.is_on_hold() { delay_ends_at } else { None };
         let next_run = (decision.next == Next::Probe).then(|| {
             let run = task.next_run;
             task.next_run = task.next_run.wrapping_add(1);
@@ -181,13 +181,13 @@ impl Pod {
         if let (Some(run), Some(live)) = (next_run, self.slots[index].live()) {
             let instance = self.instance_ref(index, live.attempt);
             let timeout = Duration::from_secs(u64::from(probe.timeout_seconds));
-            out.emit(Action::RunProbe { instance, kind, run, timeout });
+            context.emit(Action::RunProbe { instance, kind, run, timeout });
         }
         changed
     }
 
     /// Records a probe result. Returns true if the verdict changed.
-    fn record_probe_result(&mut self, result: ProbeResult<'_>, out: &mut SyncContext<'_>) -> bool {
+    fn record_probe_result(&mut self, result: ProbeResult<'_>, context: &mut SyncContext<'_>) -> bool {
         let ProbeResult { instance: at, kind, run, outcome, message } = result;
         let Some(index) = self.slot_named(&at.container) else { return false };
         if self.slots[index].current(at.attempt).is_none() {
@@ -201,12 +201,12 @@ impl Pod {
         task.asked = None;
         match task.prober.finish(outcome, &probe) {
             Finished::Retry => {
-                task.due = Some(out.now);
+                task.due = Some(context.now);
                 return false;
             }
             Finished::Done { .. } => {
                 let period = Duration::from_secs(u64::from(probe.period_seconds.max(1)));
-                task.due = (!task.prober.is_on_hold()).then(|| (task.tick + period).max(out.now));
+                task.due = (!task.prober.is_on_hold()).then(|| (task.tick + period).max(context.now));
             }
         }
         let published = task.prober.published();
@@ -223,13 +223,13 @@ impl Pod {
             }
         };
         if let Some((reason, message)) = event {
-            self.event(out, Some(index), EventKind::Warning, reason, message);
+            self.event(context, Some(index), EventKind::Warning, reason, message);
         }
         if kind == ProbeKind::Startup && published == Some(Verdict::Success) {
             // The other probes start immediately instead of one period later (PROBE-03, PROBE-15).
-            self.slots[index].started_up = Some(out.now);
+            self.slots[index].started_up = Some(context.now);
             for task in self.slots[index].probes.iter_mut().filter(|task| task.prober.kind() != kind) {
-                task.due = Some(out.now);
+                task.due = Some(context.now);
             }
         }
         changed
@@ -244,7 +244,7 @@ impl Pod {
     fn publish(&mut self, index: usize, kind: ProbeKind, verdict: Option<Verdict>) -> bool {
         let name = &self.slots[index].name;
         let Some(newest) = self.runtime.instances.iter_mut().find(|i| *i.name == **name) else { return false };
-        core::mem::replace(slot_for(&mut newest.verdicts, kind), verdict) != verdict
+        core::mem::replace(verdict_mut(&mut newest.verdicts, kind), verdict) != verdict
     }
 }
 
@@ -261,7 +261,7 @@ fn jitter(period: Duration, names: &[&str]) -> Duration {
     Duration::from_nanos(u64::try_from(part).unwrap_or(u64::MAX))
 }
 
-fn slot_for(verdicts: &mut Verdicts, kind: ProbeKind) -> &mut Option<Verdict> {
+fn verdict_mut(verdicts: &mut Verdicts, kind: ProbeKind) -> &mut Option<Verdict> {
     match kind {
         ProbeKind::Liveness => &mut verdicts.liveness,
         ProbeKind::Readiness => &mut verdicts.readiness,

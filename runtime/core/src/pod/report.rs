@@ -24,30 +24,30 @@ impl Pod {
     ///
     /// A status depends on the previous one, so upstream's converges over several syncs. This one is iterated until it
     /// converges.
-    pub(super) fn report(&mut self, out: &mut SyncContext<'_>) {
+    pub(super) fn report(&mut self, context: &mut SyncContext<'_>) {
         let mut changed = false;
         for _ in 0..MAX_STATUS_PASSES {
-            if !self.regenerate_status(out) {
+            if !self.regenerate_status(context) {
                 break;
             }
             changed = true;
         }
         if changed && !self.gone {
-            out.emit(Action::StatusChanged { pod: self.uid.clone() });
+            context.emit(Action::StatusChanged { pod: self.uid.clone() });
         }
     }
 
     /// Regenerates the status once. Returns true if it changed.
-    fn regenerate_status(&mut self, out: &SyncContext<'_>) -> bool {
+    fn regenerate_status(&mut self, context: &SyncContext<'_>) -> bool {
         self.observe_generation();
-        let over = self.ending.is_some() && self.all_down();
+        let is_fully_stopped = self.ending.is_some() && self.all_down();
         if !self.is_admitted() {
-            let merged = status_manager::merge(&self.status, self.unadmitted_status(), false, out.now);
+            let merged = status_manager::merge(&self.status, self.unadmitted_status(), false, context.now);
             let changed = merged != self.status;
             self.status = merged;
             return changed;
         }
-        let failed_by_node = self.ending.as_ref().and_then(|ending| ending.cause.status());
+        let failed_by_node = self.ending.as_ref().and_then(|termination| termination.cause.status());
         let start_failures = self.start_failures();
         let mut new = api_status::generate(StatusInput {
             meta: &self.meta,
@@ -55,10 +55,10 @@ impl Pod {
             runtime: &self.runtime,
             old: &self.status,
             deleting: self.deletion.is_some(),
-            terminal: over,
+            terminal: is_fully_stopped,
             start_failures: &start_failures,
             failed_by_node: failed_by_node.as_ref().map(|(reason, message)| (reason, *message)),
-            now: out.now,
+            now: context.now,
         });
         self.keep_pinned_images(&mut new);
         termination_message::truncate_to_pod_limit(&mut new, self.spec.all_containers().count());
@@ -69,14 +69,14 @@ impl Pod {
             // termination.
             (new.reason, new.message) = (reason.clone(), String::from(*message));
         }
-        if over {
+        if is_fully_stopped {
             status_manager::terminate(&self.meta, &self.spec, &mut new);
         }
         add_restart_in_place(&mut new);
         new.qos_class = self.status.qos_class;
         new.observed_generation = self.observed_generation();
         self.add_resources(&mut new);
-        if let Some(Cause::Node(verdict)) = self.ending.as_ref().map(|ending| &ending.cause)
+        if let Some(Cause::Node(verdict)) = self.ending.as_ref().map(|termination| &termination.cause)
             && let Some(disruption) = verdict.disruption
             && !self.status.phase.is_terminal()
         {
@@ -84,7 +84,7 @@ impl Pod {
             new.conditions.push(self.disruption_target(disruption, verdict.message.clone()));
         }
         // Until the pod has fully stopped, a container may still run or restart, regardless of the statuses (PHASE-08).
-        let merged = status_manager::merge(&self.status, new, !over, out.now);
+        let merged = status_manager::merge(&self.status, new, !is_fully_stopped, context.now);
         let changed = merged != self.status;
         self.status = merged;
         changed
@@ -130,8 +130,8 @@ impl Pod {
             (Some(hold), _) => (hold.reason.clone(), hold.message.clone()),
             // The container is not Running until its `postStart` hook has finished (HOOK-01).
             (None, Some(live)) if live.post_start != HookRun::Over => {
-                let plain = self.spec.init_containers.is_empty();
-                let reason = if plain { reasons::CONTAINER_CREATING } else { reasons::POD_INITIALIZING };
+                let has_no_init_containers = self.spec.init_containers.is_empty();
+                let reason = if has_no_init_containers { reasons::CONTAINER_CREATING } else { reasons::POD_INITIALIZING };
                 (CowStr::Borrowed(reason), String::new())
             }
             (None, _) => return None,

@@ -97,13 +97,13 @@ impl Pod {
             self.spec = spec;
             return;
         }
-        let wanted = Allocation::from_spec(&spec);
+        let desired = Allocation::from_spec(&spec);
         Allocation::from_spec(&self.spec).apply_to(&mut spec);
         let granted = Allocation::from_spec(&spec);
-        if wanted == granted {
+        if desired == granted {
             self.resize.asked = None;
-        } else if self.resize.asked.as_ref().is_none_or(|asked| asked.wanted != wanted) {
-            self.resize.asked = Some(ResizeRequest { wanted, since: now, pending: None });
+        } else if self.resize.asked.as_ref().is_none_or(|asked| asked.wanted != desired) {
+            self.resize.asked = Some(ResizeRequest { wanted: desired, since: now, pending: None });
         }
         self.spec = spec;
     }
@@ -127,21 +127,21 @@ impl Pod {
     }
 
     /// Grants the pending resize, which makes it part of the pod's spec.
-    pub(crate) fn grant_resize(&mut self, out: &mut SyncContext<'_>) {
+    pub(crate) fn grant_resize(&mut self, context: &mut SyncContext<'_>) {
         let Some(asked) = self.resize.asked.take() else { return };
         asked.wanted.apply_to(&mut self.spec);
         self.resize.error = None;
         self.resize.announced = true;
-        self.event(out, None, EventKind::Normal, "ResizeStarted", "Pod resize started");
+        self.event(context, None, EventKind::Normal, "ResizeStarted", "Pod resize started");
     }
 
     /// Marks the pending resize as deferred or infeasible.
-    pub(crate) fn reject_resize(&mut self, pending: Pending, message: String, out: &mut SyncContext<'_>) {
+    pub(crate) fn reject_resize(&mut self, pending: Pending, message: String, context: &mut SyncContext<'_>) {
         let Some(asked) = &mut self.resize.asked else { return };
         let (reason, event) = pending.reasons();
         let before = asked.pending.replace((pending, message.clone()));
         if before.is_none_or(|(kind, _)| kind != pending) {
-            self.event(out, None, EventKind::Warning, event, format!("Pod resize {reason}: {message}"));
+            self.event(context, None, EventKind::Warning, event, format!("Pod resize {reason}: {message}"));
         }
     }
 
@@ -152,9 +152,9 @@ impl Pod {
         if !matches!(asked.pending, Some((Pending::Deferred, _))) {
             return None;
         }
-        let after = resources::pod_requests(&self.spec_after(asked));
-        let now = resources::pod_requests(&self.spec);
-        let grows = after.iter().any(|(name, amount)| now.get(name).is_none_or(|now| amount > now));
+        let desired = resources::pod_requests(&self.spec_after(asked));
+        let current = resources::pod_requests(&self.spec);
+        let grows = desired.iter().any(|(name, amount)| current.get(name).is_none_or(|current_amount| amount > current_amount));
         Some(DeferredKey {
             grows,
             priority: core::cmp::Reverse(self.spec.priority()),
@@ -177,8 +177,8 @@ impl Pod {
     }
 
     /// Applies the allocated resources to running instances.
-    pub(super) fn update_resources(&mut self, updates: &ResizeUpdates, out: &mut SyncContext<'_>) {
-        if self.resize.error.as_ref().is_some_and(|(_, retry_at)| retry_at.is_some_and(|at| at > out.now)) {
+    pub(super) fn update_resources(&mut self, updates: &ResizeUpdates, context: &mut SyncContext<'_>) {
+        if self.resize.error.as_ref().is_some_and(|(_, retry_at)| retry_at.is_some_and(|at| at > context.now)) {
             return;
         }
         let mut seen = BTreeSet::new();
@@ -200,38 +200,38 @@ impl Pod {
             let revision = self.resize.next_revision;
             self.resize.next_revision = revision.wrapping_add(1);
             self.resize.orders.insert(name.clone(), PendingUpdate { revision, resources: resources.clone() });
-            out.emit(Action::UpdateResources { instance, revision, resources });
+            context.emit(Action::UpdateResources { instance, revision, resources });
         }
     }
 
-    pub(super) fn resources_updated(&mut self, at: &InstanceRef, revision: u32) {
-        let Some(update) = self.take_pending_update(at, revision) else { return };
+    pub(super) fn resources_updated(&mut self, instance: &InstanceRef, revision: u32) {
+        let Some(update) = self.take_pending_update(instance, revision) else { return };
         self.resize.error = None;
-        self.resize.actuated.insert(String::from(&*at.container), update.resources);
+        self.resize.actuated.insert(String::from(&*instance.container), update.resources);
     }
 
     pub(super) fn resources_failed(
         &mut self,
-        at: &InstanceRef,
+        instance: &InstanceRef,
         revision: u32,
         message: String,
-        out: &mut SyncContext<'_>,
+        context: &mut SyncContext<'_>,
     ) {
-        if self.take_pending_update(at, revision).is_none() {
+        if self.take_pending_update(instance, revision).is_none() {
             return;
         }
-        self.event(out, None, EventKind::Warning, "ResizeError", format!("Pod resize error: {message}"));
-        self.resize.error = Some((message, Some(out.now + RETRY_DELAY)));
+        self.event(context, None, EventKind::Warning, "ResizeError", format!("Pod resize error: {message}"));
+        self.resize.error = Some((message, Some(context.now + RETRY_DELAY)));
     }
 
     /// Removes and returns the update that a response belongs to, or `None` if the response is stale.
-    fn take_pending_update(&mut self, at: &InstanceRef, revision: u32) -> Option<PendingUpdate> {
-        let index = self.slot_named(&at.container)?;
-        self.slots[index].current(at.attempt)?;
-        if self.resize.orders.get(&*at.container)?.revision != revision {
+    fn take_pending_update(&mut self, instance: &InstanceRef, revision: u32) -> Option<PendingUpdate> {
+        let index = self.slot_named(&instance.container)?;
+        self.slots[index].current(instance.attempt)?;
+        if self.resize.orders.get(&*instance.container)?.revision != revision {
             return None;
         }
-        self.resize.orders.remove(&*at.container)
+        self.resize.orders.remove(&*instance.container)
     }
 
     /// Returns when a failed update is retried.
@@ -264,15 +264,15 @@ impl Pod {
     /// Returns true if a container's actuated resources differ from its allocated ones.
     fn is_unactuated(&self, container: &str) -> bool {
         let granted = self.allocated(container);
-        self.resize.actuated.get(container).is_some_and(|has| granted.is_some_and(|granted| granted != has))
+        self.resize.actuated.get(container).is_some_and(|actuated_resources| granted.is_some_and(|granted| granted != actuated_resources))
     }
 
     /// Records the `ResizeCompleted` event once a resize is done.
-    pub(super) fn announce_resize(&mut self, out: &mut SyncContext<'_>) {
+    pub(super) fn announce_resize(&mut self, context: &mut SyncContext<'_>) {
         if self.resize.announced && !self.resize_in_progress() {
             self.resize.announced = false;
             self.resize.error = None;
-            self.event(out, None, EventKind::Normal, "ResizeCompleted", "Pod resize completed");
+            self.event(context, None, EventKind::Normal, "ResizeCompleted", "Pod resize completed");
         }
     }
 
@@ -309,9 +309,9 @@ impl Pod {
     fn add_container_resources(&self, status: &mut ContainerStatus) {
         let Some(granted) = self.allocated(&status.name) else { return };
         status.allocated_resources.clone_from(&granted.requests);
-        let has = self.resize.actuated.get(&status.name).unwrap_or(granted);
-        let is_set = !has.requests.is_empty() || !has.limits.is_empty();
-        status.resources = is_set.then(|| has.clone());
+        let actuated_resources = self.resize.actuated.get(&status.name).unwrap_or(granted);
+        let is_set = !actuated_resources.requests.is_empty() || !actuated_resources.limits.is_empty();
+        status.resources = is_set.then(|| actuated_resources.clone());
     }
 }
 

@@ -46,31 +46,31 @@ impl Pod {
     }
 
     /// Resumes the pod after its instances were lost. Restart policies and rules decide which containers start again.
-    pub(crate) fn resume(&mut self, after: Interruption, out: &mut SyncContext<'_>) {
-        self.clamp_times(out);
+    pub(crate) fn resume(&mut self, interruption: Interruption, context: &mut SyncContext<'_>) {
+        self.clamp_times(context);
         let had_sandbox = self.had_sandbox();
         let is_resumable = self.ending.is_none();
-        let fails_with_sandbox = is_resumable && after == Interruption::Reboot && self.fails_with_lost_sandbox();
+        let fails_with_sandbox = is_resumable && interruption == Interruption::Reboot && self.fails_with_lost_sandbox();
         for index in 0..self.slots.len() {
-            self.lose_instance(index, after, fails_with_sandbox, out);
+            self.lose_instance(index, interruption, fails_with_sandbox, context);
             self.reset_probe_counts(index);
         }
         let fails = fails_with_sandbox || (is_resumable && self.has_nothing_to_resume());
-        self.lose_sandbox(after, fails, out.now);
+        self.lose_sandbox(interruption, fails, context.now);
         if is_resumable && had_sandbox && (fails_with_sandbox || !fails) {
             let message = "Pod sandbox changed, it will be killed and re-created.";
-            self.event(out, None, EventKind::Normal, "SandboxChanged", message);
+            self.event(context, None, EventKind::Normal, "SandboxChanged", message);
         }
         // Publish how the containers exited before their instances are dropped.
-        self.report(out);
+        self.report(context);
         if fails {
-            self.start_termination(Cause::Finished, out);
-        } else if is_resumable && after == Interruption::Reboot {
+            self.start_termination(Cause::Finished, context);
+        } else if is_resumable && interruption == Interruption::Reboot {
             self.forget_init_containers();
         }
         if self.gone {
             // The driver may not have performed the earlier action.
-            out.emit(Action::Gone { pod: self.uid.clone() });
+            context.emit(Action::Gone { pod: self.uid.clone() });
         }
     }
 
@@ -93,8 +93,8 @@ impl Pod {
         let mut live = self.slots.iter().filter(|slot| slot.is_live());
         let restarts_all = actions::restart_all_wanted(&self.spec, &self.runtime, &self.status)
             || live.any(|slot| restart::asks_to_restart_all(self.container_of(slot), reasons::EXIT_CODE_UNKNOWN));
-        let once = |container: &ContainerSpec| restart::runs_at_most_once(container, policy);
-        !restarts_all && (self.spec.containers.iter().all(once) || self.spec.init_containers.iter().any(once))
+        let runs_at_most_once = |container: &ContainerSpec| restart::runs_at_most_once(container, policy);
+        !restarts_all && (self.spec.containers.iter().all(runs_at_most_once) || self.spec.init_containers.iter().any(runs_at_most_once))
     }
 
     /// Returns true if no app container will run again, or an interrupted init container must not run again.
@@ -103,7 +103,7 @@ impl Pod {
             |slot: &Slot| slot.kind == ContainerKind::Init && self.interrupted(slot).is_some() && !self.restarts(slot);
         !self.restart_all
             && !actions::restart_all_wanted(&self.spec, &self.runtime, &self.status)
-            && (self.phase_is_final() || self.slots.iter().any(init_failed))
+            && (self.all_app_containers_finished() || self.slots.iter().any(init_failed))
     }
 
     /// Returns the newest instance of a container if it was interrupted by an agent restart or a reboot.
@@ -123,13 +123,13 @@ impl Pod {
     }
 
     /// Clamps restored times: past events to now, and retry times to the maximum back-off.
-    fn clamp_times(&mut self, out: &SyncContext<'_>) {
-        let now = out.now;
-        let latest = now + out.config.crash_loop.max.max(out.config.image_pull.max);
-        let past = |at: &mut Option<Instant>| *at = at.map(|at| at.min(now));
-        past(&mut self.status.start_time);
+    fn clamp_times(&mut self, context: &SyncContext<'_>) {
+        let now = context.now;
+        let latest = now + context.config.crash_loop.max.max(context.config.image_pull.max);
+        let clamp_to_now = |at: &mut Option<Instant>| *at = at.map(|at| at.min(now));
+        clamp_to_now(&mut self.status.start_time);
         for slot in &mut self.slots {
-            past(&mut slot.last_exit);
+            clamp_to_now(&mut slot.last_exit);
             if let Some(Hold { retry_at: Some(at), .. }) = &mut slot.hold {
                 *at = (*at).min(latest);
             }
@@ -137,7 +137,7 @@ impl Pod {
     }
 
     /// Drops a container's pending action and marks its running instance as exited.
-    fn lose_instance(&mut self, index: usize, after: Interruption, fails: bool, out: &mut SyncContext<'_>) {
+    fn lose_instance(&mut self, index: usize, interruption: Interruption, fails: bool, context: &mut SyncContext<'_>) {
         let slot = &mut self.slots[index];
         let SlotState::Live(live) = core::mem::take(&mut slot.state) else { return };
         let stopped_for = match live.stop {
@@ -147,9 +147,9 @@ impl Pod {
         };
         slot.hold = None;
         // An interruption is not a failure of the container, so it does not count for the back-off.
-        let counts = !matches!(stopped_for, StopReason::Interrupted | StopReason::RestartAllContainers);
-        slot.last_exit = counts.then_some(out.now);
-        let (reason, message) = match (stopped_for, after) {
+        let counts_for_backoff = !matches!(stopped_for, StopReason::Interrupted | StopReason::RestartAllContainers);
+        slot.last_exit = counts_for_backoff.then_some(context.now);
+        let (reason, message) = match (stopped_for, interruption) {
             (StopReason::Interrupted, Interruption::Reboot) => (reasons::NODE_REBOOTED, reasons::ENDED_WITH_THE_NODE),
             (StopReason::Interrupted, _) => (reasons::AGENT_RESTARTED, reasons::ENDED_WITH_THE_AGENT),
             (StopReason::PodEnds, _) => (reasons::CONTAINER_STATUS_UNKNOWN, reasons::LOST_AT_TERMINATION),
@@ -159,7 +159,7 @@ impl Pod {
         if let Some(newest) = self.runtime.instances.iter_mut().find(|instance| *instance.name == *name) {
             *newest = Instance {
                 state: InstanceState::Exited,
-                finished_at: Some(out.now),
+                finished_at: Some(context.now),
                 exit_code: reasons::EXIT_CODE_UNKNOWN,
                 reason: CowStr::Borrowed(reason),
                 message: String::from(message),
@@ -167,11 +167,11 @@ impl Pod {
                 ..core::mem::take(newest)
             };
         }
-        self.disarm_probes(index, out);
+        self.disarm_probes(index, context);
     }
 
     /// Resets the sandbox state so that it is torn down if the pod terminates, and set up again otherwise.
-    fn lose_sandbox(&mut self, after: Interruption, fails: bool, now: Instant) {
+    fn lose_sandbox(&mut self, interruption: Interruption, fails: bool, now: Instant) {
         if self.ending.is_some() || fails {
             // Tear the sandbox down, even if that repeats an earlier teardown.
             if let SandboxState::SettingUp { attempt } | SandboxState::TearingDown { attempt } = self.sandbox {
@@ -183,7 +183,7 @@ impl Pod {
             // `retry_at` ensures that the volumes are torn down if the pod terminates before the next setup.
             self.sandbox = SandboxState::None { retry_at: (self.is_admitted() && !self.blocked).then_some(now) };
         }
-        if after == Interruption::Reboot && self.spec.restart_policy != RestartPolicy::Never {
+        if interruption == Interruption::Reboot && self.spec.restart_policy != RestartPolicy::Never {
             self.runtime.sandboxes.iter_mut().for_each(|sandbox| sandbox.ready = false);
         } else {
             // Set up the same sandbox again, because a pod with policy Never gets no second one.
@@ -195,7 +195,7 @@ impl Pod {
     /// serve, as at the first start (SIDE-01). A sidecar that fails while restarting stops blocking the others and is
     /// handled like any other crash.
     pub(super) fn waits_for_lost_sidecars(&self, index: usize) -> bool {
-        let own = &self.slots[index];
+        let waiting_slot = &self.slots[index];
         let is_recovering = |slot: &Slot| {
             let container = self.container_of(slot);
             let mut instances = self.runtime.instances_of(&slot.name);
@@ -210,8 +210,8 @@ impl Pod {
                 newest => lost(newest),
             }
         };
-        let before = self.slots.iter().filter(|slot| match own.kind {
-            ContainerKind::Init => slot.kind == ContainerKind::Init && slot.index < own.index,
+        let before = self.slots.iter().filter(|slot| match waiting_slot.kind {
+            ContainerKind::Init => slot.kind == ContainerKind::Init && slot.index < waiting_slot.index,
             ContainerKind::App => slot.kind == ContainerKind::Init,
             ContainerKind::Ephemeral => false,
         });

@@ -185,7 +185,7 @@ impl Slot {
     }
 
     /// Returns true if `attempt` is current: it is running or waiting for its image.
-    pub(super) fn is_at(&self, attempt: u32) -> bool {
+    pub(super) fn is_current_attempt(&self, attempt: u32) -> bool {
         self.awaits_image(attempt) || self.live().is_some_and(|live| live.attempt == attempt)
     }
 

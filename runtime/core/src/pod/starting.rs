@@ -21,39 +21,39 @@ const PULL_ERROR_DURATION: Duration = Duration::from_secs(1);
 
 impl Pod {
     /// Starts a container, unless it has a pending action or an instance or is waiting for a retry.
-    pub(super) fn try_start(&mut self, index: usize, out: &mut SyncContext<'_>) {
+    pub(super) fn try_start(&mut self, index: usize, context: &mut SyncContext<'_>) {
         let slot = &mut self.slots[index];
         if !matches!(slot.state, SlotState::Idle) {
             return;
         }
-        if slot.hold.as_ref().and_then(|hold| hold.retry_at).is_some_and(|at| at > out.now) {
+        if slot.hold.as_ref().and_then(|hold| hold.retry_at).is_some_and(|at| at > context.now) {
             return;
         }
-        if self.crash_loop(index, out) {
+        if self.apply_crash_loop_backoff(index, context) {
             return;
         }
         let slot = &mut self.slots[index];
         let attempt = slot.take_attempt();
-        slot.state = SlotState::Pulling { attempt, since: out.now };
+        slot.state = SlotState::Pulling { attempt, since: context.now };
         let instance = self.instance_ref(index, attempt);
         if self.container(index).image_pull_policy == PullPolicy::Always {
-            self.record_pulling_event(index, out);
+            self.record_pulling_event(index, context);
         }
-        out.emit(Action::PullImage { instance });
+        context.emit(Action::PullImage { instance });
     }
 
-    fn record_pulling_event(&mut self, index: usize, out: &mut SyncContext<'_>) {
+    fn record_pulling_event(&mut self, index: usize, context: &mut SyncContext<'_>) {
         let message = format!("Pulling image \"{}\"", self.container(index).image);
-        self.event(out, Some(index), EventKind::Normal, "Pulling", message);
+        self.event(context, Some(index), EventKind::Normal, "Pulling", message);
     }
 
     /// Applies the crash-loop back-off. Returns true if the container must wait.
-    fn crash_loop(&mut self, index: usize, out: &mut SyncContext<'_>) -> bool {
+    fn apply_crash_loop_backoff(&mut self, index: usize, context: &mut SyncContext<'_>) -> bool {
         let slot = &mut self.slots[index];
         let Some(finished_at) = slot.last_exit else { return false };
-        let Some(release_at) = slot.backoff.release_at(finished_at).filter(|release| *release > out.now) else {
+        let Some(release_at) = slot.backoff.release_at(finished_at).filter(|release| *release > context.now) else {
             // The container may restart, so advance the delay.
-            slot.backoff.next(finished_at, out.now, &out.config.crash_loop);
+            slot.backoff.next(finished_at, context.now, &context.config.crash_loop);
             slot.last_exit = None;
             return false;
         };
@@ -63,79 +63,79 @@ impl Pod {
         slot.hold = Some(Hold { reason, message, retry_at: Some(release_at), then: None });
         let name = slot.name.clone();
         let message = format!("Back-off restarting failed container {name} in pod {}", self.full_name());
-        self.event(out, Some(index), EventKind::Warning, "BackOff", message);
+        self.event(context, Some(index), EventKind::Warning, "BackOff", message);
         true
     }
 
     /// Handles the start of a download. The `Pulling` event is recorded here unless the policy is Always, which already
     /// recorded it.
-    pub(super) fn image_pulling(&mut self, at: &InstanceRef, out: &mut SyncContext<'_>) {
-        let Some(index) = self.slot_named(&at.container) else { return };
+    pub(super) fn image_pulling(&mut self, instance: &InstanceRef, context: &mut SyncContext<'_>) {
+        let Some(index) = self.slot_named(&instance.container) else { return };
         let slot = &mut self.slots[index];
         match slot.state {
-            SlotState::Pulling { attempt, since } if attempt == at.attempt => {
-                slot.state = SlotState::Fetching { attempt, since, fetched_since: out.now };
+            SlotState::Pulling { attempt, since } if attempt == instance.attempt => {
+                slot.state = SlotState::Fetching { attempt, since, fetched_since: context.now };
             }
             _ => return,
         }
         if self.container(index).image_pull_policy != PullPolicy::Always {
-            self.record_pulling_event(index, out);
+            self.record_pulling_event(index, context);
         }
     }
 
     pub(super) fn image_ready(
         &mut self,
-        at: &InstanceRef,
+        instance: &InstanceRef,
         image_id: String,
         pulled: Option<u64>,
-        out: &mut SyncContext<'_>,
+        context: &mut SyncContext<'_>,
     ) {
-        let Some(index) = self.slot_named(&at.container) else { return };
+        let Some(index) = self.slot_named(&instance.container) else { return };
         let Some(Pulling { attempt, since, fetched_since }) = self.slots[index].pulling() else { return };
-        if attempt != at.attempt {
+        if attempt != instance.attempt {
             return;
         }
         let policy = self.container(index).image_pull_policy;
         if policy == PullPolicy::IfNotPresent && pulled.is_some() && fetched_since.is_none() {
             // The driver did not report the download earlier, so record the `Pulling` event now.
-            self.record_pulling_event(index, out);
+            self.record_pulling_event(index, context);
         }
         let ContainerSpec { image, hash, .. } = self.container(index);
         let hash = *hash;
         let [took, waiting] =
-            [fetched_since.unwrap_or(since), since].map(|since| GoDuration(out.now.saturating_since(since)));
+            [fetched_since.unwrap_or(since), since].map(|since| GoDuration(context.now.saturating_since(since)));
         let fetched = format!("Successfully pulled image \"{image}\" in {took} ({waiting} including waiting)");
         let message = match pulled {
             None => format!("Container image \"{image}\" already present on machine and can be accessed by the pod"),
             Some(0) => fetched,
             Some(bytes) => format!("{fetched}. Image size: {bytes} bytes."),
         };
-        self.event(out, Some(index), EventKind::Normal, "Pulled", message);
+        self.event(context, Some(index), EventKind::Normal, "Pulled", message);
         let slot = &mut self.slots[index];
         slot.image_backoff.reset();
         slot.hold = None;
         slot.state = SlotState::Starting { attempt, image_id, hash, unwanted: None };
         self.actuate_at_start(index);
-        out.emit(Action::Start { instance: at.clone() });
+        context.emit(Action::Start { instance: instance.clone() });
     }
 
     pub(super) fn image_failed(
         &mut self,
-        at: &InstanceRef,
+        instance: &InstanceRef,
         reason: CowStr,
         message: String,
-        out: &mut SyncContext<'_>,
+        context: &mut SyncContext<'_>,
     ) {
-        let Some(index) = self.slot_named(&at.container) else { return };
+        let Some(index) = self.slot_named(&instance.container) else { return };
         let Some(Pulling { attempt, fetched_since, .. }) = self.slots[index].pulling() else { return };
-        if attempt != at.attempt {
+        if attempt != instance.attempt {
             return;
         }
         let image = self.container(index).image.clone();
         let is_recorded =
             fetched_since.is_some() || self.container(index).image_pull_policy != PullPolicy::IfNotPresent;
         if reason == reasons::ERR_IMAGE_PULL && !is_recorded {
-            self.record_pulling_event(index, out);
+            self.record_pulling_event(index, context);
         }
         // As upstream, a pull error is shown verbatim, and other failures show the event message.
         let (event, text, message) = match &*reason {
@@ -153,38 +153,38 @@ impl Pod {
             }
             _ => ("Failed", format!("Failed to pull image \"{image}\": {message}"), message),
         };
-        self.event(out, Some(index), EventKind::Warning, event, text);
-        self.event(out, Some(index), EventKind::Warning, "Failed", format!("Error: {reason}"));
+        self.event(context, Some(index), EventKind::Warning, event, text);
+        self.event(context, Some(index), EventKind::Warning, "Failed", format!("Error: {reason}"));
         let slot = &mut self.slots[index];
         slot.state = SlotState::Idle;
-        slot.image_backoff.next(out.now, out.now, &out.config.image_pull);
+        slot.image_backoff.next(context.now, context.now, &context.config.image_pull);
         let delay = slot.image_backoff.delay().unwrap_or_default();
         // Permanent errors keep their reason. A failed pull turns into a back-off.
         let then = (reason == reasons::ERR_IMAGE_PULL).then(|| {
             let message = format!("Back-off pulling image \"{image}\": {reason}: {message}");
-            (out.now + PULL_ERROR_DURATION, CowStr::Borrowed(reasons::IMAGE_PULL_BACK_OFF), message)
+            (context.now + PULL_ERROR_DURATION, CowStr::Borrowed(reasons::IMAGE_PULL_BACK_OFF), message)
         });
-        slot.hold = Some(Hold { reason, message, retry_at: Some(out.now + delay), then });
+        slot.hold = Some(Hold { reason, message, retry_at: Some(context.now + delay), then });
     }
 
     /// Schedules a retry for a container that could not be created or started.
-    pub(super) fn schedule_retry(&mut self, index: usize, reason: CowStr, message: String, out: &SyncContext<'_>) {
-        let retry_at = Some(out.now + CREATE_RETRY_DELAY);
+    pub(super) fn schedule_retry(&mut self, index: usize, reason: CowStr, message: String, context: &SyncContext<'_>) {
+        let retry_at = Some(context.now + CREATE_RETRY_DELAY);
         self.slots[index].hold = Some(Hold { reason, message, retry_at, then: None });
     }
 
     /// Changes `ErrImagePull` to `ImagePullBackOff` once its time has passed.
-    pub(super) fn advance_hold(&mut self, index: usize, out: &mut SyncContext<'_>) {
+    pub(super) fn advance_hold(&mut self, index: usize, context: &mut SyncContext<'_>) {
         let Some(hold) = &mut self.slots[index].hold else { return };
-        if hold.then.as_ref().is_none_or(|(at, ..)| *at > out.now) {
+        if hold.then.as_ref().is_none_or(|(at, ..)| *at > context.now) {
             return;
         }
         let Some((_, reason, message)) = hold.then.take() else { return };
         let error = format!("Error: {reason}");
         (hold.reason, hold.message) = (reason, message);
         let message = format!("Back-off pulling image \"{}\"", self.container(index).image);
-        self.event(out, Some(index), EventKind::Normal, "BackOff", message);
-        self.event(out, Some(index), EventKind::Warning, "Failed", error);
+        self.event(context, Some(index), EventKind::Normal, "BackOff", message);
+        self.event(context, Some(index), EventKind::Warning, "Failed", error);
     }
 
     /// Returns `name_namespace(uid)`, as used in upstream's messages.

@@ -24,41 +24,41 @@ impl Pod {
         message: String,
         grace: Duration,
         waits_for: Vec<usize>,
-        out: &mut SyncContext<'_>,
+        context: &mut SyncContext<'_>,
     ) {
         match &self.slots[index].state {
             SlotState::Live(live) if live.stop.is_none() => {}
             SlotState::Live(_) | SlotState::Idle => return,
             SlotState::Pulling { .. } | SlotState::Fetching { .. } | SlotState::Starting { .. } => {
-                return self.kill_now(index, reason, message, out);
+                return self.kill_now(index, reason, message, context);
             }
         }
-        self.event(out, Some(index), EventKind::Normal, "Killing", message);
-        self.abandon_post_start(index, out);
+        self.event(context, Some(index), EventKind::Normal, "Killing", message);
+        self.abandon_post_start(index, context);
         let hook = self.container(index).pre_stop.filter(|_| !grace.is_zero());
-        let deadline = out.now + grace;
+        let deadline = context.now + grace;
         let Some(live) = self.slots[index].live_mut() else { return };
         let attempt = live.attempt;
         let pre_stop = match hook {
             None => HookRun::Over,
             Some(Handler::Sleep(seconds)) => {
-                HookRun::Sleeping { until: out.now + Duration::from_secs(u64::from(seconds)) }
+                HookRun::Sleeping { until: context.now + Duration::from_secs(u64::from(seconds)) }
             }
             Some(_) => HookRun::Running,
         };
         live.stop = Some(Stop { reason, deadline, pre_stop, waits_for, step: StopStep::PreStop });
         if pre_stop == HookRun::Running {
             let instance = self.instance_ref(index, attempt);
-            out.emit(Action::RunHook { instance, hook: Hook::PreStop });
+            context.emit(Action::RunHook { instance, hook: Hook::PreStop });
         }
-        self.drive_stop(index, out);
+        self.drive_stop(index, context);
     }
 
     /// Kills a container that is running or starting, without a grace period.
-    pub(super) fn kill_now(&mut self, index: usize, reason: StopReason, message: String, out: &mut SyncContext<'_>) {
+    pub(super) fn kill_now(&mut self, index: usize, reason: StopReason, message: String, context: &mut SyncContext<'_>) {
         if self.slots[index].live().is_some_and(|live| live.stop.is_none()) {
-            self.event(out, Some(index), EventKind::Normal, "Killing", message);
-            self.abandon_post_start(index, out);
+            self.event(context, Some(index), EventKind::Normal, "Killing", message);
+            self.abandon_post_start(index, context);
         }
         let attempt = match &mut self.slots[index].state {
             SlotState::Idle => return,
@@ -76,82 +76,82 @@ impl Pod {
                 match &mut live.stop {
                     Some(stop) if stop.step == StopStep::Killed => return,
                     Some(stop) => stop.step = StopStep::Killed,
-                    none => *none = Some(Stop::killed(reason, out.now)),
+                    none => *none = Some(Stop::killed(reason, context.now)),
                 }
                 live.attempt
             }
         };
         self.stop_probes(index);
         let instance = self.instance_ref(index, attempt);
-        out.emit(Action::Kill { instance });
+        context.emit(Action::Kill { instance });
     }
 
     /// Cancels the `postStart` hook of an instance that is being stopped, and marks the instance as running.
-    fn abandon_post_start(&mut self, index: usize, out: &mut SyncContext<'_>) {
+    fn abandon_post_start(&mut self, index: usize, context: &mut SyncContext<'_>) {
         let Some(live) = self.slots[index].live_mut() else { return };
-        let (attempt, was) = (live.attempt, core::mem::replace(&mut live.post_start, HookRun::Over));
-        if was == HookRun::Over {
+        let (attempt, previous_state) = (live.attempt, core::mem::replace(&mut live.post_start, HookRun::Over));
+        if previous_state == HookRun::Over {
             return;
         }
         let instance = self.instance_ref(index, attempt);
         if let Some(newest) = self.runtime.instances.iter_mut().find(|i| *i.name == *instance.container) {
             newest.state = InstanceState::Running;
         }
-        if was == HookRun::Running {
-            out.emit(Action::CancelHook { instance, hook: Hook::PostStart });
+        if previous_state == HookRun::Running {
+            context.emit(Action::CancelHook { instance, hook: Hook::PostStart });
         }
     }
 
     /// Stops a container whose `postStart` hook failed. Its restart policy then applies (HOOK-01).
-    pub(super) fn stop_failed_hook(&mut self, index: usize, out: &mut SyncContext<'_>) {
+    pub(super) fn stop_failed_hook(&mut self, index: usize, context: &mut SyncContext<'_>) {
         let grace = self.kill_grace(index, StopReason::PostStartHook);
         let message = String::from("FailedPostStartHook");
-        self.begin_stop(index, StopReason::PostStartHook, message, grace, Vec::new(), out);
+        self.begin_stop(index, StopReason::PostStartHook, message, grace, Vec::new(), context);
     }
 
     /// Shortens the stop deadline to `deadline`, if that is earlier (TERM-05).
-    pub(super) fn shrink_stop(&mut self, index: usize, deadline: Instant, out: &mut SyncContext<'_>) {
+    pub(super) fn shorten_stop_deadline(&mut self, index: usize, deadline: Instant, context: &mut SyncContext<'_>) {
         let Some(stop) = self.slots[index].live_mut().and_then(|live| live.stop.as_mut()) else { return };
         stop.deadline = stop.deadline.min(deadline);
         if let StopStep::Signalled { kill_at } = &mut stop.step {
-            *kill_at = (*kill_at).min(stop.deadline.max(out.now + MINIMUM_GRACE));
+            *kill_at = (*kill_at).min(stop.deadline.max(context.now + MINIMUM_GRACE));
         }
     }
 
     /// Advances a stop as far as the time and the other containers allow.
-    pub(super) fn drive_stop(&mut self, index: usize, out: &mut SyncContext<'_>) {
-        let waits = self.waits(index);
+    pub(super) fn drive_stop(&mut self, index: usize, context: &mut SyncContext<'_>) {
+        let waits = self.waits_for_other_containers(index);
         let Some(live) = self.slots[index].live_mut() else { return };
         let attempt = live.attempt;
         let Some(stop) = live.stop.as_mut() else { return };
-        let spent = out.now >= stop.deadline;
+        let grace_expired = context.now >= stop.deadline;
         if stop.step == StopStep::PreStop {
-            if stop.pre_stop.wake().is_some_and(|until| until <= out.now) {
+            if stop.pre_stop.wake().is_some_and(|until| until <= context.now) {
                 stop.pre_stop = HookRun::Over;
             }
-            if stop.pre_stop == HookRun::Over || spent {
+            if stop.pre_stop == HookRun::Over || grace_expired {
                 stop.step = StopStep::Turn;
             }
         }
         match stop.step {
-            StopStep::Turn if !waits || spent => {
-                stop.step = StopStep::Signalled { kill_at: stop.deadline.max(out.now + MINIMUM_GRACE) };
+            StopStep::Turn if !waits || grace_expired => {
+                stop.step = StopStep::Signalled { kill_at: stop.deadline.max(context.now + MINIMUM_GRACE) };
                 let signal = self.stop_signal(index);
                 let instance = self.instance_ref(index, attempt);
-                out.emit(Action::Signal { instance, signal });
+                context.emit(Action::Signal { instance, signal });
             }
-            StopStep::Signalled { kill_at } if kill_at <= out.now => {
+            StopStep::Signalled { kill_at } if kill_at <= context.now => {
                 stop.step = StopStep::Killed;
                 self.stop_probes(index);
                 let instance = self.instance_ref(index, attempt);
-                out.emit(Action::Kill { instance });
+                context.emit(Action::Kill { instance });
             }
             StopStep::PreStop | StopStep::Turn | StopStep::Signalled { .. } | StopStep::Killed => {}
         }
     }
 
     /// Returns true if the container must wait for others to exit before it is sent its stop signal (SIDE-04).
-    pub(super) fn waits(&self, index: usize) -> bool {
+    pub(super) fn waits_for_other_containers(&self, index: usize) -> bool {
         let stop = self.slots[index].live().and_then(|live| live.stop.as_ref());
         stop.is_some_and(|stop| stop.waits_for.iter().any(|&other| !matches!(self.slots[other].state, SlotState::Idle)))
     }

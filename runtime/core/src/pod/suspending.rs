@@ -6,12 +6,12 @@ use crate::runtime::StopReason;
 impl Pod {
     /// Stops all containers within the pod's grace period, at most `max_grace_seconds`, and starts none until the pod
     /// is restored. The sandbox and its volumes are kept.
-    pub(crate) fn suspend(&mut self, max_grace_seconds: i64, out: &mut SyncContext<'_>) {
+    pub(crate) fn suspend(&mut self, max_grace_seconds: i64, context: &mut SyncContext<'_>) {
         if self.may_start_containers() {
             self.suspended = true;
-            self.stop_containers(StopReason::Interrupted, out);
+            self.stop_containers(StopReason::Interrupted, context);
         }
-        self.shorten_grace(max_grace_seconds, out);
+        self.shorten_grace(max_grace_seconds, context);
     }
 
     /// Returns true if the pod is neither terminating nor suspended.

@@ -15,35 +15,35 @@ use crate::time::Instant;
 
 impl Pod {
     /// Syncs the pod. It does only what is due, so it can be called at any time.
-    pub(crate) fn sync(&mut self, out: &mut SyncContext<'_>) {
+    pub(crate) fn sync(&mut self, context: &mut SyncContext<'_>) {
         if self.is_waiting() && self.ending.is_none() {
-            return self.report(out);
+            return self.report(context);
         }
-        self.drive_hooks(out);
-        self.evict_if_toleration_expired(out);
-        if self.ending.is_none() && self.active_deadline().is_some_and(|at| at <= out.now) {
-            self.start_termination(Cause::DeadlineExceeded, out);
+        self.drive_hooks(context);
+        self.evict_if_toleration_expired(context);
+        if self.ending.is_none() && self.active_deadline().is_some_and(|at| at <= context.now) {
+            self.start_termination(Cause::DeadlineExceeded, context);
         }
-        if self.ending.is_none() && self.phase_is_final() {
+        if self.ending.is_none() && self.all_app_containers_finished() {
             // Sidecars do not keep the pod alive, whatever their state (SIDE-06).
-            self.start_termination(Cause::Finished, out);
+            self.start_termination(Cause::Finished, context);
         }
         if self.may_start_containers() && !self.blocked {
-            self.decide(out);
+            self.apply_actions(context);
         }
         for index in 0..self.slots.len() {
             if self.ending.is_none() {
-                self.advance_hold(index, out);
+                self.advance_hold(index, context);
             }
-            self.drive_stop(index, out);
+            self.drive_stop(index, context);
         }
-        self.drive_probes(out);
+        self.drive_probes(context);
         if self.ending.is_some() {
-            self.drive_termination(out);
+            self.drive_termination(context);
         }
-        self.announce_resize(out);
-        self.report(out);
-        self.remove_object_if_torn_down(out);
+        self.announce_resize(context);
+        self.report(context);
+        self.remove_object_if_torn_down(context);
     }
 
     /// Returns when the pod next needs a sync if no input arrives first.
@@ -54,7 +54,7 @@ impl Pod {
     /// Returns the next deadline other than a probe's. Retries that were due by `now` count as handled.
     pub(super) fn next_wake_except_probes(&self, now: Instant) -> Option<Instant> {
         let next_retry = self.next_retry(now);
-        let slots = self.slots.iter().enumerate().filter_map(|(index, slot)| slot.live()?.next_wake(self.waits(index)));
+        let slots = self.slots.iter().enumerate().filter_map(|(index, slot)| slot.live()?.next_wake(self.waits_for_other_containers(index)));
         let reason_changes = self.slots.iter().filter_map(|slot| slot.hold.as_ref()?.then.as_ref().map(|(at, ..)| *at));
         // A terminating pod starts no containers.
         let reason_changes = reason_changes.filter(|_| self.ending.is_none());
@@ -82,7 +82,7 @@ impl Pod {
     }
 
     /// Returns true if all app containers have exited and none will restart.
-    pub(super) fn phase_is_final(&self) -> bool {
+    pub(super) fn all_app_containers_finished(&self) -> bool {
         let policy = self.spec.restart_policy;
         let has_finished = |container: &ContainerSpec| {
             let newest = self.runtime.newest(&container.name);
@@ -94,26 +94,26 @@ impl Pod {
     }
 
     /// Computes and applies the actions of a pod that is not terminating.
-    fn decide(&mut self, out: &mut SyncContext<'_>) {
+    fn apply_actions(&mut self, context: &mut SyncContext<'_>) {
         if !self.restart_all && actions::restart_all_wanted(&self.spec, &self.runtime, &self.status) {
             self.restart_all = true;
             // Publish the container states before removing the instances. Otherwise the restart would look like lost
             // containers.
-            self.report(out);
+            self.report(context);
         }
         let actions = actions::compute(self.view());
         if self.restart_all {
-            return self.reset(out);
+            return self.restart_all_containers(context);
         }
         if actions.create_sandbox {
-            return self.set_up(actions.attempt, out);
+            return self.set_up(actions.attempt, context);
         }
-        self.stop_selected(&actions, out);
+        self.stop_selected(&actions, context);
         if actions.kill_pod && !self.waits_for_exit_codes(&actions) {
-            return self.start_termination(Cause::Finished, out);
+            return self.start_termination(Cause::Finished, context);
         }
-        self.update_resources(&actions.updates, out);
-        self.start_selected(&actions, out);
+        self.update_resources(&actions.updates, context);
+        self.start_selected(&actions, context);
     }
 
     fn view(&self) -> PodView<'_> {
@@ -135,31 +135,31 @@ impl Pod {
         })
     }
 
-    fn set_up(&mut self, attempt: u32, out: &mut SyncContext<'_>) {
+    fn set_up(&mut self, attempt: u32, context: &mut SyncContext<'_>) {
         let SandboxState::None { retry_at } = self.sandbox else { return };
-        if retry_at.is_some_and(|at| at > out.now) {
+        if retry_at.is_some_and(|at| at > context.now) {
             return;
         }
         self.sandbox = SandboxState::SettingUp { attempt };
-        out.emit(Action::SetUp { pod: self.uid.clone(), attempt });
+        context.emit(Action::SetUp { pod: self.uid.clone(), attempt });
     }
 
-    fn stop_selected(&mut self, actions: &PodActions, out: &mut SyncContext<'_>) {
+    fn stop_selected(&mut self, actions: &PodActions, context: &mut SyncContext<'_>) {
         for kill in &actions.containers_to_kill {
             let Some(index) = self.slot_of(kill.kind, kill.index) else { continue };
             let grace = self.kill_grace(index, kill.reason);
             if kill.reason == StopReason::Changed {
                 self.slots[index].reset_backoff();
             }
-            self.begin_stop(index, kill.reason, kill.message.clone(), grace, Vec::new(), out);
+            self.begin_stop(index, kill.reason, kill.message.clone(), grace, Vec::new(), context);
         }
     }
 
-    fn start_selected(&mut self, actions: &PodActions, out: &mut SyncContext<'_>) {
+    fn start_selected(&mut self, actions: &PodActions, context: &mut SyncContext<'_>) {
         for index in self.to_start(actions).collect::<Vec<_>>() {
             // The containers that waited for a failed hook start now. They do not wait for its retry as well.
-            let is_retry = self.has_just_failed(index, out.now);
-            self.try_start(index, out);
+            let is_retry = self.has_just_failed(index, context.now);
+            self.try_start(index, context);
             if !is_retry && self.blocks_later_containers(&self.slots[index]) {
                 break;
             }
@@ -180,33 +180,33 @@ impl Pod {
 
     /// Performs `RestartAllContainers`: kills and removes all instances, then restarts the pod in its sandbox
     /// (RESTART-09).
-    fn reset(&mut self, out: &mut SyncContext<'_>) {
+    fn restart_all_containers(&mut self, context: &mut SyncContext<'_>) {
         for index in 0..self.slots.len() {
             if self.slots[index].kind != ContainerKind::Ephemeral {
                 let message = format!("Container {} is restarted with all containers", self.slots[index].name);
-                self.kill_now(index, StopReason::RestartAllContainers, message, out);
+                self.kill_now(index, StopReason::RestartAllContainers, message, context);
             }
         }
         let busy = |slot: &Slot| slot.kind != ContainerKind::Ephemeral && !slot.is_idle();
         if self.slots.iter().any(busy) {
             return;
         }
-        self.forget_for_restart(out);
-        self.decide(out);
+        self.forget_for_restart(context);
+        self.apply_actions(context);
     }
 
     /// Removes the stopped instances of all but ephemeral containers, so that the pod starts from the beginning.
-    fn forget_for_restart(&mut self, out: &mut SyncContext<'_>) {
+    fn forget_for_restart(&mut self, context: &mut SyncContext<'_>) {
         for index in 0..self.slots.len() {
-            let waits = self.triggered_restart_all(index) || self.in_restart_all_backoff(index);
-            if self.slots[index].kind != ContainerKind::Ephemeral && !waits {
+            let keeps_backoff = self.triggered_restart_all(index) || self.in_restart_all_backoff(index);
+            if self.slots[index].kind != ContainerKind::Ephemeral && !keeps_backoff {
                 (self.slots[index].hold, self.slots[index].last_exit) = (None, None);
             }
         }
         let spec = &self.spec;
         self.runtime.instances.retain(|i| spec.ephemeral_containers.iter().any(|c| c.name == i.name));
         self.restart_all = false;
-        self.report(out);
+        self.report(context);
     }
 
     /// Returns true if this container's exit triggered the restart of all containers. It then keeps its back-off, so
@@ -232,12 +232,12 @@ impl Pod {
     }
 
     /// Completes `sleep` hooks, which the core times itself.
-    fn drive_hooks(&mut self, out: &mut SyncContext<'_>) {
+    fn drive_hooks(&mut self, context: &mut SyncContext<'_>) {
         for index in 0..self.slots.len() {
             let Some(live) = self.slots[index].live_mut() else { continue };
-            if live.post_start.wake().is_some_and(|until| until <= out.now) {
+            if live.post_start.wake().is_some_and(|until| until <= context.now) {
                 live.post_start = HookRun::Over;
-                self.post_start_finished(index, out);
+                self.post_start_finished(index, context);
             }
         }
     }

@@ -72,7 +72,7 @@ impl Cause {
 impl Pod {
     /// Handles a delete request. The grace period can only shrink (TERM-05), and 0 removes the object immediately
     /// (TERM-06).
-    pub(crate) fn delete(&mut self, requested: Option<i64>, out: &mut SyncContext<'_>) {
+    pub(crate) fn delete(&mut self, requested: Option<i64>, context: &mut SyncContext<'_>) {
         if self.gone {
             return;
         }
@@ -82,9 +82,9 @@ impl Pod {
             scheduled: !self.is_waiting(),
             phase: self.status.phase,
         };
-        let deletion = match deletion::decide(&target, requested, out.now) {
+        let deletion = match deletion::decide(&target, requested, context.now) {
             deletion::Verdict::Pending => return,
-            deletion::Verdict::RemoveNow => Deletion { grace_seconds: 0, timestamp: out.now },
+            deletion::Verdict::RemoveNow => Deletion { grace_seconds: 0, timestamp: context.now },
             deletion::Verdict::Shorten(deletion) => deletion,
             deletion::Verdict::Begin(deletion) => {
                 self.increment_generation();
@@ -92,35 +92,35 @@ impl Pod {
             }
         };
         self.deletion = Some(deletion);
-        out.emit(Action::StatusChanged { pod: self.uid.clone() });
+        context.emit(Action::StatusChanged { pod: self.uid.clone() });
         if deletion.grace_seconds == 0 {
-            return self.force_delete(out);
+            return self.force_delete(context);
         }
         if self.ending.is_none() {
-            self.start_termination(Cause::Deleted, out);
+            self.start_termination(Cause::Deleted, context);
         }
         for index in 0..self.slots.len() {
-            self.shrink_stop(index, deletion.timestamp, out);
+            self.shorten_stop_deadline(index, deletion.timestamp, context);
         }
     }
 
     /// Removes the object first, then kills the running containers (TERM-06).
-    fn force_delete(&mut self, out: &mut SyncContext<'_>) {
-        self.remove_object(out);
+    fn force_delete(&mut self, context: &mut SyncContext<'_>) {
+        self.remove_object(context);
         self.ending.get_or_insert(Termination { cause: Cause::Deleted });
         self.restart_all = false;
         self.stop_all_probes();
         for index in 0..self.slots.len() {
             let message = self.stopping_message(index);
-            self.kill_now(index, StopReason::PodEnds, message, out);
+            self.kill_now(index, StopReason::PodEnds, message, context);
         }
     }
 
     /// Removes the pod object. Any remaining cleanup continues afterwards.
-    fn remove_object(&mut self, out: &mut SyncContext<'_>) {
+    fn remove_object(&mut self, context: &mut SyncContext<'_>) {
         if !self.gone {
             self.gone = true;
-            out.emit(Action::Gone { pod: self.uid.clone() });
+            context.emit(Action::Gone { pod: self.uid.clone() });
         }
     }
 
@@ -144,7 +144,7 @@ impl Pod {
     /// Returns true if a node shutdown terminated the pod and it is to be recreated at the next start, as a controller
     /// would do in a cluster. A pod with a container that must not run twice is not recreated (TERM-10).
     pub(crate) fn awaits_recreation(&self) -> bool {
-        let is_restartable = |container: &ContainerSpec| container.restart_policy.is_some_and(|own| own != Never);
+        let is_restartable = |container: &ContainerSpec| container.restart_policy.is_some_and(|policy| policy != Never);
         let mut containers = self.spec.init_containers.iter().chain(&self.spec.containers);
         self.deletion.is_none()
             && self.ended_by_node() == Some(reasons::TERMINATED)
@@ -152,19 +152,19 @@ impl Pod {
     }
 
     /// Starts the termination of the pod.
-    pub(super) fn start_termination(&mut self, cause: Cause, out: &mut SyncContext<'_>) {
+    pub(super) fn start_termination(&mut self, cause: Cause, context: &mut SyncContext<'_>) {
         if cause == Cause::DeadlineExceeded {
             let message = reasons::DEADLINE_EXCEEDED_MESSAGE;
-            self.event(out, None, EventKind::Normal, reasons::DEADLINE_EXCEEDED, message);
+            self.event(context, None, EventKind::Normal, reasons::DEADLINE_EXCEEDED, message);
         }
         self.ending = Some(Termination { cause });
         self.restart_all = false;
-        self.stop_containers(StopReason::PodEnds, out);
+        self.stop_containers(StopReason::PodEnds, context);
     }
 
     /// Stops every container: sidecars after the apps, in reverse order (SIDE-04, SIDE-05).
-    pub(super) fn stop_containers(&mut self, reason: StopReason, out: &mut SyncContext<'_>) {
-        self.retire_probes(out);
+    pub(super) fn stop_containers(&mut self, reason: StopReason, context: &mut SyncContext<'_>) {
+        self.stop_liveness_and_startup_probes(context);
         // A starting container counts as running until the driver responds to its start.
         let may_run = |name: &str| {
             let state = self.slot_named(name).map(|index| &self.slots[index].state);
@@ -181,7 +181,7 @@ impl Pod {
         for (index, waits_for) in waits.into_iter().enumerate() {
             let message = self.stopping_message(index);
             let grace = self.kill_grace(index, reason);
-            self.begin_stop(index, reason, message, grace, waits_for, out);
+            self.begin_stop(index, reason, message, grace, waits_for, context);
         }
     }
 
@@ -192,7 +192,7 @@ impl Pod {
     /// Returns the grace period of a container that is stopped for `reason`.
     pub(super) fn kill_grace(&self, index: usize, reason: StopReason) -> Duration {
         let deletion = self.deletion.map(|deletion| deletion.grace_seconds);
-        let override_seconds = match self.ending.as_ref().map(|ending| &ending.cause) {
+        let override_seconds = match self.ending.as_ref().map(|termination| &termination.cause) {
             Some(Cause::Node(verdict)) => verdict.grace_seconds,
             _ => None,
         };
@@ -207,31 +207,31 @@ impl Pod {
 
     /// Advances the termination. Once all containers are down the sandbox is removed, and after it the object of a
     /// deleted pod.
-    pub(super) fn drive_termination(&mut self, out: &mut SyncContext<'_>) {
+    pub(super) fn drive_termination(&mut self, context: &mut SyncContext<'_>) {
         if !self.all_down() {
             return;
         }
         let attempt = match self.sandbox {
-            SandboxState::None { retry_at: None } => return self.torn_down(),
+            SandboxState::None { retry_at: None } => return self.mark_torn_down(),
             // A failed setup or the agent's previous run may have left volumes on disk.
             SandboxState::None { retry_at: Some(_) } => 0,
             SandboxState::SettingUp { attempt } | SandboxState::Ready { attempt } => attempt,
             SandboxState::TearingDown { .. } | SandboxState::TornDown => return,
         };
         self.sandbox = SandboxState::TearingDown { attempt };
-        out.emit(Action::Teardown { pod: self.uid.clone(), attempt });
+        context.emit(Action::Teardown { pod: self.uid.clone(), attempt });
     }
 
     /// Records that the sandbox has been removed.
-    pub(super) fn torn_down(&mut self) {
+    pub(super) fn mark_torn_down(&mut self) {
         self.sandbox = SandboxState::TornDown;
         self.runtime.sandboxes.clear();
     }
 
     /// Removes the object of a deleted pod once its sandbox is removed (PHASE-09).
-    pub(super) fn remove_object_if_torn_down(&mut self, out: &mut SyncContext<'_>) {
+    pub(super) fn remove_object_if_torn_down(&mut self, context: &mut SyncContext<'_>) {
         if self.deletion.is_some() && self.sandbox == SandboxState::TornDown {
-            self.remove_object(out);
+            self.remove_object(context);
         }
     }
 

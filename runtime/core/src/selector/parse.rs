@@ -91,10 +91,10 @@ fn value(tokens: &mut Tokens<'_>) -> Result<String, SelectorError> {
     }
 }
 
-fn unexpected(token: Token<'_>, wanted: &str) -> SelectorError {
+fn unexpected(token: Token<'_>, expected: &str) -> SelectorError {
     SelectorError::new(match token {
-        Token::End => format!("ends where {wanted} should be"),
-        Token::Word(found) | Token::Symbol(found) => format!("found `{found}` where {wanted} should be"),
+        Token::End => format!("ends where {expected} should be"),
+        Token::Word(found) | Token::Symbol(found) => format!("found `{found}` where {expected} should be"),
     })
 }
 

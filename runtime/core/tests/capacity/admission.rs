@@ -8,7 +8,7 @@ use husk_core::status::Phase;
 use husk_core::{Action, memory};
 
 use crate::support::{
-    amounts, limited, node, pending_message, pod_requesting, requesting, set_node_state, static_meta, waits,
+    amounts, limited, node, pending_message, pod_requesting, requesting, set_node_state, static_meta, unscheduled_reason,
     with_priority, world_with,
 };
 use crate::world::{Life, OnSignal, Script, World, container, exits, meta, pod, secs, sidecar};
@@ -28,12 +28,12 @@ fn pending_pod_starts_when_resources_are_freed() {
     let status = world.status_of("u2");
     assert_eq!((status.phase, status.start_time), (Phase::Pending, None));
     assert!(status.container_statuses.is_empty());
-    assert_eq!(waits(&world, "u2"), unschedulable("1 Insufficient cpu, 1 Insufficient memory"));
+    assert_eq!(unscheduled_reason(&world, "u2"), unschedulable("1 Insufficient cpu, 1 Insufficient memory"));
     assert_eq!(world.events("FailedScheduling").len(), 1);
 
     world.delete(Some(5));
     world.run_until(20.0);
-    assert_eq!(waits(&world, "u2"), None);
+    assert_eq!(unscheduled_reason(&world, "u2"), None);
     assert_eq!(world.status_of("u2").phase, Phase::Running);
     assert_eq!(world.events("Scheduled").last().map(String::as_str), Some("Successfully assigned d/q to husk"));
 }
@@ -46,7 +46,7 @@ fn terminated_pod_releases_its_resources() {
     world.script("a0", exits(5, 0));
     world.apply("p", "u1", spec.clone());
     world.apply("q", "u2", spec);
-    assert_eq!(waits(&world, "u2"), unschedulable("1 Insufficient cpu"));
+    assert_eq!(unscheduled_reason(&world, "u2"), unschedulable("1 Insufficient cpu"));
     world.run_until(100.0);
     assert_eq!(world.starts("a0"), [0.0, 5.0]);
     assert!(world.node.used().is_empty(), "{:?}", world.node.used());
@@ -89,10 +89,10 @@ fn preemption_picks_fewest_lower_priority_pods() {
     assert_eq!(target.message, "default-scheduler: preempting to accommodate a higher priority pod");
     assert!(["u1", "u2"].iter().all(|uid| world.condition_of(uid, "DisruptionTarget").is_none()));
     assert_eq!(world.events("Preempted"), ["Preempted by pod u4 on node husk"]);
-    assert_eq!(waits(&world, "u4"), unschedulable("1 Insufficient cpu"), "the victim gets its grace period");
+    assert_eq!(unscheduled_reason(&world, "u4"), unschedulable("1 Insufficient cpu"), "the victim gets its grace period");
     world.run_until(20.0);
-    assert_eq!(waits(&world, "u4"), None);
-    assert!(waits(&world, "u5").is_some(), "the freed CPU is reserved for the preemptor");
+    assert_eq!(unscheduled_reason(&world, "u4"), None);
+    assert!(unscheduled_reason(&world, "u5").is_some(), "the freed CPU is reserved for the preemptor");
     assert!(world.gone.contains(&"u3".into()));
 }
 
@@ -109,7 +109,7 @@ fn no_preemption_if_useless_or_disabled() {
     world.run_until(100.0);
     assert_eq!(world.status_of("u1").phase, Phase::Running);
     for uid in ["u2", "u3", "u4"] {
-        assert_eq!(waits(&world, uid), unschedulable("1 Insufficient cpu"), "{uid}");
+        assert_eq!(unscheduled_reason(&world, uid), unschedulable("1 Insufficient cpu"), "{uid}");
     }
 }
 
@@ -120,7 +120,7 @@ fn deleted_pending_pod_is_removed_immediately() {
     world.apply("p", "u1", pod_requesting(&[("cpu", "2")]));
     world.delete(None);
     assert!(world.is_gone());
-    assert!(world.ordered(|action| matches!(action, Action::SetUp { .. })).is_empty());
+    assert!(world.times_of_actions(|action| matches!(action, Action::SetUp { .. })).is_empty());
 }
 
 // spec: INIT-07
@@ -152,7 +152,7 @@ fn pod_level_requests_are_used_for_admission() {
     assert_eq!(world.node.used()["cpu"].to_string(), "700m");
     assert_eq!(world.status_of("u1").qos_class, Some(QosClass::Burstable));
     world.apply("q", "u2", spec);
-    assert!(waits(&world, "u2").is_some());
+    assert!(unscheduled_reason(&world, "u2").is_some());
 }
 
 // spec: RES-07
@@ -183,13 +183,13 @@ fn peripheral_is_exclusive_until_teardown() {
     world.apply("q", "u2", pod_requesting(&[(PIN, "1")]));
     world.apply("r", "u3", pod_requesting(&[("spi.husk.dev/bus-0", "1")]));
     world.run_until(10.0);
-    assert_eq!(waits(&world, "u2"), unschedulable("1 Insufficient gpio.husk.dev/relay-1"));
-    assert_eq!(waits(&world, "u3"), unschedulable("1 Insufficient spi.husk.dev/bus-0"), "the node has none");
+    assert_eq!(unscheduled_reason(&world, "u2"), unschedulable("1 Insufficient gpio.husk.dev/relay-1"));
+    assert_eq!(unscheduled_reason(&world, "u3"), unschedulable("1 Insufficient spi.husk.dev/bus-0"), "the node has none");
     world.delete(None);
     world.run_until(11.0);
-    assert!(waits(&world, "u2").is_some(), "the teardown has not finished");
+    assert!(unscheduled_reason(&world, "u2").is_some(), "the teardown has not finished");
     world.run_until(12.0);
-    assert_eq!(waits(&world, "u2"), None);
+    assert_eq!(unscheduled_reason(&world, "u2"), None);
 }
 
 // spec: RES-05
@@ -198,11 +198,11 @@ fn exhausted_fuel_exits_with_152() {
     let spec = PodSpec { restart_policy: Never, ..pod_requesting(&[("husk.dev/fuel", "1M")]) };
     let mut world = world_with(&[("cpu", "1")]);
     world
-        .script("a0", Script { lives: vec![Life::Exit(secs(3), Outcome::Trap(Trap::OutOfFuel))], ..Script::default() });
+        .script("a0", Script { instance_runs: vec![Life::Exit(secs(3), Outcome::Trap(Trap::OutOfFuel))], ..Script::default() });
     world.apply("p", "u1", spec.clone());
     world.apply("q", "u2", spec);
     world.run_until(10.0);
-    assert_eq!(waits(&world, "u2"), None, "fuel is not shared between pods");
+    assert_eq!(unscheduled_reason(&world, "u2"), None, "fuel is not shared between pods");
     assert_eq!(world.terminated("a0").exit_code, 152);
     assert_eq!(world.phase(), Phase::Failed);
 }
@@ -230,19 +230,19 @@ fn generation_is_observed_when_change_takes_effect() {
     let spec = pod(Always, vec![], vec![container("a0")]);
     let mut world = World::with(spec.clone(), &[("a0", ignores_signal())]);
     world.run_until(5.0);
-    let at = |generation| PodMeta { generation, ..meta("p", "u1") };
-    world.apply_as(at(2), PodSpec { active_deadline_seconds: Some(1000), ..spec.clone() });
+    let meta_with_generation = |generation| PodMeta { generation, ..meta("p", "u1") };
+    world.apply_as(meta_with_generation(2), PodSpec { active_deadline_seconds: Some(1000), ..spec.clone() });
     assert_eq!(world.status().observed_generation, 2);
 
     // An image change is observed once the container with the old image has exited.
     let mut other = PodSpec { active_deadline_seconds: Some(1000), ..spec };
     other.containers[0].hash += 1;
-    world.apply_as(at(3), other.clone());
+    world.apply_as(meta_with_generation(3), other.clone());
     world.run_until(10.0);
     assert_eq!((world.status().observed_generation, world.condition("Ready").observed_generation), (2, 3));
     world.run_until(50.0);
     assert_eq!(world.status().observed_generation, 3);
-    world.apply_as(at(4), PodSpec { active_deadline_seconds: Some(500), ..other });
+    world.apply_as(meta_with_generation(4), PodSpec { active_deadline_seconds: Some(500), ..other });
     assert_eq!(world.status().observed_generation, 4);
 }
 
@@ -320,15 +320,15 @@ fn every_pod_fits_without_allocatable() {
     assert_eq!(world.phase(), Phase::Running);
     world.input(Input::NodeChanged { state: Box::new(node(&[("pods", "1")])) });
     world.apply("q", "u2", pod_requesting(&[]));
-    assert_eq!(waits(&world, "u2"), unschedulable("1 Too many pods"));
+    assert_eq!(unscheduled_reason(&world, "u2"), unschedulable("1 Too many pods"));
 }
 
 // spec: RES-08
 #[test]
 fn victim_without_grace_period_is_removed() {
     let mut world = world_with(&[("cpu", "1")]);
-    let brief = |spec: PodSpec| PodSpec { termination_grace_period_seconds: Some(0), ..spec };
-    world.apply("p", "u1", brief(pod_requesting(&[("cpu", "800m")])));
+    let without_grace = |spec: PodSpec| PodSpec { termination_grace_period_seconds: Some(0), ..spec };
+    world.apply("p", "u1", without_grace(pod_requesting(&[("cpu", "800m")])));
     world.run_until(5.0);
     world.apply("q", "u2", with_priority(100, pod_requesting(&[("cpu", "800m")])));
     world.run_until(10.0);

@@ -9,7 +9,7 @@ use husk_core::spec::{PodSpec, SYSTEM_CRITICAL_PRIORITY};
 use husk_core::status::{ConditionStatus, Phase};
 
 use crate::support::{
-    node, pending_message, pod_requesting, set_node_state, static_meta, waits, with_priority, world_with,
+    node, pending_message, pod_requesting, set_node_state, static_meta, unscheduled_reason, with_priority, world_with,
 };
 use crate::world::{OnSignal, Script, World, exits, secs};
 
@@ -105,7 +105,7 @@ fn no_schedule_blocks_new_pods() {
     assert_eq!(pending_message(&world, "u2"), "0/1 nodes are available: 1 node(s) had untolerated taint {gas: leak}.");
     assert_eq!(world.status_of("u3").phase, Phase::Running);
     set_node_state(&mut world, tainted("PreferNoSchedule"));
-    assert_eq!(waits(&world, "u2"), None);
+    assert_eq!(unscheduled_reason(&world, "u2"), None);
 }
 
 // spec: DISR-05
@@ -165,7 +165,7 @@ fn shutdown_terminates_critical_pods_last() {
     world.input(Input::Shutdown { grace: secs(30), critical: secs(10) });
     world.apply("s", "u4", pod_requesting(&[]));
     world.apply_as(static_meta("t", "u5"), pod_requesting(&[]));
-    assert!(waits(&world, "u4").is_some(), "no new pod is admitted");
+    assert!(unscheduled_reason(&world, "u4").is_some(), "no new pod is admitted");
     let refused = world.status_of("u5");
     assert_eq!((refused.phase, &*refused.reason), (Phase::Failed, "NodeShutdown"));
     assert_eq!(refused.message, "Pod was rejected: Pod was rejected as the node is shutting down.");

@@ -11,7 +11,7 @@ use husk_core::spec::{ContainerSpec, Handler, PodSpec, SYSTEM_CRITICAL_PRIORITY}
 use husk_core::status::Phase;
 use husk_core::time::Instant;
 
-use crate::support::{limited, pending_message, pod_requesting, static_meta, waits, with_priority, world_with};
+use crate::support::{limited, pending_message, pod_requesting, static_meta, unscheduled_reason, with_priority, world_with};
 use crate::world::{OnSignal, Script, World, container, exits, pod, secs};
 
 fn amount(text: &str) -> Quantity {
@@ -138,15 +138,15 @@ fn pressure_restricts_admission() {
     world.apply("r", "u3", tolerant);
     let taint = "0/1 nodes are available: 1 node(s) had untolerated taint {node.kubernetes.io/memory-pressure: }.";
     assert_eq!(pending_message(&world, "u1"), taint);
-    assert_eq!((waits(&world, "u2"), waits(&world, "u3")), (None, None));
+    assert_eq!((unscheduled_reason(&world, "u2"), unscheduled_reason(&world, "u3")), (None, None));
 
     world.input(pressure_ended(Pressure::Memory));
-    assert_eq!(waits(&world, "u1"), None);
+    assert_eq!(unscheduled_reason(&world, "u1"), None);
     report_pressure(&mut world, Pressure::Disk, &[], 0);
     world.apply("s", "u4", pod_requesting(&[("memory", "1Mi")]));
     world.apply("t", "u5", with_priority(SYSTEM_CRITICAL_PRIORITY, pod_requesting(&[])));
     assert!(pending_message(&world, "u4").contains("disk-pressure"));
-    assert_eq!(waits(&world, "u5"), None, "critical pods are admitted under any pressure");
+    assert_eq!(unscheduled_reason(&world, "u5"), None, "critical pods are admitted under any pressure");
 }
 
 // spec: RES-09
@@ -197,20 +197,20 @@ fn gc_removes_evicted_pods_first_then_oldest() {
     let config = NodeConfig { terminated_pod_gc_threshold: 2, ..NodeConfig::default() };
     let mut world = World::empty(config, &[]);
     world.script("a0", exits(1, 0));
-    let once = PodSpec { restart_policy: Never, ..pod_requesting(&[]) };
-    world.apply("p", "u1", once.clone());
-    world.apply("q", "u2", once.clone());
+    let run_once_spec = PodSpec { restart_policy: Never, ..pod_requesting(&[]) };
+    world.apply("p", "u1", run_once_spec.clone());
+    world.apply("q", "u2", run_once_spec.clone());
     world.run_until(10.0);
     assert!(world.gone.is_empty(), "exactly at the threshold");
     world.script("a0", Script { on_signal: OnSignal::Ends(secs(0), Outcome::Code(0)), ..Script::default() });
-    world.apply("r", "u3", once.clone());
+    world.apply("r", "u3", run_once_spec.clone());
     world.run_until(11.0);
     report_pressure(&mut world, Pressure::Memory, &[("u3", "80Mi")], 0);
     world.input(pressure_ended(Pressure::Memory));
     world.run_until(20.0);
     assert_eq!(world.gone.iter().map(ToString::to_string).collect::<Vec<_>>(), ["u3"]);
     world.script("a0", exits(1, 3));
-    world.apply("s", "u4", once);
+    world.apply("s", "u4", run_once_spec);
     world.run_until(30.0);
     assert_eq!(world.gone.iter().map(ToString::to_string).collect::<Vec<_>>(), ["u1", "u3"]);
 }

@@ -39,7 +39,7 @@ fn evicted(world: &World) -> Vec<String> {
     world.events.iter().filter(|event| event.reason == "Evicted").map(|event| event.pod.to_string()).collect()
 }
 
-const BOTH: [(&str, &str); 2] = [("u1", "80Mi"), ("u2", "70Mi")];
+const USAGE_OF_BOTH_PODS: [(&str, &str); 2] = [("u1", "80Mi"), ("u2", "70Mi")];
 
 /// Returns a world with two running pods whose containers react to the stop signal with `on_signal`.
 fn two_pods(on_signal: OnSignal) -> World {
@@ -58,16 +58,16 @@ fn next_eviction_waits_for_previous_teardown() {
     let mut world = two_pods(OnSignal::Ignores);
     world.teardown_delay = secs(10);
     // The containers are killed after 5 s, and the teardown finishes 10 s later.
-    report_pressure(&mut world, Pressure::Memory, &BOTH, 5);
+    report_pressure(&mut world, Pressure::Memory, &USAGE_OF_BOTH_PODS, 5);
     for second in 2..16 {
         world.run_until(f64::from(second));
         for pressure in [Pressure::Memory, Pressure::Disk] {
-            report_pressure(&mut world, pressure, &BOTH, 5);
+            report_pressure(&mut world, pressure, &USAGE_OF_BOTH_PODS, 5);
         }
         assert_eq!(evicted(&world), ["u1"], "at {second}");
     }
     world.run_until(16.0);
-    report_pressure(&mut world, Pressure::Memory, &BOTH, 5);
+    report_pressure(&mut world, Pressure::Memory, &USAGE_OF_BOTH_PODS, 5);
     assert_eq!(evicted(&world), ["u1", "u2"]);
     assert_eq!(world.node.last_evicted(), Some(&"u2".into()));
 }
@@ -78,15 +78,15 @@ fn stale_measurement_evicts_no_further_pod() {
     let mut world = two_pods(OnSignal::Ignores);
     // The time of the last reclaim is not persisted.
     world.without_replica();
-    report_pressure(&mut world, Pressure::Disk, &BOTH, 0);
+    report_pressure(&mut world, Pressure::Disk, &USAGE_OF_BOTH_PODS, 0);
     // Measuring disk usage takes a long time.
     world.run_until(2.5);
-    let early = shortage(&BOTH, Some(0), world.now);
+    let early = shortage(&USAGE_OF_BOTH_PODS, Some(0), world.now);
     world.run_until(3.0);
     assert_eq!(world.status_of("u1").phase, Phase::Failed);
     world.input(Input::Pressure { resource: Pressure::Disk, shortage: Some(Box::new(early)) });
     assert_eq!(evicted(&world), ["u1"]);
-    report_pressure(&mut world, Pressure::Disk, &BOTH, 0);
+    report_pressure(&mut world, Pressure::Disk, &USAGE_OF_BOTH_PODS, 0);
     assert_eq!(evicted(&world), ["u1", "u2"]);
 }
 
@@ -94,11 +94,11 @@ fn stale_measurement_evicts_no_further_pod() {
 #[test]
 fn hard_threshold_shortens_soft_eviction_grace() {
     let mut world = two_pods(OnSignal::Ignores);
-    report_pressure(&mut world, Pressure::Memory, &BOTH, 40);
+    report_pressure(&mut world, Pressure::Memory, &USAGE_OF_BOTH_PODS, 40);
     world.run_until(10.0);
-    report_pressure(&mut world, Pressure::Memory, &BOTH, 40);
+    report_pressure(&mut world, Pressure::Memory, &USAGE_OF_BOTH_PODS, 40);
     assert_eq!(world.kills("a0"), [0.0; 0], "a soft threshold does not shorten the grace period");
-    report_pressure(&mut world, Pressure::Memory, &BOTH, 0);
+    report_pressure(&mut world, Pressure::Memory, &USAGE_OF_BOTH_PODS, 0);
     world.run_until(12.0);
     assert_eq!(world.kills("a0"), [12.0], "the minimum grace period");
     assert_eq!(evicted(&world), ["u1"]);
@@ -110,13 +110,13 @@ fn deleted_pod_is_killed_before_any_eviction() {
     let mut world = two_pods(OnSignal::Ignores);
     world.input(Input::DeleteRequested { pod: "u1".into(), grace_seconds: Some(60) });
     world.run_until(2.0);
-    report_pressure(&mut world, Pressure::Memory, &BOTH, 0);
+    report_pressure(&mut world, Pressure::Memory, &USAGE_OF_BOTH_PODS, 0);
     world.run_until(2.5);
-    report_pressure(&mut world, Pressure::Memory, &BOTH, 0);
+    report_pressure(&mut world, Pressure::Memory, &USAGE_OF_BOTH_PODS, 0);
     assert_eq!(evicted(&world), [""; 0], "its resources are about to be freed");
     world.run_until(5.0);
     assert_eq!(world.kills("a0"), [4.0], "the minimum grace period");
-    report_pressure(&mut world, Pressure::Memory, &BOTH[1..], 0);
+    report_pressure(&mut world, Pressure::Memory, &USAGE_OF_BOTH_PODS[1..], 0);
     assert_eq!(evicted(&world), ["u2"]);
 }
 
@@ -126,12 +126,12 @@ fn hung_teardown_does_not_block_memory_eviction() {
     for (pressure, next) in [(Pressure::Memory, true), (Pressure::Disk, false)] {
         let mut world = two_pods(OnSignal::Ignores);
         world.teardown_delay = Duration::from_secs(100_000);
-        report_pressure(&mut world, pressure, &BOTH, 0);
+        report_pressure(&mut world, pressure, &USAGE_OF_BOTH_PODS, 0);
         world.run_until(32.9);
-        report_pressure(&mut world, pressure, &BOTH, 0);
+        report_pressure(&mut world, pressure, &USAGE_OF_BOTH_PODS, 0);
         assert_eq!(evicted(&world), ["u1"]);
         world.run_until(33.0);
-        report_pressure(&mut world, pressure, &BOTH, 0);
+        report_pressure(&mut world, pressure, &USAGE_OF_BOTH_PODS, 0);
         // No other pod could be removed from a hung disk either.
         assert_eq!(evicted(&world).len(), if next { 2 } else { 1 }, "{pressure:?}");
     }
@@ -141,7 +141,7 @@ fn hung_teardown_does_not_block_memory_eviction() {
 #[test]
 fn soft_threshold_in_grace_blocks_admission_without_evicting() {
     let mut world = two_pods(OnSignal::Ignores);
-    let shortage = shortage(&BOTH, None, world.now);
+    let shortage = shortage(&USAGE_OF_BOTH_PODS, None, world.now);
     world.input(Input::Pressure { resource: Pressure::Memory, shortage: Some(Box::new(shortage)) });
     world.run_until(100.0);
     assert_eq!(evicted(&world), [""; 0]);
@@ -163,11 +163,11 @@ fn eviction_waits_for_interrupted_pods_to_restart() {
             world.run_until(f64::from(second));
         }
         if delay == 5 {
-            report_pressure(&mut world, Pressure::Memory, &BOTH, 0);
+            report_pressure(&mut world, Pressure::Memory, &USAGE_OF_BOTH_PODS, 0);
             assert_eq!(evicted(&world), ["u1"]);
         } else {
             world.run_until(61.9);
-            report_pressure(&mut world, Pressure::Memory, &BOTH, 0);
+            report_pressure(&mut world, Pressure::Memory, &USAGE_OF_BOTH_PODS, 0);
             assert_eq!(evicted(&world), [""; 0]);
             // A pod that does not restart delays eviction for only one minute.
             world.run_until(62.0);

@@ -9,10 +9,10 @@ use husk_core::selector::{Labels, Selector};
 use husk_core::spec::{PodMeta, PodSpec};
 use husk_core::status::Phase;
 
-use crate::support::{node, pending_message, pod_requesting, set_node_state, static_meta, waits, world_with};
+use crate::support::{node, pending_message, pod_requesting, set_node_state, static_meta, unscheduled_reason, world_with};
 use crate::world::{World, meta};
 
-fn placed(make: impl FnOnce(&mut husk_core::placement::Placement)) -> PodSpec {
+fn pod_with_placement(make: impl FnOnce(&mut husk_core::placement::Placement)) -> PodSpec {
     let mut spec = pod_requesting(&[]);
     make(&mut spec.placement);
     spec
@@ -22,24 +22,24 @@ fn labelled(name: &str, uid: &str, app: &str) -> PodMeta {
     PodMeta { labels: Labels::from([("app".into(), app.into())]), ..meta(name, uid) }
 }
 
-fn near(app: &str) -> PodTerm {
+fn same_zone_as(app: &str) -> PodTerm {
     let selector = Selector::parse(&format!("app={app}")).expect("a selector");
     PodTerm { topology_key: "zone".into(), selector, ..PodTerm::default() }
 }
 
 fn is_scheduled(world: &World, uid: &str) -> bool {
-    waits(world, uid).is_none()
+    unscheduled_reason(world, uid).is_none()
 }
 
 // spec: META-10
 #[test]
 fn node_selector_and_affinity_are_enforced() {
     let mut world = world_with(&[]);
-    let selecting = |value: &str| placed(|p| p.demand.node_selector = [("zone".into(), value.into())].into());
+    let selecting = |value: &str| pod_with_placement(|p| p.demand.node_selector = [("zone".into(), value.into())].into());
     let requiring = |operator: &str, value: &str| {
         let expressions =
             vec![NodeSelectorRequirement { key: "zone".into(), operator: operator.into(), values: vec![value.into()] }];
-        placed(|p| {
+        pod_with_placement(|p| {
             p.demand.required_terms = Some(vec![NodeSelectorTerm { expressions, ..NodeSelectorTerm::default() }])
         })
     };
@@ -67,13 +67,13 @@ fn node_selector_and_affinity_are_enforced() {
 #[test]
 fn gated_pod_waits_for_last_gate() {
     let mut world = world_with(&[]);
-    let gated = |gates: &[&str]| placed(|p| p.gates = gates.iter().map(|gate| (*gate).into()).collect());
+    let gated = |gates: &[&str]| pod_with_placement(|p| p.gates = gates.iter().map(|gate| (*gate).into()).collect());
     world.apply("p", "u1", gated(&["example.com/a", "example.com/b"]));
     let reason = ("SchedulingGated".into(), "Scheduling is blocked due to non-empty scheduling gates".into());
-    assert_eq!(waits(&world, "u1"), Some(reason.clone()));
+    assert_eq!(unscheduled_reason(&world, "u1"), Some(reason.clone()));
     assert!(world.events.is_empty(), "a gate is not a scheduling failure");
     world.apply("p", "u1", gated(&["example.com/b"]));
-    assert_eq!(waits(&world, "u1"), Some(reason));
+    assert_eq!(unscheduled_reason(&world, "u1"), Some(reason));
     world.apply("p", "u1", gated(&[]));
     world.run_until(1.0);
     assert_eq!(world.phase(), Phase::Running);
@@ -83,16 +83,16 @@ fn gated_pod_waits_for_last_gate() {
 #[test]
 fn pod_affinity_waits_for_matching_pod() {
     let mut world = world_with(&[]);
-    let wants = placed(|p| p.affinity = vec![near("db")]);
+    let wants = pod_with_placement(|p| p.affinity = vec![same_zone_as("db")]);
     world.apply_as(labelled("p", "u1", "web"), wants.clone());
     assert_eq!(pending_message(&world, "u1"), "0/1 nodes are available: 1 node(s) didn't match pod affinity rules.");
     world.apply_as(PodMeta { namespace: "other".into(), ..labelled("x", "u9", "db") }, pod_requesting(&[]));
     assert!(!is_scheduled(&world, "u1"), "the match is in another namespace");
     world.apply_as(labelled("q", "u2", "db"), pod_requesting(&[]));
     assert!(is_scheduled(&world, "u1"));
-    world.apply_as(labelled("r", "u3", "web"), placed(|p| p.affinity = vec![near("web")]));
+    world.apply_as(labelled("r", "u3", "web"), pod_with_placement(|p| p.affinity = vec![same_zone_as("web")]));
     assert!(is_scheduled(&world, "u3"));
-    world.apply_as(labelled("s", "u4", "lone"), placed(|p| p.affinity = vec![near("lone")]));
+    world.apply_as(labelled("s", "u4", "lone"), pod_with_placement(|p| p.affinity = vec![same_zone_as("lone")]));
     assert!(is_scheduled(&world, "u4"), "the first pod with affinity to itself");
 }
 
@@ -100,15 +100,15 @@ fn pod_affinity_waits_for_matching_pod() {
 #[test]
 fn anti_affinity_applies_in_both_directions() {
     let mut world = world_with(&[]);
-    let anti_affine = || placed(|p| p.anti_affinity = vec![near("web")]);
+    let anti_affine = || pod_with_placement(|p| p.anti_affinity = vec![same_zone_as("web")]);
     world.apply_as(labelled("p", "u1", "web"), anti_affine());
     assert!(is_scheduled(&world, "u1"));
     world.apply_as(labelled("q", "u2", "web"), pod_requesting(&[]));
-    let theirs = "0/1 nodes are available: 1 node(s) didn't satisfy existing pods anti-affinity rules.";
-    assert_eq!(pending_message(&world, "u2"), theirs);
+    let blocked_by_other_rule = "0/1 nodes are available: 1 node(s) didn't satisfy existing pods anti-affinity rules.";
+    assert_eq!(pending_message(&world, "u2"), blocked_by_other_rule);
     world.apply_as(labelled("r", "u3", "db"), anti_affine());
-    let own = "0/1 nodes are available: 1 node(s) didn't match pod anti-affinity rules.";
-    assert_eq!(pending_message(&world, "u3"), own);
+    let blocked_by_own_rule = "0/1 nodes are available: 1 node(s) didn't match pod anti-affinity rules.";
+    assert_eq!(pending_message(&world, "u3"), blocked_by_own_rule);
     world.delete(Some(1));
     world.run_until(5.0);
     assert!(is_scheduled(&world, "u2"), "the conflicting pod is gone");
@@ -122,7 +122,7 @@ fn single_node_is_one_spread_domain() {
     let spread = |topology_key: &str, max_skew, min_domains| {
         let selector = Selector::parse("app=web").expect("a selector");
         let topology_key = topology_key.into();
-        placed(|p| p.spread = vec![SpreadConstraint { topology_key, selector, max_skew, min_domains }])
+        pod_with_placement(|p| p.spread = vec![SpreadConstraint { topology_key, selector, max_skew, min_domains }])
     };
     for (number, uid) in ["u1", "u2", "u3"].into_iter().enumerate() {
         world.apply_as(labelled(&format!("p{number}"), uid, "web"), spread("zone", 1, 1));

@@ -81,7 +81,7 @@ struct World {
     node_inputs: Vec<Input>,
     priorities: [Option<i32>; PODS],
     /// Number of times that each pod has been created, which makes its uid unique.
-    names: [u32; PODS],
+    creation_counts: [u32; PODS],
     pending: Vec<Action>,
     running: BTreeSet<InstanceRef>,
 }
@@ -93,29 +93,29 @@ impl World {
             now: Instant::from_secs(1),
             node_inputs: Vec::new(),
             priorities: [None; PODS],
-            names: [0; PODS],
+            creation_counts: [0; PODS],
             pending: Vec::new(),
             running: BTreeSet::new(),
         };
-        world.change(&[], false);
+        world.set_node_state(&[], false);
         world
     }
 
     fn uid(&self, pod: usize) -> PodUid {
-        PodUid::from(format!("u{pod}-{}", self.names[pod]).as_str())
+        PodUid::from(format!("u{pod}-{}", self.creation_counts[pod]).as_str())
     }
 
-    fn change(&mut self, taints: &[Taint], cordoned: bool) {
+    fn set_node_state(&mut self, taints: &[Taint], cordoned: bool) {
         let allocatable = Some(amounts(&[("cpu", "1")]));
         let state = NodeState { allocatable, taints: taints.to_vec(), cordoned, ..NodeState::default() };
         self.step(Some(Input::NodeChanged { state: Box::new(state) }));
     }
 
-    fn play(&mut self, operation: Operation) {
+    fn apply_operation(&mut self, operation: Operation) {
         match operation {
             Operation::Apply { pod, milli, priority } => {
                 if self.node.meta(&self.uid(pod)).is_none() {
-                    self.names[pod] += 1;
+                    self.creation_counts[pod] += 1;
                     self.priorities[pod] = Some(priority);
                 }
                 let spec =
@@ -142,10 +142,10 @@ impl World {
             }
             Operation::Taint { no_execute } => {
                 let effect = if no_execute { "NoExecute" } else { "NoSchedule" };
-                self.change(&[Taint { key: "k".into(), value: String::new(), effect: effect.into() }], false);
+                self.set_node_state(&[Taint { key: "k".into(), value: String::new(), effect: effect.into() }], false);
             }
-            Operation::Untaint => self.change(&[], false),
-            Operation::Cordon => self.change(&[], true),
+            Operation::Untaint => self.set_node_state(&[], false),
+            Operation::Cordon => self.set_node_state(&[], true),
             Operation::Pressure { on } => {
                 let usage = self.node.pods().cloned().collect::<Vec<_>>().into_iter();
                 let usage = usage.map(|pod| PodUsage { pod, total: Quantity::ZERO, containers: Vec::new() }).collect();
@@ -176,8 +176,8 @@ impl World {
     /// Performs one step on the node and on a freshly restored copy, which must emit the same actions. Returns true if
     /// there were any.
     fn step(&mut self, input: Option<Input>) -> bool {
-        let mut heir = self.heir();
-        for node in [&mut self.node, &mut heir] {
+        let mut restored = self.restored_copy();
+        for node in [&mut self.node, &mut restored] {
             match input.clone() {
                 Some(input) => node.handle(self.now, input),
                 None => node.advance(self.now),
@@ -187,7 +187,7 @@ impl World {
         let mut any = false;
         loop {
             let action = self.node.poll_action();
-            assert_eq!(heir.poll_action(), action, "the restored node diverged");
+            assert_eq!(restored.poll_action(), action, "the restored node diverged");
             any |= action.is_some();
             match action {
                 None => break,
@@ -195,18 +195,18 @@ impl World {
                 Some(action) => self.pending.push(action),
             }
         }
-        assert_eq!((heir.next_wake(), heir.used()), (self.node.next_wake(), self.node.used()));
+        assert_eq!((restored.next_wake(), restored.used()), (self.node.next_wake(), self.node.used()));
         assert!(self.node.next_wake().is_none_or(|wake| wake > self.now), "no wake-up is in the past");
         self.check();
         any
     }
 
-    fn heir(&self) -> Node {
+    fn restored_copy(&self) -> Node {
         let mut restored = Node::new(NodeConfig::default());
         for input in &self.node_inputs {
             restored.handle(self.now, input.clone());
         }
-        let all = (0..PODS).flat_map(|pod| (0..=self.names[pod]).map(move |name| format!("u{pod}-{name}")));
+        let all = (0..PODS).flat_map(|pod| (0..=self.creation_counts[pod]).map(move |name| format!("u{pod}-{name}")));
         let mut records: Vec<PodRecord> = all.filter_map(|uid| self.node.record(&uid.as_str().into())).collect();
         records.sort_by_key(PodRecord::accepted);
         for record in records {
@@ -266,13 +266,13 @@ impl World {
     }
 
     /// Deletes all pods and checks that nothing remains.
-    fn end(mut self) {
+    fn assert_clean_after_deleting_all(mut self) {
         for pod in 0..PODS {
-            self.play(Operation::Delete { pod });
+            self.apply_operation(Operation::Delete { pod });
         }
         for _ in 0..20 {
-            self.play(Operation::Answer { succeeds: true });
-            self.play(Operation::Wait { seconds: 5 });
+            self.apply_operation(Operation::Answer { succeeds: true });
+            self.apply_operation(Operation::Wait { seconds: 5 });
         }
         assert_eq!(self.node.pods().count(), 0);
         assert!(self.node.used().is_empty(), "{:?} was not released", self.node.used());
@@ -288,8 +288,8 @@ proptest! {
     fn resources_are_never_overcommitted(operations in proptest::collection::vec(operation(), 1..60)) {
         let mut world = World::new();
         for operation in operations {
-            world.play(operation);
+            world.apply_operation(operation);
         }
-        world.end();
+        world.assert_clean_after_deleting_all();
     }
 }

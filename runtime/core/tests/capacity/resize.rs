@@ -8,7 +8,7 @@ use husk_core::spec::{PodMeta, PodSpec, ResizeRestartPolicy, Resources};
 use husk_core::status::{Condition, Phase};
 
 use crate::support::{
-    amounts, limited, node, pod_requesting, set_node_state, static_meta, waits, with_priority, world_with,
+    amounts, limited, node, pod_requesting, set_node_state, static_meta, unscheduled_reason, with_priority, world_with,
 };
 use crate::world::{World, exits, meta};
 
@@ -207,7 +207,7 @@ fn edge_29_resize_does_not_hang_on_exit_or_error() {
 fn pending_pod_takes_new_resources_without_resize() {
     let mut world = world_with(&[("cpu", "1")]);
     world.apply("p", "u1", requesting_cpu("2"));
-    assert!(waits(&world, "u1").is_some());
+    assert!(unscheduled_reason(&world, "u1").is_some());
     resize(&mut world, "u1", 2, requesting_cpu("1"));
     world.run_until(1.0);
     assert_eq!(world.phase(), Phase::Running);

@@ -56,12 +56,12 @@ pub(crate) fn static_meta(name: &str, uid: &str) -> PodMeta {
 }
 
 /// Returns the reason and message of `PodScheduled` if it is False.
-pub(crate) fn waits(world: &World, uid: &str) -> Option<(String, String)> {
+pub(crate) fn unscheduled_reason(world: &World, uid: &str) -> Option<(String, String)> {
     let scheduled = world.condition_of(uid, "PodScheduled").expect("every pod has PodScheduled");
     let is_pending = scheduled.status == husk_core::status::ConditionStatus::False;
     is_pending.then(|| (scheduled.reason.to_string(), scheduled.message))
 }
 
 pub(crate) fn pending_message(world: &World, uid: &str) -> String {
-    waits(world, uid).unwrap_or_else(|| panic!("{uid} is scheduled")).1
+    unscheduled_reason(world, uid).unwrap_or_else(|| panic!("{uid} is scheduled")).1
 }

@@ -148,7 +148,7 @@ impl Fleet {
                     Action::RunProbe { .. } => self.probes += 1,
                     _ => {}
                 }
-                if let Some(response) = answer(action) {
+                if let Some(response) = successful_response_to(action) {
                     self.node.handle(self.now, response);
                 }
             }
@@ -171,7 +171,7 @@ impl Fleet {
     fn probe_fails_once(&mut self) {
         self.wake();
         while let Some(action) = self.node.poll_action() {
-            if let Some(Input::ProbeResult { instance, kind, run, .. }) = answer(action) {
+            if let Some(Input::ProbeResult { instance, kind, run, .. }) = successful_response_to(action) {
                 let (result, message) = (ProbeOutcome::Failure, String::from("refused"));
                 self.node.handle(self.now, Input::ProbeResult { instance, kind, run, result, message });
             }
@@ -218,7 +218,7 @@ fn instance(pod: &PodUid, attempt: u32) -> InstanceRef {
 }
 
 /// Returns the successful response to an action, if it has one.
-fn answer(action: Action) -> Option<Input> {
+fn successful_response_to(action: Action) -> Option<Input> {
     Some(match action {
         Action::SetUp { pod, attempt } => Input::SandboxReady { pod, attempt, ips: vec!["127.1.2.3".into()] },
         Action::PullImage { instance } => Input::ImageReady { instance, image_id: "sha256:1".into(), pulled: None },

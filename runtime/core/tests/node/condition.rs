@@ -5,7 +5,7 @@ use husk_core::spec::{ContainerSpec, Handler, PodSpec, Probe, ProbeKind};
 use husk_core::status::{Condition, ConditionStatus, Phase};
 use husk_core::time::Instant;
 
-use crate::world::{Script, World, container, exits, lives, pod, probe, secs, sidecar};
+use crate::world::{Script, World, container, exits, instance_runs, pod, probe, secs, sidecar};
 
 /// Returns the status, reason and message of a condition.
 fn condition_state(world: &World, kind: &str) -> (ConditionStatus, String, String) {
@@ -13,16 +13,16 @@ fn condition_state(world: &World, kind: &str) -> (ConditionStatus, String, Strin
     (condition.status, condition.reason.to_string(), condition.message)
 }
 
-fn yes() -> (ConditionStatus, String, String) {
+fn condition_true() -> (ConditionStatus, String, String) {
     (ConditionStatus::True, String::new(), String::new())
 }
 
-fn no(reason: &str, message: &str) -> (ConditionStatus, String, String) {
+fn condition_false(reason: &str, message: &str) -> (ConditionStatus, String, String) {
     (ConditionStatus::False, reason.into(), message.into())
 }
 
 /// Returns when a condition's status last changed, in seconds after the pod was applied.
-fn since(world: &World, kind: &str) -> f64 {
+fn transition_seconds(world: &World, kind: &str) -> f64 {
     World::seconds(world.condition(kind).last_transition_time.expect("transition time is set"))
 }
 
@@ -47,7 +47,7 @@ fn conditions_become_true_in_order() {
             assert_eq!(world.condition(kind).status, (position < reached).into(), "{kind} at {at}");
         }
     }
-    let times = order.map(|kind| since(&world, kind));
+    let times = order.map(|kind| transition_seconds(&world, kind));
     assert_eq!(times, [0.0, 2.0, 5.0, 10.0, 10.0]);
 }
 
@@ -69,21 +69,21 @@ fn conditions_have_all_fields_in_upstream_order() {
 fn transition_time_changes_only_with_status() {
     let mut world = World::with(
         pod(Always, vec![], vec![container("a0"), container("a1")]),
-        &[("a0", lives(&[(10, 1), (5, 1), (1000, 0)])), ("a1", lives(&[(12, 1), (1000, 0)]))],
+        &[("a0", instance_runs(&[(10, 1), (5, 1), (1000, 0)])), ("a1", instance_runs(&[(12, 1), (1000, 0)]))],
     );
     world.run_until(9.0);
-    assert_eq!((since(&world, "Ready"), since(&world, "PodScheduled")), (0.0, 0.0));
+    assert_eq!((transition_seconds(&world, "Ready"), transition_seconds(&world, "PodScheduled")), (0.0, 0.0));
     // a0 restarts immediately, exits again at 15 and backs off until 25.
     world.run_until(16.0);
-    assert_eq!(condition_state(&world, "Ready"), no("ContainersNotReady", "containers with unready status: [a0]"));
-    assert_eq!(since(&world, "Ready"), 15.0);
+    assert_eq!(condition_state(&world, "Ready"), condition_false("ContainersNotReady", "containers with unready status: [a0]"));
+    assert_eq!(transition_seconds(&world, "Ready"), 15.0);
     world.run_until(24.9);
-    assert_eq!(since(&world, "Ready"), 15.0);
+    assert_eq!(transition_seconds(&world, "Ready"), 15.0);
     world.run_until(26.0);
-    assert_eq!(condition_state(&world, "Ready"), yes());
-    assert_eq!(since(&world, "Ready"), 25.0);
+    assert_eq!(condition_state(&world, "Ready"), condition_true());
+    assert_eq!(transition_seconds(&world, "Ready"), 25.0);
     for kind in ["PodScheduled", "PodReadyToStartContainers", "Initialized"] {
-        assert_eq!(since(&world, kind), 0.0, "{kind}");
+        assert_eq!(transition_seconds(&world, kind), 0.0, "{kind}");
     }
 }
 
@@ -97,9 +97,9 @@ fn message_change_keeps_transition_time() {
     assert_eq!(condition_state(&world, "Ready").2, "containers with unready status: [a0 a1]");
     world.run_until(6.0);
     assert_eq!(condition_state(&world, "Ready").2, "containers with unready status: [a1]");
-    assert_eq!(since(&world, "Ready"), 0.0);
+    assert_eq!(transition_seconds(&world, "Ready"), 0.0);
     world.run_until(9.0);
-    assert_eq!(since(&world, "Ready"), 9.0);
+    assert_eq!(transition_seconds(&world, "Ready"), 9.0);
 }
 
 // spec: COND-03
@@ -117,11 +117,11 @@ fn message_lists_unready_containers() {
     for (at, names) in [(1.0, "s0 b0 a0"), (6.0, "s0 a0"), (36.0, "s0")] {
         world.run_until(at);
         let message = format!("containers with unready status: [{names}]");
-        assert_eq!(condition_state(&world, "ContainersReady"), no("ContainersNotReady", &message), "at {at}");
-        assert_eq!(condition_state(&world, "Ready"), no("ContainersNotReady", &message), "at {at}");
+        assert_eq!(condition_state(&world, "ContainersReady"), condition_false("ContainersNotReady", &message), "at {at}");
+        assert_eq!(condition_state(&world, "Ready"), condition_false("ContainersNotReady", &message), "at {at}");
     }
     world.run_until(41.0);
-    assert_eq!((condition_state(&world, "ContainersReady"), condition_state(&world, "Ready")), (yes(), yes()));
+    assert_eq!((condition_state(&world, "ContainersReady"), condition_state(&world, "Ready")), (condition_true(), condition_true()));
 }
 
 // spec: COND-03
@@ -136,8 +136,8 @@ fn terminal_pod_is_unready_with_phase_reason() {
         let mut world = World::with(spec, &[("i0", exits(1, 0)), ("a0", exits(5, code))]);
         world.run_until(10.0);
         assert_eq!(world.phase(), phase);
-        assert_eq!(condition_state(&world, "Ready"), no(reason, ""));
-        assert_eq!(condition_state(&world, "ContainersReady"), no(reason, ""));
+        assert_eq!(condition_state(&world, "Ready"), condition_false(reason, ""));
+        assert_eq!(condition_state(&world, "ContainersReady"), condition_false(reason, ""));
         let initialized = condition_state(&world, "Initialized");
         assert_eq!(initialized.0, ConditionStatus::True);
         assert_eq!(initialized.1, if code == 0 { "PodCompleted" } else { "" });
@@ -146,7 +146,7 @@ fn terminal_pod_is_unready_with_phase_reason() {
             ConditionStatus::False,
             "its sandbox is gone"
         );
-        assert_eq!(since(&world, "Ready"), 6.0);
+        assert_eq!(transition_seconds(&world, "Ready"), 6.0);
     }
 }
 
@@ -170,20 +170,20 @@ fn readiness_gates_affect_only_ready() {
     };
     world.run_until(1.0);
     let missing = "corresponding condition of pod readiness gate \"example.com/gate\" does not exist.";
-    assert_eq!(condition_state(&world, "Ready"), no("ReadinessGatesNotReady", missing));
-    assert_eq!(condition_state(&world, "ContainersReady"), yes());
+    assert_eq!(condition_state(&world, "Ready"), condition_false("ReadinessGatesNotReady", missing));
+    assert_eq!(condition_state(&world, "ContainersReady"), condition_true());
     set(&mut world, ConditionStatus::False);
-    assert_eq!(since(&world, "example.com/gate"), 1.0);
+    assert_eq!(transition_seconds(&world, "example.com/gate"), 1.0);
     let is_false = "the status of pod readiness gate \"example.com/gate\" is not \"True\", but False";
-    assert_eq!(condition_state(&world, "Ready"), no("ReadinessGatesNotReady", is_false));
+    assert_eq!(condition_state(&world, "Ready"), condition_false("ReadinessGatesNotReady", is_false));
     world.run_until(5.0);
     set(&mut world, ConditionStatus::True);
-    assert_eq!(condition_state(&world, "Ready"), yes());
-    assert_eq!(since(&world, "Ready"), 5.0);
-    assert_eq!(since(&world, "example.com/gate"), 5.0);
+    assert_eq!(condition_state(&world, "Ready"), condition_true());
+    assert_eq!(transition_seconds(&world, "Ready"), 5.0);
+    assert_eq!(transition_seconds(&world, "example.com/gate"), 5.0);
     world.run_until(9.0);
     set(&mut world, ConditionStatus::True);
-    assert_eq!(since(&world, "example.com/gate"), 5.0);
+    assert_eq!(transition_seconds(&world, "example.com/gate"), 5.0);
 }
 
 // spec: COND-08
@@ -193,9 +193,9 @@ fn initialized_is_immediate_without_init_containers() {
     world.sandbox_delay = secs(20);
     world.apply("p", "u1", pod(Always, vec![], vec![container("a0")]));
     world.run_until(1.0);
-    assert_eq!(condition_state(&world, "Initialized"), yes());
+    assert_eq!(condition_state(&world, "Initialized"), condition_true());
     assert_eq!(condition_state(&world, "PodReadyToStartContainers").0, ConditionStatus::False);
-    assert_eq!(since(&world, "Initialized"), 0.0);
+    assert_eq!(transition_seconds(&world, "Initialized"), 0.0);
 }
 
 // spec: COND-08
@@ -207,13 +207,13 @@ fn initialized_stays_true_after_last_init_container() {
     world.run_until(4.9);
     assert_eq!(
         condition_state(&world, "Initialized"),
-        no("ContainersNotInitialized", "containers with incomplete status: [i1]")
+        condition_false("ContainersNotInitialized", "containers with incomplete status: [i1]")
     );
     world.run_until(5.0);
-    assert_eq!(condition_state(&world, "Initialized"), yes());
+    assert_eq!(condition_state(&world, "Initialized"), condition_true());
     world.run_until(300.0);
-    assert_eq!(condition_state(&world, "Initialized"), yes(), "while sidecars and apps crash and restart");
-    assert_eq!(since(&world, "Initialized"), 5.0);
+    assert_eq!(condition_state(&world, "Initialized"), condition_true(), "while sidecars and apps crash and restart");
+    assert_eq!(transition_seconds(&world, "Initialized"), 5.0);
 }
 
 fn set(world: &mut World, kind: &'static str, status: ConditionStatus) {
@@ -240,19 +240,19 @@ fn ready_follows_gate_condition() {
         assert_eq!(containers.status, ConditionStatus::True);
         (ready.status, ready.reason.to_string(), ready.message)
     };
-    let held = |message: &str| (ConditionStatus::False, "ReadinessGatesNotReady".to_owned(), message.to_owned());
-    let free = (ConditionStatus::True, String::new(), String::new());
+    let blocked_by_gate = |message: &str| (ConditionStatus::False, "ReadinessGatesNotReady".to_owned(), message.to_owned());
+    let unblocked = (ConditionStatus::True, String::new(), String::new());
     let missing = "corresponding condition of pod readiness gate \"example.com/lb\" does not exist.";
-    assert_eq!(ready(&world), held(missing));
+    assert_eq!(ready(&world), blocked_by_gate(missing));
     set(&mut world, "example.com/lb", ConditionStatus::True);
-    assert_eq!(ready(&world), free);
+    assert_eq!(ready(&world), unblocked);
     world.run_until(20.0);
     set(&mut world, "example.com/lb", ConditionStatus::False);
-    let no = "the status of pod readiness gate \"example.com/lb\" is not \"True\", but False";
-    assert_eq!(ready(&world), held(no));
+    let false_message = "the status of pod readiness gate \"example.com/lb\" is not \"True\", but False";
+    assert_eq!(ready(&world), blocked_by_gate(false_message));
     assert_eq!(world.condition("Ready").last_transition_time, Some(Instant::from_secs(1020)));
     set(&mut world, "example.com/lb", ConditionStatus::True);
-    assert_eq!(ready(&world), free);
+    assert_eq!(ready(&world), unblocked);
     assert_eq!(world.starts("a0"), [0.0], "a gate restarts nothing");
 }
 
@@ -280,7 +280,7 @@ fn custom_condition_is_published_only_on_change() {
     let published = world.statuses.len();
     set(&mut world, "example.com/own", ConditionStatus::True);
     assert!(world.statuses.len() > published);
-    assert_eq!(since(&world, "example.com/own"), 5.0);
+    assert_eq!(transition_seconds(&world, "example.com/own"), 5.0);
     let published = world.statuses.len();
     set(&mut world, "example.com/own", ConditionStatus::True);
     assert_eq!(world.statuses.len(), published);

@@ -6,7 +6,7 @@ use husk_core::status::{ConditionStatus, ContainerState, Phase};
 
 use crate::world::{OnSignal, Script, World, container, exits, pod, secs, sidecar};
 
-fn within(seconds: i64, spec: PodSpec) -> PodSpec {
+fn with_deadline(seconds: i64, spec: PodSpec) -> PodSpec {
     PodSpec { active_deadline_seconds: Some(seconds), ..spec }
 }
 
@@ -28,7 +28,7 @@ fn exceeded() -> (Phase, String, String) {
 // spec: POD-09
 #[test]
 fn deadline_counts_from_pod_start_including_init() {
-    let spec = within(10, pod(Always, vec![container("i0")], vec![container("a0")]));
+    let spec = with_deadline(10, pod(Always, vec![container("i0")], vec![container("a0")]));
     let mut world = World::empty(Default::default(), &[("i0", exits(6, 0))]);
     world.sandbox_delay = secs(2);
     world.apply("p", "u1", spec);
@@ -48,7 +48,7 @@ fn deadline_counts_from_pod_start_including_init() {
 // spec: POD-09
 #[test]
 fn deadline_stops_init_containers() {
-    let spec = within(10, pod(Always, vec![sidecar("s0"), container("i0")], vec![container("a0")]));
+    let spec = with_deadline(10, pod(Always, vec![sidecar("s0"), container("i0")], vec![container("a0")]));
     let mut world = World::with(spec, &[("i0", exits(60, 0))]);
     world.run_until(200.0);
     assert_eq!((world.signals("i0"), world.signals("s0")), (vec![10.0], vec![10.0]));
@@ -62,7 +62,7 @@ fn deadline_stops_init_containers() {
 #[test]
 fn phase_is_failed_only_after_graceful_stop() {
     let hooked = ContainerSpec { pre_stop: Some(Handler::Exec), ..container("a0") };
-    let spec = within(10, pod(Never, vec![sidecar("s0")], vec![hooked, container("a1")]));
+    let spec = with_deadline(10, pod(Never, vec![sidecar("s0")], vec![hooked, container("a1")]));
     let hooks = [(Hook::PreStop, (secs(4), Ok(())))].into();
     let a0 = Script { hooks, on_signal: OnSignal::Ignores, ..Script::default() };
     let exits_cleanly = Script { on_signal: OnSignal::Ends(secs(2), Outcome::Code(0)), ..Script::default() };
@@ -92,10 +92,10 @@ fn deadline_terminates_pods_in_any_waiting_state() {
         ("image", Script { image_failures: 1000, ..Script::default() }),
         ("pull", Script { pull_delay: secs(1000), ..Script::default() }),
         ("start", Script { start_delay: secs(1000), ..Script::default() }),
-        ("configuration", Script { lives: vec![fails], ..Script::default() }),
+        ("configuration", Script { instance_runs: vec![fails], ..Script::default() }),
         ("back-off", exits(1, 7)),
     ] {
-        let mut world = World::with(within(25, plain()), &[("a0", script)]);
+        let mut world = World::with(with_deadline(25, plain()), &[("a0", script)]);
         world.run_until(25.0);
         assert_eq!(outcome(&world), exceeded(), "{what}");
         let action_count = world.actions.len();
@@ -112,7 +112,7 @@ fn deadline_terminates_pods_in_any_waiting_state() {
 #[test]
 fn pod_finished_before_deadline_is_unaffected() {
     for (code, phase) in [(0, Phase::Succeeded), (1, Phase::Failed)] {
-        let spec = within(10, pod(Never, vec![], vec![container("a0")]));
+        let spec = with_deadline(10, pod(Never, vec![], vec![container("a0")]));
         let mut world = World::with(spec, &[("a0", exits(9, code))]);
         world.run_until(100.0);
         assert_eq!(outcome(&world), (phase, String::new(), String::new()));
@@ -125,9 +125,9 @@ fn pod_finished_before_deadline_is_unaffected() {
 fn deadline_can_be_set_and_lowered_later() {
     let mut world = World::with(plain(), &[]);
     world.run_until(20.0);
-    world.apply("p", "u1", within(100, plain()));
+    world.apply("p", "u1", with_deadline(100, plain()));
     world.run_until(30.0);
-    world.apply("p", "u1", within(40, plain()));
+    world.apply("p", "u1", with_deadline(40, plain()));
     world.run_until(39.9);
     assert_eq!(world.phase(), Phase::Running);
     world.run_until(40.0);
@@ -135,7 +135,7 @@ fn deadline_can_be_set_and_lowered_later() {
     // A deadline that has already passed terminates the pod immediately.
     let mut world = World::with(plain(), &[]);
     world.run_until(20.0);
-    world.apply("p", "u1", within(5, plain()));
+    world.apply("p", "u1", with_deadline(5, plain()));
     world.run_until(20.0);
     assert_eq!(outcome(&world), exceeded());
 }
@@ -145,7 +145,7 @@ fn deadline_can_be_set_and_lowered_later() {
 fn deletion_and_deadline_terminate_pod_once() {
     let ignores_signal = Script { on_signal: OnSignal::Ignores, ..Script::default() };
     // Deleted before the deadline: a normal deletion.
-    let mut world = World::with(within(20, plain()), &[("a0", ignores_signal.clone())]);
+    let mut world = World::with(with_deadline(20, plain()), &[("a0", ignores_signal.clone())]);
     world.run_until(10.0);
     world.delete(None);
     world.run_until(100.0);
@@ -153,7 +153,7 @@ fn deletion_and_deadline_terminate_pod_once() {
     assert_eq!(world.signals("a0"), [10.0]);
     assert_eq!(world.status().reason, "");
     // Deleted while stopping for the deadline: the grace period shrinks and the reason stays.
-    let mut world = World::with(within(20, plain()), &[("a0", ignores_signal)]);
+    let mut world = World::with(with_deadline(20, plain()), &[("a0", ignores_signal)]);
     world.run_until(25.0);
     world.delete(Some(5));
     world.run_until(100.0);

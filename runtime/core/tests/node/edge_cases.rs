@@ -12,7 +12,7 @@ use husk_core::spec::{ContainerSpec, Handler, PodSpec, Probe, ProbeKind};
 use husk_core::status::{ContainerState, Phase};
 use husk_core::time::Instant;
 
-use crate::world::{Life, OnSignal, Script, World, container, exits, lives, pod, probe, secs, sidecar};
+use crate::world::{Life, OnSignal, Script, World, container, exits, instance_runs, pod, probe, secs, sidecar};
 
 fn ignores_signal() -> Script {
     Script { on_signal: OnSignal::Ignores, ..Script::default() }
@@ -22,7 +22,7 @@ fn with_liveness(probe: Probe) -> PodSpec {
     pod(Always, vec![], vec![ContainerSpec { liveness_probe: Some(probe), ..container("a0") }])
 }
 
-fn failing(kind: ProbeKind, from: u64) -> Script {
+fn probe_failing_from(kind: ProbeKind, from: u64) -> Script {
     Script { probes: vec![(kind, secs(from), secs(1_000_000), ProbeOutcome::Failure)], ..Script::default() }
 }
 
@@ -37,7 +37,7 @@ fn edge_01_exit_0_under_always_backs_off_too() {
 
 #[test]
 fn edge_02_backoff_starts_after_first_restart_and_resets() {
-    let script = lives(&[(3, 1), (3, 1), (3, 1), (601, 1), (3, 1)]);
+    let script = instance_runs(&[(3, 1), (3, 1), (3, 1), (601, 1), (3, 1)]);
     let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", script)]);
     world.run_until(660.0);
     // Exits at 3 (no delay), 6 (10 s) and 19 (20 s), then runs from 39 to 640, which resets the back-off.
@@ -48,8 +48,8 @@ fn edge_02_backoff_starts_after_first_restart_and_resets() {
 fn edge_03_liveness_kill_backs_off_from_exit_time() {
     // It crashes at 1, is signalled at 31 and is killed 30 s later, at 61. The 10 s delay counts from then.
     let script = Script {
-        lives: vec![Life::Exit(secs(1), Outcome::Code(1)), Life::Forever],
-        probes: failing(ProbeKind::Liveness, 5).probes,
+        instance_runs: vec![Life::Exit(secs(1), Outcome::Code(1)), Life::Forever],
+        probes: probe_failing_from(ProbeKind::Liveness, 5).probes,
         ..ignores_signal()
     };
     let mut world = World::with(with_liveness(probe(Handler::Exec)), &[("a0", script)]);
@@ -70,7 +70,7 @@ fn edge_04_crash_loop_message_names_delay_and_container() {
 
 #[test]
 fn edge_05_probe_failures_reset_for_new_instance() {
-    let mut world = World::with(with_liveness(probe(Handler::Exec)), &[("a0", failing(ProbeKind::Liveness, 0))]);
+    let mut world = World::with(with_liveness(probe(Handler::Exec)), &[("a0", probe_failing_from(ProbeKind::Liveness, 0))]);
     world.run_until(45.0);
     // The first instance is killed at 20. The next starts immediately and lasts until 40.
     assert_eq!(world.signals("a0"), [20.0, 40.0]);
@@ -82,7 +82,7 @@ fn edge_06_a_startup_kill_backs_off() {
         startup_probe: Some(Probe { failure_threshold: 1, ..probe(Handler::Exec) }),
         ..container("a0")
     };
-    let mut world = World::with(pod(Always, vec![], vec![a0]), &[("a0", failing(ProbeKind::Startup, 0))]);
+    let mut world = World::with(pod(Always, vec![], vec![a0]), &[("a0", probe_failing_from(ProbeKind::Startup, 0))]);
     world.run_until(100.0);
     assert_eq!(world.starts("a0"), [0.0, 0.0, 10.0, 30.0, 70.0]);
     assert_eq!(world.waiting("a0").0, "CrashLoopBackOff");
@@ -111,7 +111,7 @@ fn edge_08_only_readiness_is_probed_during_termination() {
     let side =
         ContainerSpec { restart_policy: Some(Always), startup_probe: Some(probe(Handler::Exec)), ..probed("s0") };
     let spec = pod(Always, vec![side], vec![probed("a0")]);
-    let script = || Script { on_signal: OnSignal::Ignores, ..failing(ProbeKind::Liveness, 12) };
+    let script = || Script { on_signal: OnSignal::Ignores, ..probe_failing_from(ProbeKind::Liveness, 12) };
     let mut world = World::with(spec, &[("a0", script()), ("s0", script())]);
     world.run_until(11.0);
     world.delete(None);
@@ -126,7 +126,7 @@ fn edge_08_only_readiness_is_probed_during_termination() {
 #[test]
 fn edge_16_restart_count_never_decreases() {
     let spec = pod(OnFailure, vec![sidecar("s0")], vec![container("a0")]);
-    let mut world = World::with(spec, &[("s0", exits(40, 0)), ("a0", lives(&[(5, 1), (700, 1), (1, 1), (1, 0)]))]);
+    let mut world = World::with(spec, &[("s0", exits(40, 0)), ("a0", instance_runs(&[(5, 1), (700, 1), (1, 1), (1, 0)]))]);
     world.run_until(2000.0);
     for name in ["s0", "a0"] {
         let all =
@@ -180,9 +180,9 @@ fn edge_19_forced_deletion_cuts_long_grace_period() {
     world.delete(Some(0));
     assert!(world.is_gone());
     assert_eq!(world.kills("a0"), [60.0]);
-    assert_eq!(world.ordered(|a| matches!(a, Action::CancelHook { .. })), [0.0; 0]);
+    assert_eq!(world.times_of_actions(|a| matches!(a, Action::CancelHook { .. })), [0.0; 0]);
     world.run_until(61.0);
-    assert_eq!(world.ordered(|a| matches!(a, Action::CancelHook { .. })), [60.0]);
+    assert_eq!(world.times_of_actions(|a| matches!(a, Action::CancelHook { .. })), [60.0]);
     assert_eq!(world.running_of("u1"), 0);
 }
 
@@ -190,7 +190,7 @@ fn edge_19_forced_deletion_cuts_long_grace_period() {
 fn edge_20_initializing_sidecars_are_signalled() {
     let starting = |name| ContainerSpec { startup_probe: Some(probe(Handler::Exec)), ..sidecar(name) };
     let spec = pod(Always, vec![starting("s0"), starting("s1"), starting("s2")], vec![container("a0")]);
-    let mut world = World::with(spec, &[("s1", failing(ProbeKind::Startup, 0))]);
+    let mut world = World::with(spec, &[("s1", probe_failing_from(ProbeKind::Startup, 0))]);
     world.run_until(5.0);
     assert!(world.is_running("s0") && world.is_running("s1"));
     world.delete(None);
@@ -269,7 +269,7 @@ fn edge_27_hanging_post_start_blocks_neither_other_pods_nor_deletion() {
 fn edge_33_probe_timeout_is_passed_on_and_fails() {
     let strict = Probe { timeout_seconds: 3, period_seconds: 5, failure_threshold: 2, ..probe(Handler::Exec) };
     // The driver reports a timeout as a failure, after 3 s.
-    let script = Script { probe_delay: secs(3), ..failing(ProbeKind::Liveness, 0) };
+    let script = Script { probe_delay: secs(3), ..probe_failing_from(ProbeKind::Liveness, 0) };
     let mut world = World::with(with_liveness(strict), &[("a0", script)]);
     world.run_until(8.0);
     let timeouts = world.actions.iter().filter_map(|(_, action)| match action {
@@ -287,7 +287,7 @@ fn edge_35_on_failure_a_liveness_kill_restarts_even_after_exit_0() {
     spec.restart_policy = OnFailure;
     let exits_cleanly = OnSignal::Ends(secs(1), Outcome::Code(0));
     let mut world =
-        World::with(spec, &[("a0", Script { on_signal: exits_cleanly, ..failing(ProbeKind::Liveness, 0) })]);
+        World::with(spec, &[("a0", Script { on_signal: exits_cleanly, ..probe_failing_from(ProbeKind::Liveness, 0) })]);
     world.run_until(600.0);
     assert_eq!(world.starts("a0")[..4], [0.0, 21.0, 52.0, 93.0]);
     assert!(world.statuses.iter().all(|(_, status)| !status.phase.is_terminal()));

@@ -41,16 +41,16 @@ fn is_never_restarted_under_any_policy() {
 #[test]
 fn does_not_affect_phase_or_readiness() {
     for script in [exits(5, 1), Script::default(), Script { image_failures: 1000, ..Script::default() }] {
-        let seen = |spec: PodSpec| {
+        let observe = |spec: PodSpec| {
             let mut world = World::with(spec, &[("a0", exits(60, 0)), ("e0", script.clone())]);
-            let at = [1.0, 10.0, 59.0, 100.0].map(|at| {
+            let samples = [1.0, 10.0, 59.0, 100.0].map(|at| {
                 world.run_until(at);
                 (world.phase(), world.condition("Ready").status, world.condition("ContainersReady").message)
             });
-            (at, world.starts("a0"))
+            (samples, world.starts("a0"))
         };
         let spec = pod(OnFailure, vec![], vec![container("a0")]);
-        assert_eq!(seen(with_debugger(spec.clone())), seen(spec));
+        assert_eq!(observe(with_debugger(spec.clone())), observe(spec));
     }
 }
 

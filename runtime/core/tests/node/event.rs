@@ -7,7 +7,7 @@ use husk_core::time::Instant;
 
 use crate::world::{Life, Script, World, container, exits, pod, probe, secs};
 
-fn told(world: &World) -> Vec<(EventKind, &str, &str, &str)> {
+fn recorded_events(world: &World) -> Vec<(EventKind, &str, &str, &str)> {
     world.events.iter().map(|e| (e.kind, &*e.reason, e.message.as_str(), e.field_path.as_str())).collect()
 }
 
@@ -25,7 +25,7 @@ fn normal_lifecycle_events() {
     let present = "Container image \"i\" already present on machine and can be accessed by the pod";
     let i0 = "spec.initContainers{i0}";
     assert_eq!(
-        told(&world),
+        recorded_events(&world),
         [
             (Normal, "Scheduled", "Successfully assigned d/p to husk", ""),
             (Normal, "Pulled", present, i0),
@@ -55,7 +55,7 @@ fn image_pull_events() {
         assert_eq!(early, usize::from(policy == PullPolicy::Always));
         world.run_until(5.0);
         assert_eq!(
-            told(&world)[1..3],
+            recorded_events(&world)[1..3],
             [(EventKind::Normal, "Pulling", "Pulling image \"i\"", A0), (EventKind::Normal, "Pulled", pulled, A0),]
         );
     }
@@ -83,7 +83,7 @@ fn pull_events_separate_download_from_waiting() {
         assert!(!world.node.awaits_image(&instance));
         let pulled = "Successfully pulled image \"i\" in 5s (9s including waiting). Image size: 4096 bytes.";
         assert_eq!(
-            told(&world)[1..4],
+            recorded_events(&world)[1..4],
             [
                 (EventKind::Normal, "Pulling", "Pulling image \"i\"", A0),
                 (EventKind::Warning, "Failed", "nobody answers", A0),
@@ -100,7 +100,7 @@ fn image_failure_events() {
     let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", script)]);
     world.run_until(5.0);
     assert_eq!(
-        told(&world)[1..],
+        recorded_events(&world)[1..],
         [
             (EventKind::Normal, "Pulling", "Pulling image \"i\"", A0),
             (EventKind::Warning, "Failed", "Failed to pull image \"i\": not there", A0),
@@ -117,7 +117,7 @@ fn image_failure_events() {
     world.run_until(5.0);
     let message = "Container image \"i\" is not present with pull policy of Never";
     assert_eq!(
-        told(&world)[1..],
+        recorded_events(&world)[1..],
         [
             (EventKind::Warning, "ErrImageNeverPull", message, A0),
             (EventKind::Warning, "Failed", "Error: ErrImageNeverPull", A0),
@@ -133,7 +133,7 @@ fn image_failure_events() {
         world.run_until(5.0);
         let error = format!("Error: {reason}");
         assert_eq!(
-            told(&world)[1..],
+            recorded_events(&world)[1..],
             [(EventKind::Warning, "InspectFailed", message, A0), (EventKind::Warning, "Failed", &*error, A0),]
         );
     }
@@ -143,7 +143,7 @@ fn image_failure_events() {
 #[test]
 fn sandbox_and_container_creation_failure_events() {
     let fails = Life::StartFails("CreateContainerConfigError", "secret \"s\" not found");
-    let script = Script { lives: vec![fails, Life::Forever], ..Script::default() };
+    let script = Script { instance_runs: vec![fails, Life::Forever], ..Script::default() };
     let mut world = World::empty(Default::default(), &[("a0", script)]);
     world.sandbox_failures = 2;
     world.apply("p", "u1", pod(Always, vec![], vec![container("a0")]));
@@ -196,7 +196,7 @@ fn number_of_event_series_is_limited() {
         let message = |n: usize| -> &'static str { Box::leak(format!("failure {n}").into_boxed_str()) };
         let mut lives: Vec<_> = (0..different).map(|n| Life::StartFails("CreateContainerError", message(n))).collect();
         lives.extend([Life::StartFails("CreateContainerError", "failure 0"), Life::Forever]);
-        let script = Script { lives, ..Script::default() };
+        let script = Script { instance_runs: lives, ..Script::default() };
         let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", script)]);
         world.run_until(10_000.0);
         assert!(world.is_running("a0"));

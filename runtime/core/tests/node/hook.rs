@@ -30,7 +30,7 @@ fn world(policy: RestartPolicy, a0: ContainerSpec, script: Script) -> World {
 }
 
 fn cancelled(world: &World, which: Hook) -> Vec<f64> {
-    world.ordered(|action| matches!(action, Action::CancelHook { hook, .. } if *hook == which))
+    world.times_of_actions(|action| matches!(action, Action::CancelHook { hook, .. } if *hook == which))
 }
 
 // spec: HOOK-01
@@ -226,7 +226,7 @@ fn exit_during_pre_stop_cancels_hook() {
     world.run_until(60.0);
     assert_eq!(cancelled(&world, Hook::PreStop), [15.0]);
     assert!(world.signals("a0").is_empty() && world.kills("a0").is_empty());
-    assert_eq!(world.ordered(|a| matches!(a, Action::Gone { .. })), [15.0]);
+    assert_eq!(world.times_of_actions(|a| matches!(a, Action::Gone { .. })), [15.0]);
     assert_eq!(world.phase(), Phase::Succeeded);
 }
 

@@ -1,7 +1,7 @@
 use husk_core::spec::RestartPolicy::{self, Always, Never, OnFailure};
 use husk_core::status::{ConditionStatus, ContainerState, Phase};
 
-use crate::world::{Script, World, container, exits, lives, pod, secs, sidecar};
+use crate::world::{Script, World, container, exits, instance_runs, pod, secs, sidecar};
 
 // spec: INIT-01
 #[test]
@@ -20,7 +20,7 @@ fn init_containers_run_sequentially_before_apps() {
 #[test]
 fn next_init_container_waits_for_exit_0() {
     let spec = pod(OnFailure, vec![container("i0"), container("i1")], vec![container("a0")]);
-    let mut world = World::with(spec, &[("i0", lives(&[(1, 1), (1, 2), (1, 0)])), ("i1", exits(1, 0))]);
+    let mut world = World::with(spec, &[("i0", instance_runs(&[(1, 1), (1, 2), (1, 0)])), ("i1", exits(1, 0))]);
     world.run_until(100.0);
     // It exits at 1, at 2 and, after a 10 s back-off, at 13.
     assert_eq!(world.starts("i0"), [0.0, 1.0, 12.0]);

@@ -5,7 +5,7 @@ use husk_core::io::{Outcome, Trap};
 use husk_core::spec::RestartPolicy::{self, Always, Never, OnFailure};
 use husk_core::status::{ContainerState, Phase};
 
-use crate::world::{Life, OnSignal, Script, World, container, exits, lives, pod, secs, sidecar};
+use crate::world::{Life, OnSignal, Script, World, container, exits, instance_runs, pod, secs, sidecar};
 
 const POLICIES: [RestartPolicy; 3] = [Always, OnFailure, Never];
 
@@ -92,7 +92,7 @@ fn succeeded_when_all_apps_exit_with_0() {
 #[test]
 fn succeeded_after_successful_retry() {
     let spec = pod(OnFailure, vec![], vec![container("a0")]);
-    let mut world = World::with(spec, &[("a0", lives(&[(1, 9), (1, 0)]))]);
+    let mut world = World::with(spec, &[("a0", instance_runs(&[(1, 9), (1, 0)]))]);
     world.run_until(5.0);
     assert_eq!(phases(&world), [Phase::Pending, Phase::Running, Phase::Succeeded]);
     assert_eq!(world.container("a0").restart_count, 1);
@@ -103,7 +103,7 @@ fn succeeded_after_successful_retry() {
 fn failed_if_any_app_failed_without_restart() {
     for bad in [Outcome::Code(3), Outcome::Trap(Trap::OutOfMemory), Outcome::Signal(9)] {
         let spec = pod(Never, vec![], vec![container("a0"), container("a1")]);
-        let failing = Script { lives: vec![Life::Exit(secs(2), bad)], ..Script::default() };
+        let failing = Script { instance_runs: vec![Life::Exit(secs(2), bad)], ..Script::default() };
         let mut world = World::with(spec, &[("a0", failing), ("a1", exits(5, 0))]);
         world.run_until(4.9);
         assert_eq!(world.phase(), Phase::Running, "{bad:?}: the other one still runs");
@@ -128,7 +128,7 @@ impl Exit {
             Self::OutOfMemory => Outcome::Trap(Trap::OutOfMemory),
         };
         // It keeps running if it is restarted.
-        Script { lives: vec![Life::Exit(secs(after), outcome), Life::Forever], ..Script::default() }
+        Script { instance_runs: vec![Life::Exit(secs(after), outcome), Life::Forever], ..Script::default() }
     }
 
     fn restarts(self, policy: RestartPolicy) -> bool {

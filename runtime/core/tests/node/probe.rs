@@ -10,7 +10,7 @@ use crate::world::{Life, OnSignal, Script, World, container, exits, pod, probe, 
 
 use ProbeKind::{Liveness, Readiness, Startup};
 
-fn probed(kinds: &[(ProbeKind, Probe)]) -> ContainerSpec {
+fn with_probes(kinds: &[(ProbeKind, Probe)]) -> ContainerSpec {
     let mut a0 = container("a0");
     for (kind, probe) in kinds {
         let field = match kind {
@@ -23,8 +23,8 @@ fn probed(kinds: &[(ProbeKind, Probe)]) -> ContainerSpec {
     a0
 }
 
-fn plain(kinds: &[ProbeKind]) -> ContainerSpec {
-    probed(&kinds.iter().map(|kind| (*kind, probe(Handler::Exec))).collect::<Vec<_>>())
+fn with_default_probes(kinds: &[ProbeKind]) -> ContainerSpec {
+    with_probes(&kinds.iter().map(|kind| (*kind, probe(Handler::Exec))).collect::<Vec<_>>())
 }
 
 fn probe_results(list: &[(ProbeKind, u64, u64, ProbeOutcome)]) -> Script {
@@ -50,7 +50,7 @@ fn is_ready(world: &World) -> bool {
 #[test]
 fn startup_gates_other_probes_until_it_succeeds() {
     let script = fails(Startup, 0, 15);
-    let mut world = world(Always, plain(&[Liveness, Readiness, Startup]), script);
+    let mut world = world(Always, with_default_probes(&[Liveness, Readiness, Startup]), script);
     world.run_until(19.9);
     assert!(!world.container("a0").started);
     world.run_until(45.0);
@@ -64,7 +64,7 @@ fn startup_gates_other_probes_until_it_succeeds() {
 #[test]
 fn initial_delays_start_after_startup_succeeds() {
     let delayed = Probe { initial_delay_seconds: 7, ..probe(Handler::Exec) };
-    let a0 = probed(&[(Startup, probe(Handler::Exec)), (Liveness, delayed.clone()), (Readiness, delayed)]);
+    let a0 = with_probes(&[(Startup, probe(Handler::Exec)), (Liveness, delayed.clone()), (Readiness, delayed)]);
     let mut world = world(Always, a0, fails(Startup, 0, 15));
     world.run_until(40.0);
     assert_eq!(world.probes("a0", Startup), [0.0, 10.0, 20.0]);
@@ -75,8 +75,8 @@ fn initial_delays_start_after_startup_succeeds() {
 // spec: PROBE-03
 #[test]
 fn startup_runs_again_in_the_next_instance() {
-    let script = Script { lives: vec![Life::Exit(secs(15), Outcome::Code(1)), Life::Forever], ..Script::default() };
-    let mut world = world(Always, plain(&[Liveness, Startup]), script);
+    let script = Script { instance_runs: vec![Life::Exit(secs(15), Outcome::Code(1)), Life::Forever], ..Script::default() };
+    let mut world = world(Always, with_default_probes(&[Liveness, Startup]), script);
     world.run_until(40.0);
     assert_eq!(world.starts("a0"), [0.0, 15.0]);
     assert_eq!(world.probes("a0", Startup), [0.0, 15.0]);
@@ -87,8 +87,8 @@ fn startup_runs_again_in_the_next_instance() {
 #[test]
 fn every_instance_has_its_own_initial_delays() {
     let late = Probe { initial_delay_seconds: 4, ..probe(Handler::Exec) };
-    let a0 = probed(&[(Startup, late.clone()), (Liveness, late)]);
-    let script = Script { lives: vec![Life::Exit(secs(15), Outcome::Code(1)), Life::Forever], ..Script::default() };
+    let a0 = with_probes(&[(Startup, late.clone()), (Liveness, late)]);
+    let script = Script { instance_runs: vec![Life::Exit(secs(15), Outcome::Code(1)), Life::Forever], ..Script::default() };
     let mut world = world(Always, a0, script);
     world.run_until(24.0);
     assert_eq!(world.probes("a0", Startup), [4.0, 19.0]);
@@ -99,7 +99,7 @@ fn every_instance_has_its_own_initial_delays() {
 #[test]
 fn consecutive_failures_kill_the_container() {
     for (kind, from, killed, word) in [(Liveness, 15, 40.0, "liveness"), (Startup, 0, 20.0, "startup")] {
-        let mut world = world(Always, plain(&[kind]), fails(kind, from, 1000));
+        let mut world = world(Always, with_default_probes(&[kind]), fails(kind, from, 1000));
         world.run_until(killed - 0.1);
         assert!(world.signals("a0").is_empty());
         world.run_until(killed);
@@ -118,7 +118,7 @@ fn consecutive_failures_kill_the_container() {
 // spec: PROBE-04
 #[test]
 fn probe_kill_fails_pod_under_never() {
-    let mut world = world(Never, plain(&[Liveness]), fails(Liveness, 15, 1000));
+    let mut world = world(Never, with_default_probes(&[Liveness]), fails(Liveness, 15, 1000));
     world.run_until(60.0);
     assert_eq!(world.events("Killing"), ["Container a0 failed liveness probe"]);
     assert_eq!(world.phase(), Phase::Failed);
@@ -128,7 +128,7 @@ fn probe_kill_fails_pod_under_never() {
 // spec: PROBE-04
 #[test]
 fn probe_grace_period_applies_to_its_kill() {
-    for (own, policy, grace) in [
+    for (probe_grace, policy, grace) in [
         (None, Always, 30.0),
         (Some(5), Always, 5.0),
         (Some(5), Never, 5.0),
@@ -136,13 +136,13 @@ fn probe_grace_period_applies_to_its_kill() {
         (Some(1), Always, 2.0),
     ] {
         for kind in [Liveness, Startup] {
-            let strict = Probe { termination_grace_period_seconds: own, failure_threshold: 1, ..probe(Handler::Exec) };
+            let strict = Probe { termination_grace_period_seconds: probe_grace, failure_threshold: 1, ..probe(Handler::Exec) };
             let script = Script { on_signal: OnSignal::Ignores, ..fails(kind, 0, 1000) };
-            let mut world = world(policy, probed(&[(kind, strict)]), script);
+            let mut world = world(policy, with_probes(&[(kind, strict)]), script);
             world.run_until(grace - 0.1);
             assert!(world.kills("a0").is_empty());
             world.run_until(grace);
-            assert_eq!((world.signals("a0")[0], world.kills("a0")), (0.0, vec![grace]), "{own:?} {kind:?} {policy:?}");
+            assert_eq!((world.signals("a0")[0], world.kills("a0")), (0.0, vec![grace]), "{probe_grace:?} {kind:?} {policy:?}");
         }
     }
 }
@@ -155,7 +155,7 @@ fn nonconsecutive_failures_do_not_kill() {
         (Liveness, 35, 55, ProbeOutcome::Failure),
         (Liveness, 65, 85, ProbeOutcome::Failure),
     ]);
-    let mut world = world(Always, plain(&[Liveness]), script);
+    let mut world = world(Always, with_default_probes(&[Liveness]), script);
     world.run_until(200.0);
     assert_eq!(world.starts("a0"), [0.0]);
     assert_eq!(world.events("Unhealthy").len(), 6);
@@ -165,7 +165,7 @@ fn nonconsecutive_failures_do_not_kill() {
 // spec: PROBE-05
 #[test]
 fn readiness_toggles_ready_without_restart() {
-    let mut world = world(Always, plain(&[Readiness]), fails(Readiness, 15, 65));
+    let mut world = world(Always, with_default_probes(&[Readiness]), fails(Readiness, 15, 65));
     world.run_until(0.0);
     assert!(is_ready(&world));
     world.run_until(39.9);
@@ -188,7 +188,7 @@ fn readiness_toggles_ready_without_restart() {
 #[test]
 fn success_needs_its_threshold_too() {
     let two_successes = Probe { success_threshold: 2, ..probe(Handler::Exec) };
-    let mut world = world(Always, probed(&[(Readiness, two_successes)]), fails(Readiness, 0, 15));
+    let mut world = world(Always, with_probes(&[(Readiness, two_successes)]), fails(Readiness, 0, 15));
     world.run_until(29.9);
     assert!(!is_ready(&world));
     world.run_until(30.0);
@@ -202,7 +202,7 @@ fn only_readiness_is_probed_after_deletion() {
         on_signal: OnSignal::Ignores,
         ..probe_results(&[(Readiness, 25, 1000, ProbeOutcome::Failure), (Liveness, 25, 1000, ProbeOutcome::Failure)])
     };
-    let mut a0 = plain(&[Liveness, Readiness]);
+    let mut a0 = with_default_probes(&[Liveness, Readiness]);
     a0.readiness_probe.as_mut().expect("it has one").failure_threshold = 1;
     let mut world = world(Always, a0, script);
     world.run_until(22.0);
@@ -222,7 +222,7 @@ fn only_readiness_is_probed_after_deletion() {
 // spec: PROBE-05
 #[test]
 fn only_readiness_is_probed_after_deadline() {
-    let mut spec = pod(Always, vec![], vec![plain(&[Liveness, Readiness])]);
+    let mut spec = pod(Always, vec![], vec![with_default_probes(&[Liveness, Readiness])]);
     spec.active_deadline_seconds = Some(22);
     let script = Script { on_signal: OnSignal::Ignores, ..Script::default() };
     let mut world = World::with(spec, &[("a0", script)]);
@@ -235,7 +235,7 @@ fn only_readiness_is_probed_after_deadline() {
 #[test]
 fn startup_probe_stops_on_termination() {
     let script = Script { on_signal: OnSignal::Ignores, ..fails(Startup, 0, 1000) };
-    let mut world = world(Always, plain(&[Startup]), script);
+    let mut world = world(Always, with_default_probes(&[Startup]), script);
     world.run_until(5.0);
     world.delete(None);
     world.run_until(34.0);
@@ -247,7 +247,7 @@ fn startup_probe_stops_on_termination() {
 #[test]
 fn initial_verdicts_depend_on_probe_kind() {
     let late = Probe { initial_delay_seconds: 20, ..probe(Handler::Exec) };
-    let a0 = probed(&[(Liveness, late.clone()), (Readiness, late.clone())]);
+    let a0 = with_probes(&[(Liveness, late.clone()), (Readiness, late.clone())]);
     let mut one = world(Always, a0, Script::default());
     one.run_until(19.9);
     assert_eq!(one.node.probe_verdict(&one.uid, "a0", Readiness), Some(false));
@@ -258,7 +258,7 @@ fn initial_verdicts_depend_on_probe_kind() {
     one.run_until(20.0);
     assert!(is_ready(&one));
 
-    let mut other = world(Always, probed(&[(Startup, late)]), Script::default());
+    let mut other = world(Always, with_probes(&[(Startup, late)]), Script::default());
     other.run_until(19.9);
     assert_eq!(other.node.probe_verdict(&other.uid, "a0", Startup), None);
     assert!(!other.container("a0").started && !is_ready(&other));
@@ -272,7 +272,7 @@ fn initial_verdicts_depend_on_probe_kind() {
 #[test]
 fn probe_error_does_not_change_verdict() {
     let broken = |kind| probe_results(&[(kind, 5, 1000, ProbeOutcome::Error)]);
-    let mut readiness = world(Always, plain(&[Readiness]), broken(Readiness));
+    let mut readiness = world(Always, with_default_probes(&[Readiness]), broken(Readiness));
     readiness.run_until(100.0);
     assert!(is_ready(&readiness));
     let first: Vec<_> = readiness.probes("a0", Readiness).into_iter().take(7).collect();
@@ -281,7 +281,7 @@ fn probe_error_does_not_change_verdict() {
     assert_eq!(events.len(), 10, "once per round");
     assert_eq!(events[0], "Readiness probe errored and resulted in unknown state: as scripted");
 
-    let mut liveness = world(Always, plain(&[Liveness]), broken(Liveness));
+    let mut liveness = world(Always, with_default_probes(&[Liveness]), broken(Liveness));
     liveness.run_until(1000.0);
     assert_eq!(liveness.starts("a0"), [0.0]);
 }
@@ -290,7 +290,7 @@ fn probe_error_does_not_change_verdict() {
 #[test]
 fn failure_count_resets_after_kill() {
     let strict = Probe { period_seconds: 5, ..probe(Handler::Exec) };
-    let mut world = world(Always, probed(&[(Liveness, strict)]), fails(Liveness, 0, 1000));
+    let mut world = world(Always, with_probes(&[(Liveness, strict)]), fails(Liveness, 0, 1000));
     world.run_until(21.0);
     // The probes at 0, 5 and 10 kill the first instance. The second starts at 10 and gets three probes of its own.
     assert_eq!(world.signals("a0"), [10.0, 20.0]);
@@ -301,7 +301,7 @@ fn failure_count_resets_after_kill() {
 #[test]
 fn verdict_holds_until_next_instance() {
     let script = Script { on_signal: OnSignal::Ignores, ..fails(Liveness, 15, 1000) };
-    let mut world = world(Always, plain(&[Liveness]), script);
+    let mut world = world(Always, with_default_probes(&[Liveness]), script);
     world.run_until(69.9);
     assert_eq!(world.signals("a0"), [40.0]);
     assert_eq!(world.probes("a0", Liveness), [0.0, 10.0, 20.0, 30.0, 40.0], "not while it is being stopped");
@@ -315,8 +315,8 @@ fn verdict_holds_until_next_instance() {
 #[test]
 fn readiness_resets_for_next_instance() {
     let late = Probe { initial_delay_seconds: 3, ..probe(Handler::Exec) };
-    let script = Script { lives: vec![Life::Exit(secs(20), Outcome::Code(1)), Life::Forever], ..Script::default() };
-    let mut world = world(Always, probed(&[(Readiness, late)]), script);
+    let script = Script { instance_runs: vec![Life::Exit(secs(20), Outcome::Code(1)), Life::Forever], ..Script::default() };
+    let mut world = world(Always, with_probes(&[(Readiness, late)]), script);
     world.run_until(19.9);
     assert!(is_ready(&world));
     world.run_until(22.9);
@@ -329,7 +329,7 @@ fn readiness_resets_for_next_instance() {
 // spec: PROBE-07
 #[test]
 fn stopped_container_is_not_probed_and_fails_probes() {
-    let mut world = world(Always, plain(&[Liveness, Readiness]), exits(3, 1));
+    let mut world = world(Always, with_default_probes(&[Liveness, Readiness]), exits(3, 1));
     world.run_until(7.0);
     assert_eq!(world.waiting("a0").0, "CrashLoopBackOff");
     assert_eq!(world.node.probe_verdict(&world.uid, "a0", Readiness), Some(false));
@@ -347,13 +347,13 @@ fn without_a_probe_a_running_container_is_started_and_ready() {
     assert!(!world.container("a0").started && !is_ready(&world));
     world.run_until(3.0);
     assert!(world.container("a0").started && is_ready(&world));
-    assert!(world.ordered(|a| matches!(a, Action::RunProbe { .. })).is_empty());
+    assert!(world.times_of_actions(|a| matches!(a, Action::RunProbe { .. })).is_empty());
 }
 
 // spec: PROBE-08
 #[test]
 fn liveness_probe_does_not_affect_readiness() {
-    let mut world = world(Always, plain(&[Liveness]), Script::default());
+    let mut world = world(Always, with_default_probes(&[Liveness]), Script::default());
     world.run_until(0.0);
     assert!(is_ready(&world), "a liveness probe does not hold back readiness");
     assert!(world.container("a0").started);
@@ -362,13 +362,13 @@ fn liveness_probe_does_not_affect_readiness() {
 // spec: PROBE-15
 #[test]
 fn readiness_is_probed_immediately_once_started() {
-    let mut one = world(Always, plain(&[Readiness]), Script { start_delay: secs(2), ..Script::default() });
+    let mut one = world(Always, with_default_probes(&[Readiness]), Script { start_delay: secs(2), ..Script::default() });
     one.run_until(2.0);
     assert_eq!(one.probes("a0", Readiness), [2.0]);
     assert!(is_ready(&one));
 
     let slow = Probe { period_seconds: 60, ..probe(Handler::Exec) };
-    let a0 = probed(&[(Startup, probe(Handler::Exec)), (Readiness, slow)]);
+    let a0 = with_probes(&[(Startup, probe(Handler::Exec)), (Readiness, slow)]);
     let mut other = world(Always, a0, fails(Startup, 0, 15));
     other.run_until(20.0);
     assert_eq!(other.probes("a0", Readiness), [20.0]);
@@ -385,7 +385,7 @@ fn probes_are_spread_at_node_start() {
         names.iter().map(named).collect::<Vec<_>>()
     };
     let scripts: Vec<_> = names.iter().map(|name| (&**name, Script::default())).collect();
-    for (spec, delay) in [(plain(&[Readiness]), 0.0), (probed(&[(Readiness, delayed)]), 3.0)] {
+    for (spec, delay) in [(with_default_probes(&[Readiness]), 0.0), (with_probes(&[(Readiness, delayed)]), 3.0)] {
         let config = NodeConfig { spread_probes_after: Some(Instant::from_secs(998)), ..NodeConfig::default() };
         let mut world = World::configured(config, pod(Always, vec![], containers(&spec)), &scripts);
         world.run_until(60.0);
@@ -410,7 +410,7 @@ fn probes_are_spread_at_node_start() {
 #[test]
 fn later_containers_are_probed_immediately() {
     let config = NodeConfig { spread_probes_after: Some(Instant::from_secs(990)), ..NodeConfig::default() };
-    let mut world = World::configured(config, pod(Always, vec![], vec![plain(&[Readiness])]), &[]);
+    let mut world = World::configured(config, pod(Always, vec![], vec![with_default_probes(&[Readiness])]), &[]);
     world.run_until(1.0);
     assert_eq!(world.probes("a0", Readiness), [0.0]);
 }
@@ -420,7 +420,7 @@ fn probe_period_does_not_drift() {
     let timing = Probe { initial_delay_seconds: 2, period_seconds: 3, ..probe(Handler::Exec) };
     for (takes, expected) in [(0, [2.0, 5.0, 8.0, 11.0]), (1, [2.0, 5.0, 8.0, 11.0]), (4, [2.0, 6.0, 10.0, 14.0])] {
         let script = Script { probe_delay: secs(takes), ..Script::default() };
-        let mut world = world(Always, probed(&[(Liveness, timing.clone())]), script);
+        let mut world = world(Always, with_probes(&[(Liveness, timing.clone())]), script);
         world.run_until(14.5);
         assert_eq!(world.probes("a0", Liveness)[..4], expected, "a probe takes {takes} s");
     }
@@ -429,7 +429,7 @@ fn probe_period_does_not_drift() {
 #[test]
 fn initial_delay_counts_from_start_not_post_start() {
     let late = Probe { initial_delay_seconds: 5, ..probe(Handler::Exec) };
-    let mut a0 = probed(&[(Liveness, late)]);
+    let mut a0 = with_probes(&[(Liveness, late)]);
     a0.post_start = Some(Handler::Exec);
     for (hook, first) in [(3, 6.0), (9, 10.0)] {
         let hooks = [(Hook::PostStart, (secs(hook), Ok(())))].into();
@@ -443,7 +443,7 @@ fn initial_delay_counts_from_start_not_post_start() {
 #[test]
 fn probe_action_carries_timeout() {
     let long_timeout = Probe { timeout_seconds: 7, ..probe(Handler::Exec) };
-    let mut world = world(Always, probed(&[(Readiness, long_timeout)]), Script::default());
+    let mut world = world(Always, with_probes(&[(Readiness, long_timeout)]), Script::default());
     world.run_until(1.0);
     let timeouts = world.actions.iter().filter_map(|(_, action)| match action {
         Action::RunProbe { timeout, .. } => Some(*timeout),
@@ -455,7 +455,7 @@ fn probe_action_carries_timeout() {
 #[test]
 fn stale_probe_results_are_ignored() {
     let script = Script { probe_delay: secs(1000), ..exits(30, 1) };
-    let mut a0 = plain(&[Liveness]);
+    let mut a0 = with_default_probes(&[Liveness]);
     a0.liveness_probe.as_mut().expect("it has one").failure_threshold = 1;
     let mut world = world(Always, a0, script);
     world.run_until(35.0);
@@ -476,7 +476,7 @@ fn stale_probe_results_are_ignored() {
 #[test]
 fn killed_instance_is_not_probed() {
     let every = Probe { period_seconds: 1, ..probe(Handler::Exec) };
-    let a0 = probed(&[(Readiness, every)]);
+    let a0 = with_probes(&[(Readiness, every)]);
     let mut world = world(Always, a0, Script { on_signal: OnSignal::Ignores, ..Script::default() });
     world.run_until(4.5);
     // The next probe is due at exactly this instant.

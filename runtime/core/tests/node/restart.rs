@@ -7,7 +7,7 @@ use husk_core::spec::{ContainerSpec, ExitCodeOperator, Handler, ProbeKind, Resta
 use husk_core::status::Phase;
 use husk_core::time::{Duration, Instant};
 
-use crate::world::{Life, OnSignal, Script, World, container, exits, lives, pod, probe, secs, sidecar};
+use crate::world::{Life, OnSignal, Script, World, container, exits, instance_runs, pod, probe, secs, sidecar};
 
 fn restart_on(operator: ExitCodeOperator, values: &[i32]) -> RestartRule {
     RestartRule { action: RestartAction::Restart, operator, values: values.to_vec() }
@@ -49,7 +49,7 @@ fn app_containers_follow_the_pods_policy() {
 fn for_init_containers_always_means_on_failure() {
     for policy in [Always, OnFailure] {
         let spec = pod(policy, vec![container("i0")], vec![container("a0")]);
-        let mut world = World::with(spec, &[("i0", lives(&[(1, 1), (1, 0)]))]);
+        let mut world = World::with(spec, &[("i0", instance_runs(&[(1, 1), (1, 0)]))]);
         world.run_until(3600.0);
         assert_eq!(world.starts("i0"), [0.0, 1.0], "{policy:?}: done once it exited with 0");
         assert_eq!(world.starts("a0"), [2.0]);
@@ -72,7 +72,7 @@ fn backoff_doubles_from_10_to_300_seconds() {
 #[test]
 fn each_container_has_its_own_back_off() {
     let spec = pod(Always, vec![], vec![container("a0"), container("a1")]);
-    let mut world = World::with(spec, &[("a0", exits(0, 1)), ("a1", lives(&[(60, 1), (60, 1), (600, 1)]))]);
+    let mut world = World::with(spec, &[("a0", exits(0, 1)), ("a1", instance_runs(&[(60, 1), (60, 1), (600, 1)]))]);
     world.run_until(131.0);
     assert_eq!(world.starts("a0"), [0.0, 0.0, 10.0, 30.0, 70.0]);
     assert_eq!(world.starts("a1"), [0.0, 60.0, 130.0], "at once, then after 10 s");
@@ -82,7 +82,7 @@ fn each_container_has_its_own_back_off() {
 #[test]
 fn backoff_resets_after_ten_minutes_of_running() {
     for (healthy, next) in [(600, 40.0), (601, 0.0)] {
-        let script = lives(&[(0, 1), (0, 1), (0, 1), (healthy, 1), (0, 1)]);
+        let script = instance_runs(&[(0, 1), (0, 1), (0, 1), (healthy, 1), (0, 1)]);
         let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", script)]);
         world.run_until(700.0);
         let ended = 30.0 + healthy as f64;
@@ -165,7 +165,7 @@ fn phase_follows_container_policies() {
     assert_eq!(world.phase(), Phase::Succeeded);
 
     let spec = pod(Never, vec![own_policy("i0", OnFailure)], vec![container("a0")]);
-    let mut world = World::with(spec, &[("i0", lives(&[(1, 1), (1, 0)]))]);
+    let mut world = World::with(spec, &[("i0", instance_runs(&[(1, 1), (1, 0)]))]);
     world.run_until(10.0);
     assert_eq!(world.starts("i0"), [0.0, 1.0]);
     assert_eq!(world.phase(), Phase::Running);
@@ -200,7 +200,7 @@ fn rules_are_ignored_without_container_policy() {
 #[test]
 fn rule_restart_backs_off_and_keeps_pod_running() {
     let spec = pod(Never, vec![], vec![with_rules("a0", Never, &[restart_on(ExitCodeOperator::In, &[42])])]);
-    let script = lives(&[(1, 42), (1, 42), (1, 42), (1, 0)]);
+    let script = instance_runs(&[(1, 42), (1, 42), (1, 42), (1, 0)]);
     let mut world = World::with(spec, &[("a0", script)]);
     world.run_until(11.0);
     assert_eq!(world.waiting("a0").0, "CrashLoopBackOff");
@@ -216,7 +216,7 @@ fn rules_apply_to_init_containers() {
     let init = with_rules("i0", Never, &[restart_on(ExitCodeOperator::In, &[42])]);
     for (code, starts, phase) in [(42, 2, Phase::Running), (1, 1, Phase::Failed)] {
         let spec = pod(Never, vec![init.clone()], vec![container("a0")]);
-        let mut world = World::with(spec, &[("i0", lives(&[(1, code), (1, 0)]))]);
+        let mut world = World::with(spec, &[("i0", instance_runs(&[(1, code), (1, 0)]))]);
         world.run_until(60.0);
         assert_eq!((world.starts("i0").len(), world.phase()), (starts, phase), "exit {code}");
     }
@@ -327,7 +327,7 @@ fn overdue_backoff_restarts_container_on_wake() {
 #[test]
 fn start_failure_is_retried_according_to_policy() {
     let fails = Life::StartFails("RunContainerError", "no entry point");
-    let script = Script { lives: vec![fails, Life::Forever], ..Script::default() };
+    let script = Script { instance_runs: vec![fails, Life::Forever], ..Script::default() };
     let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", script.clone())]);
     world.run_until(9.0);
     assert_eq!(world.waiting("a0"), ("RunContainerError".into(), "no entry point".into()));

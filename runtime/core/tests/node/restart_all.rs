@@ -7,7 +7,7 @@ use husk_core::spec::{
 use husk_core::status::{ConditionStatus, Phase};
 use husk_core::time::Instant;
 
-use crate::world::{Life, OnSignal, Script, World, container, exits, lives, pod, probe, secs, sidecar};
+use crate::world::{Life, OnSignal, Script, World, container, exits, instance_runs, pod, probe, secs, sidecar};
 
 /// Returns a container whose exit code 88 restarts all containers.
 fn triggering(name: &str) -> ContainerSpec {
@@ -28,7 +28,7 @@ fn ignores_signal() -> Script {
 
 /// Returns a world in which i0 runs for 2 s and a2 for 3 s, and a0 triggers one restart after 10 s.
 fn whole_world(policy: RestartPolicy) -> World {
-    let a0 = Script { lives: vec![Life::Exit(secs(10), Outcome::Code(88)), Life::Forever], ..Script::default() };
+    let a0 = Script { instance_runs: vec![Life::Exit(secs(10), Outcome::Code(88)), Life::Forever], ..Script::default() };
     let scripts =
         [("i0", exits(2, 0)), ("s0", ignores_signal()), ("a0", a0), ("a1", ignores_signal()), ("a2", exits(3, 0))];
     World::with(whole_pod(policy), &scripts)
@@ -41,7 +41,7 @@ fn all_containers_are_killed_and_restart_from_init() {
         let mut world = whole_world(policy);
         world.run_until(60.0);
         assert_eq!((world.kills("s0"), world.kills("a1")), (vec![12.0], vec![12.0]), "no grace");
-        assert!(world.ordered(|a| matches!(a, Action::Signal { .. })).is_empty(), "no TERM");
+        assert!(world.times_of_actions(|a| matches!(a, Action::Signal { .. })).is_empty(), "no TERM");
         assert!(world.hooks("s0", Hook::PreStop).is_empty() && world.hooks("a1", Hook::PreStop).is_empty());
         assert_eq!(world.starts("i0"), [0.0, 12.0]);
         let killed = ["s0", "a1"].map(|name| format!("Container {name} is restarted with all containers"));
@@ -71,8 +71,8 @@ fn sandbox_uid_and_address_are_kept() {
     world.run_until(10.0);
     let (ips, start) = (world.status().pod_ips, world.status().start_time);
     world.run_until(60.0);
-    assert_eq!(world.ordered(|a| matches!(a, Action::SetUp { .. })), [0.0]);
-    assert!(world.ordered(|a| matches!(a, Action::Teardown { .. } | Action::Gone { .. })).is_empty());
+    assert_eq!(world.times_of_actions(|a| matches!(a, Action::SetUp { .. })), [0.0]);
+    assert!(world.times_of_actions(|a| matches!(a, Action::Teardown { .. } | Action::Gone { .. })).is_empty());
     assert_eq!((world.status().pod_ips, world.status().start_time), (ips, start));
     assert!(world.statuses.iter().skip(2).all(|(_, status)| status.pod_ips == ["127.1.2.3"]));
 }
@@ -118,7 +118,7 @@ fn pod_is_pending_during_restart() {
 fn ephemeral_containers_stay() {
     let mut spec = whole_pod(Never);
     spec.ephemeral_containers = vec![container("e0")];
-    let a0 = Script { lives: vec![Life::Exit(secs(10), Outcome::Code(88)), Life::Forever], ..Script::default() };
+    let a0 = Script { instance_runs: vec![Life::Exit(secs(10), Outcome::Code(88)), Life::Forever], ..Script::default() };
     let mut world = World::with(spec, &[("i0", exits(2, 0)), ("a0", a0)]);
     world.run_until(60.0);
     assert_eq!(world.starts("a0"), [2.0, 14.0]);
@@ -130,7 +130,7 @@ fn ephemeral_containers_stay() {
 // spec: RESTART-09
 #[test]
 fn a_pod_of_one_container_restarts_in_place_too() {
-    let script = lives(&[(5, 88), (1000, 0)]);
+    let script = instance_runs(&[(5, 88), (1000, 0)]);
     let mut world = World::with(pod(Never, vec![], vec![triggering("a0")]), &[("a0", script)]);
     world.run_until(10.0);
     assert_eq!(world.starts("a0"), [0.0, 5.0]);
@@ -146,7 +146,7 @@ fn a_pod_of_one_container_restarts_in_place_too() {
 #[test]
 fn init_container_can_trigger_restart() {
     let spec = pod(Never, vec![container("i0"), triggering("i1")], vec![container("a0")]);
-    let mut world = World::with(spec, &[("i0", exits(2, 0)), ("i1", lives(&[(3, 88), (1, 0)]))]);
+    let mut world = World::with(spec, &[("i0", exits(2, 0)), ("i1", instance_runs(&[(3, 88), (1, 0)]))]);
     world.run_until(60.0);
     assert_eq!((world.starts("i0"), world.starts("i1")), (vec![0.0, 5.0], vec![2.0, 7.0]));
     assert_eq!(world.starts("a0"), [8.0]);
@@ -197,7 +197,7 @@ fn restart_includes_starting_and_waiting_containers() {
     let slow_pull = Script { pull_delay: secs(30), ..Script::default() };
     for (what, script) in [("starting", slow_start), ("pulling", slow_pull), ("back-off", exits(1, 1))] {
         let spec = pod(OnFailure, vec![container("i0")], vec![triggering("a0"), container("a1")]);
-        let a0 = lives(&[(10, 88), (1000, 0)]);
+        let a0 = instance_runs(&[(10, 88), (1000, 0)]);
         let mut world = World::with(spec, &[("i0", exits(2, 0)), ("a0", a0), ("a1", script)]);
         world.run_until(15.0);
         assert_eq!(world.starts("i0"), [0.0, 12.0], "{what}");

@@ -3,9 +3,9 @@ use husk_core::spec::RestartPolicy::{Always, Never, OnFailure};
 use husk_core::spec::{ContainerSpec, Handler, ProbeKind};
 use husk_core::status::{ConditionStatus, Phase};
 
-use crate::world::{OnSignal, Script, World, container, exits, lives, pod, probe, secs, sidecar};
+use crate::world::{OnSignal, Script, World, container, exits, instance_runs, pod, probe, secs, sidecar};
 
-fn ends_after(seconds: u64) -> Script {
+fn exits_after_signal(seconds: u64) -> Script {
     Script { on_signal: OnSignal::Ends(secs(seconds), Outcome::Code(0)), ..Script::default() }
 }
 
@@ -78,7 +78,7 @@ fn sidecar_always_restarts_independently() {
 #[test]
 fn sidecar_restarts_during_init() {
     let spec = pod(Never, vec![sidecar("s0"), container("i0")], vec![container("a0")]);
-    let mut world = World::with(spec, &[("s0", lives(&[(3, 1), (3, 0), (100, 0)])), ("i0", exits(30, 0))]);
+    let mut world = World::with(spec, &[("s0", instance_runs(&[(3, 1), (3, 0), (100, 0)])), ("i0", exits(30, 0))]);
     world.run_until(29.0);
     assert_eq!(world.starts("s0"), [0.0, 3.0, 16.0]);
     assert_eq!(world.starts("i0"), [0.0]);
@@ -146,11 +146,11 @@ fn three_sidecars(scripts: &[(&str, Script)]) -> World {
 #[test]
 fn sidecars_stop_after_apps_in_reverse_order() {
     let mut world = three_sidecars(&[
-        ("a0", ends_after(2)),
-        ("a1", ends_after(5)),
-        ("s2", ends_after(3)),
-        ("s1", ends_after(4)),
-        ("s0", ends_after(1)),
+        ("a0", exits_after_signal(2)),
+        ("a1", exits_after_signal(5)),
+        ("s2", exits_after_signal(3)),
+        ("s1", exits_after_signal(4)),
+        ("s0", exits_after_signal(1)),
     ]);
     world.run_until(10.0);
     world.delete(None);
@@ -159,8 +159,8 @@ fn sidecars_stop_after_apps_in_reverse_order() {
     assert_eq!(world.signals("s2"), [15.0]);
     assert_eq!(world.signals("s1"), [18.0]);
     assert_eq!(world.signals("s0"), [22.0]);
-    assert_eq!(world.ordered(|a| matches!(a, husk_core::Action::Gone { .. })), [23.0]);
-    assert!(world.ordered(|a| matches!(a, husk_core::Action::Kill { .. })).is_empty());
+    assert_eq!(world.times_of_actions(|a| matches!(a, husk_core::Action::Gone { .. })), [23.0]);
+    assert!(world.times_of_actions(|a| matches!(a, husk_core::Action::Kill { .. })).is_empty());
 }
 
 // spec: SIDE-04, TERM-02
@@ -168,9 +168,9 @@ fn sidecars_stop_after_apps_in_reverse_order() {
 fn expired_grace_signals_remaining_sidecars_together() {
     let mut world = three_sidecars(&[
         ("a0", ignores_signal()),
-        ("a1", ends_after(1)),
+        ("a1", exits_after_signal(1)),
         ("s2", ignores_signal()),
-        ("s1", ends_after(1)),
+        ("s1", exits_after_signal(1)),
         ("s0", ignores_signal()),
     ]);
     world.run_until(10.0);
@@ -181,13 +181,13 @@ fn expired_grace_signals_remaining_sidecars_together() {
         assert_eq!(world.signals(name), [30.0], "{name}");
     }
     assert_eq!((world.kills("s2"), world.kills("s1"), world.kills("s0")), (vec![32.0], vec![], vec![32.0]));
-    assert_eq!(world.ordered(|a| matches!(a, husk_core::Action::Gone { .. })), [32.0]);
+    assert_eq!(world.times_of_actions(|a| matches!(a, husk_core::Action::Gone { .. })), [32.0]);
 }
 
 // spec: SIDE-04
 #[test]
 fn slow_sidecar_consumes_grace_of_earlier_ones() {
-    let mut world = three_sidecars(&[("a0", ends_after(4)), ("s2", ignores_signal()), ("s1", ignores_signal())]);
+    let mut world = three_sidecars(&[("a0", exits_after_signal(4)), ("s2", ignores_signal()), ("s1", ignores_signal())]);
     world.run_until(10.0);
     world.delete(Some(10));
     world.run_until(60.0);
@@ -201,7 +201,7 @@ fn slow_sidecar_consumes_grace_of_earlier_ones() {
 #[test]
 fn stopped_sidecar_is_skipped_in_stop_order() {
     // s1 is in back-off when the pod is deleted.
-    let mut world = three_sidecars(&[("a0", ends_after(4)), ("s1", exits(1, 1)), ("s2", ends_after(3))]);
+    let mut world = three_sidecars(&[("a0", exits_after_signal(4)), ("s1", exits(1, 1)), ("s2", exits_after_signal(3))]);
     world.run_until(5.0);
     assert_eq!(world.waiting("s1").0, "CrashLoopBackOff");
     world.delete(None);
@@ -215,7 +215,7 @@ fn stopped_sidecar_is_skipped_in_stop_order() {
 // spec: SIDE-04
 #[test]
 fn sidecar_that_exits_early_is_not_waited_for() {
-    let mut world = three_sidecars(&[("a0", ends_after(6)), ("s2", exits(12, 0)), ("s1", ends_after(1))]);
+    let mut world = three_sidecars(&[("a0", exits_after_signal(6)), ("s2", exits(12, 0)), ("s1", exits_after_signal(1))]);
     world.run_until(10.0);
     world.delete(None);
     world.run_until(60.0);
@@ -229,7 +229,7 @@ fn sidecar_that_exits_early_is_not_waited_for() {
 fn pre_stop_hooks_start_together_and_signals_wait() {
     let hooked = |c: ContainerSpec| ContainerSpec { pre_stop: Some(Handler::Exec), ..c };
     let spec = pod(Always, vec![hooked(sidecar("s0")), hooked(sidecar("s1"))], vec![hooked(container("a0"))]);
-    let script = |hook, end| Script { hooks: [(Hook::PreStop, (secs(hook), Ok(())))].into(), ..ends_after(end) };
+    let script = |hook, end| Script { hooks: [(Hook::PreStop, (secs(hook), Ok(())))].into(), ..exits_after_signal(end) };
     let mut world = World::with(spec, &[("s0", script(1, 1)), ("s1", script(9, 1)), ("a0", script(2, 3))]);
     world.run_until(10.0);
     world.delete(None);

@@ -4,10 +4,10 @@ use husk_core::io::{Hook, Input, InstanceRef, Outcome, ProbeOutcome};
 use husk_core::spec::RestartPolicy::{Always, OnFailure};
 use husk_core::spec::{ContainerSpec, Handler, ProbeKind};
 
-use crate::world::{Script, World, container, exits, lives, pod, probe, secs, sidecar};
+use crate::world::{Script, World, container, exits, instance_runs, pod, probe, secs, sidecar};
 
 /// Replays all responses so far and checks that nothing changes.
-fn repeat_all(world: &mut World) {
+fn assert_replay_changes_nothing(world: &mut World) {
     let (status, wake) = (world.status(), world.node.next_wake());
     for input in world.responses.clone() {
         world.node.handle(world.now, input.clone());
@@ -33,16 +33,16 @@ fn duplicate_responses_are_ignored() {
         ..Script::default()
     };
     let spec = pod(OnFailure, vec![sidecar("s0"), container("i0")], vec![a0, container("a1")]);
-    let scripts = [("s0", exits(30, 1)), ("i0", lives(&[(1, 1), (1, 0)])), ("a0", script), ("a1", exits(7, 3))];
+    let scripts = [("s0", exits(30, 1)), ("i0", instance_runs(&[(1, 1), (1, 0)])), ("a0", script), ("a1", exits(7, 3))];
     let mut world = World::with(spec, &scripts);
     for step in 0..150 {
         world.run_until(f64::from(step) * 1.7);
-        repeat_all(&mut world);
+        assert_replay_changes_nothing(&mut world);
     }
     assert!(world.responses.len() > 60, "enough happened");
     world.delete(None);
     for _ in 0..20 {
-        repeat_all(&mut world);
+        assert_replay_changes_nothing(&mut world);
         world.run_for(0.5);
     }
     assert!(world.is_gone());

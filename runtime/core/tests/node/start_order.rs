@@ -23,7 +23,7 @@ fn hook_takes(seconds: u64, script: Script) -> Script {
 }
 
 fn exits_once(after: u64) -> Script {
-    Script { lives: vec![Life::Exit(secs(after), Outcome::Code(1)), Life::Forever], ..Script::default() }
+    Script { instance_runs: vec![Life::Exit(secs(after), Outcome::Code(1)), Life::Forever], ..Script::default() }
 }
 
 // spec: HOOK-01
@@ -81,7 +81,7 @@ fn exit_during_hook_releases_next_container() {
 fn failed_pull_or_creation_releases_next_container() {
     let no_image = Script { image_failures: u32::MAX, pull_delay: secs(4), ..Script::default() };
     let lives = vec![Life::StartFails("CreateContainerConfigError", "no such secret")];
-    let no_config = Script { lives, start_delay: secs(4), ..Script::default() };
+    let no_config = Script { instance_runs: lives, start_delay: secs(4), ..Script::default() };
     for script in [no_image, no_config] {
         let mut world = World::with(pair(Always), &[("a0", script)]);
         world.run_until(100.0);

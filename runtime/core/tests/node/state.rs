@@ -3,12 +3,12 @@ use husk_core::spec::RestartPolicy::{Always, Never};
 use husk_core::status::{ContainerState, Phase};
 use husk_core::time::Instant;
 
-use crate::world::{Life, Script, World, container, exits, lives, pod, secs};
+use crate::world::{Life, Script, World, container, exits, instance_runs, pod, secs};
 
 // spec: STATE-01
 #[test]
 fn each_state_has_its_fields() {
-    let slow = Script { start_delay: secs(2), ..lives(&[(5, 3)]) };
+    let slow = Script { start_delay: secs(2), ..instance_runs(&[(5, 3)]) };
     let mut world = World::with(pod(Never, vec![], vec![container("a0")]), &[("a0", slow)]);
     world.run_until(1.0);
     assert_eq!(
@@ -75,7 +75,7 @@ fn failed_image_pull_backs_off() {
     world.run_until(11.0);
     assert_eq!(world.waiting("a0").0, "ImagePullBackOff");
     world.run_until(1000.0);
-    let pulls = world.ordered(|action| matches!(action, husk_core::Action::PullImage { .. }));
+    let pulls = world.times_of_actions(|action| matches!(action, husk_core::Action::PullImage { .. }));
     assert_eq!(pulls, [0.0, 10.0, 30.0, 70.0, 150.0]);
     assert!(world.is_running("a0"));
     assert_eq!(world.container("a0").restart_count, 0, "it never ran before");
@@ -88,7 +88,7 @@ fn successful_pull_resets_image_backoff() {
     let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", script)]);
     world.run_until(50.0);
     // The pull fails at 0 and 10. The container runs from 30 to 35. The next pull fails and is retried 10 s later.
-    let pulls = world.ordered(|action| matches!(action, husk_core::Action::PullImage { .. }));
+    let pulls = world.times_of_actions(|action| matches!(action, husk_core::Action::PullImage { .. }));
     assert_eq!(pulls, [0.0, 10.0, 30.0, 35.0, 45.0]);
     assert_eq!(world.starts("a0"), [30.0, 45.0]);
 }
@@ -116,7 +116,7 @@ fn permanent_image_error_keeps_its_reason() {
 fn creation_failure_is_retried_after_10_seconds() {
     for reason in ["CreateContainerConfigError", "CreateContainerError", "RunContainerError"] {
         let fails = Life::StartFails(reason, "configmap \"m\" not found");
-        let script = Script { lives: vec![fails, fails, Life::Forever], ..Script::default() };
+        let script = Script { instance_runs: vec![fails, fails, Life::Forever], ..Script::default() };
         let (mut world, first) = waiting_reason(script);
         assert_eq!(first, reason);
         assert_eq!(world.waiting("a0").1, "configmap \"m\" not found");
@@ -131,24 +131,24 @@ fn creation_failure_is_retried_after_10_seconds() {
 // spec: STATE-02
 #[test]
 fn try_again_retries_config_errors_immediately() {
-    let again = |world: &World| husk_core::Input::TryAgain { pod: world.uid.clone() };
+    let try_again_input = |world: &World| husk_core::Input::TryAgain { pod: world.uid.clone() };
     for (reason, starts) in [("CreateContainerConfigError", vec![4.0, 4.5]), ("CreateContainerError", vec![4.0, 14.0])]
     {
         let fails = Life::StartFails(reason, "configmap \"m\" not found");
-        let script = Script { lives: vec![fails, Life::Forever], ..Script::default() };
+        let script = Script { instance_runs: vec![fails, Life::Forever], ..Script::default() };
         let mut world = World::empty(Default::default(), &[("a0", script)]);
         world.sandbox_failures = 2;
         world.apply("p", "u1", pod(Always, vec![], vec![container("a0")]));
         // A failed sandbox setup is retried immediately too.
         for seconds in [2.0, 4.0, 4.5] {
             world.run_until(seconds);
-            let input = again(&world);
+            let input = try_again_input(&world);
             world.input(input);
         }
         world.run_until(20.0);
         assert_eq!(world.starts("a0"), starts, "{reason}");
         // A running container is unaffected.
-        let input = again(&world);
+        let input = try_again_input(&world);
         world.input(input);
         world.run_until(30.0);
         assert!(world.is_running("a0") && world.starts("a0").len() == 2, "{reason}");
@@ -173,7 +173,7 @@ fn terminated_reason_follows_outcome() {
         (Outcome::Trap(Trap::Unreachable), "Error"),
         (Outcome::Trap(Trap::OutOfMemory), "OOMKilled"),
     ] {
-        let script = Script { lives: vec![Life::Exit(secs(1), outcome)], ..Script::default() };
+        let script = Script { instance_runs: vec![Life::Exit(secs(1), outcome)], ..Script::default() };
         let mut world = World::with(pod(Never, vec![], vec![container("a0")]), &[("a0", script)]);
         world.run_until(2.0);
         assert_eq!(world.terminated("a0").reason, reason, "{outcome:?}");
@@ -183,7 +183,7 @@ fn terminated_reason_follows_outcome() {
 // spec: STATE-03
 #[test]
 fn start_failure_terminates_with_start_error() {
-    let script = Script { lives: vec![Life::StartFails("RunContainerError", "not a module")], ..Script::default() };
+    let script = Script { instance_runs: vec![Life::StartFails("RunContainerError", "not a module")], ..Script::default() };
     let mut world = World::with(pod(Never, vec![], vec![container("a0")]), &[("a0", script)]);
     world.run_until(1.0);
     let end = world.terminated("a0");
@@ -196,7 +196,7 @@ fn start_failure_terminates_with_start_error() {
 // spec: STATE-03
 #[test]
 fn failed_starts_count_as_restarts() {
-    let script = Script { lives: vec![Life::StartFails("RunContainerError", "not a module")], ..Script::default() };
+    let script = Script { instance_runs: vec![Life::StartFails("RunContainerError", "not a module")], ..Script::default() };
     let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", script)]);
     world.run_until(60.0);
     let starts = world.starts("a0").len();
@@ -238,7 +238,7 @@ fn unstarted_container_of_terminated_pod_is_unknown() {
 #[test]
 fn last_state_is_kept_while_waiting_and_running() {
     let mut world =
-        World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", lives(&[(2, 5), (3, 6), (60, 0)]))]);
+        World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", instance_runs(&[(2, 5), (3, 6), (60, 0)]))]);
     let last = |world: &World| world.container("a0").last_state.map(|end| (end.exit_code, end.container_id));
     world.run_until(1.0);
     assert_eq!(last(&world), None);
@@ -260,8 +260,8 @@ fn last_state_is_kept_while_waiting_and_running() {
 #[test]
 fn restart_count_never_decreases() {
     let spec = pod(Always, vec![container("i0")], vec![container("a0")]);
-    let script = lives(&[(1, 1), (1, 0), (0, 3), (700, 1)]);
-    let mut world = World::with(spec, &[("i0", lives(&[(1, 1), (1, 1), (1, 0)])), ("a0", script)]);
+    let script = instance_runs(&[(1, 1), (1, 0), (0, 3), (700, 1)]);
+    let mut world = World::with(spec, &[("i0", instance_runs(&[(1, 1), (1, 1), (1, 0)])), ("a0", script)]);
     world.run_until(3000.0);
     world.delete(None);
     world.run_for(60.0);
@@ -296,7 +296,7 @@ fn exit_codes_pass_through_and_traps_are_mapped() {
         (Outcome::Signal(9), 137, 9),
         (Outcome::Signal(15), 143, 15),
     ] {
-        let script = Script { lives: vec![Life::Exit(secs(1), outcome)], ..Script::default() };
+        let script = Script { instance_runs: vec![Life::Exit(secs(1), outcome)], ..Script::default() };
         let mut world = World::with(pod(Never, vec![], vec![container("a0")]), &[("a0", script)]);
         world.run_until(2.0);
         assert_eq!((world.terminated("a0").exit_code, world.terminated("a0").signal), (code, signal), "{outcome:?}");

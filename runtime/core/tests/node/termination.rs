@@ -8,7 +8,7 @@ use husk_core::spec::{
 use husk_core::status::{ConditionStatus, Phase};
 use husk_core::time::Instant;
 
-use crate::world::{Life, OnSignal, Script, World, container, exits, lives, pod, probe, secs, sidecar};
+use crate::world::{Life, OnSignal, Script, World, container, exits, instance_runs, pod, probe, secs, sidecar};
 
 fn ignores_signal() -> Script {
     Script { on_signal: OnSignal::Ignores, ..Script::default() }
@@ -19,7 +19,7 @@ fn single_container(script: Script) -> World {
 }
 
 fn gone_at(world: &World) -> Vec<f64> {
-    world.ordered(|action| matches!(action, Action::Gone { .. }))
+    world.times_of_actions(|action| matches!(action, Action::Gone { .. }))
 }
 
 // spec: TERM-01
@@ -238,7 +238,7 @@ fn forced_deletion_removes_object_then_kills() {
         assert_eq!(world.node.pods().count(), 0);
         assert_eq!(world.node.status(&world.uid), None);
         world.run_until(60.0);
-        assert_eq!(world.ordered(|a| matches!(a, Action::Teardown { .. })), [now]);
+        assert_eq!(world.times_of_actions(|a| matches!(a, Action::Teardown { .. })), [now]);
         assert_eq!(gone_at(&world).len(), 1, "once");
         assert_eq!(world.events("Killing"), ["Stopping container s0", "Stopping container a0"], "each once");
         assert_eq!(world.signals("s0"), [0.0; 0]);
@@ -331,10 +331,10 @@ fn in_all_states() -> Vec<(&'static str, World)> {
         let spec = pod(Always, vec![side("s0"), side("s1")], vec![container("a0")]);
         World::with(spec, &[("s1", Script { probes: never, ..ignores_signal() })])
     };
-    let fails = |reason| Script { lives: vec![Life::StartFails(reason, "why")], ..Script::default() };
+    let fails = |reason| Script { instance_runs: vec![Life::StartFails(reason, "why")], ..Script::default() };
     let restarting = || {
         let scripts =
-            [("i0", exits(1, 0)), ("a0", lives(&[(14, 88)])), ("s0", ignores_signal()), ("a1", ignores_signal())];
+            [("i0", exits(1, 0)), ("a0", instance_runs(&[(14, 88)])), ("s0", ignores_signal()), ("a1", ignores_signal())];
         World::with(restart_all_pod(), &scripts)
     };
     let changed = || {
@@ -452,7 +452,7 @@ fn deletion_cancels_post_start_and_stops_gracefully() {
     let mut world = World::with(pod(Always, vec![], vec![a0]), &[("a0", script)]);
     world.run_until(10.0);
     world.delete(None);
-    assert_eq!(world.ordered(|a| matches!(a, Action::CancelHook { hook: Hook::PostStart, .. })), [10.0]);
+    assert_eq!(world.times_of_actions(|a| matches!(a, Action::CancelHook { hook: Hook::PostStart, .. })), [10.0]);
     assert!(world.is_running("a0"), "it is running despite the cancelled hook");
     world.run_until(60.0);
     assert_eq!((world.hooks("a0", Hook::PreStop), world.signals("a0")), (vec![10.0], vec![13.0]));

@@ -71,7 +71,7 @@ fn update_with_different_containers_is_ignored() {
 #[test]
 fn changed_definition_resets_backoff() {
     let crash = Life::Exit(secs(0), Outcome::Code(1));
-    let script = Script { lives: vec![crash, crash, crash, Life::Forever], ..Script::default() };
+    let script = Script { instance_runs: vec![crash, crash, crash, Life::Forever], ..Script::default() };
     let spec = pod(Always, vec![], vec![container("a0")]);
     let mut world = World::with(spec.clone(), &[("a0", script)]);
     world.run_until(40.0);
@@ -154,7 +154,7 @@ fn update_replaces_pending_pull_or_start() {
         world.apply("p", "u1", changed(spec, "a0"));
         world.run_until(60.0);
         assert_eq!(world.starts("a0"), starts, "{what}");
-        assert_eq!(world.ordered(|a| matches!(a, Action::PullImage { .. })), pulls, "{what}");
+        assert_eq!(world.times_of_actions(|a| matches!(a, Action::PullImage { .. })), pulls, "{what}");
         assert!(world.is_running("a0"));
     }
 }

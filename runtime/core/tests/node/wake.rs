@@ -42,7 +42,7 @@ fn wake_ups_are_never_spurious() {
         ..ignores_signal()
     };
     let fails = Life::StartFails("RunContainerError", "why");
-    let images = Script { image_failures: 3, lives: vec![fails, Life::Forever], ..Script::default() };
+    let images = Script { image_failures: 3, instance_runs: vec![fails, Life::Forever], ..Script::default() };
     let mut deadline = pod(Never, vec![sidecar("s0")], vec![container("a0"), container("a1")]);
     deadline.active_deadline_seconds = Some(300);
     let worlds = [

@@ -15,7 +15,7 @@ use crate::world::{Life, OnSignal, Script, World, container, exits, pod, probe, 
 use crate::{app, with_inits};
 
 /// Returns pods that together exercise every part of a record.
-fn eventful() -> [(PodSpec, Vec<(&'static str, Script)>); 4] {
+fn eventful_pods() -> [(PodSpec, Vec<(&'static str, Script)>); 4] {
     let probed = ContainerSpec {
         liveness_probe: Some(probe(Handler::Exec)),
         readiness_probe: Some(probe(Handler::HttpGet)),
@@ -28,7 +28,7 @@ fn eventful() -> [(PodSpec, Vec<(&'static str, Script)>); 4] {
         [(Hook::PostStart, (secs(3), Ok(()))), (Hook::PreStop, (secs(5), Err("broken".into())))].into();
     let ignores_signal = Script { hooks: slow_hooks, on_signal: OnSignal::Ignores, ..Script::default() };
     let triggers_restart =
-        Script { lives: vec![Life::Exit(secs(10), Outcome::Code(42)), Life::Forever], ..Script::default() };
+        Script { instance_runs: vec![Life::Exit(secs(10), Outcome::Code(42)), Life::Forever], ..Script::default() };
     let ephemeral = PodSpec { ephemeral_containers: vec![container("e0")], ..with_inits() };
     [
         (
@@ -45,7 +45,7 @@ fn eventful() -> [(PodSpec, Vec<(&'static str, Script)>); 4] {
 fn record() -> impl Strategy<Value = Vec<u8>> {
     (0..4_usize, 0..60_000_u32, prop::option::of(0..30_000_u32)).prop_map(|(which, millis, deleted)| {
         let seconds = |millis: u32| f64::from(millis) / 1000.0;
-        let (spec, scripts) = eventful().into_iter().nth(which).expect("one of them");
+        let (spec, scripts) = eventful_pods().into_iter().nth(which).expect("one of them");
         let mut world = World::with(spec, &scripts);
         world.teardown_delay = secs(2);
         if let Some(before) = deleted.filter(|before| *before < millis) {
@@ -112,17 +112,17 @@ fn check(bytes: &[u8]) {
     let again = record.to_bytes();
     let same = PodRecord::from_bytes(&again).expect("what was encoded is a record");
     assert_eq!(same.to_bytes(), again);
-    for after in [Interruption::Handover, Interruption::AgentRestart, Interruption::Reboot] {
-        resume(record.clone(), after);
+    for interruption in [Interruption::Handover, Interruption::AgentRestart, Interruption::Reboot] {
+        resume(record.clone(), interruption);
     }
 }
 
 /// Restores the record, responds to all actions and advances time for a while, then deletes the pod.
-fn resume(record: PodRecord, after: Interruption) {
+fn resume(record: PodRecord, interruption: Interruption) {
     let uid = record.uid().clone();
     let mut now = Instant::from_secs(1100);
     let mut node = Node::default();
-    node.handle(now, Input::Restored { record: Box::new(record), after });
+    node.handle(now, Input::Restored { record: Box::new(record), after: interruption });
     for step in 0..60 {
         let actions: Vec<_> = std::iter::from_fn(|| node.poll_action()).take(10_000).collect();
         assert!(actions.len() < 10_000, "endless actions");

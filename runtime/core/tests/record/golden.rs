@@ -33,14 +33,14 @@ const WAITING: &[u8] = include_bytes!("version-1/waiting.record");
 
 /// Returns pods in intermediate states. The sample records of every format version are generated from these.
 fn sample_pods() -> [(&'static str, World); 7] {
-    let mut init = World::with(with_inits(), &INITS());
+    let mut init = World::with(with_inits(), &INIT_SCRIPTS());
     init.run_until(3.0);
 
     let mut crash_loop = World::with(app(Always), &[("a0", exits(1, 1))]);
     crash_loop.run_until(20.0);
 
     let triggers_restart =
-        Script { lives: vec![Life::Exit(secs(10), Outcome::Code(42)), Life::Forever], ..Script::default() };
+        Script { instance_runs: vec![Life::Exit(secs(10), Outcome::Code(42)), Life::Forever], ..Script::default() };
     let mut restart_all = World::with(restart_all(), &[("i0", exits(1, 0)), ("a0", triggers_restart)]);
     restart_all.run_until(10.9);
     restart_all.run_until_action(|action| matches!(action, Action::Kill { .. }));
@@ -113,7 +113,7 @@ fn version_1_is_read_and_unknown_version_rejected() {
 #[test]
 fn resumes_during_init() {
     for after in ALL {
-        let mut world = World::from_record(INIT, after, &INITS());
+        let mut world = World::from_record(INIT, after, &INIT_SCRIPTS());
         assert_eq!((world.now, world.phase()), (Instant::from_secs(1003), Phase::Pending));
         if after == Handover {
             let i1 = world.mark_running("i1", 0);

@@ -25,7 +25,7 @@ fn running_container_restarts_and_counts_a_restart() {
             assert!(world.is_running("a0"));
             assert_eq!(world.starts("a0"), [0.0, 107.0], "at once");
             let (status, now) = (world.status(), world.container("a0"));
-            assert_eq!((now.restart_count, last_reason(&world, "a0").as_str()), (1, reason));
+            assert_eq!((now.restart_count, last_termination_reason(&world, "a0").as_str()), (1, reason));
             assert_eq!(now.last_state.map(|end| end.exit_code), Some(137));
             assert_eq!((status.phase, &status.pod_ips), (Phase::Running, &before.pod_ips));
             assert_eq!(status.start_time, before.start_time, "the pod is the same");
@@ -62,7 +62,7 @@ fn never_policy_is_not_rerun_after_crash() {
 // spec: INIT-06
 #[test]
 fn init_containers_rerun_only_after_reboot() {
-    let mut world = World::with(with_inits(), &INITS());
+    let mut world = World::with(with_inits(), &INIT_SCRIPTS());
     world.run_until(50.0);
     assert_eq!(world.starts("a0"), [5.0]);
     world.interrupt(AgentRestart, 1.0);
@@ -84,14 +84,14 @@ fn init_containers_rerun_only_after_reboot() {
 // spec: INIT-06
 #[test]
 fn interrupted_init_repeats_only_required_containers() {
-    let mut world = World::with(with_inits(), &INITS());
+    let mut world = World::with(with_inits(), &INIT_SCRIPTS());
     world.run_until(3.0);
     world.interrupt(AgentRestart, 1.0);
     world.run_for(20.0);
     assert_eq!((world.starts("i0"), world.starts("i1")), (vec![0.0], vec![2.0, 4.0]));
     assert_eq!(world.starts("a0"), [7.0]);
 
-    let mut world = World::with(with_inits(), &INITS());
+    let mut world = World::with(with_inits(), &INIT_SCRIPTS());
     world.run_until(3.0);
     world.interrupt(Reboot, 1.0);
     world.run_for(1.0);
@@ -107,7 +107,7 @@ fn interrupted_init_repeats_only_required_containers() {
 // spec: INIT-06
 #[test]
 fn rapid_reboots_cause_no_backoff() {
-    let mut world = World::with(with_inits(), &INITS());
+    let mut world = World::with(with_inits(), &INIT_SCRIPTS());
     for _ in 0..4 {
         world.run_for(3.0);
         world.interrupt(Reboot, 1.0);
@@ -119,7 +119,7 @@ fn rapid_reboots_cause_no_backoff() {
 // spec: TERM-11, SIDE-01
 #[test]
 fn sidecars_restart_before_later_containers() {
-    for after in BOTH {
+    for after in RESTART_AND_REBOOT {
         let startup_probe = Some(probe(Handler::Exec));
         let s0 = ContainerSpec { startup_probe, ..sidecar("s0") };
         let spec = pod(Always, vec![s0, sidecar("s1"), container("i0")], vec![container("a0")]);
@@ -142,7 +142,7 @@ fn deletion_continues_without_starting_containers() {
         termination_grace_period_seconds: Some(60),
         ..pod(Always, vec![sidecar("s0")], vec![container("a0")])
     };
-    for after in BOTH {
+    for after in RESTART_AND_REBOOT {
         let ignores_signal = || Script { on_signal: OnSignal::Ignores, ..Script::default() };
         let mut world = World::with(spec.clone(), &[("a0", ignores_signal()), ("s0", ignores_signal())]);
         world.teardown_delay = secs(3);
@@ -209,7 +209,7 @@ fn restart_counts_never_decrease() {
             assert!(is >= *was, "{counts:?} became {now:?}");
         }
         counts = now;
-        world.interrupt(BOTH[round % 2], 3.0);
+        world.interrupt(RESTART_AND_REBOOT[round % 2], 3.0);
     }
     world.run_for(600.0);
     for ((_, was), (at, is)) in world.statuses.iter().zip(world.statuses.iter().skip(1)) {
@@ -227,7 +227,7 @@ fn restart_counts_never_decrease() {
 // spec: RESTART-12
 #[test]
 fn backoff_continues_with_remaining_delay() {
-    for after in BOTH {
+    for after in RESTART_AND_REBOOT {
         let mut world = World::with(app(Always), &[("a0", exits(0, 1))]);
         world.run_until(40.0);
         assert_eq!(world.starts("a0"), [0.0, 0.0, 10.0, 30.0]);
@@ -274,8 +274,8 @@ pub(crate) fn restart_all() -> PodSpec {
 // spec: RESTART-09
 #[test]
 fn restart_all_survives_interruption() {
-    for after in BOTH {
-        let a0 = Script { lives: vec![Life::Exit(secs(10), Outcome::Code(42)), Life::Forever], ..Script::default() };
+    for after in RESTART_AND_REBOOT {
+        let a0 = Script { instance_runs: vec![Life::Exit(secs(10), Outcome::Code(42)), Life::Forever], ..Script::default() };
         let mut world = World::with(restart_all(), &[("i0", exits(1, 0)), ("a0", a0)]);
         // Interrupt as soon as the restart begins, before the exit of a1 is reported.
         world.run_until(10.9);
@@ -293,7 +293,7 @@ fn restart_all_survives_interruption() {
 // spec: RESTART-09, TERM-11
 #[test]
 fn restart_all_rule_applies_to_a_lost_container() {
-    for after in BOTH {
+    for after in RESTART_AND_REBOOT {
         let mut world = World::with(restart_all(), &[("i0", exits(1, 0))]);
         world.run_until(10.0);
         world.interrupt(after, 5.0);
@@ -310,7 +310,7 @@ fn with_policy(name: &str, policy: RestartPolicy) -> ContainerSpec {
 // spec: TERM-11
 #[test]
 fn container_policy_decides_after_crash() {
-    for after in BOTH {
+    for after in RESTART_AND_REBOOT {
         for policy in [Always, Never] {
             let spec = pod(policy, vec![], vec![with_policy("a0", Never), with_policy("a1", Always)]);
             let mut world = World::with(spec, &[]);
@@ -326,7 +326,7 @@ fn container_policy_decides_after_crash() {
 // spec: TERM-11
 #[test]
 fn restart_rules_decide_after_crash() {
-    for after in BOTH {
+    for after in RESTART_AND_REBOOT {
         for (code, starts, phase) in [(137, 2, Phase::Running), (42, 1, Phase::Failed)] {
             let rule =
                 RestartRule { action: RestartAction::Restart, operator: ExitCodeOperator::In, values: vec![code] };
@@ -343,7 +343,7 @@ fn restart_rules_decide_after_crash() {
 // spec: TERM-11
 #[test]
 fn lost_init_container_under_never_fails_the_pod() {
-    for after in BOTH {
+    for after in RESTART_AND_REBOOT {
         for (policy, init) in [(Never, container("i0")), (Always, with_policy("i0", Never))] {
             let mut world = World::with(pod(policy, vec![init], vec![container("a0")]), &[("i0", exits(60, 0))]);
             world.run_until(10.0);
@@ -396,7 +396,7 @@ fn custom_conditions_survive_reboot() {
 // spec: POD-09
 #[test]
 fn active_deadline_survives_interruption() {
-    for after in BOTH {
+    for after in RESTART_AND_REBOOT {
         let spec = PodSpec { active_deadline_seconds: Some(100), ..app(Always) };
         let mut world = World::with(spec, &[]);
         world.run_until(90.0);

@@ -15,7 +15,7 @@ use husk_core::spec::{ContainerSpec, Handler, PodSpec, Probe, RestartPolicy};
 use husk_core::status::ConditionStatus;
 use world::{Script, World, container, exits, pod, probe};
 
-pub(crate) const BOTH: [Interruption; 2] = [AgentRestart, Reboot];
+pub(crate) const RESTART_AND_REBOOT: [Interruption; 2] = [AgentRestart, Reboot];
 
 pub(crate) fn app(policy: RestartPolicy) -> PodSpec {
     pod(policy, vec![], vec![container("a0")])
@@ -25,9 +25,9 @@ pub(crate) fn with_inits() -> PodSpec {
     pod(Always, vec![container("i0"), container("i1")], vec![container("a0")])
 }
 
-pub(crate) const INITS: fn() -> [(&'static str, Script); 2] = || [("i0", exits(2, 0)), ("i1", exits(3, 0))];
+pub(crate) const INIT_SCRIPTS: fn() -> [(&'static str, Script); 2] = || [("i0", exits(2, 0)), ("i1", exits(3, 0))];
 
-pub(crate) fn last_reason(world: &World, name: &str) -> String {
+pub(crate) fn last_termination_reason(world: &World, name: &str) -> String {
     world.container(name).last_state.map(|end| end.reason.to_string()).unwrap_or_default()
 }
 

@@ -10,7 +10,7 @@ use husk_core::spec::{PodSpec, SYSTEM_CRITICAL_PRIORITY};
 use husk_core::status::Phase;
 
 use crate::world::{OnSignal, Script, World, container, exits, pod, secs, sidecar};
-use crate::{BOTH, app};
+use crate::{RESTART_AND_REBOOT, app};
 
 fn suspend(world: &mut World) {
     world.without_replica();
@@ -24,7 +24,7 @@ fn exits_on_signal(seconds: u64, code: i32) -> Script {
 // spec: TERM-10
 #[test]
 fn suspended_pod_resumes_without_back_off() {
-    for after in BOTH {
+    for after in RESTART_AND_REBOOT {
         for policy in [Always, OnFailure] {
             let mut world = World::with(app(policy), &[("a0", exits_on_signal(1, 0))]);
             for round in 1..=4 {
@@ -47,7 +47,7 @@ fn suspended_pod_resumes_without_back_off() {
 // spec: TERM-10
 #[test]
 fn suspension_does_not_rerun_a_never_container() {
-    for after in BOTH {
+    for after in RESTART_AND_REBOOT {
         let mut world = World::with(app(Never), &[("a0", exits_on_signal(1, 143))]);
         world.run_until(10.0);
         suspend(&mut world);
@@ -68,7 +68,7 @@ fn suspension_stops_sidecars_last_and_keeps_init_results() {
     suspend(&mut world);
     world.run_until(20.0);
     assert_eq!((world.signals("a0"), world.signals("s0")), (vec![10.0], vec![15.0]));
-    world.interrupt(BOTH[0], 1.0);
+    world.interrupt(RESTART_AND_REBOOT[0], 1.0);
     world.run_for(1.0);
     assert_eq!(["i0", "s0", "a0"].map(|name| world.starts(name).len()), [1, 2, 2]);
 }

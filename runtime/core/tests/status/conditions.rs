@@ -19,7 +19,7 @@ impl World {
     }
 
     /// Returns the conditions that are True, in the order in which a pod reaches them.
-    fn reached(&self) -> Vec<&str> {
+    fn true_conditions(&self) -> Vec<&str> {
         let order = ["PodScheduled", "PodReadyToStartContainers", "Initialized", "ContainersReady", "Ready"];
         order.into_iter().filter(|kind| self.condition(kind).status == TRUE).collect()
     }
@@ -45,21 +45,21 @@ fn conditions_become_true_in_documented_order() {
     let sandbox = std::mem::take(&mut world.runtime.sandboxes);
 
     world.sync();
-    assert_eq!(world.reached(), ["PodScheduled"]);
+    assert_eq!(world.true_conditions(), ["PodScheduled"]);
     world.runtime.sandboxes = sandbox;
     world.sync();
-    assert_eq!(world.reached(), ["PodScheduled", "PodReadyToStartContainers"]);
+    assert_eq!(world.true_conditions(), ["PodScheduled", "PodReadyToStartContainers"]);
     world.run("i");
     world.exit("i", 0, reasons::COMPLETED);
     world.sync();
-    assert_eq!(world.reached(), ["PodScheduled", "PodReadyToStartContainers", "Initialized"]);
+    assert_eq!(world.true_conditions(), ["PodScheduled", "PodReadyToStartContainers", "Initialized"]);
     world.run("a");
     world.sync();
-    assert_eq!(world.reached(), ["PodScheduled", "PodReadyToStartContainers", "Initialized"]);
+    assert_eq!(world.true_conditions(), ["PodScheduled", "PodReadyToStartContainers", "Initialized"]);
     world.runtime.instances[0].verdicts.readiness = Some(Verdict::Success);
     world.sync();
     assert_eq!(
-        world.reached(),
+        world.true_conditions(),
         ["PodScheduled", "PodReadyToStartContainers", "Initialized", "ContainersReady", "Ready"]
     );
     assert!(world.status.conditions.iter().all(|c| c.observed_generation == 3));

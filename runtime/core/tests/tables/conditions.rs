@@ -12,12 +12,12 @@ use super::{container, sidecar};
 const PHASES: [Phase; 5] = [Phase::Pending, Phase::Running, Phase::Succeeded, Phase::Failed, Phase::Unknown];
 
 /// The possible states of a container: unknown, not satisfying the condition, satisfying it.
-const KNOWN: [Option<bool>; 3] = [None, Some(false), Some(true)];
+const CONTAINER_STATES: [Option<bool>; 3] = [None, Some(false), Some(true)];
 
 /// The status, reason and message of a condition.
 type Summary = (bool, &'static str, String);
 
-fn says(condition: &Condition) -> (bool, &str, String) {
+fn summarize(condition: &Condition) -> (bool, &str, String) {
     (condition.status == ConditionStatus::True, &condition.reason, condition.message.clone())
 }
 
@@ -35,8 +35,8 @@ fn failure_message(containers: &[(&'static str, Option<bool>)], lacking: &str) -
     (!both.is_empty()).then(|| both.join(", "))
 }
 
-fn status(name: &str, fine: bool) -> ContainerStatus {
-    ContainerStatus { name: name.into(), ready: fine, started: fine, ..ContainerStatus::default() }
+fn status(name: &str, satisfied: bool) -> ContainerStatus {
+    ContainerStatus { name: name.into(), ready: satisfied, started: satisfied, ..ContainerStatus::default() }
 }
 
 /// Returns the expected `ContainersReady`: True if all app containers and sidecars are ready (SIDE-03), and always
@@ -59,19 +59,19 @@ fn containers_ready_covers_apps_and_sidecars_only() {
         containers: vec![container("a", None), container("b", None)],
         ..PodSpec::default()
     };
-    let all = KNOWN.map(|i| KNOWN.map(|s| KNOWN.map(|a| KNOWN.map(|b| (i, s, a, b)))));
+    let all = CONTAINER_STATES.map(|i| CONTAINER_STATES.map(|s| CONTAINER_STATES.map(|a| CONTAINER_STATES.map(|b| (i, s, a, b)))));
     for (i, s, a, b) in all.as_flattened().as_flattened().as_flattened() {
-        let of = |pairs: &[(&str, Option<bool>)]| -> Vec<ContainerStatus> {
+        let statuses_from = |pairs: &[(&str, Option<bool>)]| -> Vec<ContainerStatus> {
             pairs.iter().filter_map(|(name, known)| Some(status(name, (*known)?))).collect()
         };
-        let (init, app) = (of(&[("i", *i), ("s", *s)]), of(&[("a", *a), ("b", *b)]));
+        let (init, app) = (statuses_from(&[("i", *i), ("s", *s)]), statuses_from(&[("a", *a), ("b", *b)]));
         for phase in PHASES {
             let old = PodStatus::default();
             let statuses = Some(Statuses { init: &init, app: &app });
             let input = ConditionInput { spec: &spec, generation: 3, phase, statuses, old: &old };
             let condition = containers_ready(input);
             let expected = expected_containers_ready(phase, &[("s", *s), ("a", *a), ("b", *b)]);
-            assert_eq!(says(&condition), expected, "{phase:?} {i:?} {s:?} {a:?} {b:?}");
+            assert_eq!(summarize(&condition), expected, "{phase:?} {i:?} {s:?} {a:?} {b:?}");
             assert_eq!((&*condition.kind, condition.observed_generation), ("ContainersReady", 3));
         }
     }
@@ -121,14 +121,14 @@ fn ready_needs_ready_containers_and_all_gates() {
             .iter()
             .filter_map(|(name, template)| Some(template.as_ref()?.replace("NAME", name)))
             .collect();
-        let expected = match says(&containers) {
+        let expected = match summarize(&containers) {
             // `Ready` repeats the reason and message of `ContainersReady`.
             (false, reason, message) => (false, reason.to_owned(), message),
             _ if failures.is_empty() => (true, String::new(), String::new()),
             _ => (false, "ReadinessGatesNotReady".to_owned(), failures.join(", ")),
         };
         let ready = ready(input, &containers, &present);
-        let (holds, reason, message) = says(&ready);
+        let (holds, reason, message) = summarize(&ready);
         assert_eq!((holds, reason.to_owned(), message), expected, "{phase:?} {app} {x:?} {y:?}");
     }
 }
@@ -151,14 +151,14 @@ fn initialized_follows_init_containers_until_app_starts() {
         containers: vec![container("a", None)],
         ..PodSpec::default()
     };
-    let all = KNOWN.map(|i| KNOWN.map(|s| KNOWN.map(|j| (i, s, j))));
+    let all = CONTAINER_STATES.map(|i| CONTAINER_STATES.map(|s| CONTAINER_STATES.map(|j| (i, s, j))));
     for ((i, s, j), (state, started)) in
         all.as_flattened().as_flattened().iter().flat_map(|case| app_states().map(|app| (*case, app)))
     {
         let known = [("i", i), ("s", s), ("j", j)];
         // A sidecar is done when it has started, ready or not.
         let to_status =
-            |(name, fine): (&str, bool)| ContainerStatus { ready: fine && name != "s", ..status(name, fine) };
+            |(name, satisfied): (&str, bool)| ContainerStatus { ready: satisfied && name != "s", ..status(name, satisfied) };
         let init: Vec<_> = known.iter().filter_map(|(name, known)| Some(to_status((name, (*known)?)))).collect();
         let app = [ContainerStatus { name: "a".into(), state, ..ContainerStatus::default() }];
         for (phase, was) in PHASES.iter().flat_map(|phase| [false, true].map(|was| (*phase, was))) {
@@ -180,7 +180,7 @@ fn initialized_follows_init_containers_until_app_starts() {
                 Some(message) if !started && !was => (false, "ContainersNotInitialized", message),
                 _ => (true, "", String::new()),
             };
-            assert_eq!(says(&initialized(input)), expected, "{phase:?}, was {was}, {known:?}, app started: {started}");
+            assert_eq!(summarize(&initialized(input)), expected, "{phase:?}, was {was}, {known:?}, app started: {started}");
         }
     }
 }
@@ -195,8 +195,8 @@ fn unknown_statuses_are_initialized_only_without_init() {
         [(&plain, (true, "", String::new())), (&with_init, (false, "UnknownContainerStatuses", String::new()))]
     {
         let input = ConditionInput { spec, generation: 1, phase: Phase::Pending, statuses: None, old: &old };
-        assert_eq!(says(&initialized(input)), expected);
-        assert_eq!(says(&containers_ready(input)), (false, "UnknownContainerStatuses", String::new()));
+        assert_eq!(summarize(&initialized(input)), expected);
+        assert_eq!(summarize(&containers_ready(input)), (false, "UnknownContainerStatuses", String::new()));
     }
 }
 
@@ -232,7 +232,7 @@ fn ready_to_start_containers_follows_newest_sandbox() {
             let input = ConditionInput { spec: &spec, generation: 3, phase, statuses: None, old: &old };
             let condition = ready_to_start_containers(input, &runtime);
             let expected = (has_usable_sandbox(&sandboxes, host_network), "", String::new());
-            assert_eq!(says(&condition), expected, "{sandboxes:?}, hostNetwork {host_network}");
+            assert_eq!(summarize(&condition), expected, "{sandboxes:?}, hostNetwork {host_network}");
         }
     }
 }

@@ -32,15 +32,15 @@ struct Case {
     sidecar_first: bool,
     apps: Vec<(Option<RestartPolicy>, Is)>,
     /// Whether the pod is terminal: deleted, evicted or past its deadline.
-    over: bool,
+    terminal: bool,
     /// Whether it is a static pod.
     is_static: bool,
 }
 
 impl Case {
-    /// Returns true if a container with policy `own` restarts after this exit code ("Container restart policy").
-    fn restarts_after(&self, own: Option<RestartPolicy>, code: i32) -> bool {
-        match own.unwrap_or(self.policy) {
+    /// Returns true if a container with policy `own_policy` restarts after this exit code ("Container restart policy").
+    fn restarts_after(&self, own_policy: Option<RestartPolicy>, code: i32) -> bool {
+        match own_policy.unwrap_or(self.policy) {
             RestartPolicy::Always => true,
             RestartPolicy::OnFailure => code != 0,
             RestartPolicy::Never => false,
@@ -59,7 +59,7 @@ impl Case {
     /// Returns true if the case is reachable. "Init containers": each runs to success in order, then the app containers
     /// start. "Sidecar containers": the next container starts once the sidecar has started. Only a container that
     /// restarts can be waiting to restart.
-    fn possible(&self) -> bool {
+    fn is_reachable(&self) -> bool {
         let up = matches!(self.sidecar, None | Some(Is::Running | Is::Ended(_) | Is::Restarting(_)));
         let init_started = self.init.iter().any(|(_, stage)| *stage != Is::Waiting);
         let in_order = self.init.windows(2).all(|pair| matches!(pair[0].1, Is::Ended(0)) || pair[1].1 == Is::Waiting);
@@ -68,12 +68,12 @@ impl Case {
             .is_none_or(|stage| stage == Is::Waiting || if self.sidecar_first { true } else { self.initialized() });
         // An init container never restarts after exit code 0, and a container that does not restart is never waiting
         // to.
-        let init_waits = |(own, stage): &(Option<RestartPolicy>, Is)| match stage {
-            Is::Restarting(code) => *code != 0 && self.restarts_after(*own, *code),
+        let init_waits = |(own_policy, stage): &(Option<RestartPolicy>, Is)| match stage {
+            Is::Restarting(code) => *code != 0 && self.restarts_after(*own_policy, *code),
             _ => true,
         };
-        let app_waits = |(own, stage): &(Option<RestartPolicy>, Is)| match stage {
-            Is::Restarting(code) => self.restarts_after(*own, *code),
+        let app_waits = |(own_policy, stage): &(Option<RestartPolicy>, Is)| match stage {
+            Is::Restarting(code) => self.restarts_after(*own_policy, *code),
             _ => true,
         };
         in_order
@@ -90,7 +90,7 @@ impl Case {
         if self
             .init
             .iter()
-            .any(|(own, stage)| matches!(stage, Is::Ended(code) if *code != 0 && !self.restarts_after(*own, *code)))
+            .any(|(own_policy, stage)| matches!(stage, Is::Ended(code) if *code != 0 && !self.restarts_after(*own_policy, *code)))
         {
             return Phase::Failed;
         }
@@ -108,13 +108,13 @@ impl Case {
             return Phase::Running;
         }
         // Running: … or is in the process of restarting. This does not apply to a terminal pod.
-        let restarts = |(own, stage): &(Option<RestartPolicy>, Is)| match stage {
-            Is::Ended(code) | Is::Restarting(code) => self.restarts_after(*own, *code),
+        let restarts = |(own_policy, stage): &(Option<RestartPolicy>, Is)| match stage {
+            Is::Ended(code) | Is::Restarting(code) => self.restarts_after(*own_policy, *code),
             _ => false,
         };
         // Deletion does not finish a static pod, which exists as long as its file does (PHASE-09; family `phase`,
         // static).
-        if (!self.over || self.is_static) && self.apps.iter().any(restarts) {
+        if (!self.terminal || self.is_static) && self.apps.iter().any(restarts) {
             return Phase::Running;
         }
         // Succeeded: all terminated in success and none will restart. Failed: all terminated, at least one in failure.
@@ -125,9 +125,9 @@ impl Case {
     }
 
     fn actual(&self) -> Phase {
-        let named = |(index, (own, stage)): (usize, &(Option<RestartPolicy>, Is)), letter: &str| {
+        let named = |(index, (own_policy, stage)): (usize, &(Option<RestartPolicy>, Is)), letter: &str| {
             let name = format!("{letter}{index}");
-            (container(&name, *own), status(&name, *stage))
+            (container(&name, *own_policy), status(&name, *stage))
         };
         let init = self.init.iter().enumerate().map(|one| named(one, "i"));
         let mut init: Vec<(ContainerSpec, ContainerStatus)> = init.collect();
@@ -142,7 +142,7 @@ impl Case {
             spec: &spec,
             statuses: Statuses { init: &init, app: &app },
             is_static: self.is_static,
-            terminal: self.over,
+            terminal: self.terminal,
             initialized: self.apps_started(),
         })
     }
@@ -169,8 +169,8 @@ const STATES: [Is; 6] = [Is::Waiting, Is::Running, Is::Ended(0), Is::Ended(1), I
 
 /// Returns the candidate cases.
 fn cases() -> impl Iterator<Item = Case> {
-    let with = |own: &[Option<RestartPolicy>]| -> Vec<_> {
-        own.iter().flat_map(|own| STATES.map(|stage| (*own, stage))).collect()
+    let with = |own_policy: &[Option<RestartPolicy>]| -> Vec<_> {
+        own_policy.iter().flat_map(|own_policy| STATES.map(|stage| (*own_policy, stage))).collect()
     };
     let init_one = with(&[None, Some(RestartPolicy::OnFailure), Some(RestartPolicy::Never)]);
     let app_one =
@@ -193,13 +193,13 @@ fn cases() -> impl Iterator<Item = Case> {
         })
     });
     frames.flat_map(move |(policy, init, sidecar, sidecar_first)| {
-        let without_apps = Case { policy, init, sidecar, sidecar_first, apps: vec![], over: false, is_static: false };
+        let without_apps = Case { policy, init, sidecar, sidecar_first, apps: vec![], terminal: false, is_static: false };
         // Most combinations are unreachable regardless of the apps, so skip them early.
-        let apps = if without_apps.possible() { apps.clone() } else { vec![] };
+        let apps = if without_apps.is_reachable() { apps.clone() } else { vec![] };
         apps.into_iter().flat_map(move |apps| {
             let case = Case { apps, ..without_apps.clone() };
-            [(false, false), (true, false), (false, true), (true, true)].map(|(over, is_static)| Case {
-                over,
+            [(false, false), (true, false), (false, true), (true, true)].map(|(terminal, is_static)| Case {
+                terminal,
                 is_static,
                 ..case.clone()
             })
@@ -211,7 +211,7 @@ fn cases() -> impl Iterator<Item = Case> {
 #[test]
 fn phase_matches_documentation_for_all_small_pods() {
     let mut seen = std::collections::BTreeMap::new();
-    for case in cases().filter(Case::possible) {
+    for case in cases().filter(Case::is_reachable) {
         let expected = case.expected();
         assert_eq!(case.actual(), expected, "{case:#?}");
         *seen.entry(expected.as_str()).or_insert(0) += 1;

@@ -52,40 +52,40 @@ fn resources((cpu, memory): Settings) -> Resources {
     resources
 }
 
-fn container(says: Settings) -> ContainerSpec {
-    ContainerSpec { resources: resources(says), ..ContainerSpec::default() }
+fn container(settings: Settings) -> ContainerSpec {
+    ContainerSpec { resources: resources(settings), ..ContainerSpec::default() }
 }
 
-fn every() -> Vec<Settings> {
+fn all_settings() -> Vec<Settings> {
     (0..SETTINGS.len()).flat_map(|cpu| (0..SETTINGS.len()).map(move |memory| (cpu, memory))).collect()
 }
 
 // spec: RES-07
 #[test]
 fn class_of_single_container() {
-    for says in every() {
-        let pod = PodSpec { containers: vec![container(says)], ..PodSpec::default() };
-        assert_eq!(qos_class(&pod), expected(&[says]), "{:?}", resources(says));
+    for settings in all_settings() {
+        let pod = PodSpec { containers: vec![container(settings)], ..PodSpec::default() };
+        assert_eq!(qos_class(&pod), expected(&[settings]), "{:?}", resources(settings));
     }
 }
 
 // spec: RES-07
 #[test]
 fn class_of_two_init_or_app_containers() {
-    for (a, b) in every().into_iter().flat_map(|a| every().into_iter().map(move |b| (a, b))) {
+    for (a, b) in all_settings().into_iter().flat_map(|a| all_settings().into_iter().map(move |b| (a, b))) {
         let apps = PodSpec { containers: vec![container(a), container(b)], ..PodSpec::default() };
         let init =
             PodSpec { init_containers: vec![container(a)], containers: vec![container(b)], ..PodSpec::default() };
         let documented = expected(&[a, b]);
         // Upstream sums requests and limits before comparing them, so two containers whose differences cancel out pass.
-        let sums_up = sums_up(&[a, b]);
-        let expected = if sums_up { QosClass::Guaranteed } else { documented };
+        let totals_are_equal = totals_are_equal(&[a, b]);
+        let expected = if totals_are_equal { QosClass::Guaranteed } else { documented };
         assert_eq!((qos_class(&apps), qos_class(&init)), (expected, expected), "{:?} {:?}", resources(a), resources(b));
     }
 }
 
 /// Returns true if all limits are set and the sums are equal, even if those of a single container are not.
-fn sums_up(containers: &[Settings]) -> bool {
+fn totals_are_equal(containers: &[Settings]) -> bool {
     let columns: [Vec<_>; 2] = [
         containers.iter().map(|settings| SETTINGS[settings.0]).collect(),
         containers.iter().map(|says| SETTINGS[says.1]).collect(),
@@ -100,11 +100,11 @@ fn sums_up(containers: &[Settings]) -> bool {
 // spec: RES-07
 #[test]
 fn pod_level_resources_alone_determine_class() {
-    for (pods, containers) in every().into_iter().flat_map(|a| every().into_iter().map(move |b| (a, b))) {
+    for (pods, containers) in all_settings().into_iter().flat_map(|a| all_settings().into_iter().map(move |b| (a, b))) {
         let says = |says: usize| SETTINGS[says] != (None, None);
         let whole = resources(pods);
         let pod = PodSpec { resources: Some(whole), containers: vec![container(containers)], ..PodSpec::default() };
-        let decides = if says(pods.0) || says(pods.1) { pods } else { containers };
-        assert_eq!(qos_class(&pod), expected(&[decides]), "{:?}, {:?}", pod.resources, resources(containers));
+        let effective_settings = if says(pods.0) || says(pods.1) { pods } else { containers };
+        assert_eq!(qos_class(&pod), expected(&[effective_settings]), "{:?}, {:?}", pod.resources, resources(containers));
     }
 }

@@ -101,15 +101,15 @@ fn restart_decisions_match_table() {
         let rule = case.rule;
         let code = if case.code == 0 { "0" } else { "!0" };
         let words = [case.kind_word(), case.cause.0, case.policy_word(), rule, code];
-        let decides =
+        let matching_row =
             table.iter().position(|(cells, _)| cells.iter().zip(words).all(|(cell, word)| cell_matches(cell, word)));
-        let decides = decides.unwrap_or_else(|| panic!("no row for {case:?}"));
-        used[decides] += 1;
-        let (cells, line) = &table[decides];
+        let matching_row = matching_row.unwrap_or_else(|| panic!("no row for {case:?}"));
+        used[matching_row] += 1;
+        let (cells, line) = &table[matching_row];
         assert_eq!(case.actual(), cells[5], "{line}\n{case:?}");
     }
-    let idle: Vec<_> = table.iter().zip(&used).filter(|(_, used)| **used == 0).map(|((_, line), _)| line).collect();
-    assert!(idle.is_empty(), "rows that decide nothing: {idle:#?}");
+    let unused_rows: Vec<_> = table.iter().zip(&used).filter(|(_, used)| **used == 0).map(|((_, line), _)| line).collect();
+    assert!(unused_rows.is_empty(), "rows that decide nothing: {unused_rows:#?}");
 }
 
 #[derive(Debug)]
@@ -117,7 +117,7 @@ struct Case {
     kind: Kind,
     cause: (&'static str, Option<StopReason>),
     pod: RestartPolicy,
-    own: Option<RestartPolicy>,
+    own_policy: Option<RestartPolicy>,
     rules: Vec<RestartRule>,
     rule: &'static str,
     code: i32,
@@ -128,16 +128,16 @@ fn cases() -> Vec<Case> {
     for kind in [Kind::App, Kind::Init, Kind::Sidecar] {
         // An init container cannot have probes or hooks (INIT-03), and changing it restarts nothing (POD-08, RES-11).
         let causes = if kind == Kind::Init { &CAUSES[..2] } else { &CAUSES[..] };
-        let own: &[_] = match kind {
+        let own_policy: &[_] = match kind {
             Kind::App => {
                 &[None, Some(RestartPolicy::Always), Some(RestartPolicy::OnFailure), Some(RestartPolicy::Never)]
             }
             Kind::Init => &[None, Some(RestartPolicy::OnFailure), Some(RestartPolicy::Never)],
             Kind::Sidecar => &[Some(RestartPolicy::Always)],
         };
-        for (cause, pod, own) in product(causes, &POLICIES, own) {
+        for (cause, pod, own_policy) in product(causes, &POLICIES, own_policy) {
             // Rules require a container-level policy.
-            let rules = if own.is_none() { &RULES[..1] } else { &RULES[..] };
+            let rules = if own_policy.is_none() { &RULES[..1] } else { &RULES[..] };
             for ((rules, action), code) in rules.iter().flat_map(|rules| [0, 1, 42, 137, 143].map(|code| (rules, code)))
             {
                 let rule = |(action, operator, values): &(RestartAction, ExitCodeOperator, &[i32])| RestartRule {
@@ -146,7 +146,7 @@ fn cases() -> Vec<Case> {
                     values: values.to_vec(),
                 };
                 let (rule, rules) = (action(code), rules.iter().map(rule).collect());
-                cases.push(Case { kind, cause, pod, own, rules, rule, code });
+                cases.push(Case { kind, cause, pod, own_policy, rules, rule, code });
             }
         }
     }
@@ -167,7 +167,7 @@ impl Case {
     }
 
     fn policy_word(&self) -> &'static str {
-        match self.own.unwrap_or(self.pod) {
+        match self.own_policy.unwrap_or(self.pod) {
             RestartPolicy::Always => "Always",
             RestartPolicy::OnFailure => "OnFailure",
             RestartPolicy::Never => "Never",
@@ -177,10 +177,10 @@ impl Case {
     /// Returns the decision of the next pod sync.
     fn actual(&self) -> &'static str {
         let name = "it";
-        let it = ContainerSpec { restart_policy_rules: self.rules.clone(), ..container(name, self.own) };
+        let container_under_test = ContainerSpec { restart_policy_rules: self.rules.clone(), ..container(name, self.own_policy) };
         let (init, mut apps) = match self.kind {
-            Kind::App => (vec![], vec![it]),
-            Kind::Init | Kind::Sidecar => (vec![it], vec![]),
+            Kind::App => (vec![], vec![container_under_test]),
+            Kind::Init | Kind::Sidecar => (vec![container_under_test], vec![]),
         };
         apps.push(container("other", None));
         let spec = PodSpec { restart_policy: self.pod, init_containers: init, containers: apps, ..PodSpec::default() };
@@ -214,13 +214,13 @@ impl Case {
 #[test]
 fn deleted_pod_restarts_no_container() {
     for case in cases().into_iter().filter(|case| case.kind == Kind::App) {
-        let it = ContainerSpec { restart_policy_rules: case.rules.clone(), ..container("it", case.own) };
+        let container_under_test = ContainerSpec { restart_policy_rules: case.rules.clone(), ..container("it", case.own_policy) };
         let ended = Instance {
             state: InstanceState::Exited,
             exit_code: case.code,
             stopped_for: case.cause.1,
             ..Instance::default()
         };
-        assert!(!husk_core::restart::should_start(&it, case.pod, true, Some(&ended)), "{case:?}");
+        assert!(!husk_core::restart::should_start(&container_under_test, case.pod, true, Some(&ended)), "{case:?}");
     }
 }

@@ -11,7 +11,7 @@ fn actions(spec: &PodSpec, sandboxes: Vec<Sandbox>, instances: Vec<Instance>) ->
     compute(PodView { spec, deleting: false, restart_all: false, runtime: &runtime, actuated: None })
 }
 
-fn lost(attempt: u32) -> Vec<Sandbox> {
+fn lost_sandbox(attempt: u32) -> Vec<Sandbox> {
     vec![Sandbox { ready: false, attempt, has_ip: true, host_network: false }]
 }
 
@@ -25,7 +25,7 @@ fn unusable_sandbox_is_replaced() {
     assert_eq!(actions(&spec(false), vec![], vec![]).attempt, 0);
     for (ready, has_ip) in BOTH.into_iter().flat_map(|ready| BOTH.map(|has_ip| (ready, has_ip))) {
         for (wanted, host_network) in BOTH.into_iter().flat_map(|wanted| BOTH.map(|has| (wanted, has))) {
-            for older in [vec![], lost(0), vec![Sandbox { ready: true, ..lost(0)[0].clone() }]] {
+            for older in [vec![], lost_sandbox(0), vec![Sandbox { ready: true, ..lost_sandbox(0)[0].clone() }]] {
                 let alone = older.iter().all(|sandbox| !sandbox.ready);
                 let newest = Sandbox { ready, attempt: 4, has_ip, host_network };
                 let case = format!("{newest:?}, older {older:?}, hostNetwork: {wanted}");
@@ -47,7 +47,7 @@ fn containers_of_lost_sandbox_restart_by_policy() {
     let ended = |exit_code| (InstanceState::Exited, exit_code);
     for policy in POLICIES {
         for a0 in [None, Some(ended(0)), Some(ended(1)), Some((InstanceState::Running, 0))] {
-            for (first, before) in [(true, vec![]), (false, lost(0))] {
+            for (first, before) in [(true, vec![]), (false, lost_sandbox(0))] {
                 let spec = |init| PodSpec {
                     restart_policy: policy,
                     init_containers: init,

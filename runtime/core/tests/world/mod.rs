@@ -45,7 +45,7 @@ pub(crate) enum OnSignal {
 #[derive(Clone, Debug)]
 pub(crate) struct Script {
     /// One per instance; the last one repeats.
-    pub(crate) lives: Vec<Life>,
+    pub(crate) instance_runs: Vec<Life>,
     pub(crate) on_signal: OnSignal,
     /// Probe results as `(kind, from, to, result)`, where the times count from the instance's start. A probe succeeds
     /// outside these windows.
@@ -67,7 +67,7 @@ pub(crate) struct Script {
 impl Default for Script {
     fn default() -> Self {
         Self {
-            lives: vec![Life::Forever],
+            instance_runs: vec![Life::Forever],
             on_signal: OnSignal::Ends(Duration::ZERO, Outcome::Signal(15)),
             probes: Vec::new(),
             hooks: BTreeMap::new(),
@@ -271,8 +271,8 @@ impl World {
             } else {
                 let shut_down = self.node.is_shut_down();
                 let emitted = self.step(None);
-                let had_to = emitted || shut_down != self.node.is_shut_down();
-                assert!(had_to, "at {:?} the node was woken up for nothing", self.now);
+                let was_needed = emitted || shut_down != self.node.is_shut_down();
+                assert!(was_needed, "at {:?} the node was woken up for nothing", self.now);
             }
             self.check_settled(self.now);
         }
@@ -295,7 +295,7 @@ impl World {
     }
 
     /// Schedules `input` for delivery to the node after a delay.
-    fn answer(&mut self, after: Duration, input: Input) {
+    fn schedule_response(&mut self, after: Duration, input: Input) {
         self.sequence += 1;
         self.due.insert((self.now + after, self.sequence), input);
     }
@@ -381,14 +381,14 @@ impl World {
                 } else {
                     Input::SandboxReady { pod, attempt, ips: vec!["127.1.2.3".into()] }
                 };
-                self.answer(self.sandbox_delay, answer);
+                self.schedule_response(self.sandbox_delay, answer);
             }
             Action::PullImage { instance } => {
                 let script = self.script_of(&instance);
                 let pulls = self.pulls.entry(instance.container.to_string()).or_default();
                 *pulls += 1;
                 let failed = *pulls <= script.image_failures || script.failing_pulls.contains(pulls);
-                self.answer(
+                self.schedule_response(
                     script.pull_delay,
                     if failed {
                         Input::ImageFailed { instance, reason: script.image_reason.into(), message: "not there".into() }
@@ -401,11 +401,11 @@ impl World {
             Action::Start { instance } => self.start(instance),
             Action::Signal { instance, .. } => {
                 if let OnSignal::Ends(after, outcome) = self.script_of(&instance).on_signal {
-                    self.answer(after, Input::Exited { instance, outcome, message: String::new() });
+                    self.schedule_response(after, Input::Exited { instance, outcome, message: String::new() });
                 }
             }
             Action::Kill { instance } => {
-                self.answer(
+                self.schedule_response(
                     Duration::ZERO,
                     Input::Exited { instance, outcome: Outcome::Signal(9), message: String::new() },
                 );
@@ -416,20 +416,20 @@ impl World {
                 let found = script.probes.iter().find(|(k, from, to, _)| *k == kind && *from <= since && since < *to);
                 let result = found.map_or(ProbeOutcome::Success, |(.., outcome)| *outcome);
                 let message = "as scripted".into();
-                self.answer(script.probe_delay, Input::ProbeResult { instance, kind, run, result, message });
+                self.schedule_response(script.probe_delay, Input::ProbeResult { instance, kind, run, result, message });
             }
             Action::RunHook { instance, hook } => {
                 if let Some((after, result)) = self.script_of(&instance).hooks.get(&hook).cloned() {
-                    self.answer(after, Input::HookDone { instance, hook, result });
+                    self.schedule_response(after, Input::HookDone { instance, hook, result });
                 }
             }
-            Action::Teardown { pod, attempt } => self.answer(self.teardown_delay, Input::TornDown { pod, attempt }),
+            Action::Teardown { pod, attempt } => self.schedule_response(self.teardown_delay, Input::TornDown { pod, attempt }),
             Action::UpdateResources { instance, revision, .. } => {
                 let response = match self.resize_failures.get(&*instance.container).cloned() {
                     None => Input::ResourcesUpdated { instance, revision },
                     Some(message) => Input::ResourcesFailed { instance, revision, message },
                 };
-                self.answer(Duration::ZERO, response);
+                self.schedule_response(Duration::ZERO, response);
             }
             Action::CancelHook { .. }
             | Action::StatusChanged { .. }
@@ -443,18 +443,18 @@ impl World {
     fn start(&mut self, instance: InstanceRef) {
         let script = self.script_of(&instance);
         let nth = self.started.entry(instance.container.to_string()).or_default();
-        let life = script.lives.get(*nth).or(script.lives.last()).copied().unwrap_or(Life::Forever);
+        let life = script.instance_runs.get(*nth).or(script.instance_runs.last()).copied().unwrap_or(Life::Forever);
         *nth += 1;
         if let Life::StartFails(reason, message) = life {
             let (reason, message) = (reason.into(), message.into());
-            return self.answer(script.start_delay, Input::StartFailed { instance, reason, message });
+            return self.schedule_response(script.start_delay, Input::StartFailed { instance, reason, message });
         }
         self.running.insert(instance.clone(), self.now + script.start_delay);
         let id = format!("husk://{}-{}", instance.container, instance.attempt);
-        self.answer(script.start_delay, Input::Started { instance: instance.clone(), id });
+        self.schedule_response(script.start_delay, Input::Started { instance: instance.clone(), id });
         if let Life::Exit(after, outcome) = life {
             let message = String::new();
-            self.answer(script.start_delay + after, Input::Exited { instance, outcome, message });
+            self.schedule_response(script.start_delay + after, Input::Exited { instance, outcome, message });
         }
     }
 
@@ -512,31 +512,31 @@ impl World {
 
     /// Returns the start times of a container, in seconds after the pod was applied.
     pub(crate) fn starts(&self, container: &str) -> Vec<f64> {
-        self.ordered(|action| matches!(action, Action::Start { instance } if &*instance.container == container))
+        self.times_of_actions(|action| matches!(action, Action::Start { instance } if &*instance.container == container))
     }
 
     pub(crate) fn signals(&self, container: &str) -> Vec<f64> {
-        self.ordered(|action| matches!(action, Action::Signal { instance, .. } if &*instance.container == container))
+        self.times_of_actions(|action| matches!(action, Action::Signal { instance, .. } if &*instance.container == container))
     }
 
     pub(crate) fn kills(&self, container: &str) -> Vec<f64> {
-        self.ordered(|action| matches!(action, Action::Kill { instance } if &*instance.container == container))
+        self.times_of_actions(|action| matches!(action, Action::Kill { instance } if &*instance.container == container))
     }
 
     pub(crate) fn probes(&self, container: &str, which: ProbeKind) -> Vec<f64> {
-        self.ordered(|action| {
+        self.times_of_actions(|action| {
             matches!(action, Action::RunProbe { instance, kind, .. } if &*instance.container == container && *kind == which)
         })
     }
 
     pub(crate) fn hooks(&self, container: &str, which: Hook) -> Vec<f64> {
-        self.ordered(|action| {
+        self.times_of_actions(|action| {
             matches!(action, Action::RunHook { instance, hook } if &*instance.container == container && *hook == which)
         })
     }
 
     /// Returns the time of each matching action, in seconds after the pod was applied.
-    pub(crate) fn ordered(&self, which: impl Fn(&Action) -> bool) -> Vec<f64> {
+    pub(crate) fn times_of_actions(&self, which: impl Fn(&Action) -> bool) -> Vec<f64> {
         self.actions.iter().filter(|(_, action)| which(action)).map(|(at, _)| Self::seconds(*at)).collect()
     }
 

@@ -11,15 +11,15 @@ use super::{Script, World};
 
 impl World {
     /// Creates a world whose pod resumes from a record, at the time the record was saved.
-    pub(crate) fn from_record(bytes: &[u8], after: Interruption, scripts: &[(&str, Script)]) -> Self {
+    pub(crate) fn from_record(bytes: &[u8], interruption: Interruption, scripts: &[(&str, Script)]) -> Self {
         let record = Box::new(PodRecord::from_bytes(bytes).expect("a record"));
         let mut world = Self::empty(NodeConfig::default(), scripts);
         (world.uid, world.now) = (record.uid().clone(), record.saved_at());
         world.applied.push(world.uid.clone());
         world.stored.insert(world.uid.clone(), bytes.to_vec());
-        match after {
-            Interruption::Handover => world.input(Input::Restored { record, after }),
-            Interruption::AgentRestart | Interruption::Reboot => world.interrupt(after, 0.0),
+        match interruption {
+            Interruption::Handover => world.input(Input::Restored { record, after: interruption }),
+            Interruption::AgentRestart | Interruption::Reboot => world.interrupt(interruption, 0.0),
         }
         world
     }
@@ -32,13 +32,13 @@ impl World {
     }
 
     /// Schedules the instance to exit after the given number of seconds.
-    pub(crate) fn schedule_exit(&mut self, instance: InstanceRef, after: u64, outcome: Outcome) {
-        self.answer(Duration::from_secs(after), Input::Exited { instance, outcome, message: String::new() });
+    pub(crate) fn schedule_exit(&mut self, instance: InstanceRef, delay_seconds: u64, outcome: Outcome) {
+        self.schedule_response(Duration::from_secs(delay_seconds), Input::Exited { instance, outcome, message: String::new() });
     }
 
     /// Returns a new node restored from the pods' records: the current ones for a handover, otherwise the persisted
     /// ones.
-    pub(super) fn restored(&self, after: Interruption) -> Node {
+    pub(super) fn restored(&self, interruption: Interruption) -> Node {
         let bytes_of = |uid| {
             let bytes = self.node.record(uid)?.to_bytes();
             let mut buffer = vec![0; bytes.len()];
@@ -49,9 +49,9 @@ impl World {
             );
             Some(bytes)
         };
-        let now = || self.applied.iter().filter_map(bytes_of);
-        let bytes: Vec<_> = match after {
-            Interruption::Handover => now().collect(),
+        let current_records = || self.applied.iter().filter_map(bytes_of);
+        let bytes: Vec<_> = match interruption {
+            Interruption::Handover => current_records().collect(),
             Interruption::AgentRestart | Interruption::Reboot => self.stored.values().cloned().collect(),
         };
         let records = bytes.iter().map(|bytes| PodRecord::from_bytes(bytes).expect("a valid record"));
@@ -62,21 +62,21 @@ impl World {
             node.handle(self.now, input.clone());
         }
         for record in records.into_iter().map(Box::new) {
-            node.handle(self.now, Input::Restored { record, after });
+            node.handle(self.now, Input::Restored { record, after: interruption });
         }
         node
     }
 
     /// Simulates an agent restart or a reboot with `seconds` of downtime.
-    pub(crate) fn interrupt(&mut self, after: Interruption, seconds: f64) {
+    pub(crate) fn interrupt(&mut self, interruption: Interruption, seconds: f64) {
         self.now = self.now + Duration::from_secs_f64(seconds);
         self.due.clear();
         self.node_inputs.retain(|input| !matches!(input, Input::Shutdown { .. }));
         self.running.clear();
         // The removal of pods that still have a record is reported again.
         self.gone.retain(|pod| !self.stored.contains_key(pod));
-        let mut replica = self.restored(after);
-        self.node = self.restored(after);
+        let mut replica = self.restored(interruption);
+        self.node = self.restored(interruption);
         self.drain_actions(Some(&mut replica));
         self.check_settled(self.now);
     }

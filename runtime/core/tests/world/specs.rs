@@ -54,11 +54,11 @@ pub(crate) fn probe(handler: Handler) -> Probe {
 
 /// Returns a script in which every instance exits with `code` after running for `after` seconds.
 pub(crate) fn exits(after: u64, code: i32) -> Script {
-    Script { lives: vec![Life::Exit(secs(after), Outcome::Code(code))], ..Script::default() }
+    Script { instance_runs: vec![Life::Exit(secs(after), Outcome::Code(code))], ..Script::default() }
 }
 
 /// Returns a script with one run time (in seconds) and exit code per instance. The last one repeats.
-pub(crate) fn lives(lives: &[(u64, i32)]) -> Script {
+pub(crate) fn instance_runs(lives: &[(u64, i32)]) -> Script {
     let lives = lives.iter().map(|(after, code)| Life::Exit(secs(*after), Outcome::Code(*code))).collect();
-    Script { lives, ..Script::default() }
+    Script { instance_runs: lives, ..Script::default() }
 }

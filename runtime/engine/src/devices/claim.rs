@@ -31,7 +31,7 @@ pub struct ClaimError {
 #[derive(Debug)]
 pub(crate) struct Claims {
     id: u64,
-    devices: Vec<Peripheral>,
+    peripherals: Vec<Peripheral>,
     threads: Handle,
     is_released: AtomicBool,
 }
@@ -39,18 +39,18 @@ pub(crate) struct Claims {
 impl Claims {
     #[cfg(test)]
     pub(crate) fn none() -> Self {
-        Self { id: 0, devices: Vec::new(), threads: Handle::current(), is_released: AtomicBool::new(true) }
+        Self { id: 0, peripherals: Vec::new(), threads: Handle::current(), is_released: AtomicBool::new(true) }
     }
 
     /// Claims and opens peripherals.
     ///
     /// # Errors
     /// Fails if any of them is unavailable, in which case none is claimed.
-    pub(crate) async fn take(devices: Vec<Peripheral>, threads: Handle) -> Result<Self, ClaimError> {
+    pub(crate) async fn take(peripherals: Vec<Peripheral>, threads: Handle) -> Result<Self, ClaimError> {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let id = COUNT.fetch_add(1, Ordering::Relaxed);
-        let mut taken = Self { id, devices: Vec::new(), threads, is_released: AtomicBool::new(false) };
-        for device in devices {
+        let mut claims = Self { id, peripherals: Vec::new(), threads, is_released: AtomicBool::new(false) };
+        for device in peripherals {
             let failed = |why: String| ClaimError { device: device.name().to_owned(), why };
             let Some(mut state) = lock(&device).await else {
                 return Err(failed("a hardware call by the previous container has not returned yet".into()));
@@ -59,7 +59,7 @@ impl Claims {
                 return Err(failed("in use by another container".into()));
             }
             let opening = device.clone();
-            let opened = taken.threads.spawn_blocking(move || {
+            let opened = claims.threads.spawn_blocking(move || {
                 let opened = opening.ensure_open(&mut state).map(drop);
                 if opened.is_ok() {
                     state.holder = Some(id);
@@ -67,21 +67,21 @@ impl Claims {
                 opened
             });
             // Record it before waiting, so that it is released if the open completes after the timeout.
-            taken.devices.push(device.clone());
+            claims.peripherals.push(device.clone());
             let opened = timeout(OPEN_TIMEOUT, opened).await.map_err(|_| failed("open timed out".into()))?;
             opened.unwrap_or_else(|error| Err(error.to_string())).map_err(failed)?;
         }
-        Ok(taken)
+        Ok(claims)
     }
 
     /// Returns the full resource names of the claimed peripherals.
     pub(crate) fn names(&self) -> Vec<String> {
-        self.devices.iter().map(|device| device.name().to_owned()).collect()
+        self.peripherals.iter().map(|device| device.name().to_owned()).collect()
     }
 
     /// Returns the claimed peripheral with the given kind and label.
     pub(super) fn find(&self, kind: Kind, label: &str) -> Option<Peripheral> {
-        self.devices.iter().find(|device| device.kind() == kind && device.label() == label).cloned()
+        self.peripherals.iter().find(|device| device.kind() == kind && device.label() == label).cloned()
     }
 
     /// Runs `work` on a peripheral in a blocking thread. Returns `None` if the container has lost its claim or the
@@ -106,8 +106,8 @@ impl Claims {
         if self.is_released.swap(true, Ordering::Relaxed) {
             return;
         }
-        let releasing: Vec<_> = self.devices.iter().map(|device| self.spawn_release(device.clone())).collect();
-        for (device, releasing) in self.devices.iter().zip(releasing) {
+        let releasing: Vec<_> = self.peripherals.iter().map(|device| self.spawn_release(device.clone())).collect();
+        for (device, releasing) in self.peripherals.iter().zip(releasing) {
             if timeout(CALL_TIMEOUT, releasing).await.is_err() {
                 let device = device.name();
                 tracing::warn!(device, "hardware call still in progress; the safe state is set when it returns");
@@ -129,7 +129,7 @@ impl Claims {
 impl Drop for Claims {
     fn drop(&mut self) {
         if !*self.is_released.get_mut() {
-            self.devices.drain(..).collect::<Vec<_>>().into_iter().for_each(|device| drop(self.spawn_release(device)));
+            self.peripherals.drain(..).collect::<Vec<_>>().into_iter().for_each(|device| drop(self.spawn_release(device)));
         }
     }
 }

@@ -53,7 +53,7 @@ pub struct Watch {
     edges: tokio::sync::OwnedMutexGuard<Box<dyn Edges>>,
     active_low: bool,
     /// An event that has been received but not yet returned to the guest.
-    seen: Option<Result<Edge, ErrorCode>>,
+    pending: Option<Result<Edge, ErrorCode>>,
 }
 
 impl From<bool> for PinState {
@@ -118,7 +118,7 @@ impl InPin {
         while let Some(before) = try_next_edge(&mut **edges) {
             before.map_err(|_| ErrorCode::Other)?;
         }
-        Ok(Watch { edges, active_low, seen: None })
+        Ok(Watch { edges, active_low, pending: None })
     }
 }
 
@@ -144,17 +144,17 @@ impl Watch {
 
     /// Returns the next edge if one is pending.
     pub(super) fn take(&mut self) -> Result<Option<Edge>, ErrorCode> {
-        let seen = self.seen.take().or_else(|| try_next_edge(&mut **self.edges).map(|change| self.to_edge(change)));
-        seen.transpose()
+        let pending = self.pending.take().or_else(|| try_next_edge(&mut **self.edges).map(|change| self.to_edge(change)));
+        pending.transpose()
     }
 }
 
 #[async_trait::async_trait]
 impl Pollable for Watch {
     async fn ready(&mut self) {
-        if self.seen.is_none() {
+        if self.pending.is_none() {
             let change = self.edges.next().await;
-            self.seen = Some(self.to_edge(change));
+            self.pending = Some(self.to_edge(change));
         }
     }
 }

@@ -124,7 +124,7 @@ impl Bus {
     }
 
     /// Performs a transaction that contains one read, and returns its data.
-    pub(super) async fn reading(&self, address: u16, operations: Vec<Operation>) -> Result<Vec<u8>, ErrorCode> {
+    pub(super) async fn read_transaction(&self, address: u16, operations: Vec<Operation>) -> Result<Vec<u8>, ErrorCode> {
         Ok(self.transaction(address, operations).await?.pop().unwrap_or_default())
     }
 }
@@ -154,7 +154,7 @@ impl HostI2c for Guest {
         len: u64,
     ) -> wasmtime::Result<Result<Vec<u8>, ErrorCode>> {
         let bus = self.get_resource(&this)?;
-        Ok(bus.reading(address, vec![Operation::Read(len)]).await)
+        Ok(bus.read_transaction(address, vec![Operation::Read(len)]).await)
     }
 
     async fn write(
@@ -175,7 +175,7 @@ impl HostI2c for Guest {
         read_len: u64,
     ) -> wasmtime::Result<Result<Vec<u8>, ErrorCode>> {
         let bus = self.get_resource(&this)?;
-        Ok(bus.reading(address, vec![Operation::Write(write), Operation::Read(read_len)]).await)
+        Ok(bus.read_transaction(address, vec![Operation::Write(write), Operation::Read(read_len)]).await)
     }
 
     async fn drop(&mut self, this: Resource<Bus>) -> wasmtime::Result<()> {
@@ -197,10 +197,10 @@ mod tests {
 
     #[test]
     fn adjacent_operations_in_same_direction_are_merged() {
-        let wanted = [Message::Write(vec![1, 2, 3]), Message::Read(vec![0; 5]), Message::Write(vec![4])];
-        let (made, reads) =
+        let expected = [Message::Write(vec![1, 2, 3]), Message::Read(vec![0; 5]), Message::Write(vec![4])];
+        let (merged, reads) =
             messages(vec![write(&[1, 2]), write(&[3]), read(2), read(0), read(3), write(&[4])]).expect("few");
-        assert_eq!(made, wanted);
+        assert_eq!(merged, expected);
         assert_eq!(reads, [2, 0, 3]);
     }
 

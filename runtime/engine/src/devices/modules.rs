@@ -151,7 +151,7 @@ struct Call<'a>(Caller<'a, Guest>);
 /// delay).
 struct Step {
     opcode: u32,
-    at: i32,
+    pointer: i32,
     length: u32,
 }
 
@@ -170,15 +170,15 @@ impl Call<'_> {
         memory_of(&mut self.0).map_err(CallError::Trap)
     }
 
-    fn bytes(&mut self, at: i32, length: u32) -> Result<&mut [u8], CallError> {
+    fn bytes(&mut self, pointer: i32, length: u32) -> Result<&mut [u8], CallError> {
         let memory = self.memory()?;
-        let place = place(at, length);
+        let place = address_range(pointer, length);
         let bytes = memory.data_mut(&mut self.0).get_mut(place);
         bytes.ok_or_else(|| CallError::Trap(wasmtime::Error::msg("pointer is outside the guest's memory")))
     }
 
-    fn copy(&mut self, at: i32, length: u32) -> Result<Vec<u8>, CallError> {
-        Ok(self.bytes(at, length)?.to_vec())
+    fn copy(&mut self, pointer: i32, length: u32) -> Result<Vec<u8>, CallError> {
+        Ok(self.bytes(pointer, length)?.to_vec())
     }
 
     fn handle(&mut self, handle: i32) -> Result<&mut Handle, CallError> {
@@ -189,13 +189,13 @@ impl Call<'_> {
 
     /// Writes the names of the claimed peripherals to guest memory, one per line, truncated to the buffer. Returns the
     /// untruncated length.
-    fn names(&mut self, at: i32, length: i32) -> CallResult {
+    fn names(&mut self, pointer: i32, length: i32) -> CallResult {
         let mut text: String = self.0.data().devices.names().iter().flat_map(|name| [name.as_str(), "\n"]).collect();
         let all = i32::try_from(text.len()).map_err(|_| Failure::TooLong)?;
         // Names are ASCII, so any index is a character boundary.
         text.truncate(usize::try_from(length).unwrap_or(0));
         let room = u32::try_from(text.len()).map_err(|_| Failure::TooLong)?;
-        self.bytes(at, room)?.copy_from_slice(text.as_bytes());
+        self.bytes(pointer, room)?.copy_from_slice(text.as_bytes());
         Ok(all)
     }
 
@@ -248,14 +248,14 @@ impl Call<'_> {
     }
 
     /// Waits for the next edge since the first call. Returns 1 for rising, 2 for falling, or 0 on timeout.
-    async fn gpio_edge(&mut self, handle: i32, timeout: i64) -> CallResult {
+    async fn gpio_edge(&mut self, handle: i32, timeout_ms: i64) -> CallResult {
         let Handle::In(pin, watch) = self.handle(handle)? else { return Err(Failure::Invalid.into()) };
         let (pin, watch) = (pin.clone(), watch.take());
         let mut watch = match watch {
             Some(watch) => watch,
             None => pin.watch().await?,
         };
-        with_timeout(timeout, watch.ready()).await;
+        with_timeout(timeout_ms, watch.ready()).await;
         let taken = watch.take();
         if let Handle::In(_, kept) = self.handle(handle)? {
             *kept = Some(watch);
@@ -268,26 +268,26 @@ impl Call<'_> {
     }
 
     /// Reads `count` operations from guest memory. Each is three little-endian 32-bit words, 12 bytes in total.
-    fn steps(&mut self, at: i32, count: i32) -> Result<Vec<Step>, CallError> {
+    fn steps(&mut self, pointer: i32, count: i32) -> Result<Vec<Step>, CallError> {
         let count = Some(count).filter(|count| (0..=MAX_STEPS).contains(count)).ok_or(Failure::TooLong)?;
-        let bytes = self.copy(at, count.cast_unsigned() * 12)?;
+        let bytes = self.copy(pointer, count.cast_unsigned() * 12)?;
         let word = |bytes: &[u8]| bytes.try_into().map(u32::from_le_bytes).unwrap_or_default();
         let steps = bytes.chunks_exact(12).map(|step| Step {
             opcode: word(&step[..4]),
-            at: word(&step[4..8]).cast_signed(),
+            pointer: word(&step[4..8]).cast_signed(),
             length: word(&step[8..]),
         });
         let steps: Vec<Step> = steps.collect();
-        let moved = steps.iter().filter(|step| step.opcode != DELAY).map(|step| u64::from(step.length)).sum::<u64>();
-        if moved > MAX_BYTES { Err(Failure::TooLong.into()) } else { Ok(steps) }
+        let total_bytes = steps.iter().filter(|step| step.opcode != DELAY).map(|step| u64::from(step.length)).sum::<u64>();
+        if total_bytes > MAX_BYTES { Err(Failure::TooLong.into()) } else { Ok(steps) }
     }
 
     /// Copies the data of each read or transfer operation to guest memory.
-    fn put(&mut self, steps: &[Step], read: Vec<Vec<u8>>) -> CallResult {
+    fn write_read_data(&mut self, steps: &[Step], read: Vec<Vec<u8>>) -> CallResult {
         let reading = steps.iter().filter(|step| matches!(step.opcode, READ | TRANSFER));
         for (step, read) in reading.zip(read) {
             let length = u32::try_from(read.len()).map_err(|_| Failure::Other)?;
-            self.bytes(step.at, length)?.copy_from_slice(&read);
+            self.bytes(step.pointer, length)?.copy_from_slice(&read);
         }
         Ok(0)
     }
@@ -302,15 +302,15 @@ impl Call<'_> {
             operations.push(match step.opcode {
                 READ => {
                     // Validate the destination buffer before reading from the bus.
-                    self.bytes(step.at, step.length)?;
+                    self.bytes(step.pointer, step.length)?;
                     i2c::Operation::Read(step.length.into())
                 }
-                WRITE => i2c::Operation::Write(self.copy(step.at, step.length)?),
+                WRITE => i2c::Operation::Write(self.copy(step.pointer, step.length)?),
                 _ => return Err(Failure::Invalid.into()),
             });
         }
         let read = bus.transaction(address, operations).await?;
-        self.put(&steps, read)
+        self.write_read_data(&steps, read)
     }
 
     async fn spi_transaction(&mut self, handle: i32, steps: i32, count: i32) -> CallResult {
@@ -321,17 +321,17 @@ impl Call<'_> {
         for step in &steps {
             operations.push(match step.opcode {
                 READ => {
-                    self.bytes(step.at, step.length)?;
+                    self.bytes(step.pointer, step.length)?;
                     spi::Operation::Read(step.length.into())
                 }
-                WRITE => spi::Operation::Write(self.copy(step.at, step.length)?),
-                TRANSFER => spi::Operation::Transfer(self.copy(step.at, step.length)?),
+                WRITE => spi::Operation::Write(self.copy(step.pointer, step.length)?),
+                TRANSFER => spi::Operation::Transfer(self.copy(step.pointer, step.length)?),
                 DELAY => spi::Operation::DelayNs(step.length),
                 _ => return Err(Failure::Invalid.into()),
             });
         }
         let read = device.transaction(operations).await?;
-        self.put(&steps, read)
+        self.write_read_data(&steps, read)
     }
 
     async fn pwm_max(&mut self, handle: i32) -> CallResult {
@@ -349,22 +349,22 @@ impl Call<'_> {
     }
 
     /// Writes a sample to guest memory: the raw value (4 bytes), padding (4 bytes) and the scaled value (8 bytes).
-    async fn adc_read(&mut self, handle: i32, at: i32) -> CallResult {
+    async fn adc_read(&mut self, handle: i32, pointer: i32) -> CallResult {
         let Handle::Adc(channel) = self.handle(handle)? else { return Err(Failure::Invalid.into()) };
         let channel = channel.clone();
         let sample = channel.read().await.map_err(|_| Failure::Other)?;
-        let place = self.bytes(at, 16)?;
+        let place = self.bytes(pointer, 16)?;
         place[..4].copy_from_slice(&sample.raw.to_le_bytes());
         place[8..].copy_from_slice(&sample.scaled.to_le_bytes());
         Ok(0)
     }
 
     /// Reads from a serial port and returns the number of bytes read, or 0 on timeout.
-    async fn serial_read(&mut self, handle: i32, at: i32, length: i32, timeout: i64) -> CallResult {
+    async fn serial_read(&mut self, handle: i32, pointer: i32, length: i32, timeout: i64) -> CallResult {
         let Handle::Serial(port) = self.handle(handle)? else { return Err(Failure::Invalid.into()) };
         let port = port.clone();
         let length = u32::try_from(length).map_err(|_| Failure::Invalid)?;
-        self.bytes(at, length)?;
+        self.bytes(pointer, length)?;
         if length > 0
             && let Some(filled) = with_timeout(timeout, port.readable()).await
         {
@@ -372,24 +372,24 @@ impl Call<'_> {
         }
         let read = port.read(length.into()).await?;
         let count = u32::try_from(read.len()).map_err(|_| Failure::Other)?;
-        self.bytes(at, count)?.copy_from_slice(&read);
+        self.bytes(pointer, count)?.copy_from_slice(&read);
         Ok(count.cast_signed())
     }
 
-    async fn serial_write(&mut self, handle: i32, at: i32, length: i32) -> CallResult {
+    async fn serial_write(&mut self, handle: i32, pointer: i32, length: i32) -> CallResult {
         let Handle::Serial(port) = self.handle(handle)? else { return Err(Failure::Invalid.into()) };
         let port = port.clone();
         let length = u32::try_from(length).map_err(|_| Failure::Invalid)?;
-        let data = self.copy(at, length)?;
+        let data = self.copy(pointer, length)?;
         port.write(&data).await?;
         Ok(0)
     }
 }
 
-fn place(at: i32, length: u32) -> Range<usize> {
+fn address_range(pointer: i32, length: u32) -> Range<usize> {
     // Wasm addresses are unsigned. One that does not fit in `usize` saturates and is out of bounds.
-    let at = usize::try_from(at.cast_unsigned()).unwrap_or(usize::MAX);
-    at..at.saturating_add(usize::try_from(length).unwrap_or(usize::MAX))
+    let pointer = usize::try_from(pointer.cast_unsigned()).unwrap_or(usize::MAX);
+    pointer..pointer.saturating_add(usize::try_from(length).unwrap_or(usize::MAX))
 }
 
 /// Awaits a future for at most `timeout` milliseconds, or indefinitely if it is negative.
@@ -402,8 +402,8 @@ async fn with_timeout<T>(timeout: i64, waiting: impl Future<Output = T>) -> Opti
 
 /// Adds the peripheral functions to the core module linker.
 pub(crate) fn add_to_modules(linker: &mut wasmtime::Linker<Guest>) -> wasmtime::Result<()> {
-    linker.func_wrap(MODULE, "names", |caller: Caller<'_, Guest>, at: i32, length: i32| {
-        to_return_value(Call(caller).names(at, length))
+    linker.func_wrap(MODULE, "names", |caller: Caller<'_, Guest>, pointer: i32, length: i32| {
+        to_return_value(Call(caller).names(pointer, length))
     })?;
     linker.func_wrap(MODULE, "close", |caller: Caller<'_, Guest>, handle: i32| {
         to_return_value(Call(caller).close(handle))
@@ -427,8 +427,8 @@ pub(crate) fn add_to_modules(linker: &mut wasmtime::Linker<Guest>) -> wasmtime::
     add!(spi_transaction(handle: i32, steps: i32, count: i32));
     add!(pwm_max(handle: i32));
     add!(pwm_set(handle: i32, duty: i32));
-    add!(adc_read(handle: i32, at: i32));
-    add!(serial_read(handle: i32, at: i32, length: i32, timeout: i64));
-    add!(serial_write(handle: i32, at: i32, length: i32));
+    add!(adc_read(handle: i32, pointer: i32));
+    add!(serial_read(handle: i32, pointer: i32, length: i32, timeout: i64));
+    add!(serial_write(handle: i32, pointer: i32, length: i32));
     Ok(())
 }

@@ -76,15 +76,15 @@ impl Port {
     }
 
     async fn write_all(&self, data: &[u8]) -> Result<(), ErrorCode> {
-        let giving = async {
+        let writing = async {
             let mut writer = self.writer.lock().await;
-            let given = async {
+            let written = async {
                 writer.write_all(data).await?;
                 writer.flush().await
             };
-            given.await.map_err(|error| to_error_code(&error))
+            written.await.map_err(|error| to_error_code(&error))
         };
-        self.while_open(giving).await
+        self.while_open(writing).await
     }
 }
 

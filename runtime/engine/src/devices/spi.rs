@@ -103,7 +103,7 @@ impl Selected {
     }
 
     /// Performs a transaction that consists of one operation.
-    pub(super) async fn one(&self, operation: Operation) -> Result<Vec<u8>, ErrorCode> {
+    pub(super) async fn single_operation(&self, operation: Operation) -> Result<Vec<u8>, ErrorCode> {
         Ok(self.transaction(vec![operation]).await?.pop().unwrap_or_default())
     }
 }
@@ -127,12 +127,12 @@ impl HostSpiDevice for Guest {
 
     async fn read(&mut self, this: Resource<Selected>, len: u64) -> wasmtime::Result<Result<Vec<u8>, ErrorCode>> {
         let device = self.get_resource(&this)?;
-        Ok(device.one(Operation::Read(len)).await)
+        Ok(device.single_operation(Operation::Read(len)).await)
     }
 
     async fn write(&mut self, this: Resource<Selected>, data: Vec<u8>) -> wasmtime::Result<Result<(), ErrorCode>> {
         let device = self.get_resource(&this)?;
-        Ok(device.one(Operation::Write(data)).await.map(drop))
+        Ok(device.single_operation(Operation::Write(data)).await.map(drop))
     }
 
     async fn transfer(
@@ -141,7 +141,7 @@ impl HostSpiDevice for Guest {
         data: Vec<u8>,
     ) -> wasmtime::Result<Result<Vec<u8>, ErrorCode>> {
         let device = self.get_resource(&this)?;
-        Ok(device.one(Operation::Transfer(data)).await)
+        Ok(device.single_operation(Operation::Transfer(data)).await)
     }
 
     async fn drop(&mut self, this: Resource<Selected>) -> wasmtime::Result<()> {

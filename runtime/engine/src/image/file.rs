@@ -36,7 +36,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, ImageError> {
 /// opened.
 pub(super) fn read_bounded(path: &Path, limit: u64) -> Result<Vec<u8>, ImageError> {
     let failed = |error| unreadable(path, error);
-    let regular = |metadata: &fs::Metadata| match special(metadata.file_type()) {
+    let regular = |metadata: &fs::Metadata| match special_kind_name(metadata.file_type()) {
         Some(kind) => Err(ImageError::NotAFile { path: path.to_path_buf(), kind }),
         None => Ok(()),
     };
@@ -72,7 +72,7 @@ pub(super) fn is_module(path: &Path) -> bool {
 }
 
 /// Returns the name of the file type, unless it is a regular file.
-fn special(kind: fs::FileType) -> Option<&'static str> {
+fn special_kind_name(kind: fs::FileType) -> Option<&'static str> {
     let kinds = [
         (kind.is_dir(), "directory"),
         (kind.is_fifo(), "pipe"),
@@ -121,30 +121,30 @@ fn check_truncation(path: &Path, bytes: &[u8]) -> Result<(), ImageError> {
     if bytes.len() < 8 {
         return Err(truncated(format!("it ends after {} bytes, within the header", bytes.len())));
     }
-    let mut at = 8;
-    while at < bytes.len() {
-        let section = at;
-        at += 1;
-        let size = leb128(bytes, &mut at)
+    let mut offset = 8;
+    while offset < bytes.len() {
+        let section = offset;
+        offset += 1;
+        let size = leb128(bytes, &mut offset)
             .ok_or_else(|| truncated(format!("it ends within the header of the section at byte {section}")))?;
-        let left = bytes.len() - at;
+        let left = bytes.len() - offset;
         if size > left {
             return Err(truncated(format!(
                 "the section at byte {section} is {size} bytes long, the file has {left} left"
             )));
         }
-        at += size;
+        offset += size;
     }
     Ok(())
 }
 
 /// Reads an unsigned LEB128 number of at most 32 bits, or returns `None` at the end of the file. Malformed numbers are
 /// left to the validator.
-fn leb128(bytes: &[u8], at: &mut usize) -> Option<usize> {
+fn leb128(bytes: &[u8], offset: &mut usize) -> Option<usize> {
     let mut value = 0usize;
     for shift in [0, 7, 14, 21, 28] {
-        let byte = *bytes.get(*at)?;
-        *at += 1;
+        let byte = *bytes.get(*offset)?;
+        *offset += 1;
         value |= usize::from(byte & 0x7f) << shift;
         if byte & 0x80 == 0 {
             return Some(value);

@@ -122,9 +122,9 @@ fn resolve(wasi: &mut WasiP1Ctx, memory: &GuestMemory<'_>, dir: i32, path: i32, 
 async fn open(guest: &mut Guest, dir: Fd, stream: Stream, flags: Fdflags) -> Result<Fd, Error> {
     let placeholder = guest.proc_fds.placeholder(stream).map_err(FsError::from)?;
     let wasi = &mut guest.wasi;
-    let known: HashSet<_> = files(wasi).map(|file| address(file)).collect();
+    let already_open: HashSet<_> = files(wasi).map(|file| address(file)).collect();
     let fd = open_null(wasi, dir, flags & (Fdflags::APPEND | Fdflags::NONBLOCK)).await?;
-    if let Some(file) = files(wasi).find(|file| !known.contains(&address(file))) {
+    if let Some(file) = files(wasi).find(|file| !already_open.contains(&address(file))) {
         *file = placeholder;
     }
     guest.proc_fds.inodes[stream as usize] = Some(inode(wasi, fd).await?);

@@ -96,21 +96,21 @@ impl Sockets<'_> {
         self.inner.instance_network().expect("network")
     }
 
-    async fn bound(&mut self, family: IpAddressFamily, to: &str) -> SocketResult<Resource<TcpSocket>> {
+    async fn bind_tcp(&mut self, family: IpAddressFamily, to: &str) -> SocketResult<Resource<TcpSocket>> {
         let (network, socket) = (self.network(), self.create_tcp_socket(family)?);
         self.start_bind(borrow(socket.rep()), network, address(to).into()).await?;
         self.finish_bind(borrow(socket.rep()))?;
         Ok(socket)
     }
 
-    async fn listening(&mut self, family: IpAddressFamily, to: &str) -> SocketResult<Resource<TcpSocket>> {
-        let socket = self.bound(family, to).await?;
+    async fn listen_on(&mut self, family: IpAddressFamily, to: &str) -> SocketResult<Resource<TcpSocket>> {
+        let socket = self.bind_tcp(family, to).await?;
         self.start_listen(borrow(socket.rep())).await?;
         self.finish_listen(borrow(socket.rep()))?;
         Ok(socket)
     }
 
-    async fn connected(&mut self, to: &str) -> SocketResult<Resource<TcpSocket>> {
+    async fn connect_to(&mut self, to: &str) -> SocketResult<Resource<TcpSocket>> {
         let family = if address(to).is_ipv6() { IpAddressFamily::Ipv6 } else { IpAddressFamily::Ipv4 };
         let (network, socket) = (self.network(), self.create_tcp_socket(family)?);
         self.start_connect(borrow(socket.rep()), network, address(to).into())?;
@@ -126,7 +126,7 @@ impl Sockets<'_> {
         tcp_address(self.remote_address(borrow(socket.rep())))
     }
 
-    async fn accepted(&mut self, listener: &Resource<TcpSocket>) -> (Resource<TcpSocket>, Resource<DynInputStream>) {
+    async fn accept_from(&mut self, listener: &Resource<TcpSocket>) -> (Resource<TcpSocket>, Resource<DynInputStream>) {
         let (socket, input, _) = retry(|| self.accept(borrow(listener.rep()))).await.expect("accepted");
         (socket, input)
     }
@@ -138,7 +138,7 @@ impl Sockets<'_> {
         Ok(socket)
     }
 
-    fn resolved(&mut self, name: &str) -> SocketResult<String> {
+    fn resolve_name(&mut self, name: &str) -> SocketResult<String> {
         let network = self.network();
         let stream = self.resolve_addresses(network, name.into())?;
         let address = self.resolve_next_address(borrow(stream.rep()))?.expect("one address");
@@ -158,17 +158,17 @@ async fn pods_share_port_number_and_reach_each_other() {
     let ports = Ports::default();
     let (mut one, mut other) = (pod(&ports, [127, 77, 1, 1]), pod(&ports, [127, 77, 1, 2]));
     let (mut one, mut other) = (sockets(&mut one), sockets(&mut other));
-    let listener = one.listening(IpAddressFamily::Ipv4, "0.0.0.0:8080").await.expect("listens");
-    let others = other.listening(IpAddressFamily::Ipv4, "127.0.0.1:8080").await.expect("same port");
+    let listener = one.listen_on(IpAddressFamily::Ipv4, "0.0.0.0:8080").await.expect("listens");
+    let others = other.listen_on(IpAddressFamily::Ipv4, "127.0.0.1:8080").await.expect("same port");
     assert_eq!(one.local(&listener), address("127.77.1.1:8080"));
     assert_eq!(other.local(&others), address("127.77.1.2:8080"));
 
-    let connection = other.connected("127.77.1.1:8080").await.expect("reaches the other pod");
-    let (accepted, _) = one.accepted(&listener).await;
+    let connection = other.connect_to("127.77.1.1:8080").await.expect("reaches the other pod");
+    let (accepted, _) = one.accept_from(&listener).await;
     assert_eq!(one.remote(&accepted), other.local(&connection), "the source is the client pod's address");
     assert_eq!(other.local(&connection).ip(), Ipv4Addr::new(127, 77, 1, 2));
 
-    let call = one.connected("127.0.0.1:8080").await.expect("its own localhost");
+    let call = one.connect_to("127.0.0.1:8080").await.expect("its own localhost");
     assert_eq!(one.remote(&call), address("127.77.1.1:8080"));
 }
 
@@ -177,8 +177,8 @@ async fn other_pods_and_host_localhost_are_unreachable() {
     let ports = Ports::default();
     let (mut one, mut other) = (pod(&ports, [127, 77, 2, 1]), pod(&ports, [127, 77, 2, 2]));
     let (mut one, mut other) = (sockets(&mut one), sockets(&mut other));
-    let _listener = one.listening(IpAddressFamily::Ipv4, "127.0.0.1:8080").await.expect("listens");
-    assert_eq!(refused(other.connected("127.0.0.1:8080").await), ErrorCode::ConnectionRefused);
+    let _listener = one.listen_on(IpAddressFamily::Ipv4, "127.0.0.1:8080").await.expect("listens");
+    assert_eq!(refused(other.connect_to("127.0.0.1:8080").await), ErrorCode::ConnectionRefused);
 
     // A host service on localhost, then on all addresses. The second would otherwise be reachable at every pod's
     // address.
@@ -186,11 +186,11 @@ async fn other_pods_and_host_localhost_are_unreachable() {
         let host = TcpListener::bind(everywhere).expect("host's service");
         let port = host.local_addr().expect("bound").port();
         for target in ["127.0.0.1", "127.77.2.1", "127.0.0.53"] {
-            assert_eq!(refused(one.connected(&format!("{target}:{port}")).await), ErrorCode::ConnectionRefused);
+            assert_eq!(refused(one.connect_to(&format!("{target}:{port}")).await), ErrorCode::ConnectionRefused);
         }
     }
-    assert_eq!(refused(one.connected("192.0.2.1:80").await), ErrorCode::AccessDenied);
-    assert_eq!(refused(one.bound(IpAddressFamily::Ipv4, "127.77.2.2:9").await), ErrorCode::AddressNotBindable);
+    assert_eq!(refused(one.connect_to("192.0.2.1:80").await), ErrorCode::AccessDenied);
+    assert_eq!(refused(one.bind_tcp(IpAddressFamily::Ipv4, "127.77.2.2:9").await), ErrorCode::AddressNotBindable);
 
     // The agent can register a port itself.
     let host = TcpListener::bind("127.0.0.1:0").expect("node's service");
@@ -199,7 +199,7 @@ async fn other_pods_and_host_localhost_are_unreachable() {
     let open = ports.open(super::Protocol::Tcp, here, here);
     let wanted = format!("127.77.2.9:{}", at.port());
     assert_eq!(
-        refused(one.connected(&wanted).await),
+        refused(one.connect_to(&wanted).await),
         ErrorCode::ConnectionRefused,
         "the kernel refuses because there is no listener"
     );
@@ -215,8 +215,8 @@ async fn port_closes_with_socket_or_guest() {
     let mut one = pod(&ports, [127, 77, 3, 1]);
     {
         let mut one = sockets(&mut one);
-        let listener = one.listening(IpAddressFamily::Ipv4, "0.0.0.0:8080").await.expect("listens");
-        one.listening(IpAddressFamily::Ipv4, "0.0.0.0:8081").await.expect("listens");
+        let listener = one.listen_on(IpAddressFamily::Ipv4, "0.0.0.0:8080").await.expect("listens");
+        one.listen_on(IpAddressFamily::Ipv4, "0.0.0.0:8081").await.expect("listens");
         super::tcp::HostTcpSocket::drop(&mut one, listener).expect("closed");
     }
     assert!(
@@ -225,7 +225,7 @@ async fn port_closes_with_socket_or_guest() {
     );
     drop(one);
     assert!(ports.locate(super::Protocol::Tcp, at(8081)).is_none());
-    assert_eq!(refused(caller.connected("127.77.3.1:8081").await), ErrorCode::ConnectionRefused);
+    assert_eq!(refused(caller.connect_to("127.77.3.1:8081").await), ErrorCode::ConnectionRefused);
 }
 
 #[tokio::test]
@@ -233,15 +233,15 @@ async fn ipv6_sockets_use_pod_address() {
     let ports = Ports::default();
     let mut one = pod(&ports, [127, 77, 4, 1]);
     let mut one = sockets(&mut one);
-    let listener = one.listening(IpAddressFamily::Ipv6, "[::]:8080").await.expect("listens");
+    let listener = one.listen_on(IpAddressFamily::Ipv6, "[::]:8080").await.expect("listens");
     let family = one.address_family(borrow(listener.rep())).expect("family");
     assert!(matches!(family, IpAddressFamily::Ipv6));
     assert_eq!(one.local(&listener), address("[::ffff:127.77.4.1]:8080"));
 
-    let call = one.connected("[::1]:8080").await.expect("localhost");
-    let (accepted, _) = one.accepted(&listener).await;
+    let call = one.connect_to("[::1]:8080").await.expect("localhost");
+    let (accepted, _) = one.accept_from(&listener).await;
     assert_eq!(one.remote(&accepted), one.local(&call));
-    one.connected("127.0.0.1:8080").await.expect("localhost by IPv4");
+    one.connect_to("127.0.0.1:8080").await.expect("localhost by IPv4");
 }
 
 #[tokio::test]
@@ -249,7 +249,7 @@ async fn host_reaches_pod_at_its_address() {
     let ports = Ports::default();
     let mut one = pod(&ports, [127, 77, 5, 1]);
     let mut one = sockets(&mut one);
-    let listener = one.listening(IpAddressFamily::Ipv4, "0.0.0.0:8080").await.expect("listens");
+    let listener = one.listen_on(IpAddressFamily::Ipv4, "0.0.0.0:8080").await.expect("listens");
     let probe = tokio::task::spawn_blocking(|| {
         let mut stream = TcpStream::connect("127.77.5.1:8080").expect("connects");
         stream.write_all(b"hello").expect("sent");
@@ -257,7 +257,7 @@ async fn host_reaches_pod_at_its_address() {
         stream.read_to_end(&mut answer).expect("end of stream");
         answer
     });
-    let (socket, input) = one.accepted(&listener).await;
+    let (socket, input) = one.accept_from(&listener).await;
     let stream = one.inner.table.get_mut(&input).expect("stream");
     assert_eq!(stream.blocking_read(16).await.expect("read"), "hello");
     one.inner.table.delete(input).expect("stream");
@@ -319,9 +319,9 @@ async fn only_pod_host_list_resolves() {
     for (name, expected) in
         [("localhost", "127.77.7.1"), ("web-0", "127.77.7.1"), ("DB.", "127.77.0.99"), ("127.1.2.3", "127.1.2.3")]
     {
-        assert_eq!(one.resolved(name).expect("resolves"), expected, "{name}");
+        assert_eq!(one.resolve_name(name).expect("resolves"), expected, "{name}");
     }
-    assert_eq!(refused(one.resolved("example.com")), ErrorCode::NameUnresolvable);
+    assert_eq!(refused(one.resolve_name("example.com")), ErrorCode::NameUnresolvable);
 }
 
 /// Drops `CAP_NET_BIND_SERVICE`. Capabilities are per thread, and each test has its own thread.
@@ -346,14 +346,14 @@ async fn unprivileged_node_emulates_low_ports() {
     let ports = Ports::default();
     let (mut one, mut other) = (pod(&ports, [127, 77, 8, 1]), pod(&ports, [127, 77, 8, 2]));
     let (mut one, mut other) = (sockets(&mut one), sockets(&mut other));
-    let listener = one.listening(IpAddressFamily::Ipv4, "0.0.0.0:80").await.expect("listens");
+    let listener = one.listen_on(IpAddressFamily::Ipv4, "0.0.0.0:80").await.expect("listens");
     assert_eq!(one.local(&listener), address("127.77.8.1:80"));
-    assert_eq!(refused(one.bound(IpAddressFamily::Ipv4, "0.0.0.0:80").await), ErrorCode::AddressInUse);
+    assert_eq!(refused(one.bind_tcp(IpAddressFamily::Ipv4, "0.0.0.0:80").await), ErrorCode::AddressInUse);
 
-    other.connected("127.77.8.1:80").await.expect("connects");
-    let (accepted, _) = one.accepted(&listener).await;
+    other.connect_to("127.77.8.1:80").await.expect("connects");
+    let (accepted, _) = one.accept_from(&listener).await;
     assert_eq!(one.local(&accepted), address("127.77.8.1:80"));
-    one.connected("127.0.0.1:80").await.expect("its own localhost");
+    one.connect_to("127.0.0.1:80").await.expect("its own localhost");
     one.udp("0.0.0.0:53").await.expect("datagrams, too");
 
     let SocketAddr::V4(wanted) = address("127.77.8.1:80") else { panic!("IPv4") };

@@ -23,12 +23,12 @@ impl HelperGenerator {
         // A length of at most one chunk needs no loop.
         code.local_get(COUNT);
         self.constant(&mut code, COUNT, self.chunk);
-        self.unsigned(&mut code, COUNT, Compare::LessOrEqual);
-        self.all_and_return_if(&mut code);
+        self.compare_unsigned(&mut code, COUNT, Compare::LessOrEqual);
+        self.original_and_return_if(&mut code);
         self.trap_if_out_of_bounds(&mut code);
         if self.may_overlap() {
             code.local_get(TO).local_get(FROM);
-            self.unsigned(&mut code, TO, Compare::Greater);
+            self.compare_unsigned(&mut code, TO, Compare::Greater);
             code.if_(BlockType::Empty);
             self.downwards(&mut code);
             code.else_();
@@ -37,7 +37,7 @@ impl HelperGenerator {
         } else {
             self.upwards(&mut code);
         }
-        self.all(&mut code);
+        self.original_instruction(&mut code);
         code.end();
         function
     }
@@ -54,22 +54,22 @@ impl HelperGenerator {
         if self.bulk.has_source() {
             self.trap_on_overflow(code, FROM);
         }
-        self.last(code, TO);
+        self.last_offset(code, TO);
         match self.bulk {
             Bulk::MemoryCopy { to, from } => {
                 let at = |memory_index| MemArg { offset: 0, align: 0, memory_index };
                 code.i32_load8_u(at(to)).drop();
-                self.last(code, FROM);
+                self.last_offset(code, FROM);
                 code.i32_load8_u(at(from)).drop();
             }
             Bulk::TableCopy { to, from } => {
                 code.table_get(to).drop();
-                self.last(code, FROM);
+                self.last_offset(code, FROM);
                 code.table_get(from).drop();
             }
             // The source is immutable, so writing the last element first is safe and serves as the bounds check.
             Bulk::MemoryInit { .. } | Bulk::TableInit { .. } => {
-                self.last(code, FROM);
+                self.last_offset(code, FROM);
                 self.constant(code, COUNT, 1);
                 self.bulk.encode(code);
             }
@@ -124,27 +124,27 @@ impl HelperGenerator {
     fn loop_if_over_one_chunk(&self, code: &mut InstructionSink<'_>) {
         code.local_get(COUNT);
         self.constant(code, COUNT, self.chunk);
-        self.unsigned(code, COUNT, Compare::Greater);
+        self.compare_unsigned(code, COUNT, Compare::Greater);
         code.br_if(0);
     }
 
     /// Emits code that runs the original instruction, which then traps, if the end of the range overflows.
     fn trap_on_overflow(&self, code: &mut InstructionSink<'_>, offset: u32) {
-        self.last(code, offset);
+        self.last_offset(code, offset);
         code.local_get(offset);
-        self.unsigned(code, offset, Compare::Less);
-        self.all_and_return_if(code);
+        self.compare_unsigned(code, offset, Compare::Less);
+        self.original_and_return_if(code);
     }
 
     /// Emits code that, if the condition on the stack is true, runs the original instruction and returns.
-    fn all_and_return_if(&self, code: &mut InstructionSink<'_>) {
+    fn original_and_return_if(&self, code: &mut InstructionSink<'_>) {
         code.if_(BlockType::Empty);
-        self.all(code);
+        self.original_instruction(code);
         code.return_().end();
     }
 
     /// Emits the original instruction for the whole remaining range.
-    fn all(&self, code: &mut InstructionSink<'_>) {
+    fn original_instruction(&self, code: &mut InstructionSink<'_>) {
         code.local_get(TO).local_get(FROM).local_get(COUNT);
         self.bulk.encode(code);
     }
@@ -158,7 +158,7 @@ impl HelperGenerator {
     }
 
     /// Emits the offset of the last element.
-    fn last(&self, code: &mut InstructionSink<'_>, offset: u32) {
+    fn last_offset(&self, code: &mut InstructionSink<'_>, offset: u32) {
         code.local_get(offset);
         self.count_as(code, offset);
         self.add(code, offset);
@@ -192,7 +192,7 @@ impl HelperGenerator {
         };
     }
 
-    fn unsigned(&self, code: &mut InstructionSink<'_>, like: u32, compare: Compare) {
+    fn compare_unsigned(&self, code: &mut InstructionSink<'_>, like: u32, compare: Compare) {
         match (self.type_of(like), compare) {
             (ValType::I64, Compare::Less) => code.i64_lt_u(),
             (ValType::I64, Compare::LessOrEqual) => code.i64_le_u(),

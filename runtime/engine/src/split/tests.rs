@@ -25,7 +25,7 @@ const OPERATIONS: [(&str, &str); 10] = [
 ];
 
 /// Returns a module with all operations, and with varied contents so that a wrong copy shows.
-fn everything(index: &str) -> String {
+fn module_text(index: &str) -> String {
     let place = |number: usize| match index {
         "i64" => format!("(local.get {number})"),
         _ => format!("(i32.wrap_i64 (local.get {number}))"),
@@ -57,11 +57,11 @@ static ENGINE: LazyLock<Engine> = LazyLock::new(Engine::default);
 /// The original and the split module for each index type.
 static MODULES: LazyLock<[[Module; 2]; 2]> = LazyLock::new(|| {
     ["i32", "i64"].map(|index| {
-        let whole = wat::parse_str(everything(index)).expect("text");
-        let rewritten = split_by(&whole, super::SplitConfig { chunk: TINY, threshold: TINY }, 0)
+        let original = wat::parse_str(module_text(index)).expect("text");
+        let rewritten = split_by(&original, super::SplitConfig { chunk: TINY, threshold: TINY }, 0)
             .expect("readable")
             .expect("something to split");
-        [whole, rewritten].map(|binary| Module::from_binary(&ENGINE, &binary).expect("valid"))
+        [original, rewritten].map(|binary| Module::from_binary(&ENGINE, &binary).expect("valid"))
     })
 });
 
@@ -115,16 +115,16 @@ proptest! {
         let mut instances = MODULES[usize::from(is_64)].each_ref().map(TestInstance::new);
         for (which, to, from, count) in steps {
             let name = OPERATIONS[which].0;
-            let [whole, rewritten] = instances.each_mut().map(|instance| instance.call(name, (to, from, count)));
-            prop_assert_eq!(whole, rewritten, "{} of {} from {} to {}", name, count, from, to);
-            let [whole, rewritten] = instances.each_mut().map(|instance| (instance.memories(), instance.tables()));
-            prop_assert!(whole == rewritten, "{name} of {count} from {from} to {to}");
+            let [original, rewritten] = instances.each_mut().map(|instance| instance.call(name, (to, from, count)));
+            prop_assert_eq!(original, rewritten, "{} of {} from {} to {}", name, count, from, to);
+            let [original, rewritten] = instances.each_mut().map(|instance| (instance.memories(), instance.tables()));
+            prop_assert!(original == rewritten, "{name} of {count} from {from} to {to}");
         }
     }
 
     #[test]
     fn corrupt_input_does_not_panic(at in any::<proptest::sample::Index>(), byte in any::<u8>(), length in any::<proptest::sample::Index>()) {
-        let mut binary = wat::parse_str(everything("i64")).expect("text");
+        let mut binary = wat::parse_str(module_text("i64")).expect("text");
         let at = at.index(binary.len());
         binary[at] = byte;
         binary.truncate(length.index(binary.len() * 4));
@@ -160,9 +160,9 @@ fn small_constant_lengths_are_not_split() {
 /// Returns the split binary for a module's text, or `None` if there is nothing to split. Asserts that both binaries are
 /// valid.
 fn split_text(text: &str) -> Option<Vec<u8>> {
-    let whole = wat::parse_str(text).expect("text");
-    wasmtime::Module::validate(&ENGINE, &whole).expect("valid");
-    let rewritten = split(&whole, crate::Target::X86_64).expect("readable");
+    let original = wat::parse_str(text).expect("text");
+    wasmtime::Module::validate(&ENGINE, &original).expect("valid");
+    let rewritten = split(&original, crate::Target::X86_64).expect("readable");
     rewritten.inspect(|rewritten| wasmtime::Module::validate(&ENGINE, rewritten).expect("still valid"))
 }
 
@@ -277,12 +277,12 @@ fn overlapping_copy_between_aliased_imports_is_correct() {
         (func (export "table") (param "to" u32) (param "from" u32) (param "count" u32) (canon lift (core func $used "table")))
         (func (export "byte") (param "at" u32) (result s32) (canon lift (core func $used "byte")))
         (func (export "call") (param "at" u32) (result s32) (canon lift (core func $used "call"))))"#;
-    let whole = wat::parse_str(text).expect("text");
-    let rewritten = split_by(&whole, super::SplitConfig { chunk: TINY, threshold: TINY }, 0)
+    let original = wat::parse_str(text).expect("text");
+    let rewritten = split_by(&original, super::SplitConfig { chunk: TINY, threshold: TINY }, 0)
         .expect("readable")
         .expect("something to split");
     for (to, from) in [(0, 3), (3, 0), (7, 7)] {
-        let seen = [&whole, &rewritten].map(|binary| {
+        let seen = [&original, &rewritten].map(|binary| {
             let component = wasmtime::component::Component::from_binary(&ENGINE, binary).expect("valid");
             let mut store = Store::new(&ENGINE, ());
             let linker = wasmtime::component::Linker::new(&ENGINE);
@@ -305,12 +305,12 @@ fn modules_within_components_are_split() {
     let text = r#"(component
         (component (core module (memory 1) (func (param i32) (memory.fill (i32.const 0) (i32.const 0) (local.get 0)))))
         (core module (memory i64 1) (func (param i64) (memory.copy (i64.const 0) (i64.const 1) (local.get 0)))))"#;
-    let whole = wat::parse_str(text).expect("text");
-    let rewritten = split(&whole, crate::Target::X86_64).expect("readable").expect("something to split");
+    let original = wat::parse_str(text).expect("text");
+    let rewritten = split(&original, crate::Target::X86_64).expect("readable").expect("something to split");
     wasmtime::component::Component::from_binary(&ENGINE, &rewritten).expect("valid");
     // Both nested modules were rewritten.
     let found = |binary: &[u8]| binary.windows(2).filter(|two| *two == [CALL, 1]).count();
-    assert_eq!((found(&whole), found(&rewritten)), (0, 2));
+    assert_eq!((found(&original), found(&rewritten)), (0, 2));
 }
 
 #[test]

@@ -40,17 +40,17 @@ async fn cached_code_is_reused_and_rebuilt_if_corrupt() {
     assert_eq!(run(&with_cache(&cache), &image).await, Outcome::Code(7));
     fs::write(&file.path, module).expect("back");
 
-    let whole = fs::read(&code).expect("code");
-    let mut damaged = whole.clone();
+    let original = fs::read(&code).expect("code");
+    let mut damaged = original.clone();
     let middle = damaged.len() / 2;
     damaged[middle] ^= 0xff;
-    for damage in [damaged, whole[..middle].to_vec(), Vec::new()] {
+    for damage in [damaged, original[..middle].to_vec(), Vec::new()] {
         // Replace the file by renaming, because the old one stays mapped while its code runs.
         let damaged = directory.path().join("damaged");
         fs::write(&damaged, damage).expect("written");
         fs::rename(&damaged, &code).expect("put in place");
         assert_eq!(run(&with_cache(&cache), &image).await, Outcome::Code(7));
-        assert!(fs::read(&code).is_ok_and(|now| now == whole), "built again");
+        assert!(fs::read(&code).is_ok_and(|current| current == original), "built again");
     }
 }
 

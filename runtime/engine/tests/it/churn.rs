@@ -14,22 +14,22 @@ const ROUNDS: &str = "HUSK_CHURN";
 const ALONE: &str = "HUSK_CHURN_ALONE";
 
 /// Maximum growth of the process in bytes, regardless of the number of rounds.
-const GROWTH: u64 = 16 << 20;
+const MAX_GROWTH: u64 = 16 << 20;
 
 /// Resources held by this process.
 #[derive(Debug)]
-struct Held {
+struct ResourceUsage {
     files: usize,
     threads: usize,
     memory: u64,
 }
 
-fn held() -> Held {
+fn resource_usage() -> ResourceUsage {
     let process = PathBuf::from("/proc/self");
     let count = |what: &str| std::fs::read_dir(process.join(what)).expect("it runs").count();
     let status = std::fs::read_to_string(process.join("status")).expect("it runs");
     let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB")?.parse().ok());
-    Held { files: count("fd"), threads: count("task"), memory: kib.map_or(0, |kib: u64| kib << 10) }
+    ResourceUsage { files: count("fd"), threads: count("task"), memory: kib.map_or(0, |kib: u64| kib << 10) }
 }
 
 // spec: RES-06
@@ -68,22 +68,22 @@ async fn churn(rounds: u32) {
     for _ in 0..rounds / 20 {
         round().await;
     }
-    let before = held();
+    let before = resource_usage();
     for _ in 0..rounds {
         round().await;
     }
-    let mut now = held();
+    let mut current = resource_usage();
     // Cleanup runs on blocking threads, which exit after ten idle seconds.
-    let is_settled = |now: &Held| now.files <= before.files && now.threads <= before.threads + 8;
+    let is_settled = |current: &ResourceUsage| current.files <= before.files && current.threads <= before.threads + 8;
     for _ in 0..6000 {
-        if is_settled(&now) {
+        if is_settled(&current) {
             break;
         }
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-        now = held();
+        current = resource_usage();
     }
-    assert!(is_settled(&now), "{before:?}, then {now:?}");
-    assert!(now.memory <= before.memory + GROWTH, "{before:?}, then {now:?}");
+    assert!(is_settled(&current), "{before:?}, then {current:?}");
+    assert!(current.memory <= before.memory + MAX_GROWTH, "{before:?}, then {current:?}");
 }
 
 /// Opens the same file ten times and exits without closing it.

@@ -28,7 +28,7 @@ async fn start(engine: &Engine, config: ContainerConfig) -> Container {
 }
 
 /// Waits until the containers have together consumed `used` more CPU time, and returns each one's part.
-async fn after<const N: usize>(containers: [&Container; N], used: Duration) -> [Duration; N] {
+async fn wait_for_cpu_time<const N: usize>(containers: [&Container; N], used: Duration) -> [Duration; N] {
     let before = containers.map(|container| container.cpu().cpu);
     loop {
         let mut before = before.into_iter();
@@ -50,9 +50,9 @@ async fn cpu_is_shared_in_proportion_to_requests() {
     let engine = engine(1);
     let one = start(&engine, config(LOOP, 100, None).await).await;
     let four = start(&engine, config(LOOP, 400, None).await).await;
-    after([&one], ms(20)).await;
-    after([&four], ms(20)).await;
-    let [one, four] = after([&one, &four], ms(2000)).await;
+    wait_for_cpu_time([&one], ms(20)).await;
+    wait_for_cpu_time([&four], ms(20)).await;
+    let [one, four] = wait_for_cpu_time([&one, &four], ms(2000)).await;
     let ratio = four.as_secs_f64() / one.as_secs_f64();
     assert!((3.6..4.4).contains(&ratio), "{one:?} and {four:?}");
 }
@@ -63,7 +63,7 @@ async fn container_at_limit_is_throttled() {
     let engine = engine(2);
     let limited = start(&engine, config(LOOP, 100, Some(100)).await).await;
     let other = start(&engine, config(LOOP, 100, None).await).await;
-    after([&limited], ms(200)).await;
+    wait_for_cpu_time([&limited], ms(200)).await;
     // Each period allows 10 ms. An overrun of one slice is deducted from the next period.
     let Usage { quota, .. } = limited.cpu();
     assert!(quota.periods >= 18 && quota.throttled_periods > 0, "{quota:?}");
@@ -84,14 +84,14 @@ async fn epoch_metering_shares_throttles_and_kills() {
     let engine = engine.expect("engine");
     let limited = start(&engine, config(LOOP, 100, Some(100)).await).await;
     let free = start(&engine, config(LOOP, 100, None).await).await;
-    after([&limited], ms(100)).await;
+    wait_for_cpu_time([&limited], ms(100)).await;
     let Usage { quota, .. } = limited.cpu();
     assert!(quota.periods >= 9 && quota.throttled_periods > 0, "{quota:?}");
     let four = start(&engine, config(LOOP, 400, None).await).await;
     limited.kill();
     assert_eq!(limited.wait().await, Outcome::Signal(9));
-    after([&four], ms(20)).await;
-    let [one, four] = after([&free, &four], ms(2000)).await;
+    wait_for_cpu_time([&four], ms(20)).await;
+    let [one, four] = wait_for_cpu_time([&free, &four], ms(2000)).await;
     let ratio = four.as_secs_f64() / one.as_secs_f64();
     assert!((3.6..4.4).contains(&ratio), "{one:?} and {four:?}");
     let mut counted = config(LOOP, 100, None).await;
@@ -106,12 +106,12 @@ async fn epoch_metering_shares_throttles_and_kills() {
 async fn removing_limit_takes_effect_immediately() {
     let engine = engine(1);
     let limited = start(&engine, config(LOOP, 10, Some(10)).await).await;
-    after([&limited], ms(10)).await;
+    wait_for_cpu_time([&limited], ms(10)).await;
     limited.change_cpu(CpuShare { request: 10, limit: None });
     // Under the old limit of 1 ms per period, this would take 100 seconds.
-    after([&limited], ms(1000)).await;
+    wait_for_cpu_time([&limited], ms(1000)).await;
     limited.change_cpu(CpuShare { request: 10, limit: Some(50) });
-    after([&limited], ms(50)).await;
+    wait_for_cpu_time([&limited], ms(50)).await;
     let Usage { quota, .. } = limited.cpu();
     assert!(quota.periods >= 14 && quota.throttled_periods > 0, "{quota:?}");
 }
@@ -128,7 +128,7 @@ async fn containers_of_a_pod_share_its_limit() {
         containers.push(start(&engine, config).await);
     }
     let all = [&containers[0], &containers[1]];
-    let [first, second] = after(all, ms(400)).await;
+    let [first, second] = wait_for_cpu_time(all, ms(400)).await;
     assert!(first > ms(20) && second > ms(20), "{first:?} {second:?}");
     let usage = pod.cpu();
     assert!(usage.quota.periods >= 17 && usage.quota.throttled_periods > 0, "{usage:?}");
@@ -154,7 +154,7 @@ async fn exec_counts_against_container_limit() {
     config.cpu = CpuShare { request: 100, limit: Some(100) };
     let container = start(&engine, config).await;
     let mut exec = container.exec(&["app".into(), "compute".into()]).await.expect("started");
-    after([&container], ms(60)).await;
+    wait_for_cpu_time([&container], ms(60)).await;
     let Usage { quota, .. } = container.cpu();
     assert!(quota.periods >= 4 && quota.throttled_periods > 0, "{quota:?}");
     exec.kill();
@@ -170,8 +170,8 @@ async fn sleeping_guest_uses_no_cpu() {
     let mut before = Duration::ZERO;
     while before.is_zero() || asleep.cpu().cpu != before {
         before = asleep.cpu().cpu;
-        after([&busy], ms(50)).await;
+        wait_for_cpu_time([&busy], ms(50)).await;
     }
-    after([&busy], ms(300)).await;
+    wait_for_cpu_time([&busy], ms(300)).await;
     assert_eq!(asleep.cpu().cpu, before);
 }

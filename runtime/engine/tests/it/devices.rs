@@ -42,7 +42,7 @@ async fn assert_fails(devices: &[Peripheral], args: &[&str], expected: &str) {
 }
 
 /// Waits for a condition that another thread makes true.
-async fn until(what: &str, mut condition: impl FnMut() -> bool) {
+async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let wait = async {
         while !condition() {
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
@@ -83,7 +83,7 @@ async fn pins_honour_active_low() {
         for kind in KINDS {
             let args = ["get", "relay", "set", "relay", "high", "get", "relay", "say", "moved", "forever"];
             let (container, log) = start(config(kind, &devices, &args)).await;
-            until("moved", || text(&log).last().is_some_and(|last| last == "moved")).await;
+            wait_until("moved", || text(&log).last().is_some_and(|last| last == "moved")).await;
             assert_eq!(text(&log), ["low", "high", "moved"]);
             assert_eq!(relay.is_high(), !active_low);
             container.kill();
@@ -258,11 +258,11 @@ async fn safe_state_is_restored_after_any_exit() {
             start(config(kind, std::slice::from_ref(&relay), &["set", "relay", "high", "say", "on", "forever"])).await;
         assert_eq!(next_line(&log).await, "on");
         drop(container);
-        until("it is low", || !line.is_high()).await;
+        wait_until("it is low", || !line.is_high()).await;
     }
 }
 
-fn refused(result: Result<Container, StartError>) -> StartError {
+fn expect_start_error(result: Result<Container, StartError>) -> StartError {
     match result {
         Ok(_) => panic!("it has started"),
         Err(error) => error,
@@ -279,7 +279,7 @@ async fn claims_are_exclusive() {
     let (first, log) = start(own).await;
     assert_eq!(next_line(&log).await, "on");
     let both = || config(KINDS[0], &[fan.clone(), relay.clone()], &["names"]);
-    let error = refused(engine().start(both(), Log::default()).await);
+    let error = expect_start_error(engine().start(both(), Log::default()).await);
     assert_eq!(error.reason, "CreateContainerError");
     assert_eq!(error.message, "device gpio.husk.dev/relay: in use by another container");
     assert!(line.is_high(), "the first container is unaffected");
@@ -304,7 +304,7 @@ async fn missing_peripheral_fails_container_creation() {
     let line = Line::default();
     let devices = [line.output("relay", OutputWiring::default()), missing(PeripheralKind::I2c, "bus0")];
     assert_eq!(devices[1].probe().map_err(|error| error.reason), Err("/dev/nowhere: no such file".into()));
-    let error = refused(engine().start(config(KINDS[0], &devices, &["names"]), Log::default()).await);
+    let error = expect_start_error(engine().start(config(KINDS[0], &devices, &["names"]), Log::default()).await);
     assert_eq!(error.message, "device i2c.husk.dev/bus0: /dev/nowhere: no such file");
     let mistaken = Peripheral::new(PeripheralKind::Spi, "odd", || Ok(Hardware::pwm(Fan::default(), 0)));
     assert_eq!(mistaken.probe().map_err(|error| error.reason), Err("opened as the wrong kind: Pwm".into()));
@@ -327,7 +327,7 @@ async fn hung_call_blocks_only_its_container() {
         assert_eq!(stuck.wait().await, Outcome::Signal(9));
         assert!(!line.is_high(), "the other peripheral is in its safe state");
         // The bus cannot be claimed until the call returns.
-        let error = refused(engine().start(config(kind, std::slice::from_ref(&bus), &["names"]), Log::default()).await);
+        let error = expect_start_error(engine().start(config(kind, std::slice::from_ref(&bus), &["names"]), Log::default()).await);
         assert!(error.message.contains("has not returned yet"), "{error}");
         sensor.hang(false);
         sensor.set(0, 0x1234);
@@ -346,7 +346,7 @@ async fn hung_open_times_out_and_is_released() {
     })];
     let (engine, stuck) = (engine(), config(KINDS[0], &devices, &["names"]));
     let started = tokio::time::timeout(std::time::Duration::from_secs(60), engine.start(stuck, Log::default())).await;
-    assert_eq!(refused(started.expect("start returns")).message, "device pwm.husk.dev/fan: open timed out");
+    assert_eq!(expect_start_error(started.expect("start returns")).message, "device pwm.husk.dev/fan: open timed out");
     drop(free);
     // The release is asynchronous.
     for _ in 0..1000 {
@@ -387,7 +387,7 @@ async fn pin_failure_is_reported_to_guest() {
     let line = Line::default();
     let relay = line.output("relay", OutputWiring::default());
     relay.probe().expect("it works still");
-    line.break_down();
+    line.mark_broken();
     assert_fails(std::slice::from_ref(&relay), &["set", "relay", "high"], "GPIO pin failed").await;
     assert!(relay.probe().is_err());
 }

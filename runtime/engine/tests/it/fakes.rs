@@ -34,7 +34,7 @@ impl Line {
         }
     }
 
-    pub(crate) fn break_down(&self) {
+    pub(crate) fn mark_broken(&self) {
         self.is_broken.store(true, Ordering::SeqCst);
     }
 

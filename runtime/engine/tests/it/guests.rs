@@ -5,9 +5,9 @@ use husk_engine::{Container, ContainerConfig, Log};
 
 use crate::support::{guest, next_line, start, text};
 
-async fn crasher(kind: &str, way: &[&str]) -> (Container, Log) {
+async fn crasher(kind: &str, args: &[&str]) -> (Container, Log) {
     let mut config = ContainerConfig::new(guest(kind));
-    config.args = way.iter().map(ToString::to_string).collect();
+    config.args = args.iter().map(ToString::to_string).collect();
     config.memory_limit = Some(32 << 20);
     start(config).await
 }
@@ -18,7 +18,7 @@ const KINDS: [&str; 2] = ["crasher", "crasher.p1"];
 // spec: STATE-07
 #[tokio::test]
 async fn exits_and_traps_map_to_outcomes() {
-    let ways: [(&[&str], Outcome); 9] = [
+    let cases: [(&[&str], Outcome); 9] = [
         (&["exit", "0"], Outcome::Code(0)),
         (&["exit", "42"], Outcome::Code(42)),
         (&["exit", "255"], Outcome::Code(255)),
@@ -30,9 +30,9 @@ async fn exits_and_traps_map_to_outcomes() {
         (&["out-of-memory"], Outcome::Trap(Trap::OutOfMemory)),
     ];
     for kind in KINDS {
-        for (way, expected) in ways {
-            let (container, log) = crasher(kind, way).await;
-            assert_eq!(container.wait().await, expected, "{kind} {way:?}: {:?} {:?}", container.detail(), text(&log));
+        for (args, expected) in cases {
+            let (container, log) = crasher(kind, args).await;
+            assert_eq!(container.wait().await, expected, "{kind} {args:?}: {:?} {:?}", container.detail(), text(&log));
             assert_eq!(container.memory().used, 0);
         }
     }
@@ -42,10 +42,10 @@ async fn exits_and_traps_map_to_outcomes() {
 #[tokio::test]
 async fn unhandled_signal_terminates_guest() {
     for kind in KINDS {
-        for way in ["loop", "sleep"] {
-            let (container, _) = crasher(kind, &[way]).await;
+        for args in ["loop", "sleep"] {
+            let (container, _) = crasher(kind, &[args]).await;
             container.signal("SIGTERM").expect("a signal");
-            assert_eq!(container.wait().await, Outcome::Signal(15), "{kind} {way}");
+            assert_eq!(container.wait().await, Outcome::Signal(15), "{kind} {args}");
         }
     }
 }

@@ -8,7 +8,7 @@ use husk_engine::{ContainerConfig, Delivery, Engine, EngineConfig, Log, LogConfi
 use crate::support::{image, module, next_line, start, text};
 
 /// Returns a module that prints "up" and then runs `body`.
-fn announced(body: &str) -> String {
+fn module_printing_up(body: &str) -> String {
     module(&format!(
         "(i32.store (i32.const 0) (i32.const 0x0a7075)) (call $write (i32.const 1) (i32.const 0) (i32.const 3)) {body}"
     ))
@@ -40,7 +40,7 @@ async fn kill_ends_any_guest() {
         ("endless output", ENDLESS_OUTPUT),
     ];
     for (what, body) in guests {
-        let mut config = ContainerConfig::new(image(&announced(body)).await);
+        let mut config = ContainerConfig::new(image(&module_printing_up(body)).await);
         config.stdin = true;
         let (container, log) = start(config).await;
         assert_eq!(next_line(&log).await, "up", "{what}");
@@ -72,7 +72,7 @@ async fn bulk_instruction_yields_to_other_guests() {
     let engine = Engine::new(EngineConfig { workers: 1, scratch_dir, ..EngineConfig::default() }).expect("engine");
     // The other guest prints many lines during its CPU share, so the log must be large.
     let log = Log::new(LogConfig { max_bytes: 64 << 20, max_lines: 4 << 20, ..LogConfig::default() });
-    let others = engine.start(ContainerConfig::new(image(&announced(PERIODIC_OUTPUT)).await), log.clone()).await;
+    let others = engine.start(ContainerConfig::new(image(&module_printing_up(PERIODIC_OUTPUT)).await), log.clone()).await;
     let others = others.expect("started");
     next_line(&log).await;
     for (what, instruction) in moves {
@@ -131,7 +131,7 @@ async fn kill_does_not_wait_for_a_read() {
 
 #[tokio::test]
 async fn more_busy_guests_than_threads_all_run() {
-    let image = image(&announced(LOOP)).await;
+    let image = image(&module_printing_up(LOOP)).await;
     let mut greedy = Vec::new();
     for _ in 0..8 {
         greedy.push(start(ContainerConfig::new(image.clone())).await);
@@ -149,7 +149,7 @@ async fn more_busy_guests_than_threads_all_run() {
 #[tokio::test]
 async fn default_disposition_applies_without_handler() {
     for (name, number) in [("SIGTERM", 15), ("SIGINT", 2), ("SIGUSR1", 10), ("SIGRTMIN+3", 37)] {
-        let (container, log) = start(ContainerConfig::new(image(&announced(YEAR)).await)).await;
+        let (container, log) = start(ContainerConfig::new(image(&module_printing_up(YEAR)).await)).await;
         next_line(&log).await;
         assert_eq!(container.signal("SIGWINCH"), Ok(Delivery::Ignored));
         assert_eq!(container.signal(name), Ok(Delivery::Ends));
@@ -232,7 +232,7 @@ async fn component_receives_queued_signals() {
 
 #[tokio::test]
 async fn dropping_last_handle_kills_container() {
-    let (container, log) = start(ContainerConfig::new(image(&announced(LOOP)).await)).await;
+    let (container, log) = start(ContainerConfig::new(image(&module_printing_up(LOOP)).await)).await;
     next_line(&log).await;
     let waiting = {
         let container = container.clone();
@@ -246,11 +246,11 @@ async fn dropping_last_handle_kills_container() {
 #[tokio::test]
 async fn stdin_is_empty_unless_kept_open() {
     let body = format!("{READ} (call $exit (i32.load (i32.const 520)))");
-    let (container, log) = start(ContainerConfig::new(image(&announced(&body)).await)).await;
+    let (container, log) = start(ContainerConfig::new(image(&module_printing_up(&body)).await)).await;
     assert_eq!(container.wait().await, Outcome::Code(0));
     assert_eq!(text(&log), ["up"]);
 
-    let mut config = ContainerConfig::new(image(&announced(&body)).await);
+    let mut config = ContainerConfig::new(image(&module_printing_up(&body)).await);
     config.stdin = true;
     let (container, _) = start(config).await;
     container.stdin().expect("stdin").send("hello".into()).await.expect("written");

@@ -14,7 +14,7 @@ fn engine() -> Engine {
 
 const PAGE: u64 = 64 * 1024;
 
-async fn limited(image: Image, pages: u64) -> Outcome {
+async fn run_with_page_limit(image: Image, pages: u64) -> Outcome {
     let mut config = ContainerConfig::new(image);
     // The table of the test module counts, too.
     config.memory_limit = Some(pages * PAGE + 64);
@@ -28,15 +28,15 @@ async fn limited(image: Image, pages: u64) -> Outcome {
 #[tokio::test]
 async fn exceeding_limit_is_oom_kill() {
     let image = image(&module("(loop $l (br_if $l (i32.ne (memory.grow (i32.const 1)) (i32.const -1))))")).await;
-    assert_eq!(limited(image, 100).await, Outcome::Trap(Trap::OutOfMemory));
+    assert_eq!(run_with_page_limit(image, 100).await, Outcome::Trap(Trap::OutOfMemory));
 }
 
 // spec: RES-04
 #[tokio::test]
 async fn initial_memory_above_limit_is_oom_kill() {
     let image = image(r#"(module (memory 100) (func (export "_start")))"#).await;
-    assert_eq!(limited(image.clone(), 99).await, Outcome::Trap(Trap::OutOfMemory));
-    assert_eq!(limited(image, 100).await, Outcome::Code(0));
+    assert_eq!(run_with_page_limit(image.clone(), 99).await, Outcome::Trap(Trap::OutOfMemory));
+    assert_eq!(run_with_page_limit(image, 100).await, Outcome::Code(0));
 }
 
 #[tokio::test]
@@ -45,7 +45,7 @@ async fn declared_maximum_fails_grow_without_oom_kill() {
         r#"(module (memory 1 2) (func (export "_start") (if (i32.ne (memory.grow (i32.const 5)) (i32.const -1)) (then unreachable))))"#,
     )
     .await;
-    assert_eq!(limited(image, 3).await, Outcome::Code(0));
+    assert_eq!(run_with_page_limit(image, 3).await, Outcome::Code(0));
 }
 
 #[tokio::test]

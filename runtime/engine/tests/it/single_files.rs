@@ -23,19 +23,19 @@ async fn shell(image: Image, mounts: Vec<Mount>, script: &str) -> (Outcome, Vec<
 }
 
 /// Creates a directory image with some files.
-fn directory_image(folder: &Path) -> Image {
+fn directory_image(dir: &Path) -> Image {
     let toolbox = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("guests").join("toolbox.wasm");
-    fs::create_dir_all(folder.join("etc/sub")).expect("made");
-    fs::copy(toolbox, folder.join("toolbox.wasm")).expect("copied");
-    fs::write(folder.join("etc/own"), "of the image\n").expect("written");
-    fs::write(folder.join("etc/sub/deep"), "deep in it\n").expect("written");
-    Image::open(folder).expect("an image")
+    fs::create_dir_all(dir.join("etc/sub")).expect("made");
+    fs::copy(toolbox, dir.join("toolbox.wasm")).expect("copied");
+    fs::write(dir.join("etc/own"), "of the image\n").expect("written");
+    fs::write(dir.join("etc/sub/deep"), "deep in it\n").expect("written");
+    Image::open(dir).expect("an image")
 }
 
 #[tokio::test]
 async fn writable_file_mount_writes_through() {
-    let folder = temp_dir();
-    let file = folder.path().join("settings");
+    let dir = temp_dir();
+    let file = dir.path().join("settings");
     fs::write(&file, "of the host\n").expect("written");
     let script = "cat /etc/app/settings; echo of the guest > /etc/app/settings; echo x > /etc/app/other && echo made";
     let mounts = vec![Mount::new(&file, "/etc/app/settings", false)];
@@ -46,8 +46,8 @@ async fn writable_file_mount_writes_through() {
 
 #[tokio::test]
 async fn read_only_file_mount_protects_original() {
-    let folder = temp_dir();
-    let file = folder.path().join("settings");
+    let dir = temp_dir();
+    let file = dir.path().join("settings");
     fs::write(&file, "of the host\n").expect("written");
     let script = "cat /settings; echo of the guest > /settings; rm /settings; mkdir /settings";
     let mounts = vec![Mount::new(&file, "/settings", true)];
@@ -58,11 +58,11 @@ async fn read_only_file_mount_protects_original() {
 
 #[tokio::test]
 async fn fd_mount_survives_rename() {
-    let folder = temp_dir();
-    let file = folder.path().join("settings");
+    let dir = temp_dir();
+    let file = dir.path().join("settings");
     fs::write(&file, "of the host\n").expect("written");
     let held = Mount::from_fd(File::open(&file).expect("open").into(), "/settings", true);
-    fs::rename(&file, folder.path().join("other")).expect("renamed");
+    fs::rename(&file, dir.path().join("other")).expect("renamed");
     std::os::unix::fs::symlink("/etc/passwd", &file).expect("linked");
     let (outcome, output) = shell(guest("toolbox"), vec![held], "cat /settings").await;
     assert_eq!((outcome, output), (Outcome::Code(0), vec!["of the host".into()]));
@@ -70,9 +70,9 @@ async fn fd_mount_survives_rename() {
 
 #[tokio::test]
 async fn file_mount_keeps_image_files_visible() {
-    let folder = temp_dir();
-    let image = directory_image(&folder.path().join("image"));
-    let file = folder.path().join("settings");
+    let dir = temp_dir();
+    let image = directory_image(&dir.path().join("image"));
+    let file = dir.path().join("settings");
     fs::write(&file, "of the host\n").expect("written");
     for read_only in [true, false] {
         let mounts = vec![Mount::new(&file, "/etc/settings", read_only)];
@@ -83,18 +83,18 @@ async fn file_mount_keeps_image_files_visible() {
     let mounts = vec![Mount::new(&file, "/settings", true)];
     let (_, output) = shell(image, mounts, "cat /settings /etc/own").await;
     assert_eq!(output, ["of the host", "of the image"], "mounted in the image's root");
-    let own = |name: &str| fs::read_to_string(folder.path().join("image/etc").join(name)).expect("there");
+    let own = |name: &str| fs::read_to_string(dir.path().join("image/etc").join(name)).expect("there");
     assert_eq!((own("own").as_str(), own("sub/deep").as_str()), ("of the image\n", "deep in it\n"));
 }
 
 #[tokio::test]
 async fn unsupported_mount_is_reported() {
-    let folder = temp_dir();
-    let file = folder.path().join("settings");
+    let dir = temp_dir();
+    let file = dir.path().join("settings");
     fs::write(&file, "").expect("written");
-    let volume = folder.path().join("volume");
+    let volume = dir.path().join("volume");
     fs::create_dir(&volume).expect("made");
-    for (mounts, wanted) in [
+    for (mounts, expected) in [
         (
             vec![Mount::new(&volume, "/data", false), Mount::new(&file, "/data/settings", true)],
             "/data, which is a volume",
@@ -105,7 +105,7 @@ async fn unsupported_mount_is_reported() {
         config.mounts = mounts;
         let error = engine().start(config, Log::default()).await.expect_err("mount is rejected");
         assert_eq!(error.reason, "CreateContainerError");
-        assert!(error.message.contains(wanted), "{}", error.message);
+        assert!(error.message.contains(expected), "{}", error.message);
     }
     assert_eq!(fs::read_dir(&volume).expect("there").count(), 0);
 }

@@ -18,7 +18,7 @@ fn command(args: &[&str]) -> Vec<String> {
     args.iter().map(ToString::to_string).collect()
 }
 
-async fn all(mut chunks: mpsc::Receiver<Bytes>) -> Vec<u8> {
+async fn read_to_end(mut chunks: mpsc::Receiver<Bytes>) -> Vec<u8> {
     let mut bytes = Vec::new();
     while let Some(chunk) = chunks.recv().await {
         bytes.extend_from_slice(&chunk);
@@ -27,7 +27,7 @@ async fn all(mut chunks: mpsc::Receiver<Bytes>) -> Vec<u8> {
 }
 
 /// Reads until the output contains `wanted`.
-async fn until(chunks: &mut mpsc::Receiver<Bytes>, wanted: &str) -> String {
+async fn read_until(chunks: &mut mpsc::Receiver<Bytes>, wanted: &str) -> String {
     let mut seen = String::new();
     while !seen.contains(wanted) {
         let chunk = chunks.recv().await.unwrap_or_else(|| panic!("{wanted:?} in {seen:?}"));
@@ -50,7 +50,7 @@ async fn stdout_and_stderr_are_separate_and_stdin_closes() {
             keys.send(chunk.into()).await.expect("it reads");
         }
     });
-    let (out, err) = tokio::join!(all(out), all(err));
+    let (out, err) = tokio::join!(read_to_end(out), read_to_end(err));
     assert_eq!((out, err), (b"got one\ngot two\n".to_vec(), b"done\n".to_vec()));
     assert_eq!(process.wait().await, (Outcome::Code(7), None));
     typing.await.expect("typed");
@@ -85,12 +85,12 @@ async fn slow_reader_blocks_guest() {
     }
     process.kill();
     assert_eq!(process.wait().await.0, Outcome::Signal(9));
-    assert_eq!(read + all(chunks).await.len(), 6_000_000, "nothing is lost or duplicated");
+    assert_eq!(read + read_to_end(chunks).await.len(), 6_000_000, "nothing is lost or duplicated");
 
     let (mut process, chunks) = flood().await;
     process.kill();
     process.wait().await;
-    let left = all(chunks).await.len();
+    let left = read_to_end(chunks).await.len();
     assert!(left < 128 * 1024, "{left} bytes were buffered without a reader");
 }
 
@@ -121,13 +121,13 @@ async fn terminal_echoes_and_edits_lines() {
     let streams = Streams { stdin: Some(stdin), stdout: Some(stdout), stderr: None, tty: true };
     let script = "echo hello >&2; cat; echo bye";
     let mut process = container.spawn(&command(&["sh", "-c", script]), streams).await.expect("spawned");
-    assert_eq!(until(&mut screen, "\n").await, "hello\r\n");
+    assert_eq!(read_until(&mut screen, "\n").await, "hello\r\n");
     keys.send("onx".into()).await.expect("it reads");
-    assert_eq!(until(&mut screen, "x").await, "onx");
+    assert_eq!(read_until(&mut screen, "x").await, "onx");
     keys.send("\x7fe\r".into()).await.expect("it reads");
-    assert_eq!(until(&mut screen, "one\r\n").await, "\x08 \x08e\r\none\r\n");
+    assert_eq!(read_until(&mut screen, "one\r\n").await, "\x08 \x08e\r\none\r\n");
     keys.send("\x04".into()).await.expect("it reads");
-    let rest = String::from_utf8(all(screen).await).expect("text");
+    let rest = String::from_utf8(read_to_end(screen).await).expect("text");
     assert_eq!(rest, "bye\r\n");
     assert_eq!(process.wait().await.0, Outcome::Code(0));
 }
@@ -142,7 +142,7 @@ async fn ctrl_c_interrupts_process() {
     let mut process = container.spawn(&command(&["sleep"]), streams).await.expect("spawned");
     keys.send("\x03".into()).await.expect("it reads");
     assert_eq!(process.wait().await.0, Outcome::Signal(2));
-    assert_eq!(all(screen).await, b"^C\r\n");
+    assert_eq!(read_to_end(screen).await, b"^C\r\n");
     assert_eq!(container.outcome(), None);
 }
 
@@ -154,17 +154,17 @@ async fn attach_receives_only_later_output() {
     config.command = command(&["sh", "-c", script]);
     config.stdin = true;
     let (container, log) = start(config).await;
-    let attach = |stdin: Option<mpsc::Receiver<Bytes>>, ends_input| {
+    let attach = |stdin: Option<mpsc::Receiver<Bytes>>, stdin_once| {
         let ((stdout, out), (stderr, err)) = (mpsc::channel(16), mpsc::channel(16));
         let streams = Streams { stdin, stdout: Some(stdout), stderr: Some(stderr), tty: false };
-        (container.attach(streams, ends_input), out, err)
+        (container.attach(streams, stdin_once), out, err)
     };
     assert_eq!(next_line(&log).await, "before");
     let (keys, stdin) = mpsc::channel(1);
     let (attached, mut out, _) = attach(Some(stdin), false);
     keys.send("one\n".into()).await.expect("it reads");
     // The prompt is not a complete line, so it is not in the log yet.
-    assert_eq!(until(&mut out, "> ").await, "prompt> ");
+    assert_eq!(read_until(&mut out, "> ").await, "prompt> ");
     drop((keys, attached));
     assert_eq!(container.outcome(), None, "the container keeps running with stdin open");
 
@@ -172,13 +172,13 @@ async fn attach_receives_only_later_output() {
     let (mut attached, out, err) = attach(Some(stdin), true);
     keys.send("two\n".into()).await.expect("it reads");
     drop(keys);
-    let (out, err) = tokio::join!(all(out), all(err));
+    let (out, err) = tokio::join!(read_to_end(out), read_to_end(err));
     assert_eq!((out, err), (b"end\n".to_vec(), b"one, two\n".to_vec()));
     assert_eq!(attached.wait().await, Detached::Ended);
     assert_eq!(text(&log), ["before", "one, two", "prompt> end"]);
     let (mut late, out, _) = attach(None, false);
     assert_eq!(late.wait().await, Detached::Ended);
-    assert!(all(out).await.is_empty());
+    assert!(read_to_end(out).await.is_empty());
 }
 
 #[tokio::test]
@@ -189,7 +189,7 @@ async fn interactive_shell_responds_line_by_line() {
     let (stdout, mut screen) = mpsc::channel(64);
     let streams = Streams { stdin: Some(stdin), stdout: Some(stdout), stderr: None, tty: true };
     let mut process = container.spawn(&command(&["sh"]), streams).await.expect("spawned");
-    until(&mut screen, "$ ").await;
+    read_until(&mut screen, "$ ").await;
     let table = [
         ("echo $((1 + 2))\r", "\r\n3\r\n$ "),
         ("if test -t 0; then\r", "> "),
@@ -200,7 +200,7 @@ async fn interactive_shell_responds_line_by_line() {
     ];
     for (typed, shown) in table {
         keys.send(typed.into()).await.expect("it reads");
-        until(&mut screen, shown).await;
+        read_until(&mut screen, shown).await;
     }
     keys.send("exit 4\r".into()).await.expect("it reads");
     assert_eq!(process.wait().await.0, Outcome::Code(4));

@@ -77,7 +77,7 @@ struct ResolvedImage {
     reference: Reference,
     path: PathBuf,
     /// First place in the manifests that references the image.
-    wanted: ImageUse,
+    image_use: ImageUse,
 }
 
 impl Plan<'_> {
@@ -96,10 +96,10 @@ impl Plan<'_> {
         let (mut images, mut problems) = (BTreeMap::new(), Vec::new());
         for (file, base) in &self.pods {
             let pods = check(std::slice::from_ref(file), &node).map_err(BundleError::Pods)?;
-            for wanted in pods.images {
-                match self.find(&wanted, base) {
+            for image_use in pods.images {
+                match self.find(&image_use, base) {
                     Ok((reference, path)) => {
-                        self.add_image(ResolvedImage { reference, path, wanted }, &mut images, &mut problems)
+                        self.add_image(ResolvedImage { reference, path, image_use }, &mut images, &mut problems)
                     }
                     Err(problem) => problems.push(problem),
                 }
@@ -119,22 +119,22 @@ impl Plan<'_> {
         let first = images.get(&name);
         if first.is_some_and(|first| (&first.path, &first.reference) != (&resolved.path, &resolved.reference)) {
             problems.push(
-                resolved.wanted.problem(format!("another image in this bundle is named {name}: rename one of them")),
+                resolved.image_use.problem(format!("another image in this bundle is named {name}: rename one of them")),
             );
         } else if first.is_none() {
             images.insert(name, resolved);
         }
     }
 
-    fn find(&self, wanted: &ImageUse, base: &Path) -> Result<(Reference, PathBuf), Problem> {
-        let image = &wanted.image;
+    fn find(&self, image_use: &ImageUse, base: &Path) -> Result<(Reference, PathBuf), Problem> {
+        let image = &image_use.image;
         let reference: Reference =
-            image.parse().map_err(|error: crate::InvalidName| wanted.problem(error.to_string()))?;
-        let path = self.images.resolve(image, base).map_err(|error| wanted.problem(error.to_string()))?;
+            image.parse().map_err(|error: crate::InvalidName| image_use.problem(error.to_string()))?;
+        let path = self.images.resolve(image, base).map_err(|error| image_use.problem(error.to_string()))?;
         if reference.digest().is_some() && !self.targets.is_empty() {
             let message =
                 "the image is pinned by digest, but precompiled code changes the digest: remove the digest or --target";
-            return Err(wanted.problem(message));
+            return Err(image_use.problem(message));
         }
         Ok((reference, path))
     }
@@ -175,8 +175,8 @@ impl StagingStore {
         resolved: &ResolvedImage,
         contents: &mut Contents<'_>,
     ) -> Result<Descriptor, BundleError> {
-        let ResolvedImage { reference, path, wanted } = resolved;
-        let path = &self.binary(&crate::builtin::importable(path, self.dir.path()).map_err(io_error_at(path))?)?;
+        let ResolvedImage { reference, path, image_use } = resolved;
+        let path = &self.to_binary(&crate::builtin::importable(path, self.dir.path()).map_err(io_error_at(path))?)?;
         let imported = self.store.import(path, Some(&reference.to_string()))?;
         let refused = |detail: String| BundleError::refused(path, detail);
         let [imported] = imported.as_slice() else {
@@ -184,7 +184,7 @@ impl StagingStore {
         };
         if let Some(digest) = reference.digest().filter(|digest| *digest != imported.digest) {
             let message = format!("{} has the digest {}, not {digest}", path.display(), imported.digest);
-            return Err(BundleError::Pods(vec![wanted.problem(message)]));
+            return Err(BundleError::Pods(vec![image_use.problem(message)]));
         }
         let manifest_path = self.store.blob(imported.digest);
         let text = files::read(&manifest_path, MAX_DOCUMENT).map_err(io_error_at(&manifest_path))?;
@@ -212,7 +212,7 @@ impl StagingStore {
         if plan.targets.is_empty() {
             return Ok(Vec::new());
         }
-        let held = self.store.hold(&reference.with_digest(digest))?;
+        let held = self.store.open_leased(&reference.with_digest(digest))?;
         let held = held.ok_or_else(|| BundleError::refused(path, "the image was removed during the build"))?;
         let mut layers = Vec::new();
         for (file, module) in held.image.module_files() {
@@ -238,7 +238,7 @@ impl StagingStore {
     }
 
     /// Converts a module in text format to binary format, because a node may be built without the text parser.
-    fn binary(&self, path: &Path) -> Result<PathBuf, BundleError> {
+    fn to_binary(&self, path: &Path) -> Result<PathBuf, BundleError> {
         if !path.is_file() || is_tar(path).map_err(io_error_at(path))? {
             return Ok(path.to_path_buf());
         }

@@ -124,8 +124,8 @@ fn import_once(
     });
     let images: Vec<Staged> = images.collect::<Result<_, BundleError>>()?;
     let imported: Vec<Imported> = images.iter().map(Staged::imported).collect();
-    let place = PodsFile::new(data_dir, bundle.name());
-    place.prepare(file.as_deref())?;
+    let pods_file = PodsFile::new(data_dir, bundle.name());
+    pods_file.prepare(file.as_deref())?;
     let record = BundleRecord {
         digest: bundle.digest(),
         imported: SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs()),
@@ -140,9 +140,9 @@ fn import_once(
         replaces = before.map(|before| before.digest).filter(|before| *before != bundle.digest());
         Ok(())
     };
-    let committed = store.commit(images, update_index, || place.put(file.is_some()));
+    let committed = store.commit(images, update_index, || pods_file.commit(file.is_some()));
     if committed.is_err() {
-        place.discard_staged();
+        pods_file.discard_staged();
     }
     committed?;
     let (name, digest) = (bundle.name().to_owned(), bundle.digest());
@@ -171,7 +171,7 @@ pub fn remove(name: &str, data_dir: &Path) -> Result<bool, BundleError> {
     }
     let _lock = ImportLock::take(data_dir)?;
     let removed = store.change(|index| {
-        PodsFile::new(data_dir, name).put(false)?;
+        PodsFile::new(data_dir, name).commit(false)?;
         Ok(index.bundles.remove(name).is_some())
     });
     Ok(removed?)
@@ -227,9 +227,9 @@ fn recover_staged_files(data_dir: &Path) -> Result<(), StoreError> {
 fn recover_staged_file(new: &Path, dir: &Path, bundles: &BTreeMap<String, BundleRecord>) -> Result<(), StoreError> {
     let name = new.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let name = name.strip_prefix('.').and_then(|name| name.strip_suffix(STAGED_SUFFIX)?.strip_suffix(PODS_SUFFIX));
-    let wanted = name.and_then(|name| bundles.get(name)).and_then(|record| record.pods);
-    let is_wanted = wanted.is_some() && Digest::of_file(new).ok() == wanted;
-    match name.filter(|_| is_wanted) {
+    let recorded_digest = name.and_then(|name| bundles.get(name)).and_then(|record| record.pods);
+    let is_committed = recorded_digest.is_some() && Digest::of_file(new).ok() == recorded_digest;
+    match name.filter(|_| is_committed) {
         Some(name) => fs::rename(new, dir.join(format!("{name}{PODS_SUFFIX}"))).map_err(io_error_at(new)),
         None => files::remove(new).map_err(io_error_at(new)),
     }
@@ -239,7 +239,7 @@ fn recover_staged_file(new: &Path, dir: &Path, bundles: &BTreeMap<String, Bundle
 struct PodsFile {
     dir: PathBuf,
     path: PathBuf,
-    new: PathBuf,
+    staged: PathBuf,
 }
 
 impl PodsFile {
@@ -247,27 +247,27 @@ impl PodsFile {
         let dir = pods_dir(data_dir);
         let path = dir.join(format!("{bundle}{PODS_SUFFIX}"));
         let new = dir.join(format!(".{bundle}{PODS_SUFFIX}{STAGED_SUFFIX}"));
-        Self { dir, path, new }
+        Self { dir, path, staged: new }
     }
 
     /// Writes the file under a hidden name that the static pod source ignores.
     fn prepare(&self, text: Option<&str>) -> Result<(), StoreError> {
         let prepare = || {
             files::make_dir(&self.dir)?;
-            files::remove(&self.new)?;
+            files::remove(&self.staged)?;
             let Some(text) = text else { return Ok(()) };
-            files::write(&self.new, text.as_bytes())?;
+            files::write(&self.staged, text.as_bytes())?;
             // Backdate the file, so that the static pod source does not wait for it to stop changing.
-            File::options().write(true).open(&self.new)?.set_modified(UNIX_EPOCH)
+            File::options().write(true).open(&self.staged)?.set_modified(UNIX_EPOCH)
         };
-        prepare().map_err(io_error_at(&self.new))
+        prepare().map_err(io_error_at(&self.staged))
     }
 
     /// Renames the staged file to its final name, or deletes the final file if the bundle has no pods.
-    fn put(&self, has_pods: bool) -> Result<(), StoreError> {
+    fn commit(&self, has_pods: bool) -> Result<(), StoreError> {
         let put = || {
             match has_pods {
-                true => fs::rename(&self.new, &self.path)?,
+                true => fs::rename(&self.staged, &self.path)?,
                 false => files::remove(&self.path)?,
             }
             match files::sync_dir(&self.dir) {
@@ -279,7 +279,7 @@ impl PodsFile {
     }
 
     fn discard_staged(&self) {
-        let _ = files::remove(&self.new);
+        let _ = files::remove(&self.staged);
     }
 }
 
@@ -331,7 +331,7 @@ mod tests {
         let store = ImageStore::of(&path("data"));
         let name: Reference = "app:1".parse().expect("a name");
         let with_code = || {
-            let held = store.hold(&name).expect("whole").expect("there");
+            let held = store.open_leased(&name).expect("whole").expect("there");
             format!("{:?}", held.image).contains("PrecompiledCode")
         };
         take(&path("edge.tar"), &path("data"), &trust, &ForNode::default()).expect("taken");

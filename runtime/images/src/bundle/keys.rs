@@ -212,12 +212,12 @@ mod tests {
             ("-----BEGIN PUBLIC KEY-----\nMCow", "not an Ed25519 public key", "not a private key"),
         ] {
             fs::write(&path, text).expect("written");
-            for (wanted, found) in [
+            for (expected, found) in [
                 (as_public, PublicKey::read(&path).err().map(|error| error.to_string()).unwrap_or_default()),
                 (as_private, PrivateKey::read(&path).err().map(|error| error.to_string()).unwrap_or_default()),
             ] {
-                assert_eq!(wanted.is_empty(), found.is_empty(), "{text}: {found}");
-                assert!(found.contains(wanted), "{text}: {found}");
+                assert_eq!(expected.is_empty(), found.is_empty(), "{text}: {found}");
+                assert!(found.contains(expected), "{text}: {found}");
             }
         }
         fs::write(&path, vec![b'x'; 1 << 20]).expect("written");

@@ -20,17 +20,17 @@ use crate::{Digest, ImageStore, StoreError};
 /// again if its signature has become trusted.
 pub fn import_once(
     path: &Path,
-    outline: &BundleHeader,
+    header: &BundleHeader,
     data_dir: &Path,
     trust: &Trust,
     node: &ForNode,
     superseded: &[(&Path, Digest)],
 ) -> Result<Option<TakenBundle>, BundleError> {
     let store = ImageStore::of(data_dir);
-    let installed = store.bundles()?.remove(&outline.name).filter(|installed| installed.digest == outline.digest);
+    let installed = store.bundles()?.remove(&header.name).filter(|installed| installed.digest == header.digest);
     let became_trusted = installed.as_ref().is_some_and(|installed| installed.signed_by.is_none())
-        && matches!(trust.check_header(outline), Ok(Signed::By(_)));
-    if !became_trusted && store.inbox()?.get(&file_name(path)) == Some(&outline.digest) {
+        && matches!(trust.check_header(header), Ok(Signed::By(_)));
+    if !became_trusted && store.inbox()?.get(&file_name(path)) == Some(&header.digest) {
         return Ok(None);
     }
     let record = |index: &mut Index, digest| {
@@ -39,7 +39,7 @@ pub fn import_once(
     };
     if installed.is_some() && !became_trusted {
         store.change(|index| {
-            record(index, outline.digest);
+            record(index, header.digest);
             Ok(())
         })?;
         return Ok(None);

@@ -88,16 +88,16 @@ pub(crate) fn check(files: &[PodFile], node: &ForNode) -> Result<Pods, Vec<Probl
             let name = format!("{}/{name}", namespace.unwrap_or(husk_api::DEFAULT_NAMESPACE));
             if let Some(first) = defined_in.insert(name.clone(), &file.name).filter(|first| *first != file.name) {
                 let message = format!("pod {name} is already defined in {first}: rename one of them");
-                problems.push(field(file, document, "metadata.name", message));
+                problems.push(field_problem(file, document, "metadata.name", message));
             }
             for (path, image) in images(pod.spec.as_ref()) {
-                let location = field(file, document, &path, String::new());
+                let location = field_problem(file, document, &path, String::new());
                 pods.images.push(ImageUse { image: image.to_owned(), pod: name.clone(), location });
             }
             pods.names.push(name);
         }
     }
-    problems.extend(pods.images.iter().filter(|wanted| ImageTable::is_path(&wanted.image)).map(|wanted| {
+    problems.extend(pods.images.iter().filter(|image_use| ImageTable::is_path(&image_use.image)).map(|wanted| {
         let message = "a path cannot be resolved on the node: give the image a name and map it with --image NAME=PATH";
         wanted.problem(message)
     }));
@@ -115,8 +115,8 @@ impl Pods {
         let mut lines = String::new();
         for pod in &self.names {
             let mut content = String::new();
-            for wanted in self.images.iter().filter(|wanted| wanted.pod == *pod) {
-                let name = wanted.image.parse::<Reference>().map(|name| name.tagged()).unwrap_or_default();
+            for image_use in self.images.iter().filter(|wanted| wanted.pod == *pod) {
+                let name = image_use.image.parse::<Reference>().map(|name| name.tagged()).unwrap_or_default();
                 let Some(image) = images.iter().find(|image| image.name.tagged() == name) else { continue };
                 for blob in image.manifest.blobs() {
                     content.push_str(&format!("{} {}\n", blob.digest, blob.title().unwrap_or_default()));
@@ -177,7 +177,7 @@ fn images(spec: Option<&PodSpec>) -> Vec<(String, &str)> {
     container_images.chain(volume_images).collect()
 }
 
-fn field(file: &PodFile, document: &Document, path: &str, message: String) -> Problem {
+fn field_problem(file: &PodFile, document: &Document, path: &str, message: String) -> Problem {
     let line = Some(document.line_of(path));
     Problem { file: file.name.clone(), document: document.index, line, path: path.to_owned(), message }
 }
@@ -225,7 +225,7 @@ mod tests {
     #[test]
     fn problems_name_file_and_field() {
         let deployment = "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: d}\nspec:\n  selector: {matchLabels: {a: b}}\n  template:\n    metadata: {labels: {a: b}}\n    spec: {containers: [{name: app, image: x}]}\n";
-        for (texts, wanted) in [
+        for (texts, expected) in [
             (
                 vec![pod("a", "./app.wasm")],
                 "1.yaml, document 1, line 7: spec.containers[0].image: a path cannot be resolved on the node",
@@ -239,9 +239,9 @@ mod tests {
             (vec![pod("A", "x")], "metadata.name"),
         ] {
             let files: Vec<_> = texts.iter().zip(1..).map(|(text, n)| file(&format!("{n}.yaml"), text)).collect();
-            let problems = check(&files, &ForNode::default()).expect_err(wanted);
+            let problems = check(&files, &ForNode::default()).expect_err(expected);
             let message = problems.iter().map(Problem::to_string).collect::<Vec<_>>().join("\n");
-            assert!(message.contains(wanted), "{message}");
+            assert!(message.contains(expected), "{message}");
         }
     }
 
@@ -249,7 +249,7 @@ mod tests {
     fn all_images_of_a_pod_are_found() {
         let text = "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec:\n  initContainers: [{name: i, image: init:1}]\n  containers: [{name: c, image: app:1}]\n  volumes: [{name: v, image: {reference: 'data:1'}}]\n";
         let pods = check(&[file("a.yaml", text)], &ForNode::default()).expect("valid");
-        let found: Vec<_> = pods.images.iter().map(|wanted| (&*wanted.location.path, &*wanted.image)).collect();
+        let found: Vec<_> = pods.images.iter().map(|image_use| (&*image_use.location.path, &*image_use.image)).collect();
         assert_eq!(
             found,
             [

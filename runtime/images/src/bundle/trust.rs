@@ -96,17 +96,17 @@ impl Trust {
 
     pub(super) fn check_header(&self, bundle: &BundleHeader) -> Result<Signed, BundleError> {
         let path = bundle.layout.path().to_path_buf();
-        let (mut by, mut unknown) = (None, Vec::new());
+        let (mut trusted_key, mut unknown) = (None, Vec::new());
         for signature in &bundle.signatures {
             match self.keys.get(&signature.key) {
                 None => unknown.push(signature.key),
                 Some(key) if key.verifies(bundle.layout.index_text(), &signature.bytes) => {
-                    by.get_or_insert(signature.key);
+                    trusted_key.get_or_insert(signature.key);
                 }
                 Some(_) => return Err(BundleError::WrongSignature { path, key: signature.key }),
             }
         }
-        match (by, unknown.is_empty()) {
+        match (trusted_key, unknown.is_empty()) {
             (Some(key), _) => Ok(Signed::By(key)),
             (None, false) if self.signed_only => {
                 let keys = unknown.iter().map(|key| format!("key {key}")).collect::<Vec<_>>().join(", ");

@@ -88,8 +88,8 @@ impl<'a> Registry<'a> {
         }
         let found = Digest::of(&bytes);
         match digest.or(self.image.digest()) {
-            Some(wanted) if wanted != found => {
-                Err(self.refused(format!("manifest {wanted} has the digest {found}: it was modified in transit")))
+            Some(expected) if expected != found => {
+                Err(self.refused(format!("manifest {expected} has the digest {found}: it was modified in transit")))
             }
             _ => Ok((found, bytes.to_vec())),
         }

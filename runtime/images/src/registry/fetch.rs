@@ -35,17 +35,17 @@ pub(super) async fn pull(request: &Pull, progress: &mut dyn FnMut(Progress)) -> 
     let (digest, text) = select_platform(&registry, top, text).await?;
     let names = names(&image, top, digest);
     // Most update checks find the image that is already stored. A damaged one is downloaded again.
-    if store.hold(&image.with_digest(digest)).is_ok_and(|held| held.is_some()) {
+    if store.open_leased(&image.with_digest(digest)).is_ok_and(|held| held.is_some()) {
         store.add_names(digest, &names)?;
         return Ok(Imported { digest, names, notes: Vec::new() });
     }
     let manifest = Manifest::parse(&text).map_err(|detail| registry.refused(detail))?;
     let staging = Staging::begin(&store)?;
     staging.put(MANIFEST, &text)?;
-    let wanted = missing(&store, &registry, &manifest)?;
-    let mut bytes = Progress { done: 0, total: wanted.iter().map(|blob| blob.size).sum() };
-    check_free_space(&store, &wanted)?;
-    for blob in wanted {
+    let missing_blobs = missing(&store, &registry, &manifest)?;
+    let mut bytes = Progress { done: 0, total: missing_blobs.iter().map(|blob| blob.size).sum() };
+    check_free_space(&store, &missing_blobs)?;
+    for blob in missing_blobs {
         let before = bytes.done;
         let mut report = |done: u64| {
             bytes.done = before + done;
@@ -131,7 +131,7 @@ fn missing<'m>(
     registry: &Registry<'_>,
     manifest: &'m Manifest,
 ) -> Result<Vec<&'m Descriptor>, PullFailure> {
-    let mut wanted: Vec<&Descriptor> = Vec::new();
+    let mut missing_blobs: Vec<&Descriptor> = Vec::new();
     for (n, blob) in manifest.blobs().enumerate() {
         // The first blob is the config, and the others are layers.
         let limit = if n == 0 { MAX_DOCUMENT } else { layer_limit(blob).map_err(|detail| registry.refused(detail))? };
@@ -139,20 +139,20 @@ fn missing<'m>(
             let detail = format!("blob {} is bigger than this node's limit of {limit} bytes", blob.digest);
             return Err(registry.refused(detail));
         }
-        if !wanted.iter().any(|known| known.digest == blob.digest) && store.checked_blob(blob.digest).is_err() {
-            wanted.push(blob);
+        if !missing_blobs.iter().any(|known| known.digest == blob.digest) && store.checked_blob(blob.digest).is_err() {
+            missing_blobs.push(blob);
         }
     }
-    Ok(wanted)
+    Ok(missing_blobs)
 }
 
 /// Checks for free space before the download starts, because a full disk affects the whole node.
-fn check_free_space(store: &ImageStore, wanted: &[&Descriptor]) -> Result<(), PullFailure> {
+fn check_free_space(store: &ImageStore, missing_blobs: &[&Descriptor]) -> Result<(), PullFailure> {
     let downloaded = |blob: &Descriptor| {
         let path = store.partials().join(blob.digest.hex());
         std::fs::metadata(path).map_or(0, |metadata| metadata.len()).min(blob.size)
     };
-    let needed = wanted.iter().fold(0_u64, |sum, blob| sum.saturating_add(blob.size - downloaded(blob)));
+    let needed = missing_blobs.iter().fold(0_u64, |sum, blob| sum.saturating_add(blob.size - downloaded(blob)));
     let disk = Disk::from_path(store.folder()).map_err(|error| PullFailure::from_io(store.folder(), &error))?;
     if needed <= disk.available {
         return Ok(());
@@ -175,40 +175,40 @@ async fn fetch(
     report: &mut dyn FnMut(u64),
 ) -> Result<(), PullFailure> {
     let dir = store.partials();
-    let disk = |error: std::io::Error| PullFailure::from_io(&dir, &error);
+    let disk_error = |error: std::io::Error| PullFailure::from_io(&dir, &error);
     let mut partial = lock_partial(registry, &dir, blob).await?;
     // The previous holder of the lock may have committed the blob to the store.
     if store.checked_blob(blob.digest).is_ok() {
-        return partial.discard().map_err(disk);
+        return partial.discard().map_err(disk_error);
     }
-    let mut tries = MAX_ATTEMPTS;
+    let mut attempts_left = MAX_ATTEMPTS;
     loop {
         let is_fresh_download = partial.len() == 0;
         match transfer(registry, &mut partial, blob, report).await {
             Ok(()) if partial.digest() == blob.digest => {
-                return partial.finish(&staging.blob(blob.digest)).map_err(disk);
+                return partial.finish(&staging.blob(blob.digest)).map_err(disk_error);
             }
             Ok(()) => {
                 let found = partial.digest();
-                partial.restart().map_err(disk)?;
+                partial.restart().map_err(disk_error)?;
                 if is_fresh_download {
-                    partial.discard().map_err(disk)?;
-                    let (wanted, size) = (blob.digest, blob.size);
+                    partial.discard().map_err(disk_error)?;
+                    let (expected, size) = (blob.digest, blob.size);
                     let detail = format!(
-                        "blob {wanted} of {size} bytes arrived with the digest {found}: it was damaged or changed"
+                        "blob {expected} of {size} bytes arrived with the digest {found}: it was damaged or changed"
                     );
                     return Err(registry.refused(detail));
                 }
                 // The resumed part may have been corrupted by a power loss, so retry from the start.
             }
-            Err(error) if error.is_transient() && tries > 1 => {
-                tries -= 1;
+            Err(error) if error.is_transient() && attempts_left > 1 => {
+                attempts_left -= 1;
                 tokio::time::sleep(RETRY_DELAY).await;
             }
             Err(error) => {
                 // Do not leave the disk full.
                 if error.why == PullErrorKind::NoRoom {
-                    partial.discard().map_err(disk)?;
+                    partial.discard().map_err(disk_error)?;
                 }
                 return Err(error);
             }
@@ -218,17 +218,17 @@ async fn fetch(
 
 /// Locks the partial file of a blob, waiting for as long as another process makes progress on it.
 async fn lock_partial(registry: &Registry<'_>, dir: &Path, blob: &Descriptor) -> Result<Partial, PullFailure> {
-    let (mut known, mut since) = (0, Instant::now());
+    let (mut last_size, mut last_progress) = (0, Instant::now());
     loop {
         let partial = Partial::try_open(dir, blob.digest, blob.size);
         if let Some(partial) = partial.map_err(|error| PullFailure::from_io(dir, &error))? {
             return Ok(partial);
         }
         let bytes = std::fs::metadata(dir.join(blob.digest.hex())).map_or(0, |metadata| metadata.len());
-        if bytes != known {
-            (known, since) = (bytes, Instant::now());
+        if bytes != last_size {
+            (last_size, last_progress) = (bytes, Instant::now());
         }
-        if since.elapsed() > registry.idle() {
+        if last_progress.elapsed() > registry.idle() {
             let detail =
                 format!("another process is fetching blob {} with no progress for {:?}", blob.digest, registry.idle());
             return Err(PullFailure::new(PullErrorKind::Node, registry.refused(detail).message));

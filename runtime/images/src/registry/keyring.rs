@@ -74,8 +74,8 @@ impl Keyring {
         let from = format!("Secret `{name}`");
         let kind = secret.type_.as_deref().unwrap_or_default();
         let Some((_, key, has_auths)) = SECRETS.into_iter().find(|(known, ..)| *known == kind) else {
-            let wanted = SECRETS[0].0;
-            return self.problems.push(format!("{from} has the type `{kind}`, not {wanted}"));
+            let expected = SECRETS[0].0;
+            return self.problems.push(format!("{from} has the type `{kind}`, not {expected}"));
         };
         let content = secret.data.as_ref().and_then(|data| data.get(key));
         let Some(ByteString(content)) = content else {
@@ -147,7 +147,7 @@ impl Keyring {
 impl Ring {
     fn lookup(&self, image: &Reference) -> Vec<&Login> {
         // Reverse order, as in the kubelet, puts longer keys before their prefixes.
-        let matching = self.0.iter().rev().filter(|(key, _)| fits(key, image.repository()));
+        let matching = self.0.iter().rev().filter(|(key, _)| key_matches(key, image.repository()));
         let found: Vec<&Login> = matching.flat_map(|(_, logins)| logins).collect();
         if found.is_empty() && image.registry() == DEFAULT_DOMAIN {
             return self.0.get(DEFAULT_REGISTRY).into_iter().flatten().collect();
@@ -196,7 +196,7 @@ fn normalize_key(registry: &str) -> String {
 }
 
 /// Returns whether a key, which is a registry with an optional path prefix, matches a repository.
-fn fits(key: &str, repository: &str) -> bool {
+fn key_matches(key: &str, repository: &str) -> bool {
     let split = |text: &'_ str| text.find('/').map_or((text.len(), text.len()), |slash| (slash, slash));
     let ((key_host, key_path), (host, path)) = (split(key), split(repository));
     let ((key_host, key_port), (host, port)) = (split_port(&key[..key_host]), split_port(&repository[..host]));

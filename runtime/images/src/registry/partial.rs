@@ -32,8 +32,8 @@ impl Partial {
         // The previous holder may have moved or removed the file between the open and the lock.
         let is_same_file = fs::symlink_metadata(&path).and_then(|named| {
             Ok((named.dev(), named.ino()) == {
-                let own = file.metadata()?;
-                (own.dev(), own.ino())
+                let opened = file.metadata()?;
+                (opened.dev(), opened.ino())
             })
         });
         if !is_same_file.is_ok_and(|is_same_file| is_same_file) {

@@ -22,7 +22,7 @@ use super::pull::{Progress, Pull};
 use crate::Imported;
 
 /// Memory limit of the child in bytes. It must hold a whole module for validation.
-const MEMORY: u64 = Image::MAX_MODULE + (128 << 20);
+const MEMORY_LIMIT: u64 = Image::MAX_MODULE + (128 << 20);
 /// Nice value of the child: lower priority than the agent, and no higher than any guest.
 const NICE: i32 = 5;
 /// Maximum size of a request in bytes.
@@ -75,8 +75,8 @@ pub fn run_pull_worker() -> ExitCode {
             send(&ChildMessage::Progress(progress));
         }
     };
-    let message = match limit_this_process().and_then(|()| order()) {
-        Ok(order) => order.run(&mut progress).map_or_else(ChildMessage::Failed, ChildMessage::Done),
+    let message = match limit_this_process().and_then(|()| read_request()) {
+        Ok(request) => request.run(&mut progress).map_or_else(ChildMessage::Failed, ChildMessage::Done),
         Err(error) => ChildMessage::Failed(PullFailure::new(PullErrorKind::Node, error.to_string())),
     };
     send(&message);
@@ -90,7 +90,7 @@ fn send(message: &ChildMessage) {
     let _ = io::stdout().lock().write_all(&line).and_then(|()| io::stdout().flush());
 }
 
-fn order() -> io::Result<Pull> {
+fn read_request() -> io::Result<Pull> {
     let mut text = Vec::new();
     io::stdin().lock().take(MAX_REQUEST_BYTES).read_to_end(&mut text)?;
     serde_json::from_slice(&text)
@@ -104,7 +104,7 @@ fn limit_this_process() -> io::Result<()> {
     // Make the OOM killer choose this process before any pod and the agent.
     let _ = fs::write("/proc/self/oom_score_adj", "1000");
     // Core dumps are disabled because the memory holds passwords.
-    for (resource, bound) in [(Resource::Data, MEMORY), (Resource::Core, 0)] {
+    for (resource, bound) in [(Resource::Data, MEMORY_LIMIT), (Resource::Core, 0)] {
         let before = rustix::process::getrlimit(resource);
         let lower = |before: Option<u64>| Some(before.map_or(bound, |before| before.min(bound)));
         let limit = Rlimit { current: lower(before.maximum), maximum: lower(before.maximum) };
@@ -118,11 +118,11 @@ impl Puller {
     ///
     /// # Errors
     /// Returns the reason why the pull failed.
-    pub fn run(&self, order: &Pull, progress: &mut (dyn FnMut(Progress) + Send)) -> Result<Imported, PullFailure> {
+    pub fn run(&self, request: &Pull, progress: &mut (dyn FnMut(Progress) + Send)) -> Result<Imported, PullFailure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime =
             runtime.map_err(|error| PullFailure::new(PullErrorKind::Node, format!("cannot start Tokio: {error}")))?;
-        runtime.block_on(self.pull(order, progress))
+        runtime.block_on(self.pull(request, progress))
     }
 
     /// Pulls an image in a child process. Dropping the future kills the child.
@@ -161,7 +161,7 @@ impl Puller {
             if let Some(mut stdout) = stdout {
                 answers.read_all(&mut stdout, progress).await;
             }
-            answers.last
+            answers.result
         };
         let stderr_text = async move {
             let mut stderr_text = Vec::new();
@@ -170,15 +170,15 @@ impl Puller {
             }
             String::from_utf8_lossy(&stderr_text).trim().to_owned()
         };
-        let ((), last, stderr_text) = tokio::join!(write_request, answers, stderr_text);
+        let ((), result, stderr_text) = tokio::join!(write_request, answers, stderr_text);
         let status = process.wait().await.map_err(spawn_error)?;
-        match last {
+        match result {
             Some(ChildMessage::Done(imported)) => Ok(imported),
             Some(ChildMessage::Failed(failure)) => Err(failure),
             _ => {
                 let why = match stderr_text.contains("memory allocation of") {
                     true => {
-                        format!("the pull needs more than {MEMORY} bytes of memory, which is its limit")
+                        format!("the pull needs more than {MEMORY_LIMIT} bytes of memory, which is its limit")
                     }
                     false => format!("the pull process ended with {status}: {stderr_text}"),
                 };
@@ -192,7 +192,7 @@ impl Puller {
 #[derive(Default)]
 struct MessageReader {
     line: Vec<u8>,
-    last: Option<ChildMessage>,
+    result: Option<ChildMessage>,
 }
 
 impl MessageReader {
@@ -207,8 +207,8 @@ impl MessageReader {
                 match byte {
                     b'\n' => {
                         match serde_json::from_slice(&self.line) {
-                            Ok(ChildMessage::Progress(made)) => progress(made),
-                            Ok(message) => self.last = Some(message),
+                            Ok(ChildMessage::Progress(update)) => progress(update),
+                            Ok(message) => self.result = Some(message),
                             // Ignore a line that is not a message.
                             Err(_) => {}
                         }

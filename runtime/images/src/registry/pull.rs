@@ -58,12 +58,12 @@ impl Pull {
         keys: &Keyring,
     ) -> Result<Self, PullFailure> {
         store.check_signed(Path::new(&image.to_string()), None)?;
-        let known = registries.config_for(image.registry());
+        let config = registries.config_for(image.registry());
         let node = |message: String| PullFailure::new(PullErrorKind::Node, message);
         let dir = std::path::absolute(store.folder());
         let dir = dir.map_err(|error| PullFailure::from_io(store.folder(), &error))?;
-        let ca = known.ca_file.as_ref().map(|path| {
-            let wrong = |what: String| node(format!("caFile of registry {}: {}: {what}", known.host, path.display()));
+        let ca = config.ca_file.as_ref().map(|path| {
+            let wrong = |what: String| node(format!("caFile of registry {}: {}: {what}", config.host, path.display()));
             let text = files::read(path, MAX_CA_FILE_BYTES).map_err(|error| wrong(error.to_string()))?;
             let text = String::from_utf8(text).map_err(|_| wrong("no certificates in PEM".into()))?;
             let has_some = text.contains("-----BEGIN CERTIFICATE-----");
@@ -74,7 +74,7 @@ impl Pull {
         Ok(Self {
             image: image.to_string(),
             store: dir,
-            insecure: known.insecure,
+            insecure: config.insecure,
             ca: ca.transpose()?,
             logins: keys.lookup(image),
             problems: keys.problems().to_vec(),
@@ -85,8 +85,8 @@ impl Pull {
 
     /// Limits the time that the registry may take to respond to a request.
     #[must_use]
-    pub(crate) fn with_response_timeout(mut self, longest: Duration) -> Self {
-        self.answer = self.answer.min(longest);
+    pub(crate) fn with_response_timeout(mut self, timeout: Duration) -> Self {
+        self.answer = self.answer.min(timeout);
         self
     }
 

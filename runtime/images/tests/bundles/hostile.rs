@@ -15,8 +15,8 @@ use crate::support::{BundleDir, Fixture, blob_path, key, open_error};
 type Member<'a> = (&'a str, EntryType, u64, &'a [u8]);
 
 /// Writes `bad.tar`: the given members followed by a valid bundle.
-fn tar_with(world: &Fixture, good: &Path, first: &[Member<'_>]) {
-    let mut file = File::create(world.path("bad.tar")).expect("made");
+fn tar_with(fixture: &Fixture, good: &Path, first: &[Member<'_>]) {
+    let mut file = File::create(fixture.path("bad.tar")).expect("made");
     for (name, kind, size, content) in first {
         let mut header = Header::new_gnu();
         // Write the name raw, because the library would reject it.
@@ -37,8 +37,8 @@ fn tar_with(world: &Fixture, good: &Path, first: &[Member<'_>]) {
 
 #[test]
 fn unsafe_tar_members_are_rejected() {
-    let world = Fixture::new();
-    let good = world.build("edge.tar", &["one"]);
+    let fixture = Fixture::new();
+    let good = fixture.build("edge.tar", &["one"]);
     let cases: &[(&[Member<'_>], &str)] = &[
         (&[("blobs/x", EntryType::Symlink, 0, b"")], "`blobs/x` is a link: bundles allow only files"),
         (&[("blobs/x", EntryType::Link, 0, b"")], "`blobs/x` is a link"),
@@ -58,8 +58,8 @@ fn unsafe_tar_members_are_rejected() {
         (&[("pax", EntryType::XHeader, 1 << 40, b"")], "truncated"),
     ];
     for (first, wanted) in cases {
-        tar_with(&world, &good, first);
-        let message = open_error(&world.path("bad.tar"));
+        tar_with(&fixture, &good, first);
+        let message = open_error(&fixture.path("bad.tar"));
         assert!(message.contains(wanted) && message.contains("bad.tar"), "{message}\ndoes not contain: {wanted}");
     }
     // Entries that archivers add on their own are harmless.
@@ -68,15 +68,15 @@ fn unsafe_tar_members_are_rejected() {
         ("blobs/", EntryType::Directory, 0, b""),
         ("pax", EntryType::XHeader, 3, b"abc"),
     ];
-    tar_with(&world, &good, harmless);
-    Bundle::open(&world.path("bad.tar")).map(drop).expect("taken");
+    tar_with(&fixture, &good, harmless);
+    Bundle::open(&fixture.path("bad.tar")).map(drop).expect("taken");
 }
 
 #[test]
 fn truncated_tar_is_rejected_at_any_length() {
-    let world = Fixture::new();
+    let fixture = Fixture::new();
     let (key, trust) = key();
-    let path = world.build("edge.tar", &["one"]);
+    let path = fixture.build("edge.tar", &["one"]);
     sign(&path, &key).expect("signed");
     let whole = fs::read(&path).expect("read");
     // A tar file ends with 1 KiB of zeros, and is still complete without them.
@@ -91,9 +91,9 @@ fn truncated_tar_is_rejected_at_any_length() {
 
 #[test]
 fn bit_flip_in_signed_bundle_is_rejected() {
-    let world = Fixture::new();
+    let fixture = Fixture::new();
     let (key, trust) = key();
-    let path = world.build("edge.tar", &["one"]);
+    let path = fixture.build("edge.tar", &["one"]);
     sign(&path, &key).expect("signed");
     let whole = fs::read(&path).expect("read");
     let mut members = Vec::new();
@@ -116,12 +116,12 @@ fn bit_flip_in_signed_bundle_is_rejected() {
 
 #[test]
 fn directory_with_symlinks_is_rejected() {
-    let world = Fixture::new();
-    let path = world.build("edge", &["one"]);
+    let fixture = Fixture::new();
+    let path = fixture.build("edge", &["one"]);
     let index = BundleDir(path.clone()).json("index.json");
     let blob = path.join(blob_path(&index["manifests"][1]));
-    fs::rename(&blob, world.path("elsewhere")).expect("moved");
-    symlink(world.path("elsewhere"), &blob).expect("linked");
+    fs::rename(&blob, fixture.path("elsewhere")).expect("moved");
+    symlink(fixture.path("elsewhere"), &blob).expect("linked");
     let message = open_error(&path);
     assert!(message.contains("is a symlink; copy the files themselves"), "{message}");
     fs::remove_file(&blob).expect("removed");
@@ -129,9 +129,9 @@ fn directory_with_symlinks_is_rejected() {
     fs::create_dir(&blob).expect("made");
     assert!(open_error(&path).contains("not a regular file"), "{}", open_error(&path));
     fs::remove_dir(&blob).expect("removed");
-    fs::rename(world.path("elsewhere"), &blob).expect("moved");
-    fs::rename(path.join("blobs"), world.path("blobs")).expect("moved");
-    symlink(world.path("blobs"), path.join("blobs")).expect("linked");
+    fs::rename(fixture.path("elsewhere"), &blob).expect("moved");
+    fs::rename(path.join("blobs"), fixture.path("blobs")).expect("moved");
+    symlink(fixture.path("blobs"), path.join("blobs")).expect("linked");
     assert!(open_error(&path).contains("is a symlink; copy"), "{}", open_error(&path));
 }
 
@@ -260,8 +260,8 @@ fn invalid_bundle_metadata_is_rejected() {
         (|dir| sign_as(dir, &format!("{}.sig", "a".repeat(64)), b"x"), "signature has 1 bytes"),
     ];
     for (change, wanted) in CHANGES {
-        let world = Fixture::new();
-        let dir = BundleDir(world.build("edge", &["one"]));
+        let fixture = Fixture::new();
+        let dir = BundleDir(fixture.build("edge", &["one"]));
         change(&dir);
         let message = open_error(&dir.0);
         assert!(message.contains(wanted) && message.contains("edge"), "{message}\ndoes not contain: {wanted}");
@@ -275,13 +275,13 @@ fn sign_as(dir: &BundleDir, name: &str, bytes: &[u8]) {
 
 #[test]
 fn signature_is_bound_to_key_and_bundle() {
-    let world = Fixture::new();
+    let fixture = Fixture::new();
     let (key, trust) = key();
-    let path = world.build("edge", &["one"]);
+    let path = fixture.build("edge", &["one"]);
     let id = sign(&path, &key).expect("signed");
     assert!(trust.check(&Bundle::open(&path).expect("whole")).is_ok());
     // Copy the signature to another bundle.
-    let other = world.build("other", &["two"]);
+    let other = fixture.build("other", &["two"]);
     fs::create_dir_all(other.join("signatures")).expect("made");
     let name = format!("signatures/{}.sig", id.hex());
     fs::copy(path.join(&name), other.join(&name)).expect("copied");

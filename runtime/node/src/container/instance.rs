@@ -21,9 +21,9 @@ pub(crate) fn signal(container: &Container, name: &str) {
 /// Returns the first line of a trap's description, or an empty string if there was no trap.
 pub fn reason(detail: Option<String>) -> String {
     let detail = detail.unwrap_or_default();
-    let (reason, place) = detail.split_once('\n').unwrap_or((&detail, ""));
-    if !place.is_empty() {
-        tracing::debug!(reason, place, "trap");
+    let (reason, location) = detail.split_once('\n').unwrap_or((&detail, ""));
+    if !location.is_empty() {
+        tracing::debug!(reason, place = location, "trap");
     }
     reason.to_owned()
 }

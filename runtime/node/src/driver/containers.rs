@@ -23,10 +23,10 @@ impl Driver {
     pub(super) fn pull(&mut self, instance: InstanceRef) {
         let Some(local) = self.pods.get(&instance.pod) else { return };
         let image = local.container(&instance.container).and_then(|c| c.image.clone()).unwrap_or_default();
-        let (images, engine, base) = (self.services.images.clone(), self.engine.clone(), local.base.clone());
+        let (images, engine, base) = (self.deps.images.clone(), self.engine.clone(), local.base.clone());
         let policy = self.pull_policy(&instance).unwrap_or_default();
         let pull_context = self.pull_context(&instance, &image, local);
-        let wanted = instance.clone();
+        let key = instance.clone();
         let task = self.spawn_task(async move {
             let found = match images.ensure(&image, &base, policy, &pull_context).await {
                 Ok(found) => match engine.prepare(&found.image).await {
@@ -44,14 +44,14 @@ impl Driver {
                 }
             }
         });
-        self.pulls.insert(wanted, task);
+        self.pulls.insert(key, task);
     }
 
     /// Returns the credentials for a pull, and a callback that turns its progress into events.
     fn pull_context(&self, instance: &InstanceRef, image: &str, local: &LocalPod) -> PullContext {
-        let (keys, missing) = self.services.pull_secrets(&local.pod);
-        let (answer, instance, image) = (self.result_sender.clone(), instance.clone(), image.to_owned());
-        let send = move |input| drop(answer.send(TaskResult::Input(input)));
+        let (keys, missing) = self.deps.pull_secrets(&local.pod);
+        let (sender, instance, image) = (self.result_sender.clone(), instance.clone(), image.to_owned());
+        let send = move |input| drop(sender.send(TaskResult::Input(input)));
         let event_input = |instance: &InstanceRef, reason: &'static str, message| Input::Remark {
             instance: instance.clone(),
             reason: reason.into(),
@@ -80,19 +80,19 @@ impl Driver {
     /// Cancels the pulls that no container is waiting for.
     pub(super) fn cancel_unneeded_pulls(&mut self) {
         self.pulls.retain(|instance, task| {
-            let is_wanted = self.node.awaits_image(instance);
-            if !is_wanted {
+            let is_awaited = self.node.awaits_image(instance);
+            if !is_awaited {
                 task.abort();
             }
-            is_wanted
+            is_awaited
         });
     }
 
     /// Runs image garbage collection, keeping the images that this node's pods may need.
     pub(super) fn collect_images(&self) {
-        let wanted = self.pods.values().flat_map(LocalPod::image_names).collect();
-        let images = self.services.images.clone();
-        self.spawn_task(async move { TaskResult::Collected(images.collect_and_report(wanted).await) });
+        let needed_images = self.pods.values().flat_map(LocalPod::image_names).collect();
+        let images = self.deps.images.clone();
+        self.spawn_task(async move { TaskResult::Collected(images.collect_and_report(needed_images).await) });
     }
 
     pub(super) fn pull_policy(&self, instance: &InstanceRef) -> Option<PullPolicy> {
@@ -117,11 +117,11 @@ impl Driver {
             }
         };
         let log = local.logs.get(&*instance.container).cloned().unwrap_or_default();
-        let (engine, services) = (self.engine.clone(), self.services.clone());
+        let (engine, deps) = (self.engine.clone(), self.deps.clone());
         self.instances.insert(instance.clone(), Slot::Starting { kill: false });
         self.spawn_task(async move {
-            let version = services.version();
-            let config = husk_engine::task::spawn_blocking(move || start.config(&services)).await;
+            let version = deps.references_version();
+            let config = husk_engine::task::spawn_blocking(move || start.config(&deps)).await;
             let config = config
                 .unwrap_or_else(|error| Err(StartError { reason: "CreateContainerError", message: error.to_string() }));
             let result = match config {
@@ -159,7 +159,7 @@ impl Driver {
 
     /// Returns the memory throttle for a container with the given allocated resources (RES-10).
     fn throttle(&self, pod: &PodUid, granted: &Resources) -> Option<Throttle> {
-        let allocatable = self.services.machine.memory_for_pods()?;
+        let allocatable = self.deps.machine.memory_for_pods()?;
         self.config.limits.memory_qos.throttle(self.node.spec(pod)?, granted, allocatable)
     }
 
@@ -231,9 +231,9 @@ impl Driver {
         let task = husk_engine::task::spawn(async move {
             tokio::select! {
                 _ = container.wait() => {}
-                answer = work => {
+                result = work => {
                     if container.outcome().is_none() {
-                        let _ = sender.send(answer);
+                        let _ = sender.send(result);
                     }
                 }
             }

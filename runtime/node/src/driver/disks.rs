@@ -48,14 +48,14 @@ impl Driver {
         }
         self.disks.retain(|disk| by_disk.contains_key(&disk), |pod| self.pods.contains_key(pod));
         for (disk, pods) in by_disk {
-            if !self.disks.begin(disk) {
+            if !self.disks.begin_check(disk) {
                 continue;
             }
             let (disks, sender) = (self.disks.clone(), self.result_sender.clone());
             husk_engine::task::detach(move || {
                 let failing =
                     |(pod, sandbox): (PodUid, Weak<Sandbox>)| Some((pod, sandbox.upgrade()?.volumes.failed_on(disk)?));
-                for (pod, message) in disks.end(disk, pods.into_iter().filter_map(failing).collect()) {
+                for (pod, message) in disks.finish_check(disk, pods.into_iter().filter_map(failing).collect()) {
                     // If the driver is gone, so are its pods.
                     let _ = sender.send(TaskResult::Input(Input::LimitExceeded { pod, message }));
                 }
@@ -73,18 +73,18 @@ impl Disks {
     }
 
     /// Starts a check of a disk. Returns `false` if one is already in progress.
-    fn begin(&self, disk: DiskNumber) -> bool {
+    fn begin_check(&self, disk: DiskNumber) -> bool {
         self.state().busy.insert(disk)
     }
 
     /// Finishes a check and returns the pods that failed two checks in a row, each only once. Briefly unplugging a USB
     /// drive is therefore not a failure.
-    fn end(&self, disk: DiskNumber, failing: Vec<(PodUid, String)>) -> Vec<(PodUid, String)> {
+    fn finish_check(&self, disk: DiskNumber, failing: Vec<(PodUid, String)>) -> Vec<(PodUid, String)> {
         let mut state = self.state();
         state.busy.remove(&disk);
-        let now = failing.iter().map(|(pod, _)| pod.clone()).collect();
-        let before = state.suspects.insert(disk, now).unwrap_or_default();
-        failing.into_iter().filter(|(pod, _)| before.contains(pod) && state.reported.insert(pod.clone())).collect()
+        let failing_pods = failing.iter().map(|(pod, _)| pod.clone()).collect();
+        let failed_before = state.suspects.insert(disk, failing_pods).unwrap_or_default();
+        failing.into_iter().filter(|(pod, _)| failed_before.contains(pod) && state.reported.insert(pod.clone())).collect()
     }
 
     fn state(&self) -> MutexGuard<'_, CheckState> {
@@ -101,7 +101,7 @@ mod tests {
 
     fn check(disks: &Disks, disk: DiskNumber, failing: &[&str]) -> Option<Vec<(PodUid, String)>> {
         let failing = failing.iter().map(|pod| (PodUid::from(*pod), "gone".to_owned())).collect();
-        disks.begin(disk).then(|| disks.end(disk, failing))
+        disks.begin_check(disk).then(|| disks.finish_check(disk, failing))
     }
 
     #[test]
@@ -120,11 +120,11 @@ mod tests {
     #[test]
     fn hung_disk_does_not_block_other_checks() {
         let disks = Disks::default();
-        assert!(disks.begin(USB_DRIVE));
+        assert!(disks.begin_check(USB_DRIVE));
         assert_eq!(check(&disks, OTHER, &["a"]), Some(vec![]));
         assert_eq!(check(&disks, OTHER, &["a"]).map(|reported| reported.len()), Some(1));
         assert_eq!(check(&disks, USB_DRIVE, &["b"]), None, "a check is already in progress");
-        assert_eq!(disks.end(USB_DRIVE, Vec::new()), []);
+        assert_eq!(disks.finish_check(USB_DRIVE, Vec::new()), []);
         assert_eq!(check(&disks, USB_DRIVE, &[]), Some(vec![]));
     }
 }

@@ -28,8 +28,8 @@ impl Driver {
 
     /// Samples the current resource usage of all pods.
     pub(super) fn measure(&self) {
-        let with_address = self.pods.iter().filter_map(|(uid, local)| Some((uid, local, local.share.as_ref()?)));
-        let mut pods: HashMap<PodUid, PodResourceUsage> = with_address
+        let set_up_pods = self.pods.iter().filter_map(|(uid, local)| Some((uid, local, local.share.as_ref()?)));
+        let mut pods: HashMap<PodUid, PodResourceUsage> = set_up_pods
             .map(|(uid, local, share)| {
                 (uid.clone(), PodResourceUsage { pod: local.pod.clone(), cpu: share.cpu(), containers: Vec::new() })
             })

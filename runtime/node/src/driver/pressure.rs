@@ -34,7 +34,7 @@ const RECLAIM_BACKOFF: Duration = Duration::from_secs(60);
 
 /// The node's pressure state as of the latest checks.
 pub(super) struct PressureState {
-    judge: EvictionManager,
+    eviction_manager: EvictionManager,
     /// The resources for which a pod must be evicted.
     urgent: BTreeSet<Pressure>,
     /// The permit that is held by the disk check in progress.
@@ -62,15 +62,15 @@ enum Step {
     /// Unused images and code were removed before the measurement.
     Cleaned,
     /// Each pod's usage was also measured.
-    Walked(Vec<(PodUid, PodDiskUsage)>),
+    PodsMeasured(Vec<(PodUid, PodDiskUsage)>),
 }
 
 impl PressureState {
     /// Creates the state without thresholds. No pod is evicted until they are set, when subscribers are ready for the
     /// events.
     pub(super) fn new() -> Self {
-        let judge = EvictionManager::new(EvictionConfig { thresholds: Vec::new(), ..EvictionConfig::default() });
-        Self { judge, urgent: BTreeSet::new(), permit: Weak::new(), futile_reclaim: None }
+        let eviction_manager = EvictionManager::new(EvictionConfig { thresholds: Vec::new(), ..EvictionConfig::default() });
+        Self { eviction_manager, urgent: BTreeSet::new(), permit: Weak::new(), futile_reclaim: None }
     }
 
     /// Returns the permit for a disk check, or `None` if a check is in progress.
@@ -96,7 +96,7 @@ pub(super) fn timers() -> [Interval; 2] {
 impl Driver {
     /// Sets the eviction thresholds and checks them immediately.
     pub(super) fn set_evictions(&mut self, config: EvictionConfig) {
-        self.pressure.judge.configure(config);
+        self.pressure.eviction_manager.configure(config);
         self.check_pressure();
     }
 
@@ -132,7 +132,7 @@ impl Driver {
     /// guests.
     pub(super) fn update_memory_limit(&self) {
         let available = machine::memory().map(|memory| self.engine.memory_used().saturating_add(memory.available));
-        let limits = [self.services.machine.memory_for_pods(), available];
+        let limits = [self.deps.machine.memory_for_pods(), available];
         self.engine.set_memory_limit(limits.into_iter().flatten().min());
     }
 
@@ -144,7 +144,7 @@ impl Driver {
         let before = self.node.last_evicted().cloned();
         for verdict in verdicts {
             let usage = match &step {
-                Step::Walked(pods) if verdict.is_urgent() => Some(usage_of_disk(pods, verdict.pressure())),
+                Step::PodsMeasured(pods) if verdict.is_urgent() => Some(usage_of_disk(pods, verdict.pressure())),
                 _ => None,
             };
             self.report_verdict(at, &verdict, usage);
@@ -153,10 +153,10 @@ impl Driver {
             Step::Measured
                 if is_urgent && self.pressure.futile_reclaim.is_none_or(|since| at >= since + RECLAIM_BACKOFF) =>
             {
-                self.clean(permit);
+                self.reclaim_disk_space(permit);
             }
-            Step::Cleaned if is_urgent => self.walk(permit),
-            Step::Walked(_) if is_urgent => {
+            Step::Cleaned if is_urgent => self.measure_pod_disk_usage(permit),
+            Step::PodsMeasured(_) if is_urgent => {
                 let futile_reclaim = self.node.last_evicted() == before.as_ref() && !self.node.has_terminating_pods();
                 self.pressure.futile_reclaim = futile_reclaim.then_some(at);
             }
@@ -165,12 +165,12 @@ impl Driver {
     }
 
     /// Removes unused images and compiled code, so that eviction may be avoided.
-    fn clean(&self, permit: Arc<DiskCheckPermit>) {
-        let wanted = self.pods.values().flat_map(LocalPod::image_names).collect();
-        let (images, engine) = (self.services.images.clone(), self.engine.clone());
+    fn reclaim_disk_space(&self, permit: Arc<DiskCheckPermit>) {
+        let needed_images = self.pods.values().flat_map(LocalPod::image_names).collect();
+        let (images, engine) = (self.deps.images.clone(), self.engine.clone());
         let (clock, data_dir) = (self.clock, self.config.data_dir.clone());
         self.spawn_blocking_task(move || {
-            let freed = images.reclaim_unused(&wanted).saturating_add(engine.forget_unused_code());
+            let freed = images.reclaim_unused(&needed_images).saturating_add(engine.forget_unused_code());
             if freed > 0 {
                 tracing::info!(bytes = freed, "removed images and compiled code not in use, due to disk pressure");
             }
@@ -186,15 +186,15 @@ impl Driver {
 
     /// Measures each pod's disk usage. Pods that are not set up are included, because their files from a previous run
     /// remain.
-    fn walk(&self, permit: Arc<DiskCheckPermit>) {
-        let places = self.pod_dirs(self.pods.keys());
+    fn measure_pod_disk_usage(&self, permit: Arc<DiskCheckPermit>) {
+        let dirs = self.pod_dirs(self.pods.keys());
         let (at, data_dir) = (self.now(), self.config.data_dir.clone());
         self.spawn_blocking_task(move || {
-            let pods = places.into_iter().map(|(pod, places)| (pod, places.measure())).collect();
+            let pods = dirs.into_iter().map(|(pod, dirs)| (pod, dirs.measure())).collect();
             TaskResult::DiskMeasured(DiskCheck {
                 at,
                 observations: machine::observe_disk(&data_dir),
-                step: Step::Walked(pods),
+                step: Step::PodsMeasured(pods),
                 permit,
             })
         });
@@ -203,7 +203,7 @@ impl Driver {
     /// Evaluates observations against the thresholds and publishes the node's pressure conditions.
     fn evaluate(&mut self, now: Instant, observations: &Observations) -> Vec<Verdict> {
         let before = self.conditions();
-        let verdicts = self.pressure.judge.judge(now, observations);
+        let verdicts = self.pressure.eviction_manager.judge(now, observations);
         let observed: BTreeSet<Pressure> = observations.keys().map(|signal| signal.pressure()).collect();
         let urgent = verdicts.iter().filter(|verdict| verdict.is_urgent());
         let urgent: BTreeMap<Pressure, &Verdict> = urgent.map(|verdict| (verdict.pressure(), verdict)).collect();
@@ -228,7 +228,7 @@ impl Driver {
 
     /// Returns the node's pressure conditions that are true.
     fn conditions(&self) -> BTreeSet<&'static str> {
-        self.pressure.judge.shortages().map(Pressure::condition).collect()
+        self.pressure.eviction_manager.shortages().map(Pressure::condition).collect()
     }
 
     /// Reports a verdict to the core and counts the eviction, if it causes one.

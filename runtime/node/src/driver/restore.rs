@@ -30,14 +30,14 @@ impl Driver {
             let uid = record.uid().clone();
             let logs = self.logs.for_pod(&uid, &pod);
             let local = LocalPod::new(pod, base, &self.config.node_name, logs);
-            self.services.images.reserve(&uid, local.image_names().collect());
-            self.metrics.add_pod(&local.pod, self.services.users.assigns_range(&local.pod));
+            self.deps.images.reserve(&uid, local.image_names().collect());
+            self.metrics.add_pod(&local.pod, self.deps.users.assigns_range(&local.pod));
             let (meta, spec) = (core_meta(&local.pod), Box::new(core_spec(&local.pod)));
-            let ends = record.is_ending() || deletion.is_some();
+            let is_ending = record.is_ending() || deletion.is_some();
             self.pods.insert(uid.clone(), local);
             self.handle_input(Input::Restored { record: Box::new(record), after });
             // The object may be newer than the record. The core gets it before anything is started.
-            if !ends && self.node.status(&uid).is_some() {
+            if !is_ending && self.node.status(&uid).is_some() {
                 self.handle_input(Input::Applied { meta, spec });
             }
             deletion.into_iter().for_each(|deletion| self.handle_input(deletion));

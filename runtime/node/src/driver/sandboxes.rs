@@ -15,7 +15,7 @@ use super::{Driver, TaskResult};
 use crate::pod::directory::{pod_dir, remove};
 use crate::pod::sandbox::Sandbox;
 use crate::pod::upkeep::{self, RefreshTarget, Updating};
-use crate::pod::{LocalPod, Work};
+use crate::pod::{LocalPod, SandboxOperation};
 use crate::shares;
 use crate::volumes::{Limits, MountedImages};
 
@@ -23,16 +23,16 @@ impl Driver {
     pub(super) fn set_up(&mut self, pod: PodUid, attempt: u32) {
         let Some(local) = self.pods.get_mut(&pod) else { return };
         let cancelled = Arc::new(Notify::new());
-        local.work = Work::SettingUp { then_tear_down: None, cancelled: cancelled.clone() };
+        local.operation = SandboxOperation::SettingUp { then_tear_down: None, cancelled: cancelled.clone() };
         let (object, base) = (local.pod.clone(), local.base.clone());
         let (addresses, reserved) = (self.addresses.clone(), local.reserved.take());
-        let (folder, services) = (pod_dir(&self.config.data_dir, &pod), self.services.clone());
+        let (dir, deps) = (pod_dir(&self.config.data_dir, &pod), self.deps.clone());
         self.spawn_task(async move {
-            let version = services.version();
-            let pull_context = PullContext::with(services.pull_secrets(&object).0);
+            let version = deps.references_version();
+            let pull_context = PullContext::with(deps.pull_secrets(&object).0);
             let images = async {
                 match &object.spec {
-                    Some(spec) => MountedImages::find(spec, &base, &services.images, &pull_context).await,
+                    Some(spec) => MountedImages::ensure_pulled(spec, &base, &deps.images, &pull_context).await,
                     None => MountedImages::default(),
                 }
             };
@@ -43,7 +43,7 @@ impl Driver {
             };
             let make = move || {
                 let address = || reserved.map_or_else(|| addresses.allocate(), Ok);
-                Sandbox::create(&object, images, &services, address, &folder)
+                Sandbox::create(&object, images, &deps, address, &dir)
             };
             let result = husk_engine::task::spawn_blocking(make).await;
             let result = result.unwrap_or_else(|error| Err(("FailedCreatePodSandBox", error.to_string())));
@@ -53,21 +53,21 @@ impl Driver {
 
     pub(super) fn tear_down(&mut self, pod: PodUid, attempt: u32) {
         let Some(local) = self.pods.get_mut(&pod) else { return };
-        if let Work::SettingUp { then_tear_down, cancelled } = &mut local.work {
+        if let SandboxOperation::SettingUp { then_tear_down, cancelled } = &mut local.operation {
             *then_tear_down = Some(attempt);
             cancelled.notify_one();
             return;
         }
-        local.work = Work::TearingDown;
+        local.operation = SandboxOperation::TearingDown;
         let sandbox = local.sandbox.take();
         local.share = None;
-        let (folder, memory) = (pod_dir(&self.config.data_dir, &pod), self.services.memory.clone());
+        let (dir, memory) = (pod_dir(&self.config.data_dir, &pod), self.deps.memory.clone());
         self.spawn_blocking_task(move || {
             if let Some(sandbox) = &sandbox {
                 sandbox.volumes.close();
             }
             memory.remove(&pod);
-            remove(&folder);
+            remove(&dir);
             // Release the address only after everything else of the pod is gone.
             drop(sandbox);
             TaskResult::Input(Input::TornDown { pod, attempt })
@@ -83,12 +83,12 @@ impl Driver {
     ) {
         // The pod is forgotten only after its teardown, which waits for this setup.
         let Some(local) = self.pods.get_mut(&pod) else { return };
-        let work = std::mem::take(&mut local.work);
+        let work = std::mem::take(&mut local.operation);
         local.retry_on_reference_change = result.is_err();
         let input = match result {
             Ok(sandbox) => {
                 let ips = vec![sandbox.address.ip().to_string()];
-                local.set_up(sandbox);
+                local.set_sandbox(sandbox);
                 local.share = self.node.spec(&pod).map(|spec| {
                     let share = self.engine.pod(shares::of_pod(spec), shares::pod_memory_limit(spec));
                     share.reserve_memory(self.config.limits.memory_qos.reservation(spec));
@@ -101,12 +101,12 @@ impl Driver {
             }
         };
         match work {
-            Work::SettingUp { then_tear_down: Some(attempt), .. } => return self.tear_down(pod, attempt),
+            SandboxOperation::SettingUp { then_tear_down: Some(attempt), .. } => return self.tear_down(pod, attempt),
             _ => self.handle_input(input),
         }
         self.watch_limits(&pod);
         // A ConfigMap or Secret changed during the setup, which may have read the old version.
-        if version != self.services.version() {
+        if version != self.deps.references_version() {
             self.references_changed();
         }
     }
@@ -122,7 +122,7 @@ impl Driver {
                 continue;
             }
             let (overflow, sender, pod) =
-                (upkeep::overflow(limits, Arc::downgrade(sandbox)), self.result_sender.clone(), pod.clone());
+                (upkeep::wait_for_limit_exceeded(limits, Arc::downgrade(sandbox)), self.result_sender.clone(), pod.clone());
             husk_engine::task::spawn(async move {
                 if let Some(message) = overflow.await {
                     let _ = sender.send(TaskResult::Input(Input::LimitExceeded { pod, message }));
@@ -136,11 +136,11 @@ impl Driver {
     fn max_memory(&self, pod: &PodUid) -> Option<Quantity> {
         let memory = |list: &ResourceList| list.get("memory").cloned().filter(|amount| *amount > Quantity::ZERO);
         let limit = self.node.spec(pod).and_then(|spec| {
-            let is_limited = spec.resources.as_ref().is_some_and(|own| memory(&own.limits).is_some())
+            let is_limited = spec.resources.as_ref().is_some_and(|pod_resources| memory(&pod_resources.limits).is_some())
                 || spec.all_containers().all(|(_, container)| memory(&container.resources.limits).is_some());
             memory(&pod_limits(spec)).filter(|_| is_limited)
         });
-        limit.into_iter().chain(memory(&self.services.machine.allocatable())).min()
+        limit.into_iter().chain(memory(&self.deps.machine.allocatable())).min()
     }
 
     /// Handles a change of ConfigMaps, Secrets or Services: updates the volumes and retries the pods that may be
@@ -155,18 +155,18 @@ impl Driver {
     }
 
     pub(super) fn update_volumes(&mut self) {
-        if self.updating != Updating::No {
-            self.updating = Updating::AndAgain;
+        if self.updating != Updating::Idle {
+            self.updating = Updating::RunningAndStale;
             return;
         }
         let pods: Vec<RefreshTarget> = self.pods.values().filter_map(LocalPod::refresh_target).collect();
         if pods.is_empty() {
             return;
         }
-        self.updating = Updating::Once;
-        let services = self.services.clone();
+        self.updating = Updating::Running;
+        let deps = self.deps.clone();
         self.spawn_blocking_task(move || {
-            upkeep::update(&services, &pods);
+            upkeep::update(&deps, &pods);
             TaskResult::Updated
         });
     }

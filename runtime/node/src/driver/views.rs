@@ -42,7 +42,7 @@ impl Driver {
         // For a container that a previous run of the agent started, derive the user from the manifest.
         let user = local.and_then(|(local, container)| {
             let started = local.users.get(name).cloned();
-            started.or_else(|| self.services.users.user_from_manifest(&local.pod, container))
+            started.or_else(|| self.deps.users.user_from_manifest(&local.pod, container))
         });
         let kinds = ProbeKind::ALL.into_iter().filter(|kind| container.probe(*kind).is_some());
         ContainerView {

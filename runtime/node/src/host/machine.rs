@@ -19,11 +19,11 @@ pub struct ThisMachine(Arc<Inner>);
 struct Inner {
     /// The data directory, whose disk is the one that is measured.
     data_dir: PathBuf,
-    known: RwLock<Known>,
+    allocation: RwLock<Allocation>,
 }
 
 #[derive(Debug)]
-struct Known {
+struct Allocation {
     reserved: ResourceList,
     /// The eviction thresholds, which are not allocatable.
     evictions: EvictionConfig,
@@ -33,8 +33,8 @@ struct Known {
 impl ThisMachine {
     /// Creates the state. The reserved resources and the eviction thresholds are subtracted from the capacity.
     pub(crate) fn new(data_dir: &Path, reserved: ResourceList, evictions: EvictionConfig) -> Self {
-        let known = RwLock::new(Known { reserved, evictions, allocatable: Arc::default() });
-        let machine = Self(Arc::new(Inner { data_dir: data_dir.to_owned(), known }));
+        let allocation = RwLock::new(Allocation { reserved, evictions, allocatable: Arc::default() });
+        let machine = Self(Arc::new(Inner { data_dir: data_dir.to_owned(), allocation }));
         machine.refresh();
         machine
     }
@@ -42,8 +42,8 @@ impl ThisMachine {
     /// Replaces the reserved resources and the eviction thresholds.
     pub fn reserve(&self, reserved: ResourceList, evictions: EvictionConfig) {
         {
-            let mut known = self.0.known.write().unwrap_or_else(PoisonError::into_inner);
-            (known.reserved, known.evictions) = (reserved, evictions);
+            let mut allocation = self.0.allocation.write().unwrap_or_else(PoisonError::into_inner);
+            (allocation.reserved, allocation.evictions) = (reserved, evictions);
         }
         self.refresh();
     }
@@ -52,15 +52,15 @@ impl ThisMachine {
     /// hot-plugged.
     pub fn refresh(&self) -> ResourceList {
         let capacity = capacity(&self.0.data_dir);
-        let mut known = self.0.known.write().unwrap_or_else(PoisonError::into_inner);
-        let left = without(&capacity, &eviction_reserve(&known.evictions, &capacity));
-        known.allocatable = Arc::new(without(&left, &known.reserved));
+        let mut allocation = self.0.allocation.write().unwrap_or_else(PoisonError::into_inner);
+        let left = subtract(&capacity, &eviction_reserve(&allocation.evictions, &capacity));
+        allocation.allocatable = Arc::new(subtract(&left, &allocation.reserved));
         capacity
     }
 
     /// Returns the resources that are allocatable to pods.
     pub fn allocatable(&self) -> Arc<ResourceList> {
-        self.0.known.read().unwrap_or_else(PoisonError::into_inner).allocatable.clone()
+        self.0.allocation.read().unwrap_or_else(PoisonError::into_inner).allocatable.clone()
     }
 
     /// Returns the allocatable memory in bytes.
@@ -76,14 +76,14 @@ fn capacity(data_dir: &Path) -> ResourceList {
     if let Some(bytes) = memory().and_then(|memory| i64::try_from(memory.capacity).ok()) {
         capacity.insert("memory".into(), Quantity::new(bytes, Notation::Binary));
     }
-    if let Some(bytes) = disk(data_dir) {
+    if let Some(bytes) = disk_size(data_dir) {
         capacity.insert("ephemeral-storage".into(), Quantity::new(bytes, Notation::Binary));
     }
     capacity
 }
 
 /// Subtracts `reserved` from `capacity`, saturating at zero.
-fn without(capacity: &ResourceList, reserved: &ResourceList) -> ResourceList {
+fn subtract(capacity: &ResourceList, reserved: &ResourceList) -> ResourceList {
     let left = capacity.iter().map(|(name, amount)| {
         let reserved = reserved.get(name).cloned().unwrap_or_default();
         let left = amount.checked_sub(&reserved).filter(|left| *left > Quantity::ZERO);
@@ -108,8 +108,8 @@ fn eviction_reserve(evictions: &EvictionConfig, capacity: &ResourceList) -> Reso
 /// Returns the available and total memory of the machine or of the agent's cgroup, whichever is less.
 pub fn memory() -> Option<Observation> {
     static GROUPS: LazyLock<ControlGroups> = LazyLock::new(ControlGroups::for_this_process);
-    let machine = available(&std::fs::read_to_string("/proc/meminfo").ok()?)?;
-    Some(GROUPS.left().map_or(machine, |group| tighter(machine, group)))
+    let machine = parse_meminfo(&std::fs::read_to_string("/proc/meminfo").ok()?)?;
+    Some(GROUPS.available_memory().map_or(machine, |group| tighter(machine, group)))
 }
 
 /// Returns the lower of two limits on the same resource.
@@ -118,7 +118,7 @@ fn tighter(one: Observation, other: Observation) -> Observation {
 }
 
 /// Parses the machine's available and total memory from `/proc/meminfo`.
-fn available(meminfo: &str) -> Option<Observation> {
+fn parse_meminfo(meminfo: &str) -> Option<Observation> {
     let amount_of = |name: &str| {
         let line = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
         line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
@@ -152,7 +152,7 @@ pub fn observe_disk(dir: &Path) -> Observations {
 }
 
 /// Returns the size in bytes of the disk that holds a directory.
-fn disk(dir: &Path) -> Option<i64> {
+fn disk_size(dir: &Path) -> Option<i64> {
     let stats = rustix::fs::statvfs(dir).ok()?;
     i64::try_from(stats.f_blocks.checked_mul(stats.f_frsize)?).ok()
 }
@@ -169,15 +169,15 @@ mod tests {
             list.iter().map(|(name, text)| ((*name).into(), Quantity::parse(text).expect("a quantity"))).collect()
         };
         let capacity = amounts(&[("cpu", "2"), ("memory", "1Gi")]);
-        let left = without(&capacity, &amounts(&[("cpu", "500m"), ("memory", "2Gi"), ("nothing", "1")]));
+        let left = subtract(&capacity, &amounts(&[("cpu", "500m"), ("memory", "2Gi"), ("nothing", "1")]));
         assert_eq!(left, amounts(&[("cpu", "1500m"), ("memory", "0")]));
     }
 
     #[test]
     fn parses_proc_meminfo() {
         let left = Observation { available: 4096, capacity: 9216 };
-        assert_eq!(available("MemTotal: 9 kB\nMemFree: 1 kB\nMemAvailable:   4 kB\n"), Some(left));
-        assert_eq!(available("MemTotal: 9 kB\n"), None);
+        assert_eq!(parse_meminfo("MemTotal: 9 kB\nMemFree: 1 kB\nMemAvailable:   4 kB\n"), Some(left));
+        assert_eq!(parse_meminfo("MemTotal: 9 kB\n"), None);
     }
 
     // spec: RES-09

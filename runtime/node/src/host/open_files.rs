@@ -10,12 +10,12 @@ const FILES_PER_POD: u64 = 12;
 
 /// Logs a warning if the hard limit may be too low for `max_pods`.
 pub fn check_open_files(max_pods: u32) {
-    let wanted = AGENT_FILES + FILES_PER_POD * u64::from(max_pods);
+    let needed = AGENT_FILES + FILES_PER_POD * u64::from(max_pods);
     // `None` means unlimited.
     let limit = getrlimit(Resource::Nofile).maximum;
-    if let Some(limit) = limit.filter(|limit| *limit < wanted) {
+    if let Some(limit) = limit.filter(|limit| *limit < needed) {
         tracing::warn!(
-            "maxPods: {max_pods} pods may need {wanted} open files, and the hard limit is {limit}: \
+            "maxPods: {max_pods} pods may need {needed} open files, and the hard limit is {limit}: \
              raise it (LimitNOFILE= of the unit, ulimit -Hn), or set a lower maxPods"
         );
     }

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{Container, EnvVarSource, Pod};
 
 use crate::container::ephemeral::ephemeral_containers;
 use crate::pod::process::{Process, Sources};
-use crate::pod::sandbox::NodeServices;
+use crate::pod::sandbox::NodeDeps;
 use crate::volumes::{MountedImages, VolumeError, Volumes};
 
 /// A reason why a pod cannot run on this node.
@@ -22,12 +22,12 @@ pub struct PreflightError {
 }
 
 /// Returns all reasons why a pod cannot run on this node.
-pub(crate) async fn check(pod: &Pod, base: &Path, services: &NodeServices, engine: &Engine) -> Vec<PreflightError> {
+pub(crate) async fn check(pod: &Pod, base: &Path, deps: &NodeDeps, engine: &Engine) -> Vec<PreflightError> {
     let Some(spec) = &pod.spec else { return Vec::new() };
-    let pull_context = PullContext::with(services.pull_secrets(pod).0);
-    let mounted = MountedImages::find(spec, base, &services.images, &pull_context).await;
+    let pull_context = PullContext::with(deps.pull_secrets(pod).0);
+    let mounted = MountedImages::ensure_pulled(spec, base, &deps.images, &pull_context).await;
     let mut found: Vec<PreflightError> =
-        Volumes::check(services.volume_context(pod, &mounted)).into_iter().map(PreflightError::from).collect();
+        Volumes::check(deps.volume_context(pod, &mounted)).into_iter().map(PreflightError::from).collect();
     let ephemeral: Vec<_> = ephemeral_containers(Some(spec)).collect();
     let lists = [
         ("initContainers", spec.init_containers.as_deref()),
@@ -37,17 +37,17 @@ pub(crate) async fn check(pod: &Pod, base: &Path, services: &NodeServices, engin
     for (list, containers) in lists {
         for (n, container) in containers.into_iter().flatten().enumerate() {
             let field = format!("spec.{list}[{n}]");
-            let sources = Sources::new(pod, services, None);
+            let sources = Sources::new(pod, deps, None);
             if let Err(message) =
                 Process::new(pod, &without_files(container), &sources).map_err(|error| error.to_string())
             {
                 found.push(PreflightError { field: format!("{field}.env"), message });
             }
-            for (device, message) in services.devices.unavailable_claims(container).await {
+            for (device, message) in deps.devices.unavailable_claims(container).await {
                 found.push(PreflightError { field: format!("{field}.resources.limits[{device}]"), message });
             }
             let name = container.image.as_deref().unwrap_or_default();
-            if let Err(message) = check_image(name, base, &services.images, &pull_context, engine).await {
+            if let Err(message) = check_image(name, base, &deps.images, &pull_context, engine).await {
                 found.push(PreflightError { field: format!("{field}.image"), message });
             }
         }

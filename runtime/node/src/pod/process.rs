@@ -7,7 +7,7 @@ use husk_core::expansion::{ByteBudget, TooLong, expand};
 use husk_core::spec::ResourceList;
 use k8s_openapi::api::core::v1::{ConfigMap, Container, Pod, Secret, Service};
 
-use crate::pod::sandbox::NodeServices;
+use crate::pod::sandbox::NodeDeps;
 use crate::volumes::Volumes;
 
 /// The command line and environment with which a container is started, with all `$(VAR)` references expanded. This is
@@ -53,15 +53,15 @@ pub(crate) struct Sources<'a> {
     /// The container's pod.
     pub(crate) pod: &'a Pod,
     /// Node-wide dependencies, which provide the ConfigMaps, Secrets and Services.
-    pub(crate) services: &'a NodeServices,
+    pub(crate) deps: &'a NodeDeps,
     /// The pod's volumes, once they are set up.
     pub(crate) volumes: Option<&'a Volumes>,
     allocatable: Arc<ResourceList>,
 }
 
 impl<'a> Sources<'a> {
-    pub(crate) fn new(pod: &'a Pod, services: &'a NodeServices, volumes: Option<&'a Volumes>) -> Self {
-        Self { pod, services, volumes, allocatable: services.machine.allocatable() }
+    pub(crate) fn new(pod: &'a Pod, deps: &'a NodeDeps, volumes: Option<&'a Volumes>) -> Self {
+        Self { pod, deps, volumes, allocatable: deps.machine.allocatable() }
     }
     fn namespace(&self) -> &str {
         self.pod.metadata.namespace.as_deref().unwrap_or_default()
@@ -70,11 +70,11 @@ impl<'a> Sources<'a> {
 
 impl EnvSources for Sources<'_> {
     fn config_map(&self, name: &str) -> Option<Arc<ConfigMap>> {
-        self.services.references.config_map(self.namespace(), name)
+        self.deps.references.config_map(self.namespace(), name)
     }
 
     fn secret(&self, name: &str) -> Option<Arc<Secret>> {
-        self.services.references.secret(self.namespace(), name)
+        self.deps.references.secret(self.namespace(), name)
     }
 
     fn file(&self, volume: &str, path: &str) -> Option<String> {
@@ -82,7 +82,7 @@ impl EnvSources for Sources<'_> {
     }
 
     fn services(&self) -> Arc<[Service]> {
-        self.services.references.services()
+        self.deps.references.services()
     }
 
     fn allocatable(&self) -> &ResourceList {
@@ -107,7 +107,7 @@ mod tests {
     use husk_images::{ImageTable, Images, ImagesConfig};
 
     fn process(pod: &Pod, container: &Container) -> Result<Process, String> {
-        let services = NodeServices {
+        let deps = NodeDeps {
             references: Arc::new(MemoryReferences::default()),
             images: Images::new(ImageTable::new([]), ImagesConfig::default(), Path::new("/"), Metering::default()),
             machine: ThisMachine::new(Path::new("/"), ResourceList::new(), EvictionConfig::default()),
@@ -115,7 +115,7 @@ mod tests {
             users: crate::security::users::Users::new(Path::new("/nowhere"), crate::security::users::IDS_PER_POD),
             memory: crate::volumes::MemoryVolumes::none(),
         };
-        Process::new(pod, container, &Sources::new(pod, &services, None)).map_err(|error| error.to_string())
+        Process::new(pod, container, &Sources::new(pod, &deps, None)).map_err(|error| error.to_string())
     }
 
     fn variable(name: &str, value: &str) -> EnvVar {

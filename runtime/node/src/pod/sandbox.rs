@@ -36,7 +36,7 @@ pub(crate) struct Sandbox {
 
 /// The node-wide dependencies that are needed to create pods and start their containers.
 #[derive(Clone)]
-pub(crate) struct NodeServices {
+pub(crate) struct NodeDeps {
     /// The source of ConfigMaps, Secrets and Services.
     pub(crate) references: Arc<dyn References>,
     /// The image manager.
@@ -51,7 +51,7 @@ pub(crate) struct NodeServices {
     pub(crate) memory: MemoryVolumes,
 }
 
-impl NodeServices {
+impl NodeDeps {
     /// Returns the inputs from which a pod's volumes are created.
     pub(crate) fn volume_context<'a>(&'a self, pod: &'a Pod, images: &'a MountedImages) -> VolumeContext<'a> {
         VolumeContext { pod, images, references: &*self.references, machine: &self.machine, memory: &self.memory }
@@ -71,7 +71,7 @@ impl NodeServices {
     }
 
     /// Returns a counter that increases whenever a referenced object may have changed.
-    pub(crate) fn version(&self) -> u64 {
+    pub(crate) fn references_version(&self) -> u64 {
         *self.references.changes().borrow()
     }
 }
@@ -81,14 +81,14 @@ impl Sandbox {
     pub(crate) fn create(
         pod: &Pod,
         images: MountedImages,
-        services: &NodeServices,
+        deps: &NodeDeps,
         address: impl FnOnce() -> io::Result<Address>,
         dir: &Path,
     ) -> Result<Self, (&'static str, String)> {
         let failed = |message: String| ("FailedCreatePodSandBox", message);
-        let users = services.users.range(pod, dir);
+        let users = deps.users.range(pod, dir);
         let users = users.map_err(|error| failed(format!("cannot allocate user IDs for the pod: {error}")))?;
-        let (volume_context, owner) = (services.volume_context(pod, &images), VolumeOwner::of(pod, users));
+        let (volume_context, owner) = (deps.volume_context(pod, &images), VolumeOwner::of(pod, users));
         let volumes = Volumes::make(volume_context, &dir.join("volumes"), owner)
             .map_err(|error| ("FailedMount", error.event_message()))?;
         let address = address().map_err(|error| failed(format!("cannot allocate an address for the pod: {error}")))?;

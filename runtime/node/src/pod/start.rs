@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{Container, LinuxContainerUser, Pod};
 use crate::container::logs::Output;
 use crate::net::node_files;
 use crate::pod::process::{Process, Sources};
-use crate::pod::sandbox::{CLUSTER_DOMAIN, NodeServices, Sandbox};
+use crate::pod::sandbox::{CLUSTER_DOMAIN, NodeDeps, Sandbox};
 use crate::pod::target_view::TargetView;
 use crate::{security, shares};
 
@@ -54,16 +54,16 @@ pub(crate) struct Target {
 
 impl Start {
     /// Resolves the configuration. This accesses the disk.
-    pub(crate) fn config(self, services: &NodeServices) -> Result<Prepared, StartError> {
-        self.resolve(services).map_err(|message| StartError { reason: "CreateContainerConfigError", message })
+    pub(crate) fn config(self, deps: &NodeDeps) -> Result<Prepared, StartError> {
+        self.resolve(deps).map_err(|message| StartError { reason: "CreateContainerConfigError", message })
     }
 
-    fn resolve(self, services: &NodeServices) -> Result<Prepared, String> {
+    fn resolve(self, deps: &NodeDeps) -> Result<Prepared, String> {
         let Self { pod, container, image, sandbox, allocated, throttle, share, target } = self;
-        let run_as = services.users.run_as(&pod, &container, image.user(), sandbox.users)?;
+        let run_as = deps.users.run_as(&pod, &container, image.user(), sandbox.users)?;
         let ip = sandbox.address.ip();
         let (nodename, hostname) = node_files::identity(&pod, CLUSTER_DOMAIN)?;
-        let sources = Sources::new(&pod, services, Some(&sandbox.volumes));
+        let sources = Sources::new(&pod, deps, Some(&sandbox.volumes));
         let process = Process::new(&pod, &container, &sources).map_err(|error| error.to_string())?;
         let mut mounts = sandbox.volumes.mounts(&container, &process.env)?;
         mounts.extend(sandbox.files.mounts(&mounts));
@@ -91,7 +91,7 @@ impl Start {
         config.tty = container.tty.unwrap_or(false);
         config.cpu = allocated.as_ref().map(shares::of_container).unwrap_or_default();
         config.pod = share;
-        config.devices = services.devices.claimed_by(&container)?;
+        config.devices = deps.devices.claimed_by(&container)?;
         config.fuel_budget = allocated.as_ref().and_then(shares::fuel_budget);
         config.memory_limit = allocated.as_ref().and_then(shares::memory_limit);
         config.memory_throttle = throttle;

@@ -49,8 +49,8 @@ impl TargetView {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        fs::create_dir_all(view.proc())?;
-        fs::create_dir_all(view.logs())?;
+        fs::create_dir_all(view.proc_dir())?;
+        fs::create_dir_all(view.log_dir())?;
         view.reset_log(&[])?;
         view.sync_process()?;
         Ok(view)
@@ -58,7 +58,7 @@ impl TargetView {
 
     /// Returns the mounts for the files, except at paths that the container's other mounts cover.
     pub(crate) fn mounts(&self, others: &[Mount]) -> Vec<Mount> {
-        let places = [(self.proc(), "/proc"), (self.logs(), "/var/log/containers")];
+        let places = [(self.proc_dir(), "/proc"), (self.log_dir(), "/var/log/containers")];
         let is_free = |place: &str| others.iter().all(|mount| !Path::new(place).starts_with(&mount.guest));
         places
             .into_iter()
@@ -111,23 +111,23 @@ impl TargetView {
         }
     }
 
-    fn proc(&self) -> PathBuf {
+    fn proc_dir(&self) -> PathBuf {
         self.dir.join("proc")
     }
 
-    fn logs(&self) -> PathBuf {
+    fn log_dir(&self) -> PathBuf {
         self.dir.join("log")
     }
 
-    fn log(&self) -> PathBuf {
-        self.logs().join(format!("{}.log", self.target))
+    fn log_path(&self) -> PathBuf {
+        self.log_dir().join(format!("{}.log", self.target))
     }
 
     /// Creates or removes `/proc/1`, depending on whether the target is running.
     fn sync_process(&self) -> io::Result<()> {
-        let dir = self.proc().join("1");
-        let runs = self.output.instances.borrow().running().is_some();
-        match (runs, dir.exists()) {
+        let dir = self.proc_dir().join("1");
+        let is_running = self.output.instances.borrow().running().is_some();
+        match (is_running, dir.exists()) {
             (true, false) => self.write_process(&dir),
             (false, true) => fs::remove_dir_all(dir),
             _ => Ok(()),
@@ -156,7 +156,7 @@ impl TargetView {
     }
 
     fn append(&self, lines: &[Line]) -> io::Result<()> {
-        let mut file = File::options().append(true).open(self.log())?;
+        let mut file = File::options().append(true).open(self.log_path())?;
         if file.metadata()?.len() > MAX_LOG_BYTES {
             let last = lines.last().map_or(0, |line| line.seq);
             let known: Vec<Line> = self.output.log.lines().into_iter().filter(|line| line.seq <= last).collect();
@@ -166,7 +166,7 @@ impl TargetView {
     }
 
     fn reset_log(&self, lines: &[Line]) -> io::Result<()> {
-        fs::write(self.log(), format_lines(lines))
+        fs::write(self.log_path(), format_lines(lines))
     }
 }
 

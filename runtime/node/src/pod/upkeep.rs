@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::Pod;
 
-use crate::pod::sandbox::{NodeServices, Sandbox};
+use crate::pod::sandbox::{NodeDeps, Sandbox};
 use crate::volumes::{Limits, MountedImages};
 
 /// Minimum interval between measurements of a pod's volumes.
@@ -24,24 +24,24 @@ pub(crate) type RefreshTarget = (Arc<Pod>, Arc<Sandbox>);
 pub(crate) enum Updating {
     /// No update is running.
     #[default]
-    No,
+    Idle,
     /// An update is running.
-    Once,
+    Running,
     /// An update is running, and another is needed because something changed after it started.
-    AndAgain,
+    RunningAndStale,
 }
 
 /// Updates the volumes of pods. Blocks while the files are written.
-pub(crate) fn update(services: &NodeServices, pods: &[RefreshTarget]) {
+pub(crate) fn update(deps: &NodeDeps, pods: &[RefreshTarget]) {
     // Image volumes never change.
     let images = MountedImages::default();
     for (pod, sandbox) in pods {
-        sandbox.volumes.update(services.volume_context(pod, &images));
+        sandbox.volumes.update(deps.volume_context(pod, &images));
     }
 }
 
 /// Measures a pod's volumes periodically. Returns a message when one exceeds its limit, or `None` when the pod is gone.
-pub(crate) async fn overflow(limits: Limits, sandbox: Weak<Sandbox>) -> Option<String> {
+pub(crate) async fn wait_for_limit_exceeded(limits: Limits, sandbox: Weak<Sandbox>) -> Option<String> {
     let mut pause = PERIOD;
     loop {
         tokio::time::sleep(pause).await;
@@ -51,9 +51,9 @@ pub(crate) async fn overflow(limits: Limits, sandbox: Weak<Sandbox>) -> Option<S
             let started = Instant::now();
             (limits.exceeded(&sandbox.volumes), started.elapsed())
         });
-        let (over, took) = measured.await.ok()?;
-        if over.is_some() {
-            return over;
+        let (message, took) = measured.await.ok()?;
+        if message.is_some() {
+            return message;
         }
         pause = pause_after(took, is_memory_backed);
     }

@@ -39,9 +39,9 @@ impl Connection {
     pub(crate) async fn open(
         endpoint: &Endpoint,
         transport: Transport,
-        reach: &impl AddressMap,
+        map_address: &impl AddressMap,
     ) -> Result<Self, ConnectionError> {
-        let tcp = dial(endpoint, reach).await?;
+        let tcp = dial(endpoint, map_address).await?;
         match transport {
             Transport::Http1 => Self::http1(tcp).await,
             Transport::Http2 => Self::http2(tcp).await,

@@ -78,7 +78,7 @@ impl ConnectionError {
 /// Connects to the first of the endpoint's addresses that accepts.
 pub(crate) async fn dial(endpoint: &Endpoint, map_address: &impl AddressMap) -> Result<TcpStream, ConnectionError> {
     let addresses = lookup(endpoint).await?;
-    let mut last = ConnectionError::Lookup { host: endpoint.host.clone(), error: io::Error::other("no such host") };
+    let mut last_error = ConnectionError::Lookup { host: endpoint.host.clone(), error: io::Error::other("no such host") };
     for address in addresses {
         let connected = async {
             let stream = TcpStream::connect(map_address(address)).await?;
@@ -87,10 +87,10 @@ pub(crate) async fn dial(endpoint: &Endpoint, map_address: &impl AddressMap) -> 
         };
         match connected.await {
             Ok(stream) => return Ok(stream),
-            Err(error) => last = ConnectionError::Dial { address, error },
+            Err(error) => last_error = ConnectionError::Dial { address, error },
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 async fn lookup(endpoint: &Endpoint) -> Result<Vec<SocketAddr>, ConnectionError> {

@@ -103,7 +103,7 @@ pub(crate) async fn get(
     let cleartext = if action.protocol.as_deref() == Some("HTTP2") { Transport::Http2 } else { Transport::Http1 };
     let mut redirects = 0;
     loop {
-        let answer = once(&url, cleartext, &headers, map_address).await?;
+        let answer = send_request(&url, cleartext, &headers, map_address).await?;
         let followed = redirect(&answer.response, &url).filter(|_| redirects < MAX_REDIRECTS);
         let Some((next, keeps_host)) = followed else { return Ok(answer) };
         // A redirect to an absolute URL drops the custom Host header.
@@ -126,7 +126,7 @@ pub(crate) fn is_https(action: &HTTPGetAction) -> bool {
     action.scheme.as_deref().is_some_and(|scheme| scheme.eq_ignore_ascii_case("https"))
 }
 
-async fn once(
+async fn send_request(
     url: &Uri,
     cleartext: Transport,
     headers: &HeaderMap,

@@ -27,13 +27,13 @@ impl Preface {
 /// A stream wrapper that watches for the server's preface.
 pub(super) struct PrefaceDetector<S> {
     stream: S,
-    read: usize,
+    bytes_read: usize,
     preface: Arc<Preface>,
 }
 
 impl<S> PrefaceDetector<S> {
     pub(super) fn new(stream: S, preface: Arc<Preface>) -> Self {
-        Self { stream, read: 0, preface }
+        Self { stream, bytes_read: 0, preface }
     }
 }
 
@@ -46,11 +46,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for PrefaceDetector<S> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
         let new = &buffer.filled()[before..];
-        let kind = TYPE_OFFSET.checked_sub(self.read).and_then(|at| new.get(at));
+        let kind = TYPE_OFFSET.checked_sub(self.bytes_read).and_then(|at| new.get(at));
         if kind == Some(&SETTINGS) {
             self.preface.0.store(true, Ordering::Relaxed);
         }
-        self.read += new.len();
+        self.bytes_read += new.len();
         Poll::Ready(Ok(()))
     }
 }

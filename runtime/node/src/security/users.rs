@@ -84,8 +84,8 @@ impl Users {
     fn allocate(&self, dir: &Path) -> io::Result<UserRange> {
         let _guard = self.allocation_lock.lock().unwrap_or_else(PoisonError::into_inner);
         fs::create_dir_all(dir)?;
-        if let Some(own) = UserRange::of(dir)? {
-            return Ok(own);
+        if let Some(existing) = UserRange::of(dir)? {
+            return Ok(existing);
         }
         let mut taken = Vec::new();
         for entry in fs::read_dir(&self.pods)? {
@@ -100,8 +100,8 @@ impl Users {
 
     /// Returns the user to show for a container, if it can be determined without the image.
     pub(crate) fn user_from_manifest(&self, pod: &Pod, container: &Container) -> Option<LinuxContainerUser> {
-        let decides = !self.can_chown || security::requested_user(pod, container).user.is_some();
-        decides.then(|| self.run_as(pod, container, None, None).ok().map(|whom| whom.shown)).flatten()
+        let is_determined = !self.can_chown || security::requested_user(pod, container).user.is_some();
+        is_determined.then(|| self.run_as(pod, container, None, None).ok().map(|resolved| resolved.shown)).flatten()
     }
 
     /// Resolves the user that a container runs as. `image_user` is the image's user
@@ -115,22 +115,22 @@ impl Users {
         range: Option<UserRange>,
     ) -> Result<RunAs, String> {
         let RequestedUser { user, group } = security::requested_user(pod, container);
-        let not_root = security::must_not_be_root(pod, container);
+        let must_not_be_root = security::must_not_be_root(pod, container);
         let parse_image_user = image_user.filter(|_| user.is_none()).map(parse_image_user);
-        let whom = || security::describe_container(pod, container);
+        let container_description = || security::describe_container(pod, container);
         let (user, group) = match (user, parse_image_user) {
-            (Some(0), _) if not_root => {
-                return Err(format!("container's runAsUser breaks non-root policy {}", whom()));
+            (Some(0), _) if must_not_be_root => {
+                return Err(format!("container's runAsUser breaks non-root policy {}", container_description()));
             }
             (Some(user), _) => (user, group.unwrap_or(0)),
-            (None, Some(Ok((0, _)))) if not_root => {
-                return Err(format!("container has runAsNonRoot and image will run as root {}", whom()));
+            (None, Some(Ok((0, _)))) if must_not_be_root => {
+                return Err(format!("container has runAsNonRoot and image will run as root {}", container_description()));
             }
-            (None, Some(Ok((user, own)))) => (user, group.or(own).unwrap_or(0)),
-            (None, Some(Err(name))) if not_root => {
+            (None, Some(Ok((user, image_group)))) => (user, group.or(image_group).unwrap_or(0)),
+            (None, Some(Err(name))) if must_not_be_root => {
                 return Err(format!(
                     "container has runAsNonRoot and image has non-numeric user ({name}), cannot verify user is non-root {}",
-                    whom()
+                    container_description()
                 ));
             }
             (None, Some(Err(name))) if self.can_chown => {
@@ -139,7 +139,7 @@ impl Users {
                 ));
             }
             // Run as nobody. Upstream rejects this case, because it can get the user only from the image.
-            (None, None) if not_root => (NOBODY, group.unwrap_or(NOBODY)),
+            (None, None) if must_not_be_root => (NOBODY, group.unwrap_or(NOBODY)),
             (None, _) => (0, group.unwrap_or(0)),
         };
         if !self.can_chown {

@@ -28,7 +28,7 @@ struct State {
     /// Pods whose changed status has not been recorded yet.
     changed: HashSet<PodUid>,
     /// The timelines of removed pods, oldest first.
-    gone: VecDeque<(PodUid, Recorder)>,
+    removed: VecDeque<(PodUid, Recorder)>,
 }
 
 impl Histories {
@@ -64,13 +64,13 @@ impl Histories {
             state.changed.remove(pod);
             if let Some(mut recorder) = state.pods.remove(pod) {
                 recorder.shrink();
-                state.gone.push_back((pod.clone(), recorder));
+                state.removed.push_back((pod.clone(), recorder));
                 state
-                    .gone
+                    .removed
                     .len()
                     .checked_sub(MAX_REMOVED_PODS)
                     .into_iter()
-                    .for_each(|over| drop(state.gone.drain(..over)));
+                    .for_each(|over| drop(state.removed.drain(..over)));
             }
         } else if state.pods.get_mut(action.pod()).is_some_and(|recorder| recorder.action(now, action)) {
             state.changed.insert(action.pod().clone());
@@ -92,9 +92,9 @@ impl Histories {
     pub fn find(&self, namespace: &str, name: &str, previous: bool) -> Option<Timeline> {
         let state = self.state();
         let name = format!("{namespace}/{name}");
-        let gone = state.gone.iter().map(|(uid, recorder)| (uid, recorder));
+        let removed = state.removed.iter().map(|(uid, recorder)| (uid, recorder));
         let mut found: Vec<(&PodUid, &Recorder)> =
-            state.pods.iter().chain(gone).filter(|(_, recorder)| recorder.name() == name).collect();
+            state.pods.iter().chain(removed).filter(|(_, recorder)| recorder.name() == name).collect();
         found.sort_by_key(|(_, recorder)| recorder.origin());
         let (uid, recorder) = found[found.len().checked_sub(1 + usize::from(previous))?];
         let now = self.clock.now();

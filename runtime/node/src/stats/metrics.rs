@@ -58,8 +58,8 @@ impl Metrics {
     }
 
     /// Updates the metrics from an update about a pod.
-    pub(crate) fn observe(&self, notice: &NodeUpdate) {
-        self.pods(|pods| pods.observe(notice));
+    pub(crate) fn observe(&self, update: &NodeUpdate) {
+        self.pods(|pods| pods.observe(update));
     }
 
     /// Registers a pod. `has_users` specifies whether it has its own user namespace.

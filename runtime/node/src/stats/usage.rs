@@ -100,11 +100,11 @@ impl UsageSampler {
             if window.is_zero() { 0.0 } else { now.saturating_sub(before).as_secs_f64() / window.as_secs_f64() }
         };
         for (uid, pod) in &mut pods {
-            let known = before.as_ref().and_then(|before| before.pods.get(uid));
+            let previous = before.as_ref().and_then(|before| before.pods.get(uid));
             for container in &mut pod.containers {
-                let known = known.and_then(|pod| pod.containers.iter().find(|known| known.name == container.name));
+                let previous = previous.and_then(|pod| pod.containers.iter().find(|previous| previous.name == container.name));
                 // A lower total means that the container was restarted.
-                let before = known.map(|known| known.cpu.cpu).filter(|before| *before <= container.cpu.cpu);
+                let before = previous.map(|previous| previous.cpu.cpu).filter(|before| *before <= container.cpu.cpu);
                 container.cores = cores(container.cpu.cpu, before.unwrap_or_default());
             }
         }

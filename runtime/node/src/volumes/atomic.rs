@@ -19,29 +19,29 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _, symlink};
 use std::path::{Component, Path};
 
-use super::files::{Collected, File};
+use super::files::{FilesByPath, File};
 use crate::security::users::VolumeOwner;
 
 const DATA: &str = "..data";
 const NEW_DATA: &str = "..data_tmp";
 
 /// Updates the directory to contain exactly these files, unless it already does. Only the node writes to it.
-pub(super) fn write(dir: &Path, files: &Collected, owner: VolumeOwner) -> io::Result<()> {
+pub(super) fn write(dir: &Path, files: &FilesByPath, owner: VolumeOwner) -> io::Result<()> {
     fs::create_dir_all(dir)?;
     fs::set_permissions(dir, Permissions::from_mode(0o755))?;
     let old = fs::read_link(dir.join(DATA)).ok().map(OsString::from);
-    let wanted = |file: &File| File { mode: mode_for(file.mode, owner), ..file.clone() };
-    let files: Collected = files.iter().map(|(path, file)| (path.clone(), wanted(file))).collect();
+    let with_final_mode = |file: &File| File { mode: mode_for(file.mode, owner), ..file.clone() };
+    let files: FilesByPath = files.iter().map(|(path, file)| (path.clone(), with_final_mode(file))).collect();
     if old.as_ref().is_some_and(|old| is_same(&dir.join(old), &files)) {
-        link(dir, &files)?;
+        link_visible_names(dir, &files)?;
         return Ok(());
     }
     let name = create_timestamped_dir(dir)?;
-    fill(&dir.join(&name), &files, owner)?;
+    write_files(&dir.join(&name), &files, owner)?;
     let _ = fs::remove_file(dir.join(NEW_DATA));
     symlink(&name, dir.join(NEW_DATA))?;
     fs::rename(dir.join(NEW_DATA), dir.join(DATA))?;
-    link(dir, &files)?;
+    link_visible_names(dir, &files)?;
     sweep(dir, &name)
 }
 
@@ -61,7 +61,7 @@ fn create_timestamped_dir(dir: &Path) -> io::Result<String> {
     }
 }
 
-fn fill(dir: &Path, files: &Collected, owner: VolumeOwner) -> io::Result<()> {
+fn write_files(dir: &Path, files: &FilesByPath, owner: VolumeOwner) -> io::Result<()> {
     for (path, File { bytes, mode, user }) in files {
         let path = checked(path)?;
         let target = dir.join(path);
@@ -91,9 +91,9 @@ fn checked(path: &str) -> io::Result<&Path> {
     }
 }
 
-fn is_same(dir: &Path, files: &Collected) -> bool {
-    let Ok(there) = walk(dir, Path::new("")) else { return false };
-    there.len() == files.len() && files.iter().all(|(path, file)| there.contains(path) && holds(&dir.join(path), file))
+fn is_same(dir: &Path, files: &FilesByPath) -> bool {
+    let Ok(existing) = walk(dir, Path::new("")) else { return false };
+    existing.len() == files.len() && files.iter().all(|(path, file)| existing.contains(path) && file_matches(&dir.join(path), file))
 }
 
 /// Returns the relative paths of all files under a directory.
@@ -111,7 +111,7 @@ fn walk(dir: &Path, rest: &Path) -> io::Result<BTreeSet<String>> {
     Ok(found)
 }
 
-fn holds(path: &Path, file: &File) -> bool {
+fn file_matches(path: &Path, file: &File) -> bool {
     let Ok(mut open) = fs::File::open(path) else { return false };
     let same_size = open.metadata().is_ok_and(|metadata| {
         metadata.len() == file.bytes.len() as u64 && metadata.permissions().mode() & 0o777 == file.mode
@@ -121,7 +121,7 @@ fn holds(path: &Path, file: &File) -> bool {
 }
 
 /// Creates the visible symlinks, one for each top-level name, and removes all others.
-fn link(dir: &Path, files: &Collected) -> io::Result<()> {
+fn link_visible_names(dir: &Path, files: &FilesByPath) -> io::Result<()> {
     let top = |path: &String| Path::new(path).components().next().map(|part| part.as_os_str().to_owned());
     let names: BTreeSet<OsString> = files.keys().filter_map(top).collect();
     for name in &names {
@@ -161,7 +161,7 @@ mod tests {
 
     use super::*;
 
-    fn files(entries: &[(&str, &str)]) -> Collected {
+    fn files(entries: &[(&str, &str)]) -> FilesByPath {
         let file = |text: &str| File { bytes: text.into(), mode: 0o644, user: None };
         entries.iter().map(|(path, text)| ((*path).to_owned(), file(text))).collect()
     }

@@ -20,7 +20,7 @@ const DIR_FLAGS: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags
 
 /// Opens a directory or file inside a volume. If nothing exists there and an owner is given, creates a directory with
 /// that owner and the volume's own mode.
-pub(super) fn open(volume: &Path, path: &str, maker: Option<VolumeOwner>) -> io::Result<OwnedFd> {
+pub(super) fn open(volume: &Path, path: &str, create_as: Option<VolumeOwner>) -> io::Result<OwnedFd> {
     let path = Path::new(path);
     if path.components().any(|part| !matches!(part, Component::Normal(_) | Component::CurDir)) {
         return Err(io::Error::other("it must be a relative path without `..`"));
@@ -29,7 +29,7 @@ pub(super) fn open(volume: &Path, path: &str, maker: Option<VolumeOwner>) -> io:
     let only_path = i32::try_from(OFlags::PATH.bits()).map_err(io::Error::other)?;
     let open = || root.open_with(path, OpenOptions::new().read(true).custom_flags(only_path)).map(OwnedFd::from);
     match open() {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => match maker {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => match create_as {
             Some(owner) => {
                 create_dirs(&root, path, owner)?;
                 open()

@@ -28,14 +28,14 @@ impl Disk {
     /// Identifies the disk of a newly created volume. The last argument is the directory for the pod's own volumes, on
     /// the node's disk. If that disk becomes read-only, as during a remount, it is the node's problem and terminates no
     /// pod.
-    pub(super) fn under(path: &Path, volume: &Volume, pod: &Pod, volumes_dir: &Path) -> io::Result<Self> {
+    pub(super) fn for_volume(path: &Path, volume: &Volume, pod: &Pod, volumes_dir: &Path) -> io::Result<Self> {
         let number = DiskNumber(fs::metadata(path)?.dev());
         let above = volumes_dir.ancestors().find_map(|volumes_dir| fs::metadata(volumes_dir).ok());
         let is_node_disk = above.is_some_and(|above| above.dev() == number.0);
         let all = containers(pod.spec.as_ref()).cloned().chain(ephemeral_containers(pod.spec.as_ref()));
         let mut mounts = all.flat_map(|container| container.volume_mounts.unwrap_or_default());
-        let is_wanted = mounts.any(|mount| mount.name == volume.name && mount.read_only != Some(true));
-        Ok(Self { number, needs_write: is_wanted && !is_node_disk && !is_read_only(path)? })
+        let is_mounted_writable = mounts.any(|mount| mount.name == volume.name && mount.read_only != Some(true));
+        Ok(Self { number, needs_write: is_mounted_writable && !is_node_disk && !is_read_only(path)? })
     }
 
     /// Checks that the volume is still usable: a directory can be listed and a file exists. Permission errors are

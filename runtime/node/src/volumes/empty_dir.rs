@@ -15,14 +15,14 @@ use crate::security::users::VolumeOwner;
 
 /// Returns the path for a memory-backed volume. Returns `None`, so that the volume is on disk, if memory is unavailable
 /// or the volume already exists on disk.
-pub(super) fn in_memory(on_disk: &Path, source: &EmptyDirVolumeSource, world: VolumeContext<'_>) -> Option<PathBuf> {
+pub(super) fn in_memory(on_disk: &Path, source: &EmptyDirVolumeSource, context: VolumeContext<'_>) -> Option<PathBuf> {
     let medium = source.medium.as_deref().filter(|medium| !medium.is_empty())?;
     if on_disk.exists() {
         return None;
     }
-    let meta = &world.pod.metadata;
+    let meta = &context.pod.metadata;
     let dir = match medium {
-        "Memory" => world.memory.create(meta.uid.as_deref().unwrap_or_default()),
+        "Memory" => context.memory.create(meta.uid.as_deref().unwrap_or_default()),
         _ => Err(io::Error::other("this machine has no such medium")),
     };
     let log_fallback = |error: &io::Error| {
@@ -48,7 +48,7 @@ pub(crate) struct Limits {
     /// The name and the own limit of each volume.
     volumes: Vec<(String, Option<Limit>)>,
     /// The limit for all the volumes together.
-    together: Option<Limit>,
+    combined: Option<Limit>,
     memory_backed: bool,
 }
 
@@ -69,12 +69,12 @@ impl Limits {
     /// Returns the limits of the memory-backed volumes, for a pod with the given memory limit.
     pub(crate) fn in_memory(spec: Option<&PodSpec>, memory: Option<&Quantity>) -> Self {
         let volumes = own_limits(spec, true).collect();
-        Self { volumes, together: memory.and_then(Limit::from_quantity), memory_backed: true }
+        Self { volumes, combined: memory.and_then(Limit::from_quantity), memory_backed: true }
     }
 
     /// Returns whether there is no limit to enforce.
     pub(crate) fn is_empty(&self) -> bool {
-        self.volumes.is_empty() || self.together.is_none() && self.volumes.iter().all(|(_, limit)| limit.is_none())
+        self.volumes.is_empty() || self.combined.is_none() && self.volumes.iter().all(|(_, limit)| limit.is_none())
     }
 
     /// Returns whether these are the limits of memory-backed volumes.
@@ -85,19 +85,19 @@ impl Limits {
     /// Measures the volumes and returns a message if they exceed a limit. For a single volume the message is
     /// upstream's. The time it takes is proportional to the number of files.
     pub(crate) fn exceeded(&self, volumes: &Volumes) -> Option<String> {
-        let (mut all, mut in_memory) = (0_u64, 0_u64);
-        for (name, own) in &self.volumes {
-            let Some(made) = volumes.made.get(name) else { continue };
-            let left = self.together.iter().map(|limit| limit.bytes.saturating_sub(all));
-            let max_bytes = own.iter().map(|limit| limit.bytes).chain(left).min().unwrap_or(u64::MAX);
+        let (mut total, mut in_memory) = (0_u64, 0_u64);
+        for (name, size_limit) in &self.volumes {
+            let Some(made) = volumes.created.get(name) else { continue };
+            let left = self.combined.iter().map(|limit| limit.bytes.saturating_sub(total));
+            let max_bytes = size_limit.iter().map(|limit| limit.bytes).chain(left).min().unwrap_or(u64::MAX);
             let Ok(bytes) = usage(&made.path, max_bytes) else { continue };
-            if let Some(limit) = own.as_ref().filter(|limit| bytes > limit.bytes) {
+            if let Some(limit) = size_limit.as_ref().filter(|limit| bytes > limit.bytes) {
                 return Some(format!("Usage of EmptyDir volume {name:?} exceeds the limit {:?}. ", limit.text));
             }
-            all = all.saturating_add(bytes);
+            total = total.saturating_add(bytes);
             // Count only volumes that are really in memory. One that fell back to the node's disk has a `disk`.
             in_memory = in_memory.saturating_add(if made.disk.is_none() { bytes } else { 0 });
-            if let Some(limit) = self.together.as_ref().filter(|limit| all > limit.bytes) {
+            if let Some(limit) = self.combined.as_ref().filter(|limit| total > limit.bytes) {
                 return Some(format!("Usage of EmptyDir volumes in memory exceeds the pod's limit {:?}. ", limit.text));
             }
         }
@@ -119,8 +119,8 @@ impl Limit {
 fn own_limits(spec: Option<&PodSpec>, in_memory: bool) -> impl Iterator<Item = (String, Option<Limit>)> {
     volumes(spec).filter_map(move |volume| {
         let source = volume.empty_dir.as_ref()?;
-        let own = source.size_limit.as_ref().and_then(|limit| Limit::from_quantity(&Quantity::parse(&limit.0).ok()?));
-        ((source.medium.as_deref() == Some("Memory")) == in_memory).then(|| (volume.name.clone(), own))
+        let size_limit = source.size_limit.as_ref().and_then(|limit| Limit::from_quantity(&Quantity::parse(&limit.0).ok()?));
+        ((source.medium.as_deref() == Some("Memory")) == in_memory).then(|| (volume.name.clone(), size_limit))
     })
 }
 
@@ -174,7 +174,7 @@ mod tests {
             (name.to_owned(), CreatedVolume { path, disk: None, read_only: false, tracks_objects: false })
         };
         let made = BTreeMap::from([made("disk", 9 << 20), made("mem", 800 << 10), made("small", 800 << 10)]);
-        let volumes = Volumes { made, ..Volumes::default() };
+        let volumes = Volumes { created: made, ..Volumes::default() };
         assert_eq!(in_memory(&pod, None).exceeded(&volumes), None);
         assert_eq!(volumes.memory() >> 10, 1600, "the pod's memory usage apart from its guests");
         assert_eq!(in_memory(&pod, Some("2Mi")).exceeded(&volumes), None);

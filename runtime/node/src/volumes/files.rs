@@ -20,7 +20,7 @@ pub(super) struct Files {
 }
 
 /// Files by their path in the volume.
-pub(super) type Collected = BTreeMap<String, File>;
+pub(super) type FilesByPath = BTreeMap<String, File>;
 
 /// A file to be written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,8 +71,8 @@ impl Files {
     }
 
     /// Returns the current content of the files, or upstream's message for a missing object or key.
-    pub(super) fn collect(&self, context: VolumeContext<'_>) -> Result<Collected, String> {
-        let mut files = Collected::new();
+    pub(super) fn collect(&self, context: VolumeContext<'_>) -> Result<FilesByPath, String> {
+        let mut files = FilesByPath::new();
         for source in &self.sources {
             if let Some(source) = &source.config_map {
                 self.config_map(source, context, &mut files)?;
@@ -93,7 +93,7 @@ impl Files {
         &self,
         source: &ConfigMapProjection,
         context: VolumeContext<'_>,
-        files: &mut Collected,
+        files: &mut FilesByPath,
     ) -> Result<(), String> {
         let optional = source.optional.unwrap_or(false);
         let Some(object) = context.references.config_map(namespace(context), &source.name) else {
@@ -108,7 +108,7 @@ impl Files {
         &self,
         source: &SecretProjection,
         context: VolumeContext<'_>,
-        files: &mut Collected,
+        files: &mut FilesByPath,
     ) -> Result<(), String> {
         let optional = source.optional.unwrap_or(false);
         let Some(object) = context.references.secret(namespace(context), &source.name) else {
@@ -125,7 +125,7 @@ impl Files {
         data: &BTreeMap<&str, &[u8]>,
         items: Option<&[KeyToPath]>,
         optional: bool,
-        files: &mut Collected,
+        files: &mut FilesByPath,
     ) -> Result<(), String> {
         let Some(items) = items.filter(|items| !items.is_empty()) else {
             let all = data.iter().map(|(key, bytes)| ((*key).to_owned(), self.file(bytes.to_vec(), None, None)));

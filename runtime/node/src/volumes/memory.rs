@@ -49,7 +49,7 @@ struct AgentDir {
 struct RuntimeDir {
     path: PathBuf,
     /// The permission bits that it must not have.
-    forbidden: Mode,
+    forbidden_bits: Mode,
 }
 
 impl MemoryVolumes {
@@ -72,7 +72,7 @@ impl MemoryVolumes {
     /// Creates and returns the directory for a pod's volumes.
     pub(super) fn create(&self, pod: &str) -> io::Result<PathBuf> {
         let own = self.0.as_ref().map_err(|why| io::Error::other(&**why))?;
-        private(&own.dir, pod)?;
+        open_private_dir(&own.dir, pod)?;
         Ok(own.path.join(pod))
     }
 
@@ -103,20 +103,20 @@ impl AgentDir {
             let path = path.display().to_string();
             move |error: io::Error| io::Error::other(format!("{path}: {error}"))
         };
-        let runtime = open(CWD, &place.path, place.forbidden).map_err(failed(&place.path))?;
+        let runtime = open(CWD, &place.path, place.forbidden_bits).map_err(failed(&place.path))?;
         let mut path = place.path.join(AGENTS_DIR);
         // An administrator may have mounted a tmpfs there, either to limit the size or because there is no other.
         let is_there = rustix::fs::statat(&runtime, AGENTS_DIR, rustix::fs::AtFlags::SYMLINK_NOFOLLOW).is_ok();
         if !is_there && !is_in_memory(&runtime)? {
             return Err(failed(&place.path)(io::Error::other("not a file system in memory")));
         }
-        let agents = private(&runtime, AGENTS_DIR).map_err(failed(&path))?;
+        let agents = open_private_dir(&runtime, AGENTS_DIR).map_err(failed(&path))?;
         if !is_in_memory(&agents)? {
             return Err(failed(&path)(io::Error::other("not a file system in memory")));
         }
         let id = id(data_dir).map_err(failed(&data_dir.join(ID_FILE)))?;
         path.push(&id);
-        let dir = File::from(private(&agents, &id).map_err(failed(&path))?);
+        let dir = File::from(open_private_dir(&agents, &id).map_err(failed(&path))?);
         dir.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => failed(&path)(io::Error::other("another agent uses it")),
             TryLockError::Error(error) => failed(&path)(error),
@@ -140,10 +140,10 @@ impl RuntimeDir {
     /// it is world-writable.
     fn for_current_user() -> Option<Self> {
         if rustix::process::geteuid().is_root() {
-            return Some(Self { path: "/run".into(), forbidden: Mode::WGRP | Mode::WOTH });
+            return Some(Self { path: "/run".into(), forbidden_bits: Mode::WGRP | Mode::WOTH });
         }
         let path = env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from).filter(|path| path.is_absolute())?;
-        Some(Self { path, forbidden: Mode::RWXG | Mode::RWXO })
+        Some(Self { path, forbidden_bits: Mode::RWXG | Mode::RWXO })
     }
 }
 
@@ -162,18 +162,18 @@ fn id(data_dir: &Path) -> io::Result<String> {
 }
 
 /// Opens a directory that the current user owns and that has none of the forbidden permission bits.
-fn open(parent: impl AsFd, name: impl rustix::path::Arg, forbidden: Mode) -> io::Result<OwnedFd> {
+fn open(parent: impl AsFd, name: impl rustix::path::Arg, forbidden_bits: Mode) -> io::Result<OwnedFd> {
     let dir = rustix::fs::openat(parent, name, DIR_FLAGS, Mode::empty())?;
     let stat = rustix::fs::fstat(&dir)?;
     let is_own = stat.st_uid == rustix::process::geteuid().as_raw();
-    match is_own && !Mode::from_raw_mode(stat.st_mode).intersects(forbidden) {
+    match is_own && !Mode::from_raw_mode(stat.st_mode).intersects(forbidden_bits) {
         true => Ok(dir),
         false => Err(io::Error::other("owned by another user, or open to others")),
     }
 }
 
 /// Opens a directory that only the current user can access, creating it if needed.
-fn private(parent: impl AsFd, name: &str) -> io::Result<OwnedFd> {
+fn open_private_dir(parent: impl AsFd, name: &str) -> io::Result<OwnedFd> {
     match rustix::fs::mkdirat(&parent, name, Mode::RWXU) {
         Err(error) if error != Errno::EXIST => return Err(error.into()),
         _ => {}
@@ -207,7 +207,7 @@ mod tests {
     }
 
     fn memory(place: &TempDir, data: &TempDir) -> MemoryVolumes {
-        let place = RuntimeDir { path: place.path().to_owned(), forbidden: Mode::RWXG | Mode::RWXO };
+        let place = RuntimeDir { path: place.path().to_owned(), forbidden_bits: Mode::RWXG | Mode::RWXO };
         MemoryVolumes::at(Some(place), data.path())
     }
 

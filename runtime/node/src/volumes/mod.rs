@@ -47,7 +47,7 @@ pub(crate) use self::usage::DiskUsage;
 /// The volumes that were created for one pod.
 #[derive(Debug, Default)]
 pub(crate) struct Volumes {
-    made: BTreeMap<String, CreatedVolume>,
+    created: BTreeMap<String, CreatedVolume>,
     /// Whether the volumes are closed to updates. The lock also serialises updates, so that a later one sees newer
     /// objects.
     closed: Mutex<bool>,
@@ -113,7 +113,7 @@ impl Volumes {
                 make(volume, context, dir, owner).map_err(|field_error| VolumeError::new(n, volume, field_error))?;
             made.insert(volume.name.clone(), one);
         }
-        Ok(Self { made, closed: Mutex::default(), memory: AtomicU64::new(0), owner })
+        Ok(Self { created: made, closed: Mutex::default(), memory: AtomicU64::new(0), owner })
     }
 
     /// Returns all the errors that `make` would report, without creating anything.
@@ -130,7 +130,7 @@ impl Volumes {
             return;
         }
         for volume in volumes(context.pod.spec.as_ref()) {
-            let (Some(made), Ok(Kind::Files(files))) = (self.made.get(&volume.name), kind(volume)) else { continue };
+            let (Some(made), Ok(Kind::Files(files))) = (self.created.get(&volume.name), kind(volume)) else { continue };
             let updated = files.collect(context).and_then(|files| write(&made.path, &files, self.owner));
             if let Err(why) = updated {
                 let pod = context.pod.metadata.name.as_deref().unwrap_or_default();
@@ -141,17 +141,17 @@ impl Volumes {
 
     /// Returns whether any of the volumes must be kept up to date.
     pub(crate) fn need_updates(&self) -> bool {
-        self.made.values().any(|made| made.tracks_objects)
+        self.created.values().any(|made| made.tracks_objects)
     }
 
     /// Returns the disks that hold the volumes and can fail.
     pub(crate) fn disks(&self) -> BTreeSet<DiskNumber> {
-        self.made.values().filter_map(|made| Some(made.disk?.number)).collect()
+        self.created.values().filter_map(|made| Some(made.disk?.number)).collect()
     }
 
     /// Returns a message if one of the volumes on this disk has failed (PHASE-10).
     pub(crate) fn failed_on(&self, disk: DiskNumber) -> Option<String> {
-        self.made.iter().find_map(|(name, made)| {
+        self.created.iter().find_map(|(name, made)| {
             let disk = made.disk.filter(|made| made.number == disk)?;
             let error = disk.check(&made.path).err()?;
             Some(format!("The disk of volume {name:?} failed: {}: {error}. ", made.path.display()))
@@ -170,7 +170,7 @@ impl Volumes {
 
     /// Reads a text file in a volume. Returns `None` if it is missing, not UTF-8, or larger than a manifest may be.
     pub(crate) fn text(&self, volume: &str, path: &str) -> Option<String> {
-        confined::read_text(&self.made.get(volume)?.path, path)
+        confined::read_text(&self.created.get(volume)?.path, path)
     }
 
     /// Returns the mounts for a new instance of a container whose environment is `env`.
@@ -184,12 +184,12 @@ impl Volumes {
     }
 
     fn mount(&self, mount: &VolumeMount, env: &[(String, String)]) -> Result<Mount, FieldError> {
-        let made = self.made.get(&mount.name);
+        let made = self.created.get(&mount.name);
         let made = made.ok_or_else(|| ("name", format!("the pod has no volume `{}`", mount.name)))?;
         let read_only = made.read_only || mount.read_only.unwrap_or(false);
         let (field, path) = match (&mount.sub_path, &mount.sub_path_expr) {
-            (_, Some(written)) if !written.is_empty() => {
-                ("subPathExpr", expanded(written, env).map_err(|why| ("subPathExpr", why))?)
+            (_, Some(expression)) if !expression.is_empty() => {
+                ("subPathExpr", expanded(expression, env).map_err(|why| ("subPathExpr", why))?)
             }
             (Some(path), _) if !path.is_empty() => ("subPath", path.clone()),
             _ => return Ok(Mount::new(&made.path, &mount.mount_path, read_only)),
@@ -241,35 +241,35 @@ fn make(
 ) -> Result<CreatedVolume, FieldError> {
     let kind = kind(volume)?;
     if matches!(kind, Kind::EmptyDir(_) | Kind::Files(_)) {
-        private(dir).map_err(|error| ("", format!("can't make {}: {error}", dir.display())))?;
+        create_private_dir(dir).map_err(|error| ("", format!("can't make {}: {error}", dir.display())))?;
     }
-    let own = dir.join(&volume.name);
-    let under = |path: &Path| {
-        let disk = Disk::under(path, volume, context.pod, dir);
+    let own_dir = dir.join(&volume.name);
+    let disk_of = |path: &Path| {
+        let disk = Disk::for_volume(path, volume, context.pod, dir);
         disk.map_err(|error| format!("can't access {}: {error}", path.display()))
     };
     match kind {
         Kind::EmptyDir(source) => {
-            let in_memory = empty_dir::in_memory(&own, source, context);
-            let path = in_memory.clone().unwrap_or(own);
+            let in_memory = empty_dir::in_memory(&own_dir, source, context);
+            let path = in_memory.clone().unwrap_or(own_dir);
             empty_dir::create(&path, source, owner)
                 .map_err(|error| ("", format!("can't make {}: {error}", path.display())))?;
             let disk =
-                if in_memory.is_some() { None } else { Some(under(&path).map_err(|field_error| ("", field_error))?) };
+                if in_memory.is_some() { None } else { Some(disk_of(&path).map_err(|field_error| ("", field_error))?) };
             Ok(CreatedVolume { path, disk, read_only: false, tracks_objects: false })
         }
         Kind::HostPath(source) => {
             let path = host_path::create(source)?;
-            let disk = under(&path).map_err(|field_error| ("hostPath.path", field_error))?;
+            let disk = disk_of(&path).map_err(|field_error| ("hostPath.path", field_error))?;
             Ok(CreatedVolume { path, disk: Some(disk), read_only: false, tracks_objects: false })
         }
         Kind::Image => {
             Ok(CreatedVolume { path: context.images.dir(volume)?, disk: None, read_only: true, tracks_objects: false })
         }
         Kind::Files(files) => {
-            let made = files.collect(context).and_then(|files| write(&own, &files, owner));
+            let made = files.collect(context).and_then(|files| write(&own_dir, &files, owner));
             made.map_err(|why| ("", why))?;
-            Ok(CreatedVolume { path: own, disk: None, read_only: true, tracks_objects: true })
+            Ok(CreatedVolume { path: own_dir, disk: None, read_only: true, tracks_objects: true })
         }
     }
 }
@@ -283,16 +283,16 @@ fn check(volume: &Volume, context: VolumeContext<'_>) -> Result<(), FieldError> 
     }
 }
 
-fn write(dir: &Path, files: &files::Collected, owner: VolumeOwner) -> Result<(), String> {
+fn write(dir: &Path, files: &files::FilesByPath, owner: VolumeOwner) -> Result<(), String> {
     atomic::write(dir, files, owner).map_err(|error| format!("can't write {}: {error}", dir.display()))
 }
 
 /// Creates a directory that only the agent's user can access.
-fn private(dir: &Path) -> io::Result<()> {
+fn create_private_dir(dir: &Path) -> io::Result<()> {
     match DirBuilder::new().mode(0o700).create(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             dir.parent().map_or(Ok(()), fs::create_dir_all)?;
-            private(dir)
+            create_private_dir(dir)
         }
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
         done => done,
@@ -300,7 +300,7 @@ fn private(dir: &Path) -> io::Result<()> {
 }
 
 /// Expands the variables in a `subPathExpr`.
-fn expanded(written: &str, env: &[(String, String)]) -> Result<String, String> {
+fn expanded(expression: &str, env: &[(String, String)]) -> Result<String, String> {
     let missing = std::cell::RefCell::new(None);
     let value = |name: &str| {
         let value = env.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str());
@@ -309,7 +309,7 @@ fn expanded(written: &str, env: &[(String, String)]) -> Result<String, String> {
         }
         value
     };
-    let path = expand(written, value, &mut ByteBudget::default()).map_err(|error| error.to_string())?;
+    let path = expand(expression, value, &mut ByteBudget::default()).map_err(|error| error.to_string())?;
     match missing.into_inner() {
         Some(name) => Err(format!("missing value for {name:?}")),
         None => Ok(path),

@@ -82,7 +82,7 @@ struct OpenDir {
     name: CString,
     entries: Dir,
     /// Offset of the next entry.
-    at: i64,
+    offset: i64,
 }
 
 /// A closed ancestor to which the walk will return.
@@ -92,7 +92,7 @@ struct ClosedDir {
     /// The directory's identity.
     file_id: FileId,
     /// Offset of the next entry.
-    at: i64,
+    offset: i64,
 }
 
 /// Major device number, minor device number and inode number.
@@ -120,7 +120,7 @@ impl Walk {
         let dir = self.open.back_mut()?;
         match dir.entries.read() {
             Some(Ok(entry)) => {
-                dir.at = entry.offset();
+                dir.offset = entry.offset();
                 if let Some(below) = self.count(entry.file_name()) {
                     self.descend(below);
                 }
@@ -140,11 +140,11 @@ impl Walk {
         // An error means that the entry was removed meanwhile.
         let stat = stat(dir, name).ok()?;
         let is_dir = FileType::from_raw_mode(stat.stx_mode.into()) == FileType::Directory;
-        let is_known =
+        let is_already_counted =
             !is_dir && stat.stx_nlink > 1 && self.linked.len() < MAX_HARD_LINKS && !self.linked.insert(stat.stx_ino);
-        let bytes = if is_known { 0 } else { stat.stx_blocks.saturating_mul(512) };
+        let bytes = if is_already_counted { 0 } else { stat.stx_blocks.saturating_mul(512) };
         self.bytes = self.bytes.saturating_add(bytes.max(self.min_entry_bytes));
-        self.inodes += u64::from(!is_known);
+        self.inodes += u64::from(!is_already_counted);
         if !is_dir {
             return None;
         }
@@ -157,7 +157,7 @@ impl Walk {
             && let Some(highest) = self.open.pop_front()
             && let Ok(file_id) = highest.file_id()
         {
-            self.closed.push(ClosedDir { name: highest.name, file_id, at: highest.at });
+            self.closed.push(ClosedDir { name: highest.name, file_id, offset: highest.offset });
         }
     }
 
@@ -204,7 +204,7 @@ impl Walk {
 impl OpenDir {
     fn new(above: impl AsFd, name: &CStr) -> io::Result<Self> {
         let dir = rustix::fs::openat(above, name, DIR_FLAGS, Mode::empty())?;
-        Ok(Self { name: name.to_owned(), entries: Dir::new(dir)?, at: 0 })
+        Ok(Self { name: name.to_owned(), entries: Dir::new(dir)?, offset: 0 })
     }
 
     fn file_id(&self) -> io::Result<FileId> {
@@ -231,9 +231,9 @@ impl ClosedDir {
 
     fn resume(self, dir: OwnedFd) -> Option<OpenDir> {
         // `Dir` can seek only on 64-bit targets.
-        rustix::fs::seek(&dir, rustix::fs::SeekFrom::Start(self.at.cast_unsigned())).ok()?;
+        rustix::fs::seek(&dir, rustix::fs::SeekFrom::Start(self.offset.cast_unsigned())).ok()?;
         let entries = Dir::new(dir).ok()?;
-        Some(OpenDir { name: self.name, entries, at: self.at })
+        Some(OpenDir { name: self.name, entries, offset: self.offset })
     }
 }
 

@@ -65,7 +65,7 @@ impl TestNode {
         ImageStore::of(&self.path("data"))
     }
 
-    pub(crate) fn node(&self, images_config: ImagesConfig) -> Kubelet {
+    pub(crate) fn start_kubelet(&self, images_config: ImagesConfig) -> Kubelet {
         let config = KubeletConfig {
             data_dir: self.path("data"),
             cache_dir: None,
@@ -80,7 +80,7 @@ impl TestNode {
     }
 
     /// Writes a module that never exits, and returns its path.
-    pub(crate) fn forever(&self) -> PathBuf {
+    pub(crate) fn write_endless_module(&self) -> PathBuf {
         let path = self.path("forever.wasm");
         fs::write(&path, module("(loop (br 0))")).expect("written");
         path
@@ -93,7 +93,7 @@ impl TestNode {
     }
 
     /// Applies a pod whose init container and app container use different images.
-    pub(crate) fn apply_after(&self, node: &Kubelet, init: &str, app: &str) -> PodHandle {
+    pub(crate) fn apply_with_init(&self, node: &Kubelet, init: &str, app: &str) -> PodHandle {
         self.apply_spec(
             node,
             &format!(
@@ -127,7 +127,7 @@ impl TestNode {
     }
 
     /// Applies a pod that cannot run, and waits until it reports the reason.
-    pub(crate) async fn fails(&self, image: &str, policy: &str) -> Observed {
+    pub(crate) async fn run_until_failure(&self, image: &str, policy: &str) -> Observed {
         self.watch(ImagesConfig::default(), image, policy, |seen| {
             let (reason, _) = seen.waiting();
             !matches!(&*reason, "" | "ContainerCreating" | "PodInitializing")
@@ -135,7 +135,7 @@ impl TestNode {
         .await
     }
 
-    pub(crate) async fn waits_for(&self, image: &str, policy: &str, reason: &str) -> Observed {
+    pub(crate) async fn run_until_waiting(&self, image: &str, policy: &str, reason: &str) -> Observed {
         self.watch(ImagesConfig::default(), image, policy, |seen| seen.waiting().0 == reason).await
     }
 
@@ -146,10 +146,10 @@ impl TestNode {
         policy: &str,
         is_done: impl Fn(&Observed) -> bool,
     ) -> Observed {
-        let node = self.node(config);
-        let notices = node.watch();
+        let node = self.start_kubelet(config);
+        let updates = node.watch();
         let pod = self.apply(&node, image, policy);
-        let mut seen = Observed::new(notices, pod);
+        let mut seen = Observed::new(updates, pod);
         seen.until(is_done).await;
         node.shutdown().await.expect("clean shutdown");
         seen
@@ -159,21 +159,21 @@ impl TestNode {
 /// Observed status and events of a pod's only container.
 #[derive(Debug)]
 pub(crate) struct Observed {
-    notices: Receiver<NodeUpdate>,
+    updates: Receiver<NodeUpdate>,
     pod: PodUid,
     status: ContainerStatus,
     events: Vec<(String, String)>,
 }
 
 impl Observed {
-    pub(crate) fn new(notices: Receiver<NodeUpdate>, pod: PodHandle) -> Self {
-        Self { notices, pod: pod.uid, status: ContainerStatus::default(), events: Vec::new() }
+    pub(crate) fn new(updates: Receiver<NodeUpdate>, pod: PodHandle) -> Self {
+        Self { updates, pod: pod.uid, status: ContainerStatus::default(), events: Vec::new() }
     }
 
     pub(crate) async fn until(&mut self, is_done: impl Fn(&Self) -> bool) {
         let wait = async {
             while !is_done(self) {
-                match self.notices.recv().await.expect("the agent is running") {
+                match self.updates.recv().await.expect("the agent is running") {
                     NodeUpdate::Event { event, .. } if event.pod == self.pod => {
                         self.events.push((event.reason.to_string(), event.message.clone()));
                     }

@@ -30,7 +30,7 @@ async fn hanging_probes_block_no_others_and_end_with_container() {
     let probe = format!("{{periodSeconds: 1, tcpSocket: {{host: 127.0.0.1, port: {}}}}}", port(&healthy));
     let served = node.apply("served", &[("app", format!("readinessProbe: {probe}, livenessProbe: {probe}"))]);
     tokio::spawn(async move { while healthy.accept().await.is_ok() {} });
-    node.ready(&served, "app").await;
+    node.wait_until_ready(&served, "app").await;
     assert!(!node.had_event(&hanging, "c0", "Unhealthy"));
     node.delete(&hanging).await;
     for probe in &mut connections {
@@ -50,7 +50,7 @@ async fn timed_out_probe_closes_its_connection() {
     let containers = [("http1", probe("")), ("http2", probe(", protocol: HTTP2")), ("tls", probe(", scheme: HTTPS"))];
     let pod = node.apply("late", &containers);
     for (name, _) in &containers {
-        let message = node.event(&pod, name, "Unhealthy").await;
+        let message = node.wait_for_event(&pod, name, "Unhealthy").await;
         assert!(message.ends_with("context deadline exceeded (Client.Timeout exceeded while awaiting headers)"));
     }
     for _ in 0..3 * containers.len() {

@@ -48,14 +48,14 @@ fn nothing_is_left_of_hundreds_of_probes() {
 }
 
 async fn probe_and_count() {
-    let (plain, new) = (Server::start(Protocol::Http1).await, Server::start(Protocol::Http2).await);
+    let (plain, http2) = (Server::start(Protocol::Http1).await, Server::start(Protocol::Http2).await);
     let secure = Server::start(Protocol::Tls(&["h2"])).await;
     let mut node = Node::start();
     let actions = [
         plain.get("/200", ""),
         plain.get("/500", ""),
         plain.get("/to/302//200", ""),
-        new.get("/200", ", protocol: HTTP2"),
+        http2.get("/200", ", protocol: HTTP2"),
         secure.get("/200", ", scheme: HTTPS"),
         plain.get("/200", ", scheme: HTTPS"),
         format!("tcpSocket: {{host: 127.0.0.1, port: {}}}", plain.address.port()),
@@ -75,8 +75,8 @@ async fn probe_and_count() {
     let containers: Vec<_> = names.iter().map(|name| &**name).zip(actions.iter().map(probed)).collect();
     let pod = node.apply("probed", &containers);
     let (_server, _) =
-        HealthService::start(SocketAddr::from((node.address(&pod).await, 50_061)), Protocol::Http2).await;
-    rounds(&mut node, &plain, 3).await;
+        HealthService::start(SocketAddr::from((node.wait_for_address(&pod).await, 50_061)), Protocol::Http2).await;
+    wait_for_rounds(&mut node, &plain, 3).await;
     // Take the peak usage during steady operation as the baseline.
     let mut before = ResourceCounts::now();
     for _ in 0..20 {
@@ -88,7 +88,7 @@ async fn probe_and_count() {
             threads: before.threads.max(now.threads),
         };
     }
-    rounds(&mut node, &plain, 10).await;
+    wait_for_rounds(&mut node, &plain, 10).await;
     // Usage returns to the baseline at some point unless there is a leak.
     let quiet = async {
         while !ResourceCounts::now().fits_in(before) {
@@ -101,7 +101,7 @@ async fn probe_and_count() {
 }
 
 /// Waits for `more` further rounds of probes.
-async fn rounds(node: &mut Node, server: &Server, more: usize) {
+async fn wait_for_rounds(node: &mut Node, server: &Server, more: usize) {
     let probe_count = |server: &Server| server.seen().iter().filter(|request| request.path == "/500").count();
     let wanted = probe_count(server) + 2 * more;
     while probe_count(server) < wanted {

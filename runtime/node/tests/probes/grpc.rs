@@ -39,7 +39,7 @@ async fn probe_checks_named_service_or_whole_server() {
         ("says-no-http2", probe(&format!("port: {NO_ALPN}, mode: TLS"))),
     ];
     let pod = node.apply("grpc", &containers);
-    let ip = node.address(&pod).await;
+    let ip = node.wait_for_address(&pod).await;
     let at = |port: u16| SocketAddr::from((ip, port));
     let (_healthy, reporter) = HealthService::start(at(HEALTHY), Protocol::Http2).await;
     reporter.set_service_status("part", ServingStatus::Serving).await;
@@ -47,7 +47,7 @@ async fn probe_checks_named_service_or_whole_server() {
     let (_tls, _) = HealthService::start(at(TLS), Protocol::Tls(&["h2"])).await;
     let (_undecided, _) = HealthService::start(at(NO_ALPN), Protocol::Tls(&[])).await;
     for healthy in ["whole", "plain", "part", "tls"] {
-        node.ready(&pod, healthy).await;
+        node.wait_until_ready(&pod, healthy).await;
     }
     // The first probes may have run before the servers started.
     let cant_connect = |port: u16| {
@@ -57,7 +57,7 @@ async fn probe_checks_named_service_or_whole_server() {
         )
     };
     for (name, port) in [("nobody", CLOSED), ("needs-tls", TLS), ("has-no-tls", HEALTHY), ("says-no-http2", NO_ALPN)] {
-        assert_eq!(node.event(&pod, name, "Unhealthy").await, cant_connect(port), "{name}");
+        assert_eq!(node.wait_for_event(&pod, name, "Unhealthy").await, cant_connect(port), "{name}");
     }
     let ill = "Readiness probe failed: service unhealthy (responded with \"NOT_SERVING\")";
     node.wait_for_unhealthy(&pod, "ill", ill).await;
@@ -68,7 +68,7 @@ async fn probe_checks_named_service_or_whole_server() {
     }
     // The probe follows the status that the service reports.
     reporter.set_service_status("ill", ServingStatus::Serving).await;
-    node.ready(&pod, "ill").await;
+    node.wait_until_ready(&pod, "ill").await;
     node.shutdown().await;
 }
 
@@ -83,7 +83,7 @@ async fn non_grpc_server_fails_the_probe() {
         ("other", probe(&format!("port: {HEALTHY}"))),
     ];
     let pod = node.apply("no-grpc", &containers);
-    let ip = node.address(&pod).await;
+    let ip = node.wait_for_address(&pod).await;
     let answers = |port: u16, greeting: &'static [u8]| serve_greeting(ip, port, greeting);
     answers(HTTP1, b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: 0\r\n\r\n").await;
     answers(SILENT, b"").await;
@@ -123,13 +123,13 @@ async fn connection_is_retried_within_the_timeout() {
     // The long period allows only one probe.
     let once = format!("readinessProbe: {{periodSeconds: 1000, timeoutSeconds: 100, grpc: {{port: {LATE}}}}}");
     let pod = node.apply("late", &[("app", once)]);
-    let at = SocketAddr::from((node.address(&pod).await, LATE));
+    let at = SocketAddr::from((node.wait_for_address(&pod).await, LATE));
     let listener = TcpListener::bind(at).await.expect("a free port");
     // Drop one connection attempt, which is not necessarily the first.
     drop(listener.accept().await.expect("an attempt"));
     drop(listener);
     let (_server, _) = HealthService::start(at, Protocol::Http2).await;
-    node.ready(&pod, "app").await;
+    node.wait_until_ready(&pod, "app").await;
     assert!(!node.had_event(&pod, "app", "Unhealthy"));
     node.shutdown().await;
 }

@@ -30,13 +30,13 @@ async fn cleartext_http2_is_used_when_requested() {
     ];
     let pod = node.apply("http2", &containers);
     for healthy in ["well", "own", "hop"] {
-        node.ready(&pod, healthy).await;
+        node.wait_until_ready(&pod, healthy).await;
         assert!(!node.had_event(&pod, healthy, "Unhealthy") && !node.had_event(&pod, healthy, "ProbeWarning"));
     }
-    let ill = node.event(&pod, "ill", "Unhealthy").await;
+    let ill = node.wait_for_event(&pod, "ill", "Unhealthy").await;
     assert_eq!(ill, "Readiness probe failed: HTTP probe failed with statuscode: 503");
     for unhealthy in ["old", "not-asked-for"] {
-        let message = node.event(&pod, unhealthy, "Unhealthy").await;
+        let message = node.wait_for_event(&pod, unhealthy, "Unhealthy").await;
         assert!(message.starts_with("Readiness probe failed: Get \"http://127.0.0.1:"), "{message}");
     }
     let seen = new.seen();
@@ -69,7 +69,7 @@ async fn tls_server_selects_the_http_version() {
     ];
     let pod = node.apply("tls", &containers);
     for (name, _) in &containers {
-        node.ready(&pod, name).await;
+        node.wait_until_ready(&pod, name).await;
     }
     // The server selects the protocol from the client's offer. rustls picks the first match in the server's list.
     for (server, version) in [(&both, Version::HTTP_11), (&old, Version::HTTP_11), (&silent, Version::HTTP_11)] {
@@ -78,7 +78,7 @@ async fn tls_server_selects_the_http_version() {
     let new = Server::start(Protocol::Tls(&["h2", "http/1.1"])).await;
     let hook = format!("lifecycle: {{postStart: {{{}}}}}", new.get("/500", HTTPS));
     let pod = node.apply("tls-http2", &[("new", format!("{}, {hook}", probe(&new.get("/200", HTTPS))))]);
-    node.ready(&pod, "new").await;
+    node.wait_until_ready(&pod, "new").await;
     assert!(new.seen().iter().all(|request| request.version == Version::HTTP_2), "{:?}", new.seen());
     node.shutdown().await;
 }
@@ -94,7 +94,7 @@ async fn hook_succeeds_regardless_of_response_status() {
     let containers: Vec<_> = names.into_iter().zip(paths.map(hook)).collect();
     let pod = node.apply("hooks", &containers);
     for name in names {
-        node.ready(&pod, name).await;
+        node.wait_until_ready(&pod, name).await;
         assert!(!node.had_event(&pod, name, "FailedPostStartHook"));
     }
     let mut paths_seen: Vec<_> = server.seen().into_iter().map(|request| request.path).collect();
@@ -122,15 +122,15 @@ async fn redirects_are_followed_only_on_the_same_host() {
         ("no-location", probe(&plain.get("/302", ""))),
     ];
     let pod = node.apply("redirects", &containers);
-    node.ready(&pod, "there").await;
+    node.wait_until_ready(&pod, "there").await;
     assert!(!node.had_event(&pod, "there", "ProbeWarning"));
-    assert!(node.event(&pod, "ill", "Unhealthy").await.ends_with("statuscode: 500"));
-    assert!(node.event(&pod, "nowhere", "Unhealthy").await.ends_with("connect: connection refused"));
+    assert!(node.wait_for_event(&pod, "ill", "Unhealthy").await.ends_with("statuscode: 500"));
+    assert!(node.wait_for_event(&pod, "nowhere", "Unhealthy").await.ends_with("connect: connection refused"));
     // `localhost` is the same machine, but a probe compares only host names.
     for warned in ["by-name", "no-location"] {
-        let message = node.event(&pod, warned, "ProbeWarning").await;
+        let message = node.wait_for_event(&pod, warned, "ProbeWarning").await;
         assert_eq!(message, "Readiness probe warning: Probe terminated redirects, Response body: said");
-        node.ready(&pod, warned).await;
+        node.wait_until_ready(&pod, warned).await;
     }
     node.shutdown().await;
 }
@@ -152,12 +152,12 @@ async fn named_host_and_port_are_resolved() {
         ("unknown-port", get("127.0.0.1", "ftp")),
     ];
     let pod = node.apply("names", &containers);
-    node.ready(&pod, "named").await;
+    node.wait_until_ready(&pod, "named").await;
     assert!(server.seen().iter().all(|request| request.host == format!("localhost:{port}")), "{:?}", server.seen());
-    let message = node.event(&pod, "unknown-host", "Unhealthy").await;
+    let message = node.wait_for_event(&pod, "unknown-host", "Unhealthy").await;
     assert!(message.contains(": dial tcp: lookup nowhere.invalid: "), "{message}");
     // A probe that cannot be run yields an unknown state, not a failure.
-    let message = node.event(&pod, "unknown-port", "Unhealthy").await;
+    let message = node.wait_for_event(&pod, "unknown-port", "Unhealthy").await;
     let beginning = "Readiness probe errored and resulted in unknown state: ";
     assert!(message.starts_with(beginning) && message.contains("`ftp`"), "{message}");
     node.shutdown().await;

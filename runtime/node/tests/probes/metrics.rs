@@ -34,7 +34,7 @@ async fn metrics_use_the_kubelet_names() {
         ("lost", "env: [{name: A, valueFrom: {configMapKeyRef: {name: missing, key: a}}}]".into()),
     ];
     let pod = node.apply("counted", &containers);
-    node.ready(&pod, "well").await;
+    node.wait_until_ready(&pod, "well").await;
     let probe_series = |kind: &str, result: &str, container: &str| {
         format!(
             "prober_probe_total{{probe_type=\"{kind}\",result=\"{result}\",container=\"{container}\",pod=\"counted\",\

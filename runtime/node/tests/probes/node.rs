@@ -26,7 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// An agent with its own temporary directory.
 pub(crate) struct Node {
     node: Kubelet,
-    notices: Receiver<NodeUpdate>,
+    updates: Receiver<NodeUpdate>,
     /// Updates received so far.
     seen: Vec<NodeUpdate>,
     dir: tempfile::TempDir,
@@ -47,7 +47,7 @@ impl Node {
             limits: NodeLimits::default(),
         };
         let node = Kubelet::start(config).expect("an agent");
-        Self { notices: node.watch(), node, seen: Vec::new(), dir }
+        Self { updates: node.watch(), node, seen: Vec::new(), dir }
     }
 
     /// Applies a pod whose containers have these names and additional fields.
@@ -69,7 +69,7 @@ impl Node {
     /// Deletes a pod and waits until the agent has forgotten it.
     pub(crate) async fn delete(&mut self, pod: &PodUid) {
         self.node.delete(pod, Some(0));
-        self.find(|notice| matches!(notice, NodeUpdate::Forgotten { pod: gone, .. } if gone == pod).then_some(()))
+        self.wait_for_update(|notice| matches!(notice, NodeUpdate::Forgotten { pod: gone, .. } if gone == pod).then_some(()))
             .await;
     }
 
@@ -78,24 +78,24 @@ impl Node {
     }
 
     /// Waits for the pod's IP address.
-    pub(crate) async fn address(&mut self, pod: &PodUid) -> Ipv4Addr {
-        self.status(pod, |status| status.pod_ips.first().map(|ip| ip.parse().expect("an address"))).await
+    pub(crate) async fn wait_for_address(&mut self, pod: &PodUid) -> Ipv4Addr {
+        self.wait_for_status(pod, |status| status.pod_ips.first().map(|ip| ip.parse().expect("an address"))).await
     }
 
     /// Waits until that container is ready.
-    pub(crate) async fn ready(&mut self, pod: &PodUid, container: &str) {
-        self.status(pod, |status| is_ready(status, container).then_some(())).await;
+    pub(crate) async fn wait_until_ready(&mut self, pod: &PodUid, container: &str) {
+        self.wait_for_status(pod, |status| is_ready(status, container).then_some(())).await;
     }
 
     /// Waits for the first event with the given reason, and returns its message.
-    pub(crate) async fn event(&mut self, pod: &PodUid, container: &str, reason: &str) -> String {
-        self.find(|notice| event(notice, pod, container, reason)).await
+    pub(crate) async fn wait_for_event(&mut self, pod: &PodUid, container: &str, reason: &str) -> String {
+        self.wait_for_update(|notice| event(notice, pod, container, reason)).await
     }
 
     /// Waits for an `Unhealthy` event whose message starts with `message`.
     pub(crate) async fn wait_for_unhealthy(&mut self, pod: &PodUid, container: &str, message: &str) {
         let has_prefix = |text: String| text.starts_with(message).then_some(());
-        self.find(|notice| event(notice, pod, container, "Unhealthy").and_then(has_prefix)).await;
+        self.wait_for_update(|notice| event(notice, pod, container, "Unhealthy").and_then(has_prefix)).await;
     }
 
     /// Returns the agent's metrics as text.
@@ -105,7 +105,7 @@ impl Node {
 
     /// Discards the updates that are queued.
     pub(crate) fn drain(&mut self) {
-        while self.notices.try_recv().is_ok() {}
+        while self.updates.try_recv().is_ok() {}
     }
 
     /// Returns whether such an event has been received.
@@ -120,8 +120,8 @@ impl Node {
         )
     }
 
-    async fn status<T>(&mut self, pod: &PodUid, wanted: impl Fn(&PodStatus) -> Option<T>) -> T {
-        self.find(|notice| match notice {
+    async fn wait_for_status<T>(&mut self, pod: &PodUid, wanted: impl Fn(&PodStatus) -> Option<T>) -> T {
+        self.wait_for_update(|notice| match notice {
             NodeUpdate::Status { pod: uid, status, .. } if uid == pod => wanted(status),
             _ => None,
         })
@@ -129,13 +129,13 @@ impl Node {
     }
 
     /// Returns the first match among past and future updates.
-    async fn find<T>(&mut self, wanted: impl Fn(&NodeUpdate) -> Option<T>) -> T {
+    async fn wait_for_update<T>(&mut self, wanted: impl Fn(&NodeUpdate) -> Option<T>) -> T {
         if let Some(found) = self.seen.iter().find_map(&wanted) {
             return found;
         }
         let wait = async {
             loop {
-                let notice = self.notices.recv().await.expect("the agent is running");
+                let notice = self.updates.recv().await.expect("the agent is running");
                 let found = wanted(&notice);
                 self.seen.push(notice);
                 if let Some(found) = found {

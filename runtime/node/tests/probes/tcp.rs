@@ -23,8 +23,8 @@ async fn probe_succeeds_if_the_port_is_open() {
     let probe =
         |port: u16| format!("readinessProbe: {{periodSeconds: 1, tcpSocket: {{host: 127.0.0.1, port: {port}}}}}");
     let pod = node.apply("tcp", &[("open", probe(port)), ("closed", probe(closed.port()))]);
-    node.ready(&pod, "open").await;
-    let message = node.event(&pod, "closed", "Unhealthy").await;
+    node.wait_until_ready(&pod, "open").await;
+    let message = node.wait_for_event(&pod, "closed", "Unhealthy").await;
     assert_eq!(message, format!("Readiness probe failed: dial tcp {closed}: connect: connection refused"));
     assert!(!node.had_event(&pod, "open", "Unhealthy") && !node.was_ready(&pod, "closed"));
     node.shutdown().await;

@@ -13,13 +13,13 @@ use pico_args::Arguments;
 
 /// Default number of steps, and the number with `--long`.
 const STEPS: u64 = 10_000_000;
-const LONG: u64 = 1_000_000_000;
+const LONG_STEPS: u64 = 1_000_000_000;
 /// Interval between progress lines.
-const PROGRESS: Duration = Duration::from_secs(30);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 fn main() -> Result<ExitCode> {
     let mut arguments = Arguments::from_env();
-    let steps = if arguments.contains("--long") { LONG } else { STEPS };
+    let steps = if arguments.contains("--long") { LONG_STEPS } else { STEPS };
     let steps = arguments.opt_value_from_str("--steps")?.unwrap_or(steps);
     let seed = arguments.opt_value_from_str("--seed")?.unwrap_or(1);
     let threads = arguments.opt_value_from_str("--threads")?;
@@ -36,14 +36,14 @@ fn main() -> Result<ExitCode> {
     let last_progress = Mutex::new(started);
     let outcome = run(seed, steps, threads, |counts| {
         let Ok(mut last_progress) = last_progress.lock() else { return };
-        if last_progress.elapsed() >= PROGRESS {
+        if last_progress.elapsed() >= PROGRESS_INTERVAL {
             *last_progress = Instant::now();
-            eprintln!("{}", rate(counts, started.elapsed()));
+            eprintln!("{}", progress_line(counts, started.elapsed()));
         }
     });
     let Outcome { counts, failed } = outcome;
     println!("{counts}");
-    println!("{}", rate(&counts, started.elapsed()));
+    println!("{}", progress_line(&counts, started.elapsed()));
     let Some((seed, broken)) = failed else {
         println!("no invariant violations, starting at seed {seed}");
         return Ok(ExitCode::SUCCESS);
@@ -58,7 +58,7 @@ fn main() -> Result<ExitCode> {
     Ok(ExitCode::FAILURE)
 }
 
-fn rate(counts: &Counts, took: Duration) -> String {
+fn progress_line(counts: &Counts, took: Duration) -> String {
     let Counts { steps, cases, facts, orders, .. } = counts;
     let rate = *steps as f64 / took.as_secs_f64().max(0.001);
     let took = took.as_secs();

@@ -82,7 +82,7 @@ impl PodModel {
                 }
             }
             Action::UpdateResources { instance, revision, resources } => {
-                let runs = self.runs(instance);
+                let runs = self.is_instance_running(instance);
                 rule!(runs && !self.gone, now, "only running instances are resized", "{action:?}");
                 rule!(self.revision.is_none_or(|last| last < *revision), now, "revisions increase", "{action:?}");
                 let allocated = node.allocated(&uid, &instance.container);
@@ -136,7 +136,7 @@ impl PodModel {
                 if event.reason == "Killing"
                     && !self.deletion_requested
                     && !self.terminated_by_node
-                    && self.no_app_stays()
+                    && self.all_apps_stopping()
                     && !caused()
                 {
                     let grace = node.spec(&uid).and_then(|spec| spec.termination_grace_period_seconds);
@@ -149,7 +149,7 @@ impl PodModel {
     }
 
     /// Returns whether the instance exists and has started.
-    fn runs(&self, at: &InstanceRef) -> bool {
+    fn is_instance_running(&self, at: &InstanceRef) -> bool {
         let container = self.containers.iter().find(|container| container.name == at.container);
         container.is_some_and(|container| container.alive == Some(at.attempt) && container.started)
     }
@@ -196,7 +196,7 @@ impl PodModel {
         let container = &mut self.containers[index];
         rule!(container.pulled == Some(at.attempt), now, "the image is pulled before a start", "{at:?}");
         rule!(container.alive.is_none(), now, "one instance at a time", "{at:?} beside {:?}", container.alive);
-        if let (Some(code), 0, false, false) = (container.ended, container.rules, container.may_rerun, restart_all) {
+        if let (Some(code), 0, false, false) = (container.ended, container.rule_count, container.may_rerun, restart_all) {
             let again = match (role, container.policy.unwrap_or(policy)) {
                 (Role::Ephemeral, _) | (_, RestartPolicy::Never) => false,
                 (Role::Init, _) | (_, RestartPolicy::OnFailure) => code != 0,
@@ -211,14 +211,14 @@ impl PodModel {
     }
 
     fn signal(&mut self, now: Instant, at: &InstanceRef, node: &Node) -> Result<(), Violation> {
-        rule!(self.runs(at), now, "only running instances are signalled", "{at:?}");
+        rule!(self.is_instance_running(at), now, "only running instances are signalled", "{at:?}");
         self.check_may_stop(now, at, node)?;
-        let ordered =
+        let must_stop_in_order =
             self.deletion_requested && !self.terminated_by_node && !self.suspended && !self.deadline && !self.gone;
-        let spent = self.deletion.is_none_or(|deletion| deletion.timestamp <= now)
+        let grace_expired = self.deletion.is_none_or(|deletion| deletion.timestamp <= now)
             || self.ends_by.is_some_and(|ends_by| ends_by <= now);
         let index = self.containers.iter().position(|container| container.name == at.container).unwrap_or_default();
-        if ordered && !spent && self.containers[index].role == Role::Sidecar && !self.containers[index].has_stop_cause {
+        if must_stop_in_order && !grace_expired && self.containers[index].role == Role::Sidecar && !self.containers[index].has_stop_cause {
             // As upstream, a sidecar waits only for the next one. If that has already exited, it need not wait for
             // later ones.
             let next = self.containers.iter().skip(index + 1).position(|other| other.role == Role::Sidecar);
@@ -267,7 +267,7 @@ impl PodModel {
             || self.deadline
             || self.restart_all
             || self.gone
-            || self.no_app_stays();
+            || self.all_apps_stopping();
         let caused = self.container(&at.container).is_some_and(|container| container.has_stop_cause);
         rule!(pod_ends || caused, now, "nothing is stopped without a cause", "{at:?}");
         Ok(())
@@ -281,7 +281,7 @@ impl PodModel {
         run: u32,
         node: &Node,
     ) -> Result<(), Violation> {
-        rule!(self.runs(at) && !self.gone, now, "only running instances are probed", "{kind:?} of {at:?}");
+        rule!(self.is_instance_running(at) && !self.gone, now, "only running instances are probed", "{kind:?} of {at:?}");
         let ends = self.deletion_requested;
         let uid = self.uid.clone();
         let shows_running = node.status(&uid).is_some_and(|status| is_running(status, &at.container));
@@ -299,7 +299,7 @@ impl PodModel {
     }
 
     fn hook(&mut self, now: Instant, at: &InstanceRef, hook: Hook, node: &Node) -> Result<(), Violation> {
-        rule!(self.runs(at) && !self.gone, now, "hooks run only in running instances", "{hook:?} of {at:?}");
+        rule!(self.is_instance_running(at) && !self.gone, now, "hooks run only in running instances", "{hook:?} of {at:?}");
         if hook == Hook::PreStop {
             self.check_may_stop(now, at, node)?;
         }

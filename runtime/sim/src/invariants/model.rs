@@ -105,7 +105,7 @@ pub(super) struct ContainerModel {
     pub(super) role: Role,
     pub(super) policy: Option<RestartPolicy>,
     /// Number of `restartPolicyRules`.
-    pub(super) rules: usize,
+    pub(super) rule_count: usize,
     pub(super) hash: u64,
     pub(super) has_startup: bool,
     pub(super) post_start: Option<Handler>,
@@ -159,7 +159,7 @@ pub(super) enum HookState {
 
 impl PodModel {
     pub(super) fn new(subject: &Subject) -> Self {
-        let mut seen = Self {
+        let mut model = Self {
             uid: PodUid::from(subject.id.as_str()),
             namespace: subject.meta.namespace.clone(),
             name: subject.meta.name.clone(),
@@ -192,8 +192,8 @@ impl PodModel {
             starting_over: false,
             revision: None,
         };
-        seen.apply_spec(&subject.spec);
-        seen
+        model.apply_spec(&subject.spec);
+        model
     }
 
     /// Returns whether the node still has any state for the pod.
@@ -214,9 +214,9 @@ impl PodModel {
             // Ephemeral containers are appended, so indices are stable.
             match self.containers.get_mut(n) {
                 None => self.containers.push(ContainerModel::new(kind, container)),
-                Some(known) if known.hash != container.hash => {
-                    known.hash = container.hash;
-                    (known.has_stop_cause, known.may_rerun) = (true, true);
+                Some(existing) if existing.hash != container.hash => {
+                    existing.hash = container.hash;
+                    (existing.has_stop_cause, existing.may_rerun) = (true, true);
                 }
                 Some(_) => {}
             }
@@ -270,12 +270,12 @@ impl PodModel {
                 if let Some(container) = self.instance(instance) {
                     // A container that could not be created is retried regardless of its restart policy.
                     container.may_rerun |= reason != reasons::RUN_CONTAINER_ERROR;
-                    container.end(START_ERROR_CODE);
+                    container.record_exit(START_ERROR_CODE);
                 }
             }
             Input::Exited { instance, outcome, .. } => {
                 if let Some(container) = self.instance(instance) {
-                    container.end(outcome.exit_code());
+                    container.record_exit(outcome.exit_code());
                 }
             }
             Input::ProbeResult { instance, kind, run, result, .. } => {
@@ -283,7 +283,7 @@ impl PodModel {
                     && container.open_probes[*kind as usize] == Some(*run)
                 {
                     container.open_probes[*kind as usize] = None;
-                    container.probed(*kind, *result);
+                    container.record_probe_result(*kind, *result);
                 }
             }
             Input::HookDone { instance, hook, result } => {
@@ -309,7 +309,7 @@ impl PodModel {
     }
 
     /// Records that the agent has stopped, along with the pod's instances.
-    pub(super) fn interrupted(&mut self, after: Interruption) {
+    pub(super) fn interrupted(&mut self, interruption: Interruption) {
         if !self.exists() {
             return;
         }
@@ -325,7 +325,7 @@ impl PodModel {
             container.may_rerun = !is_final;
             container.failures = [0; 3];
             (container.pulling, container.pulled, container.last_attempt) = (None, None, None);
-            if after == Interruption::Reboot {
+            if interruption == Interruption::Reboot {
                 container.ended = None;
                 container.ever_started = false;
             }
@@ -340,7 +340,7 @@ impl PodModel {
             _ => Sandbox::None,
         };
         (self.gone, self.ends_by) = (false, None);
-        self.starting_over |= after == Interruption::Reboot;
+        self.starting_over |= interruption == Interruption::Reboot;
         self.limit = None;
         // The checker cannot know whether `RestartAllContainers` was persisted.
         self.restart_all = false;
@@ -371,7 +371,7 @@ impl PodModel {
     }
 
     /// Returns whether all app containers have stopped or are about to.
-    pub(super) fn no_app_stays(&self) -> bool {
+    pub(super) fn all_apps_stopping(&self) -> bool {
         self.containers
             .iter()
             .all(|container| container.role != Role::App || container.alive.is_none() || container.has_stop_cause)
@@ -398,8 +398,8 @@ impl PodModel {
         }
         self.deletion_requested = true;
         self.deletion = Some(deletion);
-        let each = GRACE_MARGIN * (u32::try_from(self.containers.len()).unwrap_or(u32::MAX) + 1);
-        let limit = deletion.timestamp.max(now) + each + slack;
+        let margin = GRACE_MARGIN * (u32::try_from(self.containers.len()).unwrap_or(u32::MAX) + 1);
+        let limit = deletion.timestamp.max(now) + margin + slack;
         self.limit = Some(self.limit.map_or(limit, |before| before.min(limit)));
         Ok(())
     }
@@ -436,7 +436,7 @@ impl ContainerModel {
             name: container.name.as_str().into(),
             role,
             policy: container.restart_policy,
-            rules: container.restart_policy_rules.len(),
+            rule_count: container.restart_policy_rules.len(),
             hash: container.hash,
             has_startup: container.startup_probe.is_some(),
             post_start: container.post_start,
@@ -466,7 +466,7 @@ impl ContainerModel {
     }
 
     /// Records a probe result. Failures justify a stop only once they reach the threshold.
-    fn probed(&mut self, kind: ProbeKind, result: ProbeOutcome) {
+    fn record_probe_result(&mut self, kind: ProbeKind, result: ProbeOutcome) {
         let index = kind as usize;
         match result {
             // Results are ignored after a kill.
@@ -500,7 +500,7 @@ impl ContainerModel {
         (self.open_probes, self.hooks) = ([None; 3], [HookState::Not; 2]);
     }
 
-    fn end(&mut self, code: i32) {
+    fn record_exit(&mut self, code: i32) {
         // An exit does not count against the restart policy if the instance was stopped, or was about to be signalled.
         self.may_rerun |= self.killed || self.signalled.is_some() || self.has_stop_cause;
         self.reset();

@@ -192,7 +192,7 @@ impl PodModel {
 
     /// Checks that the readiness conditions agree with the container statuses.
     fn check_ready(&self, now: Instant, status: &PodStatus) -> Result<(), Violation> {
-        let (ready, containers_ready) = (has(status, reasons::READY), has(status, reasons::CONTAINERS_READY));
+        let (ready, containers_ready) = (is_condition_true(status, reasons::READY), is_condition_true(status, reasons::CONTAINERS_READY));
         let uid = &self.uid;
         rule!(!ready || containers_ready, now, "a ready pod has ready containers", "{uid}");
         rule!(!status.phase.is_terminal() || !containers_ready, now, "a pod that ended is not ready", "{uid}");
@@ -221,6 +221,6 @@ impl PodModel {
     }
 }
 
-fn has(status: &PodStatus, kind: &str) -> bool {
+fn is_condition_true(status: &PodStatus, kind: &str) -> bool {
     status.conditions.iter().any(|c| c.kind == kind && c.status == ConditionStatus::True)
 }

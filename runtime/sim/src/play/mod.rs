@@ -108,7 +108,7 @@ fn play_until(
     if let Some(threshold) = scenario.terminated_pod_gc_threshold {
         config.terminated_pod_gc_threshold = threshold;
     }
-    let mut play = Play {
+    let mut play = Simulation {
         node: Node::new(config.clone()),
         config,
         scenario,
@@ -130,7 +130,7 @@ fn play_until(
 }
 
 /// A running simulation: the node under test, the simulated runtime (`world`) and the invariant checker.
-struct Play<'s, W, R> {
+struct Simulation<'s, W, R> {
     node: Node,
     config: NodeConfig,
     scenario: &'s Scenario,
@@ -152,7 +152,7 @@ struct Play<'s, W, R> {
     watch: &'s mut W,
 }
 
-impl<W: Watch, R: Records> Play<'_, W, R> {
+impl<W: Watch, R: Records> Simulation<'_, W, R> {
     fn run(&mut self, until: Instant, stop: Stop) -> Result<End, Violation> {
         if let Some(input) = self.world.initial_node_input() {
             self.send(input)?;
@@ -354,20 +354,20 @@ impl<W: Watch, R: Records> Play<'_, W, R> {
     /// Simulates an agent restart or a reboot, and restores the node from the persisted records.
     fn restart(&mut self, cause: Cause, duration: Duration) -> Result<(), Violation> {
         self.restored = None;
-        let after = Interruption::from(cause);
-        let records = self.records.reopen(self.now, after)?;
-        let back = match cause {
+        let interruption = Interruption::from(cause);
+        let records = self.records.reopen(self.now, interruption)?;
+        let resume_at = match cause {
             Cause::AgentRestart => self.now + duration,
             // Without a battery-backed clock, time resumes from the newest record.
             Cause::Reboot => records.iter().map(PodRecord::saved_at).max().unwrap_or(self.now),
         };
-        self.world.drop_in_flight(self.now + duration - back);
-        self.now = back;
-        self.checker.interrupted(after);
+        self.world.drop_in_flight(self.now + duration - resume_at);
+        self.now = resume_at;
+        self.checker.interrupted(interruption);
         records.iter().for_each(|record| _ = self.gone.remove(record.uid()));
         self.node = Node::new(self.config.clone());
         for record in records {
-            self.send(Input::Restored { record: Box::new(record), after })?;
+            self.send(Input::Restored { record: Box::new(record), after: interruption })?;
         }
         let node_inputs: Vec<_> = self.world.node_input().into_iter().chain(self.world.groups()).collect();
         for input in node_inputs {

@@ -38,9 +38,9 @@ impl Rng {
 
     fn trials(&mut self, pods: usize) -> Trials {
         // The cost of a handover grows with the number of pods.
-        let rarely = u32::try_from(pods).unwrap_or(u32::MAX).saturating_mul(8);
+        let min_handover_interval = u32::try_from(pods).unwrap_or(u32::MAX).saturating_mul(8);
         Trials {
-            hand_over_every: self.maybe(4, &[7, 61, 301]).map_or(0, |every: u32| every.max(rarely)),
+            hand_over_every: self.maybe(4, &[7, 61, 301]).map_or(0, |every: u32| every.max(min_handover_interval)),
             repeat_every: *self.pick(&[0, 5, 17]),
             look_every: *self.pick(&[0, 3, 11]),
             timers_first: self.one_in(3),

@@ -94,8 +94,8 @@ pub struct Trials {
 }
 
 impl Trials {
-    pub(crate) fn repeats(&self, fact: u64) -> bool {
-        self.repeat_every != 0 && fact.is_multiple_of(self.repeat_every.into())
+    pub(crate) fn repeats(&self, input_count: u64) -> bool {
+        self.repeat_every != 0 && input_count.is_multiple_of(self.repeat_every.into())
     }
 
     pub(crate) fn polls_early(&self, step: u64) -> bool {
@@ -252,8 +252,8 @@ impl Scenario {
 
     /// Returns a container's script, with the default run filled in.
     pub fn script(&self, pod: &Subject, name: &str) -> Script {
-        let own = self.pods.get(&pod.id).and_then(|pod_script| pod_script.containers.get(name));
-        let mut script = own.or_else(|| self.containers.get(name)).cloned().unwrap_or_default();
+        let pod_override = self.pods.get(&pod.id).and_then(|pod_script| pod_script.containers.get(name));
+        let mut script = pod_override.or_else(|| self.containers.get(name)).cloned().unwrap_or_default();
         if script.runs.is_empty() {
             script.runs.push(default_run(&pod.spec, name));
         }

@@ -148,7 +148,7 @@ impl World<'_> {
         let Some(index) = self.by_uid.get(&uid(pod)).copied() else { return };
         let live = self.pods[index].containers.iter().find(|c| c.name == container).and_then(|c| c.live.as_ref());
         let Some(attempt) = live.filter(|live| live.since.is_some()).map(|live| live.attempt) else { return };
-        self.end(now, &InstanceRef { pod: uid(pod), container: container.into(), attempt }, outcome);
+        self.schedule_exit(now, &InstanceRef { pod: uid(pod), container: container.into(), attempt }, outcome);
     }
 
     fn update(&mut self, id: &str, change: &Change) -> Effect {

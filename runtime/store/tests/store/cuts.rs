@@ -172,20 +172,20 @@ impl Harness {
         let opened = self.try_open().expect("the store always opens");
         assert_eq!(opened.set_aside, None);
         assert!(opened.records.is_empty() && opened.degraded.is_none());
-        let there = self.there(&opened);
+        let contents = self.checked_contents(&opened);
         assert!(opened.store.version() >= self.version, "versions never decrease");
         assert!(opened.now >= self.now, "time never decreases");
         (self.version, self.now) = (opened.store.version(), opened.now);
-        (self.memory, self.disk) = (there.clone(), vec![there]);
+        (self.memory, self.disk) = (contents.clone(), vec![contents]);
         (self.batch, self.edits) = (Batch::new(), Vec::new());
         self.opened = Some(opened);
     }
 
     /// Returns the contents of a store, and asserts that they are among the possible ones.
-    fn there(&self, opened: &Opened) -> Model {
-        let there = Model::from_opened(opened);
-        assert!(self.disk.contains(&there), "{there:?}\nis none of\n{:?}", self.disk);
-        there
+    fn checked_contents(&self, opened: &Opened) -> Model {
+        let contents = Model::from_opened(opened);
+        assert!(self.disk.contains(&contents), "{contents:?}\nis none of\n{:?}", self.disk);
+        contents
     }
 
     fn bytes(&mut self, size: u16) -> Vec<u8> {
@@ -197,7 +197,7 @@ impl Harness {
         bytes
     }
 
-    fn gather(&mut self, edit: Edit, write: impl FnOnce(Batch) -> Batch) {
+    fn add_to_batch(&mut self, edit: Edit, write: impl FnOnce(Batch) -> Batch) {
         self.edits.push(edit);
         self.batch = write(std::mem::take(&mut self.batch));
     }
@@ -220,12 +220,12 @@ impl Harness {
         match act {
             Op::Put(name, size) => {
                 let body = self.bytes(size);
-                self.gather(Edit::Object(key(name), Some(body.clone())), |b| b.put(key(name), "u", body, Expect::Any));
+                self.add_to_batch(Edit::Object(key(name), Some(body.clone())), |b| b.put(key(name), "u", body, Expect::Any));
             }
-            Op::Delete(name) => self.gather(Edit::Object(key(name), None), |b| b.delete(key(name), Expect::Any)),
+            Op::Delete(name) => self.add_to_batch(Edit::Object(key(name), None), |b| b.delete(key(name), Expect::Any)),
             Op::Record(name, size) => {
                 let (uid, bytes) = (format!("uid-{name}"), self.bytes(size));
-                self.gather(Edit::Record(uid.clone(), Some(bytes.clone())), |b| b.record(&uid, bytes));
+                self.add_to_batch(Edit::Record(uid.clone(), Some(bytes.clone())), |b| b.record(&uid, bytes));
             }
             Op::Persist(name, size) => {
                 let (uid, bytes) = (format!("uid-{name}"), self.bytes(size));
@@ -239,7 +239,7 @@ impl Harness {
             }
             Op::Fact(name, value) => {
                 let (name, value) = (format!("f{name}"), value.map(|value| vec![value]));
-                self.gather(Edit::Fact(name.clone(), value.clone()), |b| match value {
+                self.add_to_batch(Edit::Fact(name.clone(), value.clone()), |b| match value {
                     Some(value) => b.fact(&name, value),
                     None => b.drop_fact(&name),
                 });
@@ -262,7 +262,7 @@ impl Harness {
             }
             Op::Fail(fault) => self.machine.fail(fault),
             Op::Mend => self.machine.fail(None),
-            Op::Cut(after, seed) => return self.cut_in(after, seed),
+            Op::Cut(after, seed) => return self.schedule_cut(after, seed),
             Op::Close => {
                 let opened = self.opened.take().expect("it is open");
                 let closed = opened.store.close(self.now).is_ok();
@@ -280,7 +280,7 @@ impl Harness {
         }
     }
 
-    fn cut_in(&mut self, after: u64, seed: u64) {
+    fn schedule_cut(&mut self, after: u64, seed: u64) {
         self.machine.cut_after(after);
         self.seed = seed;
         if after == 0 {
@@ -301,7 +301,7 @@ impl Harness {
             seed = seed / 3 + 1;
             self.machine.cut_after(seed % 40);
             if let Ok(opened) = self.try_open() {
-                let contents = self.there(&opened);
+                let contents = self.checked_contents(&opened);
                 self.version = self.version.max(opened.store.version());
                 self.disk = vec![contents];
             }

@@ -27,7 +27,7 @@ fn store(closed: bool) -> (Machine, Vec<u8>) {
 }
 
 /// Opens the store and asserts that it is writable, and that it is either empty or holds only intact objects.
-fn start(machine: &Machine) -> Opened {
+fn open_and_check(machine: &Machine) -> Opened {
     let opened = open(machine);
     let objects = opened.store.list(PODS).objects;
     match &opened.set_aside {
@@ -39,10 +39,10 @@ fn start(machine: &Machine) -> Opened {
 }
 
 /// Asserts that a store file with these bytes is quarantined, and returns the reason.
-fn set_aside(bytes: Vec<u8>) -> String {
+fn quarantine_reason(bytes: Vec<u8>) -> String {
     let machine = Machine::default();
     machine.replace_store(bytes.clone());
-    let opened = start(&machine);
+    let opened = open_and_check(&machine);
     let aside = opened.set_aside.expect("it is set aside");
     assert_eq!((&*aside.name, &*aside.kept_as), ("store", "corrupt-1"));
     // The file is unchanged, except that redb marks an intact database as opened.
@@ -58,19 +58,19 @@ fn set_aside(bytes: Vec<u8>) -> String {
 #[test]
 fn invalid_file_is_quarantined_with_a_reason() {
     let (_, good) = store(true);
-    assert_eq!(set_aside(Vec::new()), "it is empty");
-    assert_eq!(set_aside(b"red".to_vec()), "it is truncated after 3 bytes");
-    assert_eq!(set_aside(vec![0; 100_000]), "its header is all zeros");
-    assert_eq!(set_aside(b"SQLite format 3\0 and so on".to_vec()), "it is not a Husk store");
+    assert_eq!(quarantine_reason(Vec::new()), "it is empty");
+    assert_eq!(quarantine_reason(b"red".to_vec()), "it is truncated after 3 bytes");
+    assert_eq!(quarantine_reason(vec![0; 100_000]), "its header is all zeros");
+    assert_eq!(quarantine_reason(b"SQLite format 3\0 and so on".to_vec()), "it is not a Husk store");
     for len in [9, 100, 320, 4096, good.len() / 2, good.len() - 1] {
-        set_aside(good[..len].to_vec());
+        quarantine_reason(good[..len].to_vec());
     }
     let mut zeroed = good.clone();
     zeroed[4096..].fill(0);
-    set_aside(zeroed);
+    quarantine_reason(zeroed);
     let mut torn = good.clone();
     torn.splice(0..0, *b"x");
-    set_aside(torn);
+    quarantine_reason(torn);
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn foreign_or_newer_database_is_quarantined() {
     transaction.open_table(foreign).expect("opened").insert("a", "b").expect("inserted");
     transaction.commit().expect("committed");
     drop(database);
-    assert_eq!(set_aside(std::fs::read(&path).expect("read")), "it is a database of another application");
+    assert_eq!(quarantine_reason(std::fs::read(&path).expect("read")), "it is a database of another application");
 
     let meta = redb::TableDefinition::<&str, &[u8]>::new("husk.meta");
     std::fs::write(&path, &bytes).expect("written");
@@ -99,7 +99,7 @@ fn foreign_or_newer_database_is_quarantined() {
         transaction.open_table(meta).expect("opened").insert("store.format", version).expect("inserted");
         transaction.commit().expect("committed");
         drop(database);
-        assert_eq!(set_aside(std::fs::read(&path).expect("read")), expected);
+        assert_eq!(quarantine_reason(std::fs::read(&path).expect("read")), expected);
     }
 }
 
@@ -131,7 +131,7 @@ fn random_corruption_is_detected_or_harmless() {
                 }
             }
             machine.replace_store(bytes);
-            found += usize::from(start(&machine).set_aside.is_some());
+            found += usize::from(open_and_check(&machine).set_aside.is_some());
         }
         // Some bytes do not matter, such as free pages and the older of the two headers.
         assert!(found > 100, "{found} of 600");
@@ -157,7 +157,7 @@ fn replacement_store_has_higher_versions() {
     let mut seen = old;
     for round in 1..4_u8 {
         machine.replace_store(good[..100 * usize::from(round)].to_vec());
-        let opened = start(&machine);
+        let opened = open_and_check(&machine);
         assert!(opened.set_aside.is_some() && opened.store.version() > seen + (1 << 30));
         seen = opened.store.version();
         assert_eq!(body(&opened.store, "web-1"), None);

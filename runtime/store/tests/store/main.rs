@@ -6,7 +6,7 @@ mod day;
 mod failures;
 mod files;
 mod format;
-mod lives;
+mod power_loss;
 mod objects;
 mod records;
 mod simulator;

@@ -17,7 +17,7 @@ fn at(millis: u64) -> Instant {
 }
 
 /// Returns the number of transactions since `before`.
-fn since(store: &Store, before: Written) -> u64 {
+fn transactions_since(store: &Store, before: Written) -> u64 {
     store.written().transactions - before.transactions
 }
 
@@ -35,9 +35,9 @@ fn records_in_a_window_are_coalesced() {
         store.persist(at(1000 + i), &format!("pod-{}", i % 10), vec![0, i as u8], Urgency::Soon);
         store.advance(at(1000 + i)).expect("nothing due");
     }
-    assert_eq!((store.next_wake(), since(&store, before)), (Some(at(1000 + WINDOW)), 0));
+    assert_eq!((store.next_wake(), transactions_since(&store, before)), (Some(at(1000 + WINDOW)), 0));
     store.advance(at(1000 + WINDOW)).expect("written");
-    assert_eq!((store.next_wake(), since(&store, before)), (None, 1));
+    assert_eq!((store.next_wake(), transactions_since(&store, before)), (None, 1));
     store.forget(at(2000), "pod-3");
     store.forget(at(2000), "never-there");
     store.advance(store.next_wake().expect("due")).expect("written");
@@ -55,12 +55,12 @@ fn commit_includes_pending_records() {
     store.persist(at(1010), "b", vec![0, 1], Urgency::Soon);
     assert_eq!(store.next_wake(), Some(at(1000 + WINDOW)));
     store.advance(at(1000 + WINDOW)).expect("written");
-    assert_eq!((store.next_wake(), since(&store, before)), (None, 1));
+    assert_eq!((store.next_wake(), transactions_since(&store, before)), (None, 1));
     // A record that the commit writes itself is not pending afterwards.
     store.persist(at(2000), "a", vec![0, 2], Urgency::Soon);
     store.persist(at(2000), "b", vec![0, 2], Urgency::Soon);
     store.commit(at(2001), Batch::new().record("b", vec![0, 3]).fact("f", vec![])).expect("committed");
-    assert_eq!((store.next_wake(), since(&store, before)), (None, 2));
+    assert_eq!((store.next_wake(), transactions_since(&store, before)), (None, 2));
     drop(store);
     assert_eq!(records(&machine), [("a".into(), vec![0, 2]), ("b".into(), vec![0, 3])]);
 }
@@ -77,7 +77,7 @@ fn calm_changes_are_written_at_most_once_a_minute() {
             store.advance(due).expect("written");
         }
     }
-    let written = since(&store, before);
+    let written = transactions_since(&store, before);
     assert!((58..=61).contains(&written), "{written} transactions");
     // An urgent change such as a restart does not wait, and it restarts the one-minute interval.
     store.flush(at(3_599_999)).expect("written");
@@ -112,7 +112,7 @@ fn exhausted_budget_slows_writes() {
     }
     assert_eq!((gaps[0], gaps[199]), (limits.window, limits.slow_window));
     // Writes slow down but never stop.
-    assert_eq!(since(&store, before), 200);
+    assert_eq!(transactions_since(&store, before), 200);
     // After an idle hour, the normal window applies again.
     let later = now + secs(3600);
     store.advance(now).expect("written");

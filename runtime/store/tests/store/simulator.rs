@@ -21,7 +21,7 @@ use crate::support::{Machine, options, secs};
 
 /// A `Store` on a simulated disk that holds the simulator's pod records, together with the records that it should
 /// contain.
-struct Disk {
+struct StoreBackedRecords {
     machine: Machine,
     store: Option<Store>,
     boots: u64,
@@ -32,7 +32,7 @@ struct Disk {
     reopened: u64,
 }
 
-impl Disk {
+impl StoreBackedRecords {
     fn new() -> Self {
         let mut disk = Self {
             machine: Machine::default(),
@@ -57,7 +57,7 @@ impl Disk {
     }
 
     /// Returns the store after writing the records that are due.
-    fn at(&self, now: Instant) -> &Store {
+    fn advanced_store(&self, now: Instant) -> &Store {
         let store = self.store.as_ref().expect("open");
         store.advance(now).expect("no disk error");
         store
@@ -70,15 +70,15 @@ struct Restored {
     records: Vec<PodRecord>,
 }
 
-impl Records for &mut Disk {
+impl Records for &mut StoreBackedRecords {
     /// Saves a pod's record.
     fn keep(&mut self, now: Instant, pod: &PodUid, record: Vec<u8>, urgency: Urgency) {
-        self.at(now).persist(now, &pod.0, record.clone(), urgency);
+        self.advanced_store(now).persist(now, &pod.0, record.clone(), urgency);
         self.expected.insert(pod.clone(), record);
     }
 
     fn forget(&mut self, now: Instant, pod: &PodUid) {
-        self.at(now).forget(now, &pod.0);
+        self.advanced_store(now).forget(now, &pod.0);
         self.expected.remove(pod);
     }
 
@@ -113,21 +113,21 @@ impl Records for &mut Disk {
 // spec: NODE-04
 #[test]
 fn simulated_pods_are_restored_from_the_store() {
-    let (mut lived, mut reopened) = (Duration::ZERO, 0);
+    let (mut simulated_time, mut reopened) = (Duration::ZERO, 0);
     for seed in 0.. {
         let case = case(seed);
         if !case.scenario.facts.iter().any(|fact| matches!(fact.what, What::Restart { .. })) {
             continue;
         }
-        let mut disk = Disk::new();
+        let mut disk = StoreBackedRecords::new();
         let mut counts = Counts::default();
         let end = play_with(&case.subjects, &case.scenario, secs(86_400 * 30), &mut counts, &mut disk);
         match end {
-            Ok(End::Over(at)) => lived += at.since_epoch(),
+            Ok(End::Over(at)) => simulated_time += at.since_epoch(),
             other => panic!("seed {seed}: {other:?}"),
         }
         reopened += disk.reopened;
-        if lived >= secs(86_400) {
+        if simulated_time >= secs(86_400) {
             break;
         }
     }

@@ -31,15 +31,15 @@ pub(super) struct TrackedPod {
 }
 
 impl TrackedPod {
-    pub(super) fn is_alive(&self, at: &InstanceRef) -> bool {
-        self.alive.get(&*at.container).is_some_and(|(attempt, _)| *attempt == at.attempt)
+    pub(super) fn is_alive(&self, instance_ref: &InstanceRef) -> bool {
+        self.alive.get(&*instance_ref.container).is_some_and(|(attempt, _)| *attempt == instance_ref.attempt)
     }
 
-    pub(super) fn runs(&self, at: &InstanceRef) -> bool {
-        self.alive.get(&*at.container) == Some(&(at.attempt, true))
+    pub(super) fn is_running(&self, instance_ref: &InstanceRef) -> bool {
+        self.alive.get(&*instance_ref.container) == Some(&(instance_ref.attempt, true))
     }
 
-    pub(super) fn running(&self, uid: &PodUid) -> Vec<InstanceRef> {
+    pub(super) fn running_instances(&self, uid: &PodUid) -> Vec<InstanceRef> {
         let running = self.alive.iter().filter(|(_, (_, runs))| *runs);
         let instance = |(name, (attempt, _)): (&String, &(u32, bool))| InstanceRef {
             pod: uid.clone(),
@@ -49,37 +49,37 @@ impl TrackedPod {
         running.map(instance).collect()
     }
 
-    pub(super) fn start_completed(&mut self, at: &InstanceRef, succeeded: bool) {
-        if !self.is_alive(at) {
+    pub(super) fn start_completed(&mut self, instance_ref: &InstanceRef, succeeded: bool) {
+        if !self.is_alive(instance_ref) {
             return;
         }
-        let name = at.container.to_string();
+        let name = instance_ref.container.to_string();
         if succeeded {
             if name.starts_with('i') && self.spec.container(&name).is_some_and(|(_, container)| container.is_sidecar())
             {
                 self.prepared.insert(name.clone());
             }
-            self.alive.insert(name, (at.attempt, true));
+            self.alive.insert(name, (instance_ref.attempt, true));
         } else {
             self.alive.remove(&name);
         }
     }
 
     /// Records an exit and returns whether the instance was running.
-    pub(super) fn ended(&mut self, at: &InstanceRef, outcome: Outcome) -> bool {
-        let ran = self.runs(at);
+    pub(super) fn record_exit(&mut self, instance_ref: &InstanceRef, outcome: Outcome) -> bool {
+        let ran = self.is_running(instance_ref);
         if ran {
-            self.alive.remove(&*at.container);
+            self.alive.remove(&*instance_ref.container);
             if outcome.exit_code() == 0 {
-                self.prepared.insert(at.container.to_string());
+                self.prepared.insert(instance_ref.container.to_string());
             }
         }
         ran
     }
 
-    pub(super) fn interrupted(&mut self, after: Interruption, persisted: bool) {
+    pub(super) fn record_interruption(&mut self, interruption: Interruption, persisted: bool) {
         self.alive.clear();
-        if after == Interruption::Reboot {
+        if interruption == Interruption::Reboot {
             self.prepared.clear();
         }
         if persisted {

@@ -36,7 +36,7 @@ pub(super) struct World {
     restored: Option<Node>,
     config: NodeConfig,
     /// Whether an existing pod may be given any spec, even one that validation would reject. This disables some checks.
-    unvalidated: bool,
+    allows_invalid_updates: bool,
     now: Instant,
     /// Node-level inputs so far, replayed to restored nodes.
     node_inputs: Vec<Input>,
@@ -47,36 +47,36 @@ pub(super) struct World {
     /// Pod records as of their last `Persist` action.
     pub(super) stored: BTreeMap<PodUid, Vec<u8>>,
     /// Number of times that each pod name has been reused for a new pod. It is the suffix of the pod's UID.
-    names: [u32; PODS as usize],
+    recreation_counts: [u32; PODS as usize],
 }
 
 impl World {
-    pub(super) fn new(unvalidated: bool, low_gc_threshold: bool) -> Self {
+    pub(super) fn new(allows_invalid_updates: bool, low_gc_threshold: bool) -> Self {
         let terminated_pod_gc_threshold = if low_gc_threshold { 2 } else { 12_500 };
         let config = NodeConfig { terminated_pod_gc_threshold, ..NodeConfig::default() };
         Self {
             node: Node::new(config.clone()),
             restored: None,
             config,
-            unvalidated,
+            allows_invalid_updates,
             now: Instant::from_secs(1),
             node_inputs: Vec::new(),
             shutting_down: false,
             pending: Vec::new(),
             pods: BTreeMap::new(),
             stored: BTreeMap::new(),
-            names: [0; PODS as usize],
+            recreation_counts: [0; PODS as usize],
         }
     }
 
     pub(super) fn perform(&mut self, operation: Operation) {
         match operation {
-            Operation::Apply { pod, recreate: again, shape } => {
+            Operation::Apply { pod, recreate, shape } => {
                 let (pod, spec, labels) = (pod % PODS, shape.spec(), shape.labels());
-                let known = self.pods.get(&self.uid(pod));
-                if known.is_some_and(|tracked| tracked.gone || again) {
-                    self.names[usize::from(pod)] += 1;
-                } else if known.is_some() && !self.unvalidated {
+                let existing = self.pods.get(&self.uid(pod));
+                if existing.is_some_and(|tracked| tracked.gone || recreate) {
+                    self.recreation_counts[usize::from(pod)] += 1;
+                } else if existing.is_some() && !self.allows_invalid_updates {
                     return;
                 }
                 self.apply(pod, labels, spec);
@@ -113,7 +113,7 @@ impl World {
             }
             Operation::Jump { seconds } => self.advance(self.now + Duration::from_secs(seconds.into())),
             Operation::Delete { pod, grace } => self.delete(self.uid(pod % PODS), grace),
-            Operation::Evict { pod, cause: why, grace } => {
+            Operation::Evict { pod, cause, grace } => {
                 let causes = [
                     Disruption::EvictionByEvictionApi,
                     Disruption::PreemptionByScheduler,
@@ -121,8 +121,8 @@ impl World {
                     Disruption::DeletionByPodGc,
                     Disruption::TerminationByKubelet,
                 ];
-                let disruption = causes[usize::from(why) % causes.len()];
-                let grace_seconds = grace.map(bounded);
+                let disruption = causes[usize::from(cause) % causes.len()];
+                let grace_seconds = grace.map(bounded_grace_seconds);
                 self.input(Input::Evict { pod: self.uid(pod % PODS), disruption, grace_seconds });
             }
             Operation::LimitExceeded { pod } => {
@@ -139,8 +139,8 @@ impl World {
                 };
                 self.input(Input::ConditionSet { pod: self.uid(pod % PODS), condition });
             }
-            Operation::NodeChanged(shape) => self.input(Input::NodeChanged { state: Box::new(state(shape)) }),
-            Operation::Pressure { resource, persists, grace, known } => self.pressure(resource, persists, grace, known),
+            Operation::NodeChanged(shape) => self.input(Input::NodeChanged { state: Box::new(node_state(shape)) }),
+            Operation::Pressure { resource, persists, grace, known: usage_mask } => self.pressure(resource, persists, grace, usage_mask),
             Operation::Shutdown { grace, critical } => {
                 self.shutting_down = true;
                 self.restored = None;
@@ -161,7 +161,7 @@ impl World {
 
     /// Returns the UID of the pod that currently has this name.
     fn uid(&self, pod: u8) -> PodUid {
-        PodUid::from(format!("p{pod}-{}", self.names[usize::from(pod)]).as_str())
+        PodUid::from(format!("p{pod}-{}", self.recreation_counts[usize::from(pod)]).as_str())
     }
 
     fn apply(&mut self, pod: u8, labels: BTreeMap<String, String>, spec: PodSpec) {
@@ -181,14 +181,14 @@ impl World {
     }
 
     fn delete(&mut self, pod: PodUid, grace: Option<u8>) {
-        self.input(Input::DeleteRequested { pod, grace_seconds: grace.map(bounded) });
+        self.input(Input::DeleteRequested { pod, grace_seconds: grace.map(bounded_grace_seconds) });
     }
 
     /// Reports a shortage of one resource, or the end of it. Bit `n` of the mask selects whether the usage of the `n`th
     /// pod is reported. The amounts are arbitrary and only differ between pods.
-    fn pressure(&mut self, resource: u8, persists: bool, grace: u8, known: u8) {
+    fn pressure(&mut self, resource: u8, is_under_pressure: bool, grace: u8, usage_mask: u8) {
         let resources = [Pressure::Memory, Pressure::Disk, Pressure::Pid];
-        let usage = self.node.pods().enumerate().filter(|(n, _)| known >> (n % 8) & 1 == 1).map(|(n, pod)| PodUsage {
+        let usage = self.node.pods().enumerate().filter(|(n, _)| usage_mask >> (n % 8) & 1 == 1).map(|(n, pod)| PodUsage {
             pod: pod.clone(),
             total: Quantity::from_milli(n as i64 * 50_000),
             containers: vec![("a0".into(), Quantity::from_milli(n as i64 * 40_000))],
@@ -196,12 +196,12 @@ impl World {
         let shortage = Shortage {
             threshold: Quantity::from_milli(2000),
             available: Quantity::from_milli(1000),
-            grace_seconds: Some(bounded(grace)),
+            grace_seconds: Some(bounded_grace_seconds(grace)),
             as_of: self.now,
             usage: usage.collect(),
         };
         let resource = resources[usize::from(resource) % resources.len()];
-        self.input(Input::Pressure { resource, shortage: persists.then(|| Box::new(shortage)) });
+        self.input(Input::Pressure { resource, shortage: is_under_pressure.then(|| Box::new(shortage)) });
     }
 
     fn complete(&mut self, action: Action, succeeds: bool) {
@@ -212,7 +212,7 @@ impl World {
                 }
             }
             Action::Signal { instance, .. } if succeeds => return self.exit(instance, Outcome::Signal(15)),
-            Action::Kill { instance } => return self.killed(instance),
+            Action::Kill { instance } => return self.complete_kill(instance),
             _ => {}
         }
         if let Some(input) = respond(action, succeeds) {
@@ -231,46 +231,46 @@ impl World {
 
     /// Checks that an input for a stale instance or attempt causes no actions. The offset is added to the action's
     /// attempt, run or revision number, and its parity selects success or failure.
-    fn complete_stale(&mut self, mut action: Action, by: u32) {
+    fn complete_stale(&mut self, mut action: Action, offset: u32) {
         match &mut action {
-            Action::SetUp { attempt, .. } | Action::Teardown { attempt, .. } => *attempt += by,
-            Action::RunProbe { run, .. } => *run += by,
-            Action::UpdateResources { revision, .. } => *revision += by,
+            Action::SetUp { attempt, .. } | Action::Teardown { attempt, .. } => *attempt += offset,
+            Action::RunProbe { run, .. } => *run += offset,
+            Action::UpdateResources { revision, .. } => *revision += offset,
             Action::PullImage { instance }
             | Action::Start { instance }
             | Action::Signal { instance, .. }
             | Action::Kill { instance }
             | Action::RunHook { instance, .. }
-            | Action::CancelHook { instance, .. } => instance.attempt += by,
+            | Action::CancelHook { instance, .. } => instance.attempt += offset,
             _ => {}
         }
-        if let Some(input) = respond(action, by.is_multiple_of(2)) {
+        if let Some(input) = respond(action, offset.is_multiple_of(2)) {
             let actions = self.step(Some(input.clone()));
             assert!(actions.is_empty(), "the stale {input:?} led to {actions:?}");
         }
     }
 
     /// Completes a `Kill` action. If the instance's `Start` is still pending, that start fails.
-    fn killed(&mut self, at: InstanceRef) {
-        let Some(tracked) = self.pods.get(&at.pod) else { return };
-        if tracked.runs(&at) {
-            self.exit(at, Outcome::Signal(9));
-        } else if tracked.is_alive(&at) {
-            self.pending.retain(|pending| !matches!(pending, Action::Start { instance } if *instance == at));
-            self.complete(Action::Start { instance: at }, false);
+    fn complete_kill(&mut self, instance_ref: InstanceRef) {
+        let Some(tracked) = self.pods.get(&instance_ref.pod) else { return };
+        if tracked.is_running(&instance_ref) {
+            self.exit(instance_ref, Outcome::Signal(9));
+        } else if tracked.is_alive(&instance_ref) {
+            self.pending.retain(|pending| !matches!(pending, Action::Start { instance } if *instance == instance_ref));
+            self.complete(Action::Start { instance: instance_ref }, false);
         }
     }
 
     fn exit_one(&mut self, which: u8, outcome: Outcome) {
-        let running: Vec<InstanceRef> = self.pods.iter().flat_map(|(uid, tracked)| tracked.running(uid)).collect();
+        let running: Vec<InstanceRef> = self.pods.iter().flat_map(|(uid, tracked)| tracked.running_instances(uid)).collect();
         if !running.is_empty() {
             self.exit(running[usize::from(which) % running.len()].clone(), outcome);
         }
     }
 
-    fn exit(&mut self, at: InstanceRef, outcome: Outcome) {
-        if self.pods.get_mut(&at.pod).is_some_and(|tracked| tracked.ended(&at, outcome)) {
-            self.input(Input::Exited { instance: at, outcome, message: String::new() });
+    fn exit(&mut self, instance_ref: InstanceRef, outcome: Outcome) {
+        if self.pods.get_mut(&instance_ref.pod).is_some_and(|tracked| tracked.record_exit(&instance_ref, outcome)) {
+            self.input(Input::Exited { instance: instance_ref, outcome, message: String::new() });
         }
     }
 
@@ -314,7 +314,7 @@ impl World {
                 assert_eq!(restored.poll_action(), action, "restored node returned a different action");
             }
             let Some(action) = action else { break };
-            self.check(&action, self.now, self.unvalidated);
+            self.check(&action, self.now, self.allows_invalid_updates);
             actions.push(action);
             assert!(actions.len() < MAX_ACTIONS, "endless stream of actions");
         }
@@ -327,8 +327,8 @@ impl World {
         }
         let wake = self.node.next_wake();
         assert!(wake.is_none_or(|wake| wake > self.now), "at {:?} the next wake-up is {wake:?}", self.now);
-        let answered = |action: &Action| respond(action.clone(), true).is_some();
-        self.pending.extend(actions.iter().filter(|action| answered(action)).cloned());
+        let expects_response = |action: &Action| respond(action.clone(), true).is_some();
+        self.pending.extend(actions.iter().filter(|action| expects_response(action)).cloned());
         actions
     }
 
@@ -355,16 +355,16 @@ impl World {
 
     /// Simulates an agent restart or a reboot: drops the pending actions and restores a new node from the persisted
     /// records.
-    fn interrupt(&mut self, after: Interruption) {
+    fn interrupt(&mut self, interruption: Interruption) {
         self.pending.clear();
         self.restored = None;
         self.shutting_down = false;
         self.node_inputs.retain(|input| !matches!(input, Input::Shutdown { .. }));
         for (uid, tracked) in &mut self.pods {
-            tracked.interrupted(after, self.stored.contains_key(uid));
+            tracked.record_interruption(interruption, self.stored.contains_key(uid));
         }
         self.node = Node::new(self.config.clone());
-        restore(&mut self.node, self.now, self.stored.clone().into_values(), after);
+        restore(&mut self.node, self.now, self.stored.clone().into_values(), interruption);
         self.step(None);
         for input in self.node_inputs.clone() {
             self.step(Some(input));
@@ -390,13 +390,13 @@ impl World {
         }
         // Deadline for termination: the longest grace period, plus 2 s for each container and a margin of 2 s. A
         // generated pod has fewer than 12 containers.
-        let containers = 12;
-        let limit = self.now + Duration::from_secs(u64::from(MAX_GRACE_SECONDS) + 2 * containers + 2);
+        let max_containers = 12;
+        let limit = self.now + Duration::from_secs(u64::from(MAX_GRACE_SECONDS) + 2 * max_containers + 2);
         for _ in 0..MAX_WAKES {
             self.complete_all(|action| !matches!(action, Action::Signal { .. } | Action::RunHook { .. }));
             match self.node.next_wake() {
                 Some(wake) => self.advance(wake),
-                None => return self.check_final_state(self.unvalidated || self.now <= limit, self.now),
+                None => return self.check_final_state(self.allows_invalid_updates || self.now <= limit, self.now),
             }
         }
         panic!("the node never becomes idle");
@@ -404,11 +404,11 @@ impl World {
 }
 
 /// Maps a byte to a grace period between 0 and the maximum.
-fn bounded(byte: u8) -> i64 {
+fn bounded_grace_seconds(byte: u8) -> i64 {
     i64::from(byte % (MAX_GRACE_SECONDS + 1))
 }
 
-fn state(shape: NodeShape) -> NodeState {
+fn node_state(shape: NodeShape) -> NodeState {
     let amount = |milli: i64| Quantity::from_milli(milli);
     let allocatable = ResourceList::from([
         ("cpu".into(), amount(i64::from(shape.cpu) * 20)),
@@ -434,11 +434,11 @@ fn group_name(composite: bool) -> GroupName {
 }
 
 /// Restores pods from their records, in the order in which they were accepted.
-fn restore(node: &mut Node, now: Instant, records: impl Iterator<Item = Vec<u8>>, after: Interruption) {
+fn restore(node: &mut Node, now: Instant, records: impl Iterator<Item = Vec<u8>>, interruption: Interruption) {
     let read = |bytes: Vec<u8>| PodRecord::from_bytes(&bytes).unwrap_or_else(|error| panic!("invalid record: {error}"));
     let mut records: Vec<_> = records.map(read).collect();
     records.sort_by_key(PodRecord::accepted);
     for record in records.into_iter().map(Box::new) {
-        node.handle(now, Input::Restored { record, after });
+        node.handle(now, Input::Restored { record, after: interruption });
     }
 }

@@ -17,7 +17,7 @@ fn assert_native_code_runs(bundle: &str, metering: &str) {
     world.husk_stdout(&["bundle", "import", &bundle, "--config", &config, "--data-dir", &data]);
 
     world.start();
-    world.running("bundled-edge-7");
+    world.wait_until_running("bundled-edge-7");
     wait_for_log(&mut world, "bundled-edge-7", "module", "hello from C, bundled\n");
     // An agent with a compiler falls back to the Wasm modules and caches the result. One without a compiler would fail.
     assert_eq!(

@@ -119,15 +119,15 @@ fn assert_finished_pods_are_kept(world: &World, objects: &[Value]) {
 
 /// Waits for all restartable pods, and checks the content of their images and volumes.
 fn assert_pods_run(world: &mut World) {
-    world.running("web");
+    world.wait_until_running("web");
     let script = "cat /settings/greeting /token/value /assets/page.txt; echo $MODE";
     assert_eq!(exec(world, script), "hello from a ConfigMap\nhello from a Secret\nhello from an image\neco\n");
     world.until("the pod of the imported image is ready", |world| Some(world.get(IMPORTED)?.ok()).filter(is_ready));
     world.until("the imported image has printed its greeting", |world| {
         world.get(&format!("{IMPORTED}/log")).filter(|log| log.body == "hello from C, imported\n")
     });
-    world.running("beacon-edge-7");
-    world.running("bundled-edge-7");
+    world.wait_until_running("beacon-edge-7");
+    world.wait_until_running("bundled-edge-7");
     wait_for_log(world, "bundled-edge-7", "module", "hello from C, bundled\n");
 
     let list = |kind| world.husk_stdout(&[kind, "ls", "--data-dir", &world.data.to_string_lossy()]);
@@ -161,7 +161,7 @@ fn assert_resumes_after_kill(boot: Boot, reason: &str) {
     assert_objects_are_kept(&world, &objects, &[]);
     assert_finished_pods_are_kept(&world, &objects);
 
-    let (web, released) = (world.running("web"), released_pod(&objects, "web"));
+    let (web, released) = (world.wait_until_running("web"), released_pod(&objects, "web"));
     assert_eq!(["prepare", "sidecar", "app"].map(|name| restart_count(released, name)), [0, 0, 2]);
     assert_eq!(["sidecar", "app"].map(|name| restart_count(&web, name)), [1, 3]);
     // A completed init container runs again only after a reboot.

@@ -68,7 +68,7 @@ fn preview2_guest_serves_http_and_handles_sigterm() {
     let mut world = start();
     let probe = json!({"httpGet": {"path": "/readyz", "port": 8080}, "periodSeconds": 1});
     create(&world, "probe-target.wasm", json!({"args": ["--port", "8080"], "readinessProbe": probe}));
-    world.running("guest");
+    world.wait_until_running("guest");
     wait_for_log(&mut world, "guest", "app", "/readyz is 200");
     assert_eq!(stop(&mut world), 0);
 }

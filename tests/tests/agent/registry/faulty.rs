@@ -96,7 +96,7 @@ fn serve(mut stream: TcpStream, shared: &Mutex<Shared>) {
     let head = String::from_utf8_lossy(&head).into_owned();
     let path = head.split(' ').nth(1).unwrap_or_default().to_owned();
     let range = head.lines().find_map(|line| line.to_ascii_lowercase().strip_prefix("range: ").map(str::to_owned));
-    let begin =
+    let range_start =
         range.as_deref().and_then(|range| range.strip_prefix("bytes=")?.split('-').next()?.parse::<usize>().ok());
     let (image, fault) = {
         let mut shared = locked(shared);
@@ -116,7 +116,7 @@ fn serve(mut stream: TcpStream, shared: &Mutex<Shared>) {
         path if path.contains("/blobs/") => {
             let blob = image.blobs.iter().find(|blob| path.ends_with(&digest(blob)));
             match blob {
-                Some(blob) if *blob == image.layer() => layer(&mut stream, blob, begin, &fault, shared),
+                Some(blob) if *blob == image.layer() => layer(&mut stream, blob, range_start, &fault, shared),
                 Some(blob) => respond(&mut stream, "200 OK", "application/octet-stream", blob),
                 None => respond(&mut stream, "404 Not Found", "text/plain", b"no such blob"),
             }
@@ -151,14 +151,14 @@ fn manifest(stream: &mut TcpStream, image: &Image, fault: &Fault) -> std::io::Re
 fn layer(
     stream: &mut TcpStream,
     blob: &[u8],
-    begin: Option<usize>,
+    range_start: Option<usize>,
     fault: &Fault,
     shared: &Mutex<Shared>,
 ) -> std::io::Result<()> {
     let ranges = !matches!(fault, Fault::CutWithoutRanges { .. });
-    let begin = begin.filter(|begin| ranges && *begin < blob.len());
-    let status = if begin.is_some() { "206 Partial Content" } else { "200 OK" };
-    let mut rest = blob[begin.unwrap_or(0)..].to_vec();
+    let range_start = range_start.filter(|range_start| ranges && *range_start < blob.len());
+    let status = if range_start.is_some() { "206 Partial Content" } else { "200 OK" };
+    let mut rest = blob[range_start.unwrap_or(0)..].to_vec();
     let length = rest.len();
     match fault {
         Fault::Cut { after, times: 1.. } | Fault::CutWithoutRanges { after } | Fault::Stalled { after } => {

@@ -35,8 +35,8 @@ impl Artifact {
     }
 
     /// Builds an OCI index from images with their OS and architecture.
-    pub(crate) fn index(of: &[(&Image, &str, &str)]) -> Self {
-        let manifests: Vec<Value> = of
+    pub(crate) fn index(images: &[(&Image, &str, &str)]) -> Self {
+        let manifests: Vec<Value> = images
             .iter()
             .map(|(image, os, architecture)| {
                 image.manifest.descriptor(&json!({"os": os, "architecture": architecture}))

@@ -99,11 +99,11 @@ impl Registry {
 
     fn configuration(&self) -> String {
         let Self { dir, setting, host, .. } = self;
-        let at = |name: &str| dir.path().join(name).display().to_string();
+        let path_of = |name: &str| dir.path().join(name).display().to_string();
         let tls = setting.tls.iter().map(|[certificate, key]| {
             format!("  tls: {{certificate: '{}', key: '{}'}}\n", certificate.display(), key.display())
         });
-        let password = format!("auth: {{htpasswd: {{realm: test, path: '{}'}}}}\n", at("htpasswd"));
+        let password = format!("auth: {{htpasswd: {{realm: test, path: '{}'}}}}\n", path_of("htpasswd"));
         let token = setting.token.iter().map(|(realm, certificate)| {
             let certificate = certificate.display();
             format!(
@@ -113,7 +113,7 @@ impl Registry {
         format!(
             "version: 0.1\nlog: {{accesslog: {{disabled: false}}, level: info, formatter: text}}\nstorage: {{filesystem: {{rootdirectory: '{}'}}}}\n\
              {}{}http:\n  addr: '{host}'\n{}",
-            at("storage"),
+            path_of("storage"),
             if setting.has_password { &*password } else { "" },
             token.collect::<String>(),
             tls.collect::<String>(),

@@ -48,7 +48,7 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
             None => "%a %b %e %H:%M:%S %Z %Y",
         },
     };
-    let text = formatted(format, &Moment::new(seconds, nanoseconds));
+    let text = formatted(format, &DateTime::new(seconds, nanoseconds));
     writeln!(context.output, "{text}")?;
     Ok(0)
 }
@@ -63,7 +63,7 @@ fn since_epoch(time: SystemTime) -> (i64, u32) {
 }
 
 /// A point in time, broken down into calendar fields.
-struct Moment {
+struct DateTime {
     seconds: i64,
     nanoseconds: u32,
     year: i64,
@@ -77,8 +77,8 @@ struct Moment {
     time_of_day: i64,
 }
 
-impl Moment {
-    fn new(seconds: i64, nanoseconds: u32) -> Moment {
+impl DateTime {
+    fn new(seconds: i64, nanoseconds: u32) -> DateTime {
         let days = seconds.div_euclid(86_400);
         // Skip whole 400-year cycles, so that the loop covers at most one cycle.
         let mut year = 1970 + days.div_euclid(146_097) * 400;
@@ -93,7 +93,7 @@ impl Moment {
             left -= days_in_month(year, month);
             month += 1;
         }
-        Moment {
+        DateTime {
             seconds,
             nanoseconds,
             year,
@@ -127,7 +127,7 @@ fn days_in_month(year: i64, month: usize) -> i64 {
     }
 }
 
-fn formatted(format: &str, moment: &Moment) -> String {
+fn formatted(format: &str, moment: &DateTime) -> String {
     let mut text = String::new();
     let mut letters = format.chars();
     while let Some(letter) = letters.next() {
@@ -186,7 +186,7 @@ fn formatted(format: &str, moment: &Moment) -> String {
 /// Formats a time like `Jan  2 03:04`, for the long listing of `ls`.
 pub(super) fn short(time: SystemTime) -> String {
     let (seconds, nanoseconds) = since_epoch(time);
-    formatted("%b %e %H:%M", &Moment::new(seconds, nanoseconds))
+    formatted("%b %e %H:%M", &DateTime::new(seconds, nanoseconds))
 }
 
 #[cfg(test)]
@@ -204,7 +204,7 @@ mod tests {
             (-1, "Wed Dec 31 23:59:59 1969 365"),
         ];
         for (seconds, expected) in cases {
-            assert_eq!(formatted("%c %j", &Moment::new(seconds, 0)), expected, "{seconds}");
+            assert_eq!(formatted("%c %j", &DateTime::new(seconds, 0)), expected, "{seconds}");
         }
     }
 }

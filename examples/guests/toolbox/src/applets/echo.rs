@@ -72,8 +72,8 @@ pub(super) fn printf(context: &mut Context<'_>) -> Status {
 
 /// A parsed conversion specification, such as `%-08.3d`.
 struct Directive {
-    is_left: bool,
-    is_zeroed: bool,
+    is_left_aligned: bool,
+    is_zero_padded: bool,
     sign: &'static str,
     is_alternate: bool,
     width: usize,
@@ -85,8 +85,8 @@ impl Directive {
     /// Parses the directive that follows a `%` and returns it with its length in bytes.
     fn parse<'a>(text: &[u8], next: &mut dyn FnMut() -> Option<&'a String>) -> (Directive, usize) {
         let mut directive = Directive {
-            is_left: false,
-            is_zeroed: false,
+            is_left_aligned: false,
+            is_zero_padded: false,
             sign: "",
             is_alternate: false,
             width: 0,
@@ -96,8 +96,8 @@ impl Directive {
         let mut at = 0;
         while let Some(flag) = text.get(at) {
             match flag {
-                b'-' => directive.is_left = true,
-                b'0' => directive.is_zeroed = true,
+                b'-' => directive.is_left_aligned = true,
+                b'0' => directive.is_zero_padded = true,
                 b'+' => directive.sign = "+",
                 b' ' => directive.sign = " ",
                 b'#' => directive.is_alternate = true,
@@ -138,8 +138,8 @@ impl Directive {
         let text = arg.unwrap_or_default();
         let mut problem = None;
         let body = match self.conversion {
-            's' => self.cut(text.as_bytes().to_vec()),
-            'b' => self.cut(unescape(text.as_bytes(), true).0),
+            's' => self.truncate_to_precision(text.as_bytes().to_vec()),
+            'b' => self.truncate_to_precision(unescape(text.as_bytes(), true).0),
             'c' => text.chars().next().map(String::from).unwrap_or_default().into_bytes(),
             'd' | 'i' | 'u' | 'x' | 'X' | 'o' => {
                 let value = integer(text).unwrap_or_else(|| {
@@ -164,7 +164,7 @@ impl Directive {
         (self.pad(body), problem)
     }
 
-    fn cut(&self, mut bytes: Vec<u8>) -> Vec<u8> {
+    fn truncate_to_precision(&self, mut bytes: Vec<u8>) -> Vec<u8> {
         bytes.truncate(self.precision.unwrap_or(usize::MAX));
         bytes
     }
@@ -180,7 +180,7 @@ impl Directive {
         let width = self.precision.unwrap_or(0);
         let body = format!("{digits:0>width$}");
         // Zeros go between the sign and the number.
-        let fill = match self.is_zeroed && !self.is_left && self.precision.is_none() {
+        let fill = match self.is_zero_padded && !self.is_left_aligned && self.precision.is_none() {
             true => self.width.saturating_sub(prefix.len() + body.len()),
             false => 0,
         };
@@ -201,13 +201,13 @@ impl Directive {
         };
         let sign = if value.is_sign_negative() { "-" } else { self.sign };
         let fill =
-            if self.is_zeroed && !self.is_left { self.width.saturating_sub(sign.len() + number.len()) } else { 0 };
+            if self.is_zero_padded && !self.is_left_aligned { self.width.saturating_sub(sign.len() + number.len()) } else { 0 };
         format!("{sign}{}{number}", "0".repeat(fill))
     }
 
     fn pad(&self, body: Vec<u8>) -> Vec<u8> {
         let fill = vec![b' '; self.width.saturating_sub(String::from_utf8_lossy(&body).chars().count())];
-        if self.is_left { [body, fill].concat() } else { [fill, body].concat() }
+        if self.is_left_aligned { [body, fill].concat() } else { [fill, body].concat() }
     }
 }
 

@@ -51,9 +51,9 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
             }
         };
         if options.has("R") {
-            let deeper = entries.iter().filter(|entry| !matches!(entry.name.as_str(), "." | ".."));
-            let deeper = deeper.filter(|entry| entry.meta.as_ref().is_ok_and(Metadata::is_dir));
-            dirs.extend(deeper.map(|entry| format!("{}/{}", dir.trim_end_matches('/'), entry.name)).rev());
+            let subdirs = entries.iter().filter(|entry| !matches!(entry.name.as_str(), "." | ".."));
+            let subdirs = subdirs.filter(|entry| entry.meta.as_ref().is_ok_and(Metadata::is_dir));
+            dirs.extend(subdirs.map(|entry| format!("{}/{}", dir.trim_end_matches('/'), entry.name)).rev());
         }
         print(context, &options, entries)?;
     }
@@ -99,7 +99,7 @@ fn print(context: &mut Context<'_>, options: &Parsed<'_>, mut entries: Vec<Entry
             _ => "-",
         };
         let size = meta.as_ref().map_or(0, Metadata::len);
-        let size = if options.has("h") { human(size) } else { size.to_string() };
+        let size = if options.has("h") { human_readable_size(size) } else { size.to_string() };
         let time = meta.and_then(|meta| meta.modified().ok()).map_or_else(|| "?".to_owned(), date::short);
         // WASI has neither owners nor modes.
         writeln!(context.output, "{kind}rw-rw-rw- 1 root root {size:>9} {time} {name}{mark}")?;
@@ -107,7 +107,7 @@ fn print(context: &mut Context<'_>, options: &Parsed<'_>, mut entries: Vec<Entry
     Ok(())
 }
 
-fn human(size: u64) -> String {
+fn human_readable_size(size: u64) -> String {
     let mut value = size as f64;
     for unit in ["", "K", "M", "G"] {
         if value < 1024.0 {

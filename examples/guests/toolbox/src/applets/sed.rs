@@ -58,7 +58,7 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
         script.push(operands.remove(0));
     }
     let is_extended = options.has("E") || options.has("r");
-    let mut commands = Parser { letters: script.join("\n").chars().collect(), at: 0, is_extended }.commands()?;
+    let mut commands = Parser { chars: script.join("\n").chars().collect(), position: 0, is_extended }.commands()?;
     let is_quiet = options.has("n");
     if !options.has("i") {
         let mut bytes = Vec::new();
@@ -85,7 +85,7 @@ fn edit(commands: &mut [Command], text: &str, is_quiet: bool) -> String {
     'lines: for (index, line) in lines.iter().enumerate() {
         let is_last = index + 1 == lines.len();
         let mut line = (*line).to_owned();
-        let mut after = String::new();
+        let mut appended = String::new();
         let mut quits = false;
         for command in &mut *commands {
             if !command.applies_to(index + 1, is_last, &line) {
@@ -101,12 +101,12 @@ fn edit(commands: &mut [Command], text: &str, is_quiet: bool) -> String {
                     }
                 }
                 Action::Delete => {
-                    output.push_str(&after);
+                    output.push_str(&appended);
                     continue 'lines;
                 }
                 Action::Print => output.extend([&line, "\n"]),
                 Action::Number => output.push_str(&format!("{}\n", index + 1)),
-                Action::Append(text) => after.extend([text, "\n"]),
+                Action::Append(text) => appended.extend([text, "\n"]),
                 Action::Insert(text) => output.extend([text, "\n"]),
                 Action::Change(text) => {
                     output.extend([text, "\n"]);
@@ -120,11 +120,11 @@ fn edit(commands: &mut [Command], text: &str, is_quiet: bool) -> String {
         }
         if !is_quiet {
             output.push_str(&line);
-            if !is_last || ends_line || !after.is_empty() {
+            if !is_last || ends_line || !appended.is_empty() {
                 output.push('\n');
             }
         }
-        output.push_str(&after);
+        output.push_str(&appended);
         if quits {
             break;
         }
@@ -187,8 +187,8 @@ fn push_replacement(new: &mut String, replacement: &[Piece], groups: &Captures<'
 }
 
 struct Parser {
-    letters: Vec<char>,
-    at: usize,
+    chars: Vec<char>,
+    position: usize,
     is_extended: bool,
 }
 
@@ -196,33 +196,33 @@ impl Parser {
     fn commands(mut self) -> Result<Vec<Command>, String> {
         let mut commands = Vec::new();
         loop {
-            self.skip(|letter| letter.is_whitespace() || letter == ';');
-            if self.at >= self.letters.len() {
+            self.consume_while(|letter| letter.is_whitespace() || letter == ';');
+            if self.position >= self.chars.len() {
                 return Ok(commands);
             }
             let from = self.address()?;
-            let to = if from.is_some() && self.take(',') { self.address()? } else { None };
-            self.skip(char::is_whitespace);
-            let is_negated = self.take('!');
-            self.skip(char::is_whitespace);
+            let to = if from.is_some() && self.consume(',') { self.address()? } else { None };
+            self.consume_while(char::is_whitespace);
+            let is_negated = self.consume('!');
+            self.consume_while(char::is_whitespace);
             let action = self.action()?;
             commands.push(Command { from, to, is_negated, action, is_inside: false });
         }
     }
 
     fn address(&mut self) -> Result<Option<Address>, String> {
-        match self.letters.get(self.at) {
+        match self.chars.get(self.position) {
             Some('$') => {
-                self.at += 1;
+                self.position += 1;
                 Ok(Some(Address::Last))
             }
             Some('/') => {
-                self.at += 1;
+                self.position += 1;
                 let pattern = self.until('/')?;
                 Ok(Some(Address::Matches(pattern::compile(&pattern, self.is_extended, false)?)))
             }
             Some(digit) if digit.is_ascii_digit() => {
-                let digits = self.skip(|letter| letter.is_ascii_digit());
+                let digits = self.consume_while(|letter| letter.is_ascii_digit());
                 digits.parse().map(|line| Some(Address::Line(line))).map_err(|_| format!("{digits}: bad line number"))
             }
             _ => Ok(None),
@@ -230,14 +230,14 @@ impl Parser {
     }
 
     fn action(&mut self) -> Result<Action, String> {
-        let name = self.letters.get(self.at).copied().ok_or("missing command")?;
-        self.at += 1;
+        let name = self.chars.get(self.position).copied().ok_or("missing command")?;
+        self.position += 1;
         let action = match name {
             's' => return self.substitution(),
             'a' | 'i' | 'c' => {
-                self.skip(|letter| matches!(letter, ' ' | '\t' | '\\'));
-                self.take('\n');
-                let text = self.skip(|letter| letter != '\n');
+                self.consume_while(|letter| matches!(letter, ' ' | '\t' | '\\'));
+                self.consume('\n');
+                let text = self.consume_while(|letter| letter != '\n');
                 return Ok(match name {
                     'a' => Action::Append(text),
                     'i' => Action::Insert(text),
@@ -254,12 +254,12 @@ impl Parser {
     }
 
     fn substitution(&mut self) -> Result<Action, String> {
-        let delimiter = self.letters.get(self.at).copied().ok_or("s: missing delimiter")?;
-        self.at += 1;
+        let delimiter = self.chars.get(self.position).copied().ok_or("s: missing delimiter")?;
+        self.position += 1;
         let pattern = self.until(delimiter)?;
         let replacement = self.until(delimiter)?;
         let (mut is_global, mut ignores_case, mut prints, mut nth) = (false, false, false, 1);
-        for flag in self.skip(|letter| letter.is_ascii_alphanumeric()).chars() {
+        for flag in self.consume_while(|letter| letter.is_ascii_alphanumeric()).chars() {
             match flag {
                 'g' => is_global = true,
                 'i' | 'I' => ignores_case = true,
@@ -274,12 +274,12 @@ impl Parser {
     /// Consumes and returns the text up to the delimiter. A backslash escapes the delimiter.
     fn until(&mut self, delimiter: char) -> Result<String, String> {
         let mut text = String::new();
-        while let Some(letter) = self.letters.get(self.at) {
-            self.at += 1;
+        while let Some(letter) = self.chars.get(self.position) {
+            self.position += 1;
             match letter {
                 '\\' => {
-                    let escaped = self.letters.get(self.at).copied().unwrap_or('\\');
-                    self.at += 1;
+                    let escaped = self.chars.get(self.position).copied().unwrap_or('\\');
+                    self.position += 1;
                     if escaped != delimiter {
                         text.push('\\');
                     }
@@ -292,29 +292,29 @@ impl Parser {
         Err(format!("missing {delimiter}"))
     }
 
-    fn take(&mut self, wanted: char) -> bool {
-        let is_next = self.letters.get(self.at) == Some(&wanted);
-        self.at += usize::from(is_next);
+    fn consume(&mut self, wanted: char) -> bool {
+        let is_next = self.chars.get(self.position) == Some(&wanted);
+        self.position += usize::from(is_next);
         is_next
     }
 
-    fn skip(&mut self, is_skipped: impl Fn(char) -> bool) -> String {
-        let start = self.at;
-        while self.letters.get(self.at).is_some_and(|letter| is_skipped(*letter)) {
-            self.at += 1;
+    fn consume_while(&mut self, is_skipped: impl Fn(char) -> bool) -> String {
+        let start = self.position;
+        while self.chars.get(self.position).is_some_and(|letter| is_skipped(*letter)) {
+            self.position += 1;
         }
-        self.letters[start..self.at].iter().collect()
+        self.chars[start..self.position].iter().collect()
     }
 }
 
 fn pieces(replacement: &str) -> Vec<Piece> {
     let mut pieces = Vec::new();
     let mut text = String::new();
-    let mut letters = replacement.chars();
-    while let Some(letter) = letters.next() {
+    let mut chars = replacement.chars();
+    while let Some(letter) = chars.next() {
         let group = match letter {
             '&' => Some(0),
-            '\\' => match letters.next() {
+            '\\' => match chars.next() {
                 Some('n') => {
                     text.push('\n');
                     None

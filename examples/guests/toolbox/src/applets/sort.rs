@@ -15,7 +15,7 @@ pub(super) fn sort(context: &mut Context<'_>) -> Status {
         lines.extend(String::from_utf8_lossy(&bytes).lines().map(str::to_owned));
         Ok(())
     })?;
-    let by_key = |a: &String, b: &String| compare(part(a, key, &options), part(b, key, &options), &options);
+    let by_key = |a: &String, b: &String| compare(key_text(a, key, &options), key_text(b, key, &options), &options);
     // Break ties by comparing whole lines, unless a stable sort was requested.
     lines.sort_by(|a, b| {
         let ordering = by_key(a, b);
@@ -44,7 +44,7 @@ fn key(text: &str) -> Result<(usize, usize), String> {
     field(first).zip(last).ok_or_else(|| format!("-k {text}: needs the number of a field"))
 }
 
-fn part<'a>(line: &'a str, key: Option<(usize, usize)>, options: &Parsed<'_>) -> &'a str {
+fn key_text<'a>(line: &'a str, key: Option<(usize, usize)>, options: &Parsed<'_>) -> &'a str {
     let Some((first, last)) = key else { return line };
     let fields: Vec<&str> = match options.value("t") {
         Some(separator) => line.split(separator).collect(),

@@ -12,13 +12,13 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
     if context.args[0].ends_with('[') && args.pop() != Some("]") {
         return Err(Failure::Message(2, "missing ]".to_owned()));
     }
-    let mut test = Test { args: &args, at: 0, context };
+    let mut test = Test { args: &args, position: 0, context };
     let holds = match args.len() {
         0 => false,
         _ => test.or().map_err(|message| Failure::Message(2, message))?,
     };
-    if test.at < args.len() {
-        return Err(Failure::Message(2, format!("{}: unexpected operand", args[test.at])));
+    if test.position < args.len() {
+        return Err(Failure::Message(2, format!("{}: unexpected operand", args[test.position])));
     }
     Ok(i32::from(!holds))
 }
@@ -26,7 +26,7 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
 /// A recursive-descent evaluator for the arguments of `test`.
 struct Test<'a, 'c, 'x> {
     args: &'a [&'a str],
-    at: usize,
+    position: usize,
     context: &'c Context<'x>,
 }
 
@@ -49,41 +49,41 @@ impl<'a> Test<'a, '_, '_> {
 
     fn not(&mut self) -> Result<bool, String> {
         // `[ ! ]` tests whether the string is empty, and `[ ! = x ]` is a comparison.
-        let left = self.args.len() - self.at;
-        if left > 1 && self.args[self.at] == "!" && !(left == 3 && is_binary(self.args[self.at + 1])) {
-            self.at += 1;
+        let left = self.args.len() - self.position;
+        if left > 1 && self.args[self.position] == "!" && !(left == 3 && is_binary(self.args[self.position + 1])) {
+            self.position += 1;
             return Ok(!self.not()?);
         }
         self.primary()
     }
 
     fn primary(&mut self) -> Result<bool, String> {
-        let rest = &self.args[self.at..];
+        let rest = &self.args[self.position..];
         match rest {
             [] => Err("argument expected".to_owned()),
             [left, operator, right, ..] if is_binary(operator) => {
-                self.at += 3;
+                self.position += 3;
                 self.compare(left, operator, right)
             }
             ["(", _, ..] => {
-                self.at += 1;
+                self.position += 1;
                 let holds = self.or()?;
                 if self.take(")") { Ok(holds) } else { Err("closing parenthesis expected".to_owned()) }
             }
             [operator, operand, ..] if is_unary(operator) => {
-                self.at += 2;
+                self.position += 2;
                 self.check(operator, operand)
             }
             [text, ..] => {
-                self.at += 1;
+                self.position += 1;
                 Ok(!text.is_empty())
             }
         }
     }
 
     fn take(&mut self, word: &str) -> bool {
-        let is_next = self.args.get(self.at) == Some(&word);
-        self.at += usize::from(is_next);
+        let is_next = self.args.get(self.position) == Some(&word);
+        self.position += usize::from(is_next);
         is_next
     }
 
@@ -115,7 +115,7 @@ impl<'a> Test<'a, '_, '_> {
     fn compare(&self, left: &str, operator: &str, right: &str) -> Result<bool, String> {
         let number = |text: &str| text.trim().parse::<i64>().map_err(|_| format!("{text}: bad number"));
         let numbers = || Ok::<Ordering, String>(number(left)?.cmp(&number(right)?));
-        let age = |name: &str| self.context.shell.path(name).metadata().and_then(|meta| meta.modified()).ok();
+        let modified_at = |name: &str| self.context.shell.path(name).metadata().and_then(|meta| meta.modified()).ok();
         Ok(match operator {
             "=" | "==" => left == right,
             "!=" => left != right,
@@ -127,8 +127,8 @@ impl<'a> Test<'a, '_, '_> {
             "-le" => numbers()?.is_le(),
             "-gt" => numbers()?.is_gt(),
             "-ge" => numbers()?.is_ge(),
-            "-nt" => age(left) > age(right),
-            "-ot" => age(left) < age(right),
+            "-nt" => modified_at(left) > modified_at(right),
+            "-ot" => modified_at(left) < modified_at(right),
             "-ef" => self.context.shell.path(left) == self.context.shell.path(right),
             other => return Err(format!("{other}: unknown operator")),
         })

@@ -60,10 +60,10 @@ fn set(text: &str) -> Vec<char> {
             at = end + 2;
             continue;
         }
-        let (low, after) = one(&letters, at);
+        let (low, after) = char_at(&letters, at);
         at = after;
         if letters.get(at) == Some(&'-') && at + 1 < letters.len() {
-            let (high, after) = one(&letters, at + 1);
+            let (high, after) = char_at(&letters, at + 1);
             set.extend(low..=high);
             at = after;
         } else {
@@ -74,7 +74,7 @@ fn set(text: &str) -> Vec<char> {
 }
 
 /// Returns the possibly escaped character at an index, and the index after it.
-fn one(letters: &[char], at: usize) -> (char, usize) {
+fn char_at(letters: &[char], at: usize) -> (char, usize) {
     let ['\\', rest @ ..] = &letters[at..] else { return (letters[at], at + 1) };
     let digits: String = rest.iter().take(3).take_while(|letter| letter.is_digit(8)).collect();
     if let Ok(code) = u8::from_str_radix(&digits, 8) {

@@ -72,9 +72,9 @@ fn source(shell: &mut Shell, args: &[String]) -> Outcome {
         Ok(text) => text,
         Err(error) => return Err(shell.fatal(&format!("can't open {file}: {}", super::redirect::strerror(&error)))),
     };
-    shell.returnable += 1;
+    shell.call_depth += 1;
     let outcome = shell.run_text(&text);
-    shell.returnable -= 1;
+    shell.call_depth -= 1;
     match outcome {
         Err(Flow::Return(status)) => Ok(status),
         outcome => outcome,
@@ -85,7 +85,7 @@ fn leave_loops(shell: &mut Shell, args: &[String], flow: fn(u32) -> Flow) -> Out
     let Ok(count @ 1..) = args.get(1).map_or(Ok(1), |count| count.parse::<u32>()) else {
         return Err(shell.fatal(&format!("{}: bad number: {}", args[0], args[1])));
     };
-    match count.min(shell.loops) {
+    match count.min(shell.loop_depth) {
         0 => Ok(0),
         loops => Err(flow(loops)),
     }
@@ -97,7 +97,7 @@ fn exit(shell: &mut Shell, args: &[String]) -> Outcome {
 
 fn return_(shell: &mut Shell, args: &[String]) -> Outcome {
     let status = status_argument(shell, args)?;
-    Err(if shell.returnable > 0 { Flow::Return(status) } else { Flow::Exit(status) })
+    Err(if shell.call_depth > 0 { Flow::Return(status) } else { Flow::Exit(status) })
 }
 
 fn status_argument(shell: &Shell, args: &[String]) -> Outcome {

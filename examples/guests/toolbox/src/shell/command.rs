@@ -33,7 +33,7 @@ struct Parts<'a> {
 
 impl Shell {
     pub(super) fn run_simple(&mut self, command: &SimpleCommand) -> Outcome {
-        self.substitution = None;
+        self.substitution_status = None;
         let parts = self.parts(command)?;
         if self.options.xtrace && !parts.words.is_empty() {
             self.trace(&parts.words);
@@ -47,7 +47,7 @@ impl Shell {
                     }
                     shell.assign(&name, value)?;
                 }
-                Ok(shell.substitution.unwrap_or(0))
+                Ok(shell.substitution_status.unwrap_or(0))
             });
         };
         if name == "exec" {
@@ -143,20 +143,20 @@ impl Shell {
     }
 
     fn call_function(&mut self, FunctionBody(body, redirects): &FunctionBody, args: &[String]) -> Outcome {
-        if self.returnable >= MAX_DEPTH {
+        if self.call_depth >= MAX_DEPTH {
             return Err(self.fatal(&format!(
                 "function calls are nested more than {MAX_DEPTH} deep: check for infinite recursion"
             )));
         }
         let saved_args = std::mem::replace(&mut self.args, args.to_vec());
-        let saved_loops = std::mem::take(&mut self.loops);
+        let saved_loops = std::mem::take(&mut self.loop_depth);
         self.vars.enter_function();
-        self.returnable += 1;
+        self.call_depth += 1;
         let redirects = redirects.iter().flat_map(|list| &list.0);
         let outcome = self.with_redirects(redirects, |shell| shell.run_compound(body));
-        self.returnable -= 1;
+        self.call_depth -= 1;
         self.vars.leave_function();
-        self.loops = saved_loops;
+        self.loop_depth = saved_loops;
         self.args = saved_args;
         match outcome {
             Err(Flow::Return(status)) => Ok(status),
@@ -188,9 +188,9 @@ impl Shell {
         self.functions.clear();
         self.options = super::Options::default();
         self.args.clear();
-        self.conditions = 0;
-        self.returnable = 0;
-        self.loops = 0;
+        self.condition_depth = 0;
+        self.call_depth = 0;
+        self.loop_depth = 0;
     }
 
     fn parts<'a>(&mut self, command: &'a SimpleCommand) -> Result<Parts<'a>, Flow> {

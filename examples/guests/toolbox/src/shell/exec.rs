@@ -42,15 +42,15 @@ impl Shell {
 
     /// Runs a pipeline. Under `set -e`, only the last pipeline of a list, and only one without `!`, can exit the shell.
     fn run_pipeline(&mut self, pipeline: &Pipeline, is_last: bool) -> Outcome {
-        let counts = is_last && !pipeline.bang;
+        let errexit_applies = is_last && !pipeline.bang;
         let outcome =
-            if counts { self.run_stages(pipeline) } else { self.in_condition(|shell| shell.run_stages(pipeline)) };
+            if errexit_applies { self.run_stages(pipeline) } else { self.in_condition(|shell| shell.run_stages(pipeline)) };
         let mut status = outcome?;
         if pipeline.bang {
             status = i32::from(status == 0);
         }
         self.status = status;
-        if counts && status != 0 && self.options.errexit && self.conditions == 0 {
+        if errexit_applies && status != 0 && self.options.errexit && self.condition_depth == 0 {
             // A pending signal takes precedence.
             self.deliver_signals()?;
             return Err(Flow::Exit(status));
@@ -62,8 +62,8 @@ impl Shell {
         if let [only] = &pipeline.seq[..] {
             return self.run_command(only);
         }
-        if live::is_live(&pipeline.seq) {
-            return self.run_live(&pipeline.seq);
+        if live::is_streaming(&pipeline.seq) {
+            return self.run_streaming(&pipeline.seq);
         }
         let mut input = self.fds.stream(0);
         let mut status = 0;
@@ -117,12 +117,12 @@ impl Shell {
     }
 
     fn run_if(&mut self, command: &IfClauseCommand) -> Outcome {
-        if self.holds(&command.condition)? {
+        if self.condition_succeeds(&command.condition)? {
             return self.run_list(&command.then);
         }
         for branch in command.elses.iter().flatten() {
             let should_run = match &branch.condition {
-                Some(condition) => self.holds(condition)?,
+                Some(condition) => self.condition_succeeds(condition)?,
                 None => true,
             };
             if should_run {
@@ -140,7 +140,7 @@ impl Shell {
         let mut status = 0;
         self.in_loop(|shell| {
             // The condition is part of the loop: it may `break`.
-            let continues = shell.holds(condition)? == continue_if;
+            let continues = shell.condition_succeeds(condition)? == continue_if;
             if continues {
                 status = shell.run_list(&body.list)?;
             }
@@ -184,22 +184,22 @@ impl Shell {
         Ok(0)
     }
 
-    fn holds(&mut self, condition: &CompoundList) -> Result<bool, Flow> {
+    fn condition_succeeds(&mut self, condition: &CompoundList) -> Result<bool, Flow> {
         Ok(self.in_condition(|shell| shell.run_list(condition))? == 0)
     }
 
     fn in_condition(&mut self, body: impl FnOnce(&mut Shell) -> Outcome) -> Outcome {
-        self.conditions += 1;
+        self.condition_depth += 1;
         let outcome = body(self);
-        self.conditions -= 1;
+        self.condition_depth -= 1;
         outcome
     }
 
-    /// Calls `round` until it returns `false`, or until `break`, `return` or `exit` ends the loop.
-    fn in_loop(&mut self, mut round: impl FnMut(&mut Shell) -> Result<bool, Flow>) -> Result<(), Flow> {
-        self.loops += 1;
+    /// Calls `iteration` until it returns `false`, or until `break`, `return` or `exit` ends the loop.
+    fn in_loop(&mut self, mut iteration: impl FnMut(&mut Shell) -> Result<bool, Flow>) -> Result<(), Flow> {
+        self.loop_depth += 1;
         let ended = loop {
-            match round(self) {
+            match iteration(self) {
                 Ok(true) | Err(Flow::Continue(1)) => {}
                 Ok(false) | Err(Flow::Break(1)) => break Ok(()),
                 Err(Flow::Break(loops)) => break Err(Flow::Break(loops - 1)),
@@ -210,7 +210,7 @@ impl Shell {
                 break Err(flow);
             }
         };
-        self.loops -= 1;
+        self.loop_depth -= 1;
         ended
     }
 

@@ -74,7 +74,7 @@ impl Shell {
             subshell.run_text(script)
         })?;
         self.status = status;
-        self.substitution = Some(status);
+        self.substitution_status = Some(status);
         let bytes = sink.take();
         Ok(String::from_utf8_lossy(&bytes).trim_end_matches('\n').to_owned())
     }

@@ -29,7 +29,7 @@ pub(super) fn run(shell: &mut Shell) -> Outcome {
         let outcome = match parse(&text) {
             Err(syntax_error) if syntax_error.is_incomplete && !is_eof => continue,
             Err(syntax_error) => Err(shell.fatal(&syntax_error.message)),
-            Ok(program) => shell.run_program_text(&program),
+            Ok(program) => shell.run_parsed(&program),
         };
         text.clear();
         let status = match outcome {

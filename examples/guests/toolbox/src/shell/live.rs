@@ -14,7 +14,7 @@ use super::{Flow, Outcome, Shell};
 use crate::stream::{LineSink, Stream};
 
 /// A stage that runs whenever a complete line of input is available.
-struct Live {
+struct StreamingStage {
     shell: RefCell<Shell>,
     command: Command,
     /// The incomplete last line.
@@ -24,8 +24,8 @@ struct Live {
     has_ended: Cell<bool>,
 }
 
-impl LineSink for Live {
-    fn take(&self, bytes: &[u8]) -> io::Result<()> {
+impl LineSink for StreamingStage {
+    fn write_bytes(&self, bytes: &[u8]) -> io::Result<()> {
         let mut partial_line = self.partial_line.borrow_mut();
         partial_line.extend(bytes);
         let Some(end) = partial_line.iter().rposition(|byte| *byte == b'\n') else { return Ok(()) };
@@ -36,7 +36,7 @@ impl LineSink for Live {
     }
 }
 
-impl Live {
+impl StreamingStage {
     fn run(&self, lines: Vec<u8>) {
         if self.has_ended.get() {
             return;
@@ -71,20 +71,20 @@ impl Live {
 }
 
 /// Returns whether a pipeline should run in streaming mode.
-pub(super) fn is_live(stages: &[Command]) -> bool {
+pub(super) fn is_streaming(stages: &[Command]) -> bool {
     stages
         .split_first()
         .is_some_and(|(first, rest)| may_run_forever(first) && !rest.is_empty() && rest.iter().all(is_line_filter))
 }
 
 impl Shell {
-    pub(super) fn run_live(&mut self, stages: &[Command]) -> Outcome {
+    pub(super) fn run_streaming(&mut self, stages: &[Command]) -> Outcome {
         let mut output = self.fds.stream(1);
-        let mut lives: Vec<Rc<Live>> = Vec::new();
+        let mut streaming_stages: Vec<Rc<StreamingStage>> = Vec::new();
         for command in stages[1..].iter().rev() {
             let mut shell = self.subshell();
             shell.fds.open(1, output);
-            let live = Rc::new(Live {
+            let live = Rc::new(StreamingStage {
                 shell: RefCell::new(shell),
                 command: command.clone(),
                 partial_line: RefCell::default(),
@@ -92,7 +92,7 @@ impl Shell {
                 has_ended: Cell::new(false),
             });
             output = Stream::Live(Rc::clone(&live) as Rc<dyn LineSink>);
-            lives.push(live);
+            streaming_stages.push(live);
         }
         let first = &stages[0];
         self.in_subshell(|subshell| {
@@ -100,7 +100,7 @@ impl Shell {
             subshell.run_command(first)
         })?;
         // Finish the stages in pipeline order, so that each receives the final output of the previous one.
-        Ok(lives.iter().rev().fold(0, |_, live| live.finish()))
+        Ok(streaming_stages.iter().rev().fold(0, |_, live| live.finish()))
     }
 }
 

@@ -69,16 +69,16 @@ pub(crate) struct Shell {
     traps: Traps,
     jobs: Vec<Job>,
     /// Number of enclosing loops in the current function.
-    loops: u32,
+    loop_depth: u32,
     /// Number of enclosing conditions, in which `set -e` is ignored.
-    conditions: u32,
+    condition_depth: u32,
     /// Number of enclosing functions and sourced scripts, in which `return` is allowed.
-    returnable: u32,
+    call_depth: u32,
     is_subshell: bool,
     /// Whether commands are read from a terminal.
     is_interactive: bool,
     /// Status of the last command substitution, for `x=$(false)`.
-    substitution: Option<i32>,
+    substitution_status: Option<i32>,
 }
 
 impl Shell {
@@ -100,12 +100,12 @@ impl Shell {
             options: Options::default(),
             traps: Traps::default(),
             jobs: Vec::new(),
-            loops: 0,
-            conditions: 0,
-            returnable: 0,
+            loop_depth: 0,
+            condition_depth: 0,
+            call_depth: 0,
             is_subshell: false,
             is_interactive: false,
-            substitution: None,
+            substitution_status: None,
         }
     }
 
@@ -164,12 +164,12 @@ impl Shell {
     /// Parses and runs a script text.
     pub(crate) fn run_text(&mut self, text: &str) -> Outcome {
         match parse(text) {
-            Ok(program) => self.run_program_text(&program),
+            Ok(program) => self.run_parsed(&program),
             Err(error) => Err(self.fatal(&error.message)),
         }
     }
 
-    fn run_program_text(&mut self, program: &ast::Program) -> Outcome {
+    fn run_parsed(&mut self, program: &ast::Program) -> Outcome {
         let mut status = 0;
         for commands in &program.complete_commands {
             status = self.run_list(commands)?;

@@ -208,13 +208,13 @@ impl Shell {
         parameter: &Parameter,
         is_indirect: bool,
         pattern: Option<&str>,
-        found: fn(&[char], &[char]) -> Option<std::ops::Range<usize>>,
+        find_match: fn(&[char], &[char]) -> Option<std::ops::Range<usize>>,
         fields: &mut Fields,
         is_quoted: bool,
     ) -> Result<(), Flow> {
         let text: Vec<char> = self.checked_value(parameter, is_indirect)?.into_text().chars().collect();
         let pattern: Vec<char> = self.expand_pattern(pattern.unwrap_or_default())?.chars().collect();
-        let cut = found(&pattern, &text).unwrap_or(0..0);
+        let cut = find_match(&pattern, &text).unwrap_or(0..0);
         let left: String = text[..cut.start].iter().chain(&text[cut.end..]).collect();
         push(fields, &left, is_quoted);
         Ok(())

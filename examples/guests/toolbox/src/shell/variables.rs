@@ -15,7 +15,7 @@ struct Variable {
 pub(crate) struct Variables {
     all: BTreeMap<String, Variable>,
     /// For each running function, the variables that its `local` declarations shadow.
-    hidden: Vec<Vec<(String, Option<Variable>)>>,
+    shadowed: Vec<Vec<(String, Option<Variable>)>>,
 }
 
 impl Variables {
@@ -25,7 +25,7 @@ impl Variables {
             let value = Some(value.to_string_lossy().into_owned());
             all.insert(name.to_string_lossy().into_owned(), Variable { value, is_exported: true, is_readonly: false });
         }
-        let mut vars = Variables { all, hidden: Vec::new() };
+        let mut vars = Variables { all, shadowed: Vec::new() };
         for (name, value) in [("PATH", "/usr/local/bin:/usr/bin:/bin"), ("HOME", "/root"), ("OPTIND", "1")] {
             if vars.value(name).is_none() {
                 // No name here is read-only.
@@ -80,7 +80,7 @@ impl Variables {
     /// Removes the variables that are not exported.
     pub(crate) fn retain_exported(&mut self) {
         self.all.retain(|_, variable| variable.is_exported);
-        self.hidden.clear();
+        self.shadowed.clear();
     }
 
     pub(crate) fn clear(&mut self) {
@@ -100,18 +100,18 @@ impl Variables {
     }
 
     pub(crate) fn enter_function(&mut self) {
-        self.hidden.push(Vec::new());
+        self.shadowed.push(Vec::new());
     }
 
     pub(crate) fn leave_function(&mut self) {
-        for (name, variable) in self.hidden.pop().unwrap_or_default().into_iter().rev() {
+        for (name, variable) in self.shadowed.pop().unwrap_or_default().into_iter().rev() {
             self.restore(Saved(name, variable));
         }
     }
 
     /// Makes a variable local to the running function. Returns `false` outside a function.
     pub(crate) fn make_local(&mut self, name: &str) -> bool {
-        let Some(frame) = self.hidden.last_mut() else { return false };
+        let Some(frame) = self.shadowed.last_mut() else { return false };
         frame.push((name.to_owned(), self.all.get(name).cloned()));
         true
     }

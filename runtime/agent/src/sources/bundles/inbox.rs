@@ -61,15 +61,15 @@ pub(crate) enum InboxEvent {
 
 /// Handle that triggers a rescan of the inbox.
 pub(crate) struct RescanHandle {
-    look: Arc<Notify>,
+    rescan: Arc<Notify>,
     retry_all: Arc<AtomicBool>,
 }
 
 impl RescanHandle {
     /// Triggers a scan now. Rejected bundles are retried, because the trusted keys may have changed.
-    pub(crate) fn look(&self) {
+    pub(crate) fn rescan(&self) {
         self.retry_all.store(true, Ordering::Relaxed);
-        self.look.notify_one();
+        self.rescan.notify_one();
     }
 }
 
@@ -78,7 +78,7 @@ pub(crate) struct Inbox {
     config: BundlesConfig,
     data_dir: PathBuf,
     node: ForNode,
-    look: Arc<Notify>,
+    rescan: Arc<Notify>,
     watcher: DirWatcher,
     /// Set when entries that were already processed must be processed again.
     retry_all: Arc<AtomicBool>,
@@ -112,15 +112,15 @@ struct Fingerprint {
 
 impl Inbox {
     pub(crate) fn new(config: BundlesConfig, data_dir: PathBuf, node: ForNode) -> Self {
-        let look = Arc::new(Notify::new());
-        let watcher = DirWatcher::new(config.folder.clone(), look.clone());
+        let rescan = Arc::new(Notify::new());
+        let watcher = DirWatcher::new(config.folder.clone(), rescan.clone());
         let (retry_all, seen, reported_key_errors) = (Arc::default(), BTreeMap::new(), Vec::new());
-        Self { config, data_dir, node, look, watcher, retry_all, has_scanned: false, seen, reported_key_errors }
+        Self { config, data_dir, node, rescan, watcher, retry_all, has_scanned: false, seen, reported_key_errors }
     }
 
     /// Returns a handle that triggers a rescan.
     pub(crate) fn rescan_handle(&self) -> RescanHandle {
-        RescanHandle { look: self.look.clone(), retry_all: self.retry_all.clone() }
+        RescanHandle { rescan: self.rescan.clone(), retry_all: self.retry_all.clone() }
     }
 
     /// Scans the directory for as long as the agent runs, and passes the outcomes to `report`. The next scan waits for
@@ -141,7 +141,7 @@ impl Inbox {
                 report(events).await;
             }
             let (wait, wake) = match has_settled {
-                true => (self.config.check, self.look.clone()),
+                true => (self.config.check, self.rescan.clone()),
                 // Ignore notifications, which arrive continuously while a file is being written.
                 false => (self.config.settle, Arc::new(Notify::new())),
             };
@@ -150,7 +150,7 @@ impl Inbox {
     }
 
     /// Imports the new entries that have stopped changing. The flag is `false` if an entry is still changing.
-    fn scan(&mut self, now: Instant, clock: SystemTime) -> (Vec<InboxEvent>, bool) {
+    fn scan(&mut self, now: Instant, wall_time: SystemTime) -> (Vec<InboxEvent>, bool) {
         let Ok(mut found) = list(&self.config.folder) else {
             // The USB drive may be unplugged. Keep the state, because it may come back unchanged.
             return (Vec::new(), true);
@@ -177,7 +177,7 @@ impl Inbox {
             if seen.stamp != stamp {
                 *seen = EntryState { stamp, since: now, is_done: false, refused: None };
             }
-            let is_old = age(&seen.stamp, clock).is_some_and(|age| age >= self.config.settle);
+            let is_old = age(&seen.stamp, wall_time).is_some_and(|age| age >= self.config.settle);
             let is_stable = is_old || now.saturating_duration_since(seen.since) >= self.config.settle;
             has_settled &= is_stable;
             if is_stable && !seen.is_done {
@@ -211,17 +211,17 @@ impl Inbox {
     /// Imports a bundle, unless it was already imported from this file or is already installed. A bundle that has
     /// become trusted since is imported again.
     fn import(&mut self, path: &Path, trust: &Trust) -> Result<Option<TakenBundle>, BundleError> {
-        let outline = BundleHeader::open(path)?;
+        let header = BundleHeader::open(path)?;
         // Versions that were rejected earlier must not replace this one when they become acceptable.
         let superseded: Vec<(&Path, Digest)> = (self.seen.iter())
             .filter_map(|(other, seen)| {
-                let (_, digest) = seen.refused.as_ref().filter(|(name, _)| *name == outline.name)?;
+                let (_, digest) = seen.refused.as_ref().filter(|(name, _)| *name == header.name)?;
                 Some((other.as_path(), *digest))
             })
             .collect();
-        let imported = ledger::import_once(path, &outline, &self.data_dir, trust, &self.node, &superseded);
+        let imported = ledger::import_once(path, &header, &self.data_dir, trust, &self.node, &superseded);
         if let Some(seen) = self.seen.get_mut(path) {
-            seen.refused = imported.is_err().then_some((outline.name, outline.digest));
+            seen.refused = imported.is_err().then_some((header.name, header.digest));
         }
         imported
     }
@@ -252,25 +252,25 @@ fn stamp(path: &Path) -> io::Result<Fingerprint> {
     let metadata = fs::metadata(path)?;
     let inode = (metadata.dev(), metadata.ino());
     let mut stamp = Fingerprint { files: 0, bytes: 0, newest: (0, 0), inode };
-    add(path, &metadata, MAX_DEPTH, &mut stamp)?;
+    add_to_fingerprint(path, &metadata, MAX_DEPTH, &mut stamp)?;
     Ok(stamp)
 }
 
-fn add(path: &Path, metadata: &Metadata, depth: usize, stamp: &mut Fingerprint) -> io::Result<()> {
+fn add_to_fingerprint(path: &Path, metadata: &Metadata, depth: usize, stamp: &mut Fingerprint) -> io::Result<()> {
     stamp.files += 1;
     stamp.bytes = stamp.bytes.wrapping_add(metadata.len());
     stamp.newest = stamp.newest.max((metadata.mtime(), metadata.mtime_nsec()));
     if metadata.is_dir() && depth > 0 {
         for entry in fs::read_dir(path)?.take(MAX_FILES_PER_BUNDLE.saturating_sub(stamp.files)) {
             let path = entry?.path();
-            add(&path, &fs::symlink_metadata(&path)?, depth - 1, stamp)?;
+            add_to_fingerprint(&path, &fs::symlink_metadata(&path)?, depth - 1, stamp)?;
         }
     }
     Ok(())
 }
 
-fn age(stamp: &Fingerprint, clock: SystemTime) -> Option<Duration> {
+fn age(stamp: &Fingerprint, wall_time: SystemTime) -> Option<Duration> {
     let (seconds, nanos) = stamp.newest;
     let newest = Duration::new(u64::try_from(seconds).ok()?, u32::try_from(nanos).ok()?);
-    clock.duration_since(SystemTime::UNIX_EPOCH + newest).ok()
+    wall_time.duration_since(SystemTime::UNIX_EPOCH + newest).ok()
 }

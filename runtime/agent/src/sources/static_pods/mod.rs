@@ -63,11 +63,11 @@ impl StaticPodsConfig {
     }
 
     fn sources(&self) -> Vec<ManifestSource> {
-        let own =
+        let manifests =
             self.folder.iter().map(|path| ManifestSource { prefix: "", path: path.clone(), may_be_missing: false });
         let bundle_source =
             |path: &PathBuf| ManifestSource { prefix: BUNDLE_PREFIX, path: path.clone(), may_be_missing: true };
-        own.chain(self.bundles.iter().map(bundle_source)).collect()
+        manifests.chain(self.bundles.iter().map(bundle_source)).collect()
     }
 }
 
@@ -88,8 +88,8 @@ struct ManifestSource {
 }
 
 /// Returns the directory of a manifest, given the file name from a pod's `husk.dev/config.file` annotation.
-pub(crate) fn manifest_dir<'a>(file: &str, own: Option<&'a Path>, bundles: &'a Path) -> Option<&'a Path> {
-    if file.starts_with(BUNDLE_PREFIX) { Some(bundles) } else { own }
+pub(crate) fn manifest_dir<'a>(file: &str, static_pod_dir: Option<&'a Path>, bundles: &'a Path) -> Option<&'a Path> {
+    if file.starts_with(BUNDLE_PREFIX) { Some(bundles) } else { static_pod_dir }
 }
 
 /// A handle to the task that reconciles a node's static pods. The pods keep running when it is dropped.
@@ -120,9 +120,9 @@ impl StaticPods {
             node,
             rescan: rescan.clone(),
             report,
-            folder: Some(folder),
+            dirs: Some(folder),
             running,
-            listed: false,
+            has_scanned: false,
             terminating: HashSet::new(),
             leftovers,
         };
@@ -160,10 +160,10 @@ struct StaticPodReconciler {
     rescan: Arc<Notify>,
     report: watch::Sender<Vec<ManifestProblem>>,
     /// The scan state. It is `None` while a scan is running.
-    folder: Option<ManifestDirs>,
+    dirs: Option<ManifestDirs>,
     running: BTreeMap<Identity, StaticPod>,
     /// Whether the first scan has completed.
-    listed: bool,
+    has_scanned: bool,
     /// Pods that are terminating. Their UIDs cannot be reused until they are gone.
     terminating: HashSet<PodUid>,
     /// Pod directories from the previous run that no manifest has claimed yet.
@@ -172,7 +172,7 @@ struct StaticPodReconciler {
 
 impl StaticPodReconciler {
     async fn run(mut self) {
-        let mut notices = self.node.watch();
+        let mut updates = self.node.watch();
         // Scan immediately, because there is no notification after a restart. Files that are still being written are
         // debounced as usual.
         let mut next_scan = self.scan().await;
@@ -183,8 +183,8 @@ impl StaticPodReconciler {
                     next_scan = self.scan().await;
                 }
                 () = sleep_until(next_scan) => next_scan = self.scan().await,
-                notice = notices.recv() => match notice {
-                    Ok(NodeUpdate::Forgotten { pod, .. }) => self.forgotten(&pod),
+                update = updates.recv() => match update {
+                    Ok(NodeUpdate::Forgotten { pod, .. }) => self.handle_forgotten(&pod),
                     Ok(_) => {}
                     // Updates were lost, so it is unknown which pods are gone. Reapplying an existing pod is harmless.
                     Err(RecvError::Lagged(_)) => {
@@ -200,23 +200,23 @@ impl StaticPodReconciler {
 
     /// Waits until no notification has arrived for the settle time, up to a maximum.
     async fn debounce(&self) {
-        let latest = Instant::now() + self.config.settle * MAX_DEBOUNCE_FACTOR;
-        while Instant::now() < latest && timeout(self.config.settle, self.rescan.notified()).await.is_ok() {}
+        let deadline = Instant::now() + self.config.settle * MAX_DEBOUNCE_FACTOR;
+        while Instant::now() < deadline && timeout(self.config.settle, self.rescan.notified()).await.is_ok() {}
     }
 
     /// Scans the directories and returns the time of the next scan.
     async fn scan(&mut self) -> Instant {
         self.watchers.iter_mut().for_each(DirWatcher::renew);
-        let Some(mut folder) = self.folder.take() else { return Instant::now() + self.config.check };
+        let Some(mut folder) = self.dirs.take() else { return Instant::now() + self.config.check };
         let running: HashSet<PodUid> = self.running.values().map(|pod| pod.uid.clone()).collect();
-        let listed = husk_engine::task::spawn_blocking(move || {
+        let scanned = husk_engine::task::spawn_blocking(move || {
             let settled = folder.scan(std::time::Instant::now(), SystemTime::now());
             let problems = folder.choose(&running);
             (folder, settled, problems)
         });
         // Only a bug can make the scan panic. The scan state is then lost, and no further scans run.
-        let Ok((folder, settled, problems)) = listed.await else { return Instant::now() + self.config.check };
-        (self.folder, self.listed) = (Some(folder), true);
+        let Ok((folder, settled, problems)) = scanned.await else { return Instant::now() + self.config.check };
+        (self.dirs, self.has_scanned) = (Some(folder), true);
         self.report_problems(problems);
         self.reconcile();
         if settled {
@@ -228,13 +228,13 @@ impl StaticPodReconciler {
     /// Removes the directories of pods that no manifest names. This waits until all manifests are known, so that a pod
     /// keeps its volumes even if the store was lost. No such pod can start meanwhile, because this task starts them.
     async fn remove_leftovers(&mut self) {
-        let Some(folder) = self.folder.as_ref().filter(|folder| folder.is_complete()) else { return };
+        let Some(folder) = self.dirs.as_ref().filter(|folder| folder.is_complete()) else { return };
         self.node.forget_unclaimed();
         let mut leftovers = std::mem::take(&mut self.leftovers);
         if leftovers.is_empty() {
             return;
         }
-        let named: HashSet<&OsStr> = folder.wanted().values().map(|pod| OsStr::new(&*pod.uid.0)).collect();
+        let named: HashSet<&OsStr> = folder.desired_pods().values().map(|pod| OsStr::new(&*pod.uid.0)).collect();
         leftovers.retain(|left| left.file_name().is_none_or(|name| !named.contains(name)));
         // If this is interrupted, the next start removes the rest.
         let _ = husk_engine::task::spawn_blocking(move || leftovers.iter().for_each(|folder| remove(folder))).await;
@@ -260,8 +260,8 @@ impl StaticPodReconciler {
 
     /// Reconciles the running pods with the manifests.
     fn reconcile(&mut self) {
-        let Some(folder) = self.folder.as_ref().filter(|_| self.listed) else { return };
-        let wanted = folder.wanted();
+        let Some(folder) = self.dirs.as_ref().filter(|_| self.has_scanned) else { return };
+        let wanted = folder.desired_pods();
         let ended: Vec<_> = self
             .running
             .iter()
@@ -290,11 +290,11 @@ impl StaticPodReconciler {
 
     /// Handles the complete removal of a pod. It can then be created again, even if something else requested its
     /// deletion.
-    fn forgotten(&mut self, uid: &PodUid) {
-        let left = self.terminating.remove(uid);
+    fn handle_forgotten(&mut self, uid: &PodUid) {
+        let was_terminating = self.terminating.remove(uid);
         let before = self.running.len();
         self.running.retain(|_, pod| pod.uid != *uid);
-        if left || self.running.len() < before {
+        if was_terminating || self.running.len() < before {
             self.reconcile();
         }
     }

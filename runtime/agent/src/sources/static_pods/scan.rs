@@ -30,7 +30,7 @@ pub(super) struct ManifestDirs {
     gates: Gates,
     /// The files, keyed by their directory's prefix and their name.
     files: BTreeMap<OsString, KnownFile>,
-    wanted: BTreeMap<Identity, StaticPod>,
+    desired_pods: BTreeMap<Identity, StaticPod>,
     /// An error for each directory that cannot be listed.
     unreadable: Vec<Problem>,
 }
@@ -50,7 +50,7 @@ struct KnownFile {
 /// Metadata that distinguishes versions of a file without reading it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Stamp {
-    number: (u64, u64),
+    inode: (u64, u64),
     length: u64,
     modified: (i64, i64),
 }
@@ -58,7 +58,7 @@ struct Stamp {
 impl Stamp {
     fn from_metadata(metadata: &Metadata) -> Self {
         let modified = (metadata.mtime(), metadata.mtime_nsec());
-        Self { number: (metadata.dev(), metadata.ino()), length: metadata.len(), modified }
+        Self { inode: (metadata.dev(), metadata.ino()), length: metadata.len(), modified }
     }
 }
 
@@ -74,16 +74,16 @@ impl ManifestDirs {
     pub(super) fn new<'a>(
         config: StaticPodsConfig,
         node_name: String,
-        before: impl IntoIterator<Item = &'a StaticPod>,
+        restored: impl IntoIterator<Item = &'a StaticPod>,
     ) -> Self {
         let (sources, settle, gates) = (config.sources(), config.settle, config.gates);
         let mut files: BTreeMap<OsString, KnownFile> = BTreeMap::new();
-        for pod in before {
+        for pod in restored {
             if let Some(name) = pod.file() {
                 files.entry(name).or_default().pods.push(pod.clone());
             }
         }
-        Self { sources, node_name, settle, gates, files, wanted: BTreeMap::new(), unreadable: Vec::new() }
+        Self { sources, node_name, settle, gates, files, desired_pods: BTreeMap::new(), unreadable: Vec::new() }
     }
 
     /// Returns the directory against which a pod's image paths are resolved.
@@ -103,8 +103,8 @@ impl ManifestDirs {
     }
 
     /// Returns the pods that should run.
-    pub(super) fn wanted(&self) -> &BTreeMap<Identity, StaticPod> {
-        &self.wanted
+    pub(super) fn desired_pods(&self) -> &BTreeMap<Identity, StaticPod> {
+        &self.desired_pods
     }
 
     /// Returns whether all directories were listed and all files were read and valid. Only then is the set of pods
@@ -114,22 +114,22 @@ impl ManifestDirs {
     }
 
     /// Scans the directories. Returns `false` if a file is still changing and another scan is needed.
-    pub(super) fn scan(&mut self, now: Instant, clock: SystemTime) -> bool {
+    pub(super) fn scan(&mut self, now: Instant, wall_time: SystemTime) -> bool {
         let mut settled = true;
         let mut seen = HashSet::new();
         self.unreadable.clear();
-        for place in self.sources.clone() {
-            match fs::read_dir(&place.path).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
+        for source in self.sources.clone() {
+            match fs::read_dir(&source.path).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
                 Ok(entries) => {
                     let names = entries.into_iter().map(|entry| entry.file_name()).filter(is_manifest);
-                    settled &= self.scan_source(&place, names, &mut seen, clock);
+                    settled &= self.scan_source(&source, names, &mut seen, wall_time);
                 }
-                Err(error) if place.may_be_missing && error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) if source.may_be_missing && error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => {
                     // Keep the pods, because a temporarily missing disk must not terminate them.
-                    seen.extend(self.files.keys().filter(|name| place.has(name)).cloned());
+                    seen.extend(self.files.keys().filter(|name| source.has(name)).cloned());
                     let message = format!("can't list the static pod directory: {error}; its pods keep running");
-                    self.unreadable.push(problem(&place.path, message));
+                    self.unreadable.push(problem(&source.path, message));
                 }
             }
         }
@@ -138,9 +138,9 @@ impl ManifestDirs {
             if seen.contains(name) {
                 return true;
             }
-            let stays_away = now.saturating_duration_since(*known.gone_since.get_or_insert(now)) >= settle;
-            settled &= stays_away;
-            !stays_away
+            let is_removed = now.saturating_duration_since(*known.gone_since.get_or_insert(now)) >= settle;
+            settled &= is_removed;
+            !is_removed
         });
         settled
     }
@@ -149,15 +149,15 @@ impl ManifestDirs {
     /// changing.
     fn scan_source(
         &mut self,
-        place: &ManifestSource,
+        source: &ManifestSource,
         names: impl Iterator<Item = OsString>,
         seen: &mut HashSet<OsString>,
-        clock: SystemTime,
+        wall_time: SystemTime,
     ) -> bool {
         let mut settled = true;
         for name in names {
-            let path = place.path.join(&name);
-            let name = place.prefixed(&name);
+            let path = source.path.join(&name);
+            let name = source.prefixed(&name);
             // Follows symlinks.
             let metadata = match fs::metadata(&path) {
                 Ok(metadata) => metadata,
@@ -182,7 +182,7 @@ impl ManifestDirs {
             if known.stamp == Some(stamp) {
                 continue;
             }
-            let age = metadata.modified().ok().and_then(|modified| clock.duration_since(modified).ok());
+            let age = metadata.modified().ok().and_then(|modified| wall_time.duration_since(modified).ok());
             if age.is_some_and(|age| age < self.settle) {
                 settled = false;
                 continue;
@@ -214,40 +214,40 @@ impl ManifestDirs {
             unreadable.chain(self.files.values().flat_map(KnownFile::problems)).collect();
         let mut chosen: BTreeMap<Identity, (&Path, bool, &StaticPod)> = BTreeMap::new();
         for (name, known) in &self.files {
-            let is_there = known.gone_since.is_none();
+            let exists = known.gone_since.is_none();
             for pod in &known.pods {
                 let rival = chosen.get(&pod.identity).copied();
-                let Some((first, first_is_there, rival)) = rival else {
-                    chosen.insert(pod.identity.clone(), (Path::new(name), is_there, pod));
+                let Some((first, first_exists, rival)) = rival else {
+                    chosen.insert(pod.identity.clone(), (Path::new(name), exists, pod));
                     continue;
                 };
-                let better = (is_there, running.contains(&pod.uid)) > (first_is_there, running.contains(&rival.uid));
+                let better = (exists, running.contains(&pod.uid)) > (first_exists, running.contains(&rival.uid));
                 if better {
-                    chosen.insert(pod.identity.clone(), (Path::new(name), is_there, pod));
+                    chosen.insert(pod.identity.clone(), (Path::new(name), exists, pod));
                 }
-                if is_there && first_is_there {
-                    let (loser, winner, runs) =
+                if exists && first_exists {
+                    let (loser, winner, winning_pod) =
                         if better { (first, Path::new(name), pod) } else { (Path::new(name), first, rival) };
                     let message = format!(
                         "pod {} is in {} already and runs from there; remove one of them, or rename its pod",
                         pod.identity,
                         winner.display()
                     );
-                    problems.push(ManifestProblem::new(problem(&self.path_of(loser.as_os_str()), message), [runs]));
+                    problems.push(ManifestProblem::new(problem(&self.path_of(loser.as_os_str()), message), [winning_pod]));
                 }
             }
         }
         let mut uids = HashSet::new();
-        let mut wanted = BTreeMap::new();
+        let mut desired_pods = BTreeMap::new();
         for (identity, (name, _, pod)) in chosen {
             if uids.insert(pod.uid.clone()) {
-                wanted.insert(identity, pod.clone());
+                desired_pods.insert(identity, pod.clone());
             } else {
                 let message = format!("uid {} belongs to another pod: remove metadata.uid", pod.uid);
                 problems.push(ManifestProblem::new(problem(&self.path_of(name.as_os_str()), message), []));
             }
         }
-        self.wanted = wanted;
+        self.desired_pods = desired_pods;
         problems
     }
 }
@@ -332,7 +332,7 @@ mod tests {
         let mut rescan = || {
             let settled = dirs.scan(Instant::now(), SystemTime::now());
             let problems = dirs.choose(&HashSet::new()).len();
-            (settled, dirs.wanted().len(), problems)
+            (settled, dirs.desired_pods().len(), problems)
         };
         fs::write(&file, text).expect("written");
         assert_eq!(rescan(), (true, 1, 0));

@@ -64,14 +64,14 @@ impl Applier {
     }
 
     /// Records the field ownership of a new object.
-    pub(crate) fn created(&self, applied: &Value, object: &mut Value, resource: &Resource) {
+    pub(crate) fn record_create(&self, applied: &Value, object: &mut Value, resource: &Resource) {
         let mut managed = Managed::default();
         managed.put(self.key("Apply"), FieldSet::from_object(applied, Lists(resource.lists)), object, resource);
         managed.write(object);
     }
 
     /// Records a write other than an apply. The writer becomes the owner of the changed fields.
-    pub(crate) fn updated(&self, current: &Value, object: &mut Value, resource: &Resource) {
+    pub(crate) fn record_update(&self, current: &Value, object: &mut Value, resource: &Resource) {
         let mut managed = Managed::from_object(current);
         if managed.0.is_empty() {
             return;
@@ -209,7 +209,7 @@ mod tests {
 
     fn created(manager: &str, applied: Value) -> Value {
         let mut object = applied.clone();
-        applier(manager, false).created(&applied, &mut object, &PODS);
+        applier(manager, false).record_create(&applied, &mut object, &PODS);
         object
     }
 
@@ -257,7 +257,7 @@ mod tests {
         let live = created("m", pod(json!({"a": "1"}), json!([])));
         let mut changed = live.clone();
         changed["metadata"]["labels"]["a"] = "2".into();
-        applier("kubectl-edit", false).updated(&live, &mut changed, &PODS);
+        applier("kubectl-edit", false).record_update(&live, &mut changed, &PODS);
         let error =
             applier("m", false).apply(&pod(json!({"a": "1"}), json!([])), &changed, &PODS).expect_err("a conflict");
         assert_eq!(
@@ -267,7 +267,7 @@ mod tests {
         let untracked = pod(json!({"a": "1"}), json!([]));
         let mut object = untracked.clone();
         object["metadata"]["labels"]["a"] = "2".into();
-        applier("kubectl-edit", false).updated(&untracked, &mut object, &PODS);
+        applier("kubectl-edit", false).record_update(&untracked, &mut object, &PODS);
         assert!(object["metadata"]["managedFields"].is_null());
     }
 }

@@ -128,17 +128,17 @@ fn prepare_create(pod: &mut Value) {
 }
 
 /// Binds a pod without scheduling gates to the only node.
-fn bind(pod: &mut Value, device: &NodeInfo) {
+fn bind(pod: &mut Value, node: &NodeInfo) {
     let spec = &pod["spec"];
-    let waits = spec["schedulingGates"].as_array().is_some_and(|gates| !gates.is_empty());
-    if !waits && typed::text(pod, "/spec/nodeName", "").is_empty() && !device.node_name.is_empty() {
-        pod["spec"]["nodeName"] = device.node_name.as_str().into();
+    let is_gated = spec["schedulingGates"].as_array().is_some_and(|gates| !gates.is_empty());
+    if !is_gated && typed::text(pod, "/spec/nodeName", "").is_empty() && !node.node_name.is_empty() {
+        pod["spec"]["nodeName"] = node.node_name.as_str().into();
     }
 }
 
 /// Drops the fields of disabled features and returns a warning for each.
-fn drop_disabled(old: Option<&Value>, new: &mut Value, device: &NodeInfo) -> Vec<String> {
-    let gates = gates_for(old, device);
+fn drop_disabled(old: Option<&Value>, new: &mut Value, node: &NodeInfo) -> Vec<String> {
+    let gates = gates_for(old, node);
     let mut dropped = Vec::new();
     with_pod(new, |pod| dropped = drop_disabled_fields(pod, &gates));
     dropped
@@ -148,23 +148,23 @@ fn drop_disabled(old: Option<&Value>, new: &mut Value, device: &NodeInfo) -> Vec
 }
 
 /// Returns the node's feature gates plus those that the old pod already uses.
-fn gates_for(old: Option<&Value>, device: &NodeInfo) -> Gates {
+fn gates_for(old: Option<&Value>, node: &NodeInfo) -> Gates {
     match old.map(from_json::<Pod>) {
-        Some(Ok(old)) => gates_with_used(&old, &device.gates),
-        _ => device.gates,
+        Some(Ok(old)) => gates_with_used(&old, &node.gates),
+        _ => node.gates,
     }
 }
 
-fn validate(new: &Value, device: &NodeInfo) -> Vec<FieldError> {
+fn validate(new: &Value, node: &NodeInfo) -> Vec<FieldError> {
     let mut errors = mirrors::validate_create(new);
     match from_json::<Pod>(new) {
-        Ok(pod) => errors.extend(validate_pod_with(&pod, &device.gates)),
+        Ok(pod) => errors.extend(validate_pod_with(&pod, &node.gates)),
         Err(error) => errors.push(malformed(&error)),
     }
     errors
 }
 
-fn validate_update(old: &Value, new: &Value, endpoint: Endpoint, device: &NodeInfo) -> Vec<FieldError> {
+fn validate_update(old: &Value, new: &Value, endpoint: Endpoint, node: &NodeInfo) -> Vec<FieldError> {
     let subresource = match endpoint {
         Endpoint::EphemeralContainers => husk_api::Subresource::EphemeralContainers,
         Endpoint::Resize => husk_api::Subresource::Resize,
@@ -174,7 +174,7 @@ fn validate_update(old: &Value, new: &Value, endpoint: Endpoint, device: &NodeIn
     };
     match (from_json::<Pod>(old), from_json::<Pod>(new)) {
         (Ok(before), Ok(after)) => {
-            let gates = gates_with_used(&before, &device.gates);
+            let gates = gates_with_used(&before, &node.gates);
             let mut errors = mirrors::validate_update(old, new);
             errors.extend(validate_pod_update(&before, &after, subresource, &gates));
             errors

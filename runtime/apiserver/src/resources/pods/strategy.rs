@@ -74,9 +74,9 @@ fn status(old: &Value, new: &mut Value) -> Vec<String> {
     for status in [&mut requested, &mut rest] {
         put(status, "conditions", Value::Null);
     }
-    let own = items(&old["status"]["conditions"]).iter().filter(|condition| is_built_in(condition));
+    let built_in = items(&old["status"]["conditions"]).iter().filter(|condition| is_built_in(condition));
     let custom = items(&conditions).iter().filter(|condition| !is_built_in(condition));
-    let merged: Vec<Value> = own.chain(custom).cloned().collect();
+    let merged: Vec<Value> = built_in.chain(custom).cloned().collect();
     // Append attempted changes to built-in conditions, so that `validate_status` rejects them.
     let refused = items(&conditions).iter().filter(|condition| is_built_in(condition) && contradicts(old, condition));
     let merged: Vec<Value> = merged.into_iter().chain(refused.cloned()).collect();
@@ -118,8 +118,8 @@ fn is_built_in(condition: &Value) -> bool {
 }
 
 fn contradicts(old: &Value, condition: &Value) -> bool {
-    let own = items(&old["status"]["conditions"]).iter().find(|own| own["type"] == condition["type"]);
-    own.is_none_or(|own| own["status"] != condition["status"])
+    let built_in = items(&old["status"]["conditions"]).iter().find(|built_in| built_in["type"] == condition["type"]);
+    built_in.is_none_or(|built_in| built_in["status"] != condition["status"])
 }
 
 fn items(list: &Value) -> &[Value] {

@@ -92,7 +92,7 @@ pub(super) fn resources(out: &mut Text, level: usize, resources: &Value) {
 
 fn probe(probe: &Value) -> String {
     let number = |field: &str, default: i64| probe[field].as_i64().unwrap_or(default);
-    let figures = format!(
+    let settings = format!(
         "delay={}s timeout={}s period={}s #success={} #failure={}",
         number("initialDelaySeconds", 0),
         number("timeoutSeconds", 1),
@@ -102,7 +102,7 @@ fn probe(probe: &Value) -> String {
     );
     if let exec @ Value::Object(_) = &probe["exec"] {
         let args: Vec<&str> = items(&exec["command"]).iter().map(text).collect();
-        return format!("exec [{}] {figures}", args.join(" "));
+        return format!("exec [{}] {settings}", args.join(" "));
     }
     if let get @ Value::Object(_) = &probe["httpGet"] {
         let scheme = text(&get["scheme"]).to_lowercase();
@@ -110,19 +110,19 @@ fn probe(probe: &Value) -> String {
             port if port.is_empty() => port,
             port => format!(":{port}"),
         };
-        return format!("http-get {scheme}://{}{port}{} {figures}", text(&get["host"]), text(&get["path"]));
+        return format!("http-get {scheme}://{}{port}{} {settings}", text(&get["host"]), text(&get["path"]));
     }
     if let socket @ Value::Object(_) = &probe["tcpSocket"] {
-        return format!("tcp-socket {}:{} {figures}", text(&socket["host"]), plain(&socket["port"]));
+        return format!("tcp-socket {}:{} {settings}", text(&socket["host"]), plain(&socket["port"]));
     }
     if let grpc @ Value::Object(_) = &probe["grpc"] {
         return format!(
-            "grpc <pod>:{} {} {figures}",
+            "grpc <pod>:{} {} {settings}",
             grpc["port"].as_i64().unwrap_or_default(),
             text(&grpc["service"])
         );
     }
-    format!("unknown {figures}")
+    format!("unknown {settings}")
 }
 
 fn environment(out: &mut Text, pod: &Value, container: &Value) {
@@ -164,12 +164,12 @@ fn environment(out: &mut Text, pod: &Value, container: &Value) {
         match sources.into_iter().find(|kind| !source[kind].is_null()) {
             Some("fieldRef") => {
                 let path = text(&field["fieldPath"]);
-                let value = known_field(pod, path);
+                let value = resolve_field_ref(pod, path);
                 let version = text(&field["apiVersion"]);
                 out.pair(3, name, format_args!("{value} ({version}:{path})"));
             }
             Some("resourceFieldRef") => {
-                out.pair(3, name, format_args!("{} ({resource})", known_resource(pod, container, source)));
+                out.pair(3, name, format_args!("{} ({resource})", resolve_resource_ref(pod, container, source)));
             }
             Some("secretKeyRef") => out.pair(3, name, reference("in secret", "secretKeyRef")),
             Some("configMapKeyRef") => out.pair(3, name, reference("of config map", "configMapKeyRef")),
@@ -195,14 +195,14 @@ fn environment(out: &mut Text, pod: &Value, container: &Value) {
 }
 
 /// Resolves a `fieldRef` if it refers to the pod's metadata. Returns an empty string otherwise.
-fn known_field(pod: &Value, path: &str) -> String {
+fn resolve_field_ref(pod: &Value, path: &str) -> String {
     let typed = husk_api::pod_from_json(pod).ok();
     let is_metadata = path.starts_with("metadata.");
     typed.filter(|_| is_metadata).and_then(|pod| husk_api::field_value(path, &pod).ok()).unwrap_or_default()
 }
 
 /// Resolves a `resourceFieldRef` from the pod spec alone. If no limit is set, the real value depends on the node.
-fn known_resource(pod: &Value, container: &Value, source: &Value) -> String {
+fn resolve_resource_ref(pod: &Value, container: &Value, source: &Value) -> String {
     let reference = &source["resourceFieldRef"];
     let value = || {
         let pod = husk_api::pod_from_json(pod).ok()?;

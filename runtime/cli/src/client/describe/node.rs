@@ -122,11 +122,11 @@ fn total<'a>(pods: impl IntoIterator<Item = &'a Value>, list: &str, resource: &s
     let mut total = Quantity::from_milli(0);
     for pod in pods {
         let spec = &pod["spec"];
-        let of = |container: &Value| Quantity::parse(&plain(&container["resources"][list][resource])).ok();
+        let quantity_of = |container: &Value| Quantity::parse(&plain(&container["resources"][list][resource])).ok();
         let mut running = Quantity::from_milli(0);
         let mut largest = Quantity::from_milli(0);
         for container in items(&spec["initContainers"]) {
-            let Some(quantity) = of(container) else { continue };
+            let Some(quantity) = quantity_of(container) else { continue };
             let mut with_sidecars = quantity.clone();
             with_sidecars.add_saturating(&running);
             if container["restartPolicy"] == "Always" {
@@ -136,7 +136,7 @@ fn total<'a>(pods: impl IntoIterator<Item = &'a Value>, list: &str, resource: &s
                 largest = with_sidecars;
             }
         }
-        items(&spec["containers"]).iter().filter_map(of).for_each(|quantity| running.add_saturating(&quantity));
+        items(&spec["containers"]).iter().filter_map(quantity_of).for_each(|quantity| running.add_saturating(&quantity));
         total.add_saturating(if largest.nanos() > running.nanos() { &largest } else { &running });
     }
     total

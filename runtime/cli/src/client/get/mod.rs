@@ -74,8 +74,8 @@ impl Get {
             return self.watch(&agent, &targets).await;
         }
         match &self.output {
-            OutputFormat::Table { is_wide } => self.tables(&agent, &targets, *is_wide).await,
-            _ => self.objects(&agent, targets).await,
+            OutputFormat::Table { is_wide } => self.print_tables(&agent, &targets, *is_wide).await,
+            _ => self.print_objects(&agent, targets).await,
         }
     }
 
@@ -89,7 +89,7 @@ impl Get {
 
     /// Defers a not-found error so that it is reported at the end, or drops it with `--ignore-not-found`. Any other
     /// error is fatal.
-    fn missing(&self, error: Failure) -> Result<Option<Failure>, Failure> {
+    fn defer_not_found(&self, error: Failure) -> Result<Option<Failure>, Failure> {
         match error {
             error if !error.is_not_found() => Err(error),
             _ if self.ignore_not_found => Ok(None),
@@ -97,7 +97,7 @@ impl Get {
         }
     }
 
-    async fn objects(&self, agent: &Agent, targets: Vec<ScopedTarget>) -> Result<(), Failure> {
+    async fn print_objects(&self, agent: &Agent, targets: Vec<ScopedTarget>) -> Result<(), Failure> {
         let mut found = Vec::new();
         let mut missing = Vec::new();
         for (target, namespace) in &targets {
@@ -105,7 +105,7 @@ impl Get {
             if target.name.is_some() {
                 match agent.json(self.request(target, namespace, Query::default())).await {
                     Ok(object) => found.push((object, resource)),
-                    Err(error) => missing.extend(self.missing(error)?),
+                    Err(error) => missing.extend(self.defer_not_found(error)?),
                 }
                 continue;
             }
@@ -143,7 +143,7 @@ impl Get {
         }
     }
 
-    async fn tables(&self, agent: &Agent, targets: &[ScopedTarget], is_wide: bool) -> Result<(), Failure> {
+    async fn print_tables(&self, agent: &Agent, targets: &[ScopedTarget], is_wide: bool) -> Result<(), Failure> {
         let kinds: BTreeSet<String> = targets.iter().map(|(target, _)| target.resource.qualified()).collect();
         let shows_kind = self.show_kind || kinds.len() > 1;
         let mut missing = Vec::new();
@@ -160,7 +160,7 @@ impl Get {
             let pages = match pages {
                 Ok(pages) => pages,
                 Err(error) => {
-                    missing.extend(self.missing(error)?);
+                    missing.extend(self.defer_not_found(error)?);
                     continue;
                 }
             };
@@ -207,14 +207,14 @@ impl Get {
         let revision = first.last().map(|page| text(&page["metadata"]["resourceVersion"]).to_owned());
         if !self.watch_only {
             for page in &first {
-                output.first(page, target.name.is_some())?;
+                output.print_initial(page, target.name.is_some())?;
             }
         }
         let collection = Target { name: None, ..target.clone() };
         let query = selectors.maybe("resourceVersion", revision);
         let mut watch = Watch::start(agent, self.request(&collection, namespace, query).accept(accept)).await?;
         while let Some((event_type, object)) = watch.next().await? {
-            output.change(event_type.as_str(), &object)?;
+            output.print_event(event_type.as_str(), &object)?;
         }
         Ok(())
     }
@@ -241,19 +241,19 @@ impl<'a> WatchOutput<'a> {
     }
 
     /// Prints the initial list.
-    fn first(&mut self, page: &Value, is_one: bool) -> Result<(), Failure> {
+    fn print_initial(&mut self, page: &Value, is_one: bool) -> Result<(), Failure> {
         match self {
             Self::Rows(rows) => {
                 rows.event_type = "ADDED";
                 rows.add(page);
                 if rows.is_empty() { Ok(()) } else { rows.write() }
             }
-            Self::Objects { .. } if is_one => self.change("ADDED", page),
-            Self::Objects { .. } => items(&page["items"]).iter().try_for_each(|object| self.change("ADDED", object)),
+            Self::Objects { .. } if is_one => self.print_event("ADDED", page),
+            Self::Objects { .. } => items(&page["items"]).iter().try_for_each(|object| self.print_event("ADDED", object)),
         }
     }
 
-    fn change(&mut self, event_type: &'static str, object: &Value) -> Result<(), Failure> {
+    fn print_event(&mut self, event_type: &'static str, object: &Value) -> Result<(), Failure> {
         match self {
             _ if event_type == "BOOKMARK" => Ok(()),
             Self::Rows(rows) => {

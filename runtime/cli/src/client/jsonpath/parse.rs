@@ -58,13 +58,13 @@ pub(super) fn template(text: &str) -> Result<Vec<Piece>, String> {
 fn end_of_braces(text: &str) -> Option<usize> {
     let mut quote = None;
     let mut is_escaped = false;
-    for (at, c) in text.char_indices() {
+    for (offset, c) in text.char_indices() {
         match (quote, c) {
             _ if is_escaped => is_escaped = false,
             (_, '\\') => is_escaped = true,
             (Some(open), c) if open == c => quote = None,
             (None, '"' | '\'') => quote = Some(c),
-            (None, '}') => return Some(at),
+            (None, '}') => return Some(offset),
             _ => {}
         }
     }
@@ -83,15 +83,15 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn consume(&mut self, wanted: &str) -> bool {
-        let rest = self.rest.strip_prefix(wanted);
+    fn consume(&mut self, token: &str) -> bool {
+        let rest = self.rest.strip_prefix(token);
         self.rest = rest.unwrap_or(self.rest);
         rest.is_some()
     }
 
-    fn expect(&mut self, wanted: &str) -> Result<(), String> {
+    fn expect(&mut self, token: &str) -> Result<(), String> {
         self.rest = self.rest.trim_start();
-        if self.consume(wanted) { Ok(()) } else { Err(format!("expected {wanted:?} before {:?}", self.rest)) }
+        if self.consume(token) { Ok(()) } else { Err(format!("expected {token:?} before {:?}", self.rest)) }
     }
 
     fn expect_end(&self) -> Result<(), String> {
@@ -129,11 +129,11 @@ impl Reader<'_> {
     fn name(&mut self) -> String {
         let mut name = String::new();
         let mut chars = self.rest.char_indices();
-        while let Some((at, c)) = chars.next() {
+        while let Some((offset, c)) = chars.next() {
             match c {
                 '\\' => name.extend(chars.next().map(|(_, c)| c)),
                 '.' | '[' | ']' | ')' | '=' | '!' | '<' | '>' | ' ' | ',' | '{' | '}' => {
-                    self.rest = &self.rest[at..];
+                    self.rest = &self.rest[offset..];
                     return name;
                 }
                 c => name.push(c),
@@ -230,13 +230,13 @@ impl Reader<'_> {
         let text = self.rest;
         let quote = text.chars().next().filter(|c| matches!(c, '"' | '\'')).ok_or("expected a quoted string")?;
         let mut is_escaped = false;
-        for (at, c) in text.char_indices().skip(1) {
+        for (offset, c) in text.char_indices().skip(1) {
             match c {
                 _ if is_escaped => is_escaped = false,
                 '\\' => is_escaped = true,
                 c if c == quote => {
-                    self.rest = &text[at + 1..];
-                    return Ok(&text[1..at]);
+                    self.rest = &text[offset + 1..];
+                    return Ok(&text[1..offset]);
                 }
                 _ => {}
             }

@@ -24,7 +24,7 @@ pub(super) struct Axis {
     right: f64,
     origin: Instant,
     /// Start of the axis, in seconds since the origin.
-    first: f64,
+    start_seconds: f64,
     /// Length of the axis, in seconds.
     seconds: f64,
 }
@@ -32,9 +32,9 @@ pub(super) struct Axis {
 impl Axis {
     /// Creates an axis that spans a timeline.
     pub(super) fn new(timeline: &Timeline, left: f64, right: f64) -> Self {
-        let first = timeline.after(timeline.begin).as_secs_f64();
+        let start_seconds = timeline.after(timeline.begin).as_secs_f64();
         let seconds = (timeline.end - timeline.begin).as_secs_f64().max(0.1);
-        Self { left, right, origin: timeline.origin, first, seconds }
+        Self { left, right, origin: timeline.origin, start_seconds, seconds }
     }
 
     /// Returns the x coordinate of an instant.
@@ -48,7 +48,7 @@ impl Axis {
     }
 
     fn x_of(&self, seconds: f64) -> f64 {
-        self.left + (self.right - self.left) * ((seconds - self.first) / self.seconds).clamp(0.0, 1.0)
+        self.left + (self.right - self.left) * ((seconds - self.start_seconds) / self.seconds).clamp(0.0, 1.0)
     }
 
     /// Returns the x coordinate and width of an interval, leaving a small gap to the next one.
@@ -77,13 +77,13 @@ impl Axis {
     /// Returns the x coordinate of each tick and its time in seconds since the origin.
     fn ticks(&self) -> Vec<(f64, f64)> {
         let max_ticks = (self.right - self.left) / MIN_TICK_SPACING;
-        let last = STEPS[STEPS.len() - 1];
+        let largest_step = STEPS[STEPS.len() - 1];
         let step = STEPS.into_iter().find(|step| self.seconds / step <= max_ticks).unwrap_or_else(|| {
             // For spans of days, use a multiple of the largest step.
-            last * (self.seconds / last / max_ticks).ceil()
+            largest_step * (self.seconds / largest_step / max_ticks).ceil()
         });
-        let number = (self.first / step).ceil();
-        let ticks = (0..).map(|n| (number + f64::from(n)) * step);
-        ticks.take_while(|at| *at <= self.first + self.seconds).map(|at| (self.x_of(at), at)).collect()
+        let first_tick_index = (self.start_seconds / step).ceil();
+        let ticks = (0..).map(|n| (first_tick_index + f64::from(n)) * step);
+        ticks.take_while(|at| *at <= self.start_seconds + self.seconds).map(|at| (self.x_of(at), at)).collect()
     }
 }

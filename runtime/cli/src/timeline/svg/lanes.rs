@@ -7,14 +7,14 @@ use husk_timeline::{Lane, LaneState, Mark, Role, Timeline};
 use super::axis::Axis;
 use super::canvas::{Canvas, Text};
 use super::labels::{self, Label};
-use super::{LEFT, RIGHT, WIDTH, at, between};
+use super::{LEFT, RIGHT, WIDTH, format_instant, format_interval};
 
 /// Height reserved for marks and their labels.
-const MARKS: f64 = 20.0;
+const MARKS_HEIGHT: f64 = 20.0;
 /// Height of the bar.
-const BAR: f64 = 20.0;
+const BAR_HEIGHT: f64 = 20.0;
 /// Height of a row of probes.
-const PROBES: f64 = 11.0;
+const PROBE_ROW_HEIGHT: f64 = 11.0;
 /// Space under a lane.
 const GAP: f64 = 12.0;
 /// Space between init containers and app containers.
@@ -24,11 +24,11 @@ const MIN_PROBE_SPACING: f64 = 5.0;
 
 /// Returns the height of a lane.
 pub(super) fn height(lane: &Lane) -> f64 {
-    MARKS + BAR + lane.probe_kinds.len() as f64 * PROBES + GAP
+    MARKS_HEIGHT + BAR_HEIGHT + lane.probe_kinds.len() as f64 * PROBE_ROW_HEIGHT + GAP
 }
 
 /// Returns the number of gaps between init and app containers.
-pub(super) fn groups(timeline: &Timeline) -> f64 {
+pub(super) fn group_gap_count(timeline: &Timeline) -> f64 {
     let starts = timeline.lanes.windows(2).filter(|pair| is_init(&pair[0]) && !is_init(&pair[1])).count();
     starts as f64
 }
@@ -53,7 +53,7 @@ fn is_init(lane: &Lane) -> bool {
 }
 
 fn draw_lane(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline, lane: &Lane, top: f64) {
-    let bar = top + MARKS;
+    let bar = top + MARKS_HEIGHT;
     canvas.text(24.0, bar + 14.5, &shorten(&lane.name, 15), Text::class("name"));
     canvas.text(24.0, bar + 0.5, lane.role.as_str(), Text::class("tag"));
     for (from, to, state) in timeline.spans(&lane.states) {
@@ -62,7 +62,7 @@ fn draw_lane(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline, lane: &Lane,
     }
     draw_marks(canvas, axis, timeline, lane, bar);
     for (row, kind) in lane.probe_kinds.iter().enumerate() {
-        let y = bar + BAR + 8.0 + row as f64 * PROBES;
+        let y = bar + BAR_HEIGHT + 8.0 + row as f64 * PROBE_ROW_HEIGHT;
         let name = kind.as_str().to_lowercase();
         canvas.text(LEFT - 12.0, y + 3.0, &name, Text::class("tag").end());
         let mut drawn: Option<(f64, bool)> = None;
@@ -71,7 +71,7 @@ fn draw_lane(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline, lane: &Lane,
         let each = probes.flat_map(|probe| probe.times(min_interval).map(|at| (at, probe.ok)));
         for (at, ok) in each.filter(|(at, _)| *at >= timeline.begin) {
             let x = axis.x(at);
-            if drawn.is_some_and(|(last, known)| known == ok && x - last < MIN_PROBE_SPACING) {
+            if drawn.is_some_and(|(last, last_ok)| last_ok == ok && x - last < MIN_PROBE_SPACING) {
                 continue;
             }
             drawn = Some((x, ok));
@@ -93,7 +93,7 @@ fn draw_state(
     instance: usize,
 ) {
     let (x, width) = axis.interval(from, to);
-    let (class, on) = match state {
+    let (class, text_class) = match state {
         LaneState::Waiting(_) => ("s-waiting", "on-soft"),
         LaneState::Pulling => ("s-pulling", "on-soft"),
         LaneState::BackOff(_) => ("s-hatched", "on-soft"),
@@ -104,8 +104,8 @@ fn draw_state(
         LaneState::Succeeded(_) => ("s-succeeded", "on-soft"),
         LaneState::Failed(..) => ("s-failed", "on-soft"),
     };
-    let title = format!("{} {} {}", state.as_str(), state.detail(), between(timeline, from, to));
-    canvas.bar(x, y, width, BAR, class, title.trim());
+    let title = format!("{} {} {}", state.as_str(), state.detail(), format_interval(timeline, from, to));
+    canvas.bar(x, y, width, BAR_HEIGHT, class, title.trim());
     let state_name = state.as_str();
     let long = match state {
         LaneState::Waiting(reason) if !reason.is_empty() => reason.to_string(),
@@ -117,7 +117,7 @@ fn draw_state(
         _ => state_name.to_owned(),
     };
     if let Some(text) = [long.as_str(), state_name].into_iter().find(|text| labels::fits(text, width)) {
-        canvas.text(x + 7.0, y + 13.8, text, Text::class(on));
+        canvas.text(x + 7.0, y + 13.8, text, Text::class(text_class));
     }
 }
 
@@ -133,17 +133,17 @@ fn draw_marks(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline, lane: &Lane
             x,
             bar - 1.5,
             class,
-            &format!("exit {} {} at {}", exit.code, exit.reason, at(timeline, exit.at)),
+            &format!("exit {} {} at {}", exit.code, exit.reason, format_instant(timeline, exit.at)),
         );
         let text = if exit.reason == "OOMKilled" { "OOMKilled".into() } else { format!("exit {}", exit.code) };
         candidates.push(Label { x, text, class: label, rank: 0 });
     }
     for event in timeline.events.iter().filter(|event| event.container.as_deref() == Some(&lane.name)) {
         let x = axis.x(event.at);
-        let taken = lane.exits.iter().any(|exit| (axis.x(exit.at) - x).abs() < 0.5);
-        if !taken {
+        let overlaps_exit = lane.exits.iter().any(|exit| (axis.x(exit.at) - x).abs() < 0.5);
+        if !overlaps_exit {
             marks.push(x);
-            let title = format!("{}: {} at {}", event.reason, event.message, at(timeline, event.at));
+            let title = format!("{}: {} at {}", event.reason, event.message, format_instant(timeline, event.at));
             canvas.pointer(x, bar - 1.5, if event.warning { "warn" } else { "event" }, &title);
         }
         if let Some(rank) = rank(event) {

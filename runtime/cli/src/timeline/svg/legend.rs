@@ -33,8 +33,8 @@ pub(super) fn draw(canvas: &mut Canvas, timeline: &Timeline, left: f64, right: f
         x += width;
         (x - width, y)
     };
-    for (class, label, is) in STATES {
-        if states().any(is) {
+    for (class, label, matches_state) in STATES {
+        if states().any(matches_state) {
             let (x, y) = reserve(labels::width(label) + 38.0);
             canvas.bar(x, y - 9.0, 16.0, 11.0, class, label);
             canvas.text(x + 21.0, y, label, Text::class("tick"));

@@ -26,9 +26,9 @@ const LEFT: f64 = 158.0;
 /// Right margin.
 const RIGHT: f64 = 28.0;
 /// Height of the header with the title and subtitle.
-const HEAD: f64 = 64.0;
+const HEADER_HEIGHT: f64 = 64.0;
 /// Height of the phase band.
-const PHASE: f64 = 22.0;
+const PHASE_HEIGHT: f64 = 22.0;
 
 /// Draws a timeline with the given subtitle.
 pub(crate) fn draw(timeline: &Timeline, subtitle: &str) -> String {
@@ -37,10 +37,10 @@ pub(crate) fn draw(timeline: &Timeline, subtitle: &str) -> String {
     canvas.text(24.0, 30.0, &timeline.pod, Text::class("title"));
     canvas.text(24.0, 49.0, subtitle, Text::class("soft"));
 
-    let lanes_top = HEAD + PHASE + 20.0;
+    let lanes_top = HEADER_HEIGHT + PHASE_HEIGHT + 20.0;
     let heights: Vec<f64> = timeline.lanes.iter().map(lanes::height).collect();
-    let lanes_bottom = lanes_top + heights.iter().sum::<f64>() + lanes::GROUP_GAP * lanes::groups(timeline);
-    axis.draw_grid(&mut canvas, HEAD, lanes_bottom);
+    let lanes_bottom = lanes_top + heights.iter().sum::<f64>() + lanes::GROUP_GAP * lanes::group_gap_count(timeline);
+    axis.draw_grid(&mut canvas, HEADER_HEIGHT, lanes_bottom);
     draw_phases(&mut canvas, &axis, timeline);
     lanes::draw(&mut canvas, &axis, timeline, lanes_top);
     draw_interruptions(&mut canvas, &axis, timeline, lanes_bottom);
@@ -52,8 +52,8 @@ pub(crate) fn draw(timeline: &Timeline, subtitle: &str) -> String {
 
 /// Draws the phase band, and below it a thin strip that is green while the pod is Ready.
 fn draw_phases(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline) {
-    canvas.text(24.0, HEAD + 15.0, "pod", Text::class("name"));
-    canvas.text(LEFT - 12.0, HEAD + 15.0, "phase", Text::class("tag").end());
+    canvas.text(24.0, HEADER_HEIGHT + 15.0, "pod", Text::class("name"));
+    canvas.text(LEFT - 12.0, HEADER_HEIGHT + 15.0, "phase", Text::class("tag").end());
     for (from, to, phase) in timeline.spans(&timeline.phases) {
         let (x, width) = axis.interval(from, to);
         let class = match phase {
@@ -63,18 +63,18 @@ fn draw_phases(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline) {
             Phase::Failed => "phase-failed",
             Phase::Unknown => "phase-unknown",
         };
-        let title = format!("{} {}", phase.as_str(), between(timeline, from, to));
-        canvas.bar(x, HEAD, width, PHASE, class, &title);
+        let title = format!("{} {}", phase.as_str(), format_interval(timeline, from, to));
+        canvas.bar(x, HEADER_HEIGHT, width, PHASE_HEIGHT, class, &title);
         if labels::fits(phase.as_str(), width) {
-            canvas.text(x + 8.0, HEAD + 15.0, phase.as_str(), Text::class("on-phase"));
+            canvas.text(x + 8.0, HEADER_HEIGHT + 15.0, phase.as_str(), Text::class("on-phase"));
         }
     }
     let ready: Vec<_> = timeline.conditions.iter().filter(|c| c.kind == "Ready").map(|c| (c.at, c.status)).collect();
-    canvas.text(LEFT - 12.0, HEAD + PHASE + 12.0, "ready", Text::class("tag").end());
+    canvas.text(LEFT - 12.0, HEADER_HEIGHT + PHASE_HEIGHT + 12.0, "ready", Text::class("tag").end());
     for (from, to, status) in timeline.spans(&ready) {
         let (x, width) = axis.interval(from, to);
         let class = if *status == ConditionStatus::True { "s-ready" } else { "not-ready" };
-        canvas.bar(x, HEAD + PHASE + 6.0, width, 5.0, class, &format!("Ready {}", between(timeline, from, to)));
+        canvas.bar(x, HEADER_HEIGHT + PHASE_HEIGHT + 6.0, width, 5.0, class, &format!("Ready {}", format_interval(timeline, from, to)));
     }
 }
 
@@ -83,17 +83,17 @@ fn draw_deletions(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline, bottom:
     let gone = timeline.gone.map(|gone| axis.x(gone));
     for (n, deleted) in timeline.deleted.iter().enumerate() {
         let x = axis.x(*deleted);
-        canvas.line(x, HEAD - 6.0, x, bottom, "cut");
+        canvas.line(x, HEADER_HEIGHT - 6.0, x, bottom, "cut");
         let label = if n == 0 { "delete" } else { "delete again" };
         let text = Text::class("cut-label");
         match gone {
-            Some(gone) if gone - x < 50.0 => canvas.text(x + 2.0, HEAD - 10.0, label, text.end()),
-            _ => canvas.text(x, HEAD - 10.0, label, text.middle()),
+            Some(gone) if gone - x < 50.0 => canvas.text(x + 2.0, HEADER_HEIGHT - 10.0, label, text.end()),
+            _ => canvas.text(x, HEADER_HEIGHT - 10.0, label, text.middle()),
         }
     }
     if let Some(x) = gone {
-        canvas.line(x, HEAD - 6.0, x, bottom, "gone");
-        canvas.text(x - 2.0, HEAD - 10.0, "gone", Text::class("tick"));
+        canvas.line(x, HEADER_HEIGHT - 6.0, x, bottom, "gone");
+        canvas.text(x - 2.0, HEADER_HEIGHT - 10.0, "gone", Text::class("tick"));
     }
 }
 
@@ -102,20 +102,20 @@ fn draw_deletions(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline, bottom:
 fn draw_interruptions(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline, bottom: f64) {
     for (when, interruption) in &timeline.interruptions {
         let x = axis.x(*when);
-        canvas.line(x, HEAD - 6.0, x, bottom, "gone");
+        canvas.line(x, HEADER_HEIGHT - 6.0, x, bottom, "gone");
         let text = Text::class("tick");
-        let label = format!("{} {}", interruption.description(), at(timeline, *when));
+        let label = format!("{} {}", interruption.description(), format_instant(timeline, *when));
         let text = if x > WIDTH - RIGHT - labels::width(&label) { text.end() } else { text };
-        canvas.text(x, HEAD - 10.0, &label, text);
+        canvas.text(x, HEADER_HEIGHT - 10.0, &label, text);
     }
 }
 
 /// Formats an instant as elapsed time, followed by the wall-clock time if it is known.
-fn at(timeline: &Timeline, instant: Instant) -> String {
+fn format_instant(timeline: &Timeline, instant: Instant) -> String {
     let after = HumanDuration(timeline.after(instant));
     timeline.wall(instant).map_or_else(|| after.to_string(), |time| format!("{after} ({})", local(time)))
 }
 
-fn between(timeline: &Timeline, from: Instant, to: Instant) -> String {
-    format!("from {} to {}", at(timeline, from), at(timeline, to))
+fn format_interval(timeline: &Timeline, from: Instant, to: Instant) -> String {
+    format!("from {} to {}", format_instant(timeline, from), format_instant(timeline, to))
 }

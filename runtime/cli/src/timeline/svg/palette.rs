@@ -60,7 +60,7 @@ const COLOURS: &[(&str, &str, &str, &str)] = &[
 ];
 
 /// The style rules that do not depend on the theme.
-const SHAPES: &str = "
+const BASE_STYLE: &str = "
 text{font-family:ui-sans-serif,-apple-system,'Segoe UI','Noto Sans','DejaVu Sans',Helvetica,Arial,sans-serif;font-size:11px}
 .title{font-size:17px;font-weight:600}
 .name{font-size:13px;font-weight:600}
@@ -83,7 +83,7 @@ pub(super) const DEFS: &str = r#"<defs><pattern id="backoff" width="8" height="8
 
 /// Returns the style sheet.
 pub(super) fn style() -> String {
-    let mut out = SHAPES.to_owned();
+    let mut out = BASE_STYLE.to_owned();
     for (class, property, light, _) in COLOURS {
         let _ = writeln!(out, ".{class}{{{property}:{light}}}");
     }

@@ -18,8 +18,8 @@ struct Group {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Version {
-    One,
-    Two,
+    V1,
+    V2,
 }
 
 /// The names of a cgroup's limit and usage files, and of the `memory.stat` entries for reclaimable memory.
@@ -37,14 +37,14 @@ impl ControlGroups {
     }
 
     /// Returns the available memory under the tightest limit, or `None` if no cgroup has a limit.
-    pub(super) fn left(&self) -> Option<Observation> {
-        let limited = self.0.iter().filter_map(Group::left);
+    pub(super) fn available_memory(&self) -> Option<Observation> {
+        let limited = self.0.iter().filter_map(Group::available_memory);
         limited.reduce(super::tighter)
     }
 }
 
 impl Group {
-    fn left(&self) -> Option<Observation> {
+    fn available_memory(&self) -> Option<Observation> {
         let files = self.version.files();
         let read = |name: &str| fs::read_to_string(self.dir.join(name)).ok();
         // `max` means no limit and fails to parse.
@@ -56,20 +56,20 @@ impl Group {
             let (name, bytes) = line.split_once(' ')?;
             files.reclaimable.contains(&name).then(|| bytes.trim().parse::<u64>().ok())?
         };
-        let held = used.saturating_sub(stat.lines().filter_map(part).sum());
-        Some(Observation { available: limit.saturating_sub(held), capacity: limit })
+        let unreclaimable = used.saturating_sub(stat.lines().filter_map(part).sum());
+        Some(Observation { available: limit.saturating_sub(unreclaimable), capacity: limit })
     }
 }
 
 impl Version {
     fn files(self) -> Files {
         match self {
-            Self::One => Files {
+            Self::V1 => Files {
                 limit: "memory.limit_in_bytes",
                 usage: "memory.usage_in_bytes",
                 reclaimable: &["total_inactive_file", "total_active_file"],
             },
-            Self::Two => Files {
+            Self::V2 => Files {
                 limit: "memory.max",
                 usage: "memory.current",
                 reclaimable: &["inactive_file", "active_file", "slab_reclaimable"],
@@ -95,7 +95,7 @@ fn memory_group(cgroup: &str) -> Option<(Version, &str)> {
     let lines = || cgroup.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
     let one = lines().find(|(controllers, _)| controllers.split(',').any(|name| name == "memory"));
     let two = || lines().find(|(controllers, _)| controllers.is_empty());
-    one.map(|(_, path)| (Version::One, path)).or_else(|| two().map(|(_, path)| (Version::Two, path)))
+    one.map(|(_, path)| (Version::V1, path)).or_else(|| two().map(|(_, path)| (Version::V2, path)))
 }
 
 /// Returns the root and the mount point of a `mountinfo` line, if it mounts the memory hierarchy.
@@ -106,8 +106,8 @@ fn mount(line: &str, version: Version) -> Option<(&str, &str)> {
     let mut kind = kind.split(' ');
     let (name, options) = (kind.next()?, kind.nth(1).unwrap_or_default());
     let is_memory_hierarchy = match version {
-        Version::One => name == "cgroup" && options.split(',').any(|option| option == "memory"),
-        Version::Two => name == "cgroup2",
+        Version::V1 => name == "cgroup" && options.split(',').any(|option| option == "memory"),
+        Version::V2 => name == "cgroup2",
     };
     is_memory_hierarchy.then_some((root, mount_point))
 }
@@ -145,24 +145,24 @@ mod tests {
         let write = |dir: &Path, files: &[(&str, &str)]| {
             files.iter().for_each(|(name, text)| fs::write(dir.join(name), text).expect("written"));
         };
-        let all = [&own, mount_point.path()].map(|dir| Group { dir: dir.to_owned(), version: Version::Two });
+        let all = [&own, mount_point.path()].map(|dir| Group { dir: dir.to_owned(), version: Version::V2 });
         let all = ControlGroups(all.into());
-        assert_eq!(all.left(), None, "the root cgroup has no such files");
+        assert_eq!(all.available_memory(), None, "the root cgroup has no such files");
         write(&own, &[("memory.max", "max\n"), ("memory.current", "700\n")]);
-        assert_eq!(all.left(), None);
+        assert_eq!(all.available_memory(), None);
         let stat = "anon 250\ninactive_file 200\nactive_file 200\nslab_reclaimable 50\n";
         write(&own, &[("memory.max", "1000\n"), ("memory.stat", stat)]);
-        assert_eq!(all.left(), Some(Observation { available: 750, capacity: 1000 }));
+        assert_eq!(all.available_memory(), Some(Observation { available: 750, capacity: 1000 }));
         write(mount_point.path(), &[("memory.max", "2000\n"), ("memory.current", "1900\n")]);
-        assert_eq!(all.left(), Some(Observation { available: 100, capacity: 1000 }));
+        assert_eq!(all.available_memory(), Some(Observation { available: 100, capacity: 1000 }));
 
-        let one = Group { dir: mount_point.path().join("one"), version: Version::One };
+        let one = Group { dir: mount_point.path().join("one"), version: Version::V1 };
         fs::create_dir(&one.dir).expect("made");
         let stat = "inactive_file 1\ntotal_inactive_file 50\n";
         write(
             &one.dir,
             &[("memory.limit_in_bytes", "400\n"), ("memory.usage_in_bytes", "150\n"), ("memory.stat", stat)],
         );
-        assert_eq!(one.left(), Some(Observation { available: 300, capacity: 400 }));
+        assert_eq!(one.available_memory(), Some(Observation { available: 300, capacity: 400 }));
     }
 }

@@ -76,8 +76,8 @@ impl Peripherals {
 
     /// Starts a check, or returns the one that is already in progress.
     fn start_check(&self, device: &Peripheral) -> PendingCheck {
-        if let Some(before) = self.pending_checks().remove(device.name()) {
-            return before;
+        if let Some(pending) = self.pending_checks().remove(device.name()) {
+            return pending;
         }
         let (device, (sender, check)) = (device.clone(), oneshot::channel());
         // Use a dedicated thread: the check may hang forever, and the runtime waits for its own threads at shutdown.
@@ -140,7 +140,7 @@ impl Peripherals {
         claims(container)
             .map(|name| match self.0.all.get(name) {
                 Some(device) => Ok(device.clone()),
-                None => Err(self.unknown(name)),
+                None => Err(self.unknown_peripheral_message(name)),
             })
             .collect()
     }
@@ -150,7 +150,7 @@ impl Peripherals {
         let mut unavailable_claims = Vec::new();
         for name in claims(container) {
             let problem = match self.0.all.get(name) {
-                None => Some(self.unknown(name)),
+                None => Some(self.unknown_peripheral_message(name)),
                 Some(device) => {
                     self.outcome(name, self.start_check(device), Instant::now() + CHECK_TIMEOUT).await.err()
                 }
@@ -160,20 +160,20 @@ impl Peripherals {
         unavailable_claims
     }
 
-    fn unknown(&self, name: &str) -> String {
+    fn unknown_peripheral_message(&self, name: &str) -> String {
         let all: Vec<&str> = self.0.all.keys().map(String::as_str).collect();
-        let has = if all.is_empty() { "none".to_owned() } else { all.join(", ") };
-        format!("this node has no device {name}; `husk.devices` of the agent's configuration names {has}")
+        let configured = if all.is_empty() { "none".to_owned() } else { all.join(", ") };
+        format!("this node has no device {name}; `husk.devices` of the agent's configuration names {configured}")
     }
 }
 
 /// Returns the names of the peripherals that a container claims.
 fn claims(container: &Container) -> impl Iterator<Item = &str> {
     let limits = container.resources.iter().flat_map(|resources| resources.limits.iter().flatten());
-    let wanted = limits.filter(|(name, amount)| {
+    let claimed = limits.filter(|(name, amount)| {
         PeripheralKind::of_resource(name).is_some() && !Quantity::parse(&amount.0).is_ok_and(|amount| amount.is_zero())
     });
-    wanted.map(|(name, _)| name.as_str())
+    claimed.map(|(name, _)| name.as_str())
 }
 
 #[cfg(test)]

@@ -30,14 +30,14 @@ impl Collector for ThisProcess {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let Some(stat) = Stat::read() else { return Ok(()) };
         let page = rustix::param::page_size() as u64;
-        let bytes = [
+        let gauges = [
             ("process_resident_memory_bytes", "Resident memory size in bytes", stat.resident_pages * page),
             ("process_virtual_memory_bytes", "Virtual memory size in bytes", stat.virtual_bytes),
             ("process_open_fds", "Number of open file descriptors", open_files()),
             ("process_max_fds", "Maximum number of open file descriptors", max_files()),
             ("process_threads", "Number of threads", stat.threads),
         ];
-        for (name, help, value) in bytes {
+        for (name, help, value) in gauges {
             let gauge = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
             gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
         }

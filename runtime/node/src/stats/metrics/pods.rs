@@ -98,7 +98,7 @@ struct ResultLabels {
 /// All pod metrics.
 pub(super) struct Pods {
     epoch: SystemTime,
-    known: HashMap<PodUid, Known>,
+    known: HashMap<PodUid, TrackedPod>,
     running_pods: Gauge,
     running_containers: Family<StateLabels, Gauge>,
     started_pods: Counter,
@@ -109,7 +109,7 @@ pub(super) struct Pods {
     started_containers_errors: Family<ErrorLabels, Counter>,
     start_durations: Histogram,
     start_times: Family<ContainerLabels, Gauge<f64, AtomicU64>>,
-    fallbacks: Counter,
+    http_fallbacks: Counter,
     /// A counter that is registered as a gauge, because upstream's name has no `_total` suffix.
     evictions: Family<SignalLabels, Gauge>,
     probes: Family<ResultLabels, Counter>,
@@ -118,14 +118,14 @@ pub(super) struct Pods {
 
 /// The last observed state of a pod.
 #[derive(Default)]
-struct Known {
+struct TrackedPod {
     namespace: String,
     name: String,
     /// Whether the pod has its own user namespace.
     has_users: bool,
     /// Whether the pod has been pending in every status so far.
     is_starting: bool,
-    now: Counts,
+    counts: Counts,
     /// The name and waiting reason of each container that could not be started.
     errors: Vec<(String, String)>,
     containers: Vec<ContainerLabels>,
@@ -209,7 +209,7 @@ impl Pods {
                 "Start time of the container since unix epoch in seconds",
                 Family::default(),
             ),
-            fallbacks: add(
+            http_fallbacks: add(
                 registry,
                 "kubelet_lifecycle_handler_http_fallbacks",
                 "The number of times lifecycle handlers successfully fell back to http from https",
@@ -236,9 +236,9 @@ impl Pods {
         }
     }
 
-    pub(super) fn observe(&mut self, notice: &NodeUpdate) {
-        match notice {
-            NodeUpdate::Event { event, .. } => self.count(event),
+    pub(super) fn observe(&mut self, update: &NodeUpdate) {
+        match update {
+            NodeUpdate::Event { event, .. } => self.count_event(event),
             NodeUpdate::Status { at, pod, status, .. } => self.observe_status(*at, pod, status),
             NodeUpdate::Forgotten { pod, .. } => self.forget(pod),
             _ => {}
@@ -247,7 +247,7 @@ impl Pods {
 
     /// Registers a pod.
     pub(super) fn add_pod(&mut self, uid: PodUid, namespace: String, name: String, has_users: bool) {
-        let new = || Known { namespace, name, has_users, is_starting: true, ..Known::default() };
+        let new = || TrackedPod { namespace, name, has_users, is_starting: true, ..TrackedPod::default() };
         self.known.entry(uid).or_insert_with(new);
     }
 
@@ -279,7 +279,7 @@ impl Pods {
         self.evictions.get_or_create(&SignalLabels { eviction_signal: signal.as_str() }).inc();
     }
 
-    fn count(&mut self, event: &Event) {
+    fn count_event(&mut self, event: &Event) {
         match &*event.reason {
             "Started" => {
                 let container_type = container_type(&event.field_path);
@@ -291,17 +291,17 @@ impl Pods {
                     self.started_pods_with_users_errors.inc();
                 }
             }
-            "LifecycleHTTPFallback" => drop(self.fallbacks.inc()),
+            "LifecycleHTTPFallback" => drop(self.http_fallbacks.inc()),
             _ => {}
         }
     }
 
     fn observe_status(&mut self, at: Instant, uid: &PodUid, status: &PodStatus) {
         let Some(known) = self.known.get_mut(uid) else { return };
-        let before = known.now;
+        let before = known.counts;
         let has_sandbox = !status.pod_ips.is_empty() && !status.phase.is_terminal();
-        let mut now = Counts { sandboxes: i64::from(has_sandbox), ..Counts::default() };
-        if now.sandboxes > before.sandboxes {
+        let mut counts = Counts { sandboxes: i64::from(has_sandbox), ..Counts::default() };
+        if counts.sandboxes > before.sandboxes {
             self.started_pods.inc();
             if known.has_users {
                 self.started_pods_with_users.inc();
@@ -316,7 +316,7 @@ impl Pods {
         for (container_type, container) in containers(status) {
             match &container.state {
                 ContainerState::Running { started_at } => {
-                    now.running += 1;
+                    counts.running += 1;
                     let labels = ContainerLabels {
                         container: container.name.clone(),
                         pod: known.name.clone(),
@@ -328,9 +328,9 @@ impl Pods {
                         known.containers.push(labels);
                     }
                 }
-                ContainerState::Terminated(_) => now.exited += 1,
+                ContainerState::Terminated(_) => counts.exited += 1,
                 ContainerState::Waiting { reason, .. } => {
-                    now.exited += i64::from(container.last_state.is_some());
+                    counts.exited += i64::from(container.last_state.is_some());
                     if START_ERRORS.contains(&&**reason) {
                         let error = (container.name.clone(), reason.to_string());
                         if !known.errors.contains(&error) {
@@ -343,8 +343,8 @@ impl Pods {
             }
         }
         known.errors = errors;
-        known.now = now;
-        self.sum_up(before, now);
+        known.counts = counts;
+        self.update_totals(before, counts);
     }
 
     fn forget(&mut self, pod: &PodUid) {
@@ -363,13 +363,13 @@ impl Pods {
         for labels in known.containers.iter().filter(|_| !has_successor) {
             self.start_times.remove(labels);
         }
-        self.sum_up(known.now, Counts::default());
+        self.update_totals(known.counts, Counts::default());
     }
 
-    fn sum_up(&self, before: Counts, now: Counts) {
-        self.running_pods.inc_by(now.sandboxes - before.sandboxes);
+    fn update_totals(&self, before: Counts, counts: Counts) {
+        self.running_pods.inc_by(counts.sandboxes - before.sandboxes);
         for (container_state, change) in
-            [("running", now.running - before.running), ("exited", now.exited - before.exited)]
+            [("running", counts.running - before.running), ("exited", counts.exited - before.exited)]
         {
             self.running_containers.get_or_create(&StateLabels { container_state }).inc_by(change);
         }

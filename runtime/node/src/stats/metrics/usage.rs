@@ -67,28 +67,28 @@ const CONTAINER_GAUGES: [MetricDef<ContainerUsage, u64>; 4] = [
 
 impl Collector for UsageCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let Some(measured) = self.0.last() else { return Ok(()) };
+        let Some(sample) = self.0.last() else { return Ok(()) };
         for (name, help, value_of) in CONTAINER_SECONDS {
-            encode_containers(&mut encoder, &measured, name, help, |container| ConstCounter::new(value_of(container)))?;
+            encode_containers(&mut encoder, &sample, name, help, |container| ConstCounter::new(value_of(container)))?;
         }
         for (name, help, value_of) in CONTAINER_COUNTERS {
-            encode_containers(&mut encoder, &measured, name, help, |container| ConstCounter::new(value_of(container)))?;
+            encode_containers(&mut encoder, &sample, name, help, |container| ConstCounter::new(value_of(container)))?;
         }
         for (name, help, value_of) in CONTAINER_GAUGES {
-            encode_containers(&mut encoder, &measured, name, help, |container| {
+            encode_containers(&mut encoder, &sample, name, help, |container| {
                 ConstGauge::new(saturating_i64(value_of(container)))
             })?;
         }
         let help = "Cumulative cpu time consumed by the pod in core-seconds";
-        encode_pods(&mut encoder, &measured, "pod_cpu_usage_seconds", help, |pod| {
+        encode_pods(&mut encoder, &sample, "pod_cpu_usage_seconds", help, |pod| {
             let Usage { cpu, .. } = pod.cpu;
             ConstCounter::new(cpu.as_secs_f64())
         })?;
         let help = "Current working set of the pod in bytes";
-        encode_pods(&mut encoder, &measured, "pod_memory_working_set_bytes", help, |pod| {
+        encode_pods(&mut encoder, &sample, "pod_memory_working_set_bytes", help, |pod| {
             ConstGauge::new(saturating_i64(pod.memory()))
         })?;
-        let Some(machine) = measured.machine else { return Ok(()) };
+        let Some(machine) = sample.machine else { return Ok(()) };
         let cpu = ConstCounter::new(machine.cpu.as_secs_f64());
         let help = "Cumulative cpu time consumed by the node in core-seconds";
         cpu.encode(encoder.encode_descriptor("node_cpu_usage_seconds", help, None, cpu.metric_type())?)?;
@@ -100,13 +100,13 @@ impl Collector for UsageCollector {
 
 fn encode_containers<M: EncodeMetric + Kind>(
     encoder: &mut DescriptorEncoder<'_>,
-    measured: &UsageSample,
+    sample: &UsageSample,
     name: &str,
     help: &str,
     metric: impl Fn(&ContainerUsage) -> M,
 ) -> Result<(), fmt::Error> {
     let mut family = encoder.encode_descriptor(name, help, None, M::KIND)?;
-    for pod in measured.pods.values() {
+    for pod in sample.pods.values() {
         let PodLabels { pod: name, namespace } = labels(pod);
         for container in &pod.containers {
             let labels =
@@ -119,13 +119,13 @@ fn encode_containers<M: EncodeMetric + Kind>(
 
 fn encode_pods<M: EncodeMetric + Kind>(
     encoder: &mut DescriptorEncoder<'_>,
-    measured: &UsageSample,
+    sample: &UsageSample,
     name: &str,
     help: &str,
     metric: impl Fn(&PodResourceUsage) -> M,
 ) -> Result<(), fmt::Error> {
     let mut family = encoder.encode_descriptor(name, help, None, M::KIND)?;
-    for pod in measured.pods.values() {
+    for pod in sample.pods.values() {
         metric(pod).encode(family.encode_family(&labels(pod))?)?;
     }
     Ok(())

@@ -139,7 +139,7 @@ impl<'c> SimulatedNode<'c> {
         }
         let booted = clients.booted;
         clients.check(&store, &records, interruption);
-        let mut device = Self {
+        let mut simulated = Self {
             store,
             node: Node::new(NodeConfig::default()),
             now,
@@ -151,36 +151,36 @@ impl<'c> SimulatedNode<'c> {
             clients,
         };
         let mut objects: BTreeMap<String, (String, Object)> = BTreeMap::new();
-        for object in device.store.list(PODS).objects {
+        for object in simulated.store.list(PODS).objects {
             let read = Object::from_bytes(&object.body);
             objects.insert(read.uid.clone(), (object.key.name().to_owned(), read));
         }
         for record in records {
             let uid = record.uid().clone();
             let Some((_, object)) = objects.remove(&*uid.0) else {
-                device.store.forget(now, &uid.0);
+                simulated.store.forget(now, &uid.0);
                 continue;
             };
             let after = interruption.expect("there are records of it");
             if after == Interruption::AgentRestart && object.shape != shapes::RESTARTS_ALL {
-                device
+                simulated
                     .completed
                     .extend(completed_init(record.status(), booted).into_iter().map(|name| (uid.clone(), name)));
             }
-            device.node.handle(now, Input::Restored { record: Box::new(record), after });
+            simulated.node.handle(now, Input::Restored { record: Box::new(record), after });
             if object.leaving.is_some() {
-                device.node.handle(now, Input::DeleteRequested { pod: uid, grace_seconds: object.leaving });
+                simulated.node.handle(now, Input::DeleteRequested { pod: uid, grace_seconds: object.leaving });
             }
         }
         for (name, object) in objects.into_values() {
             match object.leaving {
-                None => device.apply_pod(&name, &object),
+                None => simulated.apply_pod(&name, &object),
                 // No status of this pod has been published yet.
-                Some(_) => device.commit(&name, None, Expect::Present)?,
+                Some(_) => simulated.commit(&name, None, Expect::Present)?,
             }
         }
-        device.run_for(secs(0))?;
-        Ok(device)
+        simulated.run_for(secs(0))?;
+        Ok(simulated)
     }
 
     fn apply_pod(&mut self, name: &str, object: &Object) {
@@ -305,7 +305,7 @@ impl<'c> SimulatedNode<'c> {
                 assert!(!self.completed.contains(&done), "an init container runs again: {done:?}");
                 let id = format!("husk://{}/{}/{}", instance.pod, instance.container, instance.attempt);
                 self.schedule_input(soon, Input::Started { instance: instance.clone(), id });
-                if let Guest { lives: Some(lives), code, .. } = shapes::guest(&instance.container, instance.attempt) {
+                if let Guest { run_time: Some(lives), code, .. } = shapes::guest(&instance.container, instance.attempt) {
                     self.exit(soon + lives, instance, Outcome::Code(code));
                 }
             }

@@ -18,14 +18,14 @@ pub(crate) const RESTARTS_ALL: usize = 4;
 /// Behaviour of a guest.
 pub(crate) struct Guest {
     /// Time after which the guest exits by itself.
-    pub(crate) lives: Option<Duration>,
+    pub(crate) run_time: Option<Duration>,
     pub(crate) code: i32,
     /// Time to exit after a signal, or `None` if the guest has to be killed.
     pub(crate) stops_in: Option<Duration>,
 }
 
 pub(crate) fn guest(container: &str, attempt: u32) -> Guest {
-    let ends = |seconds, code| Guest { lives: Some(secs(seconds)), code, stops_in: Some(secs(1)) };
+    let ends = |seconds, code| Guest { run_time: Some(secs(seconds)), code, stops_in: Some(secs(1)) };
     match container {
         "setup" => ends(3, 0),
         // Succeeds on every third attempt.
@@ -33,8 +33,8 @@ pub(crate) fn guest(container: &str, attempt: u32) -> Guest {
         "crasher" => ends(17, 1),
         "job" => ends(40, 0),
         "trigger" => ends(25, 42),
-        "deaf" => Guest { lives: None, code: 0, stops_in: None },
-        _ => Guest { lives: None, code: 0, stops_in: Some(secs(5)) },
+        "deaf" => Guest { run_time: None, code: 0, stops_in: None },
+        _ => Guest { run_time: None, code: 0, stops_in: Some(secs(5)) },
     }
 }
 
@@ -67,13 +67,13 @@ pub(crate) fn pod(name: &str, uid: &str, shape: usize) -> (PodMeta, PodSpec) {
 fn container(name: &str) -> ContainerSpec {
     let rule =
         RestartRule { action: RestartAction::RestartAllContainers, operator: ExitCodeOperator::In, values: vec![42] };
-    let own = ContainerSpec { name: name.into(), image: "app:1".into(), hash: 1, ..ContainerSpec::default() };
+    let base = ContainerSpec { name: name.into(), image: "app:1".into(), hash: 1, ..ContainerSpec::default() };
     match name {
-        "sidecar" => ContainerSpec { restart_policy: Some(RestartPolicy::Always), ..own },
+        "sidecar" => ContainerSpec { restart_policy: Some(RestartPolicy::Always), ..base },
         "trigger" => {
-            ContainerSpec { restart_policy: Some(RestartPolicy::Never), restart_policy_rules: vec![rule], ..own }
+            ContainerSpec { restart_policy: Some(RestartPolicy::Never), restart_policy_rules: vec![rule], ..base }
         }
-        "hooked" => ContainerSpec { post_start: Some(Handler::HttpGet), pre_stop: Some(Handler::HttpGet), ..own },
-        _ => own,
+        "hooked" => ContainerSpec { post_start: Some(Handler::HttpGet), pre_stop: Some(Handler::HttpGet), ..base },
+        _ => base,
     }
 }

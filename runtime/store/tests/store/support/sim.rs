@@ -34,7 +34,7 @@ struct Inner {
     /// Number of boots so far. Handles from earlier boots are invalid.
     boot: u64,
     /// Number of operations until the power is cut.
-    fuse: Option<u64>,
+    operations_until_cut: Option<u64>,
     fault: Option<Fault>,
     operations: u64,
     random: Random,
@@ -64,12 +64,12 @@ impl Machine {
 
     /// Cuts the power after `operations` more disk operations.
     pub(crate) fn cut_after(&self, operations: u64) {
-        self.inner().fuse = Some(operations);
+        self.inner().operations_until_cut = Some(operations);
     }
 
     /// Returns whether the power is off.
     pub(crate) fn is_off(&self) -> bool {
-        self.inner().fuse == Some(0)
+        self.inner().operations_until_cut == Some(0)
     }
 
     /// Restores the power. Each unsynced write is kept, lost or torn, regardless of its order.
@@ -78,7 +78,7 @@ impl Machine {
         let inner = &mut *inner;
         inner.random = Random(seed);
         inner.boot += 1;
-        inner.fuse = None;
+        inner.operations_until_cut = None;
         inner.fault = None;
         for file in &mut inner.files {
             file.lose_power(&mut inner.random);
@@ -126,7 +126,7 @@ impl Inner {
     /// Counts one operation. If it is the last before a power cut, chance decides whether it takes effect.
     fn operate(&mut self) -> io::Result<()> {
         self.operations += 1;
-        match &mut self.fuse {
+        match &mut self.operations_until_cut {
             Some(0) => return Err(off()),
             Some(left) => *left -= 1,
             None => {}
@@ -139,7 +139,7 @@ impl Inner {
 
     /// Returns an error if the power was cut during the last operation.
     fn survived(&self) -> io::Result<()> {
-        if self.fuse == Some(0) { Err(off()) } else { Ok(()) }
+        if self.operations_until_cut == Some(0) { Err(off()) } else { Ok(()) }
     }
 }
 
@@ -272,8 +272,8 @@ impl RawFile for Handle {
             return Err(io::Error::from_raw_os_error(5));
         }
         let from = usize::try_from(offset).unwrap_or(usize::MAX);
-        let there = inner.files[self.index()].cached.get(from..from.saturating_add(out.len()));
-        out.copy_from_slice(there.ok_or(io::ErrorKind::UnexpectedEof)?);
+        let range = inner.files[self.index()].cached.get(from..from.saturating_add(out.len()));
+        out.copy_from_slice(range.ok_or(io::ErrorKind::UnexpectedEof)?);
         Ok(())
     }
 

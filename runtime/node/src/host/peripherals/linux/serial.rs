@@ -30,15 +30,15 @@ pub(super) fn open(configuration: &SerialPort) -> Result<Hardware, String> {
 /// Arduino and hangs up a modem. After one successful open, the check therefore opens the port again only if its file
 /// or permissions have changed.
 pub(super) fn availability_check(port: SerialPort) -> impl Fn() -> Result<(), String> {
-    let good = Mutex::new(None);
+    let last_verified = Mutex::new(None);
     move || {
         let failed = with_path(&port.path);
         let file = std::fs::metadata(&port.path).map_err(&failed)?;
-        let seen = Some((file.ino(), file.rdev(), file.mode(), file.uid(), file.gid()));
-        let mut good = good.lock().unwrap_or_else(PoisonError::into_inner);
-        if *good != seen {
+        let identity = Some((file.ino(), file.rdev(), file.mode(), file.uid(), file.gid()));
+        let mut last_verified = last_verified.lock().unwrap_or_else(PoisonError::into_inner);
+        if *last_verified != identity {
             serial_port(&port.path, port.baud_rate).map_err(&failed)?;
-            *good = seen;
+            *last_verified = identity;
         }
         Ok(())
     }

@@ -15,7 +15,7 @@ pub(super) fn open(configuration: &SpiChip) -> Result<Hardware, String> {
     let failed = with_path(&configuration.path);
     let mut device = SpidevDevice::open(&configuration.path).map_err(|error| failed(error.to_string()))?;
     device.configure(&options(configuration)).map_err(|error| failed(error.to_string()))?;
-    Ok(Hardware::spi(WholeDelays(device)))
+    Ok(Hardware::spi(RoundedUpDelays(device)))
 }
 
 fn options(configuration: &SpiChip) -> SpidevOptions {
@@ -32,13 +32,13 @@ fn options(configuration: &SpiChip) -> SpidevOptions {
 
 /// A wrapper that never delays for less than requested. linux-embedded-hal rounds delays down and truncates them to the
 /// maximum of one transfer.
-struct WholeDelays<D>(D);
+struct RoundedUpDelays<D>(D);
 
-impl<D: ErrorType> ErrorType for WholeDelays<D> {
+impl<D: ErrorType> ErrorType for RoundedUpDelays<D> {
     type Error = D::Error;
 }
 
-impl<D: SpiDevice> SpiDevice for WholeDelays<D> {
+impl<D: SpiDevice> SpiDevice for RoundedUpDelays<D> {
     fn transaction(&mut self, operations: &mut [Operation<'_, u8>]) -> Result<(), D::Error> {
         let mut pieces = Vec::new();
         for operation in operations {
@@ -101,7 +101,7 @@ mod tests {
         for (ns, us) in [(0, 0), (1999, 2), (65_535_000, 65_535), (65_535_001, 65_536), (u32::MAX, 4_294_968)] {
             let mut waited = [0xff; 4];
             let Ok(()) =
-                WholeDelays(Kernel(0)).transaction(&mut [Operation::DelayNs(ns), Operation::Read(&mut waited)]);
+                RoundedUpDelays(Kernel(0)).transaction(&mut [Operation::DelayNs(ns), Operation::Read(&mut waited)]);
             assert_eq!(u32::from_ne_bytes(waited), us, "{ns}");
         }
     }

@@ -53,8 +53,8 @@ impl Fixture {
         };
         let node = Arc::new(LocalNode::start(config).expect("an agent"));
         let objects = Objects::new(Arc::new(Memory::default()));
-        let device = NodeInfo { node_name: "device".into(), agent_version: "0.1.0".into(), ..NodeInfo::default() };
-        let api = Api::new(objects.clone(), Arc::new(node.containers()), device);
+        let node_info = NodeInfo { node_name: "device".into(), agent_version: "0.1.0".into(), ..NodeInfo::default() };
+        let api = Api::new(objects.clone(), Arc::new(node.containers()), node_info);
         let tcp = Listener::tcp("127.0.0.1:0".parse().expect("an address")).await.expect("a port");
         let unix = Listener::unix(&dir.path().join("api.sock")).expect("a socket");
         let address = tcp.address().expect("an address");
@@ -69,9 +69,9 @@ impl Fixture {
         let keys = Keys::default();
         let statuses = tokio::spawn(report(node.clone(), objects.clone(), keys.clone()));
         let pods = tokio::spawn(apply(node, objects, keys, dir.path().to_owned()));
-        let world = Self { address, dir, api, tasks: vec![serving, statuses, pods] };
-        world.until("there are namespaces", async || world.object("Namespace", "", "kube-system").await).await;
-        world
+        let fixture = Self { address, dir, api, tasks: vec![serving, statuses, pods] };
+        fixture.until("there are namespaces", async || fixture.object("Namespace", "", "kube-system").await).await;
+        fixture
     }
 
     pub(crate) fn socket(&self) -> PathBuf {
@@ -93,14 +93,14 @@ impl Fixture {
         self.object("Pod", "default", pod).await.map(|pod| pod["status"].clone()).unwrap_or_default()
     }
 
-    /// Waits until the status of a container satisfies `wanted`.
-    pub(crate) async fn container(&self, pod: &str, name: &str, what: &str, wanted: impl Fn(&Value) -> bool) {
+    /// Waits until the status of a container satisfies `predicate`.
+    pub(crate) async fn wait_for_container(&self, pod: &str, name: &str, what: &str, predicate: impl Fn(&Value) -> bool) {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let status = self.status(pod).await;
             let lists = ["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"];
             let mut all = lists.iter().flat_map(|list| status[*list].as_array().into_iter().flatten());
-            if all.any(|status| status["name"] == name && wanted(status)) {
+            if all.any(|status| status["name"] == name && predicate(status)) {
                 return;
             }
             assert!(Instant::now() < deadline, "timed out after {TIMEOUT:?}: {name} {what}: {status}");
@@ -109,8 +109,8 @@ impl Fixture {
     }
 
     /// Waits until the `main` container of a pod is running.
-    pub(crate) async fn running(&self, pod: &str) {
-        self.container(pod, "main", "runs", |status| !status["state"]["running"].is_null()).await;
+    pub(crate) async fn wait_until_running(&self, pod: &str) {
+        self.wait_for_container(pod, "main", "runs", |status| !status["state"]["running"].is_null()).await;
     }
 
     /// Polls until the closure returns a value.
@@ -184,11 +184,11 @@ async fn apply(node: Arc<LocalNode>, objects: Objects, keys: Keys, dir: PathBuf)
 /// Writes pod statuses to the objects, as the agent does.
 async fn report(node: Arc<LocalNode>, objects: Objects, keys: Keys) {
     let wall = WallClockEpoch(node.epoch().try_into().expect("a time"));
-    let mut notices = node.watch();
+    let mut updates = node.watch();
     drop(node);
-    while let Ok(notice) = notices.recv().await {
+    while let Ok(update) = updates.recv().await {
         let key = |uid: &PodUid| keys.lock().expect("a lock").get(uid).cloned().expect("it was applied");
-        match notice {
+        match update {
             NodeUpdate::Status { pod, status, .. } => {
                 let status = serde_json::to_value(status_object(&status, &wall)).expect("JSON");
                 let change = |object: &mut Value| {

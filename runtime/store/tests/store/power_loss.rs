@@ -30,13 +30,13 @@ impl Simulation {
     }
 
     /// Runs from one power cut to the next. The cut comes no earlier than the given time after the start.
-    fn until_a_cut(&mut self, calm: Duration) {
+    fn until_a_cut(&mut self, min_run_time: Duration) {
         // Sometimes cut the power again during recovery.
         if self.random.below(4) == 0 {
             self.machine.cut_after(self.random.below(40) as u64);
         }
         let mut elapsed = Duration::ZERO;
-        let result = self.run(calm, &mut elapsed);
+        let result = self.run(min_run_time, &mut elapsed);
         assert!(result.is_err() && self.machine.is_off());
         self.machine.boot(self.random.next());
         // Unsynced data may be lost even after a mere agent restart, which is stricter than reality.
@@ -47,7 +47,7 @@ impl Simulation {
         }
     }
 
-    fn run(&mut self, calm: Duration, elapsed: &mut Duration) -> Result<(), PowerCut> {
+    fn run(&mut self, min_run_time: Duration, elapsed: &mut Duration) -> Result<(), PowerCut> {
         let boot = boot(&format!("boot-{}", self.boots), self.uptime.as_secs());
         let opened = match Store::open_on(self.machine.medium(), Options { boot, ..options() }) {
             Ok(opened) => opened,
@@ -55,13 +55,13 @@ impl Simulation {
             Err(error) => panic!("the store always opens: {error}"),
         };
         let began = opened.now;
-        let mut device = SimulatedNode::begin(opened, self.random.next(), &mut self.clients)?;
+        let mut node = SimulatedNode::begin(opened, self.random.next(), &mut self.clients)?;
         let mut is_cut = false;
         loop {
-            let result = device.random_request().and_then(|()| device.run_for(secs(self.random.below(40) as u64)));
-            *elapsed = device.now.saturating_since(began);
+            let result = node.random_request().and_then(|()| node.run_for(secs(self.random.below(40) as u64)));
+            *elapsed = node.now.saturating_since(began);
             result?;
-            if *elapsed >= calm && !is_cut {
+            if *elapsed >= min_run_time && !is_cut {
                 is_cut = true;
                 self.machine.cut_after(self.random.below(60) as u64);
             }
@@ -72,8 +72,8 @@ impl Simulation {
     fn finish(mut self) {
         let boot = boot("the last boot", 3);
         let opened = Store::open_on(self.machine.medium(), Options { boot, ..options() }).expect("it opens");
-        let mut device = SimulatedNode::begin(opened, self.random.next(), &mut self.clients).expect("there is power");
-        device.run_for(secs(600)).expect("there is power");
+        let mut node = SimulatedNode::begin(opened, self.random.next(), &mut self.clients).expect("there is power");
+        node.run_for(secs(600)).expect("there is power");
         let stuck: Vec<_> = self.clients.objects.values().filter(|object| object.leaving.is_some()).collect();
         assert!(stuck.is_empty(), "deleted and still there: {stuck:?}");
     }
@@ -81,7 +81,7 @@ impl Simulation {
 
 /// Returns the number of runs, each deterministic and with twenty power cuts. Set `HUSK_LIVES=500` for ten thousand
 /// cuts.
-fn lives() -> u64 {
+fn run_count() -> u64 {
     std::env::var("HUSK_LIVES").ok().and_then(|lives| lives.parse().ok()).unwrap_or(50)
 }
 
@@ -91,7 +91,7 @@ fn lives() -> u64 {
 // spec: STATE-04
 #[test]
 fn power_cuts_never_revert_observed_state() {
-    for seed in 0..lives() {
+    for seed in 0..run_count() {
         let mut simulation = Simulation::new(seed);
         for _ in 0..20 {
             simulation.until_a_cut(secs(seed % 7 * 20));

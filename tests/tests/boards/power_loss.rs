@@ -10,7 +10,7 @@ use crate::api::{CONFIG_MAPS, app};
 use crate::board::Board;
 use crate::workstation::{Workstation, pod};
 
-const CUTS: u64 = 20;
+const POWER_CUTS: u64 = 20;
 /// Interval, in power cuts, at which a cut hits the board while it boots after the previous one.
 const BOOT_CUT_INTERVAL: u64 = 4;
 /// One pod from the bundle and one created through the API.
@@ -18,7 +18,7 @@ const PODS: [&str; 2] = ["bundled-husk", "applied"];
 
 /// Returns a pod that writes to its own volume continuously. It fails if data is missing or if its init container did
 /// not run exactly once per boot.
-fn scribe(name: &str) -> Value {
+fn writer_pod(name: &str) -> Value {
     let mut scribe = pod(name, "scribe", &["count"]);
     scribe["spec"]["volumes"][0] = json!({"name": "volume-0", "emptyDir": {}});
     scribe["spec"]["initContainers"] = pod(name, "scribe", &["boot"])["spec"]["containers"].take();
@@ -37,20 +37,20 @@ struct Observed {
 }
 
 fn observe(board: &Board, name: &str) -> Observed {
-    let pod = board.ready(name);
+    let pod = board.wait_until_ready(name);
     let restarts = |status: &Value| status["restartCount"].as_u64().expect("a count");
     Observed {
         uid: pod["metadata"]["uid"].clone(),
         restarts: [app(&pod), &pod["status"]["initContainerStatuses"][0]].map(restarts),
-        numbers: board.log(name, "\n").lines().map(|line| line.parse().expect(line)).collect(),
+        numbers: board.wait_for_log(name, "\n").lines().map(|line| line.parse().expect(line)).collect(),
     }
 }
 
 /// Cuts the power at a random moment within this time.
 fn cut_within(board: &mut Board, time: Duration) {
-    let after = time * (RandomState::new().hash_one(()) % 1000) as u32 / 1000;
-    println!("cutting power after {after:?} of {time:?}");
-    sleep(after);
+    let delay = time * (RandomState::new().hash_one(()) % 1000) as u32 / 1000;
+    println!("cutting power after {delay:?} of {time:?}");
+    sleep(delay);
     board.cut();
 }
 
@@ -58,15 +58,15 @@ fn cut_within(board: &mut Board, time: Duration) {
 // spec: NODE-04
 #[test]
 fn pods_and_data_survive_twenty_power_cuts() {
-    let mut board = Board::new(Workstation::with(&[scribe("bundled")]));
+    let mut board = Board::new(Workstation::with(&[writer_pod("bundled")]));
     board.power_on();
     board.wait_for_console("init: husk");
     let start = Instant::now();
-    board.ready(PODS[0]);
+    board.wait_until_ready(PODS[0]);
     let boot_time = start.elapsed();
-    board.create(&scribe("applied"));
+    board.create(&writer_pod("applied"));
     let (mut before, mut cuts, mut written) = (PODS.map(|name| observe(&board, name)), 0, 0);
-    while cuts < CUTS {
+    while cuts < POWER_CUTS {
         written += 1;
         let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": format!("note-{written}")}});
         board.request("POST", CONFIG_MAPS, Some(&object)).ok();
@@ -95,5 +95,5 @@ fn pods_and_data_survive_twenty_power_cuts() {
     }
     board.power_off();
     let left = board.workstation.debugfs("ls husk/containers");
-    assert!(left.matches("husk-").count() < CUTS as usize / 2, "power cuts leak directories: {left}");
+    assert!(left.matches("husk-").count() < POWER_CUTS as usize / 2, "power cuts leak directories: {left}");
 }
