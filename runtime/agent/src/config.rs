@@ -1,5 +1,7 @@
 //! The agent's configuration file. It is a `KubeletConfiguration` with upstream's field names, plus Husk's own settings
 //! under `husk`.
+//!
+//! The doc comments of the fields are the source of `docs/configuration.md`; see `config/reference.rs`.
 
 mod check;
 mod eviction;
@@ -64,69 +66,122 @@ const RELOADABLE_FIELDS: [&str; 22] = [
     "husk.registryCredentials",
 ];
 
-/// The agent's configuration. Every field has a default, shown in parentheses. Unknown fields are errors.
+/// The agent's configuration. Every field is optional. Unknown fields are errors.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct AgentConfiguration {
-    /// The API version, `kubelet.config.k8s.io/v1beta1`.
+    /// API version of the file. No other value is accepted.
+    ///
+    /// Default: `kubelet.config.k8s.io/v1beta1`.
     pub api_version: Option<String>,
-    /// The kind, `KubeletConfiguration`.
+    /// Kind of the file. No other value is accepted.
+    ///
+    /// Default: `KubeletConfiguration`.
     pub kind: Option<String>,
     /// Directory with the manifests of static pods.
+    ///
+    /// Default: none.
     pub static_pod_path: Option<PathBuf>,
-    /// Interval at which that directory is scanned in the absence of a change notification (20s).
+    /// Interval at which `staticPodPath` is rescanned in the absence of change notifications.
+    ///
+    /// Default: `20s`.
     pub file_check_frequency: Option<ConfigDuration>,
-    /// Time that pods have to terminate when the agent shuts down (0s). With 0, they resume when the agent restarts.
+    /// Time that pods have to terminate when the agent shuts down. With `0s`, pods are not terminated, and resume when
+    /// the agent restarts.
+    ///
+    /// Default: `0s`.
     pub shutdown_grace_period: Option<ConfigDuration>,
-    /// The part of the shutdown grace period that is reserved for critical pods (10s).
+    /// Part of `shutdownGracePeriod` that is reserved for critical pods. If both fields are set, this one must not be
+    /// longer.
+    ///
+    /// Default: `10s`.
     pub shutdown_grace_period_critical_pods: Option<ConfigDuration>,
-    /// Maximum number of pods (1000).
+    /// Maximum number of pods, at least 1. Lowering it does not stop running pods.
+    ///
+    /// Default: `1000`.
     pub max_pods: Option<u32>,
-    /// Resources reserved for the system, such as `memory: 64Mi`.
+    /// Resources that are withheld from pods for the system, such as `memory: 64Mi`.
+    ///
+    /// Default: none.
     pub system_reserved: BTreeMap<String, String>,
-    /// Resources reserved for the agent.
+    /// Resources that are withheld from pods for the agent, in addition to `systemReserved`.
+    ///
+    /// Default: none.
     pub kube_reserved: BTreeMap<String, String>,
-    /// Hard eviction thresholds, such as `memory.available: 100Mi` or `nodefs.available: 10%` (`memory.available`: the
-    /// lesser of 100Mi and 5%). Setting this field replaces all of the defaults.
+    /// Thresholds that trigger eviction immediately, such as `memory.available: 100Mi` or `nodefs.available: 10%`.
+    /// Setting this field replaces the default.
+    ///
+    /// Default: the lesser of 100Mi and 5% for `memory.available`.
     pub eviction_hard: Option<BTreeMap<String, String>>,
-    /// Soft eviction thresholds, which trigger eviction after a grace period.
+    /// Thresholds that trigger eviction after the grace period in `evictionSoftGracePeriod`.
+    ///
+    /// Default: none.
     pub eviction_soft: BTreeMap<String, String>,
-    /// Grace period for each soft eviction threshold.
+    /// Grace period for each signal in `evictionSoft`. Every soft threshold requires one.
+    ///
+    /// Default: none.
     pub eviction_soft_grace_period: BTreeMap<String, ConfigDuration>,
-    /// Amount to reclaim beyond each threshold before the pressure ends.
+    /// Amount to reclaim beyond the threshold of each signal before the pressure ends.
+    ///
+    /// Default: none.
     pub eviction_minimum_reclaim: BTreeMap<String, String>,
-    /// Maximum termination grace period, in seconds, of a pod evicted for an `evictionSoft` threshold (0).
+    /// Maximum termination grace period, in seconds, of a pod evicted for an `evictionSoft` threshold.
+    ///
+    /// Default: `0`.
     pub eviction_max_pod_grace_period: Option<i64>,
-    /// Time for which the node keeps reporting a pressure condition after the pressure ends (5m).
+    /// Time for which the node keeps reporting a pressure condition after the pressure ends.
+    ///
+    /// Default: `5m`.
     pub eviction_pressure_transition_period: Option<ConfigDuration>,
     /// Restart back-off settings for crashing containers.
     pub crash_loop_back_off: CrashLoopBackOff,
-    /// Disk usage, in percent, above which images are garbage-collected (85).
+    /// Disk usage, in percent, above which image garbage collection starts.
+    ///
+    /// Default: `85`.
     #[serde(rename = "imageGCHighThresholdPercent")]
     pub image_gc_high_threshold_percent: Option<u8>,
-    /// Disk usage, in percent, down to which images are garbage-collected (80).
+    /// Disk usage, in percent, at which image garbage collection stops.
+    ///
+    /// Default: `80`.
     #[serde(rename = "imageGCLowThresholdPercent")]
     pub image_gc_low_threshold_percent: Option<u8>,
-    /// Minimum age of an image before it can be garbage-collected (2m).
+    /// Minimum age of an image before it can be garbage-collected.
+    ///
+    /// Default: `2m`.
     #[serde(rename = "imageMinimumGCAge")]
     pub image_minimum_gc_age: Option<ConfigDuration>,
-    /// Time after which an unused image is removed regardless of disk usage; 0 disables this (0).
+    /// Time after which an unused image is removed regardless of disk usage. `0s` disables this limit.
+    ///
+    /// Default: `0s`.
     #[serde(rename = "imageMaximumGCAge")]
     pub image_maximum_gc_age: Option<ConfigDuration>,
-    /// Whether images are pulled one at a time (true).
+    /// Whether images are pulled one at a time.
+    ///
+    /// Default: `true`.
     pub serialize_image_pulls: Option<bool>,
-    /// Maximum number of concurrent pulls if `serializeImagePulls` is false (unlimited).
+    /// Maximum number of concurrent pulls. Values above 1 require `serializeImagePulls: false`.
+    ///
+    /// Default: unlimited.
     pub max_parallel_image_pulls: Option<i32>,
-    /// Maximum size of a container's in-memory log. The oldest lines are dropped first (256Ki).
+    /// Maximum size of a container's in-memory log, from `4Ki` to `1Gi`. The oldest lines are dropped first.
+    ///
+    /// Default: `256Ki`.
     pub container_log_max_size: Option<String>,
     /// User namespace settings.
     pub user_namespaces: UserNamespaces,
-    /// Fraction of the range from a container's memory request to its limit at which it is throttled; greater than 0
-    /// and at most 1.
+    /// Fraction of the range from a container's memory request to its limit at which the container is throttled. Must
+    /// be greater than 0 and at most 1.
+    ///
+    /// Default: no throttling.
     pub memory_throttling_factor: Option<f64>,
-    /// Policy for reserving containers' memory (None).
+    /// Policy for reserving containers' memory. `TieredReservation` reserves memory requests according to the pod's QoS
+    /// class.
+    ///
+    /// Default: `None`.
     pub memory_reservation_policy: Option<MemoryReservationPolicy>,
-    /// Feature gates to enable or disable (NODE-06).
+    /// Feature gates to enable or disable, by name.
+    ///
+    /// Default: none.
     pub feature_gates: BTreeMap<String, bool>,
     /// Settings that are specific to Husk.
     pub husk: HuskConfiguration,
@@ -136,7 +191,10 @@ pub struct AgentConfiguration {
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct CrashLoopBackOff {
-    /// Maximum delay before a container is restarted, from 1s to 300s (300s).
+    /// Maximum delay before a container is restarted, from `1s` to `300s`. The feature gate
+    /// `ReduceDefaultCrashLoopBackOffDecay` lowers the default to `60s`.
+    ///
+    /// Default: `300s`.
     pub max_container_restart_period: Option<ConfigDuration>,
 }
 
@@ -144,7 +202,9 @@ pub struct CrashLoopBackOff {
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct UserNamespaces {
-    /// Number of IDs per pod, a multiple of 65536 (65536). Pods that already have a range keep it.
+    /// Number of IDs for each pod with `hostUsers: false`, a multiple of 65536. Pods that already have a range keep it.
+    ///
+    /// Default: `65536`.
     pub ids_per_pod: Option<u32>,
 }
 
@@ -179,66 +239,119 @@ pub enum Metering {
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct HuskConfiguration {
-    /// Directory for the state that persists across restarts of the agent.
+    /// Directory for the state, volumes and images, which persist across restarts of the agent.
+    ///
+    /// Default: `/var/lib/husk` for root.
     pub data_dir: Option<PathBuf>,
-    /// Directory for compiled modules. Defaults to a location in the data directory.
+    /// Directory for compiled code.
+    ///
+    /// Default: `modules` in the data directory.
     pub cache_dir: Option<PathBuf>,
-    /// The Unix socket of the API.
+    /// Unix socket of the API.
+    ///
+    /// Default: `/run/husk/husk.sock` for root.
     pub socket: Option<PathBuf>,
-    /// An additional loopback address for the API, such as `127.0.0.1:8001`. Any local user can access it.
+    /// Loopback address at which the API is served without authentication, such as `127.0.0.1:8001`. Any local user can
+    /// access it.
+    ///
+    /// Default: none.
     pub listen: Option<SocketAddr>,
     /// Address at which the API is served with TLS and token authentication, such as `0.0.0.0:6443`.
+    ///
+    /// Default: none.
     pub secure_listen: Option<SocketAddr>,
-    /// Directory with the TLS and token credentials that `husk kubeconfig` creates (`credentials` in the data
-    /// directory).
+    /// Directory with the certificate and the tokens that `husk kubeconfig` creates for remote access.
+    ///
+    /// Default: `credentials` in the data directory.
     pub credentials_path: Option<PathBuf>,
-    /// Name of the node. Defaults to the host name.
+    /// Name of the Node object. Must be a DNS subdomain.
+    ///
+    /// Default: the host name.
     pub node_name: Option<String>,
     /// Directories to pull images from, in order. Each is an OCI image layout, or contains layouts, tar archives of
     /// layouts or Wasm files.
+    ///
+    /// Default: none.
     pub image_sources: Vec<PathBuf>,
-    /// Registries that need special settings, such as plain HTTP or their own certificates. They take precedence over
-    /// the built-in aliases such as `busybox`.
+    /// Registries that need special settings. Each entry has a `host`, and optionally `insecure` for plain HTTP or a
+    /// `caFile`. They take precedence over the built-in aliases such as `busybox`.
+    ///
+    /// Default: none.
     pub registries: Vec<RegistryConfig>,
     /// File with registry credentials, in the format that `docker login` writes.
+    ///
+    /// Default: none.
     pub registry_credentials: Option<PathBuf>,
-    /// Time without progress after which a pull is cancelled (1m).
+    /// Time after which a pull that receives no data fails.
+    ///
+    /// Default: `1m`.
     pub image_pull_progress_timeout: Option<ConfigDuration>,
-    /// Number of threads that run guests, at a lower priority than the agent's own threads (the number of CPUs).
+    /// Number of threads that run guests, at a lower priority than the agent's own threads.
+    ///
+    /// Default: the number of CPUs.
     pub guest_threads: Option<NonZeroU32>,
-    /// The mechanism that preempts running guests (Fuel).
+    /// Mechanism that preempts running guests.
+    ///
+    /// Default: `Fuel`.
     pub metering: Option<Metering>,
-    /// Maximum number of files, directories, sockets and streams that one container instance may have open (4096).
+    /// Maximum number of files, directories, sockets, streams and timers that one instance may have open.
+    ///
+    /// Default: `4096`.
     pub guest_open_files: Option<NonZeroU32>,
-    /// Maximum number of concurrent exec processes in one container (64).
+    /// Maximum number of concurrent `exec` sessions in one container.
+    ///
+    /// Default: `64`.
     pub guest_execs: Option<NonZeroU32>,
-    /// Maximum combined size of a container's arguments and environment (2Mi).
+    /// Maximum combined size of a container's arguments and environment, from `4Ki` to `1Gi`.
+    ///
+    /// Default: `2Mi`.
     pub guest_arguments_size: Option<String>,
-    /// Size of the kernel's buffer for a guest's socket, in each direction (32Ki).
+    /// Size of the kernel's buffer for a guest's socket in each direction, from `4Ki` to `1Gi`.
+    ///
+    /// Default: `32Ki`.
     pub guest_socket_buffer: Option<String>,
-    /// Maximum number of bytes per second that a container may log. Writes beyond this rate block (8Mi).
+    /// Maximum number of bytes per second that a container may log, from `4Ki` to `1Gi`. Writes beyond this rate block.
+    ///
+    /// Default: `8Mi`.
     pub container_log_rate: Option<String>,
-    /// Maximum size of the compiled code cache, such as `256Mi` (256Mi).
+    /// Maximum size of the cache of compiled code.
+    ///
+    /// Default: `256Mi`.
     pub compiled_code_limit: Option<String>,
-    /// Maximum CPU time for compiling one module, such as `5m` (5m).
+    /// Maximum CPU time for compiling one module, at least `1s`.
+    ///
+    /// Default: `5m`.
     pub compile_timeout: Option<ConfigDuration>,
-    /// Maximum memory for compiling one module, such as `512Mi` (half of the machine's memory divided among the
-    /// concurrent compilations, at most 1Gi).
+    /// Maximum memory for compiling one module, at least `16Mi`.
+    ///
+    /// Default: half of the node's memory divided among the concurrent compilations, at most `1Gi` each.
     pub compile_memory: Option<String>,
-    /// Number of terminated pods to keep. The oldest are deleted first; 0 disables deletion (500).
+    /// Number of terminated pods to keep. The oldest are deleted first; `0` keeps all. The default is lower than
+    /// upstream's 12,500 to suit flash storage.
+    ///
+    /// Default: `500`.
     #[serde(rename = "terminatedPodGCThreshold")]
     pub terminated_pod_gc_threshold: Option<usize>,
-    /// Directory from which bundles are imported as they appear, for example on a USB drive (`bundles` in the data
-    /// directory).
+    /// Directory from which bundles are imported as they appear, for example on a USB drive.
+    ///
+    /// Default: `bundles` in the data directory.
     pub bundles_path: Option<PathBuf>,
-    /// Public keys that are trusted to sign bundles: PEM files, or directories of them (`trust.d` in the data
-    /// directory).
+    /// Public keys that are trusted to sign bundles: PEM files, or directories of them.
+    ///
+    /// Default: `trust.d` in the data directory.
     pub trusted_keys: Option<Vec<PathBuf>>,
-    /// Whether only images from bundles signed by a trusted key are imported and run (false).
+    /// Whether only images from bundles signed by a trusted key are imported and run. Cannot be combined with
+    /// `husk.imageSources` or `husk.registries`.
+    ///
+    /// Default: `false`.
     pub require_signed_bundles: Option<bool>,
-    /// The peripherals (pins, buses and ADCs) that pods can claim, by name.
+    /// Peripherals (pins, buses and ADCs) that pods can claim, by resource name.
+    ///
+    /// Default: none.
     pub devices: NamedPeripherals,
-    /// Map from image names to module files, such as `redis: /usr/share/husk/redis.wasm`.
+    /// Local files or directories by image name, such as `redis: /usr/share/husk/redis.wasm`.
+    ///
+    /// Default: none.
     pub images: BTreeMap<String, PathBuf>,
 }
 
@@ -452,5 +565,7 @@ impl AgentConfiguration {
 
 #[cfg(test)]
 mod peripheral_tests;
+#[cfg(test)]
+mod reference;
 #[cfg(test)]
 mod tests;
