@@ -193,7 +193,10 @@ fn run_target(bin: &Path, target: &str, corpus: &Path, options: &[OsString]) -> 
         // libFuzzer reads all directories and writes new inputs to the first.
         let seeds = SEEDS.iter().filter(|(name, _)| *name == target).flat_map(|(_, directories)| *directories);
         let checked_in_corpus = project().join("corpus").join(target);
-        command.arg(corpus).args(checked_in_corpus.is_dir().then_some(checked_in_corpus)).args(seeds.map(|directory| root().join(directory)));
+        command
+            .arg(corpus)
+            .args(checked_in_corpus.is_dir().then_some(checked_in_corpus))
+            .args(seeds.map(|directory| root().join(directory)));
     }
     eprintln!("fuzz: {target}");
     run(&mut command).with_context(|| {

@@ -49,7 +49,7 @@ const DEFAULT_FILES: &[&str] = &[
     "deletion.rs",
     "grace.rs",
     "phase.rs",
-    "pod/ending.rs",
+    "pod/termination.rs",
     "pod/observe.rs",
     "pod/probing.rs",
     "pod/slot.rs",
@@ -96,7 +96,11 @@ struct Row {
 }
 
 impl Row {
-    fn count<'a>(mutants: impl IntoIterator<Item = &'a Mutant>, outcomes: &Outcomes, listed: &UncatchableMutants) -> Self {
+    fn count<'a>(
+        mutants: impl IntoIterator<Item = &'a Mutant>,
+        outcomes: &Outcomes,
+        listed: &UncatchableMutants,
+    ) -> Self {
         let mut row = Self::default();
         for mutant in mutants {
             let count = if outcomes.timeout.contains(&mutant.name) {

@@ -152,7 +152,8 @@ fn link_linkers(compiler: &Compiler, sysroot: &Path) -> Result<()> {
     let host_dir = sysroot.join("lib/rustlib").join(host);
     fs::create_dir_all(&host_dir)?;
     let _ = fs::remove_file(host_dir.join("bin"));
-    symlink(&toolchain_bin, host_dir.join("bin")).with_context(|| format!("could not link to {}", toolchain_bin.display()))
+    symlink(&toolchain_bin, host_dir.join("bin"))
+        .with_context(|| format!("could not link to {}", toolchain_bin.display()))
 }
 
 fn files(dir: &Path) -> Result<Vec<PathBuf>> {

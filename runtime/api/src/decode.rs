@@ -90,8 +90,13 @@ pub(crate) fn read(text: &str, file: &str, reader: Reader) -> Decoded {
     }
     if let Some(syntax_error) = syntax_error {
         let file = file.into();
-        let problem =
-            Problem { file, document: syntax_error.document, line: syntax_error.line, path: String::new(), message: syntax_error.message };
+        let problem = Problem {
+            file,
+            document: syntax_error.document,
+            line: syntax_error.line,
+            path: String::new(),
+            message: syntax_error.message,
+        };
         decoder.decoded.errors.push(problem);
     }
     if is_empty {

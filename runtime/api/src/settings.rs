@@ -34,12 +34,12 @@ pub enum SettingsError {
         path: String,
     },
     /// A field is unknown or has the wrong type.
-    #[error("line {line}: {source}")]
+    #[error("line {line}: {error}")]
     Field {
         /// Line of the field.
         line: usize,
         /// The field and its problem.
-        source: DecodeError,
+        error: DecodeError,
     },
 }
 
@@ -62,7 +62,7 @@ pub fn parse_settings<T: DeserializeOwned + Default>(text: &str) -> Result<T, Se
     }
     let mut json = node.to_json();
     drop_nulls(&mut json);
-    from_json_loosely(&json).map_err(|source| SettingsError::Field { line: node.line_of(&source.path), source })
+    from_json_loosely(&json).map_err(|error| SettingsError::Field { line: node.line_of(&error.path), error })
 }
 
 fn drop_nulls(json: &mut Value) {

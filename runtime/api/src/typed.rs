@@ -215,9 +215,13 @@ impl<'de> SeqAccess<'de> for Items<'de, '_> {
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, ErrorMessage> {
         let Some(item) = self.items.get(self.next) else { return Ok(None) };
         self.next += 1;
-        ValueDeserializer { json: item, path: ValuePath::Item(&self.parent.path, self.next - 1), context: self.parent.context }
-            .deserialize_with(seed)
-            .map(Some)
+        ValueDeserializer {
+            json: item,
+            path: ValuePath::Item(&self.parent.path, self.next - 1),
+            context: self.parent.context,
+        }
+        .deserialize_with(seed)
+        .map(Some)
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -251,7 +255,9 @@ impl<'de: 'p, 'p> MapAccess<'de> for Fields<'de, 'p> {
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, ErrorMessage> {
         let Some(key) = self.advance() else { return Ok(None) };
-        seed.deserialize(de::value::BorrowedStrDeserializer::new(key)).map(Some).inspect_err(|_| self.value.record_error_path())
+        seed.deserialize(de::value::BorrowedStrDeserializer::new(key))
+            .map(Some)
+            .inspect_err(|_| self.value.record_error_path())
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, ErrorMessage> {

@@ -18,7 +18,7 @@ use husk_images::{CAN_PULL, ImageTable, ImagesConfig};
 use husk_node::{KubeletConfig, MemoryReferences, check_open_files};
 use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::prelude::*;
 
 use crate::out::err;
@@ -247,14 +247,17 @@ fn default_node_name() -> String {
     if name.is_empty() { "husk".into() } else { name }
 }
 
-/// Parses `HUSK_LOG`. A level for `husk_agent` also applies to `husk_images` and `husk_node`, which were part of that
-/// crate in earlier releases, unless they have levels of their own.
+/// Parses `HUSK_LOG`.
+///
+/// Unless they are named, `husk_images` and `husk_node` get the level of `husk_agent`, which contained them in released versions, and
+/// `tungstenite` is off, because it logs the contents of `exec` and `attach` sessions.
 fn log_filter(text: &str) -> Option<Targets> {
     let targets: Targets = text.parse().ok()?;
     let level_of = |name: &str| targets.iter().find_map(|(target, level)| (target == name).then_some(level));
-    let Some(level) = level_of("husk_agent") else { return Some(targets) };
-    let inherited = ["husk_images", "husk_node"].map(|name| (name, level_of(name).unwrap_or(level)));
-    Some(targets.with_targets(inherited))
+    let agent = level_of("husk_agent");
+    let defaults = [("husk_images", agent), ("husk_node", agent), ("tungstenite", Some(LevelFilter::OFF))];
+    let added = defaults.map(|(name, default)| Some((name, level_of(name).or(default)?)));
+    Some(targets.with_targets(added.into_iter().flatten()))
 }
 
 #[cfg(test)]
@@ -269,5 +272,12 @@ mod tests {
         assert!(filter.would_enable("husk_node::driver", &Level::DEBUG));
         assert!(!filter.would_enable("husk_images::pull", &Level::WARN));
         assert!(!filter.would_enable("husk_engine", &Level::INFO));
+    }
+
+    #[test]
+    fn session_contents_are_not_logged_at_trace_level() {
+        let filter = log_filter("trace").expect("valid");
+        assert!(filter.would_enable("husk_node", &Level::TRACE));
+        assert!(!filter.would_enable("tungstenite::protocol", &Level::TRACE));
     }
 }

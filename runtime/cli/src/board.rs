@@ -109,7 +109,10 @@ fn status(mut link: Link) -> Result<()> {
     let line = |name: &str, text: String| out(format_args!("{name:<11} {}", printable(&text)));
     let uptime_ms = summary.now.saturating_sub(summary.booted).max(1);
     line("Board:", format!("{}, firmware {}", summary.board, summary.version));
-    line("Up:", format!("{} s, asleep for {} % of the time", uptime_ms / 1000, summary.slept.saturating_mul(100) / uptime_ms));
+    line(
+        "Up:",
+        format!("{} s, asleep for {} % of the time", uptime_ms / 1000, summary.slept.saturating_mul(100) / uptime_ms),
+    );
     line("Agent:", format!("{} bytes of heap and {} of stack at peak", summary.heap_peak, summary.stack_peak));
     line("Records:", format!("{} bytes written since boot", summary.written));
     match summary.bundle {

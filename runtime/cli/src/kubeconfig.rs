@@ -46,8 +46,7 @@ impl Kubeconfig {
     pub(crate) fn run(self) -> Result<ExitCode> {
         let Self { credentials, server, user } = self;
         let host = server.strip_prefix("https://").filter(|host| !host.is_empty());
-        let host =
-            host.with_context(|| format!("--server {server}: expected a URL such as https://pump-3:6443"))?;
+        let host = host.with_context(|| format!("--server {server}: expected a URL such as https://pump-3:6443"))?;
         ensure!(!user.contains(char::is_control), "--user {user:?}: must be one line");
         DirBuilder::new()
             .recursive(true)

@@ -161,7 +161,8 @@ fn containers_ready_finding(input: ConditionInput<'_>) -> Finding {
         return Finding::unmet(reasons::UNKNOWN_CONTAINER_STATUSES, String::new());
     };
     let sidecars = input.spec.init_containers.iter().filter(|c| c.is_sidecar());
-    let blocking = BlockingContainers::collect(sidecars.chain(&input.spec.containers), statuses, |_, status| status.ready);
+    let blocking =
+        BlockingContainers::collect(sidecars.chain(&input.spec.containers), statuses, |_, status| status.ready);
     match terminal_reason(input.phase) {
         Some(reason) if input.phase == Phase::Failed || blocking.unknown.is_empty() => {
             Finding::unmet(reason, String::new())

@@ -65,7 +65,8 @@ impl Init {
             match Stage::from_status(container, input.statuses) {
                 Stage::Unknown | Stage::Waiting | Stage::Running { .. } => init.pending = true,
                 Stage::Ended(last_exit) | Stage::WaitingAgain(last_exit) => {
-                    init.failed |= last_exit.exit_code != 0 && !may_restart(container, input.spec.restart_policy, last_exit);
+                    init.failed |=
+                        last_exit.exit_code != 0 && !may_restart(container, input.spec.restart_policy, last_exit);
                 }
             }
         }

@@ -129,8 +129,9 @@ pub fn peer_obstacle<'a>(
             return Some("node(s) didn't match pod affinity rules");
         }
     }
-    let unwanted =
-        |term: &PodTerm| node_has_label(&term.topology_key) && peers.clone().any(|peer| term.matches(pod.namespace, peer));
+    let unwanted = |term: &PodTerm| {
+        node_has_label(&term.topology_key) && peers.clone().any(|peer| term.matches(pod.namespace, peer))
+    };
     if pod.placement.anti_affinity.iter().any(unwanted) {
         return Some("node(s) didn't match pod anti-affinity rules");
     }
@@ -145,7 +146,8 @@ impl PodTerm {
             let name = Labels::from([(NAMESPACE_NAME.to_string(), peer.namespace.to_string())]);
             selector.matches(&name)
         });
-        let is_own_namespace = self.namespaces.is_empty() && self.namespace_selector.is_none() && own_namespace == peer.namespace;
+        let is_own_namespace =
+            self.namespaces.is_empty() && self.namespace_selector.is_none() && own_namespace == peer.namespace;
         (listed || selected || is_own_namespace) && self.selector.matches(peer.labels)
     }
 }

@@ -237,7 +237,8 @@ impl Pod {
     /// Adds a slot for every container that has none. The container lists only grow, through ephemeral containers.
     fn add_slots(&mut self) {
         let existing_count = self.slots.len();
-        let new: Vec<_> = self.spec.all_containers().skip(existing_count).map(|(kind, c)| (kind, c.name.clone())).collect();
+        let new: Vec<_> =
+            self.spec.all_containers().skip(existing_count).map(|(kind, c)| (kind, c.name.clone())).collect();
         self.slots.reserve_exact(new.len());
         for (kind, name) in new {
             let index = self.slots.iter().filter(|slot| slot.kind == kind).count();

@@ -56,7 +56,8 @@ async fn main() -> Result<(), Error> {
     for (slice, workers) in [(slice / 10, cpus), (slice * 10, cpus), (slice, 1), (slice, cpus * 2)] {
         let mut ratios = Vec::new();
         for _ in 0..5 {
-            let other = fuel_per_second(EngineConfig { slice, workers, ..EngineConfig::default() }, OTHERS * cpus).await?;
+            let other =
+                fuel_per_second(EngineConfig { slice, workers, ..EngineConfig::default() }, OTHERS * cpus).await?;
             ratios.push(other / fuel_per_second(EngineConfig::default(), OTHERS * cpus).await?);
         }
         ratios.sort_by(f64::total_cmp);
@@ -87,7 +88,12 @@ fn new_engine(workers: usize) -> Result<Engine, Error> {
 }
 
 /// Returns each guest's CPU usage in millicores, while `others` more guests compete.
-async fn measure_millicores(engine: &Engine, shares: &[CpuShare], others: usize, time: Duration) -> Result<Vec<f64>, Error> {
+async fn measure_millicores(
+    engine: &Engine,
+    shares: &[CpuShare],
+    others: usize,
+    time: Duration,
+) -> Result<Vec<f64>, Error> {
     let file = tempfile::NamedTempFile::new()?;
     fs::write(file.path(), LOOP)?;
     let image = Image::open(file.path())?;

@@ -167,7 +167,8 @@ impl Account {
 
     pub(crate) fn new(level: Level, parent: Option<Arc<Self>>, limit: Option<u64>) -> Self {
         let limit = limit.unwrap_or(u64::MAX);
-        let state = AccountState { limit, used: 0, peak: 0, refused: 0, throttle: None, reserved: Reservation::default() };
+        let state =
+            AccountState { limit, used: 0, peak: 0, refused: 0, throttle: None, reserved: Reservation::default() };
         Self { level, parent, state: Mutex::new(state) }
     }
 

@@ -76,7 +76,8 @@ impl Lease {
         }
         table.set_max_capacity(self.pool.limit);
         let open_count = table.iter_mut().count();
-        let needed_from_pool = (open_count + MIN_HEADROOM.max(open_count / 4)).min(self.pool.limit).saturating_sub(GUARANTEED);
+        let needed_from_pool =
+            (open_count + MIN_HEADROOM.max(open_count / 4)).min(self.pool.limit).saturating_sub(GUARANTEED);
         match needed_from_pool.checked_sub(self.shared) {
             Some(more) => self.shared += self.pool.take(more),
             None => self.release(self.shared - needed_from_pool),

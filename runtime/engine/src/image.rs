@@ -510,8 +510,11 @@ fn default_entry(
         [] => Err(ImageError::NoModule { path: path.to_path_buf() }),
         // If the only module has several names, prefer the regular file to its symlinks.
         [_] => {
-            let regular_file = modules.values().find(|module| !module.path.is_symlink()).or_else(|| modules.values().next());
-            regular_file.map(|module| (module.clone(), Vec::new())).ok_or(ImageError::NoModule { path: path.to_path_buf() })
+            let regular_file =
+                modules.values().find(|module| !module.path.is_symlink()).or_else(|| modules.values().next());
+            regular_file
+                .map(|module| (module.clone(), Vec::new()))
+                .ok_or(ImageError::NoModule { path: path.to_path_buf() })
         }
         [..] => Err(ImageError::NoEntrypoint {
             path: path.to_path_buf(),

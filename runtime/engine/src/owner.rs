@@ -56,7 +56,8 @@ impl Owner {
     /// Checks on a temporary thread that the credentials can be set.
     fn check(&self) -> io::Result<()> {
         let owner = self.clone();
-        let check_thread = std::thread::Builder::new().name("husk-owner".into()).spawn(move || owner.apply_to_thread())?;
+        let check_thread =
+            std::thread::Builder::new().name("husk-owner".into()).spawn(move || owner.apply_to_thread())?;
         check_thread.join().unwrap_or_else(|_| Err(io::Error::other("the credential check panicked")))
     }
 }

@@ -213,7 +213,12 @@ fn with_function_names(content: &[u8], count: usize, names: &[u8]) -> Result<Opt
 
 /// Returns the code section with bulk instructions replaced by calls and the helper functions appended, or `None` if
 /// nothing was replaced.
-fn split_code(content: &[u8], spaces: &IndexSpaces, helpers: &mut Helpers, config: SplitConfig) -> Result<Option<Vec<u8>>> {
+fn split_code(
+    content: &[u8],
+    spaces: &IndexSpaces,
+    helpers: &mut Helpers,
+    config: SplitConfig,
+) -> Result<Option<Vec<u8>>> {
     let reader = CodeSectionReader::new(BinaryReader::new(content, 0))?;
     let (count, mut at) = (reader.count(), reader.original_position());
     let mut bodies = Vec::new();

@@ -67,7 +67,9 @@ fn is_allowed(ip: Ipv4Addr, egress: Egress, address: SocketAddr, purpose: Socket
     let IpAddr::V4(requested) = address.ip() else { return false };
     let is_allowed_egress = !requested.is_loopback() && egress == Egress::Allow;
     match purpose {
-        SocketAddrUse::TcpBind | SocketAddrUse::UdpBind => requested == ip || (requested.is_unspecified() && is_allowed_egress),
+        SocketAddrUse::TcpBind | SocketAddrUse::UdpBind => {
+            requested == ip || (requested.is_unspecified() && is_allowed_egress)
+        }
         SocketAddrUse::TcpListen => requested == ip,
         SocketAddrUse::TcpConnect | SocketAddrUse::UdpSend => requested.is_loopback() || is_allowed_egress,
         // Access is controlled on the connecting side. The agent's probes and proxies connect from the host's

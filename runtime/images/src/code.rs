@@ -56,8 +56,10 @@ impl CodeLayer {
             let value = layer.annotations.get(name);
             value.ok_or_else(|| format!("code layer {} has no annotation `{name}`", layer.digest))
         };
-        let module = annotation(MODULE)?.parse().map_err(|error| format!("layer {}: {MODULE}: {error}", layer.digest))?;
-        let [target, metering, engine] = [annotation(TARGET)?, annotation(METERING)?, annotation(ENGINE)?].map(String::clone);
+        let module =
+            annotation(MODULE)?.parse().map_err(|error| format!("layer {}: {MODULE}: {error}", layer.digest))?;
+        let [target, metering, engine] =
+            [annotation(TARGET)?, annotation(METERING)?, annotation(ENGINE)?].map(String::clone);
         Ok(Self { module, target, metering, engine })
     }
 

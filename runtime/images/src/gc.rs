@@ -104,7 +104,12 @@ impl ImageStore {
     }
 
     /// Removes images in order until the given number of bytes is freed. Returns the bytes freed.
-    fn remove_all(&self, images: Vec<StoredImage>, bytes_to_free: u64, collected: &mut Collected) -> Result<u64, StoreError> {
+    fn remove_all(
+        &self,
+        images: Vec<StoredImage>,
+        bytes_to_free: u64,
+        collected: &mut Collected,
+    ) -> Result<u64, StoreError> {
         let mut total = 0;
         for image in images {
             if total >= bytes_to_free {

@@ -169,7 +169,8 @@ impl ImageStore {
                 (staging.root(), Some(files.map_err(|error| with_source_path(error, from))?))
             }
         };
-        let image = Image::open_with(image_path, config).map_err(|error| invalid_image_error(from, &staging, &error))?;
+        let image =
+            Image::open_with(image_path, config).map_err(|error| invalid_image_error(from, &staging, &error))?;
         let code =
             CodeSelection::new(&manifest, signed_by.is_some()).map_err(|detail| StoreError::refused(from, detail))?;
         let notes = code.notes(&image);

@@ -6,7 +6,7 @@ use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use tokio::sync::{Mutex as Turn, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use crate::reference::Reference;
@@ -25,7 +25,7 @@ pub(crate) struct PullLimiter {
 
 /// One lock per image name that is being pulled.
 #[derive(Debug, Default)]
-pub(crate) struct ImageLocks(Mutex<BTreeMap<String, Weak<Turn<()>>>>);
+pub(crate) struct ImageLocks(Mutex<BTreeMap<String, Weak<AsyncMutex<()>>>>);
 
 /// Registries that were recently unreachable, with the time of the failure.
 #[derive(Debug, Default)]
@@ -58,7 +58,7 @@ impl ImageLocks {
             locks.retain(|_, image_lock| image_lock.strong_count() > 0);
             let existing = locks.get(&image.to_string()).and_then(Weak::upgrade);
             existing.unwrap_or_else(|| {
-                let image_lock = Arc::new(Turn::new(()));
+                let image_lock = Arc::new(AsyncMutex::new(()));
                 locks.insert(image.to_string(), Arc::downgrade(&image_lock));
                 image_lock
             })

@@ -200,7 +200,8 @@ fn short_name(image: &str) -> &str {
 /// Returns the directories to search for guests: those in `HUSK_IMAGES`, next to the binary, and in the build directory
 /// that contains the binary.
 fn guest_dirs() -> Vec<PathBuf> {
-    let from_env = env::var_os(IMAGES_VARIABLE).into_iter().flat_map(|paths| env::split_paths(&paths).collect::<Vec<_>>());
+    let from_env =
+        env::var_os(IMAGES_VARIABLE).into_iter().flat_map(|paths| env::split_paths(&paths).collect::<Vec<_>>());
     let exe = env::current_exe().ok();
     let beside = exe.iter().filter_map(|exe| exe.parent()).flat_map(|bin| {
         [bin.join("guests"), bin.join("../guests"), bin.join("../share/husk/guests"), bin.join("../../guests")]

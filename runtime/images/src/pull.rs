@@ -209,8 +209,9 @@ impl Images {
         reference: &Reference,
         settings: &Settings,
     ) -> Result<SourceLookup, ImageUnavailable> {
-        let hold =
-            || self.0.store.open_leased(reference).map(|held| held.map(|held| (present(reference, held.clone()), held)));
+        let hold = || {
+            self.0.store.open_leased(reference).map(|held| held.map(|held| (present(reference, held.clone()), held)))
+        };
         let guest = settings.table.guest(&request.name, &request.base);
         let lookup = SourceLookup {
             policy: request.policy,

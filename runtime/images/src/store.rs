@@ -282,7 +282,8 @@ impl ImageStore {
         }
         drop(lock);
         let record = Record { files: Some(found), ..record.clone() };
-        let changed_error = || StoreError::Damaged { what: "the root".into(), detail: "it changed during verification".into() };
+        let changed_error =
+            || StoreError::Damaged { what: "the root".into(), detail: "it changed during verification".into() };
         self.open_image(digest, &record)?.ok_or_else(changed_error)
     }
 

@@ -144,7 +144,13 @@ impl Unpacker {
         }
     }
 
-    fn write_file(&mut self, folder: &OwnedFd, name: &OsStr, mut content: impl Read, is_executable: bool) -> io::Result<()> {
+    fn write_file(
+        &mut self,
+        folder: &OwnedFd,
+        name: &OsStr,
+        mut content: impl Read,
+        is_executable: bool,
+    ) -> io::Result<()> {
         remove(folder, name)?;
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let mode = Mode::from_raw_mode(if is_executable { 0o755 } else { 0o644 });

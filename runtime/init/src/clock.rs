@@ -27,7 +27,8 @@ pub(crate) fn set() {
         return;
     }
     let latest = [built, modified(&stamp_path()), rtc_time()].into_iter().flatten().max();
-    let Some(since) = latest.filter(|latest| *latest > now).and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok())
+    let Some(since) =
+        latest.filter(|latest| *latest > now).and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok())
     else {
         return;
     };

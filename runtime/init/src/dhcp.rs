@@ -94,7 +94,8 @@ struct Transaction {
 impl Transaction {
     fn new(interface: &str) -> io::Result<Self> {
         let text = std::fs::read_to_string(format!("/sys/class/net/{interface}/address"))?;
-        let mac_address: Option<Vec<u8>> = text.trim().split(':').map(|byte| u8::from_str_radix(byte, 16).ok()).collect();
+        let mac_address: Option<Vec<u8>> =
+            text.trim().split(':').map(|byte| u8::from_str_radix(byte, 16).ok()).collect();
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, CLIENT_PORT))?;
         socket.set_broadcast(true)?;
         bind_to(&socket, interface)?;

@@ -49,7 +49,8 @@ pub struct Built {
 /// Returns errors that concern the bundle as a whole.
 pub fn build(board: &'static Board, name: &str, files: &[PodFile], images: &ImageTable) -> Result<Built> {
     let mut builder = Builder { board, images, modules: Modules::default() };
-    let (mut built, mut pods, mut pod_locations, mut names) = (Built::default(), Vec::new(), Vec::new(), BTreeSet::new());
+    let (mut built, mut pods, mut pod_locations, mut names) =
+        (Built::default(), Vec::new(), Vec::new(), BTreeSet::new());
     for PodFile { name: file, text } in files {
         let decoded = husk_api::check_for_agent(text, file, &Gates::default());
         for document in decoded.documents.iter().filter(|_| decoded.errors.is_empty()) {
@@ -78,7 +79,11 @@ pub fn build(board: &'static Board, name: &str, files: &[PodFile], images: &Imag
     if !built.errors.is_empty() {
         return Ok(built);
     }
-    ensure!((1..=MAX_PODS).contains(&pod_locations.len()), "{} pods, but a bundle needs 1 to {MAX_PODS}", pod_locations.len());
+    ensure!(
+        (1..=MAX_PODS).contains(&pod_locations.len()),
+        "{} pods, but a bundle needs 1 to {MAX_PODS}",
+        pod_locations.len()
+    );
     let calibration = builder.modules.add(wat::parse_str(include_str!("calibration.wat"))?)?;
     let calibration = Program::new(calibration, &[])?;
     let modules: Vec<u8> = builder.modules.all.iter().flat_map(|(_, module)| List::bytes_of(&module.place)).collect();
@@ -163,7 +168,9 @@ impl Builder<'_> {
         let mut containers = Vec::new();
         for (index, (written, (kind, container))) in written.zip(spec.all_containers()).enumerate() {
             let (path, kind) = match kind {
-                ContainerKind::Init if container.is_sidecar() => (format!("spec.initContainers[{index}]"), Kind::Sidecar),
+                ContainerKind::Init if container.is_sidecar() => {
+                    (format!("spec.initContainers[{index}]"), Kind::Sidecar)
+                }
                 ContainerKind::Init => (format!("spec.initContainers[{index}]"), Kind::Init),
                 _ => (format!("spec.containers[{}]", index - spec.init_containers.len()), Kind::App),
             };
@@ -212,9 +219,11 @@ impl Builder<'_> {
         }
 
         let (mut probes, mut hooks) = (Vec::new(), Vec::new());
-        for (kind, probe) in
-            ProbeKind::ALL.into_iter().zip([&api_container.liveness_probe, &api_container.readiness_probe, &api_container.startup_probe])
-        {
+        for (kind, probe) in ProbeKind::ALL.into_iter().zip([
+            &api_container.liveness_probe,
+            &api_container.readiness_probe,
+            &api_container.startup_probe,
+        ]) {
             let Some(argv) = probe.as_ref().and_then(|probe| probe.exec.as_ref()?.command.as_ref()) else { continue };
             let field = ["livenessProbe", "readinessProbe", "startupProbe"][kind as usize];
             let argv = husk_api::probe_command(api_container, argv).map_err(|error| (field, error.into()))?;
@@ -231,8 +240,10 @@ impl Builder<'_> {
             }
             probes.extend(List::bytes_of(&(kind as u8, program.as_ref().map(Program::command))));
         }
-        for (hook, handler) in
-            api_container.lifecycle.iter().flat_map(|it| [(Hook::PostStart, &it.post_start), (Hook::PreStop, &it.pre_stop)])
+        for (hook, handler) in api_container
+            .lifecycle
+            .iter()
+            .flat_map(|it| [(Hook::PostStart, &it.post_start), (Hook::PreStop, &it.pre_stop)])
         {
             let Some(argv) = handler.as_ref().and_then(|handler| handler.exec.as_ref()?.command.as_ref()) else {
                 continue;

@@ -32,7 +32,9 @@ pub(crate) fn unsupported(pod: &Value) -> Vec<(String, &'static str)> {
         for index in 0..pod["spec"][list].as_array().map_or(0, Vec::len) {
             paths.push((format!("spec.{list}[{index}].ports"), NETWORK));
             for handler_type in ["httpGet", "tcpSocket", "grpc"] {
-                paths.extend(HANDLERS.map(|handler| (format!("spec.{list}[{index}].{handler}.{handler_type}"), HANDLER)));
+                paths.extend(
+                    HANDLERS.map(|handler| (format!("spec.{list}[{index}].{handler}.{handler_type}"), HANDLER)),
+                );
             }
         }
     }

@@ -189,7 +189,8 @@ impl Link {
     fn receive(&mut self, deadline: Instant) -> io::Result<Option<Result<Part, Refusal>>> {
         let mut bytes = [0; MAX_FRAME];
         while let Some(Ok(remaining)) = deadline.checked_duration_since(Instant::now()).map(TryInto::try_into) {
-            if rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(&self.port, PollFlags::IN)], Some(&remaining)))? == 0 {
+            if rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(&self.port, PollFlags::IN)], Some(&remaining)))? == 0
+            {
                 break;
             }
             let length @ 1.. = self.port.read(&mut bytes)? else { return Err(io::ErrorKind::UnexpectedEof.into()) };

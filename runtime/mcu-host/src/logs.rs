@@ -79,8 +79,9 @@ impl Backend for Logs {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 let pod = objects.get(&key).await.ok()?.unwrap_or_default();
                 let current = status(&pod, &container);
-                is_running =
-                    meta(&pod, "uid") == uid && current["containerID"] == cursor.id && current["state"]["running"].is_object();
+                is_running = meta(&pod, "uid") == uid
+                    && current["containerID"] == cursor.id
+                    && current["state"]["running"].is_object();
                 let lines = cursor.read(&mut *mirror.lock().await).ok()?;
                 for line in lines {
                     sender.send(line).await.ok()?;

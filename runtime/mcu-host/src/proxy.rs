@@ -32,7 +32,10 @@ impl Proxy {
         mirror.sync().await?;
         let node_info = NodeInfo { node_name: mirror.board.name.into(), ..NodeInfo::default() };
         let mirror = Arc::new(Mutex::new(mirror));
-        Ok(Self { api: Api::new(objects.clone(), Arc::new(Logs { mirror: mirror.clone(), objects }), node_info), mirror })
+        Ok(Self {
+            api: Api::new(objects.clone(), Arc::new(Logs { mirror: mirror.clone(), objects }), node_info),
+            mirror,
+        })
     }
 
     /// Keeps the API objects up to date until the board stops responding, and returns that error.

@@ -168,8 +168,17 @@ pub(crate) struct Driver {
 
 impl Driver {
     pub(crate) fn new(config: KubeletConfig, driver_deps: DriverDeps, updates: broadcast::Sender<NodeUpdate>) -> Self {
-        let DriverDeps { deps: services, engine, addresses, clock, logs, metrics, measures, histories, pressure_conditions } =
-            driver_deps;
+        let DriverDeps {
+            deps: services,
+            engine,
+            addresses,
+            clock,
+            logs,
+            metrics,
+            measures,
+            histories,
+            pressure_conditions,
+        } = driver_deps;
         let (result_sender, results) = mpsc::unbounded_channel();
         engine.set_memory_limit(services.machine.memory_for_pods());
         let node = NodeConfig {

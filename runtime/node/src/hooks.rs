@@ -33,7 +33,11 @@ pub(crate) async fn run(handler: &LifecycleHandler, target: Target<'_>) -> Resul
 }
 
 /// Runs an HTTP hook. Any response status counts as delivered (HOOK-03).
-async fn get(action: &HTTPGetAction, endpoint: &Endpoint, map_address: &impl AddressMap) -> Result<HookOutcome, String> {
+async fn get(
+    action: &HTTPGetAction,
+    endpoint: &Endpoint,
+    map_address: &impl AddressMap,
+) -> Result<HookOutcome, String> {
     let error = match deliver(action, endpoint, map_address).await {
         Ok(()) => return Ok(None),
         Err(error) => error,

@@ -184,7 +184,9 @@ async fn pod_waits_for_missing_volume_sources() {
     let handle = fixture.apply(pod("cat /v/p /v/key", "    volumeMounts: [{name: v, mountPath: /v}]\n", spec));
     let message = fixture.wait_for_event("FailedMount").await;
     assert_eq!(message, "MountVolume.SetUp failed for volume \"v\" : configmap \"conf\" not found");
-    fixture.wait_for_status(|status| status.phase == Phase::Pending && reason(status) == Some("ContainerCreating")).await;
+    fixture
+        .wait_for_status(|status| status.phase == Phase::Pending && reason(status) == Some("ContainerCreating"))
+        .await;
     fixture.references.put_config_map(config_map("conf", &[("other", "x")]));
     let message = fixture.wait_for_event("FailedMount").await;
     assert_eq!(message, "MountVolume.SetUp failed for volume \"v\" : references non-existent config key: k");

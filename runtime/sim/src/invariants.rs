@@ -128,7 +128,8 @@ impl InvariantChecker {
             *first = pod.accepted.min(*first);
         }
         for pod in &self.pods {
-            let blocked = oldest_by_name.get(&(&*pod.namespace, &*pod.name)).is_some_and(|first| *first != pod.accepted);
+            let blocked =
+                oldest_by_name.get(&(&*pod.namespace, &*pod.name)).is_some_and(|first| *first != pod.accepted);
             pod.check_limit(now)?;
             if pod.exists() && !pod.gone && !blocked && !self.suspending {
                 pod.check_progress(now, node)?;

@@ -24,7 +24,8 @@ pub fn shrink(case: Case, broken: Violation, check: impl Fn(&Case) -> Result<(),
     shrinker.drop_later_events();
     loop {
         let before = shrinker.tries;
-        let smaller = shrinker.shrink_pods() | shrinker.shrink_events() | shrinker.shrink_scenario() | shrinker.shrink_specs();
+        let smaller =
+            shrinker.shrink_pods() | shrinker.shrink_events() | shrinker.shrink_scenario() | shrinker.shrink_specs();
         if !smaller || before >= MAX_TRIES {
             return (shrinker.case, shrinker.broken);
         }
@@ -87,7 +88,11 @@ impl<J: Fn(&Case) -> Result<(), Violation>> Shrinker<J> {
     }
 
     /// Removes ranges of a list: halves first, then smaller ranges, and finally single elements.
-    fn remove_ranges(&mut self, count: impl Fn(&Case) -> usize, remove_range: impl Fn(&mut Case, usize, usize)) -> bool {
+    fn remove_ranges(
+        &mut self,
+        count: impl Fn(&Case) -> usize,
+        remove_range: impl Fn(&mut Case, usize, usize),
+    ) -> bool {
         let mut any = false;
         let mut size = count(&self.case).div_ceil(2);
         while size > 0 {
@@ -198,23 +203,26 @@ fn is_valid(subjects: &[Subject]) -> bool {
     !subjects.is_empty()
         && subjects.iter().all(|subject| {
             let spec = &subject.spec;
-            let init_containers_valid = spec.init_containers.iter().filter(|container| !container.is_sidecar()).all(|container| {
-                container.liveness_probe.is_none()
-                    && container.readiness_probe.is_none()
-                    && container.startup_probe.is_none()
-                    && container.post_start.is_none()
-                    && container.pre_stop.is_none()
-                    && container.stop_signal.is_none()
-                    && container.resize_policy.is_empty()
-            });
+            let init_containers_valid =
+                spec.init_containers.iter().filter(|container| !container.is_sidecar()).all(|container| {
+                    container.liveness_probe.is_none()
+                        && container.readiness_probe.is_none()
+                        && container.startup_probe.is_none()
+                        && container.post_start.is_none()
+                        && container.pre_stop.is_none()
+                        && container.stop_signal.is_none()
+                        && container.resize_policy.is_empty()
+                });
             let grace = spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_SECONDS);
             let fits_grace_period =
                 |hook: Option<Handler>| !matches!(hook, Some(Handler::Sleep(seconds)) if i64::from(seconds) >= grace);
-            let sleep_hooks_valid = spec.all_containers().all(|(_, c)| fits_grace_period(c.post_start) && fits_grace_period(c.pre_stop));
+            let sleep_hooks_valid =
+                spec.all_containers().all(|(_, c)| fits_grace_period(c.post_start) && fits_grace_period(c.pre_stop));
             let rules_valid = |container: &ContainerSpec| {
                 container.restart_policy_rules.is_empty() || container.restart_policy.is_some()
             };
-            let resize_policy_valid = |c: &ContainerSpec| c.resize_policy.is_empty() || spec.restart_policy != RestartPolicy::Never;
+            let resize_policy_valid =
+                |c: &ContainerSpec| c.resize_policy.is_empty() || spec.restart_policy != RestartPolicy::Never;
             let stop_signals_valid = spec.os.is_some() || spec.all_containers().all(|(_, c)| c.stop_signal.is_none());
             let resize_policies_valid = spec.all_containers().all(|(_, container)| resize_policy_valid(container));
             init_containers_valid

@@ -230,7 +230,8 @@ impl<'a> World<'a> {
         let instance = instance.clone();
         let (delay, input) = if self.pulled.contains(&image) {
             (Duration::ZERO, Input::ImageReady { instance, image_id, pulled: None })
-        } else if self.container(instance_ref).is_some_and(|container| fails(&mut container.failed.pulls, script.fails)) {
+        } else if self.container(instance_ref).is_some_and(|container| fails(&mut container.failed.pulls, script.fails))
+        {
             let (reason, message) = (script.reason.into(), script.message);
             (script.takes.0, Input::ImageFailed { instance, reason, message })
         } else {

@@ -47,7 +47,8 @@ fn check_false_invariant(case: &Case) -> Result<(), Violation> {
 
 #[test]
 fn failing_case_is_minimized() {
-    let (large, broken) = (0..).map(case).find_map(|case| Some((case.clone(), check_false_invariant(&case).err()?))).expect("one");
+    let (large, broken) =
+        (0..).map(case).find_map(|case| Some((case.clone(), check_false_invariant(&case).err()?))).expect("one");
     let (small, _) = shrink(large.clone(), broken.clone(), check_false_invariant);
     assert_eq!(check_false_invariant(&small).map_err(|broken| broken.rule), Err(broken.rule));
     assert!(small.subjects.len() <= 2, "{:?}", small.subjects);

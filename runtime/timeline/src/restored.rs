@@ -49,7 +49,8 @@ impl Recorder {
             ContainerState::Waiting { .. } => None,
         };
         let apps = status.container_statuses.iter();
-        let starts = apps.flat_map(|c| [start_time_of(c), c.last_state.as_ref().and_then(|end| end.started_at)]).flatten();
+        let starts =
+            apps.flat_map(|c| [start_time_of(c), c.last_state.as_ref().and_then(|end| end.started_at)]).flatten();
         let initialized = status.conditions.iter().find(|c| c.kind == INITIALIZED && c.status == ConditionStatus::True);
         let initialized = initialized.and_then(|condition| condition.last_transition_time);
         let running_since = starts.chain(initialized).min().unwrap_or(self.origin);

@@ -21,7 +21,13 @@ struct Stretch {
 
 impl Stretches {
     /// Adds a probe result. Returns the previous stretch if the result differs from it.
-    pub(crate) fn add_result(&mut self, now: Instant, lane: u16, kind: ProbeKind, ok: bool) -> Option<(Instant, Change)> {
+    pub(crate) fn add_result(
+        &mut self,
+        now: Instant,
+        lane: u16,
+        kind: ProbeKind,
+        ok: bool,
+    ) -> Option<(Instant, Change)> {
         let new = Stretch { from: now, to: now, count: 1, lane, kind, ok };
         match self.0.iter_mut().find(|stretch| stretch.lane == lane && stretch.kind == kind) {
             Some(stretch) if stretch.ok == ok => {

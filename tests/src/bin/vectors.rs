@@ -26,7 +26,12 @@ struct Options {
 fn main() -> anyhow::Result<ExitCode> {
     let options = Options::parse();
     let unknown = options.families.iter().find(|name| !FAMILIES.iter().any(|(family, _)| family == name));
-    ensure!(unknown.is_none(), "unknown family {}; expected one of {}", unknown.map_or("", |name| name), family_names());
+    ensure!(
+        unknown.is_none(),
+        "unknown family {}; expected one of {}",
+        unknown.map_or("", |name| name),
+        family_names()
+    );
     let source = options.dir.clone().map_or(Source::Packed, Source::Directory);
     let exclusions = Exclusions::load()?;
     let is_selected = |family: &str| options.families.is_empty() || options.families.iter().any(|name| name == family);

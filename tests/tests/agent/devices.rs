@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
+use crate::husk::share_code_cache;
 use crate::static_pods::write_manifest;
 use crate::world::{World, shell};
 
@@ -18,6 +19,7 @@ const SAFE_DUTY: u64 = 200_000;
 /// Prepares an agent with a fan and an ADC, without starting it. `more` is appended to its configuration.
 fn world_with_peripherals(more: &str) -> World {
     let mut world = World::without_agent(&[]);
+    share_code_cache(&world.data);
     for channel in ["pwmchip0/pwm0", "iio"] {
         fs::create_dir_all(world.path(channel)).expect("a directory");
     }
@@ -226,7 +228,8 @@ fn peripheral_is_safe_after_any_container_exit() {
         spec["containers"][0]["resources"]["limits"]["memory"] = "32Mi".into();
         spec
     };
-    let wait_for_fan = |world: &mut World| world.until("the fan runs", |world| (duty_cycle_ns(world) > 700_000).then_some(()));
+    let wait_for_fan =
+        |world: &mut World| world.until("the fan runs", |world| (duty_cycle_ns(world) > 700_000).then_some(()));
     for (name, args, code) in [
         ("done", &["exit", "0"][..], 0),
         ("failed", &["exit", "3"], 3),
@@ -378,7 +381,8 @@ fn serial_port_sends_and_receives_raw_bytes() {
     let (mut modem, path) = terminal();
     // Keep the slave open, or reads from the master fail.
     let _slave = File::open(&path).expect("a terminal");
-    let mut world = world_with_peripherals(&format!("    serial.husk.dev/modem: {{path: {}, baudRate: 9600}}\n", path.display()));
+    let mut world =
+        world_with_peripherals(&format!("    serial.husk.dev/modem: {{path: {}, baudRate: 9600}}\n", path.display()));
     world.start();
     let args = ["send", "modem", "AT+CSQ", "receive", "modem", "11", "1m", "say", "done"];
     world.create("caller", &pod(vec![tool("app", &["serial.husk.dev/modem"], &args)]));

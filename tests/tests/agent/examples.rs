@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::husk::{container, example};
+use crate::husk::{container, example, share_code_cache};
 use crate::world::{World, is_ready};
 
 /// The only example that is not a pod.
@@ -36,6 +36,7 @@ fn manifests() -> Vec<PathBuf> {
 #[test]
 fn examples_run_as_static_pods() {
     let mut world = World::without_agent(&[]);
+    share_code_cache(&world.data);
     for path in manifests() {
         let name = path.file_name().expect("a file");
         std::fs::copy(&path, world.path("manifests").join(name)).expect("copied");

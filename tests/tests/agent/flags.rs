@@ -61,7 +61,11 @@ fn flags_override_environment_which_overrides_file() {
     world.terminate();
     // The environment overrides the file, and a flag overrides both.
     world.configure(&config(", socket: /nowhere/husk.sock"));
-    start_agent(&mut world, &[("HUSK_SOCKET", &socket), ("HUSK_DATA_DIR", &data_from_env)], &["--node-name", "of-the-flag"]);
+    start_agent(
+        &mut world,
+        &[("HUSK_SOCKET", &socket), ("HUSK_DATA_DIR", &data_from_env)],
+        &["--node-name", "of-the-flag"],
+    );
     assert_eq!(nodes(&world), ["\"of-the-flag\""]);
     assert!(data_from_env.join("state.redb").exists());
     world.wait_until_running("beacon-of-the-flag");

@@ -124,7 +124,8 @@ fn spec(name: &str) -> Value {
 
 impl Client {
     fn new(number: usize, rng: Rng) -> Self {
-        let names = |kind, letter| (0..NAMES).map(move |n| ((kind, format!("{letter}{number}-{n}")), ExpectedState::Absent));
+        let names =
+            |kind, letter| (0..NAMES).map(move |n| ((kind, format!("{letter}{number}-{n}")), ExpectedState::Absent));
         let objects = names(Kind::Pod, 'p').chain(names(Kind::ConfigMap, 'c')).collect();
         Self { rng, objects, in_flight: None, requests: 0 }
     }
@@ -178,7 +179,10 @@ impl Client {
         for (key, expected) in &mut self.objects {
             let request = in_flight.as_ref().filter(|(of, _)| of == key).map(|(_, request)| request);
             let observed = actual.get(key).map_or(ExpectedState::Absent, |object| key.0.expected_state_of(object));
-            assert!(may_follow(expected, request, &observed), "{key:?} was {expected:?}; {request:?} cannot give {observed:?}");
+            assert!(
+                may_follow(expected, request, &observed),
+                "{key:?} was {expected:?}; {request:?} cannot give {observed:?}"
+            );
             *expected = observed;
         }
     }
@@ -187,11 +191,17 @@ impl Client {
 /// Returns whether the observed state can result from the expected state and the request that was in flight, if any.
 fn may_follow(expected: &ExpectedState, request: Option<&Request>, observed: &ExpectedState) -> bool {
     let was_carried_out = match (expected, request, observed) {
-        (ExpectedState::Absent, Some(Request::Create { mark }), ExpectedState::Present { mark: new, .. }) => new == mark,
-        (ExpectedState::Present { uid, .. }, Some(Request::Change { mark }), ExpectedState::Present { uid: same, mark: new }) => {
-            (same, new) == (uid, mark)
+        (ExpectedState::Absent, Some(Request::Create { mark }), ExpectedState::Present { mark: new, .. }) => {
+            new == mark
         }
-        (ExpectedState::Present { uid, .. }, Some(Request::Delete), ExpectedState::Terminating { uid: same }) => same == uid,
+        (
+            ExpectedState::Present { uid, .. },
+            Some(Request::Change { mark }),
+            ExpectedState::Present { uid: same, mark: new },
+        ) => (same, new) == (uid, mark),
+        (ExpectedState::Present { uid, .. }, Some(Request::Delete), ExpectedState::Terminating { uid: same }) => {
+            same == uid
+        }
         (ExpectedState::Present { .. }, Some(Request::Delete), ExpectedState::Absent) => true,
         (ExpectedState::Terminating { .. }, _, ExpectedState::Absent) => true,
         _ => false,

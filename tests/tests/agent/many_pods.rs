@@ -70,7 +70,10 @@ fn two_hundred_pods_start_and_stop_without_leaks() {
     assert_eq!(all.len(), POD_COUNT);
     let addresses: BTreeSet<_> = all.iter().filter_map(|pod| pod["status"]["podIP"].as_str()).collect();
     assert_eq!(addresses.len(), POD_COUNT, "each has its own address");
-    assert_eq!(held_resources(&world).directories.iter().filter(|directory| directory.starts_with("pods/")).count(), POD_COUNT);
+    assert_eq!(
+        held_resources(&world).directories.iter().filter(|directory| directory.starts_with("pods/")).count(),
+        POD_COUNT
+    );
     // Containers do not get a thread each.
     assert!(threads(&world) < POD_COUNT, "{} threads", threads(&world));
     for n in 0..POD_COUNT {

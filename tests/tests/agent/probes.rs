@@ -84,9 +84,12 @@ async fn http_https_and_tcp_probes() {
         wait_for_readiness(&mut world, name, false);
     }
     world.event("away", "ProbeWarning", "Readiness probe warning: Probe terminated redirects");
-    for (server, version) in
-        [(&http1, Version::HTTP_11), (&http2, Version::HTTP_2), (&http1_tls, Version::HTTP_11), (&http2_tls, Version::HTTP_2)]
-    {
+    for (server, version) in [
+        (&http1, Version::HTTP_11),
+        (&http2, Version::HTTP_2),
+        (&http1_tls, Version::HTTP_11),
+        (&http2_tls, Version::HTTP_2),
+    ] {
         let seen = server.seen();
         assert!(seen.iter().all(|request| request.version == version), "{seen:?}");
     }

@@ -146,7 +146,10 @@ fn disk_turning_read_only_stops_no_pod() {
     let before = ticks(&world);
     world.until("it still runs", |world| (ticks(world) > before + 5).then_some(()));
     for (name, before) in [("web", &web), ("beacon-edge-7", &beacon)] {
-        assert_eq!(world.wait_until_running(name)["status"]["containerStatuses"], before["status"]["containerStatuses"]);
+        assert_eq!(
+            world.wait_until_running(name)["status"]["containerStatuses"],
+            before["status"]["containerStatuses"]
+        );
     }
     // Restart the node with a repaired disk.
     world.kill();

@@ -129,7 +129,8 @@ fn board_survives_oom_full_disk_and_crashes() {
     let mut board = Board::new(workstation);
     if BOARD_SPEC.has_kernel_module("ramoops") {
         // The last megabyte of RAM is hidden from the kernel and keeps its content across a reset.
-        board.kernel_args = "mem=127M ramoops.mem_address=0x47f00000 ramoops.mem_size=0x40000 ramoops.record_size=0x8000";
+        board.kernel_args =
+            "mem=127M ramoops.mem_address=0x47f00000 ramoops.mem_size=0x40000 ramoops.record_size=0x8000";
     }
     board.power_on();
     let restarts = || app(&board.wait_until_ready("neighbour-husk"))["restartCount"].clone();

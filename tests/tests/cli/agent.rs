@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::husk::command;
+use crate::husk::{command, share_code_cache};
 
 /// Maximum number of polls, two minutes in total. A test that waits longer is stuck.
 const MAX_POLLS: u32 = 6000;
@@ -60,6 +60,7 @@ impl TestAgent {
     /// Starts an agent with additional flags.
     pub(crate) fn start_with_flags(flags: &[&str]) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
+        share_code_cache(&dir.path().join("data"));
         let agent = Self { agent: spawn_agent(dir.path(), flags), dir };
         agent.wait_until_serving();
         agent

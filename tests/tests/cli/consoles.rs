@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::agent::{TestAgent, wait_for_lines, until};
+use crate::agent::{TestAgent, until, wait_for_lines};
 use crate::subcommands::WEB;
 
 /// Timeout for any wait.
@@ -114,7 +114,10 @@ fn interactive_shell_works_in_exec_and_debug() {
     }
     let pod = test_agent.json(&["get", "pod", "web"]);
     let debugger_status = &pod["status"]["ephemeralContainerStatuses"][0];
-    assert_eq!((debugger_status["name"].as_str(), &debugger_status["state"]["terminated"]["exitCode"]), (Some("looker"), &5.into()));
+    assert_eq!(
+        (debugger_status["name"].as_str(), &debugger_status["state"]["terminated"]["exitCode"]),
+        (Some("looker"), &5.into())
+    );
     assert_eq!(pod["status"]["containerStatuses"][0]["restartCount"], 0);
 }
 

@@ -159,10 +159,7 @@ fn delete_reports_and_removes_only_named_objects() {
     let agent = TestAgent::start();
     agent.apply(SETTINGS);
     agent.apply(&SETTINGS.replace("settings", "others"));
-    assert_eq!(
-        agent.husk(&["delete", "cm"]).failed(),
-        "error: resource(s) were provided, but no name was specified\n"
-    );
+    assert_eq!(agent.husk(&["delete", "cm"]).failed(), "error: resource(s) were provided, but no name was specified\n");
     let dry = agent.husk(&["delete", "cm/others", "--dry-run=server"]).ok();
     assert_eq!(dry, "configmap \"others\" deleted (server dry run)\n");
     let result = agent.with_input(&["delete", "-f", "-"], SETTINGS);
@@ -203,7 +200,8 @@ fn errors_include_the_manifest_line() {
     agent.with_input(&forced, &SETTINGS.replace("'1'", "'2'")).ok();
     let connect_error = agent.husk(&["get", "pods", "--socket", "/nowhere/husk.sock"]).failed();
     assert!(
-        connect_error.contains("cannot connect to the agent at /nowhere/husk.sock") && connect_error.contains("husk agent"),
+        connect_error.contains("cannot connect to the agent at /nowhere/husk.sock")
+            && connect_error.contains("husk agent"),
         "{connect_error}"
     );
 }

@@ -147,7 +147,7 @@ fn oversized_and_missing_files_are_rejected() {
     let carrier = with_image("busybox")
         .replace("metadata: {name: bad}", &format!("metadata:\n  name: bad\n  labels:\n{indented}"));
     let bomb_error = run_rejected(directory.path(), &carrier);
-    assert!(bomb_error.contains("pod.yaml") && bomb_error.contains("unfold"), "{bomb_error}");
+    assert!(bomb_error.contains("pod.yaml") && bomb_error.contains("expands to more than"), "{bomb_error}");
 
     let missing = output(&["run", "no/such/pod.yaml"]);
     assert!(rejection(&missing).contains("no/such/pod.yaml"));

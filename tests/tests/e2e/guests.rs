@@ -101,7 +101,8 @@ fn shell_handles_stop_signal() {
 
 #[test]
 fn pipeline_streams_lines_from_endless_stage() {
-    let ended = run_then_stop("toolbox.wasm", &["sh", "-c", "while true; do echo a; echo up; sleep 1; done | grep u"], "up");
+    let ended =
+        run_then_stop("toolbox.wasm", &["sh", "-c", "while true; do echo a; echo up; sleep 1; done | grep u"], "up");
     assert!(ended.log("c").iter().all(|line| *line == "up"), "{:?}", ended.log("c"));
 }
 
@@ -181,7 +182,8 @@ fn the_web_server_answers_probes_and_drains() {
 
 #[test]
 fn probe_target_supports_exec_probes() {
-    let exec = |endpoint: &str| json!({ "exec": { "command": ["probe-target", "check", endpoint] }, "periodSeconds": 1 });
+    let exec =
+        |endpoint: &str| json!({ "exec": { "command": ["probe-target", "check", endpoint] }, "periodSeconds": 1 });
     let probes = json!({ "readinessProbe": exec("healthz"), "livenessProbe": exec("readyz") });
     let command = ["--ready-for", "2s", "--exit-code", "9"];
     let (run, _directory) = guest("probe-target.wasm", &command, probes);

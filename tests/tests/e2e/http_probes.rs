@@ -78,7 +78,8 @@ fn statuses_200_to_399_succeed_and_headers_apply() {
     let server = Server::start();
     let custom_headers =
         ", httpHeaders: [{name: User-Agent, value: ''}, {name: Accept, value: text/plain}, {name: Host, value: me}]";
-    let (_directory, mut run) = server.start_probed_pod(&[("well", "fine", ""), ("ill", "/bad", ""), ("own", "/own", custom_headers)]);
+    let (_directory, mut run) =
+        server.start_probed_pod(&[("well", "fine", ""), ("ill", "/bad", ""), ("own", "/own", custom_headers)]);
     run.wait_until(|seen| {
         let failed = |name: &str| seen.iter().any(|o| o["container"] == name && o["reason"] == "Unhealthy");
         let ready = seen.iter().any(|o| crate::husk::container(&o["status"], "well")["ready"] == true);
@@ -93,14 +94,20 @@ fn statuses_200_to_399_succeed_and_headers_apply() {
     assert!(plain.contains("User-Agent: kube-probe/") && plain.contains("Accept: */*"), "{plain}");
     assert!(plain.contains(&format!("Host: 127.0.0.1:{}", server.port)), "{plain}");
     let custom_request = server.request("/own");
-    assert!(custom_request.contains("Accept: text/plain") && custom_request.contains("Host: me") && !custom_request.contains("User-Agent"), "{custom_request}");
+    assert!(
+        custom_request.contains("Accept: text/plain")
+            && custom_request.contains("Host: me")
+            && !custom_request.contains("User-Agent"),
+        "{custom_request}"
+    );
 }
 
 // spec: PROBE-10
 #[test]
 fn redirects_are_followed_on_the_same_host_only() {
     let server = Server::start();
-    let (_directory, mut run) = server.start_probed_pod(&[("hop", "/hop", ""), ("away", "/away", ""), ("loop", "/loop", "")]);
+    let (_directory, mut run) =
+        server.start_probed_pod(&[("hop", "/hop", ""), ("away", "/away", ""), ("loop", "/loop", "")]);
     run.wait_until(|seen| {
         let warned = |name: &str| seen.iter().any(|o| o["container"] == name && o["reason"] == "ProbeWarning");
         let all = ["hop", "away", "loop"];

@@ -248,3 +248,15 @@ pub(crate) fn ended<'a>(object: &'a Value, name: &str) -> &'a Value {
     let now = &container["state"]["terminated"];
     if now.is_null() { &container["lastState"]["terminated"] } else { now }
 }
+
+/// Makes an agent with this data directory use the code cache that all tests share, so that each guest is compiled once per run.
+#[allow(dead_code, reason = "only the test binaries that start agents use it")]
+pub(crate) fn share_code_cache(data_dir: &std::path::Path) {
+    use std::os::unix::fs::{DirBuilderExt as _, symlink};
+
+    let shared = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("agent-modules");
+    for dir in [&*shared, data_dir] {
+        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).expect("a directory");
+    }
+    symlink(shared, data_dir.join("modules")).expect("a symlink");
+}

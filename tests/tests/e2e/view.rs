@@ -224,7 +224,8 @@ fn run_as_non_root_rejects_uid_0() {
         ("{runAsNonRoot: true}", "{}", true),
     ] {
         let spec = format!("  securityContext: {pod_context}\n");
-        std::fs::write(&path, pod(&spec, &format!("    securityContext: {container_context}\n"), "echo up")).expect("written");
+        std::fs::write(&path, pod(&spec, &format!("    securityContext: {container_context}\n"), "echo up"))
+            .expect("written");
         let mut run = start(&path, &[]);
         if starts {
             assert_eq!(run.finish().log("app"), ["up"], "{pod_context} {container_context}");

@@ -7,6 +7,7 @@ use serde_json::json;
 
 use crate::arena::Arena;
 use crate::attack::Attack;
+use crate::husk::share_code_cache;
 use crate::world::World;
 
 /// The peripheral that the attacker may claim. The other pod owns the fan.
@@ -56,6 +57,7 @@ fn duty_cycle_ns(world: &World, chip: &str) -> String {
 #[test]
 fn claimed_peripheral_is_unreachable_for_others() {
     let mut world = World::without_agent(&[]);
+    share_code_cache(&world.data);
     let chip = |name: &str| -> PathBuf {
         let channel = world.path(name).join("pwm0");
         fs::create_dir_all(&channel).expect("a directory");
@@ -94,7 +96,8 @@ fn claimed_peripheral_is_unreachable_for_others() {
             .claims(ATTACKER_PERIPHERAL)
             .exits(ABORTED),
         Attack::new("opens in a loop", forever("(drop (call $own))")).claims(ATTACKER_PERIPHERAL).exits(ABORTED),
-        Attack::new("opens and closes in a loop", forever("(drop (call $close (call $own)))")).claims(ATTACKER_PERIPHERAL),
+        Attack::new("opens and closes in a loop", forever("(drop (call $close (call $own)))"))
+            .claims(ATTACKER_PERIPHERAL),
         Attack::new("closes twice", guest(CLOSE_TWICE)).claims(ATTACKER_PERIPHERAL).exits(INVALID),
         Attack::new(
             "sets an invalid handle in a loop",

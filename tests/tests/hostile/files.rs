@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use crate::arena::{Arena, assert_contained};
 use crate::attack::{Attack, with_data};
+use crate::husk::share_code_cache;
 use crate::wat::{forever, guest, guest_with, times};
 use crate::world::World;
 
@@ -53,12 +54,14 @@ fn file_system_abuse_harms_only_the_guest() {
 #[test]
 fn descriptor_exhaustion_spares_the_agent() {
     let mut world = World::without_agent(&[]);
+    share_code_cache(&world.data);
     world.wrapper = &["prlimit", "--nofile=1024:1024"];
     world.start();
     let opens = || guest(&forever("(call $must (call $open {file} (i32.const 1)))"));
     let together =
         (0..4).fold(Attack::new("five guests exhausting descriptors", opens()), |all, _| all.beside(opens()));
-    let holder = guest(&format!("{} {}", times(300, "(call $must (call $open {file} (i32.const 1)))"), "(call $sleep)"));
+    let holder =
+        guest(&format!("{} {}", times(300, "(call $must (call $open {file} (i32.const 1)))"), "(call $sleep)"));
     let beside_holder = Attack::new("exhaustion beside another holder", opens()).beside(holder);
     let moderate = guest(&times(50, "(call $must (call $open {file} (i32.const 1)))"));
     Arena::with_world(world).run_all(

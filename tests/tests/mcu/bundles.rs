@@ -6,7 +6,7 @@ use husk_mcu_wire::message::Request;
 use husk_mcu_wire::{BOARDS, Slot};
 
 use crate::board::{Board, Sleep, board_type};
-use crate::manifests::{actor, pod_with_containers, pod, single_actor_pod};
+use crate::manifests::{actor, pod, pod_with_containers, single_actor_pod};
 
 #[test]
 fn bundle_is_rolled_back_unless_pods_become_ready() {
@@ -38,7 +38,8 @@ fn board_rejects_invalid_bundles_and_keeps_pods() {
     let pods = pod_with_containers("new", "Never", &[crate::manifests::trap("code", "")]);
     let good = board.bundle("new", &pods, "").expect("a bundle");
     let flipped = |at: usize| Vec::from_iter(good.iter().enumerate().map(|(index, byte)| byte ^ u8::from(index == at)));
-    let bundle_after = |text: &str| board.husk(text).map(|_| fs::read(board.path("new")).expect("a bundle")).expect(text);
+    let bundle_after =
+        |text: &str| board.husk(text).map(|_| fs::read(board.path("new")).expect("a bundle")).expect(text);
     let other = BOARDS.iter().find(|other| *other != board_type()).expect("another board").name;
     board.husk("bundle keygen stranger").expect("keys");
     let bad = [

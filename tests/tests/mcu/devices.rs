@@ -43,7 +43,9 @@ fn peripherals_need_claims_and_reset_on_kill() {
     );
     let text = "open=led open=button knock=bus0 high=button say=high low=button say=low wait";
     let other = actor("app", text, "resources: {limits: {gpio.husk.dev/button: 1}}");
-    let board = Board::with_pods(&(pod_with_containers("owner", "Always", &[owner]) + &pod_with_containers("other", "Always", &[other])));
+    let board = Board::with_pods(
+        &(pod_with_containers("owner", "Always", &[owner]) + &pod_with_containers("other", "Always", &[other])),
+    );
     board.wait_for_output("logs owner", "bus -12");
     let seen = board.wait_for_output("logs other", "high");
     assert!(seen.starts_with("open -1\nopen -2\nbus -3\n") && !seen.contains("low"), "{seen}");
@@ -53,7 +55,11 @@ fn peripherals_need_claims_and_reset_on_kill() {
 
 #[test]
 fn mailbox_is_bounded_and_pod_local() {
-    let own = pod_with_containers("own", "Never", &[actor("app", "send=far long=app flood=app receive send=app say=end", "")]);
+    let own = pod_with_containers(
+        "own",
+        "Never",
+        &[actor("app", "send=far long=app flood=app receive send=app say=end", "")],
+    );
     let board = Board::with_pods(&(own + &pod_with_containers("other", "Never", &[actor("far", "receive=300", "")])));
     let log = board.wait_for_output("logs own", "end");
     assert_eq!(numbers(&log, "sent"), [&[-2, -4], &*vec![0; board_type().mailbox / 65], &[-3, 0]].concat());

@@ -3,7 +3,7 @@
 use std::fs;
 
 use crate::board::{Board, Sleep, numbers, until};
-use crate::manifests::{actor, pod_with_containers, pod, single_actor_pod, trap};
+use crate::manifests::{actor, pod, pod_with_containers, single_actor_pod, trap};
 
 #[test]
 fn containers_start_in_order_and_stop_in_reverse() {
@@ -115,7 +115,10 @@ fn restart_rules_match_exit_codes() {
     board.wait_for_container("one", "again", |status| status["restartCount"] != 0);
     assert_eq!(board.wait_for_output("logs one -c again --previous", "line"), "line 1\n");
     board.wait_for_container("all", "other", |status| status["restartCount"] != 0);
-    assert_eq!(board.wait_for_container("one", "once", |status| status["state"]["terminated"].is_object())["restartCount"], 0);
+    assert_eq!(
+        board.wait_for_container("one", "once", |status| status["state"]["terminated"].is_object())["restartCount"],
+        0
+    );
 }
 
 #[test]

@@ -20,7 +20,8 @@ fn worker(name: &str, resources: &str) -> String {
 
 #[test]
 fn two_endless_guests_share_by_weight() {
-    let board = Board::with_pods(&(worker("one", "{requests: {cpu: 200m}}") + &worker("three", "{requests: {cpu: 600m}}")));
+    let board =
+        Board::with_pods(&(worker("one", "{requests: {cpu: 200m}}") + &worker("three", "{requests: {cpu: 600m}}")));
     let ratio = millis_per_work_unit(&board, 0) / millis_per_work_unit(&board, 1);
     assert!((2.7..3.3).contains(&ratio), "{ratio}");
 }
@@ -124,7 +125,12 @@ fn oversized_pod_is_rejected_with_reason() {
         ("gpio.husk.dev/led", many(1, led)),
     ];
     let mut pods = pod_with_containers("first", "Always", &many(1, led));
-    pods.extend(oversized.iter().zip(0..).map(|((_, containers), at)| pod_with_containers(&format!("much{at}"), "Always", containers)));
+    pods.extend(
+        oversized
+            .iter()
+            .zip(0..)
+            .map(|((_, containers), at)| pod_with_containers(&format!("much{at}"), "Always", containers)),
+    );
     pods.extend((0..board_type().pods).map(|at| single_actor_pod(&format!("more{at}"), "wait")));
     let board = Board::new();
     let refused = board.bundle("first", &pods, "").expect_err("rejected at build time");
@@ -150,8 +156,11 @@ fn agent_fits_the_worst_admitted_workload() {
                 format!("{kind}Probe: {{exec: {{command: [husk, ready]}}, periodSeconds: 1, failureThreshold: 2}},")
             };
             let container = |at: usize| {
-                let more =
-                    if board_type().probes > board_type().containers && at % 2 == 1 { probe("readiness") } else { String::new() };
+                let more = if board_type().probes > board_type().containers && at % 2 == 1 {
+                    probe("readiness")
+                } else {
+                    String::new()
+                };
                 let (text, probes) = if is_probed {
                     ("wait grow=9999", probe("liveness") + &more)
                 } else {

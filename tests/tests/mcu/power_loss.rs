@@ -8,7 +8,7 @@ use husk_mcu_wire::SECTOR;
 use husk_mcu_wire::message::Subject;
 
 use crate::board::{Board, Sleep, board_type, numbers, rng, until};
-use crate::manifests::{actor, pod_with_containers, pod, single_actor_pod};
+use crate::manifests::{actor, pod, pod_with_containers, single_actor_pod};
 
 /// Waits until the first pod's container is ready, and returns its restart count.
 fn restart_count_when_ready(board: &Board) -> u32 {
@@ -23,9 +23,11 @@ fn pods_survive_two_hundred_power_cuts() {
         actor("init", "send=app", ""),
         actor("app", "receive receive=0 wait", "")
     );
-    let mut board = Board::with_pods(&(pod("web", &spec) + &pod_with_containers("job", "Never", &[actor("app", "lines=1", "")])));
+    let mut board =
+        Board::with_pods(&(pod("web", &spec) + &pod_with_containers("job", "Never", &[actor("app", "lines=1", "")])));
     board.wait_for_exit("job", "app");
-    let (uid, mut previous_count, mut random) = (board.pod("web")["metadata"]["uid"].clone(), restart_count_when_ready(&board), rng());
+    let (uid, mut previous_count, mut random) =
+        (board.pod("web")["metadata"]["uid"].clone(), restart_count_when_ready(&board), rng());
     for _ in 0..20 {
         // Time one boot, then spread the following cuts over that duration, which is when records are written.
         board.cut_power();
@@ -35,7 +37,10 @@ fn pods_survive_two_hundred_power_cuts() {
             std::thread::sleep(Duration::from_millis(10));
         }
         let (boot_time, count) = (boot_started.elapsed(), restart_count_when_ready(&board));
-        assert!((previous_count + 1..=previous_count + 10).contains(&count), "{previous_count} restarts became {count}");
+        assert!(
+            (previous_count + 1..=previous_count + 10).contains(&count),
+            "{previous_count} restarts became {count}"
+        );
         previous_count = count;
         for _ in 0..9 {
             board.cut_power();
@@ -90,7 +95,9 @@ fn full_sector_is_compacted() {
     });
     assert_eq!(restart_count_when_ready(&board), 1);
     board.assert_unharmed();
-    board.tamper(|flash| assert!(flash[board_type().state()][..SECTOR].iter().all(|byte| *byte == 0xff), "it was erased"));
+    board.tamper(|flash| {
+        assert!(flash[board_type().state()][..SECTOR].iter().all(|byte| *byte == 0xff), "it was erased")
+    });
     assert_eq!(restart_count_when_ready(&board), 2);
 }
 
@@ -111,7 +118,8 @@ fn back_off_resumes_after_power_cut() {
     let before = count(&board.wait_for_container("loop", "app", |status| count(status) >= 4));
     board.cut_power();
     board.switch_on(Sleep::Real);
-    let after = board.wait_for_container("loop", "app", |status| status["state"]["waiting"]["reason"] == "CrashLoopBackOff");
+    let after =
+        board.wait_for_container("loop", "app", |status| status["state"]["waiting"]["reason"] == "CrashLoopBackOff");
     let message = after["state"]["waiting"]["message"].as_str().expect("a message");
     assert!(
         count(&after) >= before.min(10) && ["1m20s", "2m40s", "5m0s"].iter().any(|long| message.contains(long)),
@@ -126,7 +134,11 @@ fn crash_loops_stay_within_flash_write_budget() {
     let summary = until(|| board.link().summary().expect("a summary"), |now| now.now > 160_000);
     // The write budget is 64 KiB at once, plus 8 bytes per second of board time.
     let allowed = (64 << 10) + 8 * summary.now / 1000;
-    assert!((60_000..allowed + 2 * board_type().record as u64).contains(&summary.written), "{} of {allowed}", summary.written);
+    assert!(
+        (60_000..allowed + 2 * board_type().record as u64).contains(&summary.written),
+        "{} of {allowed}",
+        summary.written
+    );
 }
 
 // spec: TERM-11

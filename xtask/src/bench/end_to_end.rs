@@ -73,7 +73,9 @@ pub(super) fn measure(husk: &Path, runs: usize) -> Result<()> {
             Ok(command)
         });
         match sample {
-            Ok(sample) => println!("  {runtime} run, host's echo       {sample}, {:.2} of husk", ratio_to_husk(&sample)),
+            Ok(sample) => {
+                println!("  {runtime} run, host's echo       {sample}, {:.2} of husk", ratio_to_husk(&sample))
+            }
             Err(error) => println!("  {runtime} run                    does not work here: {error:#}"),
         }
     }
@@ -81,7 +83,8 @@ pub(super) fn measure(husk: &Path, runs: usize) -> Result<()> {
     println!("  from apply to first output  {}", Sample::from(first_output_times));
     husk_run(&sequential, true)?.stdout(std::process::Stdio::null()).status()?;
     let sequential = Sample::measure(runs.min(5), || husk_run(&sequential, true))?;
-    let each = (sequential.median().saturating_sub(warm.median())).as_secs_f64() * 1000.0 / SEQUENTIAL_CONTAINERS as f64;
+    let each =
+        (sequential.median().saturating_sub(warm.median())).as_secs_f64() * 1000.0 / SEQUENTIAL_CONTAINERS as f64;
     println!("  {SEQUENTIAL_CONTAINERS} init containers, warm   {sequential}, {each:.2} ms each");
     Ok(())
 }

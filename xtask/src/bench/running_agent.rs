@@ -73,7 +73,9 @@ impl BenchAgent {
         let log = fs::File::options().create(true).append(true).open(self.dir.join("log"))?;
         let agent = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn();
         self.agent = Some(agent.with_context(|| self.husk.display().to_string())?);
-        self.poll_until(Duration::from_millis(1), |bench_agent| Ok(bench_agent.request("GET", "/livez", None).is_ok().then_some(())))?;
+        self.poll_until(Duration::from_millis(1), |bench_agent| {
+            Ok(bench_agent.request("GET", "/livez", None).is_ok().then_some(()))
+        })?;
         Ok(started.elapsed())
     }
 

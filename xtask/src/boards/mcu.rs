@@ -192,7 +192,8 @@ impl Mcu {
         };
         run(husk_command(&["bundle", "build", "--target", &target, "-o"], &bundle).args(pods))?;
         run(husk_command(&["bundle", "sign", "--key"], &private).arg(&bundle))?;
-        let mut image = husk_command(&["board", "image", "--firmware", "firmware.bin", "-o", "flash.bin", "--key"], &public);
+        let mut image =
+            husk_command(&["board", "image", "--firmware", "firmware.bin", "-o", "flash.bin", "--key"], &public);
         run(image.arg(&bundle).current_dir(self.output()))?;
         eprintln!("boards: running until Ctrl-C; try {} --device tcp:{SERIAL_ADDRESS} get pods", husk.display());
         let mut qemu = debian::program(&emulator.command[0], &emulator.package)?;

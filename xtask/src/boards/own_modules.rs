@@ -88,7 +88,8 @@ fn fetch(board: &Board, name: &str, scratch: &Path, cached: &Path) -> Result<()>
         bail!("the headers come from Debian packages, which need a Debian-based system");
     }
     debian::install(&["make"])?;
-    let (board_apt_dir, host_apt_dir, unpacked) = (scratch.join("board"), scratch.join("here"), scratch.join("unpacked"));
+    let (board_apt_dir, host_apt_dir, unpacked) =
+        (scratch.join("board"), scratch.join("here"), scratch.join("unpacked"));
     let apt = Apt::new(&board_apt_dir, &board.kernel.suite, Some(&board.kernel.architecture))?;
     apt.unpack(name, &unpacked)?;
     apt.unpack(&apt.resolve_metapackage(name, "linux-headers-")?, &unpacked)?;

@@ -45,7 +45,8 @@ mod tests {
 
     #[test]
     fn reason_follows_its_mutant() {
-        let listed = UncatchableMutants::parse("# why\n\na.rs: replace < with <= in f\n  because\n  of this\n").unwrap_or_default();
+        let listed = UncatchableMutants::parse("# why\n\na.rs: replace < with <= in f\n  because\n  of this\n")
+            .unwrap_or_default();
         assert_eq!(
             listed.0.into_iter().collect::<Vec<_>>(),
             [("a.rs: replace < with <= in f".into(), "because of this".into())]

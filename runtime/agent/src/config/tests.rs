@@ -55,7 +55,9 @@ fn differences_report_changed_and_reloadable_fields() {
     let parse = |text: &str| AgentConfiguration::from_yaml(text).expect("valid");
     let before = parse("{maxPods: 5, staticPodPath: /a, husk: {nodeName: a, images: {x: /x.wasm}}}");
     let after = parse("{maxPods: 6, shutdownGracePeriod: 1m, husk: {nodeName: b, images: {x: /y.wasm}}}");
-    let named = |list: &[(&str, bool)]| -> Vec<_> { list.iter().map(|(n, is_reloadable)| ((*n).to_owned(), *is_reloadable)).collect() };
+    let named = |list: &[(&str, bool)]| -> Vec<_> {
+        list.iter().map(|(n, is_reloadable)| ((*n).to_owned(), *is_reloadable)).collect()
+    };
     let mut differences = before.differences(&after);
     differences.sort();
     let expected = [

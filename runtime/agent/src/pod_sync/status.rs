@@ -39,7 +39,9 @@ impl PodSync {
             Some(error) if !self.last_write_failed => {
                 tracing::warn!(%error, "cannot remove terminated pods yet; retrying")
             }
-            None if self.last_write_failed && self.pending.is_empty() => tracing::info!("terminated pods can be removed again"),
+            None if self.last_write_failed && self.pending.is_empty() => {
+                tracing::info!("terminated pods can be removed again")
+            }
             Some(_) | None => {}
         }
         self.last_write_failed = write_error.is_some() || self.last_write_failed && !self.pending.is_empty();

@@ -48,7 +48,9 @@ async fn stdin_once_closes_after_first_attach() {
         let attached = kubectl.with_input(&["attach", "-i", &name], "a word\n").await;
         assert_eq!(attached.out, "got a word\n", "{program:?}: {attached:?}");
         assert_eq!((attached.code, attached.err.contains("over\n")), (0, true), "{attached:?}");
-        fixture.wait_for_container(&name, "main", "has ended", |status| status["state"]["terminated"]["exitCode"] == 0).await;
+        fixture
+            .wait_for_container(&name, "main", "has ended", |status| status["state"]["terminated"]["exitCode"] == 0)
+            .await;
         let late = kubectl.run(&["attach", &name]).await.failed();
         assert!(late.contains("completed pod"), "{late}");
     }

@@ -24,7 +24,9 @@ async fn debug_container_sees_target_files_and_env() {
         let script = "until [ -e /data/file ]; do sleep 0.05; done; echo $COLOUR $(cat /data/file); exit 3";
         let named = ["debug", "web", "--image=toolbox", "--profile=general", "--target=main", "-c", &name];
         kubectl.run(&[&named[..], &["--", "sh", "-c", script]].concat()).await.ok();
-        fixture.wait_for_container("web", &name, "has ended", |status| status["state"]["terminated"]["exitCode"] == 3).await;
+        fixture
+            .wait_for_container("web", &name, "has ended", |status| status["state"]["terminated"]["exitCode"] == 3)
+            .await;
         assert_eq!(kubectl.run(&["logs", "web", "-c", &name]).await.ok(), "green secret\n", "{program:?}");
     }
     let status = fixture.status("web").await;

@@ -94,7 +94,13 @@ impl Fixture {
     }
 
     /// Waits until the status of a container satisfies `predicate`.
-    pub(crate) async fn wait_for_container(&self, pod: &str, name: &str, what: &str, predicate: impl Fn(&Value) -> bool) {
+    pub(crate) async fn wait_for_container(
+        &self,
+        pod: &str,
+        name: &str,
+        what: &str,
+        predicate: impl Fn(&Value) -> bool,
+    ) {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let status = self.status(pod).await;

@@ -5,5 +5,5 @@ mod attach;
 mod client;
 mod debug;
 mod exec;
-mod logs;
 mod fixture;
+mod logs;

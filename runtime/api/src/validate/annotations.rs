@@ -101,7 +101,9 @@ pub(super) fn match_fields(annotations: &Annotations, spec: &k8s::PodSpec, path:
 fn same_profile(annotation: &str, mechanism: &str, kind: &str, file: Option<&str>, path: &Path, errors: &mut Errors) {
     let is_same = match kind {
         "Unconfined" => annotation == "unconfined",
-        "RuntimeDefault" => annotation == "runtime/default" || (mechanism == "seccomp" && annotation == "docker/default"),
+        "RuntimeDefault" => {
+            annotation == "runtime/default" || (mechanism == "seccomp" && annotation == "docker/default")
+        }
         "Localhost" => annotation.starts_with(LOCALHOST),
         _ => return,
     };

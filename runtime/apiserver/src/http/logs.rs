@@ -100,7 +100,9 @@ struct Sink {
 
 impl Sink {
     async fn send(&mut self, chunk: Bytes) -> Result<(), Done> {
-        let length = self.remaining_bytes.map_or(chunk.len(), |left| chunk.len().min(usize::try_from(left).unwrap_or(usize::MAX)));
+        let length = self
+            .remaining_bytes
+            .map_or(chunk.len(), |left| chunk.len().min(usize::try_from(left).unwrap_or(usize::MAX)));
         self.remaining_bytes = self.remaining_bytes.map(|left| left - length as u64);
         self.chunks.send(chunk.slice(..length)).await.map_err(|_| Done)?;
         if self.remaining_bytes == Some(0) { Err(Done) } else { Ok(()) }

@@ -63,7 +63,8 @@ pub(crate) async fn watch(api: &Api, req: &ObjectRequest) -> Result<Response, Ap
     let writer = Writer { frames, form: req.form, include, resource, selection, columns_sent: false };
     let timeout = req.query.count("timeoutSeconds")?.filter(|seconds| *seconds > 0).map(Duration::from_secs);
     let deadline = Instant::now() + timeout.unwrap_or(DEFAULT_TIMEOUT).min(MAX_TIMEOUT);
-    let feed = Feed { writer, initial_objects, since, deadline, bookmarks, marks_initial: initial == Some(true) && bookmarks };
+    let feed =
+        Feed { writer, initial_objects, since, deadline, bookmarks, marks_initial: initial == Some(true) && bookmarks };
     let api = api.clone();
     tokio::spawn(async move {
         tokio::select! {

@@ -99,8 +99,7 @@ impl Objects {
         let (kind, involved) = about.reference(node);
         let text = |field: &str| involved["metadata"][field].as_str().unwrap_or_default();
         let (uid, type_and_reason) = (text("uid"), [event.kind.as_str(), &*event.reason]);
-        let compared =
-            EventFields { object: &[component(event), kind, uid], type_and_reason, message: &event.message };
+        let compared = EventFields { object: &[component(event), kind, uid], type_and_reason, message: &event.message };
         let verdict =
             self.correlator.lock().unwrap_or_else(PoisonError::into_inner).correlate(time::Instant::now(), compared);
         let (series, event, count) = match verdict {
@@ -111,7 +110,11 @@ impl Objects {
             }
             Verdict::Combined => {
                 let message = format!("(combined from similar events): {}", event.message);
-                (hash([uid, type_and_reason[0], type_and_reason[1]]), Event { message, count: 1, ..event.clone() }, None)
+                (
+                    hash([uid, type_and_reason[0], type_and_reason[1]]),
+                    Event { message, count: 1, ..event.clone() },
+                    None,
+                )
             }
         };
         self.write_event((about, node), series, &event, times, count).await

@@ -93,7 +93,8 @@ fn status_json(budget: &Value, status: &Result<BudgetStatus, BudgetError>) -> Va
     let numbers = status.clone().unwrap_or_default();
     let condition_status = if numbers.disruptions_allowed > 0 { "True" } else { "False" };
     let before = budget["status"]["conditions"].as_array().and_then(|conditions| conditions.first());
-    let since = before.filter(|condition| condition["status"] == condition_status).map(|c| c["lastTransitionTime"].clone());
+    let since =
+        before.filter(|condition| condition["status"] == condition_status).map(|c| c["lastTransitionTime"].clone());
     let disrupted: Map<String, Value> =
         numbers.disrupted_pods.iter().map(|(name, at)| (name.clone(), timestamp(*at).to_string().into())).collect();
     let mut status = json!({

@@ -114,8 +114,7 @@ impl Processes {
         let _ = reading.await;
         output.close();
         let reason = if code == 0 { "Completed" } else { "Error" };
-        let ended =
-            json!({"terminated": {"exitCode": code, "reason": reason, "startedAt": now_rfc3339(), "finishedAt": now_rfc3339()}});
+        let ended = json!({"terminated": {"exitCode": code, "reason": reason, "startedAt": now_rfc3339(), "finishedAt": now_rfc3339()}});
         self.write_status(&key, &pod, if code == 0 { "Succeeded" } else { "Failed" }, &name, &ended).await;
         // Complete a pending deletion.
         let is_deleted = |pod: &Shared| !pod["metadata"]["deletionTimestamp"].is_null();

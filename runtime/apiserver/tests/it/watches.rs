@@ -106,7 +106,10 @@ async fn a_table_is_watched_row_by_row() {
 async fn expired_and_future_revisions_are_rejected() {
     let server = Server::with(Memory::new(4)).await;
     let client = server.client();
-    let first = create_config_map(&client, "a", "1").await["metadata"]["resourceVersion"].as_str().expect("a version").to_owned();
+    let first = create_config_map(&client, "a", "1").await["metadata"]["resourceVersion"]
+        .as_str()
+        .expect("a version")
+        .to_owned();
     for n in 0..8 {
         create_config_map(&client, &format!("b{n}"), "1").await;
     }

@@ -94,8 +94,8 @@ impl Build {
     fn build_for_mcu(&self, board: &str, name: &str, files: &[PodFile]) -> Result<ExitCode> {
         let known_targets: Vec<_> = husk_mcu_wire::BOARDS.iter().map(|board| format!("mcu:{}", board.name)).collect();
         let board = husk_mcu_wire::Board::named(board).filter(|_| self.target.len() == 1);
-        let board =
-            board.with_context(|| format!("--target: an MCU bundle needs exactly one of {}", known_targets.join(", ")))?;
+        let board = board
+            .with_context(|| format!("--target: an MCU bundle needs exactly one of {}", known_targets.join(", ")))?;
         anyhow::ensure!(bundle::is_bundle_name(name), "--name: up to 100 lower case letters, digits, `-` and `.`");
         anyhow::ensure!(
             Metering::from(self.metering) == Metering::Fuel,

@@ -76,7 +76,8 @@ impl Ls {
         let mut rows = vec![["BUNDLE", "DIGEST", "IMAGES", "SIGNED BY", "IMPORTED"].map(String::from)];
         rows.extend(bundles.into_iter().map(|bundle| {
             let key = bundle.signed_by.map_or_else(|| NO_NAME.to_owned(), |key| key.hex()[..12].to_owned());
-            let imported_at = Timestamp::try_from(bundle.imported).map_or_else(|_| "unknown".into(), |at| format!("{at:.0}"));
+            let imported_at =
+                Timestamp::try_from(bundle.imported).map_or_else(|_| "unknown".into(), |at| format!("{at:.0}"));
             [bundle.name, bundle.digest.hex()[..12].to_owned(), bundle.images.to_string(), key, imported_at]
         }));
         out(crate::cells::columns(&rows));

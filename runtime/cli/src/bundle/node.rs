@@ -53,7 +53,12 @@ impl Settings {
     pub(crate) fn node(&self) -> ForNode {
         let defaults = ForNode::default();
         let name = self.configuration.husk.node_name.clone().unwrap_or(defaults.name);
-        ForNode { name, gates: self.configuration.gates().0, metering: self.configuration.limits().metering, ..defaults }
+        ForNode {
+            name,
+            gates: self.configuration.gates().0,
+            metering: self.configuration.limits().metering,
+            ..defaults
+        }
     }
 
     /// Returns `keys` as the trusted keys, or the node's trusted keys if `keys` is empty.

@@ -70,7 +70,8 @@ fn code(image: &ImageSummary) -> impl Iterator<Item = String> {
 /// Returns the full description of a bundle as JSON.
 pub(crate) fn json(bundle: &Summary) -> Value {
     let signatures = bundle.signatures.iter();
-    let signatures = signatures.map(|signature| json!({"key": signature.key.to_string(), "trusted": signature.is_trusted}));
+    let signatures =
+        signatures.map(|signature| json!({"key": signature.key.to_string(), "trusted": signature.is_trusted}));
     let pods = bundle.pods.iter().map(|file| json!({"file": file.file, "pods": file.pods}));
     let images = bundle.images.iter().map(|image| {
         let code = image.code.iter().map(|code| {

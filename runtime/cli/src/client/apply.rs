@@ -89,7 +89,8 @@ impl Apply {
         let body = resolved.source.object(resolved.namespace.as_deref()).to_string();
         let request = ApiRequest { method: "PATCH", body: Some((PATCH, body.into())), ..ApiRequest::get(path) };
         let applied = agent.status_and_json(request.query(query)).await;
-        let (code, object) = applied.map_err(|error| with_conflict_advice(resolved.source.explain(error, "applying")))?;
+        let (code, object) =
+            applied.map_err(|error| with_conflict_advice(resolved.source.explain(error, "applying")))?;
         let version = |object: &Value| object["metadata"]["resourceVersion"].clone();
         let action = match before {
             None if code == 201 => "created",

@@ -37,7 +37,10 @@ impl Create {
         let agent = self.connection.agent().with_known_warnings(warnings);
         let resources = Resources::discover(&agent).await?;
         let mut printer = self.output.clone().map(Printer::new);
-        for_each_reporting(objects, async |manifest_object| self.create(&agent, &resources, manifest_object, &mut printer).await).await
+        for_each_reporting(objects, async |manifest_object| {
+            self.create(&agent, &resources, manifest_object, &mut printer).await
+        })
+        .await
     }
 
     async fn create(
@@ -54,7 +57,8 @@ impl Create {
             .maybe("dryRun", (self.dry_run == "server").then_some("All"));
         let path = resolved.target.resource.collection(resolved.namespace.as_deref());
         let request = ApiRequest::with("POST", path, &resolved.source.object(resolved.namespace.as_deref()));
-        let object = agent.json(request.query(query)).await.map_err(|error| resolved.source.explain(error, "creating"))?;
+        let object =
+            agent.json(request.query(query)).await.map_err(|error| resolved.source.explain(error, "creating"))?;
         match printer {
             Some(printer) => printer.object(&object, &resolved.target.resource),
             None => {

@@ -27,7 +27,12 @@ pub(crate) struct Lines {
 impl Lines {
     /// Creates a reporter for standard output.
     pub(crate) fn new(pods: usize) -> Self {
-        Self { has_several_pods: pods > 1, phases: vec![None; pods], ready: vec![false; pods], terminations: Terminations::default() }
+        Self {
+            has_several_pods: pods > 1,
+            phases: vec![None; pods],
+            ready: vec![false; pods],
+            terminations: Terminations::default(),
+        }
     }
 
     /// Formats an update as lines.
@@ -63,7 +68,12 @@ impl Lines {
                     lines.push(self.line(elapsed, pod_ref, None, label));
                 }
                 if self.phases[pod_ref.index].replace(status.phase) != Some(status.phase) {
-                    lines.push(self.line(elapsed, pod_ref, None, &phase(status.phase, &status.reason, &status.message)));
+                    lines.push(self.line(
+                        elapsed,
+                        pod_ref,
+                        None,
+                        &phase(status.phase, &status.reason, &status.message),
+                    ));
                 }
                 lines
             }

@@ -63,7 +63,7 @@ pub(crate) struct Run {
     #[arg(long, value_name = "TIME", value_parser = restart_period)]
     max_container_restart_period: Option<HumanDuration>,
     /// Directory for emptyDir volumes (default: a temporary directory)
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// Directory for compiled modules (default: husk's directory in the user's cache)
     #[arg(long, value_name = "DIR", env = "HUSK_CACHE")]

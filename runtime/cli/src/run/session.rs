@@ -259,7 +259,8 @@ impl Session {
     /// were any. Lines that are not read fast enough stay in their log, which drops the oldest.
     fn show_lines(&mut self, before: Option<Duration>) -> bool {
         // Share the capacity equally, so that a noisy container cannot crowd out the others.
-        let share = self.printer.log_capacity().saturating_sub(self.pending_lines.len()).div_ceil(self.logs.len().max(1));
+        let share =
+            self.printer.log_capacity().saturating_sub(self.pending_lines.len()).div_ceil(self.logs.len().max(1));
         for log in &mut self.logs {
             for _ in 0..share {
                 let Some(line) = log.next() else { break };
@@ -274,7 +275,8 @@ impl Session {
             }
         }
         self.pending_lines.sort_by_key(|(at, ..)| *at);
-        let count = before.map_or(self.pending_lines.len(), |before| self.pending_lines.partition_point(|(at, ..)| *at <= before));
+        let count = before
+            .map_or(self.pending_lines.len(), |before| self.pending_lines.partition_point(|(at, ..)| *at <= before));
         for (at, pod_ref, container, line) in self.pending_lines.drain(..count) {
             self.printer.update(at.saturating_sub(self.offset), &pod_ref, Update::Log(container, line));
         }

@@ -20,7 +20,8 @@ pub(crate) fn table(timeline: &Timeline) -> String {
     let (container_width, what_width) = (width(subject_name, "CONTAINER"), width(|row| &row.what, "WHAT"));
     let mut out = String::new();
     let mut line = |clock: &str, [after, who, kind, what, detail]: [&str; 5]| {
-        let text = format!("{clock}{after:>time_width$}  {who:<container_width$}  {kind:<9}  {what:<what_width$}  {detail}");
+        let text =
+            format!("{clock}{after:>time_width$}  {who:<container_width$}  {kind:<9}  {what:<what_width$}  {detail}");
         out.push_str(text.trim_end());
         out.push('\n');
     };

@@ -57,7 +57,8 @@ pub(super) fn reset_list(view: PodView<'_>) -> Vec<ContainerToReset> {
     let is_trigger = |container: &ContainerSpec, found: &Instance| {
         has_ended(found) && restart::asks_to_restart_all(container, found.exit_code)
     };
-    let (triggers, others): (Vec<_>, Vec<_>) = instances.partition(|(container, _, found)| is_trigger(container, found));
+    let (triggers, others): (Vec<_>, Vec<_>) =
+        instances.partition(|(container, _, found)| is_trigger(container, found));
     let reset = |(container, instance, found): (&ContainerSpec, usize, &Instance)| ContainerToReset {
         name: container.name.clone(),
         instance,

@@ -67,7 +67,10 @@ impl EvictionManager {
     pub fn configure(&mut self, config: EvictionConfig) {
         self.config = config;
         let is_configured = |(signal, kind): &(Signal, Kind)| {
-            self.config.thresholds.iter().any(|threshold| (threshold.signal, Kind::from_threshold(threshold)) == (*signal, *kind))
+            self.config
+                .thresholds
+                .iter()
+                .any(|threshold| (threshold.signal, Kind::from_threshold(threshold)) == (*signal, *kind))
         };
         self.met_since.retain(|key, _| is_configured(key));
     }
@@ -240,14 +243,22 @@ mod tests {
     fn hard_threshold_is_immediate_soft_waits_for_grace() {
         let mut manager = new_manager(vec![hard(MEMORY, 100), soft(MEMORY, 200, 30)]);
         assert_eq!(manager.judge(at(0), &memory_available(200)), []);
-        assert_eq!(manager.judge(at(1), &memory_available(199)), threshold_met(200, 199, None), "pressure, but no eviction yet");
+        assert_eq!(
+            manager.judge(at(1), &memory_available(199)),
+            threshold_met(200, 199, None),
+            "pressure, but no eviction yet"
+        );
         assert_eq!(manager.shortages().collect::<Vec<_>>(), [Pressure::Memory]);
         assert_eq!(manager.judge(at(30), &memory_available(150)), threshold_met(200, 150, None));
         assert_eq!(manager.judge(at(31), &memory_available(150)), threshold_met(200, 150, Some(60)));
         // The grace period restarts after a recovery.
         assert_eq!(manager.judge(at(32), &memory_available(200)), []);
         assert_eq!(manager.judge(at(33), &memory_available(199)), threshold_met(200, 199, None));
-        assert_eq!(manager.judge(at(40), &memory_available(99)), threshold_met(100, 99, Some(0)), "the hard threshold takes precedence");
+        assert_eq!(
+            manager.judge(at(40), &memory_available(99)),
+            threshold_met(100, 99, Some(0)),
+            "the hard threshold takes precedence"
+        );
     }
 
     // spec: RES-09
@@ -264,7 +275,11 @@ mod tests {
         let mut manager = self::new_manager(vec![hard(MEMORY, 300), soft(MEMORY, 200, 30)]);
         manager.judge(at(0), &memory_available(150));
         assert_eq!(manager.judge(at(1), &memory_available(250)), threshold_met(300, 250, Some(0)));
-        assert_eq!(manager.judge(at(31), &memory_available(150)), threshold_met(300, 150, Some(0)), "the soft threshold's timer restarted");
+        assert_eq!(
+            manager.judge(at(31), &memory_available(150)),
+            threshold_met(300, 150, Some(0)),
+            "the soft threshold's timer restarted"
+        );
         manager.configure(EvictionConfig { thresholds: vec![soft(MEMORY, 200, 30)], ..manager.config.clone() });
         assert_eq!(manager.judge(at(32), &memory_available(150)), threshold_met(200, 150, None));
     }

@@ -144,7 +144,8 @@ impl Allocations {
 
     /// Returns the terminating pods, then the admitted pods with a priority below `priority`.
     pub(super) fn preemption_candidates(&self, priority: i32) -> impl Iterator<Item = &PodUid> {
-        let lower_priority = self.admitted.iter().take_while(move |(other_priority, _)| *other_priority < priority).map(|(_, uid)| uid);
+        let lower_priority =
+            self.admitted.iter().take_while(move |(other_priority, _)| *other_priority < priority).map(|(_, uid)| uid);
         self.terminating.iter().chain(lower_priority.filter(|uid| !self.terminating.contains(*uid)))
     }
 

@@ -18,7 +18,9 @@ impl Node {
         let Some(pod) = self.pods.get(uid) else { return };
         let Some(desired) = pod.resize_wanted() else { return };
         match self.resize_rejection(pod, desired) {
-            Some((pending, message)) => self.with_pod(now, uid, |pod, context| pod.reject_resize(pending, message, context)),
+            Some((pending, message)) => {
+                self.with_pod(now, uid, |pod, context| pod.reject_resize(pending, message, context))
+            }
             None => {
                 self.with_pod(now, uid, |pod, context| pod.grant_resize(context));
                 if let Some(pod) = self.pods.get_mut(uid) {

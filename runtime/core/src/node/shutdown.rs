@@ -83,7 +83,8 @@ impl Node {
             };
             let below = shutdown.steps.last().map(|(next, _)| *next);
             // A step without pods sets no timer, so it may be processed after it was due.
-            let start = if self.allocations.any_active_in_range(min_priority, below) { now } else { shutdown.until.min(now) };
+            let start =
+                if self.allocations.any_active_in_range(min_priority, below) { now } else { shutdown.until.min(now) };
             shutdown.until = start + period;
             let in_step = |priority: i32| priority >= min_priority && below.is_none_or(|below| priority < below);
             let all: Vec<PodUid> = self

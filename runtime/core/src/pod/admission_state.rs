@@ -55,8 +55,14 @@ impl Pod {
         let reason = reason.into();
         self.seat = AdmissionState::Refused;
         self.status.start_time = Some(context.now);
-        let event =
-            self.recorder.record(&self.uid, context, String::new(), EventKind::Warning, reason.clone(), message.clone());
+        let event = self.recorder.record(
+            &self.uid,
+            context,
+            String::new(),
+            EventKind::Warning,
+            reason.clone(),
+            message.clone(),
+        );
         context.emit(Action::Record { event });
         let message = alloc::format!("Pod was rejected: {message}");
         self.start_termination(

@@ -20,7 +20,12 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Pod {
     /// Sets the `DisruptionTarget` condition and deletes the pod, with the given grace period or its own.
-    pub(crate) fn disrupt(&mut self, disruption: Disruption, grace_seconds: Option<i64>, context: &mut SyncContext<'_>) {
+    pub(crate) fn disrupt(
+        &mut self,
+        disruption: Disruption,
+        grace_seconds: Option<i64>,
+        context: &mut SyncContext<'_>,
+    ) {
         if !self.status.phase.is_terminal() {
             self.set_condition(self.disruption_target(disruption, disruption.message().into()), context);
         }

@@ -206,7 +206,13 @@ impl Pod {
         self.schedule_retry(index, reason, message, context);
     }
 
-    fn handle_exited(&mut self, instance: &InstanceRef, outcome: Outcome, message: String, context: &mut SyncContext<'_>) {
+    fn handle_exited(
+        &mut self,
+        instance: &InstanceRef,
+        outcome: Outcome,
+        message: String,
+        context: &mut SyncContext<'_>,
+    ) {
         let Some(index) = self.slot_named(&instance.container) else { return };
         if matches!(&self.slots[index].state, SlotState::Starting { attempt, .. } if *attempt == instance.attempt) {
             // An exit also serves as the response to the start.
@@ -218,7 +224,8 @@ impl Pod {
         let stopped_for = live.stop.as_ref().map(|stop| stop.reason);
         let post_start = live.post_start;
         let pre_stop = live.stop.as_ref().map_or(HookRun::Over, |stop| stop.pre_stop);
-        let past_deadline = self.ending.as_ref().is_some_and(|termination| termination.cause == Cause::DeadlineExceeded);
+        let past_deadline =
+            self.ending.as_ref().is_some_and(|termination| termination.cause == Cause::DeadlineExceeded);
         let reason = match outcome.reason() {
             reasons::ERROR if past_deadline && stopped_for == Some(StopReason::PodEnds) => reasons::DEADLINE_EXCEEDED,
             reason => reason,
@@ -255,7 +262,9 @@ impl Pod {
     fn record_exit_event(&mut self, index: usize, outcome: Outcome, context: &mut SyncContext<'_>) {
         let (name, code, reason) = (self.slots[index].name.clone(), outcome.exit_code(), outcome.reason());
         match code {
-            0 => self.event(context, Some(index), EventKind::Normal, "Completed", format!("Container {name} completed")),
+            0 => {
+                self.event(context, Some(index), EventKind::Normal, "Completed", format!("Container {name} completed"))
+            }
             _ => {
                 let message = format!("Container {name} failed with exit code {code} ({reason})");
                 self.event(context, Some(index), EventKind::Warning, "Failed", message);
@@ -263,7 +272,13 @@ impl Pod {
         }
     }
 
-    fn hook_done(&mut self, instance: &InstanceRef, hook: Hook, result: Result<(), String>, context: &mut SyncContext<'_>) {
+    fn hook_done(
+        &mut self,
+        instance: &InstanceRef,
+        hook: Hook,
+        result: Result<(), String>,
+        context: &mut SyncContext<'_>,
+    ) {
         let Some(index) = self.slot_named(&instance.container) else { return };
         let Some(live) = self.slots[index].current(instance.attempt) else { return };
         match hook {
@@ -312,8 +327,9 @@ impl Pod {
     pub(super) fn set_condition(&mut self, condition: Condition, context: &mut SyncContext<'_>) {
         let conditions = &mut self.status.conditions;
         let existing = conditions.iter_mut().find(|existing| existing.kind == condition.kind);
-        let since =
-            existing.as_ref().and_then(|existing| existing.last_transition_time.filter(|_| existing.status == condition.status));
+        let since = existing
+            .as_ref()
+            .and_then(|existing| existing.last_transition_time.filter(|_| existing.status == condition.status));
         let condition = Condition { last_transition_time: since.or(Some(context.now)), ..condition };
         match existing {
             Some(existing) if *existing == condition => return,

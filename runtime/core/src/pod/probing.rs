@@ -159,7 +159,8 @@ impl Pod {
         // Waiting for the initial delay is the only case in which time alone makes the probe due. That does not apply
         // if the probe is also blocked by a pending startup probe or by its own verdict.
         let delay = Duration::from_secs(u64::from(probe.initial_delay_seconds));
-        let waits_only_for_delay = view.instance.is_some_and(|instance| instance.started != (kind == ProbeKind::Startup));
+        let waits_only_for_delay =
+            view.instance.is_some_and(|instance| instance.started != (kind == ProbeKind::Startup));
         let delay_ends_at = newest
             .filter(|instance| waits_only_for_delay && instance.state == InstanceState::Running)
             .and_then(since)

@@ -131,7 +131,8 @@ impl Pod {
             // The container is not Running until its `postStart` hook has finished (HOOK-01).
             (None, Some(live)) if live.post_start != HookRun::Over => {
                 let has_no_init_containers = self.spec.init_containers.is_empty();
-                let reason = if has_no_init_containers { reasons::CONTAINER_CREATING } else { reasons::POD_INITIALIZING };
+                let reason =
+                    if has_no_init_containers { reasons::CONTAINER_CREATING } else { reasons::POD_INITIALIZING };
                 (CowStr::Borrowed(reason), String::new())
             }
             (None, _) => return None,

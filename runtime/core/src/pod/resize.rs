@@ -154,7 +154,8 @@ impl Pod {
         }
         let desired = resources::pod_requests(&self.spec_after(asked));
         let current = resources::pod_requests(&self.spec);
-        let grows = desired.iter().any(|(name, amount)| current.get(name).is_none_or(|current_amount| amount > current_amount));
+        let grows =
+            desired.iter().any(|(name, amount)| current.get(name).is_none_or(|current_amount| amount > current_amount));
         Some(DeferredKey {
             grows,
             priority: core::cmp::Reverse(self.spec.priority()),
@@ -264,7 +265,10 @@ impl Pod {
     /// Returns true if a container's actuated resources differ from its allocated ones.
     fn is_unactuated(&self, container: &str) -> bool {
         let granted = self.allocated(container);
-        self.resize.actuated.get(container).is_some_and(|actuated_resources| granted.is_some_and(|granted| granted != actuated_resources))
+        self.resize
+            .actuated
+            .get(container)
+            .is_some_and(|actuated_resources| granted.is_some_and(|granted| granted != actuated_resources))
     }
 
     /// Records the `ResizeCompleted` event once a resize is done.

@@ -94,7 +94,9 @@ impl Pod {
         let restarts_all = actions::restart_all_wanted(&self.spec, &self.runtime, &self.status)
             || live.any(|slot| restart::asks_to_restart_all(self.container_of(slot), reasons::EXIT_CODE_UNKNOWN));
         let runs_at_most_once = |container: &ContainerSpec| restart::runs_at_most_once(container, policy);
-        !restarts_all && (self.spec.containers.iter().all(runs_at_most_once) || self.spec.init_containers.iter().any(runs_at_most_once))
+        !restarts_all
+            && (self.spec.containers.iter().all(runs_at_most_once)
+                || self.spec.init_containers.iter().any(runs_at_most_once))
     }
 
     /// Returns true if no app container will run again, or an interrupted init container must not run again.

@@ -55,7 +55,13 @@ impl Pod {
     }
 
     /// Kills a container that is running or starting, without a grace period.
-    pub(super) fn kill_now(&mut self, index: usize, reason: StopReason, message: String, context: &mut SyncContext<'_>) {
+    pub(super) fn kill_now(
+        &mut self,
+        index: usize,
+        reason: StopReason,
+        message: String,
+        context: &mut SyncContext<'_>,
+    ) {
         if self.slots[index].live().is_some_and(|live| live.stop.is_none()) {
             self.event(context, Some(index), EventKind::Normal, "Killing", message);
             self.abandon_post_start(index, context);

@@ -54,7 +54,11 @@ impl Pod {
     /// Returns the next deadline other than a probe's. Retries that were due by `now` count as handled.
     pub(super) fn next_wake_except_probes(&self, now: Instant) -> Option<Instant> {
         let next_retry = self.next_retry(now);
-        let slots = self.slots.iter().enumerate().filter_map(|(index, slot)| slot.live()?.next_wake(self.waits_for_other_containers(index)));
+        let slots = self
+            .slots
+            .iter()
+            .enumerate()
+            .filter_map(|(index, slot)| slot.live()?.next_wake(self.waits_for_other_containers(index)));
         let reason_changes = self.slots.iter().filter_map(|slot| slot.hold.as_ref()?.then.as_ref().map(|(at, ..)| *at));
         // A terminating pod starts no containers.
         let reason_changes = reason_changes.filter(|_| self.ending.is_none());

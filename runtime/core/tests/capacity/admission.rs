@@ -8,8 +8,8 @@ use husk_core::status::Phase;
 use husk_core::{Action, memory};
 
 use crate::support::{
-    amounts, limited, node, pending_message, pod_requesting, requesting, set_node_state, static_meta, unscheduled_reason,
-    with_priority, world_with,
+    amounts, limited, node, pending_message, pod_requesting, requesting, set_node_state, static_meta,
+    unscheduled_reason, with_priority, world_with,
 };
 use crate::world::{Life, OnSignal, Script, World, container, exits, meta, pod, secs, sidecar};
 
@@ -89,7 +89,11 @@ fn preemption_picks_fewest_lower_priority_pods() {
     assert_eq!(target.message, "default-scheduler: preempting to accommodate a higher priority pod");
     assert!(["u1", "u2"].iter().all(|uid| world.condition_of(uid, "DisruptionTarget").is_none()));
     assert_eq!(world.events("Preempted"), ["Preempted by pod u4 on node husk"]);
-    assert_eq!(unscheduled_reason(&world, "u4"), unschedulable("1 Insufficient cpu"), "the victim gets its grace period");
+    assert_eq!(
+        unscheduled_reason(&world, "u4"),
+        unschedulable("1 Insufficient cpu"),
+        "the victim gets its grace period"
+    );
     world.run_until(20.0);
     assert_eq!(unscheduled_reason(&world, "u4"), None);
     assert!(unscheduled_reason(&world, "u5").is_some(), "the freed CPU is reserved for the preemptor");
@@ -184,7 +188,11 @@ fn peripheral_is_exclusive_until_teardown() {
     world.apply("r", "u3", pod_requesting(&[("spi.husk.dev/bus-0", "1")]));
     world.run_until(10.0);
     assert_eq!(unscheduled_reason(&world, "u2"), unschedulable("1 Insufficient gpio.husk.dev/relay-1"));
-    assert_eq!(unscheduled_reason(&world, "u3"), unschedulable("1 Insufficient spi.husk.dev/bus-0"), "the node has none");
+    assert_eq!(
+        unscheduled_reason(&world, "u3"),
+        unschedulable("1 Insufficient spi.husk.dev/bus-0"),
+        "the node has none"
+    );
     world.delete(None);
     world.run_until(11.0);
     assert!(unscheduled_reason(&world, "u2").is_some(), "the teardown has not finished");
@@ -197,8 +205,10 @@ fn peripheral_is_exclusive_until_teardown() {
 fn exhausted_fuel_exits_with_152() {
     let spec = PodSpec { restart_policy: Never, ..pod_requesting(&[("husk.dev/fuel", "1M")]) };
     let mut world = world_with(&[("cpu", "1")]);
-    world
-        .script("a0", Script { instance_runs: vec![Life::Exit(secs(3), Outcome::Trap(Trap::OutOfFuel))], ..Script::default() });
+    world.script(
+        "a0",
+        Script { instance_runs: vec![Life::Exit(secs(3), Outcome::Trap(Trap::OutOfFuel))], ..Script::default() },
+    );
     world.apply("p", "u1", spec.clone());
     world.apply("q", "u2", spec);
     world.run_until(10.0);

@@ -9,7 +9,9 @@ use husk_core::selector::{Labels, Selector};
 use husk_core::spec::{PodMeta, PodSpec};
 use husk_core::status::Phase;
 
-use crate::support::{node, pending_message, pod_requesting, set_node_state, static_meta, unscheduled_reason, world_with};
+use crate::support::{
+    node, pending_message, pod_requesting, set_node_state, static_meta, unscheduled_reason, world_with,
+};
 use crate::world::{World, meta};
 
 fn pod_with_placement(make: impl FnOnce(&mut husk_core::placement::Placement)) -> PodSpec {
@@ -35,7 +37,8 @@ fn is_scheduled(world: &World, uid: &str) -> bool {
 #[test]
 fn node_selector_and_affinity_are_enforced() {
     let mut world = world_with(&[]);
-    let selecting = |value: &str| pod_with_placement(|p| p.demand.node_selector = [("zone".into(), value.into())].into());
+    let selecting =
+        |value: &str| pod_with_placement(|p| p.demand.node_selector = [("zone".into(), value.into())].into());
     let requiring = |operator: &str, value: &str| {
         let expressions =
             vec![NodeSelectorRequirement { key: "zone".into(), operator: operator.into(), values: vec![value.into()] }];

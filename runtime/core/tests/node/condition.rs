@@ -75,7 +75,10 @@ fn transition_time_changes_only_with_status() {
     assert_eq!((transition_seconds(&world, "Ready"), transition_seconds(&world, "PodScheduled")), (0.0, 0.0));
     // a0 restarts immediately, exits again at 15 and backs off until 25.
     world.run_until(16.0);
-    assert_eq!(condition_state(&world, "Ready"), condition_false("ContainersNotReady", "containers with unready status: [a0]"));
+    assert_eq!(
+        condition_state(&world, "Ready"),
+        condition_false("ContainersNotReady", "containers with unready status: [a0]")
+    );
     assert_eq!(transition_seconds(&world, "Ready"), 15.0);
     world.run_until(24.9);
     assert_eq!(transition_seconds(&world, "Ready"), 15.0);
@@ -117,11 +120,18 @@ fn message_lists_unready_containers() {
     for (at, names) in [(1.0, "s0 b0 a0"), (6.0, "s0 a0"), (36.0, "s0")] {
         world.run_until(at);
         let message = format!("containers with unready status: [{names}]");
-        assert_eq!(condition_state(&world, "ContainersReady"), condition_false("ContainersNotReady", &message), "at {at}");
+        assert_eq!(
+            condition_state(&world, "ContainersReady"),
+            condition_false("ContainersNotReady", &message),
+            "at {at}"
+        );
         assert_eq!(condition_state(&world, "Ready"), condition_false("ContainersNotReady", &message), "at {at}");
     }
     world.run_until(41.0);
-    assert_eq!((condition_state(&world, "ContainersReady"), condition_state(&world, "Ready")), (condition_true(), condition_true()));
+    assert_eq!(
+        (condition_state(&world, "ContainersReady"), condition_state(&world, "Ready")),
+        (condition_true(), condition_true())
+    );
 }
 
 // spec: COND-03
@@ -240,7 +250,8 @@ fn ready_follows_gate_condition() {
         assert_eq!(containers.status, ConditionStatus::True);
         (ready.status, ready.reason.to_string(), ready.message)
     };
-    let blocked_by_gate = |message: &str| (ConditionStatus::False, "ReadinessGatesNotReady".to_owned(), message.to_owned());
+    let blocked_by_gate =
+        |message: &str| (ConditionStatus::False, "ReadinessGatesNotReady".to_owned(), message.to_owned());
     let unblocked = (ConditionStatus::True, String::new(), String::new());
     let missing = "corresponding condition of pod readiness gate \"example.com/lb\" does not exist.";
     assert_eq!(ready(&world), blocked_by_gate(missing));

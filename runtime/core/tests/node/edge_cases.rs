@@ -70,7 +70,8 @@ fn edge_04_crash_loop_message_names_delay_and_container() {
 
 #[test]
 fn edge_05_probe_failures_reset_for_new_instance() {
-    let mut world = World::with(with_liveness(probe(Handler::Exec)), &[("a0", probe_failing_from(ProbeKind::Liveness, 0))]);
+    let mut world =
+        World::with(with_liveness(probe(Handler::Exec)), &[("a0", probe_failing_from(ProbeKind::Liveness, 0))]);
     world.run_until(45.0);
     // The first instance is killed at 20. The next starts immediately and lasts until 40.
     assert_eq!(world.signals("a0"), [20.0, 40.0]);
@@ -126,7 +127,8 @@ fn edge_08_only_readiness_is_probed_during_termination() {
 #[test]
 fn edge_16_restart_count_never_decreases() {
     let spec = pod(OnFailure, vec![sidecar("s0")], vec![container("a0")]);
-    let mut world = World::with(spec, &[("s0", exits(40, 0)), ("a0", instance_runs(&[(5, 1), (700, 1), (1, 1), (1, 0)]))]);
+    let mut world =
+        World::with(spec, &[("s0", exits(40, 0)), ("a0", instance_runs(&[(5, 1), (700, 1), (1, 1), (1, 0)]))]);
     world.run_until(2000.0);
     for name in ["s0", "a0"] {
         let all =

@@ -75,7 +75,8 @@ fn initial_delays_start_after_startup_succeeds() {
 // spec: PROBE-03
 #[test]
 fn startup_runs_again_in_the_next_instance() {
-    let script = Script { instance_runs: vec![Life::Exit(secs(15), Outcome::Code(1)), Life::Forever], ..Script::default() };
+    let script =
+        Script { instance_runs: vec![Life::Exit(secs(15), Outcome::Code(1)), Life::Forever], ..Script::default() };
     let mut world = world(Always, with_default_probes(&[Liveness, Startup]), script);
     world.run_until(40.0);
     assert_eq!(world.starts("a0"), [0.0, 15.0]);
@@ -88,7 +89,8 @@ fn startup_runs_again_in_the_next_instance() {
 fn every_instance_has_its_own_initial_delays() {
     let late = Probe { initial_delay_seconds: 4, ..probe(Handler::Exec) };
     let a0 = with_probes(&[(Startup, late.clone()), (Liveness, late)]);
-    let script = Script { instance_runs: vec![Life::Exit(secs(15), Outcome::Code(1)), Life::Forever], ..Script::default() };
+    let script =
+        Script { instance_runs: vec![Life::Exit(secs(15), Outcome::Code(1)), Life::Forever], ..Script::default() };
     let mut world = world(Always, a0, script);
     world.run_until(24.0);
     assert_eq!(world.probes("a0", Startup), [4.0, 19.0]);
@@ -136,13 +138,18 @@ fn probe_grace_period_applies_to_its_kill() {
         (Some(1), Always, 2.0),
     ] {
         for kind in [Liveness, Startup] {
-            let strict = Probe { termination_grace_period_seconds: probe_grace, failure_threshold: 1, ..probe(Handler::Exec) };
+            let strict =
+                Probe { termination_grace_period_seconds: probe_grace, failure_threshold: 1, ..probe(Handler::Exec) };
             let script = Script { on_signal: OnSignal::Ignores, ..fails(kind, 0, 1000) };
             let mut world = world(policy, with_probes(&[(kind, strict)]), script);
             world.run_until(grace - 0.1);
             assert!(world.kills("a0").is_empty());
             world.run_until(grace);
-            assert_eq!((world.signals("a0")[0], world.kills("a0")), (0.0, vec![grace]), "{probe_grace:?} {kind:?} {policy:?}");
+            assert_eq!(
+                (world.signals("a0")[0], world.kills("a0")),
+                (0.0, vec![grace]),
+                "{probe_grace:?} {kind:?} {policy:?}"
+            );
         }
     }
 }
@@ -315,7 +322,8 @@ fn verdict_holds_until_next_instance() {
 #[test]
 fn readiness_resets_for_next_instance() {
     let late = Probe { initial_delay_seconds: 3, ..probe(Handler::Exec) };
-    let script = Script { instance_runs: vec![Life::Exit(secs(20), Outcome::Code(1)), Life::Forever], ..Script::default() };
+    let script =
+        Script { instance_runs: vec![Life::Exit(secs(20), Outcome::Code(1)), Life::Forever], ..Script::default() };
     let mut world = world(Always, with_probes(&[(Readiness, late)]), script);
     world.run_until(19.9);
     assert!(is_ready(&world));
@@ -362,7 +370,8 @@ fn liveness_probe_does_not_affect_readiness() {
 // spec: PROBE-15
 #[test]
 fn readiness_is_probed_immediately_once_started() {
-    let mut one = world(Always, with_default_probes(&[Readiness]), Script { start_delay: secs(2), ..Script::default() });
+    let mut one =
+        world(Always, with_default_probes(&[Readiness]), Script { start_delay: secs(2), ..Script::default() });
     one.run_until(2.0);
     assert_eq!(one.probes("a0", Readiness), [2.0]);
     assert!(is_ready(&one));

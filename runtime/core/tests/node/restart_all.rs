@@ -28,7 +28,8 @@ fn ignores_signal() -> Script {
 
 /// Returns a world in which i0 runs for 2 s and a2 for 3 s, and a0 triggers one restart after 10 s.
 fn whole_world(policy: RestartPolicy) -> World {
-    let a0 = Script { instance_runs: vec![Life::Exit(secs(10), Outcome::Code(88)), Life::Forever], ..Script::default() };
+    let a0 =
+        Script { instance_runs: vec![Life::Exit(secs(10), Outcome::Code(88)), Life::Forever], ..Script::default() };
     let scripts =
         [("i0", exits(2, 0)), ("s0", ignores_signal()), ("a0", a0), ("a1", ignores_signal()), ("a2", exits(3, 0))];
     World::with(whole_pod(policy), &scripts)
@@ -118,7 +119,8 @@ fn pod_is_pending_during_restart() {
 fn ephemeral_containers_stay() {
     let mut spec = whole_pod(Never);
     spec.ephemeral_containers = vec![container("e0")];
-    let a0 = Script { instance_runs: vec![Life::Exit(secs(10), Outcome::Code(88)), Life::Forever], ..Script::default() };
+    let a0 =
+        Script { instance_runs: vec![Life::Exit(secs(10), Outcome::Code(88)), Life::Forever], ..Script::default() };
     let mut world = World::with(spec, &[("i0", exits(2, 0)), ("a0", a0)]);
     world.run_until(60.0);
     assert_eq!(world.starts("a0"), [2.0, 14.0]);

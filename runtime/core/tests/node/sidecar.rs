@@ -187,7 +187,8 @@ fn expired_grace_signals_remaining_sidecars_together() {
 // spec: SIDE-04
 #[test]
 fn slow_sidecar_consumes_grace_of_earlier_ones() {
-    let mut world = three_sidecars(&[("a0", exits_after_signal(4)), ("s2", ignores_signal()), ("s1", ignores_signal())]);
+    let mut world =
+        three_sidecars(&[("a0", exits_after_signal(4)), ("s2", ignores_signal()), ("s1", ignores_signal())]);
     world.run_until(10.0);
     world.delete(Some(10));
     world.run_until(60.0);
@@ -201,7 +202,8 @@ fn slow_sidecar_consumes_grace_of_earlier_ones() {
 #[test]
 fn stopped_sidecar_is_skipped_in_stop_order() {
     // s1 is in back-off when the pod is deleted.
-    let mut world = three_sidecars(&[("a0", exits_after_signal(4)), ("s1", exits(1, 1)), ("s2", exits_after_signal(3))]);
+    let mut world =
+        three_sidecars(&[("a0", exits_after_signal(4)), ("s1", exits(1, 1)), ("s2", exits_after_signal(3))]);
     world.run_until(5.0);
     assert_eq!(world.waiting("s1").0, "CrashLoopBackOff");
     world.delete(None);
@@ -215,7 +217,8 @@ fn stopped_sidecar_is_skipped_in_stop_order() {
 // spec: SIDE-04
 #[test]
 fn sidecar_that_exits_early_is_not_waited_for() {
-    let mut world = three_sidecars(&[("a0", exits_after_signal(6)), ("s2", exits(12, 0)), ("s1", exits_after_signal(1))]);
+    let mut world =
+        three_sidecars(&[("a0", exits_after_signal(6)), ("s2", exits(12, 0)), ("s1", exits_after_signal(1))]);
     world.run_until(10.0);
     world.delete(None);
     world.run_until(60.0);
@@ -229,7 +232,8 @@ fn sidecar_that_exits_early_is_not_waited_for() {
 fn pre_stop_hooks_start_together_and_signals_wait() {
     let hooked = |c: ContainerSpec| ContainerSpec { pre_stop: Some(Handler::Exec), ..c };
     let spec = pod(Always, vec![hooked(sidecar("s0")), hooked(sidecar("s1"))], vec![hooked(container("a0"))]);
-    let script = |hook, end| Script { hooks: [(Hook::PreStop, (secs(hook), Ok(())))].into(), ..exits_after_signal(end) };
+    let script =
+        |hook, end| Script { hooks: [(Hook::PreStop, (secs(hook), Ok(())))].into(), ..exits_after_signal(end) };
     let mut world = World::with(spec, &[("s0", script(1, 1)), ("s1", script(9, 1)), ("a0", script(2, 3))]);
     world.run_until(10.0);
     world.delete(None);

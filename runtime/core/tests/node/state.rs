@@ -183,7 +183,8 @@ fn terminated_reason_follows_outcome() {
 // spec: STATE-03
 #[test]
 fn start_failure_terminates_with_start_error() {
-    let script = Script { instance_runs: vec![Life::StartFails("RunContainerError", "not a module")], ..Script::default() };
+    let script =
+        Script { instance_runs: vec![Life::StartFails("RunContainerError", "not a module")], ..Script::default() };
     let mut world = World::with(pod(Never, vec![], vec![container("a0")]), &[("a0", script)]);
     world.run_until(1.0);
     let end = world.terminated("a0");
@@ -196,7 +197,8 @@ fn start_failure_terminates_with_start_error() {
 // spec: STATE-03
 #[test]
 fn failed_starts_count_as_restarts() {
-    let script = Script { instance_runs: vec![Life::StartFails("RunContainerError", "not a module")], ..Script::default() };
+    let script =
+        Script { instance_runs: vec![Life::StartFails("RunContainerError", "not a module")], ..Script::default() };
     let mut world = World::with(pod(Always, vec![], vec![container("a0")]), &[("a0", script)]);
     world.run_until(60.0);
     let starts = world.starts("a0").len();

@@ -333,8 +333,12 @@ fn in_all_states() -> Vec<(&'static str, World)> {
     };
     let fails = |reason| Script { instance_runs: vec![Life::StartFails(reason, "why")], ..Script::default() };
     let restarting = || {
-        let scripts =
-            [("i0", exits(1, 0)), ("a0", instance_runs(&[(14, 88)])), ("s0", ignores_signal()), ("a1", ignores_signal())];
+        let scripts = [
+            ("i0", exits(1, 0)),
+            ("a0", instance_runs(&[(14, 88)])),
+            ("s0", ignores_signal()),
+            ("a1", ignores_signal()),
+        ];
         World::with(restart_all_pod(), &scripts)
     };
     let changed = || {

@@ -275,7 +275,8 @@ pub(crate) fn restart_all() -> PodSpec {
 #[test]
 fn restart_all_survives_interruption() {
     for after in RESTART_AND_REBOOT {
-        let a0 = Script { instance_runs: vec![Life::Exit(secs(10), Outcome::Code(42)), Life::Forever], ..Script::default() };
+        let a0 =
+            Script { instance_runs: vec![Life::Exit(secs(10), Outcome::Code(42)), Life::Forever], ..Script::default() };
         let mut world = World::with(restart_all(), &[("i0", exits(1, 0)), ("a0", a0)]);
         // Interrupt as soon as the restart begins, before the exit of a1 is reported.
         world.run_until(10.9);

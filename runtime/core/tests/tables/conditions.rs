@@ -59,7 +59,8 @@ fn containers_ready_covers_apps_and_sidecars_only() {
         containers: vec![container("a", None), container("b", None)],
         ..PodSpec::default()
     };
-    let all = CONTAINER_STATES.map(|i| CONTAINER_STATES.map(|s| CONTAINER_STATES.map(|a| CONTAINER_STATES.map(|b| (i, s, a, b)))));
+    let all = CONTAINER_STATES
+        .map(|i| CONTAINER_STATES.map(|s| CONTAINER_STATES.map(|a| CONTAINER_STATES.map(|b| (i, s, a, b)))));
     for (i, s, a, b) in all.as_flattened().as_flattened().as_flattened() {
         let statuses_from = |pairs: &[(&str, Option<bool>)]| -> Vec<ContainerStatus> {
             pairs.iter().filter_map(|(name, known)| Some(status(name, (*known)?))).collect()
@@ -157,8 +158,10 @@ fn initialized_follows_init_containers_until_app_starts() {
     {
         let known = [("i", i), ("s", s), ("j", j)];
         // A sidecar is done when it has started, ready or not.
-        let to_status =
-            |(name, satisfied): (&str, bool)| ContainerStatus { ready: satisfied && name != "s", ..status(name, satisfied) };
+        let to_status = |(name, satisfied): (&str, bool)| ContainerStatus {
+            ready: satisfied && name != "s",
+            ..status(name, satisfied)
+        };
         let init: Vec<_> = known.iter().filter_map(|(name, known)| Some(to_status((name, (*known)?)))).collect();
         let app = [ContainerStatus { name: "a".into(), state, ..ContainerStatus::default() }];
         for (phase, was) in PHASES.iter().flat_map(|phase| [false, true].map(|was| (*phase, was))) {
@@ -180,7 +183,11 @@ fn initialized_follows_init_containers_until_app_starts() {
                 Some(message) if !started && !was => (false, "ContainersNotInitialized", message),
                 _ => (true, "", String::new()),
             };
-            assert_eq!(summarize(&initialized(input)), expected, "{phase:?}, was {was}, {known:?}, app started: {started}");
+            assert_eq!(
+                summarize(&initialized(input)),
+                expected,
+                "{phase:?}, was {was}, {known:?}, app started: {started}"
+            );
         }
     }
 }

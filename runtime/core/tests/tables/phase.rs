@@ -193,7 +193,8 @@ fn cases() -> impl Iterator<Item = Case> {
         })
     });
     frames.flat_map(move |(policy, init, sidecar, sidecar_first)| {
-        let without_apps = Case { policy, init, sidecar, sidecar_first, apps: vec![], terminal: false, is_static: false };
+        let without_apps =
+            Case { policy, init, sidecar, sidecar_first, apps: vec![], terminal: false, is_static: false };
         // Most combinations are unreachable regardless of the apps, so skip them early.
         let apps = if without_apps.is_reachable() { apps.clone() } else { vec![] };
         apps.into_iter().flat_map(move |apps| {

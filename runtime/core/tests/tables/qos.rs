@@ -105,6 +105,12 @@ fn pod_level_resources_alone_determine_class() {
         let whole = resources(pods);
         let pod = PodSpec { resources: Some(whole), containers: vec![container(containers)], ..PodSpec::default() };
         let effective_settings = if says(pods.0) || says(pods.1) { pods } else { containers };
-        assert_eq!(qos_class(&pod), expected(&[effective_settings]), "{:?}, {:?}", pod.resources, resources(containers));
+        assert_eq!(
+            qos_class(&pod),
+            expected(&[effective_settings]),
+            "{:?}, {:?}",
+            pod.resources,
+            resources(containers)
+        );
     }
 }

@@ -108,7 +108,8 @@ fn restart_decisions_match_table() {
         let (cells, line) = &table[matching_row];
         assert_eq!(case.actual(), cells[5], "{line}\n{case:?}");
     }
-    let unused_rows: Vec<_> = table.iter().zip(&used).filter(|(_, used)| **used == 0).map(|((_, line), _)| line).collect();
+    let unused_rows: Vec<_> =
+        table.iter().zip(&used).filter(|(_, used)| **used == 0).map(|((_, line), _)| line).collect();
     assert!(unused_rows.is_empty(), "rows that decide nothing: {unused_rows:#?}");
 }
 
@@ -177,7 +178,8 @@ impl Case {
     /// Returns the decision of the next pod sync.
     fn actual(&self) -> &'static str {
         let name = "it";
-        let container_under_test = ContainerSpec { restart_policy_rules: self.rules.clone(), ..container(name, self.own_policy) };
+        let container_under_test =
+            ContainerSpec { restart_policy_rules: self.rules.clone(), ..container(name, self.own_policy) };
         let (init, mut apps) = match self.kind {
             Kind::App => (vec![], vec![container_under_test]),
             Kind::Init | Kind::Sidecar => (vec![container_under_test], vec![]),
@@ -214,7 +216,8 @@ impl Case {
 #[test]
 fn deleted_pod_restarts_no_container() {
     for case in cases().into_iter().filter(|case| case.kind == Kind::App) {
-        let container_under_test = ContainerSpec { restart_policy_rules: case.rules.clone(), ..container("it", case.own_policy) };
+        let container_under_test =
+            ContainerSpec { restart_policy_rules: case.rules.clone(), ..container("it", case.own_policy) };
         let ended = Instance {
             state: InstanceState::Exited,
             exit_code: case.code,

@@ -423,7 +423,9 @@ impl World {
                     self.schedule_response(after, Input::HookDone { instance, hook, result });
                 }
             }
-            Action::Teardown { pod, attempt } => self.schedule_response(self.teardown_delay, Input::TornDown { pod, attempt }),
+            Action::Teardown { pod, attempt } => {
+                self.schedule_response(self.teardown_delay, Input::TornDown { pod, attempt })
+            }
             Action::UpdateResources { instance, revision, .. } => {
                 let response = match self.resize_failures.get(&*instance.container).cloned() {
                     None => Input::ResourcesUpdated { instance, revision },
@@ -512,11 +514,15 @@ impl World {
 
     /// Returns the start times of a container, in seconds after the pod was applied.
     pub(crate) fn starts(&self, container: &str) -> Vec<f64> {
-        self.times_of_actions(|action| matches!(action, Action::Start { instance } if &*instance.container == container))
+        self.times_of_actions(
+            |action| matches!(action, Action::Start { instance } if &*instance.container == container),
+        )
     }
 
     pub(crate) fn signals(&self, container: &str) -> Vec<f64> {
-        self.times_of_actions(|action| matches!(action, Action::Signal { instance, .. } if &*instance.container == container))
+        self.times_of_actions(
+            |action| matches!(action, Action::Signal { instance, .. } if &*instance.container == container),
+        )
     }
 
     pub(crate) fn kills(&self, container: &str) -> Vec<f64> {

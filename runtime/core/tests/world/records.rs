@@ -33,7 +33,10 @@ impl World {
 
     /// Schedules the instance to exit after the given number of seconds.
     pub(crate) fn schedule_exit(&mut self, instance: InstanceRef, delay_seconds: u64, outcome: Outcome) {
-        self.schedule_response(Duration::from_secs(delay_seconds), Input::Exited { instance, outcome, message: String::new() });
+        self.schedule_response(
+            Duration::from_secs(delay_seconds),
+            Input::Exited { instance, outcome, message: String::new() },
+        );
     }
 
     /// Returns a new node restored from the pods' records: the current ones for a handover, otherwise the persisted

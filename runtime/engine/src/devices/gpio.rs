@@ -144,7 +144,8 @@ impl Watch {
 
     /// Returns the next edge if one is pending.
     pub(super) fn take(&mut self) -> Result<Option<Edge>, ErrorCode> {
-        let pending = self.pending.take().or_else(|| try_next_edge(&mut **self.edges).map(|change| self.to_edge(change)));
+        let pending =
+            self.pending.take().or_else(|| try_next_edge(&mut **self.edges).map(|change| self.to_edge(change)));
         pending.transpose()
     }
 }

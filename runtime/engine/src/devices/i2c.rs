@@ -124,7 +124,11 @@ impl Bus {
     }
 
     /// Performs a transaction that contains one read, and returns its data.
-    pub(super) async fn read_transaction(&self, address: u16, operations: Vec<Operation>) -> Result<Vec<u8>, ErrorCode> {
+    pub(super) async fn read_transaction(
+        &self,
+        address: u16,
+        operations: Vec<Operation>,
+    ) -> Result<Vec<u8>, ErrorCode> {
         Ok(self.transaction(address, operations).await?.pop().unwrap_or_default())
     }
 }

@@ -278,7 +278,8 @@ impl Call<'_> {
             length: word(&step[8..]),
         });
         let steps: Vec<Step> = steps.collect();
-        let total_bytes = steps.iter().filter(|step| step.opcode != DELAY).map(|step| u64::from(step.length)).sum::<u64>();
+        let total_bytes =
+            steps.iter().filter(|step| step.opcode != DELAY).map(|step| u64::from(step.length)).sum::<u64>();
         if total_bytes > MAX_BYTES { Err(Failure::TooLong.into()) } else { Ok(steps) }
     }
 

@@ -327,7 +327,9 @@ async fn hung_call_blocks_only_its_container() {
         assert_eq!(stuck.wait().await, Outcome::Signal(9));
         assert!(!line.is_high(), "the other peripheral is in its safe state");
         // The bus cannot be claimed until the call returns.
-        let error = expect_start_error(engine().start(config(kind, std::slice::from_ref(&bus), &["names"]), Log::default()).await);
+        let error = expect_start_error(
+            engine().start(config(kind, std::slice::from_ref(&bus), &["names"]), Log::default()).await,
+        );
         assert!(error.message.contains("has not returned yet"), "{error}");
         sensor.hang(false);
         sensor.set(0, 0x1234);

@@ -72,7 +72,8 @@ async fn bulk_instruction_yields_to_other_guests() {
     let engine = Engine::new(EngineConfig { workers: 1, scratch_dir, ..EngineConfig::default() }).expect("engine");
     // The other guest prints many lines during its CPU share, so the log must be large.
     let log = Log::new(LogConfig { max_bytes: 64 << 20, max_lines: 4 << 20, ..LogConfig::default() });
-    let others = engine.start(ContainerConfig::new(image(&module_printing_up(PERIODIC_OUTPUT)).await), log.clone()).await;
+    let others =
+        engine.start(ContainerConfig::new(image(&module_printing_up(PERIODIC_OUTPUT)).await), log.clone()).await;
     let others = others.expect("started");
     next_line(&log).await;
     for (what, instruction) in moves {

@@ -249,7 +249,8 @@ mod tests {
     fn all_images_of_a_pod_are_found() {
         let text = "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec:\n  initContainers: [{name: i, image: init:1}]\n  containers: [{name: c, image: app:1}]\n  volumes: [{name: v, image: {reference: 'data:1'}}]\n";
         let pods = check(&[file("a.yaml", text)], &ForNode::default()).expect("valid");
-        let found: Vec<_> = pods.images.iter().map(|image_use| (&*image_use.location.path, &*image_use.image)).collect();
+        let found: Vec<_> =
+            pods.images.iter().map(|image_use| (&*image_use.location.path, &*image_use.image)).collect();
         assert_eq!(
             found,
             [

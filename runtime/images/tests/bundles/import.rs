@@ -120,7 +120,8 @@ fn import_is_atomic() {
     fs::remove_file(&file).expect("removed");
     fs::create_dir_all(file.join("in the way")).expect("made");
     let before = fixture.snapshot();
-    let error = fixture.import(&fixture.build("fourth.tar", &["one", "two"]), &trust).expect_err("in the way").to_string();
+    let error =
+        fixture.import(&fixture.build("fourth.tar", &["one", "two"]), &trust).expect_err("in the way").to_string();
     assert!(error.contains("edge.yaml: "), "{error}");
     let mut after = fixture.snapshot();
     // The rollback rewrote the previous index.

@@ -48,6 +48,8 @@ impl Driver {
         let mut earlier = spec.init_containers.iter().take_while(|container| *container.name != *instance.container);
         let mut statuses = status.init_container_statuses.iter().chain(&status.container_statuses);
         earlier.any(|container| !container.is_sidecar())
-            && statuses.any(|container_status| *container_status.name == *instance.container && container_status.restart_count == 0)
+            && statuses.any(|container_status| {
+                *container_status.name == *instance.container && container_status.restart_count == 0
+            })
     }
 }

@@ -84,7 +84,10 @@ impl Disks {
         state.busy.remove(&disk);
         let failing_pods = failing.iter().map(|(pod, _)| pod.clone()).collect();
         let failed_before = state.suspects.insert(disk, failing_pods).unwrap_or_default();
-        failing.into_iter().filter(|(pod, _)| failed_before.contains(pod) && state.reported.insert(pod.clone())).collect()
+        failing
+            .into_iter()
+            .filter(|(pod, _)| failed_before.contains(pod) && state.reported.insert(pod.clone()))
+            .collect()
     }
 
     fn state(&self) -> MutexGuard<'_, CheckState> {

@@ -69,7 +69,8 @@ impl PressureState {
     /// Creates the state without thresholds. No pod is evicted until they are set, when subscribers are ready for the
     /// events.
     pub(super) fn new() -> Self {
-        let eviction_manager = EvictionManager::new(EvictionConfig { thresholds: Vec::new(), ..EvictionConfig::default() });
+        let eviction_manager =
+            EvictionManager::new(EvictionConfig { thresholds: Vec::new(), ..EvictionConfig::default() });
         Self { eviction_manager, urgent: BTreeSet::new(), permit: Weak::new(), futile_reclaim: None }
     }
 

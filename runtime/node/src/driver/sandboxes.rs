@@ -121,8 +121,11 @@ impl Driver {
             if limits.is_empty() {
                 continue;
             }
-            let (overflow, sender, pod) =
-                (upkeep::wait_for_limit_exceeded(limits, Arc::downgrade(sandbox)), self.result_sender.clone(), pod.clone());
+            let (overflow, sender, pod) = (
+                upkeep::wait_for_limit_exceeded(limits, Arc::downgrade(sandbox)),
+                self.result_sender.clone(),
+                pod.clone(),
+            );
             husk_engine::task::spawn(async move {
                 if let Some(message) = overflow.await {
                     let _ = sender.send(TaskResult::Input(Input::LimitExceeded { pod, message }));
@@ -136,8 +139,9 @@ impl Driver {
     fn max_memory(&self, pod: &PodUid) -> Option<Quantity> {
         let memory = |list: &ResourceList| list.get("memory").cloned().filter(|amount| *amount > Quantity::ZERO);
         let limit = self.node.spec(pod).and_then(|spec| {
-            let is_limited = spec.resources.as_ref().is_some_and(|pod_resources| memory(&pod_resources.limits).is_some())
-                || spec.all_containers().all(|(_, container)| memory(&container.resources.limits).is_some());
+            let is_limited =
+                spec.resources.as_ref().is_some_and(|pod_resources| memory(&pod_resources.limits).is_some())
+                    || spec.all_containers().all(|(_, container)| memory(&container.resources.limits).is_some());
             memory(&pod_limits(spec)).filter(|_| is_limited)
         });
         limit.into_iter().chain(memory(&self.deps.machine.allocatable())).min()

@@ -78,7 +78,8 @@ impl ConnectionError {
 /// Connects to the first of the endpoint's addresses that accepts.
 pub(crate) async fn dial(endpoint: &Endpoint, map_address: &impl AddressMap) -> Result<TcpStream, ConnectionError> {
     let addresses = lookup(endpoint).await?;
-    let mut last_error = ConnectionError::Lookup { host: endpoint.host.clone(), error: io::Error::other("no such host") };
+    let mut last_error =
+        ConnectionError::Lookup { host: endpoint.host.clone(), error: io::Error::other("no such host") };
     for address in addresses {
         let connected = async {
             let stream = TcpStream::connect(map_address(address)).await?;

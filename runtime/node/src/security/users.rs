@@ -124,7 +124,10 @@ impl Users {
             }
             (Some(user), _) => (user, group.unwrap_or(0)),
             (None, Some(Ok((0, _)))) if must_not_be_root => {
-                return Err(format!("container has runAsNonRoot and image will run as root {}", container_description()));
+                return Err(format!(
+                    "container has runAsNonRoot and image will run as root {}",
+                    container_description()
+                ));
             }
             (None, Some(Ok((user, image_group)))) => (user, group.or(image_group).unwrap_or(0)),
             (None, Some(Err(name))) if must_not_be_root => {

@@ -102,7 +102,8 @@ impl UsageSampler {
         for (uid, pod) in &mut pods {
             let previous = before.as_ref().and_then(|before| before.pods.get(uid));
             for container in &mut pod.containers {
-                let previous = previous.and_then(|pod| pod.containers.iter().find(|previous| previous.name == container.name));
+                let previous =
+                    previous.and_then(|pod| pod.containers.iter().find(|previous| previous.name == container.name));
                 // A lower total means that the container was restarted.
                 let before = previous.map(|previous| previous.cpu.cpu).filter(|before| *before <= container.cpu.cpu);
                 container.cores = cores(container.cpu.cpu, before.unwrap_or_default());

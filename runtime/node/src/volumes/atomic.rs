@@ -19,7 +19,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _, symlink};
 use std::path::{Component, Path};
 
-use super::files::{FilesByPath, File};
+use super::files::{File, FilesByPath};
 use crate::security::users::VolumeOwner;
 
 const DATA: &str = "..data";
@@ -93,7 +93,8 @@ fn checked(path: &str) -> io::Result<&Path> {
 
 fn is_same(dir: &Path, files: &FilesByPath) -> bool {
     let Ok(existing) = walk(dir, Path::new("")) else { return false };
-    existing.len() == files.len() && files.iter().all(|(path, file)| existing.contains(path) && file_matches(&dir.join(path), file))
+    existing.len() == files.len()
+        && files.iter().all(|(path, file)| existing.contains(path) && file_matches(&dir.join(path), file))
 }
 
 /// Returns the relative paths of all files under a directory.

@@ -119,7 +119,8 @@ impl Limit {
 fn own_limits(spec: Option<&PodSpec>, in_memory: bool) -> impl Iterator<Item = (String, Option<Limit>)> {
     volumes(spec).filter_map(move |volume| {
         let source = volume.empty_dir.as_ref()?;
-        let size_limit = source.size_limit.as_ref().and_then(|limit| Limit::from_quantity(&Quantity::parse(&limit.0).ok()?));
+        let size_limit =
+            source.size_limit.as_ref().and_then(|limit| Limit::from_quantity(&Quantity::parse(&limit.0).ok()?));
         ((source.medium.as_deref() == Some("Memory")) == in_memory).then(|| (volume.name.clone(), size_limit))
     })
 }

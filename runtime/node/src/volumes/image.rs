@@ -24,7 +24,12 @@ enum Files {
 impl MountedImages {
     /// Resolves the image of each of the pod's `image` volumes, pulling it if its pull policy requires that. A failure
     /// is stored and reported when that volume is created. `base` is the directory of the manifest.
-    pub(crate) async fn ensure_pulled(spec: &PodSpec, base: &Path, images: &Images, pull_context: &PullContext) -> Self {
+    pub(crate) async fn ensure_pulled(
+        spec: &PodSpec,
+        base: &Path,
+        images: &Images,
+        pull_context: &PullContext,
+    ) -> Self {
         let mut found = BTreeMap::new();
         for volume in volumes(Some(spec)) {
             let Some(source) = &volume.image else { continue };

@@ -38,7 +38,8 @@ async fn missing_image_is_pulled_from_a_source() {
     let test_node = TestNode::new();
     let layout = Layout::new(&test_node.path("stick/app"));
     layout.add("1.0", &[Layer::Module("app.wasm", &exits(5))], "{}");
-    let seen = test_node.run_with(|config| config.with_source(test_node.path("stick")), "app:1.0", "IfNotPresent").await;
+    let seen =
+        test_node.run_with(|config| config.with_source(test_node.path("stick")), "app:1.0", "IfNotPresent").await;
     assert_eq!(seen.exit_code(), Some(5), "{seen:?}");
     assert_eq!(seen.events("Pulling"), ["Pulling image \"app:1.0\""]);
     let pulled = seen.events("Pulled");
@@ -68,8 +69,9 @@ async fn always_pulls_newest_and_falls_back_to_stored() {
     fs::write(test_node.path("stick/other.tar"), [0; 257].iter().chain(b"ustar half").copied().collect::<Vec<_>>())
         .expect("written");
     assert_eq!(code("Always").await, Some(2));
-    let seen =
-        test_node.watch(with_usb(ImagesConfig::default()), "other", "", |seen| seen.waiting().0 == "ErrImagePull").await;
+    let seen = test_node
+        .watch(with_usb(ImagesConfig::default()), "other", "", |seen| seen.waiting().0 == "ErrImagePull")
+        .await;
     assert!(seen.waiting().1.contains("other.tar"), "{seen:?}");
     // Without a policy, the tag determines it.
     layout_with(&test_node.path("stick/app"), "latest", 3);
@@ -215,7 +217,7 @@ async fn bad_image_affects_only_its_own_pod() {
         ("./script.wasm", "not a Wasm file"),
         ("./cut.wasm", "truncated"),
         ("./invalid.wasm", "invalid.wasm"),
-        ("./big.wasm", "bigger than"),
+        ("./big.wasm", "exceeds this node's size limit"),
         ("./pipe.wasm", "a pipe, not a file"),
         ("wrong:1", "has the digest"),
         ("./none.wasm", "none.wasm"),

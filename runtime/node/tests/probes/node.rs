@@ -69,8 +69,10 @@ impl Node {
     /// Deletes a pod and waits until the agent has forgotten it.
     pub(crate) async fn delete(&mut self, pod: &PodUid) {
         self.node.delete(pod, Some(0));
-        self.wait_for_update(|notice| matches!(notice, NodeUpdate::Forgotten { pod: gone, .. } if gone == pod).then_some(()))
-            .await;
+        self.wait_for_update(|notice| {
+            matches!(notice, NodeUpdate::Forgotten { pod: gone, .. } if gone == pod).then_some(())
+        })
+        .await;
     }
 
     pub(crate) async fn shutdown(self) {

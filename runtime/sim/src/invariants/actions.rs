@@ -196,7 +196,8 @@ impl PodModel {
         let container = &mut self.containers[index];
         rule!(container.pulled == Some(at.attempt), now, "the image is pulled before a start", "{at:?}");
         rule!(container.alive.is_none(), now, "one instance at a time", "{at:?} beside {:?}", container.alive);
-        if let (Some(code), 0, false, false) = (container.ended, container.rule_count, container.may_rerun, restart_all) {
+        if let (Some(code), 0, false, false) = (container.ended, container.rule_count, container.may_rerun, restart_all)
+        {
             let again = match (role, container.policy.unwrap_or(policy)) {
                 (Role::Ephemeral, _) | (_, RestartPolicy::Never) => false,
                 (Role::Init, _) | (_, RestartPolicy::OnFailure) => code != 0,
@@ -218,7 +219,11 @@ impl PodModel {
         let grace_expired = self.deletion.is_none_or(|deletion| deletion.timestamp <= now)
             || self.ends_by.is_some_and(|ends_by| ends_by <= now);
         let index = self.containers.iter().position(|container| container.name == at.container).unwrap_or_default();
-        if must_stop_in_order && !grace_expired && self.containers[index].role == Role::Sidecar && !self.containers[index].has_stop_cause {
+        if must_stop_in_order
+            && !grace_expired
+            && self.containers[index].role == Role::Sidecar
+            && !self.containers[index].has_stop_cause
+        {
             // As upstream, a sidecar waits only for the next one. If that has already exited, it need not wait for
             // later ones.
             let next = self.containers.iter().skip(index + 1).position(|other| other.role == Role::Sidecar);
@@ -281,7 +286,12 @@ impl PodModel {
         run: u32,
         node: &Node,
     ) -> Result<(), Violation> {
-        rule!(self.is_instance_running(at) && !self.gone, now, "only running instances are probed", "{kind:?} of {at:?}");
+        rule!(
+            self.is_instance_running(at) && !self.gone,
+            now,
+            "only running instances are probed",
+            "{kind:?} of {at:?}"
+        );
         let ends = self.deletion_requested;
         let uid = self.uid.clone();
         let shows_running = node.status(&uid).is_some_and(|status| is_running(status, &at.container));
@@ -299,7 +309,12 @@ impl PodModel {
     }
 
     fn hook(&mut self, now: Instant, at: &InstanceRef, hook: Hook, node: &Node) -> Result<(), Violation> {
-        rule!(self.is_instance_running(at) && !self.gone, now, "hooks run only in running instances", "{hook:?} of {at:?}");
+        rule!(
+            self.is_instance_running(at) && !self.gone,
+            now,
+            "hooks run only in running instances",
+            "{hook:?} of {at:?}"
+        );
         if hook == Hook::PreStop {
             self.check_may_stop(now, at, node)?;
         }

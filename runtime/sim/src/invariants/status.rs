@@ -192,7 +192,8 @@ impl PodModel {
 
     /// Checks that the readiness conditions agree with the container statuses.
     fn check_ready(&self, now: Instant, status: &PodStatus) -> Result<(), Violation> {
-        let (ready, containers_ready) = (is_condition_true(status, reasons::READY), is_condition_true(status, reasons::CONTAINERS_READY));
+        let (ready, containers_ready) =
+            (is_condition_true(status, reasons::READY), is_condition_true(status, reasons::CONTAINERS_READY));
         let uid = &self.uid;
         rule!(!ready || containers_ready, now, "a ready pod has ready containers", "{uid}");
         rule!(!status.phase.is_terminal() || !containers_ready, now, "a pod that ended is not ready", "{uid}");

@@ -220,7 +220,9 @@ impl Harness {
         match act {
             Op::Put(name, size) => {
                 let body = self.bytes(size);
-                self.add_to_batch(Edit::Object(key(name), Some(body.clone())), |b| b.put(key(name), "u", body, Expect::Any));
+                self.add_to_batch(Edit::Object(key(name), Some(body.clone())), |b| {
+                    b.put(key(name), "u", body, Expect::Any)
+                });
             }
             Op::Delete(name) => self.add_to_batch(Edit::Object(key(name), None), |b| b.delete(key(name), Expect::Any)),
             Op::Record(name, size) => {

@@ -233,7 +233,8 @@ impl ManifestDirs {
                         pod.identity,
                         winner.display()
                     );
-                    problems.push(ManifestProblem::new(problem(&self.path_of(loser.as_os_str()), message), [winning_pod]));
+                    problems
+                        .push(ManifestProblem::new(problem(&self.path_of(loser.as_os_str()), message), [winning_pod]));
                 }
             }
         }

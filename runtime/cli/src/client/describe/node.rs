@@ -136,7 +136,10 @@ fn total<'a>(pods: impl IntoIterator<Item = &'a Value>, list: &str, resource: &s
                 largest = with_sidecars;
             }
         }
-        items(&spec["containers"]).iter().filter_map(quantity_of).for_each(|quantity| running.add_saturating(&quantity));
+        items(&spec["containers"])
+            .iter()
+            .filter_map(quantity_of)
+            .for_each(|quantity| running.add_saturating(&quantity));
         total.add_saturating(if largest.nanos() > running.nanos() { &largest } else { &running });
     }
     total

@@ -249,7 +249,9 @@ impl<'a> WatchOutput<'a> {
                 if rows.is_empty() { Ok(()) } else { rows.write() }
             }
             Self::Objects { .. } if is_one => self.print_event("ADDED", page),
-            Self::Objects { .. } => items(&page["items"]).iter().try_for_each(|object| self.print_event("ADDED", object)),
+            Self::Objects { .. } => {
+                items(&page["items"]).iter().try_for_each(|object| self.print_event("ADDED", object))
+            }
         }
     }
 

@@ -74,7 +74,14 @@ fn draw_phases(canvas: &mut Canvas, axis: &Axis, timeline: &Timeline) {
     for (from, to, status) in timeline.spans(&ready) {
         let (x, width) = axis.interval(from, to);
         let class = if *status == ConditionStatus::True { "s-ready" } else { "not-ready" };
-        canvas.bar(x, HEADER_HEIGHT + PHASE_HEIGHT + 6.0, width, 5.0, class, &format!("Ready {}", format_interval(timeline, from, to)));
+        canvas.bar(
+            x,
+            HEADER_HEIGHT + PHASE_HEIGHT + 6.0,
+            width,
+            5.0,
+            class,
+            &format!("Ready {}", format_interval(timeline, from, to)),
+        );
     }
 }
 

@@ -305,7 +305,8 @@ impl<'c> SimulatedNode<'c> {
                 assert!(!self.completed.contains(&done), "an init container runs again: {done:?}");
                 let id = format!("husk://{}/{}/{}", instance.pod, instance.container, instance.attempt);
                 self.schedule_input(soon, Input::Started { instance: instance.clone(), id });
-                if let Guest { run_time: Some(lives), code, .. } = shapes::guest(&instance.container, instance.attempt) {
+                if let Guest { run_time: Some(lives), code, .. } = shapes::guest(&instance.container, instance.attempt)
+                {
                     self.exit(soon + lives, instance, Outcome::Code(code));
                 }
             }
