@@ -32,6 +32,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The controller that keeps Pod objects and the node in sync.
 pub(crate) struct PodSync {
+    /// Dereferences to `husk_node::Kubelet`, which has the methods that are called here.
     node: Arc<LocalNode>,
     objects: Objects,
     wall: Arc<WallClock>,

@@ -1,4 +1,4 @@
-//! The agent's main task, which feeds inputs to the core and executes its actions. The core is `husk_core::Node`, the
+//! The kubelet's task, which feeds inputs to the core and executes its actions. The core is `husk_core::Node`, the
 //! pod lifecycle state machine, which does no I/O itself.
 //!
 //! Slow work runs in separate tasks that report back through a channel. Only this task accesses the core.
@@ -137,6 +137,7 @@ enum Step {
 pub(crate) struct Driver {
     config: KubeletConfig,
     deps: NodeDeps,
+    /// The lifecycle engine.
     node: Node,
     engine: Engine,
     addresses: Arc<Addresses>,
@@ -459,6 +460,7 @@ impl Driver {
                 self.update_resources(instance, revision, &resources);
             }
             Action::Teardown { pod, attempt } => self.tear_down(pod, attempt),
+            // The caller handles these two itself, because their order matters.
             Action::StatusChanged { .. } | Action::Persist { .. } => {}
             // Only the object is gone. The pod's containers may still be running and are torn down afterwards.
             Action::Gone { pod } => self.notify(NodeUpdate::Gone { at: self.now(), pod }),

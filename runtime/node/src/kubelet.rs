@@ -217,7 +217,8 @@ impl Kubelet {
         &self.histories
     }
 
-    /// Creates or updates a pod. The pod must be defaulted and valid, and have a UID.
+    /// Creates or updates a pod. The pod must be defaulted and valid, and have a UID. `base` is the directory against
+    /// which images that are given as relative paths are resolved.
     pub fn apply(&self, pod: Pod, base: PathBuf) -> PodHandle {
         let uid = PodUid::from(pod.metadata.uid.as_deref().unwrap_or_default());
         let logs = self.logs.for_pod(&uid, &pod);

@@ -40,7 +40,8 @@ pub fn record(bytes: &[u8]) {
     let written = record.to_bytes();
     let again = PodRecord::from_bytes(&written).unwrap_or_else(|error| panic!("round trip failed: {error}"));
     assert_eq!(again.to_bytes(), written, "encoding is not stable across a round trip");
-    let interruption = [Interruption::Handover, Interruption::AgentRestart, Interruption::Reboot][usize::from(choice % 3)];
+    let interruption =
+        [Interruption::Handover, Interruption::AgentRestart, Interruption::Reboot][usize::from(choice % 3)];
     let now = if choice & 0x80 == 0 { record.saved_at() } else { Instant::from_secs(1_000) };
     restore_and_run(record, now, interruption, *responses);
 }
@@ -54,7 +55,8 @@ fn bases() -> &'static [Vec<u8>] {
             let next = |state: &u32| Some(state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223));
             std::iter::successors(Some(seed), next).skip(1).map(|state| (state >> 24) as u8).take(1500).collect()
         };
-        let sequences = (0..SEQUENCES).filter_map(|seed| Life::arbitrary(&mut Unstructured::new(&random_bytes(seed))).ok());
+        let sequences =
+            (0..SEQUENCES).filter_map(|seed| Life::arbitrary(&mut Unstructured::new(&random_bytes(seed))).ok());
         sequences.flat_map(crate::node::records).collect()
     })
 }

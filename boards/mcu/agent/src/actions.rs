@@ -54,7 +54,9 @@ impl Agent<'_> {
             // Resource updates never reach the core on a microcontroller.
             Action::UpdateResources { .. } => {}
             Action::Start { instance } => self.start(instance)?,
-            Action::Signal { instance, signal } => self.signal(self.running_container(&instance)?, signal::number(&signal)?)?,
+            Action::Signal { instance, signal } => {
+                self.signal(self.running_container(&instance)?, signal::number(&signal)?)?
+            }
             Action::Kill { instance } => self.signal(self.running_container(&instance)?, KILL)?,
             Action::RunProbe { instance, kind, run, timeout } => {
                 let (at, role) = (self.running_container(&instance)?, Role::Probe { kind, run, timeout });
@@ -138,7 +140,11 @@ impl Agent<'_> {
     /// Handles the exit of a process. When a container's main process exits, all its other processes are terminated.
     pub(crate) fn on_process_exit(&mut self, container_index: usize, role: Role, (outcome, message): Termination) {
         if role != Role::Main {
-            return self.report(container_index, role, if outcome == Outcome::Code(0) { Ok(()) } else { Err("command failed") });
+            return self.report(
+                container_index,
+                role,
+                if outcome == Outcome::Code(0) { Ok(()) } else { Err("command failed") },
+            );
         }
         while let Some(process) = self.processes.iter().position(|process| process.container == container_index) {
             self.remove(process);
@@ -159,7 +165,9 @@ impl Agent<'_> {
     /// Reports the result of a probe or hook. The message never comes from a guest, because each distinct message costs
     /// an event on the agent's heap.
     pub(crate) fn report(&mut self, container_index: usize, role: Role, result: Result<(), &'static str>) {
-        let Some(instance) = self.containers[container_index].live.as_ref().map(|live| live.instance.clone()) else { return };
+        let Some(instance) = self.containers[container_index].live.as_ref().map(|live| live.instance.clone()) else {
+            return;
+        };
         match role {
             Role::Main => {}
             Role::Hook(hook) => {

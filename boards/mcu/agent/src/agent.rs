@@ -170,7 +170,8 @@ impl Agent<'_> {
         for (number, pod_entry) in manifest.pods.iter().take(MAX_PODS).enumerate() {
             let (pod, first) = (self.pods.len(), self.containers.len());
             let admitted = admission.admit(&pod_entry, &mut |spec, places| {
-                let (number, regions) = ((self.containers.len() - first) as u8, (pool + places.own, pool + places.hooks));
+                let (number, regions) =
+                    ((self.containers.len() - first) as u8, (pool + places.own, pool + places.hooks));
                 let (log, mailbox) = (ring(places.log), ring(places.mailbox));
                 let _ = self.containers.push(Container { pod, number, spec, regions, log, mailbox, live: None });
             });

@@ -57,11 +57,13 @@ impl Agent<'_> {
         };
         let HostCall { call, arguments: [a, b, c, d], wide } = pending;
         let (mut memory, is_main) = (instance.memory(), process.role == Role::Main);
-        let on_timeout =
-            |answer| match u64::try_from(wide).ok().map(|ms| deadline_after(process.paused_at, Duration::from_millis(ms))) {
-                Some(due) if due <= now => CallResult::Answered(answer),
-                until => CallResult::Waits(until),
-            };
+        let on_timeout = |answer| match u64::try_from(wide)
+            .ok()
+            .map(|ms| deadline_after(process.paused_at, Duration::from_millis(ms)))
+        {
+            Some(due) if due <= now => CallResult::Answered(answer),
+            until => CallResult::Waits(until),
+        };
         Ok(CallResult::Answered(match call {
             Call::ArgsSizes => write_string_sizes(&mut memory, process.command.arguments, a, b)?,
             Call::Args => strings(&mut memory, process.command.arguments, a, b)?,
@@ -168,7 +170,8 @@ fn sleep(memory: &mut Memory<'_>, arguments: [u32; 4], start: Instant, now: Inst
         return Ok(CallResult::Answered(NOTSUP));
     }
     let nanos = u64::from(high) << 32 | u64::from(low);
-    let due = if flags & 1 == 1 { Instant::from_nanos(nanos) } else { deadline_after(start, Duration::from_nanos(nanos)) };
+    let due =
+        if flags & 1 == 1 { Instant::from_nanos(nanos) } else { deadline_after(start, Duration::from_nanos(nanos)) };
     if now < due {
         return Ok(CallResult::Waits(Some(due)));
     }

@@ -112,7 +112,9 @@ impl Gateway {
 
     fn is_healthy(&self) -> bool {
         !self.is_failing
-            && self.latest_reading.is_some_and(|(_, at)| at.elapsed() < self.period * MAX_MISSED_PERIODS + Duration::from_secs(1))
+            && self
+                .latest_reading
+                .is_some_and(|(_, at)| at.elapsed() < self.period * MAX_MISSED_PERIODS + Duration::from_secs(1))
     }
 
     fn answer(&self, request: &Request) -> Response {
@@ -133,7 +135,8 @@ impl Gateway {
                 let _ = writeln!(text, "gateway_{name} {value}");
             }
         };
-        let celsius = self.latest_reading.filter(|_| !self.is_failing).map(|(reading, _)| format!("{:.2}", reading.celsius));
+        let celsius =
+            self.latest_reading.filter(|_| !self.is_failing).map(|(reading, _)| format!("{:.2}", reading.celsius));
         add("temperature_celsius", "gauge", "The last temperature.", celsius);
         add("relay_on", "gauge", "Whether the relay is on.", Some(u8::from(self.thermostat.is_on()).to_string()));
         add("readings_total", "counter", "Temperatures that were read.", Some(self.readings.to_string()));

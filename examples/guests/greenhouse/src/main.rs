@@ -42,7 +42,8 @@ fn heat(target_celsius: i32) -> Result<(), OpenError> {
     while signals::stop_requested().is_none() {
         let reading = mailbox::receive(&mut buffer, Some(Duration::from_secs(5))).and_then(<[u8]>::first);
         // Do not heat without a reading. While the heater is on, the threshold is one degree higher, for hysteresis.
-        let is_cold = reading.is_some_and(|celsius| i32::from(celsius.cast_signed()) < target_celsius + i32::from(is_on));
+        let is_cold =
+            reading.is_some_and(|celsius| i32::from(celsius.cast_signed()) < target_celsius + i32::from(is_on));
         if is_cold != is_on && relay.set_state(is_cold.into()).is_ok() {
             is_on = is_cold;
             info!("{} for {target_celsius} C", if is_on { "on" } else { "off" });

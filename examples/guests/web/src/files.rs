@@ -25,7 +25,9 @@ pub(crate) fn respond(root: Option<&Path>, request: &Request) -> Response {
             _ => Response::status(404),
         };
     };
-    let Some(relative) = request.decoded_path().as_deref().and_then(relative_path) else { return Response::status(400) };
+    let Some(relative) = request.decoded_path().as_deref().and_then(relative_path) else {
+        return Response::status(400);
+    };
     let mut file = root.join(relative);
     if file.is_dir() {
         if !request.path.ends_with('/') {

@@ -92,6 +92,7 @@ impl PodSync {
         Ok(())
     }
 
+    /// Writes a status to the pod's object. For a static pod without an object, creates its mirror pod first.
     async fn write_status(&mut self, uid: &PodUid, state: &State) -> Result<(), StorageError> {
         if !self.known.contains_key(uid) && !self.make_mirror(uid, Attempt::First).await? {
             return Ok(());

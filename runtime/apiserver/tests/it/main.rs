@@ -8,6 +8,7 @@ mod kubectl;
 mod kubectl_pods;
 mod objects;
 mod processes;
+mod registry;
 mod server;
 mod streams;
 mod until;

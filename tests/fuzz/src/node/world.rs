@@ -140,7 +140,9 @@ impl World {
                 self.input(Input::ConditionSet { pod: self.uid(pod % PODS), condition });
             }
             Operation::NodeChanged(shape) => self.input(Input::NodeChanged { state: Box::new(node_state(shape)) }),
-            Operation::Pressure { resource, persists, grace, known: usage_mask } => self.pressure(resource, persists, grace, usage_mask),
+            Operation::Pressure { resource, persists, grace, known: usage_mask } => {
+                self.pressure(resource, persists, grace, usage_mask)
+            }
             Operation::Shutdown { grace, critical } => {
                 self.shutting_down = true;
                 self.restored = None;
@@ -188,11 +190,12 @@ impl World {
     /// pod is reported. The amounts are arbitrary and only differ between pods.
     fn pressure(&mut self, resource: u8, is_under_pressure: bool, grace: u8, usage_mask: u8) {
         let resources = [Pressure::Memory, Pressure::Disk, Pressure::Pid];
-        let usage = self.node.pods().enumerate().filter(|(n, _)| usage_mask >> (n % 8) & 1 == 1).map(|(n, pod)| PodUsage {
-            pod: pod.clone(),
-            total: Quantity::from_milli(n as i64 * 50_000),
-            containers: vec![("a0".into(), Quantity::from_milli(n as i64 * 40_000))],
-        });
+        let usage =
+            self.node.pods().enumerate().filter(|(n, _)| usage_mask >> (n % 8) & 1 == 1).map(|(n, pod)| PodUsage {
+                pod: pod.clone(),
+                total: Quantity::from_milli(n as i64 * 50_000),
+                containers: vec![("a0".into(), Quantity::from_milli(n as i64 * 40_000))],
+            });
         let shortage = Shortage {
             threshold: Quantity::from_milli(2000),
             available: Quantity::from_milli(1000),
@@ -262,7 +265,8 @@ impl World {
     }
 
     fn exit_one(&mut self, which: u8, outcome: Outcome) {
-        let running: Vec<InstanceRef> = self.pods.iter().flat_map(|(uid, tracked)| tracked.running_instances(uid)).collect();
+        let running: Vec<InstanceRef> =
+            self.pods.iter().flat_map(|(uid, tracked)| tracked.running_instances(uid)).collect();
         if !running.is_empty() {
             self.exit(running[usize::from(which) % running.len()].clone(), outcome);
         }

@@ -200,8 +200,11 @@ impl Directive {
             _ => format!("{:.precision$}", value.abs()),
         };
         let sign = if value.is_sign_negative() { "-" } else { self.sign };
-        let fill =
-            if self.is_zero_padded && !self.is_left_aligned { self.width.saturating_sub(sign.len() + number.len()) } else { 0 };
+        let fill = if self.is_zero_padded && !self.is_left_aligned {
+            self.width.saturating_sub(sign.len() + number.len())
+        } else {
+            0
+        };
         format!("{sign}{}{number}", "0".repeat(fill))
     }
 

@@ -43,8 +43,11 @@ impl Shell {
     /// Runs a pipeline. Under `set -e`, only the last pipeline of a list, and only one without `!`, can exit the shell.
     fn run_pipeline(&mut self, pipeline: &Pipeline, is_last: bool) -> Outcome {
         let errexit_applies = is_last && !pipeline.bang;
-        let outcome =
-            if errexit_applies { self.run_stages(pipeline) } else { self.in_condition(|shell| shell.run_stages(pipeline)) };
+        let outcome = if errexit_applies {
+            self.run_stages(pipeline)
+        } else {
+            self.in_condition(|shell| shell.run_stages(pipeline))
+        };
         let mut status = outcome?;
         if pipeline.bang {
             status = i32::from(status == 0);

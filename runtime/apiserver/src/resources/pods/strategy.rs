@@ -1,4 +1,5 @@
 //! The update strategy for pods: which fields each endpoint may change. All other fields keep their old values.
+//! The strategy for creating pods is in the parent module.
 
 use husk_api::{ErrorKind, FieldError};
 use husk_core::reasons::BUILT_IN_CONDITIONS;

@@ -1,0 +1,69 @@
+//! Tests of the registry, called in process without a server.
+
+use std::sync::Arc;
+
+use husk_api::RawObject;
+use husk_apiserver::{DeleteOptions, Memory, NodeInfo, ObjectRef, Objects, PODS, Registry, WriteOptions};
+use serde_json::{Value, json};
+
+async fn registry() -> Registry {
+    let node = NodeInfo { node_name: "edge-7".into(), ..NodeInfo::default() };
+    let registry = Registry::new(Objects::new(Arc::new(Memory::default())), node);
+    registry.create_default_namespaces().await.expect("created");
+    registry
+}
+
+fn raw(value: Value) -> RawObject {
+    RawObject { value, repeated: Vec::new() }
+}
+
+fn pod(containers: Value) -> RawObject {
+    raw(json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web"}, "spec": {"containers": containers}}))
+}
+
+fn app() -> Value {
+    json!([{"name": "app", "image": "app:1"}])
+}
+
+#[tokio::test]
+async fn create_defaults_and_validates() {
+    let (registry, options) = (registry().await, WriteOptions::default());
+    let create = async |namespace, pod| registry.create(ObjectRef::new(&PODS, namespace, ""), pod, &options).await;
+    assert_eq!(create("default", pod(json!([]))).await.expect_err("no container").reason, "Invalid");
+    assert_eq!(create("missing", pod(app())).await.expect_err("no namespace").reason, "NotFound");
+
+    let written = create("default", pod(app())).await.expect("valid");
+    assert!(written.is_created && written.object["metadata"]["uid"].is_string());
+    assert_eq!(written.object["spec"]["restartPolicy"], "Always");
+    assert_eq!(create("default", pod(app())).await.expect_err("exists").reason, "AlreadyExists");
+}
+
+#[tokio::test]
+async fn update_rejects_immutable_fields_and_stale_versions() {
+    let (registry, options) = (registry().await, WriteOptions::default());
+    let web = ObjectRef::new(&PODS, "default", "web");
+    let created = registry.create(web, pod(app()), &options).await.expect("valid").object;
+    let with = |field: &str, value: &str| {
+        let mut pod = (*created).clone();
+        pod["spec"]["containers"][0][field] = value.into();
+        raw(pod)
+    };
+    assert_eq!(registry.update(web, with("name", "other"), &options).await.expect_err("immutable").reason, "Invalid");
+    let updated = registry.update(web, with("image", "app:2"), &options).await.expect("mutable");
+    assert_eq!(updated.object["metadata"]["generation"], 2);
+    assert_eq!(registry.update(web, with("image", "app:3"), &options).await.expect_err("stale").reason, "Conflict");
+}
+
+#[tokio::test]
+async fn delete_honours_the_grace_period() {
+    let registry = registry().await;
+    let web = ObjectRef::new(&PODS, "default", "web");
+    registry.create(web, pod(app()), &WriteOptions::default()).await.expect("valid");
+    let graceful = registry.delete(web, &DeleteOptions::default()).await.expect("marked");
+    assert!(!graceful.is_gone);
+    assert_eq!(graceful.object["metadata"]["deletionGracePeriodSeconds"], 30);
+
+    let now = DeleteOptions { grace_period_seconds: Some(0), ..DeleteOptions::default() };
+    assert!(registry.delete(web, &now).await.expect("removed").is_gone);
+    assert_eq!(registry.delete(web, &now).await.expect_err("gone").reason, "NotFound");
+}
