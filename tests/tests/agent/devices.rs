@@ -300,7 +300,8 @@ fn peripheral_is_safe_after_graceless_shutdown_with_watchdog() {
 fn peripheral_is_made_safe_even_if_startup_fails() {
     let mut world = world_with_peripherals("");
     fs::write(world.path("pwmchip0/pwm0/duty_cycle"), "750000\n").expect("written");
-    fs::write(&world.data, "no folder").expect("written");
+    fs::remove_dir_all(&world.data).expect("removed");
+    fs::write(&world.data, "not a directory").expect("written");
     assert_ne!(world.run_to_exit(), Some(0));
     assert!(world.log().contains("can't use the data directory"), "{}", world.log());
     assert_eq!(duty_cycle_ns(&world), SAFE_DUTY);
