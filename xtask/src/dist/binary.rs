@@ -8,6 +8,7 @@ use std::process::Command;
 use std::{env, fs};
 
 use anyhow::{Context, Result, ensure};
+use husk_prerequisites::find_program;
 use object::{Object as _, ObjectSection as _};
 
 use crate::boards::cross::Cross;
@@ -23,13 +24,20 @@ pub(super) struct Target {
     pub(super) triple: &'static str,
     /// Debian architecture.
     pub(super) architecture: &'static str,
+    /// Program of qemu-user that runs its binaries.
+    emulator: &'static str,
 }
 
 const TARGETS: &[Target] = &[
-    Target { name: "x86-64", triple: "x86_64-unknown-linux-gnu", architecture: "amd64" },
-    Target { name: "aarch64", triple: "aarch64-unknown-linux-gnu", architecture: "arm64" },
-    Target { name: "armv7", triple: "armv7-unknown-linux-gnueabihf", architecture: "armhf" },
-    Target { name: "riscv64", triple: "riscv64gc-unknown-linux-gnu", architecture: "riscv64" },
+    Target { name: "x86-64", triple: "x86_64-unknown-linux-gnu", architecture: "amd64", emulator: "qemu-x86_64" },
+    Target { name: "aarch64", triple: "aarch64-unknown-linux-gnu", architecture: "arm64", emulator: "qemu-aarch64" },
+    Target { name: "armv7", triple: "armv7-unknown-linux-gnueabihf", architecture: "armhf", emulator: "qemu-arm" },
+    Target {
+        name: "riscv64",
+        triple: "riscv64gc-unknown-linux-gnu",
+        architecture: "riscv64",
+        emulator: "qemu-riscv64",
+    },
 ];
 
 impl Target {
@@ -62,6 +70,9 @@ pub(super) fn build(target: &Target, profile: &str) -> Result<PathBuf> {
     command.args(["--target", target.triple, "--target-dir"]).arg(&build_dir);
     // Only the final crate needs the flag, so the dependencies are those of an ordinary build.
     command.args(["--", "-Ctarget-feature=+crt-static"]);
+    if target.architecture == "armhf" {
+        command.args(lld_flags()?);
+    }
     command.env("HUSK_PREBUILT_GUESTS", guests::dir());
     if target.triple != host()? {
         let gcc = Cross::with_glibc(target.architecture)?.gcc;
@@ -76,7 +87,34 @@ pub(super) fn build(target: &Target, profile: &str) -> Result<PathBuf> {
     };
     let binary = build_dir.join(target.triple).join(directory).join("husk");
     ensure_static(&binary)?;
+    ensure_starts(target, &binary)?;
     Ok(binary)
+}
+
+/// Returns the flags that select the toolchain's LLD, or none if it has no LLD.
+///
+/// In a large static Thumb program, GNU ld can drop the Thumb bit from the address of one of glibc's ifunc resolvers, and the
+/// program then crashes before `main`.
+fn lld_flags() -> Result<Vec<String>> {
+    let wrappers = Path::new(&output(rustc().args(["--print", "target-libdir"]))?).with_file_name("bin/gcc-ld");
+    if !wrappers.is_dir() {
+        return Ok(Vec::new());
+    }
+    Ok(vec!["-Clink-arg=-fuse-ld=lld".into(), format!("-Clink-arg=-B{}", wrappers.display())])
+}
+
+/// Fails unless `husk --version` works. A binary for another architecture is run with qemu-user, if that is installed.
+fn ensure_starts(target: &Target, binary: &Path) -> Result<()> {
+    let mut command = Command::new(binary);
+    if target.triple != host()? {
+        let Some(emulator) = find_program(target.emulator) else {
+            eprintln!("dist: the {} binary was not started; install qemu-user to check it", target.name);
+            return Ok(());
+        };
+        command = Command::new(emulator);
+        command.arg(binary);
+    }
+    output(command.arg("--version")).map(drop).with_context(|| format!("{} does not start", binary.display()))
 }
 
 fn install_standard_library(triple: &str) -> Result<()> {
