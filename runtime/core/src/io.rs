@@ -452,7 +452,7 @@ pub enum Action {
         /// The attempt number to repeat in the response.
         attempt: u32,
     },
-    /// The pod's status changed; read it with `Node::wait_for_status`.
+    /// The pod's status changed; read it with `Node::status`.
     StatusChanged {
         /// The pod.
         pod: PodUid,

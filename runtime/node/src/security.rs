@@ -2,7 +2,7 @@
 //! kernel (META-06).
 //!
 //! A guest can do only what its imports allow, whichever user it runs as. File ownership is handled in
-//! [`users`](crate::security::users). The other fields of a security context apply as follows:
+//! [`users`]. The other fields of a security context apply as follows:
 //!
 //! * `readOnlyRootFilesystem` applies to the container's own root directory.
 //! * Capabilities are host interfaces. A container that drops `ALL` can compute and write to its output and volumes. It
