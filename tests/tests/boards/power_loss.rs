@@ -11,13 +11,13 @@ use crate::board::Board;
 use crate::workstation::{Workstation, pod};
 
 const POWER_CUTS: u64 = 20;
-/// Interval, in power cuts, at which a cut hits the board while it boots after the previous one.
+/// Every fourth power cut happens during boot.
 const BOOT_CUT_INTERVAL: u64 = 4;
-/// One pod from the bundle and one created through the API.
+/// One pod from the bundle, whose name has the node name as a suffix, and one created through the API.
 const PODS: [&str; 2] = ["bundled-husk", "applied"];
 
-/// Returns a pod that writes to its own volume continuously. It fails if data is missing or if its init container did
-/// not run exactly once per boot.
+/// Returns a pod whose guest, `scribe`, writes a counter to its own volume continuously. It fails if data is missing or
+/// if its init container did not run exactly once per boot.
 fn writer_pod(name: &str) -> Value {
     let mut scribe = pod(name, "scribe", &["count"]);
     scribe["spec"]["volumes"][0] = json!({"name": "volume-0", "emptyDir": {}});
@@ -32,7 +32,7 @@ struct Observed {
     uid: Value,
     /// Restart counts of the app container and the init container.
     restarts: [u64; 2],
-    /// The last number that the pod found in its volume, followed by those it has written since.
+    /// Counter values in the log: the value read from the volume at startup, then each value written.
     numbers: Vec<u64>,
 }
 

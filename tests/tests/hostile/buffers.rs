@@ -13,7 +13,7 @@ const EXIT_PEER_CLOSED: i64 = 99;
 // spec: RES-04
 #[test]
 fn host_buffers_count_against_the_guests_limit() {
-    // The guest itself uses two pages.
+    // 192 KiB leaves 64 KiB for host buffers after the guest's two Wasm pages.
     let small = |attack: Attack| {
         attack.with(|spec| spec["containers"][0]["resources"] = json!({"limits": {"memory": "192Ki"}}))
     };

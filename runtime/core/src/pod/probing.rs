@@ -60,6 +60,7 @@ impl Pod {
     }
 
     /// Resets the probes of an exited container: runs in flight become stale and published results are withdrawn.
+    /// The probes become due at once, because only their next evaluation withdraws a result.
     pub(super) fn disarm_probes(&mut self, index: usize, context: &SyncContext<'_>) {
         for task in &mut self.slots[index].probes {
             (task.due, task.asked) = (Some(context.now), None);
@@ -134,6 +135,8 @@ impl Pod {
         let started_up = self.slots[index].started_up;
         let period = Duration::from_secs(u64::from(probe.period_seconds));
         let spread_start = context.config.spread_probes_after;
+        // Containers that started within one period of `spread_probes_after` get jitter, so that their probes do not
+        // coincide.
         let since = |instance: &Instance| {
             let since = started_up.or(instance.started_at)?;
             let spreads = spread_start.is_some_and(|spread_start| since.saturating_since(spread_start) < period);

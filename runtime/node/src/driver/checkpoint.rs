@@ -1,4 +1,5 @@
-//! Writes a pod's record ahead of a container's start, where a crash would otherwise run something twice (TERM-11).
+//! Persists a pod's record before a container starts, so that a crash cannot rerun a run-once container or a completed
+//! init container (TERM-11).
 
 use std::time::Duration;
 
@@ -11,10 +12,11 @@ use super::{Driver, TaskResult};
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Driver {
-    /// Returns a future that resolves when the guest of a container that the core knows as started may run.
+    /// Returns a future that resolves when the guest may run. The core has already marked the container as started.
     ///
     /// A container that runs at most once waits until its start is on the disk. The first start of any other container
-    /// waits for one attempt to record that the pod's init containers have completed. All other starts do not wait.
+    /// waits for one write, which records that the init containers have completed, and proceeds even if that write
+    /// fails. All other starts do not wait.
     pub(super) fn checkpoint_before_start(&self, instance: &InstanceRef) -> impl Future<Output = ()> + use<> {
         let is_required = self.node.runs_at_most_once(instance);
         let checkpointer =
