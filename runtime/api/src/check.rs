@@ -1,55 +1,63 @@
 //! Decoding and validation of a manifest before any of its pods is started.
 
 use std::collections::BTreeMap;
+use std::hash::{Hash as _, Hasher as _};
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
-use crate::decode::{self, Decoded, Document, Reader, decode};
+use crate::decode::{self, Decoded, Document, Reader};
 use crate::gates::Gates;
+use crate::network::NetworkObjects;
+use crate::network::document::NetworkDocument;
 use crate::object::{Object, pod_of};
 use crate::problem::Problem;
+use crate::tree::Node;
 use crate::validate::{ErrorKind, FieldError, ObjectRules as _, validate_pod_with};
 use crate::{DEFAULT_NAMESPACE, default_pod};
 
-/// Decodes a manifest like [`decode`] and validates its objects against the rules of Kubernetes.
+/// Decodes a manifest like [`decode`](crate::decode()) and validates its objects against the rules of Kubernetes.
 ///
 /// If the result contains errors, the caller must not start any pod.
 pub fn check(text: &str, file: &str) -> Decoded {
-    validate_documents(decode(text, file), file, &Gates::default())
+    check_manifest(text, file).0
 }
 
-/// Decodes and validates a manifest for an agent, which supports more fields than `husk run`.
+/// Decodes and validates a manifest like [`check`], and also returns its valid network objects.
+pub fn check_manifest(text: &str, file: &str) -> (Decoded, NetworkObjects) {
+    read_and_validate(text, file, Reader::Command, &Gates::default())
+}
+
+/// Decodes and validates a manifest for an agent, which supports more fields than `husk run`. Network objects such as
+/// Services are skipped with a warning.
 pub fn check_for_agent(text: &str, file: &str, gates: &Gates) -> Decoded {
-    validate_documents(decode::read(text, file, Reader::Agent), file, gates)
+    read_and_validate(text, file, Reader::Agent, gates).0
 }
 
 /// Decodes and validates a manifest that may also contain objects of other kinds. The agent's API server validates
 /// those.
 pub fn check_with_others(text: &str, file: &str) -> Decoded {
-    validate_documents(decode::read(text, file, Reader::Client), file, &Gates::ALL)
+    read_and_validate(text, file, Reader::Client, &Gates::ALL).0
 }
 
-fn validate_documents(mut decoded: Decoded, file: &str, gates: &Gates) -> Decoded {
-    let mut found = Vec::new();
-    let mut first_seen: BTreeMap<(&str, String, String), &Document> = BTreeMap::new();
-    for document in &decoded.documents {
-        let errors = object_errors(&document.object, gates);
-        found.extend(errors.iter().map(|error| problem(document, file, error)));
-        let metadata = document.object.metadata();
-        let name = metadata.name.clone().unwrap_or_default();
-        let namespace = metadata.namespace.clone().unwrap_or_else(|| DEFAULT_NAMESPACE.into());
-        if name.is_empty() {
-            continue;
-        }
-        if let Some(first) = first_seen.insert((document.object.kind(), namespace, name.clone()), document) {
-            let kind = document.object.kind();
-            let message = format!("{kind} {name:?} is already defined at line {}; rename one of them", first.line);
-            found.push(problem_at(document, file, "metadata.name", message));
-        }
+fn read_and_validate(text: &str, file: &str, reader: Reader, gates: &Gates) -> (Decoded, NetworkObjects) {
+    let (mut decoded, network_documents) = decode::read(text, file, reader);
+    let mut names = Names::new();
+    for Document { index, prefix, node, object, .. } in &decoded.documents {
+        let source = Source { file, index: *index, prefix, node, kind: object.kind() };
+        decoded.errors.extend(object_errors(object, gates).iter().map(|error| source.problem(error)));
+        decoded.errors.extend(source.duplicate_name(object.metadata(), &mut names));
     }
-    decoded.errors.extend(found);
+    let mut network = NetworkObjects::default();
+    for NetworkDocument { index, prefix, node, kind, mut object } in network_documents {
+        let source = Source { file, index, prefix: &prefix, node: &node, kind };
+        let metadata = object.metadata_mut();
+        source.complete_identity(metadata);
+        let duplicate = source.duplicate_name(metadata, &mut names);
+        decoded.errors.extend(object.add_to(&mut network).iter().map(|error| source.problem(error)));
+        decoded.errors.extend(duplicate);
+    }
     decoded.errors.sort_by_key(|problem| (problem.document, problem.line));
-    decoded
+    (decoded, network)
 }
 
 /// Returns the validation errors of one object. Field paths are relative to that object.
@@ -124,21 +132,53 @@ fn error(field: &str, kind: ErrorKind, detail: &str) -> FieldError {
     FieldError { field: field.into(), kind, detail: detail.into() }
 }
 
-fn problem(document: &Document, file: &str, error: &FieldError) -> Problem {
-    let is_secret = matches!(document.object, Object::Secret(_));
-    let value = document.shown(&error.field).filter(|_| !is_secret);
-    let value = value.map(|value| format!(" {value}")).unwrap_or_default();
-    let detail = match (error.detail.as_str(), error.kind) {
-        ("", ErrorKind::Required) => "the field must be set",
-        ("", ErrorKind::Duplicate) => "the value is already in use; choose another",
-        ("", ErrorKind::NotFound) => "the name is not defined in the pod",
-        (detail, _) => detail,
-    };
-    let message = format!("{}{value}: {detail}", error.kind.label());
-    problem_at(document, file, &error.field, message)
+/// The line on which each kind, namespace and name was last defined.
+type Names = BTreeMap<(&'static str, String, String), usize>;
+
+/// The position and the parsed text of an object in a manifest.
+struct Source<'a> {
+    file: &'a str,
+    index: usize,
+    prefix: &'a str,
+    node: &'a Node,
+    kind: &'static str,
 }
 
-fn problem_at(document: &Document, file: &str, field: &str, message: String) -> Problem {
-    let path = if document.prefix.is_empty() { field.into() } else { format!("{}.{field}", document.prefix) };
-    Problem { file: file.into(), document: document.index, line: Some(document.line_of(field)), path, message }
+impl Source<'_> {
+    /// Sets the namespace if it is missing, and resolves `generateName` with a suffix derived from the position.
+    fn complete_identity(&self, metadata: &mut ObjectMeta) {
+        metadata.namespace.take_if(|namespace| namespace.is_empty());
+        metadata.namespace.get_or_insert_with(|| DEFAULT_NAMESPACE.into());
+        if let (None, Some(prefix)) = (&metadata.name, &metadata.generate_name) {
+            let mut hasher = fnv::FnvHasher::default();
+            (self.file, self.index, self.prefix).hash(&mut hasher);
+            metadata.name = Some(format!("{prefix}{:05x}", hasher.finish() & 0xf_ffff));
+        }
+    }
+
+    /// Records the object's name. Returns an error if an earlier object of the same kind has it.
+    fn duplicate_name(&self, metadata: &ObjectMeta, names: &mut Names) -> Option<Problem> {
+        let name = metadata.name.as_ref().filter(|name| !name.is_empty())?;
+        let namespace = metadata.namespace.clone().unwrap_or_else(|| DEFAULT_NAMESPACE.into());
+        let line = names.insert((self.kind, namespace, name.clone()), self.node.line)?;
+        let message = format!("{} {name:?} is already defined at line {line}; rename one of them", self.kind);
+        Some(self.problem_at("metadata.name", message))
+    }
+
+    fn problem(&self, error: &FieldError) -> Problem {
+        let value = self.node.display_value(&error.field).filter(|_| self.kind != "Secret");
+        let value = value.map(|value| format!(" {value}")).unwrap_or_default();
+        let detail = match (error.detail.as_str(), error.kind) {
+            ("", ErrorKind::Required) => "the field must be set",
+            ("", ErrorKind::Duplicate) => "the value is already in use; choose another",
+            ("", ErrorKind::NotFound) => "the name is not defined in the pod",
+            (detail, _) => detail,
+        };
+        self.problem_at(&error.field, format!("{}{value}: {detail}", error.kind.label()))
+    }
+
+    fn problem_at(&self, field: &str, message: String) -> Problem {
+        let path = if self.prefix.is_empty() { field.into() } else { format!("{}.{field}", self.prefix) };
+        Problem { file: self.file.into(), document: self.index, line: Some(self.node.line_of(field)), path, message }
+    }
 }

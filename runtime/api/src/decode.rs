@@ -5,9 +5,10 @@ use k8s_openapi::api::core::v1::Secret;
 use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 
+use crate::network::document::{NetworkDocument, NetworkObject};
 use crate::problem::Problem;
 use crate::raw::repeated_keys;
-use crate::schema::{KINDS, Kind, Runner};
+use crate::schema::{KINDS, Kind, NETWORK_KINDS, Runner, all_kinds};
 use crate::strict::{self, Finding, Findings};
 use crate::suggest;
 use crate::tree::{Node, Value};
@@ -37,7 +38,7 @@ pub struct Document {
     /// Path of the object within its document: empty, or for example `items[3]` in a `List`.
     pub(crate) prefix: String,
     /// Parsed source of the object, used to look up line numbers.
-    node: Node,
+    pub(crate) node: Node,
 }
 
 impl Document {
@@ -45,19 +46,15 @@ impl Document {
     pub fn line_of(&self, path: &str) -> usize {
         self.node.line_of(path)
     }
-
-    /// Returns the value of a field if it is short enough to include in a message.
-    pub(crate) fn shown(&self, path: &str) -> Option<String> {
-        self.node.display_value(path)
-    }
 }
 
 /// Decodes all objects of a manifest: YAML documents, JSON, or a `List` of objects.
 ///
 /// Decoding is strict: an unknown field, a duplicate field or a wrong type is reported as an error with its document,
-/// line and path. Values are not validated; use [`crate::check`] for that.
+/// line and path. Values are not validated; use [`crate::check`] for that. Network objects such as Services are decoded
+/// too, but only [`crate::check_manifest`] returns them.
 pub fn decode(text: &str, file: &str) -> Decoded {
-    read(text, file, Reader::Command)
+    read(text, file, Reader::Command).0
 }
 
 /// The component on whose behalf a manifest is decoded.
@@ -65,10 +62,10 @@ pub fn decode(text: &str, file: &str) -> Decoded {
 pub(crate) enum Reader {
     /// A command such as `husk run`, which runs the pods itself.
     Command,
-    /// An agent, which runs the pods.
+    /// An agent, which runs the pods. Network objects are skipped with a warning.
     Agent,
-    /// A client that sends the objects to an agent. For kinds unknown to the decoder, only duplicate keys are reported,
-    /// because the server cannot detect them afterwards.
+    /// A client that sends the objects to an agent. For network objects and unknown kinds, only duplicate keys are
+    /// reported, because the server cannot detect them afterwards.
     Client,
 }
 
@@ -81,9 +78,10 @@ impl Reader {
     }
 }
 
-pub(crate) fn read(text: &str, file: &str, reader: Reader) -> Decoded {
+/// Decodes a manifest. Returns its network objects separately.
+pub(crate) fn read(text: &str, file: &str, reader: Reader) -> (Decoded, Vec<NetworkDocument>) {
     let (nodes, syntax_error) = yaml::documents(text);
-    let mut decoder = Decoder { file, reader, decoded: Decoded::default() };
+    let mut decoder = Decoder { file, reader, decoded: Decoded::default(), network: Vec::new() };
     let is_empty = nodes.is_empty() && syntax_error.is_none();
     for (index, node) in nodes {
         decoder.document(index, node, "");
@@ -107,13 +105,14 @@ pub(crate) fn read(text: &str, file: &str, reader: Reader) -> Decoded {
             "the file contains no object; add one with apiVersion, kind, metadata and spec".into(),
         );
     }
-    decoder.decoded
+    (decoder.decoded, decoder.network)
 }
 
 struct Decoder<'a> {
     file: &'a str,
     reader: Reader,
     decoded: Decoded,
+    network: Vec<NetworkDocument>,
 }
 
 impl Decoder<'_> {
@@ -139,6 +138,9 @@ impl Decoder<'_> {
             return;
         }
         match known_kind(version, kind) {
+            Ok(known) if self.reader == Reader::Agent && is_network_kind(known) => {
+                self.skip(index, &node, prefix, known)
+            }
             Ok(known) => self.object(index, node, prefix, known),
             Err((field, message)) => {
                 let line = Some(node.line_of(field));
@@ -146,6 +148,18 @@ impl Decoder<'_> {
                 self.error(index, line, &path, message);
             }
         }
+    }
+
+    /// Warns that an agent does not read a network object from a file.
+    fn skip(&mut self, index: usize, node: &Node, prefix: &str, kind: &Kind) {
+        let name = node.display_value("metadata.name").map(|name| format!(" {name}")).unwrap_or_default();
+        let message = format!(
+            "{}{name} is skipped: static pod files and bundles cannot define this kind; apply it through the API, as \
+             with `kubectl apply`",
+            kind.kind
+        );
+        let (file, line) = (self.file.into(), Some(node.line));
+        self.decoded.warnings.push(Problem { file, document: index, line, path: prefix.into(), message });
     }
 
     fn list(&mut self, index: usize, node: Node, prefix: &str) {
@@ -176,6 +190,14 @@ impl Decoder<'_> {
         if is_broken {
             return;
         }
+        if is_network_kind(kind) {
+            return match NetworkObject::from_json(kind.kind, json) {
+                Ok(object) => {
+                    self.network.push(NetworkDocument { index, prefix: prefix.into(), node, kind: kind.kind, object });
+                }
+                Err((path, message)) => self.error(index, Some(node.line_of(&path)), &path, message),
+            };
+        }
         match typed_object(kind.kind, json) {
             Ok(object) => {
                 let (line, prefix) = (node.line, prefix.into());
@@ -190,14 +212,18 @@ impl Decoder<'_> {
     }
 }
 
+fn is_network_kind(kind: &Kind) -> bool {
+    NETWORK_KINDS.iter().any(|known| known.kind == kind.kind)
+}
+
 /// Looks up a kind. On failure, returns the offending field and an error message.
 fn known_kind(version: &str, kind: &str) -> Result<&'static Kind, (&'static str, String)> {
-    let kinds = || KINDS.iter().map(|known| known.kind);
+    let kinds = || all_kinds().map(|known| known.kind);
     let supported = || format!("{} and List are supported", kinds().collect::<Vec<_>>().join(", "));
     if kind.is_empty() {
         return Err(("kind", format!("the object has no kind; {}", supported())));
     }
-    let Some(known) = KINDS.iter().find(|known| known.kind == kind) else {
+    let Some(known) = all_kinds().find(|known| known.kind == kind) else {
         let hint = suggest::nearest(kind, kinds()).map(|name| format!(" did you mean {name}?")).unwrap_or_default();
         return Err(("kind", format!("objects of kind {kind} are not supported;{hint} {}", supported())));
     };
@@ -243,7 +269,7 @@ fn with_string_data(mut secret: Secret) -> Secret {
 ///
 /// This is a second check after the schema walk. Any field that the typed objects reject or skip is an error, so that a
 /// field accepted by the schema cannot be lost silently.
-fn typed<T: DeserializeOwned>(json: Json) -> Result<T, (String, String)> {
+pub(crate) fn typed<T: DeserializeOwned>(json: Json) -> Result<T, (String, String)> {
     match from_json_and_unknown(&json) {
         Ok((object, unknown)) => match unknown.into_iter().next() {
             None => Ok(object),

@@ -1,13 +1,13 @@
 //! Generates `docs/manifest-fields.md` from the schema that the decoder uses.
 
-use crate::schema::{Field, KINDS, Object, Support};
+use crate::schema::{Field, Object, Support, all_kinds};
 use crate::version::KUBERNETES_MINOR;
 use crate::{MAX_BYTES, MAX_DEPTH, MAX_VALUES};
 
 /// Returns a Markdown page that lists Husk's support for every manifest field.
 pub fn field_table_markdown() -> String {
     let mut page = intro();
-    let mut sections: Vec<&Object> = KINDS.iter().map(|kind| kind.object).collect();
+    let mut sections: Vec<&Object> = all_kinds().map(|kind| kind.object).collect();
     let mut next = 0;
     while let Some(object) = sections.get(next).copied() {
         next += 1;
@@ -22,7 +22,7 @@ pub fn field_table_markdown() -> String {
 }
 
 fn intro() -> String {
-    let kinds: Vec<String> = KINDS.iter().map(|kind| format!("* {} (`{}`)", kind.kind, kind.api_version)).collect();
+    let kinds: Vec<String> = all_kinds().map(|kind| format!("* {} (`{}`)", kind.kind, kind.api_version)).collect();
     let mebibytes = MAX_BYTES >> 20;
     format!(
         "# Manifest fields
@@ -33,6 +33,8 @@ A manifest is YAML or JSON with any number of documents. For a kind with a pod t
 These kinds are supported, also as items of a `v1` List:
 
 {}
+
+Static pod directories and bundles skip the last four kinds with a warning; apply those through the API.
 
 * **yes**: the field behaves as in Kubernetes.
 * **partly**: the field has the stated effect only.

@@ -1,6 +1,7 @@
 //! Decoding, defaulting and validation of Kubernetes objects, and conversion to and from the types of `husk_core`.
 //!
 //! * [`check`] decodes and validates a manifest. [`decode`] only decodes it, strictly.
+//! * [`check_manifest`] also returns its [`NetworkObjects`]. [`ServiceAllocator`] assigns cluster IPs and node ports.
 //! * [`default_pod`] applies the Kubernetes defaults and [`validate_pod`] the Kubernetes validation rules.
 //! * [`pod_of`] returns the pod of an object. [`core_spec`] and [`core_meta`] convert it for the core.
 //! * [`status_object`] converts the core's status to a `PodStatus`. [`PodRow`] formats a pod as a table row.
@@ -19,6 +20,7 @@ mod field_table;
 mod gates;
 mod hostname;
 mod json;
+mod network;
 mod object;
 mod placement;
 mod printing;
@@ -40,11 +42,14 @@ mod written;
 mod yaml;
 
 pub use age::age;
-pub use check::{check, check_for_agent, check_with_others};
+pub use check::{check, check_for_agent, check_manifest, check_with_others};
 pub use containers::{container_names, containers};
 pub use core_spec::{as_container, core_meta, core_spec};
 pub use decode::{Decoded, Document, decode, pod_from_json};
-pub use defaults::{default_json, default_object, default_pod, default_template};
+pub use defaults::{
+    default_endpoint_slice, default_endpoints, default_json, default_network_policy, default_object, default_pod,
+    default_template,
+};
 pub use env::{
     EnvError, EnvFileError, EnvSources, container_env, env_file_value, field_value, probe_command, resource_value,
     service_variables,
@@ -52,6 +57,10 @@ pub use env::{
 pub use field_table::field_table_markdown;
 pub use gates::{Gate, Gates, UnknownGate, drop_disabled_fields, gate_table_markdown, gates_with_used};
 pub use hostname::{Hostname, HostnameError, pod_hostname};
+pub use network::{
+    AllocationError, DEFAULT_SERVICE_RANGE, KUBERNETES_SERVICE, NODE_PORT_RANGE, NetworkObjects, ServiceAllocator,
+    kubernetes_service, network_warnings, prepare_service,
+};
 pub use object::{DEFAULT_NAMESPACE, Object, pod_of};
 pub use placement::{label_selector, node_demand, taint, toleration};
 pub use printing::PodRow;

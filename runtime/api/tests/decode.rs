@@ -94,7 +94,7 @@ fn non_objects_get_helpful_errors() {
         ("kind: Pod\n", "write `apiVersion: v1`"),
         ("apiVersion: v1\n", "the object has no kind; Pod, Job, Deployment"),
         ("apiVersion: v1\nkind: Pot\n", "did you mean Pod?"),
-        ("apiVersion: v1\nkind: Service\n", "objects of kind Service are not supported"),
+        ("apiVersion: v1\nkind: Ingress\n", "objects of kind Ingress are not supported"),
         ("apiVersion: v2\nkind: Pod\n", "write `v1`"),
         ("a: [1, 2\nb: c", "this is not YAML"),
         ("a: b: c", "this is not YAML"),
@@ -157,13 +157,12 @@ fn size_and_depth_are_bounded() {
 
 #[test]
 fn fields_without_effect_are_warned_about_once() {
-    let text = pod(
-        "  hostNetwork: true\n  hostPID: false\n  dnsPolicy: ClusterFirst\n  securityContext: {sysctls: [{name: a.b, value: '1'}]}\n  \
-         containers:\n  - {name: c, image: i, ports: [{containerPort: 80, hostPort: 80}]}\n",
-    );
+    let text = pod("  hostIPC: true\n  hostPID: false\n  hostNetwork: true\n  dnsPolicy: None\n  \
+         securityContext: {sysctls: [{name: a.b, value: '1'}]}\n  \
+         containers:\n  - {name: c, image: i, ports: [{containerPort: 80, hostPort: 80}]}\n");
     let decoded = read(&text);
     let paths: Vec<&str> = decoded.warnings.iter().map(|warning| warning.path.as_str()).collect();
-    assert_eq!(paths, ["spec.hostNetwork", "spec.securityContext.sysctls", "spec.containers[0].ports[0].hostPort"]);
+    assert_eq!(paths, ["spec.hostIPC", "spec.securityContext.sysctls"]);
     assert!(decoded.warnings[0].message.contains("has no effect"));
 }
 

@@ -2,11 +2,14 @@
 
 mod container;
 mod image;
+mod network;
 mod objects;
 mod pod;
 mod volumes;
 
 pub(crate) use image::has_latest_tag;
+pub(crate) use network::default_service;
+pub use network::{default_endpoint_slice, default_endpoints, default_network_policy};
 pub use objects::{default_json, default_object};
 pub(crate) use pod::containers_only_spec;
 pub use pod::{default_pod, default_template};

@@ -187,7 +187,7 @@ fn claim(claim: &mut k8s::PersistentVolumeClaim) {
     volumes::claim_spec(claim.spec.get_or_insert_default());
 }
 
-fn service(service: &mut k8s::Service) {
+pub(super) fn service(service: &mut k8s::Service) {
     let spec = service.spec.get_or_insert_default();
     default_string(&mut spec.session_affinity, "None");
     match spec.session_affinity.as_deref() {

@@ -6,12 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::apps::v1::{DaemonSetSpec, DeploymentSpec, ReplicaSetSpec, StatefulSetSpec};
 use k8s_openapi::api::batch::v1::JobSpec;
-use k8s_openapi::api::core::v1::PodSpec;
+use k8s_openapi::api::core::v1::{Endpoints, PodSpec, ServiceSpec};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::networking::v1::NetworkPolicySpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::de::value::{Error, StrDeserializer};
 use serde::de::{Deserialize, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
-use super::{KINDS, Object, Type};
+use super::{Object, Type, all_kinds};
 
 /// Field names by type name.
 type FieldsByType = BTreeMap<String, BTreeSet<String>>;
@@ -180,8 +182,12 @@ fn schema_matches_typed_objects() {
     trace::<ReplicaSetSpec>(&mut typed);
     trace::<DaemonSetSpec>(&mut typed);
     trace::<StatefulSetSpec>(&mut typed);
+    trace::<ServiceSpec>(&mut typed);
+    trace::<Endpoints>(&mut typed);
+    trace::<EndpointSlice>(&mut typed);
+    trace::<NetworkPolicySpec>(&mut typed);
     let mut table = FieldsByType::new();
-    KINDS.iter().for_each(|kind| collect_object(kind.object, &mut table));
+    all_kinds().for_each(|kind| collect_object(kind.object, &mut table));
     assert!(typed.len() > 100, "only {} types were visited", typed.len());
     // Opaque types such as the status have no schema entry.
     for (name, fields) in &table {
@@ -189,7 +195,7 @@ fn schema_matches_typed_objects() {
             assert_eq!(fields, typed, "{name}");
         } else {
             // The deserializer is not given a field list for types without fields.
-            let is_kind = KINDS.iter().any(|kind| kind.kind == name) || name == "PersistentVolumeClaim";
+            let is_kind = all_kinds().any(|kind| kind.kind == name) || name == "PersistentVolumeClaim";
             assert!(fields.is_empty() || is_kind, "{name} is not an API type");
         }
     }

@@ -167,8 +167,8 @@ pub(super) static CONTAINER_PORT: Object = object(
     "ContainerPort",
     &[
         field("containerPort", Int32),
-        field("hostIP", Str).warned("the port is not published on the host; connect to the pod's address"),
-        field("hostPort", Int32).warned("the port is not published on the host; connect to the pod's address"),
+        field("hostIP", Str),
+        field("hostPort", Int32),
         field("name", Str),
         field("protocol", Str),
     ],

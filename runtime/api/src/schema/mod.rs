@@ -8,6 +8,7 @@ mod completeness;
 mod configuration;
 mod container;
 mod meta;
+mod network;
 mod pod;
 mod security;
 mod volumes;
@@ -23,7 +24,7 @@ pub(crate) struct Kind {
     pub(crate) object: &'static Object,
 }
 
-/// All supported kinds.
+/// The kinds that decode to a [`crate::Object`].
 pub(crate) static KINDS: [Kind; 8] = [
     Kind { api_version: "v1", kind: "Pod", object: &pod::POD },
     Kind { api_version: "batch/v1", kind: "Job", object: &workloads::JOB },
@@ -34,6 +35,19 @@ pub(crate) static KINDS: [Kind; 8] = [
     Kind { api_version: "v1", kind: "ConfigMap", object: &configuration::CONFIG_MAP },
     Kind { api_version: "v1", kind: "Secret", object: &configuration::SECRET },
 ];
+
+/// The kinds that decode to [`crate::NetworkObjects`].
+pub(crate) static NETWORK_KINDS: [Kind; 4] = [
+    Kind { api_version: "v1", kind: "Service", object: &network::SERVICE },
+    Kind { api_version: "v1", kind: "Endpoints", object: &network::ENDPOINTS },
+    Kind { api_version: "discovery.k8s.io/v1", kind: "EndpointSlice", object: &network::ENDPOINT_SLICE },
+    Kind { api_version: "networking.k8s.io/v1", kind: "NetworkPolicy", object: &network::NETWORK_POLICY },
+];
+
+/// Returns all supported kinds.
+pub(crate) fn all_kinds() -> impl Iterator<Item = &'static Kind> {
+    KINDS.iter().chain(&NETWORK_KINDS)
+}
 
 /// An object with named fields.
 pub(crate) struct Object {

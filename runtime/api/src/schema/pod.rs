@@ -29,16 +29,14 @@ pub(super) static POD_SPEC: Object = object(
             .warned("there are no service accounts: the `namespace` file is mounted, but no token")
             .except(&["false"]),
         field("containers", List(&Object(&CONTAINER))),
-        field("dnsConfig", Object(&POD_DNS_CONFIG)).warned("only the pod's own names and localhost resolve"),
-        field("dnsPolicy", Str)
-            .warned("only the pod's own names and localhost resolve")
-            .except(&["ClusterFirst", "Default"]),
+        field("dnsConfig", Object(&POD_DNS_CONFIG)),
+        field("dnsPolicy", Str),
         field("enableServiceLinks", Bool),
         field("ephemeralContainers", List(&Object(&EPHEMERAL_CONTAINER))),
         field("evictionResponders", List(&Object(&EVICTION_RESPONDER))).warned("eviction responders are not consulted"),
         field("hostAliases", List(&Object(&HOST_ALIAS))),
         field("hostIPC", Bool).warned("WebAssembly modules have no IPC namespace"),
-        field("hostNetwork", Bool).warned("the pod keeps its own loopback address"),
+        field("hostNetwork", Bool),
         field("hostPID", Bool).warned("WebAssembly modules have no process namespace"),
         field("hostUsers", Bool),
         field("hostname", Str),

@@ -3,11 +3,13 @@
 //! Every violation is reported, not only the first. The rules expect a pod that has been defaulted
 //! ([`crate::default_pod`]).
 
+mod addresses;
 mod affinity;
 mod annotations;
 mod claims;
 mod container;
 mod disks;
+mod endpoints;
 mod env;
 mod ephemeral;
 mod equality;
@@ -18,6 +20,7 @@ mod metadata;
 mod mounts;
 mod names;
 mod network;
+mod network_policy;
 mod objects;
 mod os;
 mod paths;
@@ -30,6 +33,7 @@ mod resize;
 mod resources;
 mod restart_rules;
 mod security;
+mod service;
 mod sources;
 mod update;
 mod volumes;

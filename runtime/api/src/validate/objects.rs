@@ -48,7 +48,7 @@ pub trait ObjectRules: Sized {
 }
 
 /// Sink for validation errors.
-pub struct Report<'a>(&'a mut Errors);
+pub struct Report<'a>(pub(super) &'a mut Errors);
 
 /// Validates metadata without requiring a namespace. The caller, which knows the resource's scope, checks that.
 fn validate_metadata(metadata: &ObjectMeta, errors: &mut Errors) {
@@ -57,17 +57,22 @@ fn validate_metadata(metadata: &ObjectMeta, errors: &mut Errors) {
     metadata::validate(&metadata, &Path::new("metadata"), errors);
 }
 
+/// Checks that `metadata.name` is an RFC 1123 label.
+pub(super) fn name_is_label(metadata: &ObjectMeta, errors: &mut Errors) {
+    let name = metadata.name.as_deref().unwrap_or_default();
+    // A name that is not even a valid subdomain has already been reported.
+    if !name.is_empty() && names::subdomain(name).is_empty() {
+        errors.invalid_all(&Path::new("metadata.name"), names::label(name));
+    }
+}
+
 impl ObjectRules for k8s::Namespace {
     fn object_meta(&self) -> &ObjectMeta {
         &self.metadata
     }
 
     fn rules(&self, Report(errors): &mut Report<'_>) {
-        let name = self.metadata.name.as_deref().unwrap_or_default();
-        // A name that is not even a valid subdomain has already been reported.
-        if !name.is_empty() && names::subdomain(name).is_empty() {
-            errors.invalid_all(&Path::new("metadata.name"), names::label(name));
-        }
+        name_is_label(&self.metadata, errors);
     }
 }
 

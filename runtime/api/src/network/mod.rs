@@ -1,0 +1,12 @@
+//! Services, Endpoints, EndpointSlices and NetworkPolicies: their decoding from manifests, and the allocation of
+//! cluster IPs and node ports.
+
+mod allocator;
+pub(crate) mod document;
+mod objects;
+pub(crate) mod service;
+
+pub use allocator::{AllocationError, DEFAULT_SERVICE_RANGE, NODE_PORT_RANGE, ServiceAllocator};
+pub use document::network_warnings;
+pub use objects::NetworkObjects;
+pub use service::{KUBERNETES_SERVICE, kubernetes_service, prepare_service};
