@@ -6,6 +6,7 @@
 //! * [`Registry`] creates, updates and deletes objects with defaults and validation. It can be called without a
 //!   request.
 //! * [`controllers`] finish the deletion of namespaces and maintain disruption budgets.
+//!   They also derive Endpoints, EndpointSlices and load balancer addresses from Services.
 //! * [`serve_connections`] serves an [`Api`] over HTTP. A [`Backend`] provides logs, `exec` and `attach`.
 //!
 //! The agent watches [`Objects`] for pods, as a kubelet watches its API server. It writes statuses with
@@ -34,11 +35,13 @@ pub use http::serve::{Listener, serve_connections, serve_one};
 pub use objects::Objects;
 pub use objects::event_record::{EventTimes, Involved};
 pub use objects::node_object::NodeReport;
+pub use registry::services::ServiceConfig;
 pub use registry::{
     DeleteOptions, Deleted, FieldValidation, ObjectRef, Preconditions, Registry, WriteOptions, Written,
 };
 pub use resource::{Column, DecodedObject, Endpoint, ListMerge, NodeInfo, Removal, Resource, Strategy, Subresource};
 pub use resources::{CONFIG_MAPS, NAMESPACES, NODE_METRICS, NODES, POD_METRICS, PODS, RESOURCES, SECRETS};
+pub use resources::{ENDPOINT_SLICES, ENDPOINTS, NETWORK_POLICIES, SERVICES};
 pub use resources::{STATIC_POD_UID, node_pod_uid};
 pub use status::{ApiError, Cause};
 pub use storage::changes::{Change, Changes, Feed, Watch};

@@ -11,6 +11,12 @@ pub(crate) fn now() -> Timestamp {
     Timestamp::from_second(now.as_second()).unwrap_or(now)
 }
 
+/// Sets the UID and the creation timestamp of a new object.
+pub(crate) fn set_identity(object: &mut Value) {
+    object["metadata"]["uid"] = uuid::Uuid::new_v4().to_string().into();
+    object["metadata"]["creationTimestamp"] = now().to_string().into();
+}
+
 /// Removes fields from the object's metadata.
 pub(crate) fn remove_metadata(object: &mut Value, fields: &[&str]) {
     if let Some(metadata) = object["metadata"].as_object_mut() {

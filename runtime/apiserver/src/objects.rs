@@ -29,12 +29,20 @@ pub struct Objects {
     pub(crate) events: Arc<AtomicUsize>,
     /// Aggregation and rate-limiting state for events.
     pub(crate) correlator: Arc<Mutex<Correlator>>,
+    /// Lock that serializes the allocation of cluster IPs and node ports.
+    pub(crate) service_allocation: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Objects {
     /// Creates an object store on top of a storage.
     pub fn new(storage: Arc<dyn Storage>) -> Self {
-        Self { storage, others: Vec::new(), events: Arc::default(), correlator: Arc::default() }
+        Self {
+            storage,
+            others: Vec::new(),
+            events: Arc::default(),
+            correlator: Arc::default(),
+            service_allocation: Arc::default(),
+        }
     }
 
     /// Uses a separate storage for one resource. Events, for example, need not survive a power cut and should not wear

@@ -7,6 +7,7 @@ use tokio::sync::watch;
 use crate::backend::{Backend, BoxFuture};
 use crate::objects::Objects;
 use crate::registry::Registry;
+use crate::registry::services::ServiceConfig;
 use crate::resource::NodeInfo;
 
 /// The Kubernetes API of a node. Clones share the same state.
@@ -32,6 +33,13 @@ impl Api {
     pub fn with_checks(self, checks: Vec<Check>) -> Self {
         // Later calls are ignored.
         let _ = self.0.checks.set(checks);
+        self
+    }
+
+    /// Sets the range of cluster IPs and the port of the Service `kubernetes`. Only the first call has an effect.
+    #[must_use]
+    pub fn with_services(self, config: ServiceConfig) -> Self {
+        self.0.registry.set_service_config(config);
         self
     }
 

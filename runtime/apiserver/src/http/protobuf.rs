@@ -103,6 +103,56 @@ static BUDGET_SPEC: &[Field] = &[
     one(4, "unhealthyPodEvictionPolicy", Text),
 ];
 static BUDGET: &[Field] = &[one(1, "metadata", Message(METADATA)), one(2, "spec", Message(BUDGET_SPEC))];
+static SERVICE_PORT: &[Field] = &[
+    one(1, "name", Text),
+    one(2, "protocol", Text),
+    one(3, "port", Int),
+    one(4, "targetPort", IntOrString),
+    one(5, "nodePort", Int),
+    one(6, "appProtocol", Text),
+];
+static SESSION_AFFINITY: &[Field] = &[one(1, "clientIP", Message(&[one(1, "timeoutSeconds", Int)]))];
+static SERVICE_SPEC: &[Field] = &[
+    many(1, "ports", Message(SERVICE_PORT)),
+    many(2, "selector", MapOf(&Text)),
+    one(3, "clusterIP", Text),
+    one(4, "type", Text),
+    many(5, "externalIPs", Text),
+    one(7, "sessionAffinity", Text),
+    one(8, "loadBalancerIP", Text),
+    many(9, "loadBalancerSourceRanges", Text),
+    one(10, "externalName", Text),
+    one(11, "externalTrafficPolicy", Text),
+    one(12, "healthCheckNodePort", Int),
+    one(13, "publishNotReadyAddresses", Bool),
+    one(14, "sessionAffinityConfig", Message(SESSION_AFFINITY)),
+    one(17, "ipFamilyPolicy", Text),
+    many(18, "clusterIPs", Text),
+    many(19, "ipFamilies", Text),
+    one(20, "allocateLoadBalancerNodePorts", Bool),
+    one(21, "loadBalancerClass", Text),
+    one(22, "internalTrafficPolicy", Text),
+    one(23, "trafficDistribution", Text),
+];
+static PORT_STATUS: &[Field] = &[one(1, "port", Int), one(2, "protocol", Text), one(3, "error", Text)];
+static INGRESS: &[Field] =
+    &[one(1, "ip", Text), one(2, "hostname", Text), one(3, "ipMode", Text), many(4, "ports", Message(PORT_STATUS))];
+static CONDITION: &[Field] = &[
+    one(1, "type", Text),
+    one(2, "status", Text),
+    one(3, "observedGeneration", Int),
+    one(4, "lastTransitionTime", Time),
+    one(5, "reason", Text),
+    one(6, "message", Text),
+];
+static LOAD_BALANCER_STATUS: &[Field] = &[many(1, "ingress", Message(INGRESS))];
+static SERVICE_STATUS: &[Field] =
+    &[one(1, "loadBalancer", Message(LOAD_BALANCER_STATUS)), many(2, "conditions", Message(CONDITION))];
+static SERVICE: &[Field] = &[
+    one(1, "metadata", Message(METADATA)),
+    one(2, "spec", Message(SERVICE_SPEC)),
+    one(3, "status", Message(SERVICE_STATUS)),
+];
 static PRECONDITIONS: &[Field] = &[one(1, "uid", Text), one(2, "resourceVersion", Text)];
 static DELETE_OPTIONS: &[Field] = &[
     one(1, "gracePeriodSeconds", Int),
@@ -117,6 +167,7 @@ static KINDS: &[(&str, &str, &[Field])] = &[
     ("v1", "Namespace", NAMESPACE),
     ("v1", "ConfigMap", CONFIG_MAP),
     ("v1", "Secret", SECRET),
+    ("v1", "Service", SERVICE),
     ("policy/v1", "PodDisruptionBudget", BUDGET),
     ("policy/v1", "Eviction", EVICTION),
     ("v1", "DeleteOptions", DELETE_OPTIONS),

@@ -11,6 +11,7 @@ use crate::http::respond::{self, Response};
 use crate::http::selection::Selection;
 use crate::registry::{DeleteOptions, FieldValidation, ObjectRef, Patch, WriteOptions, Written};
 use crate::resource::Removal;
+use crate::resources::SERVICES;
 use crate::status::{ApiError, api_error};
 
 const PATCH_TYPES: &str = "application/json-patch+json, application/merge-patch+json, \
@@ -39,7 +40,8 @@ pub(crate) async fn delete(api: &Api, req: &ObjectRequest, body: Body) -> Result
     let options = delete_options(req, &body)?;
     let resource = req.location.resource;
     let outcome = api.registry().delete(req.target(), &options).await?;
-    if outcome.is_gone && resource.strategy.removal == Removal::AtOnce {
+    // Upstream responds with the deleted Service, and typed clients expect it.
+    if outcome.is_gone && resource.strategy.removal == Removal::AtOnce && resource.kind != SERVICES.kind {
         let mut details =
             json!({"name": req.name(), "kind": resource.plural, "uid": outcome.object["metadata"]["uid"]});
         if !resource.group.is_empty() {

@@ -1,6 +1,7 @@
 //! The `Node` object (NODE-01).
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -37,6 +38,21 @@ pub struct NodeReport {
 impl Objects {
     /// Creates the `Node` object, or updates its status and well-known labels. Fields set by clients are preserved.
     pub async fn report_node(&self, report: &NodeReport) -> Result<(), StorageError> {
+        self.write_node(report, report.address.as_slice()).await
+    }
+
+    /// Reports the node like [`report_node`](Self::report_node), with one `InternalIP` for each of `addresses`, in
+    /// order. [`NodeReport::address`] is used only if `addresses` is empty.
+    pub async fn report_node_with_addresses(
+        &self,
+        report: &NodeReport,
+        addresses: &[IpAddr],
+    ) -> Result<(), StorageError> {
+        let addresses: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
+        self.write_node(report, if addresses.is_empty() { report.address.as_slice() } else { &addresses }).await
+    }
+
+    async fn write_node(&self, report: &NodeReport, internal_ips: &[String]) -> Result<(), StorageError> {
         let key = NODES.key("", &report.name);
         let labels = labels(report);
         let updated = self.update(&key, |node| {
@@ -44,7 +60,7 @@ impl Objects {
             for (label, value) in &labels {
                 node["metadata"]["labels"][label] = value.as_str().into();
             }
-            node["status"] = status(report, &before["status"]);
+            node["status"] = status(report, internal_ips, &before["status"]);
             // Skip the write if only the heartbeat changed. The lease serves as the heartbeat.
             !equal_ignoring_heartbeat(&before, node)
         });
@@ -61,7 +77,7 @@ impl Objects {
                 "labels": labels,
             },
             "spec": {},
-            "status": status(report, &Value::Null),
+            "status": status(report, internal_ips, &Value::Null),
         });
         match self.create(&key, node).await {
             Ok(_) | Err(StorageError::Conflict) => Ok(()),
@@ -92,11 +108,10 @@ fn architecture() -> &'static str {
     }
 }
 
-fn status(report: &NodeReport, before: &Value) -> Value {
-    let mut addresses = vec![json!({"type": "Hostname", "address": report.name})];
-    if let Some(address) = &report.address {
-        addresses.insert(0, json!({"type": "InternalIP", "address": address}));
-    }
+fn status(report: &NodeReport, internal_ips: &[String], before: &Value) -> Value {
+    let mut addresses: Vec<Value> =
+        internal_ips.iter().map(|ip| json!({"type": "InternalIP", "address": ip})).collect();
+    addresses.push(json!({"type": "Hostname", "address": report.name}));
     let (os, arch) = platform(report);
     let mut info = json!({"operatingSystem": os, "architecture": arch});
     let fields = [

@@ -3,14 +3,14 @@
 use husk_api::RawObject;
 use serde_json::Value;
 
-use crate::metadata::{now, remove_metadata};
+use crate::metadata::{remove_metadata, set_identity};
 use crate::registry::incoming::{self, FieldValidation, apply_path_identity};
 use crate::registry::patch::Applier;
-use crate::registry::{ObjectRef, Registry, WriteOptions, Written};
+use crate::registry::{ObjectRef, Registry, WriteOptions, Written, services};
 use crate::resource::Resource;
 use crate::resources::NAMESPACES;
 use crate::status::{ApiError, Cause, api_error};
-use crate::storage::{Shared, StorageError};
+use crate::storage::{Expected, Shared, StorageError};
 
 /// Alphabet of generated name suffixes. It has no vowels, so that suffixes cannot form words.
 const SUFFIX_LETTERS: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
@@ -46,8 +46,7 @@ pub(super) async fn create(
             "selfLink",
         ],
     );
-    object["metadata"]["uid"] = uuid::Uuid::new_v4().to_string().into();
-    object["metadata"]["creationTimestamp"] = now().to_string().into();
+    set_identity(&mut object);
     let disabled = (resource.strategy.drop_disabled)(None, &mut object, registry.node_info());
     if validation != FieldValidation::Ignore {
         warnings.extend(disabled);
@@ -76,9 +75,12 @@ pub(super) async fn create(
         }
         let key = resource.key(target.namespace, &name);
         let storage = registry.objects().storage(&key.resource);
+        let allocation = services::allocate(registry, resource, &mut object, None).await?;
         let written = if options.dry_run {
             let existing = storage.get(&key).await.map_err(|error| api_error(error, resource, &name))?;
             if existing.is_some() { Err(StorageError::Conflict) } else { Ok(Shared::new(object.clone())) }
+        } else if let Some(allocation) = allocation {
+            allocation.put(registry, &key, Expected::Absent, object.clone()).await
         } else {
             registry.objects().create(&key, object.clone()).await
         };

@@ -8,14 +8,16 @@ mod delete;
 mod eviction;
 mod incoming;
 mod patch;
+pub(crate) mod services;
 mod update;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use husk_api::RawObject;
 
 use crate::metadata::now;
 use crate::objects::Objects;
+use crate::registry::services::ServiceConfig;
 use crate::resource::{NodeInfo, Resource, Subresource};
 use crate::resources::{NAMESPACES, PODS};
 use crate::status::ApiError;
@@ -35,6 +37,7 @@ const SYSTEM_NAMESPACES: [&str; 3] = ["default", "kube-node-lease", "kube-system
 pub struct Registry {
     objects: Objects,
     node_info: Arc<NodeInfo>,
+    service_config: Arc<OnceLock<ServiceConfig>>,
 }
 
 /// Identifies an object, or one of its subresources.
@@ -88,7 +91,7 @@ pub struct Written {
 impl Registry {
     /// Creates a registry for the objects of one node.
     pub fn new(objects: Objects, node_info: NodeInfo) -> Self {
-        Self { objects, node_info: Arc::new(node_info) }
+        Self { objects, node_info: Arc::new(node_info), service_config: Arc::default() }
     }
 
     /// Returns the stored objects, for reading and watching.
@@ -98,6 +101,15 @@ impl Registry {
 
     pub(crate) fn node_info(&self) -> &NodeInfo {
         &self.node_info
+    }
+
+    /// Sets the configuration of Services for this registry and its clones. Only the first call has an effect.
+    pub(crate) fn set_service_config(&self, config: ServiceConfig) {
+        let _ = self.service_config.set(config);
+    }
+
+    pub(crate) fn service_config(&self) -> ServiceConfig {
+        self.service_config.get().cloned().unwrap_or_default()
     }
 
     /// Defaults, validates and stores a new object. Its namespace must exist and must not be terminating.

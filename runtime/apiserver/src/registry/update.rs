@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::metadata::is_removable;
 use crate::registry::incoming::{self, FieldValidation, apply_path_identity};
 use crate::registry::patch::{Applier, Patch};
-use crate::registry::{ObjectRef, Registry, WriteOptions, Written, create};
+use crate::registry::{ObjectRef, Registry, WriteOptions, Written, create, services};
 use crate::resource::{Endpoint, Resource};
 use crate::status::{ApiError, api_error};
 use crate::storage::{Expected, Shared, StorageError, revision_of};
@@ -96,12 +96,15 @@ async fn change(
         let (object, warnings) = candidate(registry, target, &requested, &current, &decoded)?;
         let Some(mut object) = object else { return Ok(updated(current, warnings)) };
         (resource.strategy.settle)(&mut object, registry.node_info());
+        let allocation = services::allocate(registry, resource, &mut object, Some(&current)).await?;
         if requested.dry_run {
             return Ok(updated(Shared::new(object), warnings));
         }
         let written = if is_removable(&object) {
             // The update removed the last finalizer of an object that is being deleted.
             storage.delete(&key, revision_of(&current)).await.map(|_| Shared::new(object))
+        } else if let Some(allocation) = allocation {
+            allocation.put(registry, &key, Expected::Revision(revision_of(&current)), object).await
         } else {
             storage.put(&key, Expected::Revision(revision_of(&current)), object).await
         };

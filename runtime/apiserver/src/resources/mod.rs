@@ -2,39 +2,57 @@
 
 mod budgets;
 mod config;
+mod endpoints;
 mod events;
 mod leases;
 mod metrics;
 mod namespaces;
+mod network;
+mod network_policies;
 mod nodes;
 mod pods;
+mod services;
 mod typed;
 
-use crate::resource::Resource;
+use crate::resource::{ListMerge, Resource};
 
 /// All served resources. To add one, define its `Resource` and list it here.
 pub static RESOURCES: &[&Resource] = &[
     &config::CONFIG_MAPS,
+    &endpoints::ENDPOINTS,
     &events::EVENTS,
     &namespaces::NAMESPACES,
     &nodes::NODES,
     &pods::PODS,
     &config::SECRETS,
+    &services::SERVICES,
     &budgets::BUDGETS,
     &leases::LEASES,
+    &endpoints::ENDPOINT_SLICES,
+    &network_policies::NETWORK_POLICIES,
     &metrics::NODE_METRICS,
     &metrics::POD_METRICS,
 ];
 
 pub(crate) use budgets::BUDGETS;
 pub use config::{CONFIG_MAPS, SECRETS};
+pub use endpoints::{ENDPOINT_SLICES, ENDPOINTS};
 pub(crate) use events::EVENTS;
 pub(crate) use leases::LEASES;
 pub use metrics::{NODE_METRICS, POD_METRICS};
 pub use namespaces::NAMESPACES;
+pub(crate) use network::items;
+pub use network_policies::NETWORK_POLICIES;
 pub use nodes::NODES;
 pub use pods::PODS;
 pub use pods::mirrors::{STATIC_POD_UID, node_pod_uid};
+pub use services::SERVICES;
+pub(crate) use typed::put;
+
+/// Returns the rules by which server-side apply merges the lists of a resource and tracks their owners.
+pub(crate) fn apply_lists(resource: &Resource) -> &'static [(&'static str, ListMerge)] {
+    if resource.kind == SERVICES.kind { services::APPLY_LISTS } else { resource.lists }
+}
 
 /// Returns the resource with the given group, version and plural name.
 pub(crate) fn find(group: &str, version: &str, plural: &str) -> Option<&'static Resource> {

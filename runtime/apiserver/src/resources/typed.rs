@@ -91,7 +91,7 @@ pub(super) fn noop_drop_disabled(_: Option<&Value>, _: &mut Value, _: &NodeInfo)
 pub(super) fn noop_settle(_: &mut Value, _: &NodeInfo) {}
 
 /// Sets a field, or removes it if `value` is null.
-pub(super) fn put(object: &mut Value, field: &str, value: Value) {
+pub(crate) fn put(object: &mut Value, field: &str, value: Value) {
     if let Some(object) = object.as_object_mut() {
         if value.is_null() {
             object.remove(field);

@@ -71,6 +71,9 @@ impl Server {
             (client.get("/api/v1/namespaces/kube-system").await.code == 200).then_some(())
         })
         .await;
+        // The slice is the last object that the controllers write at startup.
+        let slice = husk_apiserver::ENDPOINT_SLICES.key("default", "kubernetes");
+        until("the controllers are idle", async || objects.get(&slice).await.expect("readable")).await;
         server
     }
 

@@ -11,6 +11,7 @@ use super::lists::Lists;
 use super::strategic;
 use crate::metadata::now;
 use crate::resource::Resource;
+use crate::resources::apply_lists;
 use crate::status::{ApiError, Cause};
 
 /// Identity of a field manager: name, operation and subresource.
@@ -34,7 +35,7 @@ impl Applier {
 
     /// Applies a configuration to an existing object.
     pub(crate) fn apply(&self, applied: &Value, current: &Value, resource: &Resource) -> Result<Value, ApiError> {
-        let lists = Lists(resource.lists);
+        let lists = Lists(apply_lists(resource));
         let mut managed = Managed::from_object(current);
         let manager_key = self.key("Apply");
         let before = managed.0.remove(&manager_key).map(|owned| owned.set).unwrap_or_default();
@@ -49,7 +50,7 @@ impl Applier {
             }
         }
         let mut object = current.clone();
-        strategic::apply(applied, &mut object, resource.lists)?;
+        strategic::apply(applied, &mut object, apply_lists(resource))?;
         // Visit parents first, so that an item is removed as a whole. An item that remains keeps its merge key.
         for path in before.0.iter().filter(|path| !set.0.contains(*path) && !is_key(path)) {
             let is_owned =
@@ -66,7 +67,7 @@ impl Applier {
     /// Records the field ownership of a new object.
     pub(crate) fn record_create(&self, applied: &Value, object: &mut Value, resource: &Resource) {
         let mut managed = Managed::default();
-        managed.put(self.key("Apply"), FieldSet::from_object(applied, Lists(resource.lists)), object, resource);
+        managed.put(self.key("Apply"), FieldSet::from_object(applied, Lists(apply_lists(resource))), object, resource);
         managed.write(object);
     }
 
@@ -76,7 +77,7 @@ impl Applier {
         if managed.0.is_empty() {
             return;
         }
-        let lists = Lists(resource.lists);
+        let lists = Lists(apply_lists(resource));
         let (before, after) = (FieldSet::from_object(current, lists), FieldSet::from_object(object, lists));
         let is_same = |path: &Path| value_at(current, path) == value_at(object, path);
         let is_item = |path: &Path| matches!(path.last(), Some(Step::Item(..)));

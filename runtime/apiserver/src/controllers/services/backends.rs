@@ -1,0 +1,172 @@
+//! The backends of a Service, and their representation in Endpoints and EndpointSlices.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use serde_json::{Value, json};
+
+use crate::registry::budgets::{has_ended, is_ready};
+use crate::resources::{items, put};
+use crate::storage::Shared;
+
+/// An address that backs a Service.
+pub(super) struct Backend {
+    /// The address as an `EndpointAddress`: `ip`, and optionally `hostname`, `nodeName` and `targetRef`.
+    address: Value,
+    /// Whether the address receives new connections.
+    is_ready: bool,
+    /// The `serving` and `terminating` conditions, which only pods have.
+    pod_state: Option<PodState>,
+}
+
+#[derive(Clone, Copy)]
+struct PodState {
+    is_serving: bool,
+    is_terminating: bool,
+}
+
+/// Backends with the same ports and the same address type.
+pub(super) struct Group {
+    pub(super) address_type: &'static str,
+    /// The ports, each as an `EndpointPort` of an Endpoints object.
+    ports: Vec<Value>,
+    pub(super) backends: Vec<Backend>,
+}
+
+/// Groups of backends, in an order that does not depend on the order of insertion.
+#[derive(Default)]
+pub(super) struct Groups(BTreeMap<(&'static str, String), Group>);
+
+impl Groups {
+    /// Returns the backends among `pods` of a Service that has a selector.
+    pub(super) fn from_pods(service: &Value, pods: &[Shared]) -> Self {
+        let mut groups = Self::default();
+        for pod in pods.iter().filter(|pod| is_selected(service, pod) && !has_ended(pod)) {
+            if let Some(backend) = pod_backend(service, pod) {
+                let ports = items(&service["spec"]["ports"]).iter().filter_map(|port| target_port(port, pod));
+                groups.insert(ports.collect(), backend);
+            }
+        }
+        groups
+    }
+
+    /// Returns the backends in the `subsets` of an Endpoints object.
+    pub(super) fn from_subsets(subsets: &Value) -> Self {
+        let mut groups = Self::default();
+        for subset in items(subsets) {
+            for (field, is_ready) in [("addresses", true), ("notReadyAddresses", false)] {
+                for address in items(&subset[field]) {
+                    let backend = Backend { address: address.clone(), is_ready, pod_state: None };
+                    groups.insert(items(&subset["ports"]).to_vec(), backend);
+                }
+            }
+        }
+        groups
+    }
+
+    fn insert(&mut self, ports: Vec<Value>, backend: Backend) {
+        let is_ipv6 = backend.address["ip"].as_str().is_some_and(|ip| ip.contains(':'));
+        let address_type = if is_ipv6 { "IPv6" } else { "IPv4" };
+        let key = (address_type, ports.iter().map(Value::to_string).collect());
+        self.0.entry(key).or_insert(Group { address_type, ports, backends: Vec::new() }).backends.push(backend);
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Group> {
+        self.0.values()
+    }
+
+    /// Returns the `subsets` of an Endpoints object, or null if there are none.
+    pub(super) fn subsets(&self) -> Value {
+        list_or_null(self.iter().filter_map(Group::subset).collect())
+    }
+}
+
+impl Group {
+    /// Returns the group as an `EndpointSubset`. Terminating pods are omitted unless they count as ready.
+    fn subset(&self) -> Option<Value> {
+        let (mut ready, mut not_ready) = (Vec::new(), Vec::new());
+        for backend in &self.backends {
+            if backend.is_ready {
+                ready.push(backend.address.clone());
+            } else if !backend.pod_state.is_some_and(|state| state.is_terminating) {
+                not_ready.push(backend.address.clone());
+            }
+        }
+        if ready.is_empty() && not_ready.is_empty() {
+            return None;
+        }
+        let mut subset = json!({});
+        for (field, list) in [("addresses", ready), ("notReadyAddresses", not_ready), ("ports", self.ports.clone())] {
+            put(&mut subset, field, list_or_null(list));
+        }
+        Some(subset)
+    }
+
+    /// Returns the `ports` of an EndpointSlice, in which an unnamed port has an empty name.
+    pub(super) fn slice_ports(&self) -> Value {
+        let named = |port: &Value| {
+            let mut port = port.clone();
+            port["name"] = port["name"].as_str().unwrap_or_default().into();
+            port
+        };
+        self.ports.iter().map(named).collect()
+    }
+}
+
+impl Backend {
+    /// Returns the backend as an item of an EndpointSlice's `endpoints`.
+    pub(super) fn slice_endpoint(&self) -> Value {
+        let mut endpoint = self.address.clone();
+        endpoint["addresses"] = json!([self.address["ip"]]);
+        put(&mut endpoint, "ip", Value::Null);
+        endpoint["conditions"]["ready"] = self.is_ready.into();
+        if let Some(PodState { is_serving, is_terminating }) = self.pod_state {
+            endpoint["conditions"]["serving"] = is_serving.into();
+            endpoint["conditions"]["terminating"] = is_terminating.into();
+        }
+        endpoint
+    }
+}
+
+fn is_selected(service: &Value, pod: &Value) -> bool {
+    let labels = &pod["metadata"]["labels"];
+    service["spec"]["selector"].as_object().is_some_and(|all| all.iter().all(|(key, value)| labels[key] == *value))
+}
+
+/// Returns the backend for a pod, or `None` if the pod has no IPv4 address.
+fn pod_backend(service: &Value, pod: &Value) -> Option<Backend> {
+    let (metadata, spec) = (&pod["metadata"], &pod["spec"]);
+    let ip = pod["status"]["podIP"].as_str().filter(|ip| ip.parse::<Ipv4Addr>().is_ok())?;
+    let mut address = json!({"ip": ip, "targetRef": {"kind": "Pod"}});
+    for field in ["namespace", "name", "uid"] {
+        put(&mut address["targetRef"], field, metadata[field].clone());
+    }
+    put(&mut address, "nodeName", spec["nodeName"].clone());
+    if spec["subdomain"] == service["metadata"]["name"] && spec["hostname"] != "" {
+        put(&mut address, "hostname", spec["hostname"].clone());
+    }
+    let state = PodState { is_serving: is_ready(pod), is_terminating: !metadata["deletionTimestamp"].is_null() };
+    let is_ready = service["spec"]["publishNotReadyAddresses"] == true || state.is_serving && !state.is_terminating;
+    Some(Backend { address, is_ready, pod_state: Some(state) })
+}
+
+/// Resolves a Service port for a pod. Returns `None` if the target is a name that the pod does not define.
+fn target_port(port: &Value, pod: &Value) -> Option<Value> {
+    let mut number = &port["targetPort"];
+    if number.is_string() {
+        let sidecars = items(&pod["spec"]["initContainers"]).iter().filter(|init| init["restartPolicy"] == "Always");
+        let containers = items(&pod["spec"]["containers"]).iter().chain(sidecars);
+        let mut declared = containers.flat_map(|container| items(&container["ports"]));
+        let protocol = |port: &Value| port["protocol"].as_str().unwrap_or("TCP").to_owned();
+        number = &declared.find(|own| own["name"] == *number && protocol(own) == protocol(port))?["containerPort"];
+    }
+    let mut resolved = json!({"port": number});
+    for field in ["name", "protocol", "appProtocol"] {
+        put(&mut resolved, field, port[field].clone());
+    }
+    Some(resolved)
+}
+
+fn list_or_null(list: Vec<Value>) -> Value {
+    if list.is_empty() { Value::Null } else { list.into() }
+}

@@ -1,0 +1,225 @@
+//! Computes the Endpoints, EndpointSlices and load balancer addresses that a namespace should have. No I/O.
+
+use std::collections::BTreeMap;
+use std::hash::Hasher as _;
+
+use husk_api::{DEFAULT_NAMESPACE, KUBERNETES_SERVICE};
+use serde_json::{Value, json};
+
+use super::backends::{Backend, Groups};
+use crate::resource::Resource;
+use crate::resources::{ENDPOINT_SLICES, ENDPOINTS, items, put};
+use crate::storage::Shared;
+
+const ENDPOINTS_MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
+const ENDPOINTS_CONTROLLER: &str = "endpoint-controller";
+const SLICE_MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
+const SLICE_CONTROLLER: &str = "endpointslice-controller.k8s.io";
+const MIRRORING_CONTROLLER: &str = "endpointslicemirroring-controller.k8s.io";
+const SERVICE_NAME: &str = "kubernetes.io/service-name";
+const HEADLESS: &str = "service.kubernetes.io/headless";
+const SKIP_MIRROR: &str = "endpointslice.kubernetes.io/skip-mirror";
+
+/// Maximum number of endpoints that the API allows in one slice.
+const MAX_SLICE_ENDPOINTS: usize = 1000;
+
+/// The state from which the derived objects of one namespace are computed.
+pub(super) struct Inputs<'a> {
+    pub(super) services: &'a [Shared],
+    pub(super) pods: &'a [Shared],
+    /// The stored Endpoints objects, of which those that clients wrote are mirrored.
+    pub(super) endpoints: &'a [Shared],
+    /// The node's internal IP addresses.
+    pub(super) node_ips: &'a [&'a str],
+    /// TLS port of the API server.
+    pub(super) secure_port: Option<u16>,
+}
+
+/// The derived objects that a namespace should contain, without server-managed metadata.
+#[derive(Default)]
+pub(super) struct Plan {
+    pub(super) endpoints: Vec<Value>,
+    pub(super) slices: Vec<Value>,
+}
+
+/// Returns the derived objects of a namespace.
+pub(super) fn plan(inputs: &Inputs<'_>) -> Plan {
+    let stored: BTreeMap<&str, &Shared> = inputs.endpoints.iter().map(|object| (name(object), object)).collect();
+    let mut plan = Plan::default();
+    for service in inputs.services.iter().filter(|service| service["spec"]["type"] != "ExternalName") {
+        if is_kubernetes_service(service) {
+            plan.add_api_server(service, inputs);
+        } else if has_selector(service) {
+            plan.add_selected_pods(service, inputs.pods);
+        } else if let Some(endpoints) = stored.get(name(service)).filter(|endpoints| is_mirrored(endpoints)) {
+            let groups = Groups::from_subsets(&endpoints["subsets"]);
+            plan.slices.extend(slices(endpoints, &inherited_labels(endpoints, service), &groups, MIRRORING_CONTROLLER));
+        }
+    }
+    plan
+}
+
+impl Plan {
+    fn add_selected_pods(&mut self, service: &Value, pods: &[Shared]) {
+        let groups = Groups::from_pods(service, pods);
+        let mut labels = inherited_labels(service, service);
+        self.slices.extend(slices(service, &labels, &groups, SLICE_CONTROLLER));
+        labels[ENDPOINTS_MANAGED_BY] = ENDPOINTS_CONTROLLER.into();
+        self.endpoints.push(endpoints(service, labels, groups.subsets()));
+    }
+
+    /// Adds the endpoints of `default/kubernetes`. As upstream, they have no `managed-by` label and no owner.
+    fn add_api_server(&mut self, service: &Value, inputs: &Inputs<'_>) {
+        let subsets = inputs.node_ips.first().zip(inputs.secure_port).map_or(Value::Null, |(ip, port)| {
+            json!([{"addresses": [{"ip": ip}], "ports": [{"name": "https", "port": port, "protocol": "TCP"}]}])
+        });
+        let groups = Groups::from_subsets(&subsets);
+        self.endpoints.push(endpoints(service, json!({SKIP_MIRROR: "true"}), subsets));
+        let mut slice = object(&ENDPOINT_SLICES, service, json!({SERVICE_NAME: KUBERNETES_SERVICE}));
+        self.slices.extend(slice_contents(&groups).into_iter().next().map(|contents| {
+            contents.write_to(&mut slice);
+            slice
+        }));
+    }
+}
+
+/// Returns the `status.loadBalancer` that a Service should have, or `None` if Husk is not its load balancer.
+pub(super) fn load_balancer_status(service: &Value, node_ips: &[&str]) -> Option<Value> {
+    if service["spec"]["type"] != "LoadBalancer" || !service["spec"]["loadBalancerClass"].is_null() {
+        return None;
+    }
+    let ingress: Vec<Value> = node_ips.iter().map(|ip| json!({"ip": ip, "ipMode": "VIP"})).collect();
+    Some(if ingress.is_empty() { json!({}) } else { json!({"ingress": ingress}) })
+}
+
+/// Returns the `InternalIP` addresses of a Node object.
+pub(super) fn internal_ips(node: &Value) -> Vec<&str> {
+    let internal = items(&node["status"]["addresses"]).iter().filter(|address| address["type"] == "InternalIP");
+    internal.filter_map(|address| address["address"].as_str()).collect()
+}
+
+/// Returns whether the labels of an Endpoints object or an EndpointSlice name one of these controllers as its manager.
+pub(super) fn is_derived(object: &Value) -> bool {
+    let labels = &object["metadata"]["labels"];
+    if object["kind"] == ENDPOINTS.kind {
+        labels[ENDPOINTS_MANAGED_BY] == ENDPOINTS_CONTROLLER
+    } else {
+        labels[SLICE_MANAGED_BY] == SLICE_CONTROLLER || labels[SLICE_MANAGED_BY] == MIRRORING_CONTROLLER
+    }
+}
+
+pub(super) fn has_selector(service: &Value) -> bool {
+    service["spec"]["selector"].is_object()
+}
+
+/// Returns `metadata.name`.
+pub(super) fn name(object: &Value) -> &str {
+    object["metadata"]["name"].as_str().unwrap_or_default()
+}
+
+fn is_kubernetes_service(service: &Value) -> bool {
+    service["metadata"]["namespace"] == DEFAULT_NAMESPACE && name(service) == KUBERNETES_SERVICE
+}
+
+fn is_mirrored(endpoints: &Value) -> bool {
+    !is_derived(endpoints) && endpoints["metadata"]["labels"][SKIP_MIRROR] != "true"
+}
+
+/// Returns the labels of `source`, with the headless label if and only if the Service is headless.
+fn inherited_labels(source: &Value, service: &Value) -> Value {
+    let mut labels = Value::Object(source["metadata"]["labels"].as_object().cloned().unwrap_or_default());
+    put(&mut labels, HEADLESS, if service["spec"]["clusterIP"] == "None" { "".into() } else { Value::Null });
+    labels
+}
+
+/// Returns an object that has the namespace and the name of `source`.
+fn object(resource: &Resource, source: &Value, labels: Value) -> Value {
+    json!({
+        "apiVersion": resource.api_version(),
+        "kind": resource.kind,
+        "metadata": {"namespace": source["metadata"]["namespace"], "name": name(source), "labels": labels},
+    })
+}
+
+fn endpoints(service: &Value, labels: Value, subsets: Value) -> Value {
+    let mut endpoints = object(&ENDPOINTS, service, labels);
+    put(&mut endpoints, "subsets", subsets);
+    endpoints
+}
+
+/// The fields of an EndpointSlice other than its metadata.
+struct SliceContents {
+    address_type: &'static str,
+    endpoints: Value,
+    ports: Value,
+}
+
+impl SliceContents {
+    fn write_to(self, slice: &mut Value) {
+        slice["addressType"] = self.address_type.into();
+        slice["endpoints"] = self.endpoints;
+        slice["ports"] = self.ports;
+    }
+}
+
+/// Splits the backends into slices. Without backends the result is one empty slice, like upstream's placeholder.
+fn slice_contents(groups: &Groups) -> Vec<SliceContents> {
+    let mut all = Vec::new();
+    for group in groups.iter() {
+        all.extend(group.backends.chunks(MAX_SLICE_ENDPOINTS).map(|backends| SliceContents {
+            address_type: group.address_type,
+            endpoints: backends.iter().map(Backend::slice_endpoint).collect(),
+            ports: group.slice_ports(),
+        }));
+    }
+    if all.is_empty() {
+        all.push(SliceContents { address_type: "IPv4", endpoints: json!([]), ports: json!([]) });
+    }
+    all
+}
+
+/// Returns the slices of `owner`, which is a Service or a mirrored Endpoints object.
+fn slices(owner: &Value, labels: &Value, groups: &Groups, manager: &str) -> Vec<Value> {
+    if manager == MIRRORING_CONTROLLER && groups.iter().next().is_none() {
+        return Vec::new();
+    }
+    let uid = owner["metadata"]["uid"].as_str().unwrap_or_default();
+    let slice = |(index, contents): (u32, SliceContents)| {
+        // A stable name lets a restarted controller find the slice. The address type is immutable, so it is part of it.
+        let mut hasher = fnv::FnvHasher::default();
+        hasher.write(uid.as_bytes());
+        hasher.write(contents.address_type.as_bytes());
+        let suffix = hasher.finish().wrapping_add(index.into()) & 0xf_ffff;
+        let mut slice = object(&ENDPOINT_SLICES, owner, labels.clone());
+        let metadata = &mut slice["metadata"];
+        metadata["name"] = format!("{}-{suffix:05x}", name(owner)).into();
+        metadata["labels"][SERVICE_NAME] = name(owner).into();
+        metadata["labels"][SLICE_MANAGED_BY] = manager.into();
+        metadata["ownerReferences"] = json!([{
+            "apiVersion": "v1", "kind": owner["kind"], "name": name(owner), "uid": uid,
+            "controller": true, "blockOwnerDeletion": true,
+        }]);
+        contents.write_to(&mut slice);
+        slice
+    };
+    (0..).zip(slice_contents(groups)).map(slice).collect()
+}
+
+/// Returns `current` with the fields that the controllers own taken from `desired`, or `None` if they are equal.
+/// Annotations and finalizers are preserved.
+pub(super) fn updated(current: &Value, desired: &Value) -> Option<Value> {
+    let mut object = current.clone();
+    for field in ["subsets", "addressType", "endpoints", "ports"] {
+        put(&mut object, field, desired[field].clone());
+    }
+    for field in ["labels", "ownerReferences"] {
+        put(&mut object["metadata"], field, desired["metadata"][field].clone());
+    }
+    if object == *current {
+        return None;
+    }
+    if let Some(generation) = current["metadata"]["generation"].as_i64() {
+        object["metadata"]["generation"] = (generation + 1).into();
+    }
+    Some(object)
+}

@@ -1,0 +1,143 @@
+//! Writes the differences between the stored objects of a namespace and their [`plan`].
+//!
+//! The writes bypass validation, which rejects the loopback addresses that pods have.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use husk_api::DEFAULT_NAMESPACE;
+use serde_json::Value;
+
+use super::plan::{self, Inputs, name};
+use crate::metadata::set_identity;
+use crate::registry::{DeleteOptions, ObjectRef, Preconditions, Registry};
+use crate::resource::Resource;
+use crate::resources::{ENDPOINT_SLICES, ENDPOINTS, NAMESPACES, NODES, PODS, SERVICES};
+use crate::status::{ApiError, api_error};
+use crate::storage::{Key, Shared};
+
+/// Reconciles one namespace. `deleted` names the Services that were deleted since the last reconciliation.
+pub(super) async fn namespace(
+    registry: &Registry,
+    namespace: &str,
+    deleted: &BTreeSet<String>,
+) -> Result<(), ApiError> {
+    let store = Store { registry, namespace };
+    // The namespace controller deletes everything in a terminating namespace, and repairs would work against it.
+    let object = store.get(&NAMESPACES, namespace).await?;
+    if object.is_some_and(|namespace| !namespace["metadata"]["deletionTimestamp"].is_null()) {
+        return Ok(());
+    }
+    let mut result = Ok(());
+    if namespace == DEFAULT_NAMESPACE && store.get(&SERVICES, husk_api::KUBERNETES_SERVICE).await?.is_none() {
+        result = registry.create_kubernetes_service().await;
+    }
+    let services = store.list(&SERVICES).await?;
+    let (endpoints, slices) = (store.list(&ENDPOINTS).await?, store.list(&ENDPOINT_SLICES).await?);
+    let needs_pods = services.iter().any(|service| plan::has_selector(service));
+    let pods = if needs_pods { store.list(&PODS).await? } else { Vec::new() };
+    let node = store.get(&NODES, &registry.node_info().node_name).await?;
+    let node_ips = node.as_deref().map(plan::internal_ips).unwrap_or_default();
+    let secure_port = registry.service_config().secure_port;
+    let plan = plan::plan(&Inputs {
+        services: &services,
+        pods: &pods,
+        endpoints: &endpoints,
+        node_ips: &node_ips,
+        secure_port,
+    });
+
+    // As upstream, an Endpoints object that a client wrote is also deleted with its Service.
+    let is_orphan = |name: &str| deleted.contains(name) && !services.iter().any(|service| plan::name(service) == name);
+    result = result.and(store.sync(&ENDPOINTS, &endpoints, plan.endpoints, &is_orphan).await);
+    result = result.and(store.sync(&ENDPOINT_SLICES, &slices, plan.slices, &|_| false).await);
+    for service in &services {
+        result = result.and(store.set_load_balancer_status(service, &node_ips).await);
+    }
+    result
+}
+
+/// Access to the stored objects of one namespace.
+struct Store<'a> {
+    registry: &'a Registry,
+    namespace: &'a str,
+}
+
+impl Store<'_> {
+    fn key(&self, resource: &Resource, name: &str) -> Key {
+        resource.key(self.namespace, name)
+    }
+
+    async fn get(&self, resource: &Resource, name: &str) -> Result<Option<Shared>, ApiError> {
+        self.registry.objects().get(&self.key(resource, name)).await.map_err(|error| api_error(error, resource, name))
+    }
+
+    async fn list(&self, resource: &Resource) -> Result<Vec<Shared>, ApiError> {
+        let page = self.registry.objects().list(&resource.scope(Some(self.namespace))).await;
+        Ok(page.map_err(|error| api_error(error, resource, ""))?.items)
+    }
+
+    /// Writes the `desired` objects, and deletes the other `stored` objects that are derived or orphaned.
+    async fn sync(
+        &self,
+        resource: &'static Resource,
+        stored: &[Shared],
+        desired: Vec<Value>,
+        is_orphan: &(dyn Fn(&str) -> bool + Sync),
+    ) -> Result<(), ApiError> {
+        let mut stored: BTreeMap<&str, &Shared> = stored.iter().map(|object| (name(object), object)).collect();
+        let mut result = Ok(());
+        for object in desired {
+            let current = stored.remove(name(&object));
+            result = result.and(ignore_race(self.write(resource, current, object).await));
+        }
+        for (name, object) in stored {
+            if plan::is_derived(object) || is_orphan(name) {
+                result = result.and(ignore_race(self.delete(resource, object).await));
+            }
+        }
+        result
+    }
+
+    async fn write(&self, resource: &Resource, current: Option<&Shared>, mut desired: Value) -> Result<(), ApiError> {
+        let (key, objects) = (self.key(resource, name(&desired)), self.registry.objects());
+        let written = match current {
+            Some(current) if plan::updated(current, &desired).is_none() => return Ok(()),
+            Some(_) => {
+                let update = |object: &mut Value| plan::updated(object, &desired).map(|new| *object = new).is_some();
+                objects.update(&key, update).await.map(drop)
+            }
+            None => {
+                set_identity(&mut desired);
+                (resource.strategy.prepare_create)(&mut desired);
+                objects.create(&key, desired).await.map(drop)
+            }
+        };
+        written.map_err(|error| api_error(error, resource, &key.name))
+    }
+
+    /// Deletes an object unless a client has replaced it. Finalizers are respected.
+    async fn delete(&self, resource: &'static Resource, object: &Value) -> Result<(), ApiError> {
+        let uid = object["metadata"]["uid"].as_str().map(str::to_owned);
+        let preconditions = Some(Preconditions { uid, resource_version: None });
+        let options = DeleteOptions { preconditions, ..DeleteOptions::default() };
+        self.registry.delete(ObjectRef::new(resource, self.namespace, name(object)), &options).await.map(drop)
+    }
+
+    async fn set_load_balancer_status(&self, service: &Value, node_ips: &[&str]) -> Result<(), ApiError> {
+        let new_status = |service: &Value| {
+            plan::load_balancer_status(service, node_ips).filter(|status| *status != service["status"]["loadBalancer"])
+        };
+        if new_status(service).is_none() {
+            return Ok(());
+        }
+        let update =
+            |service: &mut Value| new_status(service).map(|new| service["status"]["loadBalancer"] = new).is_some();
+        let written = self.registry.objects().update(&self.key(&SERVICES, name(service)), update).await;
+        written.map(drop).map_err(|error| api_error(error, &SERVICES, name(service)))
+    }
+}
+
+/// Ignores the error of a write that lost against a client's write. That write triggers another reconciliation.
+fn ignore_race(result: Result<(), ApiError>) -> Result<(), ApiError> {
+    result.or_else(|error| if matches!(error.code, 404 | 409) { Ok(()) } else { Err(error) })
+}
