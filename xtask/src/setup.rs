@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use husk_prerequisites::{find_program, is_ci, kubectl};
+use husk_prerequisites::{PYTHON_CLIENT, find_program, is_ci, kubectl, python_client};
 
 use crate::guests::Clang;
 use crate::run::{cache_dir, cargo, output, run, which};
@@ -35,7 +35,8 @@ Debian's g++.
 
 Tests: cargo-nextest, kubectl 1.30 or newer and docker-registry are used from the PATH
 or else placed in ~/.cache/husk; Debian's iproute2, e2fsprogs, mount, util-linux, bsdutils,
-procps and systemd are installed if a program of theirs is missing. Tests that need
+procps and systemd are installed if a program of theirs is missing. pip installs the
+Kubernetes client for Python into a virtual environment in ~/.cache/husk. Tests that need
 a program which cannot be obtained are skipped; under CI=true that is an error.",
     run: |arguments| {
         reject_extra_args(arguments)?;
@@ -74,6 +75,7 @@ pub(crate) fn install_all() -> Result<()> {
     cxx()?;
     nextest()?;
     optional("kubectl", kubectl())?;
+    optional(PYTHON_CLIENT.name, python_client())?;
     optional(REGISTRY, registry())?;
     TEST_PROGRAMS
         .iter()
@@ -193,6 +195,25 @@ pub(crate) fn kubectl() -> Result<()> {
         ensure!(kubectl::is_installed(), "Debian's kubectl does not run here; put version 1.30 or newer on the PATH");
     }
     Ok(())
+}
+
+/// Installs the Kubernetes client for Python into a virtual environment in the cache, unless it is there.
+fn python_client() -> Result<()> {
+    if python_client::installed().is_some() {
+        return Ok(());
+    }
+    let environment = python_client::environment().context("there is no cache directory; set HOME")?;
+    let requirement = format!("kubernetes=={}", python_client::VERSION);
+    eprintln!("setup: installing {requirement} into {}", environment.display());
+    let create = || run(debian::program("python3", "python3")?.args(["-m", "venv", "--clear"]).arg(&environment));
+    if let Err(error) = create() {
+        // Debian packages the `venv` module separately.
+        ensure!(debian::is_debian(), error);
+        debian::install(&["python3-venv"])?;
+        create()?;
+    }
+    run(Command::new(environment.join("bin/python")).args(["-m", "pip", "install", "--quiet", &requirement]))?;
+    python_client::installed().map(drop).context("the client was installed but cannot be imported")
 }
 
 /// Returns the path of cargo-nextest, which is built into the cache unless a recent enough version is installed.

@@ -6,6 +6,7 @@
 
 pub mod kubectl;
 mod programs;
+pub mod python_client;
 
 use std::io::Write as _;
 use std::{env, io, thread};
@@ -28,6 +29,8 @@ const RUN_SETUP: &str = "run `cargo xtask setup`";
 
 /// A `kubectl` that supports `exec` and `attach` over WebSocket.
 pub const KUBECTL: Prerequisite = Prerequisite { name: "kubectl 1.30 or newer", remedy: RUN_SETUP };
+/// The Kubernetes client for Python, in the virtual environment that `cargo xtask setup` creates.
+pub const PYTHON_CLIENT: Prerequisite = Prerequisite { name: "the Kubernetes client for Python", remedy: RUN_SETUP };
 /// The registry of the Distribution project.
 pub const REGISTRY: Prerequisite = Prerequisite { name: "docker-registry", remedy: RUN_SETUP };
 /// The program that verifies systemd units.
