@@ -1,4 +1,4 @@
-//! The interface to the node: container logs, exec, attach, metrics and pod timelines.
+//! The interface to the node: container logs, exec, attach, port forwarding, metrics and pod timelines.
 
 use std::pin::Pin;
 
@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use jiff::Timestamp;
 use serde_json::Value;
+use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
 use crate::status::ApiError;
@@ -45,6 +46,14 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Attaches to a container's main process. Dropping the returned future does not terminate the process.
     async fn attach(&self, target: Target<'_>, tty: bool, streams: Streams) -> Result<Attached, ApiError>;
+
+    /// Connects to a TCP port of a pod. `pod` is the stored object.
+    ///
+    /// The message of an error is sent to the client, after the kubelet's prefix `error forwarding port …`.
+    async fn port_forward(&self, pod: &Value, port: u16) -> Result<TcpStream, ApiError> {
+        let _ = (pod, port);
+        Err(ApiError::bad_request("port forwarding is not supported on this node"))
+    }
 }
 
 /// Metrics in a Prometheus exposition format.

@@ -7,7 +7,8 @@
 //!   request.
 //! * [`controllers`] finish the deletion of namespaces and maintain disruption budgets.
 //!   They also derive Endpoints, EndpointSlices and load balancer addresses from Services.
-//! * [`serve_connections`] serves an [`Api`] over HTTP. A [`Backend`] provides logs, `exec` and `attach`.
+//! * [`serve_connections`] serves an [`Api`] over HTTP. A [`Backend`] provides logs, `exec`, `attach` and
+//!   port forwarding.
 //!
 //! The agent watches [`Objects`] for pods, as a kubelet watches its API server. It writes statuses with
 //! [`Objects::update`] and completes a graceful deletion with [`Objects::end`].

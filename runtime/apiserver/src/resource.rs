@@ -87,7 +87,7 @@ pub enum Endpoint {
     Log,
     /// `exec`.
     Exec,
-    /// `attach`.
+    /// `attach` and `portforward`, which connect to a process that is already running.
     Attach,
     /// `timeline`, a Husk extension.
     Timeline,

@@ -1,4 +1,4 @@
-//! WebSocket connections (RFC 6455) for `exec` and `attach`, used by both the server and the command-line client.
+//! WebSocket connections (RFC 6455) for the streaming subresources, used by the server and the command-line client.
 //!
 //! tungstenite does the framing. Each direction has its own instance, so that a blocked or failed write never keeps the
 //! reader from receiving the exit status. The caller therefore forwards pings from the [`Reader`] to the [`Writer`].
@@ -13,6 +13,9 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::{self, CloseFrame, WebSocketConfig};
 
 pub use tokio_tungstenite::tungstenite::protocol::Role;
+
+/// Close code for a normal closure.
+pub(crate) const NORMAL_CLOSURE: u16 = 1000;
 
 /// Constant of the opening handshake (RFC 6455, section 1.3).
 const HANDSHAKE_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
@@ -106,6 +109,11 @@ impl<'a> Writer<'a> {
     /// channel number.
     pub async fn channel(&mut self, channel: u8, data: &[u8]) -> Result<(), Error> {
         self.send(protocol::Message::binary([&[channel], data].concat())).await
+    }
+
+    /// Sends a binary message.
+    pub(crate) async fn binary(&mut self, data: Bytes) -> Result<(), Error> {
+        self.send(protocol::Message::Binary(data)).await
     }
 
     /// Answers a ping.

@@ -13,7 +13,7 @@ use crate::http::query::Query;
 use crate::http::request::ObjectRequest;
 use crate::http::respond::{self, Response};
 use crate::http::route::{Location, Route, route};
-use crate::http::{discovery, exec, health, logs, openapi, read, stream, timeline, write};
+use crate::http::{discovery, exec, health, logs, openapi, port_forward, read, stream, timeline, write};
 use crate::resource::Endpoint;
 use crate::status::ApiError;
 
@@ -76,6 +76,9 @@ impl Api {
         match endpoint {
             Endpoint::Timeline => return timeline::serve(self, &location, &query),
             Endpoint::Log => return logs::serve(self, &location, &query).await,
+            Endpoint::Attach if port_forward::is_target(&location) => {
+                return port_forward::respond(self, &location, &query, request).await;
+            }
             Endpoint::Exec | Endpoint::Attach => return exec::respond(self, &location, &query, request).await,
             _ => {}
         }

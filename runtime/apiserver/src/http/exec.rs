@@ -3,13 +3,9 @@
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use hyper::Request;
 use hyper::body::Incoming;
-use hyper::header::{
-    CONNECTION, HeaderName, HeaderValue, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL,
-    SEC_WEBSOCKET_VERSION, UPGRADE,
-};
-use hyper::{Request, StatusCode};
-use hyper_util::rt::TokioIo;
+use hyper::header::{HeaderName, HeaderValue};
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
@@ -18,11 +14,12 @@ use crate::backend::{Attached, BoxFuture, Exit, Streams, Target, TerminalSize};
 use crate::http::api::Api;
 use crate::http::container;
 use crate::http::query::Query;
-use crate::http::respond::{Payload, Response};
+use crate::http::respond::Response;
 use crate::http::route::Location;
+use crate::http::upgrade::{self, Handshake};
 use crate::resource::Endpoint;
 use crate::status::ApiError;
-use crate::websocket::{self, Message, Reader, Role, Writer, accept};
+use crate::websocket::{self, Message, NORMAL_CLOSURE, Reader, Role, Writer};
 
 /// Supported subprotocols, newest first.
 const PROTOCOLS: [&str; 2] = ["v5.channel.k8s.io", "v4.channel.k8s.io"];
@@ -38,9 +35,6 @@ const ERROR: u8 = 3;
 const RESIZE: u8 = 4;
 /// Followed by the number of the channel that is closed (version 5).
 const CLOSE: u8 = 255;
-
-/// WebSocket close code for a normal closure.
-const NORMAL_CLOSURE: u16 = 1000;
 
 /// Number of chunks buffered in each direction.
 const QUEUE_LENGTH: usize = 16;
@@ -66,7 +60,10 @@ pub(crate) async fn respond(
         return Err(ApiError::bad_request("you must specify at least 1 command for the container"));
     }
     container::check_running(&pod, &name)?;
-    let handshake = Handshake::from_request(request)?;
+    if upgrade::is_spdy(request) {
+        return Err(ApiError::bad_request("SPDY is not supported: use kubectl 1.30 or newer"));
+    }
+    let handshake = Handshake::websocket(request, &PROTOCOLS)?;
     let tty = query.flag("tty");
     let (streams, ends) = pipes(requested, tty);
     let target = Target { pod: &pod, container: &name };
@@ -76,67 +73,12 @@ pub(crate) async fn respond(
         let Attached { container_id, exit } = api.backend().attach(target, tty, streams).await?;
         (Some(container_id), exit)
     };
-    let upgraded = hyper::upgrade::on(request);
-    let api = api.clone();
-    tokio::spawn(async move {
-        let session = async {
-            match upgraded.await {
-                Ok(connection) => serve(TokioIo::new(connection), ends, exit).await,
-                Err(error) => tracing::debug!(%error, "the client disconnected before the WebSocket upgrade"),
-            }
-        };
-        tokio::select! {
-            () = session => {}
-            () = api.ended() => {}
-        }
-    });
-    Ok(handshake.respond(container_id.as_deref()))
-}
-
-/// A validated WebSocket upgrade request.
-struct Handshake {
-    accept: String,
-    protocol: &'static str,
-}
-
-impl Handshake {
-    fn from_request(request: &Request<Incoming>) -> Result<Self, ApiError> {
-        let header =
-            |name: HeaderName| request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        let has =
-            |name: HeaderName, word: &str| header(name).split(',').any(|part| part.trim().eq_ignore_ascii_case(word));
-        if has(UPGRADE, "SPDY/3.1") {
-            return Err(ApiError::bad_request("SPDY is not supported: use kubectl 1.30 or newer"));
-        }
-        if !has(CONNECTION, "upgrade") || !has(UPGRADE, "websocket") {
-            return Err(ApiError::bad_request("Upgrade request required"));
-        }
-        let key = header(SEC_WEBSOCKET_KEY);
-        if header(SEC_WEBSOCKET_VERSION) != "13" || key.is_empty() {
-            return Err(ApiError::bad_request("only WebSocket version 13 is supported"));
-        }
-        let offered = PROTOCOLS.into_iter().find(|protocol| has(SEC_WEBSOCKET_PROTOCOL, protocol));
-        let protocol = offered.ok_or_else(|| {
-            ApiError::bad_request(format!("no requested subprotocol is supported; use one of {}", PROTOCOLS.join(", ")))
-        })?;
-        Ok(Self { accept: accept(key), protocol })
+    upgrade::spawn(api, request, move |connection| serve(connection, ends, exit));
+    let mut response = handshake.response();
+    if let Some(Ok(id)) = container_id.as_deref().map(HeaderValue::from_str) {
+        response.headers_mut().insert(CONTAINER_ID, id);
     }
-
-    fn respond(&self, container_id: Option<&str>) -> Response {
-        let mut response = Response::new(Payload::Whole(None));
-        *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-        let headers = response.headers_mut();
-        headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-        headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
-        headers.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(self.protocol));
-        if let Ok(accept) = HeaderValue::from_str(&self.accept) {
-            headers.insert(SEC_WEBSOCKET_ACCEPT, accept);
-        }
-        if let Some(Ok(id)) = container_id.map(HeaderValue::from_str) {
-            headers.insert(CONTAINER_ID, id);
-        }
-        response
-    }
+    Ok(response)
 }
 
 /// The client side of a process's streams.

@@ -13,6 +13,7 @@ use husk_apiserver::{
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, watch};
 
@@ -174,6 +175,11 @@ async fn terminate(child: &mut Child, mut end: watch::Receiver<Option<i64>>) -> 
 
 #[async_trait]
 impl Backend for Processes {
+    /// The pods of this node share the host's loopback address.
+    async fn port_forward(&self, _: &Value, port: u16) -> Result<TcpStream, ApiError> {
+        TcpStream::connect(("127.0.0.1", port)).await.map_err(|error| ApiError::bad_request(error.to_string()))
+    }
+
     async fn logs(&self, target: Target<'_>, _previous: bool, follow: bool) -> Result<LogSource, ApiError> {
         let output = self.output(target)?;
         let lines = output.lines(0);

@@ -38,6 +38,7 @@ pub static PODS: Resource = Resource {
         Subresource { name: "eviction", door: Endpoint::Eviction, kind: Some(EVICTION), verbs: &["create"] },
         endpoint("exec", Endpoint::Exec, &["create", "get"]),
         endpoint("log", Endpoint::Log, &["get"]),
+        endpoint("portforward", Endpoint::Attach, &["create", "get"]),
         endpoint("resize", Endpoint::Resize, &["get", "patch", "update"]),
         endpoint("status", Endpoint::Status, &["get", "patch", "update"]),
         Subresource { name: "timeline", door: Endpoint::Timeline, kind: Some(TIMELINE), verbs: &["get"] },

@@ -1,0 +1,124 @@
+//! Upgrades of an HTTP connection to WebSocket or SPDY.
+
+use hyper::body::Incoming;
+use hyper::header::{
+    CONNECTION, HeaderName, HeaderValue, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL,
+    SEC_WEBSOCKET_VERSION, UPGRADE,
+};
+use hyper::upgrade::Upgraded;
+use hyper::{Request, StatusCode};
+use hyper_util::rt::TokioIo;
+
+use crate::http::api::Api;
+use crate::http::respond::{Payload, Response};
+use crate::status::ApiError;
+use crate::websocket;
+
+const SPDY: &str = "SPDY/3.1";
+/// Header that negotiates the subprotocol of a SPDY connection.
+const STREAM_PROTOCOL: HeaderName = HeaderName::from_static("x-stream-protocol-version");
+
+/// An upgraded connection.
+pub(crate) type Connection = TokioIo<Upgraded>;
+
+/// A validated upgrade request.
+pub(crate) struct Handshake {
+    /// The negotiated subprotocol.
+    pub(crate) protocol: &'static str,
+    /// Value of `Sec-WebSocket-Accept`, or `None` for SPDY.
+    accept: Option<String>,
+}
+
+impl Handshake {
+    /// Validates a WebSocket upgrade and selects the first of `protocols` that the client offers.
+    pub(crate) fn websocket(request: &Request<Incoming>, protocols: &[&'static str]) -> Result<Self, ApiError> {
+        check_upgrade(request, "websocket")?;
+        let key = values(request, SEC_WEBSOCKET_KEY).next().unwrap_or_default();
+        if !contains(request, SEC_WEBSOCKET_VERSION, "13") || key.is_empty() {
+            return Err(ApiError::bad_request("only WebSocket version 13 is supported"));
+        }
+        let offered = protocols.iter().find(|protocol| contains(request, SEC_WEBSOCKET_PROTOCOL, protocol));
+        let protocol = offered.ok_or_else(|| {
+            ApiError::bad_request(format!("no requested subprotocol is supported; use one of {}", protocols.join(", ")))
+        })?;
+        Ok(Self { protocol, accept: Some(websocket::accept(key)) })
+    }
+
+    /// Validates a SPDY upgrade and selects the first of `protocols` that the client offers.
+    pub(crate) fn spdy(request: &Request<Incoming>, protocols: &[&'static str]) -> Result<Self, ApiError> {
+        check_upgrade(request, SPDY)?;
+        let offered: Vec<&str> = values(request, STREAM_PROTOCOL).collect();
+        if offered.is_empty() {
+            return Err(ApiError::bad_request("unable to upgrade: X-Stream-Protocol-Version is required"));
+        }
+        let protocol = protocols.iter().find(|protocol| offered.contains(protocol)).ok_or_else(|| {
+            let message = format!(
+                "unable to upgrade: unable to negotiate protocol: client supports [{}], server accepts [{}]",
+                offered.join(" "),
+                protocols.join(" ")
+            );
+            ApiError::new(403, "Forbidden", message)
+        })?;
+        Ok(Self { protocol, accept: None })
+    }
+
+    /// Returns the 101 response.
+    pub(crate) fn response(&self) -> Response {
+        let mut response = Response::new(Payload::Whole(None));
+        *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+        let headers = response.headers_mut();
+        let (upgrade, protocol_header) =
+            if self.accept.is_some() { ("websocket", SEC_WEBSOCKET_PROTOCOL) } else { (SPDY, STREAM_PROTOCOL) };
+        headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+        headers.insert(UPGRADE, HeaderValue::from_static(upgrade));
+        headers.insert(protocol_header, HeaderValue::from_static(self.protocol));
+        if let Some(Ok(accept)) = self.accept.as_deref().map(HeaderValue::from_str) {
+            headers.insert(SEC_WEBSOCKET_ACCEPT, accept);
+        }
+        response
+    }
+}
+
+/// Returns whether the request is for an upgrade to SPDY.
+pub(crate) fn is_spdy(request: &Request<Incoming>) -> bool {
+    contains(request, UPGRADE, SPDY)
+}
+
+/// Spawns a task that runs `session` on the upgraded connection, until it returns or the server shuts down.
+pub(crate) fn spawn<F: Future<Output = ()> + Send>(
+    api: &Api,
+    request: &mut Request<Incoming>,
+    session: impl FnOnce(Connection) -> F + Send + 'static,
+) {
+    let (api, upgraded) = (api.clone(), hyper::upgrade::on(request));
+    tokio::spawn(async move {
+        let session = async {
+            match upgraded.await {
+                Ok(connection) => session(TokioIo::new(connection)).await,
+                Err(error) => tracing::debug!(%error, "the client disconnected before the upgrade"),
+            }
+        };
+        tokio::select! {
+            () = session => {}
+            () = api.ended() => {}
+        }
+    });
+}
+
+fn check_upgrade(request: &Request<Incoming>, protocol: &str) -> Result<(), ApiError> {
+    if contains(request, CONNECTION, "upgrade") && contains(request, UPGRADE, protocol) {
+        Ok(())
+    } else {
+        Err(ApiError::bad_request("Upgrade request required"))
+    }
+}
+
+fn contains(request: &Request<Incoming>, name: HeaderName, token: &str) -> bool {
+    values(request, name).any(|value| value.eq_ignore_ascii_case(token))
+}
+
+/// Returns the comma-separated values of all headers with this name.
+fn values(request: &Request<Incoming>, name: HeaderName) -> impl Iterator<Item = &str> {
+    let lines = request.headers().get_all(name).into_iter().filter_map(|value| value.to_str().ok());
+    lines.flat_map(|line| line.split(',')).map(str::trim)
+}
