@@ -13,6 +13,7 @@ mod quantity;
 mod record;
 mod scenario;
 mod shape;
+mod spdy;
 mod words;
 
 pub use frames::frames;
@@ -23,4 +24,5 @@ pub use node::operations;
 pub use quantity::quantity;
 pub use record::record;
 pub use scenario::scenario;
+pub use spdy::spdy;
 pub use words::words;
