@@ -7,6 +7,7 @@
 //! | Report readiness | [`health::ready`] |
 //! | Exit with a specific code | [`exit`] |
 //! | Use pins and buses | [`devices`], with any embedded-hal 1.0 driver |
+//! | Receive a datagram with a timeout | `net::wait_readable` |
 //! | Write log lines | [`info!`], [`warn!`], [`error!`] |
 //!
 //! A module declares that it handles stop signals by importing the lifecycle interface. The import is present only if
@@ -45,6 +46,8 @@ mod exit;
 pub mod health;
 pub mod log;
 pub mod mailbox;
+#[cfg(any(unix, all(target_os = "wasi", target_env = "p2")))]
+pub mod net;
 pub mod signals;
 mod sys;
 pub mod time;
