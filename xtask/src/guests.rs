@@ -1,11 +1,13 @@
 //! `cargo xtask guests`: compiles every example guest to WebAssembly.
 //!
-//! This module does not hard-code any guest. Rust guests are the binaries of the workspace `examples/guests`. A package
-//! that needs targets other than WASI preview 2 lists them in its manifest:
+//! This module does not hard-code any guest. Rust guests are the binaries and `cdylib` libraries of the workspace
+//! `examples/guests`. A package's manifest can list targets other than WASI preview 2, and declare that a dependency
+//! contains C code:
 //!
 //! ```toml
 //! [package.metadata.husk]
 //! targets = ["wasm32-wasip2", "wasm32-wasip1"]
+//! needs-clang = true
 //! ```
 //!
 //! C guests are the directories in `examples/guests` that have `.c` files and no `Cargo.toml`. Those named `mcu-…` are
@@ -32,9 +34,10 @@ pub(crate) const TASK: Task = Task {
 Usage: cargo xtask guests
 
 Rebuilds changed guests. NAME.wasm is a component for WASI preview 2, NAME.p1.wasm a
-core module for preview 1. Rust guests are the binaries of the workspace examples/guests
-(`[package.metadata.husk] targets = [...]` selects other targets than preview 2). C guests
-are its directories with .c files and no Cargo.toml; they become core modules.",
+core module for preview 1. Rust guests are the binaries and cdylibs of the workspace
+examples/guests (`[package.metadata.husk] targets = [...]` selects other targets than
+preview 2). C guests are its directories with .c files and no Cargo.toml; they become core
+modules.",
     run: |arguments: Arguments| {
         reject_extra_args(arguments)?;
         setup::targets(&[WASIP2, WASIP1, BARE_WASM])?;
@@ -56,6 +59,7 @@ pub(crate) fn sources() -> PathBuf {
 pub(crate) fn build_all() -> Result<()> {
     let mut modules = build_all_rust()?;
     modules.extend(build_without_wasi()?);
+    modules.extend(build_rust_with_c()?);
     modules.extend(build_all_c()?);
     // Delete the modules of removed guests, so that tests cannot pass here and fail on a clean checkout.
     for entry in dir().read_dir()?.flatten() {
@@ -68,23 +72,34 @@ pub(crate) fn build_all() -> Result<()> {
     Ok(())
 }
 
-/// Compiles all Rust guests and returns the names of their modules.
+/// Compiles the Rust guests for WASI that need no C compiler, and returns the names of their modules.
 pub(crate) fn build_all_rust() -> Result<Vec<String>> {
     fs::create_dir_all(dir())?;
     let mut modules = Vec::new();
-    for (target, guests) in rust_guests()?.iter().filter(|(target, _)| *target != BARE_WASM) {
-        modules.extend(build_rust(target, guests)?);
+    for (target, guests) in rust_guests(Compilers::Rust)?.iter().filter(|(target, _)| *target != BARE_WASM) {
+        modules.extend(build_rust(target, guests, None)?);
     }
     Ok(modules)
 }
 
-/// Compiles the WASI preview 2 guests, which include the built-in images, and returns the names of their modules.
+/// Compiles the Rust guests whose dependencies contain C code, and returns the names of their modules.
+fn build_rust_with_c() -> Result<Vec<String>> {
+    let clang = Clang::find().context("no C compiler for Wasm; `cargo xtask setup` installs one")?;
+    let mut modules = Vec::new();
+    for (target, guests) in rust_guests(Compilers::RustAndClang)? {
+        modules.extend(build_rust(&target, &guests, Some(&clang))?);
+    }
+    Ok(modules)
+}
+
+/// Compiles the WASI preview 2 guests that need no C compiler, which include the built-in images, and returns the names
+/// of their modules.
 ///
 /// The build script of `husk` uses the same build directory. If its compiler lacks the target, it embeds these modules.
 pub(crate) fn build_components() -> Result<Vec<String>> {
     setup::targets(&[WASIP2])?;
     fs::create_dir_all(dir())?;
-    build_rust(WASIP2, &rust_guests()?.remove(WASIP2).unwrap_or_default())
+    build_rust(WASIP2, &rust_guests(Compilers::Rust)?.remove(WASIP2).unwrap_or_default(), None)
 }
 
 /// Compiles the guests for microcontrollers and returns the names of their modules. Also compiles the built-in images,
@@ -97,7 +112,8 @@ pub(crate) fn build_for_mcu() -> Result<Vec<String>> {
 fn build_without_wasi() -> Result<Vec<String>> {
     setup::targets(&[BARE_WASM])?;
     setup::clang()?;
-    let mut modules = build_rust(BARE_WASM, &rust_guests()?.remove(BARE_WASM).unwrap_or_default())?;
+    let mut modules =
+        build_rust(BARE_WASM, &rust_guests(Compilers::Rust)?.remove(BARE_WASM).unwrap_or_default(), None)?;
     for directory in c_directories()?.iter().filter(|directory| is_for_mcu(directory)) {
         modules.push(build_c(directory)?);
     }
@@ -120,16 +136,25 @@ fn module_name(guest: &str, target: &str) -> String {
     }
 }
 
-/// One binary of a package.
-struct Binary {
+/// A binary or a `cdylib` of a package.
+struct Guest {
     package: String,
     name: String,
+    /// File name of Cargo's output, without the extension. That of a library has underscores instead of hyphens.
+    artifact: String,
 }
 
-/// Returns the binaries to build for each target.
-fn rust_guests() -> Result<BTreeMap<String, Vec<Binary>>> {
+/// The compilers that a Rust guest needs.
+#[derive(Clone, Copy, PartialEq)]
+enum Compilers {
+    Rust,
+    RustAndClang,
+}
+
+/// Returns, for each target, the guests that need exactly these compilers.
+fn rust_guests(compilers: Compilers) -> Result<BTreeMap<String, Vec<Guest>>> {
     let manifest = sources().join("Cargo.toml");
-    let mut guests: BTreeMap<String, Vec<Binary>> = BTreeMap::new();
+    let mut guests: BTreeMap<String, Vec<Guest>> = BTreeMap::new();
     if !manifest.is_file() {
         return Ok(guests);
     }
@@ -137,13 +162,16 @@ fn rust_guests() -> Result<BTreeMap<String, Vec<Binary>>> {
     query.args(["metadata", "--no-deps", "--format-version", "1", "--manifest-path"]).arg(&manifest);
     let metadata: Value = serde_json::from_str(&output(&mut query)?).context("cargo metadata wrote no JSON")?;
     for package in array(&metadata["packages"]) {
+        if (package["metadata"]["husk"]["needs-clang"] == true) != (compilers == Compilers::RustAndClang) {
+            continue;
+        }
         let requested = &package["metadata"]["husk"]["targets"];
         let targets: Vec<&str> = match requested.as_array() {
             Some(targets) => targets.iter().filter_map(Value::as_str).collect(),
             None => vec![WASIP2],
         };
-        for binary in array(&package["targets"]).iter().filter(|target| array(&target["kind"]).contains(&"bin".into()))
-        {
+        let has_kind = |unit: &Value, kind: &str| array(&unit["kind"]).contains(&kind.into());
+        for unit in array(&package["targets"]).iter().filter(|unit| has_kind(unit, "bin") || has_kind(unit, "cdylib")) {
             for target in &targets {
                 if ![WASIP1, WASIP2, BARE_WASM].contains(target) {
                     bail!(
@@ -152,8 +180,9 @@ fn rust_guests() -> Result<BTreeMap<String, Vec<Binary>>> {
                     );
                 }
                 let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-                let binary = Binary { package: text(&package["name"]), name: text(&binary["name"]) };
-                guests.entry((*target).to_owned()).or_default().push(binary);
+                let name = text(if has_kind(unit, "bin") { &unit["name"] } else { &package["name"] });
+                let guest = Guest { package: text(&package["name"]), name, artifact: text(&unit["name"]) };
+                guests.entry((*target).to_owned()).or_default().push(guest);
             }
         }
     }
@@ -164,17 +193,21 @@ fn array(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-fn build_rust(target: &str, guests: &[Binary]) -> Result<Vec<String>> {
+fn build_rust(target: &str, guests: &[Guest], clang: Option<&Clang>) -> Result<Vec<String>> {
     let build_dir = dir().join("build");
     let mut command = Toolchain::require(target)?.cargo(target);
-    command.args(["build", "--release", "--target", target, "--bins"]);
+    command.args(["build", "--release", "--target", target]);
+    if let Some(clang) = clang {
+        command.env(format!("CC_{}", target.replace('-', "_")), &clang.program);
+        command.env(format!("AR_{}", target.replace('-', "_")), clang.archiver());
+    }
     command.arg("--manifest-path").arg(sources().join("Cargo.toml")).arg("--target-dir").arg(&build_dir);
     for guest in guests {
         command.args(["--package", &guest.package]);
     }
     run_quietly(&mut command).with_context(|| format!("the guests for {target}"))?;
-    let publish_one = |guest: &Binary| {
-        let built = build_dir.join(target).join("release").join(format!("{}.wasm", guest.name));
+    let publish_one = |guest: &Guest| {
+        let built = build_dir.join(target).join("release").join(format!("{}.wasm", guest.artifact));
         publish(&built, module_name(&guest.name, target))
     };
     guests.iter().map(publish_one).collect()
@@ -268,6 +301,12 @@ impl Clang {
         let builtins = Path::new("/usr/lib/llvm-14/lib/clang/14.0.6/lib/wasi/libclang_rt.builtins-wasm32.a");
         let complete = libc.is_file() && builtins.is_file() && which("wasm-ld-14").is_some();
         which("clang-14").filter(|_| complete).map(|program| Self { program })
+    }
+
+    /// Returns the `llvm-ar` next to the compiler, or else the system's `ar`, which suffices because rustc repacks the
+    /// archive.
+    fn archiver(&self) -> PathBuf {
+        Some(self.program.with_file_name("llvm-ar")).filter(|program| program.is_file()).unwrap_or_else(|| "ar".into())
     }
 
     fn command(&self) -> Command {

@@ -2,4 +2,5 @@
 
 pub mod duration;
 pub mod http;
+pub mod net;
 pub mod server;
