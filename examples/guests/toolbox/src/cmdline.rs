@@ -13,6 +13,11 @@ impl<'a> Parsed<'a> {
         self.flags.iter().any(|(name, _)| name == flag)
     }
 
+    /// Returns the number of occurrences of a flag.
+    pub(crate) fn count(&self, flag: &str) -> usize {
+        self.flags.iter().filter(|(name, _)| name == flag).count()
+    }
+
     /// Returns the value of the last occurrence of an option.
     pub(crate) fn value(&self, option: &str) -> Option<&'a str> {
         self.flags.iter().rev().find(|(name, _)| name == option).and_then(|(_, value)| *value)

@@ -9,8 +9,10 @@
 
 mod applets;
 mod cmdline;
+mod http;
 mod shell;
 mod stream;
+mod watch;
 
 use shell::Shell;
 

@@ -1,5 +1,6 @@
 //! The applets, which are the commands other than the shell. Each is a function of its arguments and three streams.
 
+mod curl;
 mod cut;
 mod date;
 mod echo;
@@ -10,6 +11,7 @@ mod head;
 mod identity;
 mod listing;
 mod names;
+mod nc;
 mod net;
 mod pattern;
 mod sed;
@@ -68,6 +70,16 @@ impl<'a> Context<'a> {
         }
         let file = std::fs::File::open(path)?;
         Ok(Stream::Input(std::rc::Rc::new(std::cell::RefCell::new(io::BufReader::new(file)))))
+    }
+
+    /// Creates or truncates a file, or returns standard output if the name is `-`.
+    fn create(&self, name: &str) -> io::Result<Stream> {
+        Ok(match name {
+            "-" | "/dev/stdout" => self.output.clone(),
+            "/dev/stderr" => self.shell.fds.stream(2),
+            "/dev/null" => Stream::Null,
+            _ => Stream::Output(std::rc::Rc::new(std::fs::File::create(self.shell.path(name))?)),
+        })
     }
 
     /// Calls `each` with the contents of every named file, or of standard input if none is named. Returns status 1 if a
@@ -131,6 +143,7 @@ static APPLETS: &[(&str, Applet)] = &[
     ("basename", names::basename),
     ("cat", text::cat),
     ("cp", files::cp),
+    ("curl", curl::run),
     ("cut", cut::run),
     ("date", date::run),
     ("dirname", names::dirname),
@@ -147,6 +160,7 @@ static APPLETS: &[(&str, Applet)] = &[
     ("ls", listing::run),
     ("mkdir", files::mkdir),
     ("mv", files::mv),
+    ("nc", nc::run),
     ("nslookup", net::nslookup),
     ("printenv", env::printenv),
     ("printf", echo::printf),

@@ -109,7 +109,12 @@ fn may_run_forever(stage: &Command) -> bool {
     match stage {
         Command::Simple(command) => {
             let words = words(command);
-            words.first() == Some(&"tail") && words.iter().any(|word| is_flag(word) && word.contains(['f', 'F']))
+            let has_flag = |letters: &[char]| words.iter().any(|word| is_flag(word) && word.contains(letters));
+            match words.first() {
+                Some(&"tail") => has_flag(&['f', 'F']),
+                Some(&"nc") => has_flag(&['l']),
+                _ => false,
+            }
         }
         Command::Compound(CompoundCommand::WhileClause(_) | CompoundCommand::UntilClause(_), _) => true,
         _ => false,

@@ -145,6 +145,15 @@ impl Shell {
         }
     }
 
+    /// Returns the exit code of a pending signal that interrupts a network operation.
+    ///
+    /// Unlike [`Self::pause`], it ignores a stop signal whose trap has already run, so that a script can still use the
+    /// network while it shuts down.
+    pub(crate) fn pending_interruption(&self) -> Option<i32> {
+        self.traps.collect();
+        self.traps.interrupting().map(Signal::exit_code)
+    }
+
     /// Waits for the duration, or indefinitely if it is `None`. If a signal interrupts the wait, returns that signal's
     /// exit code as the error.
     pub(crate) fn pause(&mut self, duration: Option<Duration>) -> Result<(), i32> {
