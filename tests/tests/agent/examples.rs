@@ -12,14 +12,16 @@ use crate::world::{World, is_ready};
 /// The only example that is not a pod.
 const JOB: &str = "log-shipper.yaml";
 /// Names of the pods in the other examples.
-const PODS: [&str; 13] = [
+const PODS: [&str; 15] = [
     "blinky",
     "blue",
     "crash-loop",
     "demo",
     "edge-gateway",
+    "edge-gateway-mqtt",
     "graceful-stop",
     "hello",
+    "hello-http",
     "init-order",
     "limits",
     "probes",
