@@ -34,6 +34,7 @@ pub mod expansion;
 pub mod field_selector;
 pub mod grace;
 pub mod group;
+pub mod host_ports;
 pub mod io;
 pub mod memory;
 pub mod names;

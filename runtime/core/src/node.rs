@@ -193,6 +193,11 @@ impl Node {
         self.visible(pod).and_then(|pod| pod.deletion)
     }
 
+    /// Returns whether a pod has terminated or is terminating, for any reason, or is unknown.
+    pub fn is_terminating(&self, pod: &PodUid) -> bool {
+        self.pods.get(pod).is_none_or(Pod::is_terminating)
+    }
+
     /// Returns the persistent state of a pod (see [`crate::record`]), even if its object is gone and only cleanup
     /// remains.
     pub fn record(&self, pod: &PodUid) -> Option<PodRecord> {

@@ -206,6 +206,13 @@ impl Account {
         MemoryUse { used, peak, limit: (limit < u64::MAX).then_some(limit), refused }
     }
 
+    /// Returns the lowest limit of this account and its ancestors.
+    #[cfg(feature = "network")]
+    pub(crate) fn effective_limit(&self) -> u64 {
+        let limit = self.state().limit;
+        self.parent.as_ref().map_or(limit, |parent| parent.effective_limit().min(limit))
+    }
+
     pub(crate) fn has_room(&self, requested: u64) -> bool {
         let state = self.state();
         let has_room = state.used.saturating_add(requested) <= state.limit;

@@ -18,6 +18,6 @@ pub struct Bounds {
 impl Default for Bounds {
     fn default() -> Self {
         // The argument limit matches Linux's.
-        Self { handles: 4096, execs: 64, arguments: 2 << 20, socket_buffer: 32 << 10 }
+        Self { handles: 8192, execs: 64, arguments: 2 << 20, socket_buffer: 32 << 10 }
     }
 }

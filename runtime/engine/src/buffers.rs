@@ -11,23 +11,30 @@ use wasmtime::component::{Linker, Resource, ResourceTable};
 use wasmtime_wasi::WasiView as _;
 use wasmtime_wasi::p2::bindings::filesystem::types::DirectoryEntryStream;
 use wasmtime_wasi::p2::bindings::io::streams::{Host as _, HostOutputStream};
-use wasmtime_wasi::p2::bindings::sockets::{tcp::TcpSocket, udp::UdpSocket};
 use wasmtime_wasi::p2::{DynInputStream, DynOutputStream};
 
 use crate::account::{Account, Charge, OutOfMemory};
 use crate::guest::Guest;
-use crate::net::PodNet;
+use crate::handles::Lease;
+use crate::net::BACKLOG;
+use crate::sockets::{SocketUse, socket_use};
 use crate::stdio::{Sink, Stdio};
 
 /// Size of a wasmtime-wasi stream's read-ahead or write buffer, in bytes.
-const STREAM_BUFFER: u64 = 64 << 10;
+pub(crate) const STREAM_BUFFER: u64 = 64 << 10;
 /// Buffer space that is free of charge, like the stack. It covers the standard streams, a file, a listener and a
 /// probe's connection.
 const FREE_ALLOWANCE: u64 = 8 * STREAM_BUFFER;
-/// Listen backlog. Each pending connection has a kernel buffer.
-pub(crate) const BACKLOG: u64 = 32;
 /// Memory that must remain available after accepting a connection, so that the guest can respond.
 const RESPONSE_HEADROOM: u64 = 4 * STREAM_BUFFER;
+/// Number of handles that wasi-libc uses for a connection: the socket, two streams, and a pollable for each.
+const HANDLES_PER_CONNECTION: usize = 6;
+/// Number of handles that must remain available after accepting a connection.
+const HANDLE_HEADROOM: usize = 32;
+
+/// Causes, with their remedies, for which an incoming connection is rejected.
+pub(crate) const OUT_OF_MEMORY: &str = "the container's connections have reached its memory limit; raise the limit";
+pub(crate) const OUT_OF_HANDLES: &str = "the container has too many open; raise husk.guestOpenFiles";
 
 pub(crate) const NOT_PERMITTED: &str = "more was written than check-write permits";
 
@@ -52,12 +59,20 @@ pub(crate) fn add_to_components(linker: &mut Linker<Guest>) -> wasmtime::Result<
 pub(crate) struct Buffers {
     account: Arc<Account>,
     /// Size of a socket's kernel buffer in each direction, in bytes.
-    pub(crate) socket: u64,
+    socket: u64,
     sinks: Vec<Arc<dyn Sink>>,
     output: Charge,
     handles: Charge,
     /// Charges for open directory listings, by handle.
     listings: HashMap<u32, Charge>,
+}
+
+/// The totals of a resource table.
+struct Held {
+    /// Chargeable host memory, in bytes.
+    bytes: u64,
+    entries: usize,
+    connections: usize,
 }
 
 impl Buffers {
@@ -72,31 +87,50 @@ impl Buffers {
 
     /// Updates the charges to the current usage. Output is charged after it is written, so a guest that hits its limit
     /// loses no lines.
-    pub(crate) fn update_charges(&mut self, table: &mut ResourceTable, net: &PodNet) -> Result<(), OutOfMemory> {
+    pub(crate) fn update_charges(&mut self, table: &mut ResourceTable) -> Result<(), OutOfMemory> {
         self.listings
             .retain(|handle, _| table.get_any_mut(*handle).is_ok_and(|resource| resource.is::<DirectoryEntryStream>()));
-        self.handles.set(self.handle_bytes(table, net))?;
+        self.handles.set(self.count(table, 0).bytes)?;
         self.output.set(self.sinks.iter().map(|sink| sink.buffered_bytes() as u64).sum())
     }
 
-    /// Returns whether there is memory for a newly accepted connection. Incoming connections are outside the guest's
-    /// control and must not get it OOM-killed.
-    pub(crate) fn admit(&mut self, table: &mut ResourceTable, net: &PodNet) -> bool {
-        let bytes = self.handle_bytes(table, net);
-        self.handles.set(bytes).is_ok() && (bytes == 0 || self.account.has_room(RESPONSE_HEADROOM))
+    /// Charges an incoming connection before it is added to the table, if there are memory and handles for it. The
+    /// error is a cause with its remedy.
+    pub(crate) fn admit_connection(
+        &mut self,
+        table: &mut ResourceTable,
+        lease: &mut Lease,
+    ) -> Result<(), &'static str> {
+        let Held { bytes, entries, connections } = self.count(table, 1);
+        // A guest may create a connection's pollables long after it has accepted it.
+        if connections > 1 && !lease.reserve(entries.max(connections * HANDLES_PER_CONNECTION) + HANDLE_HEADROOM) {
+            return Err(OUT_OF_HANDLES);
+        }
+        let fits = self.handles.set(bytes).is_ok() && (bytes == 0 || self.account.has_room(RESPONSE_HEADROOM));
+        if fits { Ok(()) } else { Err(OUT_OF_MEMORY) }
     }
 
-    fn handle_bytes(&self, table: &mut ResourceTable, net: &PodNet) -> u64 {
-        let [mut inputs, mut outputs, mut tcp, mut udp] = [0_u64; 4];
+    /// Adds up the entries of a table, as if it had `more` additional connections.
+    fn count(&self, table: &mut ResourceTable, more: u64) -> Held {
+        let [mut inputs, mut outputs, mut tcp] = [more; 3];
+        let [mut listeners, mut udp, mut http] = [0_u64; 3];
+        let mut entries = 0;
         for resource in table.iter_mut() {
+            entries += 1;
             inputs += u64::from(resource.is::<DynInputStream>());
             outputs += u64::from(resource.is::<DynOutputStream>());
-            tcp += u64::from(resource.is::<TcpSocket>());
-            udp += u64::from(resource.is::<UdpSocket>());
+            match socket_use(resource) {
+                Some(SocketUse::Tcp) => tcp += 1,
+                Some(SocketUse::Listener) => listeners += 1,
+                Some(SocketUse::Udp(kernel_sockets)) => udp += kernel_sockets as u64,
+                None => http += crate::http::held_bytes(resource),
+            }
         }
         // A connection's input stream reads from the kernel buffer and has no buffer of its own.
-        let bytes = (outputs + inputs.saturating_sub(tcp)) * STREAM_BUFFER + (tcp + udp) * 2 * self.socket;
-        bytes.saturating_sub(FREE_ALLOWANCE) + net.listeners().saturating_sub(1) * BACKLOG * self.socket
+        let streams = (outputs + inputs.saturating_sub(tcp)) * STREAM_BUFFER;
+        let bytes = streams + (tcp + listeners + udp) * 2 * self.socket + http;
+        let backlogs = listeners.saturating_sub(1) * u64::from(BACKLOG) * self.socket;
+        Held { bytes: bytes.saturating_sub(FREE_ALLOWANCE) + backlogs, entries, connections: tcp as usize }
     }
 
     /// Charges `bytes` until the returned guard is dropped.

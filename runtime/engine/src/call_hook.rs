@@ -44,9 +44,9 @@ impl CallHookHandler<Guest> for HostCallHook {
             let consumed = self.fuel_left.swap(left, Ordering::Relaxed).saturating_sub(left);
             self.fuel_consumed.fetch_add(consumed, Ordering::Relaxed);
         }
-        let Guest { handles, wasi, buffers, meter, net, .. } = store.data_mut();
+        let Guest { handles, wasi, buffers, meter, .. } = store.data_mut();
         if handles.check(wasi.ctx().table)? {
-            buffers.update_charges(wasi.ctx().table, net)?;
+            buffers.update_charges(wasi.ctx().table)?;
         }
         let copy_limit = (meter.charged_bytes() + COPY_ALLOWANCE).min(MAX_COPIED);
         store.set_hostcall_fuel(copy_limit as usize);

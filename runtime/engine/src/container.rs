@@ -2,6 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
@@ -13,14 +14,15 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 use crate::account::{InUse, MemoryUse};
 use crate::attach::{Attached, ContainerOutput};
-use crate::context::{ExecContext, GuestParts};
+use crate::context::{ExecContext, GuestParts, ServerParts};
 use crate::devices::{ClaimError, Claims, Peripheral};
 use crate::engine::{Engine, Metering};
 use crate::exec::{Exec, Process, Streams};
+use crate::http::{self, Outbound};
 use crate::image::{DEFAULT_PATH, Image, ImageError};
 use crate::log::{Line, Log, Stream};
 use crate::mount::Mount;
-use crate::net::{Egress, PodAddress, Protocol};
+use crate::net::{Attachment, Egress, Interface, Protocol};
 use crate::outcome::Ended;
 use crate::owner::{Owner, OwnerError};
 use crate::pod::Pod;
@@ -62,11 +64,11 @@ pub struct ContainerConfig {
     pub ip: Ipv4Addr,
     /// The pod's hostname.
     pub hostname: String,
-    /// Additional host names and the addresses they resolve to.
+    /// Additional host names and the addresses they resolve to, unless the container has an [`Attachment`].
     pub hosts: Vec<(String, Ipv4Addr)>,
     /// Whether the guest may open sockets.
     pub network: bool,
-    /// Policy for connections to addresses outside the node.
+    /// Policy for connections to addresses outside the node, unless the container has an [`Attachment`].
     pub egress: Egress,
     /// CPU weight and limit, shared by all instances of the container.
     pub cpu: CpuShare,
@@ -191,7 +193,12 @@ impl Drop for Inner {
 }
 
 impl Container {
-    pub(crate) async fn create(engine: Engine, mut config: ContainerConfig, log: Log) -> Result<Self, StartError> {
+    pub(crate) async fn create(
+        engine: Engine,
+        mut config: ContainerConfig,
+        attachment: Attachment,
+        log: Log,
+    ) -> Result<Self, StartError> {
         apply_defaults(&mut config);
         if config.fuel_budget.is_some() && engine.0.metering != Metering::Fuel {
             let message = "a fuel budget is set, but this node uses epoch metering, which does not count fuel".into();
@@ -203,12 +210,13 @@ impl Container {
         if let Some(owner) = &config.owner {
             root::chown_all(&scratch, owner)?;
         }
-        let address = Arc::new(PodAddress {
+        let Attachment { network, client, server } = attachment;
+        let interface = Arc::new(Interface {
             ip: config.ip,
-            hostname: config.hostname.clone(),
-            hosts: config.hosts.clone(),
-            egress: config.egress,
+            is_enabled: config.network,
+            network,
             ports: engine.ports().clone(),
+            socket_buffer: engine.0.bounds.socket_buffer,
         });
         let (sched_entity, memory) = match config.pod.take() {
             Some(pod) => pod.container(config.cpu, config.memory_limit),
@@ -225,9 +233,11 @@ impl Container {
             outputs: [stdout.clone(), stderr.clone()],
             fuel: Arc::default(),
             execs: Arc::new(Semaphore::new(engine.0.bounds.execs.min(Semaphore::MAX_PERMITS))),
+            outbound: Outbound::new(client, interface.clone(), memory.clone(), &config.env, engine.threads().clone()),
             engine,
             config,
-            address,
+            interface,
+            server,
             memory,
             sched_entity,
             devices,
@@ -242,13 +252,28 @@ impl Container {
             true => Some(mpsc::channel(STDIN_CHUNKS)).unzip(),
             false => (None, None),
         };
-        let stdio = Stdio { stdin: guest_stdin, stdout: stdout.clone(), stderr: stderr.clone(), is_terminal: tty };
-        let control = Control::new(program.handles_signals);
+        let control = Control::new(program.handles_signals || program.handler.is_some());
         let (ready, is_started) = (watch::Sender::new(None), watch::Sender::new(false));
-        let guest =
-            context.guest(GuestParts { argv: &argv, stdio, signals: control.pending.clone(), ready: ready.clone() })?;
+        let (start, stop, signals) = (is_started.subscribe(), control.stop.subscribe(), control.pending.clone());
+        let main_process: Pin<Box<dyn Future<Output = Ended> + Send>> = {
+            let (context, stdout, stderr, ready) = (context.clone(), stdout.clone(), stderr.clone(), ready.clone());
+            match program.handler.clone() {
+                Some(handler) => {
+                    let parts = ServerParts { argv, stdout, stderr, signals, ready, start, stop };
+                    Box::pin(async move {
+                        // The reference marks the program as in use.
+                        let _program = program;
+                        http::serve(context, handler, parts).await
+                    })
+                }
+                None => {
+                    let stdio = Stdio { stdin: guest_stdin, stdout, stderr, is_terminal: tty };
+                    let guest = context.guest(GuestParts { argv: &argv, stdio, signals, ready })?;
+                    Box::pin(async move { context.run(program, guest, start, stop).await })
+                }
+            }
+        };
 
-        let (start, stop) = (is_started.subscribe(), control.stop.subscribe());
         let inner = Inner {
             scratch_dirs: scratch.iter().map(|scratch| scratch.path().to_path_buf()).collect(),
             id: new_id(),
@@ -266,7 +291,7 @@ impl Container {
         engine.threads().spawn(async move {
             // The guard notifies waiters however this task ends.
             let end = ExitGuard { context, log, scratch };
-            let ended = end.context.run(program, guest, start, stop).await;
+            let ended = main_process.await;
             end.context.devices.release().await;
             end.log.flush();
             if let Some(last_words) = message_file.and_then(|file| file.read()) {
@@ -401,7 +426,7 @@ impl Container {
     /// permitted to bind.
     pub fn locate(&self, protocol: Protocol, address: SocketAddr) -> SocketAddr {
         let SocketAddr::V4(v4) = address else { return address };
-        self.0.context.engine.ports().locate(protocol, v4).map_or(address, SocketAddr::V4)
+        self.0.context.engine.ports().locate(protocol, v4).unwrap_or(address)
     }
 
     /// Returns a new sender for the container's stdin, if it is open.

@@ -14,9 +14,10 @@ use crate::devices::Claims;
 use crate::engine::{Engine, Metering};
 use crate::guest::Guest;
 use crate::handles::Lease;
+use crate::http::{self, Outbound};
 use crate::image::{DEFAULT_PATH, ModuleFile};
 use crate::limits::MemoryLimiter;
-use crate::net::{PodAddress, PodNet};
+use crate::net::{Interface, ServerConfig};
 use crate::outcome::Ended;
 use crate::owner::OwnerThreads;
 use crate::proc_fd::ProcFds;
@@ -31,7 +32,10 @@ use crate::wasi::{self, WasiConfig};
 pub(crate) struct ExecContext {
     pub(crate) engine: Engine,
     pub(crate) config: ContainerConfig,
-    pub(crate) address: Arc<PodAddress>,
+    pub(crate) interface: Arc<Interface>,
+    pub(crate) outbound: Outbound,
+    #[cfg_attr(not(feature = "network"), expect(dead_code))]
+    pub(crate) server: ServerConfig,
     pub(crate) memory: Arc<Account>,
     pub(crate) sched_entity: SchedEntity,
     pub(crate) devices: Arc<Claims>,
@@ -53,6 +57,19 @@ pub(crate) struct GuestParts<'a> {
     pub(crate) stdio: Stdio,
     pub(crate) signals: Arc<Pending>,
     pub(crate) ready: watch::Sender<Option<bool>>,
+}
+
+/// Settings of a server container, whose instances are created per request.
+#[cfg_attr(not(feature = "network"), expect(dead_code))]
+pub(crate) struct ServerParts {
+    pub(crate) argv: Vec<String>,
+    pub(crate) stdout: Arc<ContainerOutput>,
+    pub(crate) stderr: Arc<ContainerOutput>,
+    /// The container's signals, which the server handles.
+    pub(crate) signals: Arc<Pending>,
+    pub(crate) ready: watch::Sender<Option<bool>>,
+    pub(crate) start: watch::Receiver<bool>,
+    pub(crate) stop: watch::Receiver<Option<i32>>,
 }
 
 impl ExecContext {
@@ -81,7 +98,6 @@ impl ExecContext {
             env: &self.config.env,
             working_dir: self.config.working_dir.as_deref(),
             mounts: &self.config.mounts,
-            address: self.config.network.then_some(&self.address),
             stdio: parts.stdio,
         })?;
         Ok(Guest {
@@ -92,7 +108,9 @@ impl ExecContext {
             devices: self.devices.clone(),
             signals: parts.signals,
             ready: parts.ready,
-            net: PodNet::new(self.address.clone()),
+            interface: self.interface.clone(),
+            http: http::State::new(self.outbound.clone()),
+            threads: self.engine.threads().clone(),
             proc_fds: ProcFds::new(self.outputs.clone()),
         })
     }
@@ -103,35 +121,54 @@ impl ExecContext {
         &self,
         program: Arc<Program>,
         guest: Guest,
+        start: watch::Receiver<bool>,
+        stop: watch::Receiver<Option<i32>>,
+    ) -> Ended {
+        let stopped = stop.clone();
+        let running = async {
+            match self.store(guest, stopped) {
+                Ok(mut store) => program.run(&mut store).await,
+                Err(error) => Ended::from_error(&error),
+            }
+        };
+        self.supervise(start, stop, self.with_credentials(running)).await
+    }
+
+    /// Waits for the start signal, then runs `work` on the container's CPU share until it ends or is stopped.
+    pub(crate) async fn supervise(
+        &self,
         mut start: watch::Receiver<bool>,
         mut stop: watch::Receiver<Option<i32>>,
+        work: impl Future<Output = Ended>,
     ) -> Ended {
-        let (stopped, ended) = (stop.clone(), self.ended.subscribe());
         let running = async {
             if start.wait_for(|started| *started).await.is_err() {
                 // The container was dropped before it started, so the stop branch below completes.
                 std::future::pending::<()>().await;
             }
-            let mut store = wasmtime::Store::new(&self.engine.0.wasm, guest);
-            store.limiter_async(|guest| &mut guest.meter);
-            let fuel = self.config.fuel_budget.unwrap_or(u64::MAX);
-            store.call_hook_async(HostCallHook {
-                stop: stopped,
-                ended,
-                fuel_left: fuel.into(),
-                fuel_consumed: self.fuel.clone(),
-            });
-            match self.configure_metering(&mut store, fuel) {
-                Ok(()) => program.run(&mut store).await,
-                Err(error) => Ended::from_error(&error),
-            }
+            work.await
         };
         tokio::select! {
             // The stop signal is checked before each time slice, and by the call hook at each host call.
             biased;
             signal = signal::wait_for_value(&mut stop) => Ended::signal(signal.unwrap_or(signal::KILL)),
-            ended = self.sched_entity.run(self.with_credentials(running)) => ended,
+            ended = self.sched_entity.run(running) => ended,
         }
+    }
+
+    /// Creates the store of an instance, with the container's limits.
+    pub(crate) fn store(
+        &self,
+        guest: Guest,
+        stop: watch::Receiver<Option<i32>>,
+    ) -> wasmtime::Result<wasmtime::Store<Guest>> {
+        let mut store = wasmtime::Store::new(&self.engine.0.wasm, guest);
+        store.limiter_async(|guest| &mut guest.meter);
+        let fuel = self.config.fuel_budget.unwrap_or(u64::MAX);
+        let (ended, fuel_consumed) = (self.ended.subscribe(), self.fuel.clone());
+        store.call_hook_async(HostCallHook { stop, ended, fuel_left: fuel.into(), fuel_consumed });
+        self.configure_metering(&mut store, fuel)?;
+        Ok(store)
     }
 
     /// Configures the store to yield periodically, so that the instance can be stopped at any point.
@@ -150,7 +187,7 @@ impl ExecContext {
     }
 
     /// Polls an instance with the file system credentials of the container's user.
-    async fn with_credentials<T>(&self, running: impl Future<Output = T>) -> T {
+    pub(crate) async fn with_credentials<T>(&self, running: impl Future<Output = T>) -> T {
         match &self.owner_threads {
             Some(owner) => owner.run(running).await,
             None => running.await,

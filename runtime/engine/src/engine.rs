@@ -21,7 +21,7 @@ use crate::guest::Guest;
 use crate::handles::HandlePool;
 use crate::image::{Image, ImageError, ModuleFile};
 use crate::log::Log;
-use crate::net::Ports;
+use crate::net::{Attachment, Ports, Standalone};
 use crate::owner::Owners;
 use crate::pod::Pod;
 use crate::program::{Linkers, Program};
@@ -29,7 +29,7 @@ use crate::remove::Scratch;
 use crate::scheduler::CpuScheduler;
 use crate::threads::Threads;
 use crate::ticker::Ticker;
-use crate::{buffers, devices, lifecycle, listing, proc_fd, random, root, sockets};
+use crate::{buffers, devices, http, lifecycle, listing, proc_fd, random, root, sockets};
 
 /// Number of compiled modules in memory above which unused ones are evicted.
 const MAX_IDLE_PROGRAMS: usize = 64;
@@ -238,7 +238,18 @@ impl Engine {
 
     /// Creates a container without running it. [`Container::start`] runs it.
     pub async fn create(&self, config: ContainerConfig, log: Log) -> Result<Container, StartError> {
-        Container::create(self.clone(), config, log).await
+        let attachment = Attachment::new(Arc::new(Standalone::from_config(&config)));
+        self.create_attached(config, attachment, log).await
+    }
+
+    /// Like [`create`](Self::create), for a container whose routes and names come from a [`Network`](crate::net::Network).
+    pub async fn create_attached(
+        &self,
+        config: ContainerConfig,
+        attachment: Attachment,
+        log: Log,
+    ) -> Result<Container, StartError> {
+        Container::create(self.clone(), config, attachment, log).await
     }
 
     /// Creates and starts a container. Returns when the guest's first instruction is about to run.
@@ -301,6 +312,11 @@ impl Engine {
     /// Returns the runtime that guests run on.
     pub(crate) fn threads(&self) -> &Handle {
         self.0.threads.handle()
+    }
+
+    /// Runs a task on the guest threads.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> tokio::task::JoinHandle<()> {
+        self.threads().spawn(Box::pin(task) as std::pin::Pin<Box<dyn Future<Output = ()> + Send>>)
     }
 
     /// Returns the node's memory account.
@@ -449,6 +465,7 @@ fn linkers(engine: &wasmtime::Engine) -> wasmtime::Result<Linkers> {
     p2::add_to_linker_async(&mut component)?;
     component.allow_shadowing(true);
     sockets::add_to_linker(&mut component)?;
+    http::add_to_linker(&mut component)?;
     buffers::add_to_components(&mut component)?;
     listing::add_to_components(&mut component)?;
     proc_fd::add_to_components(&mut component)?;

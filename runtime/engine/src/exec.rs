@@ -92,6 +92,13 @@ impl Process {
         }
         let (module, argv) = context.module(command, &[]);
         let program = context.engine.program(module).await?;
+        if !program.is_command() {
+            let message = format!(
+                "exec: the image has no program `{}`, only an HTTP handler; use an httpGet probe or hook, or `kubectl debug`",
+                command[0]
+            );
+            return Err(StartError { reason: "ExecError", message });
+        }
         let control = Control::new(program.handles_signals);
         let guest = context.guest(GuestParts {
             argv: &argv,

@@ -10,8 +10,9 @@ use wasmtime_wasi::{WasiCtxView, WasiView};
 use crate::buffers::Buffers;
 use crate::devices::Claims;
 use crate::handles::Lease;
+use crate::http;
 use crate::limits::MemoryLimiter;
-use crate::net::PodNet;
+use crate::net::Interface;
 use crate::proc_fd::ProcFds;
 use crate::signal::Pending;
 
@@ -31,8 +32,13 @@ pub(crate) struct Guest {
     pub(crate) ready: watch::Sender<Option<bool>>,
     /// Peripherals claimed by the container.
     pub(crate) devices: Arc<Claims>,
-    /// The instance's socket state.
-    pub(crate) net: PodNet,
+    /// The container's network interface.
+    pub(crate) interface: Arc<Interface>,
+    /// The instance's `wasi:http` state.
+    #[cfg_attr(not(feature = "network"), expect(dead_code))]
+    pub(crate) http: http::State,
+    /// The engine's threads, which run with the agent's credentials.
+    pub(crate) threads: tokio::runtime::Handle,
     /// The container's stdout and stderr, as `/proc/1/fd/1` and `/proc/1/fd/2`.
     pub(crate) proc_fds: ProcFds,
 }

@@ -76,15 +76,29 @@ impl Lease {
         }
         table.set_max_capacity(self.pool.limit);
         let open_count = table.iter_mut().count();
-        let needed_from_pool =
-            (open_count + MIN_HEADROOM.max(open_count / 4)).min(self.pool.limit).saturating_sub(GUARANTEED);
+        self.resize(open_count + MIN_HEADROOM.max(open_count / 4));
+        let allowed = self.allowed();
+        self.uncounted = allowed.checked_sub(open_count).ok_or(ResourceTableError::Full)?.saturating_sub(PER_CALL);
+        Ok(true)
+    }
+
+    /// Grows or shrinks the quota to `handles`. Returns `false` if the quota is smaller because a limit is reached.
+    pub(crate) fn resize(&mut self, handles: usize) -> bool {
+        let needed_from_pool = handles.min(self.pool.limit).saturating_sub(GUARANTEED);
         match needed_from_pool.checked_sub(self.shared) {
             Some(more) => self.shared += self.pool.take(more),
             None => self.release(self.shared - needed_from_pool),
         }
-        let allowed = self.pool.limit.min(GUARANTEED + self.shared);
-        self.uncounted = allowed.checked_sub(open_count).ok_or(ResourceTableError::Full)?.saturating_sub(PER_CALL);
-        Ok(true)
+        handles <= self.allowed()
+    }
+
+    /// Grows the quota to at least `handles`. Returns `false` if a limit is reached.
+    pub(crate) fn reserve(&mut self, handles: usize) -> bool {
+        handles <= self.allowed() || self.resize(handles)
+    }
+
+    fn allowed(&self) -> usize {
+        self.pool.limit.min(GUARANTEED + self.shared)
     }
 
     fn release(&mut self, handles: usize) {

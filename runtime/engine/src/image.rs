@@ -136,7 +136,8 @@ pub enum ImageError {
     },
     /// The module has an import that this node does not provide.
     #[error(
-        "{path}: imports `{import}`, which this node does not provide; it has WASI 0.2 (without wasi:http), WASI preview 1 and husk:lifecycle"
+        "{path}: imports `{import}`, which this node does not provide; it has WASI 0.2{http}, WASI preview 1 and husk:lifecycle",
+        http = if cfg!(feature = "network") { "" } else { " (without wasi:http)" }
     )]
     UnknownImport {
         /// The file.

@@ -40,6 +40,8 @@ mod exec;
 mod files;
 mod guest;
 mod handles;
+#[cfg_attr(not(feature = "network"), path = "http/absent.rs")]
+mod http;
 mod image;
 mod lifecycle;
 mod limits;

@@ -1,23 +1,40 @@
-//! Pod networking: the addresses that guests may bind and connect to (NET-01).
+//! Pod networking (NET-01 to NET-05).
 //!
 //! Each pod has its own loopback address. Binding `0.0.0.0`, `[::]`, `127.0.0.1` or `[::1]`, or connecting to
 //! localhost, uses that address instead. Two pods can therefore both use port 8080, and neither sees the other's
-//! localhost. Other pods are reachable at their addresses.
+//! localhost. If the agent may not bind a port below 1024, it binds another port on the pod's address. This is
+//! transparent to guests, and the agent finds the real port with [`Container::locate`](crate::Container::locate).
 //!
-//! If the agent is not root and cannot bind a port below 1024, another port on the pod's address is bound instead. This
-//! is transparent to guests, and the agent finds the real port with [`Container::locate`](crate::Container::locate).
-//!
-//! The rest of the loopback network belongs to the host. A loopback port is reachable only if a guest listens on it, so
-//! a host service that listens on all addresses cannot be reached through a pod's address.
-//!
-//! Names resolve from the pod's own host list. Traffic that leaves the node is denied unless [`Egress`] allows it.
+//! The engine makes no routing decisions. It passes every destination and every name to the pod's [`Network`], and
+//! every client of a [`Published`] port to a [`Dispatch`]. No bytes are proxied: a connection to a Service goes straight
+//! to an endpoint, and a socket that was accepted on a published port is handed to the guest.
 
-use std::collections::{HashMap, HashSet, VecDeque};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
-use std::sync::{Arc, Mutex, PoisonError};
+mod datagram;
+mod interface;
+mod listener;
+mod options;
+mod ports;
+mod published;
+mod standalone;
 
-/// Maximum number of remembered UDP peers, to which a guest may reply even if it could not otherwise reach them.
-const MAX_PEERS: usize = 256;
+use std::fmt;
+use std::net::{IpAddr, SocketAddr, SocketAddrV4};
+use std::num::NonZeroU32;
+use std::path::PathBuf;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+pub(crate) use self::datagram::DatagramSocket;
+pub(crate) use self::interface::{Bound, Interface};
+pub(crate) use self::listener::{Accepted, Listener};
+#[cfg(feature = "network")]
+pub(crate) use self::options::set_peer_timeout;
+pub(crate) use self::options::{BACKLOG, Options};
+pub(crate) use self::ports::Ports;
+pub use self::published::{Dispatch, Published, Selected};
+pub(crate) use self::standalone::Standalone;
+pub use crate::http::HttpClient;
 
 /// Policy for traffic from a guest to addresses outside the node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -38,244 +55,197 @@ pub enum Protocol {
     Udp,
 }
 
-/// Table of the loopback ports that guests may reach. Clones share the table.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Ports(Arc<Mutex<HashMap<(Protocol, SocketAddrV4), Listeners>>>);
-
-#[derive(Debug)]
-struct Listeners {
-    /// The address that is actually bound.
-    bound: SocketAddrV4,
-    /// Number of listeners. A restarted container may listen before its predecessor's last socket is closed.
-    count: usize,
-}
-
-impl Ports {
-    /// Makes `address` reachable for guests, redirected to `bound`, until the returned guard is dropped.
-    pub(crate) fn open(&self, protocol: Protocol, address: SocketAddrV4, bound: SocketAddrV4) -> OpenPort {
-        let mut ports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let listeners = ports.entry((protocol, address)).or_insert(Listeners { bound, count: 0 });
-        listeners.bound = bound;
-        listeners.count += 1;
-        OpenPort { ports: self.clone(), key: (protocol, address) }
-    }
-
-    /// Returns the real address of a port, if guests may reach it.
-    pub(crate) fn locate(&self, protocol: Protocol, address: SocketAddrV4) -> Option<SocketAddrV4> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&(protocol, address)).map(|listeners| listeners.bound)
+impl fmt::Display for Protocol {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Tcp => "TCP",
+            Self::Udp => "UDP",
+        })
     }
 }
 
-/// Guard that keeps a port reachable until it is dropped.
-#[derive(Debug)]
-#[must_use = "the port is closed again when this is dropped"]
-pub(crate) struct OpenPort {
-    ports: Ports,
-    key: (Protocol, SocketAddrV4),
+/// A pod's view of the network. The methods are called on the guests' threads and must not block.
+pub trait Network: fmt::Debug + Send + Sync {
+    /// Returns whether the pod binds and connects on the node's own addresses (`hostNetwork`).
+    fn is_host_network(&self) -> bool;
+
+    /// Applies the policies to a new connection or a datagram, and returns where it goes. The destination is never
+    /// unspecified or IPv4-mapped. Datagrams with the same `source_port` should go to the same endpoint.
+    fn route(&self, protocol: Protocol, source_port: u16, destination: SocketAddr) -> Result<Route, Refused>;
+
+    /// Resolves a host name that is not an IP address.
+    fn resolve(&self, name: &str) -> Resolution;
+
+    /// Returns whether an HTTP request for `host` may go through the node's proxy.
+    fn proxy_use(&self, host: &str, port: u16) -> ProxyUse;
+
+    /// Returns the pod's counters.
+    fn traffic(&self) -> &Traffic;
+
+    /// Reports a fault, with the reason and message of a warning event. A guest can cause any number of calls.
+    fn warn(&self, reason: &'static str, message: fmt::Arguments<'_>);
 }
 
-impl Drop for OpenPort {
-    fn drop(&mut self) {
-        let mut ports = self.ports.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(listeners) = ports.get_mut(&self.key) {
-            listeners.count -= 1;
-            if listeners.count == 0 {
-                ports.remove(&self.key);
-            }
-        }
-    }
-}
-
-/// The reason why an address cannot be used.
+/// The next hop of a connection or datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Refused {
-    /// The address does not belong to the pod.
-    NotPodAddress,
-    /// No guest listens on the address.
+pub enum Route {
+    /// A port of a pod. It is reachable only while a guest listens on it, so that a service of the host that listens on
+    /// all addresses cannot be reached through a pod's address.
+    Pod(SocketAddrV4),
+    /// An address that is reached through the host's network stack.
+    Host(SocketAddr),
+}
+
+/// The reason why a destination cannot be reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Refused {
+    /// No guest listens on the port, or the Service has no ready endpoint.
     NoListener,
-    /// The egress policy denies the address.
+    /// A policy denies the traffic.
     Denied,
 }
 
-/// A pod's view of the network.
+/// The addresses of a name, in order of preference.
+pub type Addresses = Result<Vec<IpAddr>, LookupError>;
+
+/// The result of starting a name lookup.
+pub enum Resolution {
+    /// The result is known without a query.
+    Ready(Addresses),
+    /// A query is needed. Dropping the future cancels it.
+    Pending(Pin<Box<dyn Future<Output = Addresses> + Send>>),
+}
+
+/// The reason why a name did not resolve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LookupError {
+    /// The name is not a valid host name.
+    Invalid,
+    /// The name does not exist, or has no address.
+    NotFound,
+    /// No name server gave a usable response. A retry may succeed.
+    Unavailable,
+}
+
+/// Whether a request may go through the node's HTTP proxy, which the node's policies cannot control.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProxyUse {
+    /// The request must not use the proxy.
+    Never,
+    /// The request may use the proxy if the name resolves and the pod may connect to all its addresses.
+    IfRoutable,
+    /// The request may use the proxy.
+    Always,
+}
+
+/// Counters for the sockets and HTTP requests of one pod.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Traffic {
+    /// Payload bytes received.
+    pub received: AtomicU64,
+    /// Payload bytes sent.
+    pub sent: AtomicU64,
+    /// Incoming connections and datagrams that were dropped because the pod had no capacity for them.
+    pub dropped: AtomicU64,
+}
+
+/// Connects a container to a [`Network`]. It replaces [`ContainerConfig::hosts`](crate::ContainerConfig::hosts) and
+/// [`ContainerConfig::egress`](crate::ContainerConfig::egress).
 #[derive(Clone, Debug)]
-pub(crate) struct PodAddress {
-    pub(crate) ip: Ipv4Addr,
-    pub(crate) hostname: String,
-    pub(crate) hosts: Vec<(String, Ipv4Addr)>,
-    pub(crate) egress: Egress,
-    pub(crate) ports: Ports,
+#[non_exhaustive]
+pub struct Attachment {
+    /// The network of the container's pod.
+    pub network: Arc<dyn Network>,
+    /// The client for outgoing `wasi:http` requests.
+    pub client: HttpClient,
+    /// The settings that apply if the container exports `wasi:http/incoming-handler`.
+    pub server: ServerConfig,
 }
 
-impl PodAddress {
-    /// Translates an address that the guest wants to bind.
-    pub(crate) fn bind(&self, requested: SocketAddr) -> Result<SocketAddr, Refused> {
-        match unmapped(requested.ip()) {
-            IpAddr::V4(ip) if ip == self.ip || ip.is_unspecified() || ip == Ipv4Addr::LOCALHOST => {
-                Ok(self.with_port(requested.port()))
-            }
-            IpAddr::V6(ip) if ip.is_unspecified() || ip.is_loopback() => Ok(self.with_port(requested.port())),
-            _ => Err(Refused::NotPodAddress),
-        }
+impl Attachment {
+    /// Creates an attachment with the system's root certificates, no proxy and the default server settings.
+    pub fn new(network: Arc<dyn Network>) -> Self {
+        Self::with_client(network, HttpClient::new(HttpClientConfig::default()))
     }
 
-    /// Translates an address that the guest wants to connect or send to, and checks that it is reachable.
-    pub(crate) fn remote(&self, protocol: Protocol, requested: SocketAddr) -> Result<SocketAddr, Refused> {
-        let ip = match unmapped(requested.ip()) {
-            IpAddr::V4(ip) if ip.is_unspecified() || ip == Ipv4Addr::LOCALHOST => self.ip,
-            IpAddr::V6(ip) if ip.is_unspecified() || ip.is_loopback() => self.ip,
-            IpAddr::V4(ip) => ip,
-            // The underlying sockets are IPv4.
-            IpAddr::V6(_) => return Err(Refused::Denied),
-        };
-        let address = SocketAddrV4::new(ip, requested.port());
-        match (ip.is_loopback(), self.egress) {
-            (true, _) => self.ports.locate(protocol, address).map(SocketAddr::from).ok_or(Refused::NoListener),
-            (false, Egress::Allow) => Ok(address.into()),
-            (false, Egress::Deny) => Err(Refused::Denied),
-        }
-    }
-
-    /// Resolves localhost, the pod's hostname, or a name in the pod's host list.
-    pub(crate) fn resolve(&self, name: &str) -> Option<Ipv4Addr> {
-        let name = name.trim_end_matches('.');
-        let name_matches = |other: &str| name.eq_ignore_ascii_case(other.trim_end_matches('.'));
-        if name_matches("localhost") || (!self.hostname.is_empty() && name_matches(&self.hostname)) {
-            return Some(self.ip);
-        }
-        self.hosts.iter().find(|(host, _)| name_matches(host)).map(|(_, ip)| *ip)
-    }
-
-    fn with_port(&self, port: u16) -> SocketAddr {
-        SocketAddr::new(self.ip.into(), port)
+    /// Creates an attachment with the default server settings.
+    pub fn with_client(network: Arc<dyn Network>, client: HttpClient) -> Self {
+        Self { network, client, server: ServerConfig::default() }
     }
 }
 
-/// Socket state of one instance, keyed by resource table handle.
-pub(crate) struct PodNet {
-    pub(crate) address: Arc<PodAddress>,
-    /// Sockets that the guest created as IPv6. The underlying sockets are IPv4, like the pod's address.
-    pub(crate) as_v6: HashSet<u32>,
-    /// Ports that the guest has opened.
-    pub(crate) open: HashMap<u32, OpenPort>,
-    /// The port that the guest requested, for sockets that are bound to a substitute.
-    pub(crate) requested_ports: HashMap<u32, u16>,
-    peers: VecDeque<SocketAddr>,
+/// Settings for outgoing `wasi:http` requests.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HttpClientConfig {
+    /// PEM files with root certificates that are trusted in addition to the system's.
+    pub ca_files: Vec<PathBuf>,
+    /// The node's proxies.
+    pub proxies: Proxies,
 }
 
-impl PodNet {
-    pub(crate) fn new(address: Arc<PodAddress>) -> Self {
-        Self {
-            address,
-            as_v6: HashSet::new(),
-            open: HashMap::new(),
-            requested_ports: HashMap::new(),
-            peers: VecDeque::new(),
-        }
-    }
+/// Proxy settings, in the syntax of the environment variables of the same names. An empty string means none.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Proxies {
+    /// `HTTP_PROXY`.
+    pub http: String,
+    /// `HTTPS_PROXY`.
+    pub https: String,
+    /// `NO_PROXY`.
+    pub no_proxy: String,
+}
 
-    /// Returns a socket's local address as the guest sees it.
-    pub(crate) fn guest_local_address(&self, handle: u32, mut address: SocketAddr) -> SocketAddr {
-        if let Some(port) = self.requested_ports.get(&handle) {
-            address.set_port(*port);
-        }
-        self.guest_address(handle, address)
+impl Proxies {
+    /// Reads the settings from environment variables. The lower-case names take precedence, as in curl.
+    pub fn from_env(variable: impl Fn(&str) -> Option<String>) -> Self {
+        let get = |name: &str| variable(name).or_else(|| variable(&name.to_ascii_uppercase())).unwrap_or_default();
+        Self { http: get("http_proxy"), https: get("https_proxy"), no_proxy: get("no_proxy") }
     }
+}
 
-    /// Returns an address as the guest sees it on this socket: IPv4-mapped if the socket is IPv6.
-    pub(crate) fn guest_address(&self, handle: u32, address: SocketAddr) -> SocketAddr {
-        match address.ip() {
-            IpAddr::V4(ip) if self.as_v6.contains(&handle) => {
-                SocketAddr::new(ip.to_ipv6_mapped().into(), address.port())
-            }
-            _ => address,
-        }
-    }
+/// Settings of a container that exports `wasi:http/incoming-handler`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ServerConfig {
+    /// The TCP ports to serve.
+    pub ports: Vec<u16>,
+    /// Maximum number of requests that are handled at the same time.
+    pub concurrency: NonZeroU32,
+    /// Maximum number of requests that one instance handles in succession.
+    pub requests_per_instance: NonZeroU32,
+}
 
-    /// Records the sender of a datagram so that the guest can reply. A client on the host is otherwise unreachable for
-    /// guests.
-    pub(crate) fn record_peer(&mut self, peer: SocketAddr) {
-        if !self.peers.contains(&peer) {
-            self.peers.truncate(MAX_PEERS - 1);
-            self.peers.push_front(peer);
-        }
-    }
-
-    /// Like [`PodAddress::remote`], for datagrams. Known peers are always reachable.
-    pub(crate) fn destination(&self, requested: SocketAddr) -> Result<SocketAddr, Refused> {
-        let plain = SocketAddr::new(unmapped(requested.ip()), requested.port());
-        if self.peers.contains(&plain) {
-            return Ok(plain);
-        }
-        self.address.remote(Protocol::Udp, requested)
-    }
-
-    /// Returns the number of listening TCP sockets.
-    pub(crate) fn listeners(&self) -> u64 {
-        self.open.values().filter(|port| port.key.0 == Protocol::Tcp).count() as u64
-    }
-
-    /// Removes the state of a closed socket.
-    pub(crate) fn forget(&mut self, handle: u32) {
-        self.as_v6.remove(&handle);
-        self.open.remove(&handle);
-        self.requested_ports.remove(&handle);
+impl Default for ServerConfig {
+    fn default() -> Self {
+        const CONCURRENCY: NonZeroU32 = NonZeroU32::new(32).unwrap();
+        Self { ports: vec![8080], concurrency: CONCURRENCY, requests_per_instance: NonZeroU32::MIN }
     }
 }
 
 /// Converts an IPv4-mapped IPv6 address to IPv4.
-fn unmapped(ip: IpAddr) -> IpAddr {
-    match ip {
-        IpAddr::V6(v6) => v6.to_ipv4_mapped().map_or(ip, IpAddr::V4),
-        IpAddr::V4(_) => ip,
+pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
+    match address.ip().to_canonical() {
+        IpAddr::V4(ip) => SocketAddr::new(ip.into(), address.port()),
+        IpAddr::V6(_) => address,
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn pod() -> PodAddress {
-        PodAddress {
-            ip: Ipv4Addr::new(127, 9, 0, 1),
-            hostname: "web-0".into(),
-            hosts: vec![("db".into(), Ipv4Addr::new(127, 9, 0, 2))],
-            egress: Egress::Deny,
-            ports: Ports::default(),
+/// Returns an address in the form for a socket of the given family. IPv4 becomes IPv4-mapped IPv6.
+///
+/// An IPv6 client can reach a guest's IPv4 socket through a published port. It gets a stable stand-in address from the
+/// reserved range 240.0.0.0/4, because the guest has no room for the real one.
+pub(crate) fn in_family(address: SocketAddr, is_v6: bool) -> SocketAddr {
+    let ip = match (address.ip().to_canonical(), is_v6) {
+        (IpAddr::V4(ip), true) => ip.to_ipv6_mapped().into(),
+        (IpAddr::V6(_), true) => return address,
+        (IpAddr::V4(ip), false) => ip.into(),
+        (IpAddr::V6(ip), false) => {
+            let hash = ip.octets().iter().fold(0_u32, |hash, byte| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193));
+            IpAddr::V4((0xf000_0000 | hash >> 5).into())
         }
-    }
-
-    fn address(text: &str) -> SocketAddr {
-        text.parse().expect("address")
-    }
-
-    #[test]
-    fn wildcard_and_loopback_bind_to_pod_address() {
-        for wanted in ["0.0.0.0:80", "127.0.0.1:80", "[::]:80", "[::1]:80", "[::ffff:127.0.0.1]:80", "127.9.0.1:80"] {
-            assert_eq!(pod().bind(address(wanted)), Ok(address("127.9.0.1:80")), "{wanted}");
-        }
-        for wanted in ["127.9.0.2:80", "10.0.0.1:80", "[fe80::1]:80"] {
-            assert_eq!(pod().bind(address(wanted)), Err(Refused::NotPodAddress), "{wanted}");
-        }
-    }
-
-    #[test]
-    fn only_open_ports_are_reachable() {
-        let pod = pod();
-        assert_eq!(pod.remote(Protocol::Tcp, address("127.0.0.1:22")), Err(Refused::NoListener));
-        let here = "127.9.0.2:80".parse().expect("address");
-        let port = pod.ports.open(Protocol::Tcp, here, here);
-        assert_eq!(pod.remote(Protocol::Tcp, address("127.9.0.2:80")), Ok(address("127.9.0.2:80")));
-        assert_eq!(pod.remote(Protocol::Udp, address("127.9.0.2:80")), Err(Refused::NoListener));
-        drop(port);
-        assert_eq!(pod.remote(Protocol::Tcp, address("127.9.0.2:80")), Err(Refused::NoListener));
-        assert_eq!(pod.remote(Protocol::Tcp, address("10.1.2.3:80")), Err(Refused::Denied));
-    }
-
-    #[test]
-    fn names_resolve_from_pod_host_list() {
-        for (name, expected) in [("localhost", Some(1)), ("WEB-0.", Some(1)), ("db", Some(2)), ("example.com", None)] {
-            assert_eq!(pod().resolve(name), expected.map(|last| Ipv4Addr::new(127, 9, 0, last)), "{name}");
-        }
-    }
+    };
+    SocketAddr::new(ip, address.port())
 }

@@ -12,6 +12,7 @@ use wasmtime_wasi::p2::bindings::CommandPre;
 
 use crate::cache::{Cache, check_precompiled};
 use crate::guest::Guest;
+use crate::http::Handler;
 use crate::image::{ImageError, ModuleFile};
 use crate::lifecycle;
 use crate::outcome::Ended;
@@ -26,7 +27,10 @@ pub(crate) struct Linkers {
 
 /// A compiled and linked module.
 pub(crate) struct Program {
-    entry: Entry,
+    /// The entry point of a command. A component that only exports the HTTP handler has none.
+    entry: Option<Entry>,
+    /// The HTTP handler, which takes precedence for a container's main process.
+    pub(crate) handler: Option<Handler>,
     /// Whether it imports the signal functions of the lifecycle interface.
     pub(crate) handles_signals: bool,
 }
@@ -101,6 +105,11 @@ impl Program {
         code.link(engine, linkers, file).map(Arc::new)
     }
 
+    /// Returns whether the program can run as a command.
+    pub(crate) fn is_command(&self) -> bool {
+        self.entry.is_some()
+    }
+
     /// Instantiates the module in a store and runs it to completion.
     pub(crate) async fn run(&self, store: &mut Store<Guest>) -> Ended {
         match self.call(&mut *store).await {
@@ -110,7 +119,7 @@ impl Program {
     }
 
     async fn call(&self, store: &mut Store<Guest>) -> wasmtime::Result<i32> {
-        match &self.entry {
+        match self.entry.as_ref().ok_or_else(|| wasmtime::Error::msg("the component is not a command"))? {
             Entry::Core(pre) => {
                 let instance = pre.instantiate_async(&mut *store).await?;
                 let start = instance.get_typed_func::<(), ()>(&mut *store, "_start")?;
@@ -216,7 +225,7 @@ impl Code {
                     let wanted = "it exports no function `_start` without parameters and results";
                     return Err(ImageError::NoEntry { path: file.path.clone(), wanted });
                 }
-                Ok(Program { entry: Entry::Core(pre), handles_signals })
+                Ok(Program { entry: Some(Entry::Core(pre)), handler: None, handles_signals })
             }
             Self::Component(component) => {
                 let handles_signals = lifecycle::component_handles_signals(&component, engine);
@@ -226,9 +235,12 @@ impl Code {
                     .component
                     .instantiate_pre(&component)
                     .map_err(|error| component_import_error(&error, &names, file))?;
-                let wanted = "it exports no `wasi:cli/run`";
-                let pre = CommandPre::new(pre).map_err(|_| ImageError::NoEntry { path: file.path.clone(), wanted })?;
-                Ok(Program { entry: Entry::Component(pre), handles_signals })
+                let (handler, entry) = (Handler::new(&pre), CommandPre::new(pre).ok().map(Entry::Component));
+                if handler.is_none() && entry.is_none() {
+                    let wanted = "it exports no `wasi:cli/run` and no `wasi:http/incoming-handler`";
+                    return Err(ImageError::NoEntry { path: file.path.clone(), wanted });
+                }
+                Ok(Program { entry, handler, handles_signals })
             }
         }
     }
@@ -270,6 +282,7 @@ fn is_provided(import: &str) -> bool {
     const PACKAGES: &[&str] = &["cli", "clocks", "filesystem", "io", "random", "sockets"];
     let Some((name, version)) = import.split_once('@') else { return false };
     match name.split_once('/').map(|(package, _)| package).and_then(|package| package.split_once(':')) {
+        Some(("wasi", "http")) => cfg!(feature = "network") && version.starts_with("0.2."),
         Some(("wasi", package)) => PACKAGES.contains(&package) && version.starts_with("0.2."),
         Some(("husk", "lifecycle" | "devices")) => version.starts_with("0.1."),
         _ => false,

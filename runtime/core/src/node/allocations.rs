@@ -10,6 +10,7 @@ use core::cmp::Reverse;
 use super::Node;
 use crate::admission::{self, Insufficient};
 use crate::eviction::Pressure;
+use crate::host_ports::{self, HostPort};
 use crate::io::PodUid;
 use crate::placement::{self, NodeInfo, Placement};
 use crate::pod::Pod;
@@ -38,6 +39,8 @@ pub(super) struct Allocations {
     terminating: BTreeSet<PodUid>,
     /// Pods for which a preemption is in progress, with their priority and reserved resources.
     nominated: BTreeMap<PodUid, (i32, ResourceList)>,
+    /// The host ports of the pods that have any. A list is smaller in firmware than another kind of map.
+    host_ports: Vec<(PodUid, Vec<HostPort>)>,
     /// Whether pending pods and deferred resizes should be retried.
     needs_retry: bool,
 }
@@ -197,6 +200,26 @@ pub(super) fn with_pod_count(mut requests: ResourceList) -> ResourceList {
 }
 
 impl Node {
+    /// Sets the host ports that a pod needs (NET-02). They are not part of its record, so the driver sets them before
+    /// it applies or restores the pod, and clears them when the pod is forgotten.
+    pub fn set_host_ports(&mut self, pod: &PodUid, ports: Vec<HostPort>) {
+        self.allocations.host_ports.retain(|(uid, _)| uid != pod);
+        if !ports.is_empty() {
+            self.allocations.host_ports.push((pod.clone(), ports));
+        }
+    }
+
+    /// Returns whether an admitted or planned pod holds one of the pod's host ports.
+    fn has_port_conflict(&self, pod: &Pod, planned: &[PodUid]) -> bool {
+        let all = &self.allocations.host_ports;
+        let Some((_, wanted)) = all.iter().find(|(uid, _)| *uid == pod.uid) else { return false };
+        all.iter().any(|(uid, held)| {
+            *uid != pod.uid
+                && held.iter().any(|held| wanted.iter().any(|port| port.conflicts_with(held)))
+                && (planned.contains(uid) || self.pods.get(uid).is_some_and(Pod::holds_resources))
+        })
+    }
+
     /// Admits a pending pod if it fits, and otherwise records the reason.
     pub(super) fn try_admit(&mut self, now: Instant, uid: &PodUid) {
         let Some(pod) = self.pods.get(uid).filter(|pod| pod.is_waiting() && !pod.is_terminating()) else { return };
@@ -287,6 +310,10 @@ impl Node {
         let unsuitable =
             if pod.meta.is_static { self.unsuitable_for_static(pod) } else { self.unsuitable(pod, planned) };
         unsuitable.or_else(|| {
+            // Unlike the kubelet, this also leaves a static pod pending, so that it starts when the port is free.
+            if self.has_port_conflict(pod, planned) {
+                return Some(UnschedulableReason::Unsuitable(host_ports::CONFLICT.into()));
+            }
             let lacking = admission::insufficient(&self.state, used, &charge_of(pod));
             (!lacking.is_empty()).then_some(UnschedulableReason::InsufficientResources(lacking))
         })

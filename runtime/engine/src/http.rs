@@ -1,0 +1,79 @@
+//! `wasi:http`: outgoing requests, and containers that serve the incoming handler.
+
+mod client;
+mod connect;
+mod handler;
+mod io;
+mod server;
+
+use std::any::Any;
+
+use hyper::HeaderMap;
+use wasmtime::component::Linker;
+use wasmtime_wasi::WasiView as _;
+use wasmtime_wasi_http::p2::bindings::http::types::Method;
+use wasmtime_wasi_http::p2::body::HostOutgoingBody;
+use wasmtime_wasi_http::p2::types::{HostIncomingResponse, HostOutgoingRequest, HostOutgoingResponse};
+use wasmtime_wasi_http::{FieldMap, WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
+
+pub(crate) use self::client::Outbound;
+pub use self::connect::HttpClient;
+pub(crate) use self::handler::Handler;
+pub(crate) use self::server::serve;
+use crate::guest::Guest;
+
+/// Maximum size of the request line and headers of a message, in bytes.
+const MAX_HEAD: usize = 64 << 10;
+/// Maximum size of one write to a body. Two of them can be queued.
+const BODY_CHUNK: usize = 32 << 10;
+/// Bytes that a header occupies in addition to its name and value.
+const HEADER_OVERHEAD: usize = 128;
+
+/// The `wasi:http` state of one instance.
+pub(crate) struct State {
+    context: WasiHttpCtx,
+    outbound: Outbound,
+}
+
+impl State {
+    pub(crate) fn new(outbound: Outbound) -> Self {
+        let mut context = WasiHttpCtx::new();
+        context.set_field_size_limit(MAX_HEAD);
+        Self { context, outbound }
+    }
+}
+
+impl WasiHttpView for Guest {
+    fn http(&mut self) -> WasiHttpCtxView<'_> {
+        WasiHttpCtxView { ctx: &mut self.http.context, hooks: &mut self.http.outbound, table: self.wasi.ctx().table }
+    }
+}
+
+/// Adds the interfaces to the component linker.
+pub(crate) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
+    wasmtime_wasi_http::p2::add_only_http_to_linker_async(linker)
+}
+
+/// Returns the host memory behind an entry of a resource table, or 0 if it does not belong to `wasi:http`.
+pub(crate) fn held_bytes(resource: &dyn Any) -> u64 {
+    let body = |has_body: bool| if has_body { 2 * BODY_CHUNK } else { 0 };
+    let bytes = if let Some(fields) = resource.downcast_ref::<FieldMap>() {
+        header_bytes(fields)
+    } else if let Some(request) = resource.downcast_ref::<HostOutgoingRequest>() {
+        let method = if let Method::Other(method) = &request.method { Some(method) } else { None };
+        let texts = [method, request.authority.as_ref(), request.path_with_query.as_ref()];
+        let texts: usize = texts.into_iter().flatten().map(String::len).sum();
+        texts + header_bytes(&request.headers) + body(request.body.is_some())
+    } else if let Some(response) = resource.downcast_ref::<HostOutgoingResponse>() {
+        header_bytes(&response.headers) + body(response.body.is_some())
+    } else if let Some(response) = resource.downcast_ref::<HostIncomingResponse>() {
+        header_bytes(&response.headers)
+    } else {
+        body(resource.is::<HostOutgoingBody>())
+    };
+    bytes as u64
+}
+
+fn header_bytes(headers: &HeaderMap) -> usize {
+    headers.iter().map(|(name, value)| name.as_str().len() + value.len() + HEADER_OVERHEAD).sum()
+}

@@ -1,0 +1,67 @@
+//! The stand-in for `wasi:http` in a build without the feature `network`. Components that import it do not link.
+
+use std::any::Any;
+use std::sync::Arc;
+
+use wasmtime::component::{InstancePre, Linker};
+
+use crate::account::Account;
+use crate::context::{ExecContext, ServerParts};
+use crate::guest::Guest;
+use crate::net::{HttpClientConfig, Interface};
+use crate::outcome::Ended;
+
+/// The client for outgoing `wasi:http` requests, which this build does not support.
+#[derive(Clone, Debug)]
+pub struct HttpClient(());
+
+impl HttpClient {
+    /// Creates the client.
+    pub fn new(_: HttpClientConfig) -> Self {
+        Self(())
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Outbound;
+
+impl Outbound {
+    pub(crate) fn new(
+        _: HttpClient,
+        _: Arc<Interface>,
+        _: Arc<Account>,
+        _: &[(String, String)],
+        _: tokio::runtime::Handle,
+    ) -> Self {
+        Self
+    }
+}
+
+pub(crate) struct State;
+
+impl State {
+    pub(crate) fn new(_: Outbound) -> Self {
+        Self
+    }
+}
+
+#[derive(Clone)]
+pub(crate) enum Handler {}
+
+impl Handler {
+    pub(crate) fn new(_: &InstancePre<Guest>) -> Option<Self> {
+        None
+    }
+}
+
+pub(crate) fn add_to_linker(_: &mut Linker<Guest>) -> wasmtime::Result<()> {
+    Ok(())
+}
+
+pub(crate) fn held_bytes(_: &dyn Any) -> u64 {
+    0
+}
+
+pub(crate) async fn serve(_: Arc<ExecContext>, handler: Handler, _: ServerParts) -> Ended {
+    match handler {}
+}

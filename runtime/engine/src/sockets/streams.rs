@@ -1,0 +1,215 @@
+//! The input and output streams of a TCP connection.
+
+use std::io;
+use std::net::{Shutdown, SocketAddr};
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use async_trait::async_trait;
+use bytes::{Buf as _, Bytes};
+use rustix::buffer::spare_capacity;
+use rustix::io::Errno;
+use rustix::net::{RecvFlags, SendFlags};
+use tokio::io::Interest;
+use tokio::net::TcpStream;
+use wasmtime_wasi::p2::{
+    DynInputStream, DynOutputStream, InputStream, OutputStream, Pollable, StreamError, StreamResult,
+};
+use wasmtime_wasi::runtime::{AbortOnDropJoinHandle, poll_noop};
+
+use crate::buffers::{NOT_PERMITTED, STREAM_BUFFER};
+use crate::net::Interface;
+
+/// Maximum number of bytes in one read or write.
+const CHUNK: usize = STREAM_BUFFER as usize;
+
+/// An established connection, shared by its socket and its two streams.
+#[derive(Debug)]
+pub(super) struct Connection {
+    pub(super) stream: TcpStream,
+    /// The local address as the guest sees it.
+    pub(super) local: SocketAddr,
+    /// The remote address as the guest sees it.
+    pub(super) peer: SocketAddr,
+    interface: Arc<Interface>,
+    is_input_closed: AtomicBool,
+    output: Mutex<OutputState>,
+}
+
+#[derive(Debug, Default)]
+struct OutputState {
+    is_closed: bool,
+    /// Whether a task is sending the rest of a write. A shutdown takes effect after it.
+    is_flushing: bool,
+}
+
+impl Connection {
+    pub(super) fn new(stream: TcpStream, local: SocketAddr, peer: SocketAddr, interface: Arc<Interface>) -> Arc<Self> {
+        Arc::new(Self { stream, local, peer, interface, is_input_closed: false.into(), output: Mutex::default() })
+    }
+
+    pub(super) fn streams(self: &Arc<Self>) -> (DynInputStream, DynOutputStream) {
+        (Box::new(Reader(self.clone())), Box::new(Writer { connection: self.clone(), flush: None, error: None }))
+    }
+
+    pub(super) fn shutdown(&self, how: Shutdown) {
+        if how != Shutdown::Write {
+            self.is_input_closed.store(true, Ordering::Relaxed);
+        }
+        if how != Shutdown::Read {
+            self.update_output(|output| output.is_closed = true);
+        }
+    }
+
+    /// Changes the output's state, and sends FIN if the output is closed and flushed.
+    fn update_output(&self, change: impl FnOnce(&mut OutputState)) {
+        let mut output = self.output();
+        change(&mut output);
+        if output.is_closed && !output.is_flushing {
+            // This fails only if the connection is already gone.
+            let _ = rustix::net::shutdown(&self.stream, rustix::net::Shutdown::Write);
+        }
+    }
+
+    fn output(&self) -> MutexGuard<'_, OutputState> {
+        self.output.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sends as much as the kernel accepts, and removes it from `bytes`.
+    fn send(&self, bytes: &mut Bytes) -> io::Result<()> {
+        let sent = rustix::net::send(&self.stream, bytes, SendFlags::NOSIGNAL)?;
+        self.interface.count_sent(sent);
+        bytes.advance(sent);
+        Ok(())
+    }
+
+    async fn flush(self: Arc<Self>, mut bytes: Bytes) -> io::Result<()> {
+        let mut result = Ok(());
+        while result.is_ok() && !bytes.is_empty() {
+            result = self.stream.async_io(Interest::WRITABLE, || self.send(&mut bytes)).await;
+        }
+        self.update_output(|output| output.is_flushing = false);
+        result
+    }
+
+    fn stream_error(&self, error: io::Error) -> StreamError {
+        self.interface.report_timeout(self.peer, &error);
+        match Errno::from_io_error(&error) {
+            Some(Errno::PIPE) => StreamError::Closed,
+            _ => StreamError::LastOperationFailed(error.into()),
+        }
+    }
+}
+
+struct Reader(Arc<Connection>);
+
+#[async_trait]
+impl InputStream for Reader {
+    fn read(&mut self, size: usize) -> StreamResult<Bytes> {
+        let Self(connection) = self;
+        if connection.is_input_closed.load(Ordering::Relaxed) {
+            return Err(StreamError::Closed);
+        }
+        if size == 0 {
+            return Ok(Bytes::new());
+        }
+        let mut bytes = Vec::new();
+        let result = connection.stream.try_io(Interest::READABLE, || {
+            bytes.reserve_exact(size.min(CHUNK));
+            rustix::net::recv(&connection.stream, spare_capacity(&mut bytes), RecvFlags::empty())?;
+            // A short read has emptied the kernel's buffer. `WouldBlock` clears the readiness flag, so that the next
+            // poll does not report data that is not there.
+            if (1..bytes.capacity()).contains(&bytes.len()) { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
+        });
+        let error = match result {
+            Ok(()) if bytes.is_empty() => StreamError::Closed,
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => connection.stream_error(error),
+            Ok(()) | Err(_) => {
+                connection.interface.count_received(bytes.len());
+                return Ok(bytes.into());
+            }
+        };
+        connection.is_input_closed.store(true, Ordering::Relaxed);
+        Err(error)
+    }
+}
+
+#[async_trait]
+impl Pollable for Reader {
+    async fn ready(&mut self) {
+        if !self.0.is_input_closed.load(Ordering::Relaxed) {
+            // The next read reports any error.
+            let _ = self.0.stream.readable().await;
+        }
+    }
+}
+
+struct Writer {
+    connection: Arc<Connection>,
+    /// The task that sends the part of the last write for which the kernel had no room.
+    flush: Option<AbortOnDropJoinHandle<io::Result<()>>>,
+    /// An error that the guest has not received yet.
+    error: Option<io::Error>,
+}
+
+impl Writer {
+    /// Returns whether the stream can accept a write.
+    fn is_idle(&mut self) -> StreamResult<bool> {
+        if let Some(flush) = &mut self.flush {
+            let Some(result) = poll_noop(Pin::new(flush)) else { return Ok(false) };
+            (self.flush, self.error) = (None, result.err());
+        }
+        if let Some(error) = self.error.take() {
+            self.connection.output().is_closed = true;
+            return Err(self.connection.stream_error(error));
+        }
+        if self.connection.output().is_closed { Err(StreamError::Closed) } else { Ok(true) }
+    }
+}
+
+#[async_trait]
+impl OutputStream for Writer {
+    fn check_write(&mut self) -> StreamResult<usize> {
+        Ok(if self.is_idle()? { CHUNK } else { 0 })
+    }
+
+    fn write(&mut self, mut bytes: Bytes) -> StreamResult<()> {
+        let permitted = self.check_write()?;
+        if bytes.len() > permitted {
+            return Err(StreamError::trap(NOT_PERMITTED));
+        }
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        match self.connection.send(&mut bytes) {
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => self.error = Some(error),
+            _ if bytes.is_empty() => return Ok(()),
+            _ => {
+                self.connection.output().is_flushing = true;
+                self.flush = Some(tokio::spawn(self.connection.clone().flush(bytes)).into());
+                return Ok(());
+            }
+        }
+        self.flush()
+    }
+
+    fn flush(&mut self) -> StreamResult<()> {
+        self.is_idle().map(drop)
+    }
+
+    async fn cancel(&mut self) {
+        // As with `close` on Linux, data that was accepted is still sent.
+        self.ready().await;
+    }
+}
+
+#[async_trait]
+impl Pollable for Writer {
+    async fn ready(&mut self) {
+        if let Some(flush) = &mut self.flush {
+            self.error = flush.await.err();
+            self.flush = None;
+        }
+    }
+}
