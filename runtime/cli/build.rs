@@ -11,7 +11,7 @@ use std::{env, fs, io};
 /// Packages of `examples/guests` to embed: those behind the well-known names, and those that `examples/pods` and the
 /// documentation use.
 const GUESTS: &[&str] =
-    &["blinky", "crasher", "device-tool", "edge-gateway", "pause", "probe-target", "toolbox", "web"];
+    &["blinky", "crasher", "device-tool", "edge-gateway", "hello-http", "pause", "probe-target", "toolbox", "web"];
 
 const WASM_TARGET: &str = "wasm32-wasip2";
 
@@ -51,7 +51,9 @@ fn embed() -> Result<(), String> {
     let modules = modules(&out)?;
     let mut table = String::from("[\n");
     for guest in GUESTS {
-        let module = module(&modules, guest);
+        // Cargo names the module of a library, such as a `wasi:http` handler, with underscores.
+        let module = Some(module(&modules, guest)).filter(|module| module.is_file());
+        let module = module.unwrap_or_else(|| self::module(&modules, &guest.replace('-', "_")));
         fs::copy(&module, self::module(&out, guest)).map_err(|error| failed("copy", &module, &error))?;
         table += &format!("    BuiltinImage::new({guest:?}, include_bytes!(\"{guest}.wasm\")),\n");
     }
@@ -114,7 +116,7 @@ fn compile(build: &Path) -> Result<PathBuf, String> {
     }
     // These two also override `rustflags` and `build-dir` in the user's Cargo configuration files.
     cargo.env("CARGO_ENCODED_RUSTFLAGS", "").env("CARGO_BUILD_BUILD_DIR", build);
-    cargo.args(["build", "--locked", "--release", "--target", WASM_TARGET, "--bins"]);
+    cargo.args(["build", "--locked", "--release", "--target", WASM_TARGET]);
     cargo.arg("--manifest-path").arg(sources.join("Cargo.toml")).arg("--target-dir").arg(build);
     cargo.args(GUESTS.iter().flat_map(|guest| ["--package", guest]));
     let status = cargo.stdout(io::stderr()).status().map_err(|error| failed("start", &program, &error))?;

@@ -1,19 +1,21 @@
-//! The API server's backend for container logs, exec, attach, metrics and pod timelines.
+//! The API server's backend for container logs, exec, attach, port forwarding, metrics and pod timelines.
 //!
 //! An instance is one run of a container: every restart creates a new one. All instances of a container share one log.
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use husk_apiserver::{ApiError, Attached, Backend, BoxFuture, Exit, LogLine, LogSource, Streams, Target};
+use husk_apiserver::{ApiError, Attached, Backend, BoxFuture, Exit, LogLine, LogSource, Streams, Target, node_pod_uid};
 use husk_core::io::PodUid;
 use husk_engine::{Container, Detached, Line};
 use husk_node::Metrics;
 use husk_node::container::instance;
 use husk_node::container::logs::{Instance, Instances, Logs, Output};
+use husk_node::net::NodeNetwork;
 use husk_node::stats::histories::Histories;
 use husk_timeline::Document;
 use jiff::Timestamp;
 use serde_json::Value;
+use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 
 /// Number of lines buffered for a client that follows a log. A slower client misses lines.
@@ -28,11 +30,12 @@ pub struct Containers {
     logs: Logs,
     metrics: Metrics,
     histories: Histories,
+    network: NodeNetwork,
 }
 
 impl Containers {
-    pub(crate) fn new(logs: Logs, metrics: Metrics, histories: Histories) -> Self {
-        Self { logs, metrics, histories }
+    pub(crate) fn new(logs: Logs, metrics: Metrics, histories: Histories, network: NodeNetwork) -> Self {
+        Self { logs, metrics, histories, network }
     }
 
     fn output(&self, target: Target<'_>) -> Option<Output> {
@@ -107,6 +110,13 @@ impl Backend for Containers {
                 }
             }
         }))
+    }
+
+    async fn port_forward(&self, pod: &Value, port: u16) -> Result<TcpStream, ApiError> {
+        let connected = self.network.connect(&PodUid::from(node_pod_uid(pod)), port).await;
+        connected.map_err(|error| {
+            ApiError::bad_request(format!("failed to connect to localhost:{port} inside the pod: {error}"))
+        })
     }
 
     async fn attach(&self, target: Target<'_>, tty: bool, streams: Streams) -> Result<Attached, ApiError> {

@@ -6,6 +6,7 @@
 mod check;
 mod eviction;
 mod limits;
+mod network;
 pub(crate) mod paths;
 
 use std::collections::BTreeMap;
@@ -31,6 +32,8 @@ use husk_node::security::users::IDS_PER_POD;
 use husk_node::{MemoryQos, NodeLimits, Peripherals};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+
+pub use self::network::{EgressDefault, NetworkSettings};
 
 /// Default compile timeout. A large module takes a minute on a development machine, and several on a small CPU.
 const COMPILE_TIME: Duration = Duration::from_secs(300);
@@ -167,6 +170,10 @@ pub struct AgentConfiguration {
     ///
     /// Default: `256Ki`.
     pub container_log_max_size: Option<String>,
+    /// Resolver configuration whose name servers and search domains pods inherit. With `""`, pods have none.
+    ///
+    /// Default: `/etc/resolv.conf`.
+    pub resolv_conf: Option<PathBuf>,
     /// User namespace settings.
     pub user_namespaces: UserNamespaces,
     /// Fraction of the range from a container's memory request to its limit at which the container is throttled. Must
@@ -296,7 +303,7 @@ pub struct HuskConfiguration {
     pub metering: Option<Metering>,
     /// Maximum number of files, directories, sockets, streams and timers that one instance may have open.
     ///
-    /// Default: `4096`.
+    /// Default: `8192`.
     pub guest_open_files: Option<NonZeroU32>,
     /// Maximum number of concurrent `exec` sessions in one container.
     ///
@@ -345,6 +352,8 @@ pub struct HuskConfiguration {
     ///
     /// Default: `false`.
     pub require_signed_bundles: Option<bool>,
+    /// Settings for the traffic of pods.
+    pub network: NetworkSettings,
     /// Peripherals (pins, buses and ADCs) that pods can claim, by resource name.
     ///
     /// Default: none.

@@ -26,8 +26,8 @@ pub use backend::Containers;
 pub use compat::*;
 pub use config::paths::{default_data_dir, default_socket};
 pub use config::{
-    AgentConfiguration, ConfigurationError, CrashLoopBackOff, HuskConfiguration, InvalidConfiguration,
-    MemoryReservationPolicy, Metering, UserNamespaces,
+    AgentConfiguration, ConfigurationError, CrashLoopBackOff, EgressDefault, HuskConfiguration, InvalidConfiguration,
+    MemoryReservationPolicy, Metering, NetworkSettings, UserNamespaces,
 };
 pub use daemon::{Daemon, DaemonConfig, DaemonError, Reconfiguration};
 pub use node::LocalNode;

@@ -2,6 +2,7 @@
 
 use std::ops::Deref;
 
+use husk_node::net::NetworkConfig;
 use husk_node::{Kubelet, KubeletConfig, KubeletError, RestoredState};
 
 use crate::backend::Containers;
@@ -20,9 +21,18 @@ impl LocalNode {
         Kubelet::restore(config, state).map(Self)
     }
 
-    /// Returns the API server's backend for logs, `exec` and `attach`.
+    /// Starts a kubelet with the given network settings, as [`Kubelet::start_with`] does.
+    pub fn start_with(
+        config: KubeletConfig,
+        network: NetworkConfig,
+        state: Option<RestoredState>,
+    ) -> Result<Self, KubeletError> {
+        Kubelet::start_with(config, network, state).map(Self)
+    }
+
+    /// Returns the API server's backend for logs, `exec`, `attach` and port forwarding.
     pub fn containers(&self) -> Containers {
-        Containers::new(self.logs().clone(), self.metrics().clone(), self.histories().clone())
+        Containers::new(self.logs().clone(), self.metrics().clone(), self.histories().clone(), self.network().clone())
     }
 
     /// Kills all containers and waits until the kubelet has stopped.

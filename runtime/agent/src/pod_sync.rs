@@ -14,6 +14,7 @@ use std::time::Duration;
 use husk_api::static_pod::{FILE_ANNOTATION, file};
 use husk_apiserver::{Key, Objects, PODS, Shared, StorageError};
 use husk_core::io::PodUid;
+use husk_node::net::NodeAddresses;
 use husk_node::{NodeUpdate, PodState};
 use serde_json::Value;
 use tokio::sync::broadcast;
@@ -161,6 +162,10 @@ impl PodSync {
             }
         }
         self.write().await;
+    }
+
+    fn addresses(&self) -> NodeAddresses {
+        self.node.network().addresses().borrow().clone()
     }
 
     /// Queues an update and all others that are waiting in the channel. Returns true if updates were lost.

@@ -155,7 +155,7 @@ impl Agent {
         let mut interrupt = signal(SignalKind::interrupt()).context("cannot install signal handler")?;
         let mut hang_up = signal(SignalKind::hangup()).context("cannot install signal handler")?;
         let socket = config.socket.clone();
-        let mut daemon = Daemon::start(config).await?;
+        let mut daemon = Daemon::start_with(config, file.network()).await?;
         tracing::info!(socket = %socket.display(), "ready");
         notify_systemd(NotifyState::Ready);
         tokio::spawn(feed_watchdog(Arc::downgrade(daemon.node())));

@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use husk_api::k8s::{ConfigMap, Pod, Secret};
-use husk_api::{Document, Object, Problem};
+use husk_api::{Document, NetworkObjects, Object, Problem};
 
 /// The result of reading manifest files.
 #[derive(Default)]
@@ -16,6 +16,8 @@ pub(crate) struct Manifests {
     pub(crate) config_maps: Vec<ConfigMap>,
     /// The `Secret`s that the pods may reference.
     pub(crate) secrets: Vec<Secret>,
+    /// The Services, endpoints and NetworkPolicies, without allocated addresses.
+    pub(crate) network: NetworkObjects,
     /// Problems that must be fixed before anything runs.
     pub(crate) errors: Vec<Problem>,
     /// Fields that are accepted but do not have their usual effect.
@@ -107,7 +109,8 @@ pub(crate) fn read_text(path: &Path) -> Result<String, String> {
 
 impl Manifests {
     fn add(&mut self, path: &Path, file: &str, text: &str) {
-        let decoded = husk_api::check(text, file);
+        let (decoded, network) = husk_api::check_manifest(text, file);
+        self.network.extend(network);
         self.errors.extend(decoded.errors);
         self.warnings.extend(decoded.warnings);
         let base = match path.parent() {

@@ -8,6 +8,7 @@ mod containers;
 mod disk_usage;
 mod disks;
 mod measuring;
+mod network;
 mod pressure;
 mod restore;
 mod sandboxes;
@@ -19,7 +20,7 @@ use std::sync::Arc;
 use std::time;
 
 use husk_api::{core_meta, core_spec};
-use husk_core::event::EventKind;
+use husk_core::event::{Event, EventKind};
 use husk_core::eviction::EvictionConfig;
 use husk_core::io::{Hook, InstanceRef, PodUid, Urgency};
 use husk_core::{Action, Input, Instant, Node, NodeConfig};
@@ -39,7 +40,10 @@ use crate::container::instance::{self, MessagePolicy};
 use crate::container::logs::Logs;
 use crate::hooks::HookWarning;
 use crate::host::clock::Clock;
+use crate::net::NodeNetwork;
 use crate::net::addresses::Addresses;
+use crate::net::host_addresses::AddressMonitor;
+use crate::net::publisher::Publisher;
 use crate::pod::directory::{pod_dir, remove};
 use crate::pod::sandbox::{NodeDeps, Sandbox};
 use crate::pod::upkeep::Updating;
@@ -116,6 +120,9 @@ pub(crate) struct DriverDeps {
     pub(crate) deps: NodeDeps,
     pub(crate) engine: Engine,
     pub(crate) addresses: Addresses,
+    pub(crate) network: NodeNetwork,
+    /// The pods' warnings about the network.
+    pub(crate) network_events: mpsc::UnboundedReceiver<Event>,
     pub(crate) clock: Clock,
     pub(crate) logs: Logs,
     pub(crate) metrics: Metrics,
@@ -141,6 +148,11 @@ pub(crate) struct Driver {
     node: Node,
     engine: Engine,
     addresses: Arc<Addresses>,
+    network: NodeNetwork,
+    network_events: mpsc::UnboundedReceiver<Event>,
+    /// Notified when a Service or a policy may have changed.
+    network_changes: watch::Receiver<u64>,
+    publisher: Publisher,
     clock: Clock,
     /// The checkpointer, or `None` if no state outlives the agent.
     checkpointer: Option<Arc<dyn Checkpointer>>,
@@ -170,9 +182,11 @@ pub(crate) struct Driver {
 impl Driver {
     pub(crate) fn new(config: KubeletConfig, driver_deps: DriverDeps, updates: broadcast::Sender<NodeUpdate>) -> Self {
         let DriverDeps {
-            deps: services,
+            deps,
             engine,
             addresses,
+            network,
+            network_events,
             clock,
             logs,
             metrics,
@@ -181,7 +195,7 @@ impl Driver {
             pressure_conditions,
         } = driver_deps;
         let (result_sender, results) = mpsc::unbounded_channel();
-        engine.set_memory_limit(services.machine.memory_for_pods());
+        engine.set_memory_limit(deps.machine.memory_for_pods());
         let node = NodeConfig {
             node_name: config.node_name.clone(),
             crash_loop: config.limits.crash_loop,
@@ -190,7 +204,11 @@ impl Driver {
         };
         Self {
             config,
-            deps: services,
+            network_changes: deps.references.network_changes(),
+            publisher: Publisher::new(network.clone()),
+            network,
+            network_events,
+            deps,
             node: Node::new(node),
             engine,
             addresses: Arc::new(addresses),
@@ -226,6 +244,11 @@ impl Driver {
         let [mut memory, mut pressure] = pressure::timers();
         let mut storage = disk_usage::timer();
         let mut changes = self.deps.references.changes();
+        let mut listener_retries = network::retry_timer();
+        let monitor = AddressMonitor::new();
+        let mut address_change = Box::pin(monitor.changed());
+        self.refresh_addresses();
+        self.load_network_objects();
         loop {
             while self.execute_pending() {}
             self.cancel_unneeded_pulls();
@@ -247,6 +270,13 @@ impl Driver {
                 },
                 Some(result) = self.results.recv() => self.handle_task_result(result),
                 Ok(()) = changes.changed() => self.references_changed(),
+                Ok(()) = self.network_changes.changed() => self.load_network_objects(),
+                Some(event) = self.network_events.recv() => self.execute(Action::Record { event }),
+                () = &mut address_change => {
+                    address_change.set(monitor.changed());
+                    self.refresh_addresses();
+                }
+                _ = listener_retries.tick(), if self.publisher.has_problems() => self.publisher.reconcile(),
                 () = sleep => self.node.advance(self.now()),
                 _ = collection.tick() => self.collect_images(),
                 _ = disk_checks.tick() => self.check_disks(),
@@ -288,10 +318,13 @@ impl Driver {
                     }
                     Entry::Vacant(unknown) => {
                         unknown.insert(*local);
+                        self.declare_host_ports(&PodUid::from(meta.uid.as_str()));
                         self.restore_deferred(&PodUid::from(meta.uid.as_str()));
                     }
                 }
+                let pod = PodUid::from(meta.uid.as_str());
                 self.handle_input(Input::Applied { meta, spec: Box::new(spec) });
+                self.update_endpoint(&pod);
             }
             Command::Delete { pod, grace_seconds } => self.handle_input(Input::DeleteRequested { pod, grace_seconds }),
             Command::Send(input) => self.handle_input(*input),
@@ -411,6 +444,7 @@ impl Driver {
                 Action::Persist { pod, urgency } => self.persist(&pod, urgency),
                 Action::StatusChanged { pod } => {
                     self.apply_pod_resources(&pod);
+                    self.update_endpoint(&pod);
                     steps.extend(self.status_of(pod).map(Step::Send));
                 }
                 other => steps.push(Step::Execute(other)),
@@ -434,6 +468,11 @@ impl Driver {
     }
 
     fn execute(&mut self, action: Action) {
+        // A terminating pod must leave its Services before any of its containers is asked to stop.
+        if let Action::Signal { instance, .. } | Action::Kill { instance } | Action::RunHook { instance, .. } = &action
+        {
+            self.update_endpoint(&instance.pod);
+        }
         match action {
             Action::SetUp { pod, attempt } => self.set_up(pod, attempt),
             Action::PullImage { instance } => self.pull(instance),
@@ -465,7 +504,9 @@ impl Driver {
             // Only the object is gone. The pod's containers may still be running and are torn down afterwards.
             Action::Gone { pod } => self.notify(NodeUpdate::Gone { at: self.now(), pod }),
             Action::Forget { pod } => {
+                self.detach(&pod);
                 self.pods.remove(&pod);
+                self.declare_host_ports(&pod);
                 self.deps.images.release(&pod);
                 self.logs.forget(&pod);
                 self.notify(NodeUpdate::Forgotten { at: self.now(), pod });

@@ -23,6 +23,7 @@ use crate::host::clock::Clock;
 use crate::host::machine::ThisMachine;
 use crate::host::peripherals::Peripherals;
 use crate::net::addresses::Addresses;
+use crate::net::{NetworkConfig, NodeNetwork};
 use crate::pod::LocalPod;
 use crate::pod::preflight::{self, PreflightError};
 use crate::pod::sandbox::NodeDeps;
@@ -74,6 +75,7 @@ pub struct Kubelet {
     pressure_conditions: watch::Sender<BTreeSet<&'static str>>,
     histories: Histories,
     engine: Engine,
+    network: NodeNetwork,
     deps: NodeDeps,
     node_name: String,
     epoch: SystemTime,
@@ -92,16 +94,21 @@ impl Kubelet {
     /// Starts a kubelet on the current runtime. Dropping the handle stops the kubelet and its containers;
     /// [`shutdown`](Self::shutdown) also waits for them to stop.
     pub fn start(config: KubeletConfig) -> Result<Self, KubeletError> {
-        Self::start_with(config, None)
+        Self::start_with(config, NetworkConfig::default(), None)
     }
 
     /// Starts a kubelet that restores the pods of the previous run. Their state is kept when the kubelet stops, so that
     /// the next run can resume them.
     pub fn restore(config: KubeletConfig, restored: RestoredState) -> Result<Self, KubeletError> {
-        Self::start_with(config, Some(restored))
+        Self::start_with(config, NetworkConfig::default(), Some(restored))
     }
 
-    fn start_with(config: KubeletConfig, restored: Option<RestoredState>) -> Result<Self, KubeletError> {
+    /// Like [`start`](Self::start) or [`restore`](Self::restore), with the given network settings.
+    pub fn start_with(
+        config: KubeletConfig,
+        network: NetworkConfig,
+        restored: Option<RestoredState>,
+    ) -> Result<Self, KubeletError> {
         let path = &config.data_dir;
         std::fs::create_dir_all(path).map_err(|error| KubeletError::Data { path: path.clone(), error })?;
         let defaults = EngineConfig::default();
@@ -132,12 +139,16 @@ impl Kubelet {
         let epoch = SystemTime::now() - clock.now().since_epoch();
         let (logs, weak_sender) = (Logs::new(config.limits.log), updates.downgrade());
         let (measures, histories) = (UsageSampler::new(clock.now()), Histories::new(clock));
-        let metrics = Metrics::new(&node_name, epoch, measures.clone());
+        let (event_sender, network_events) = mpsc::unbounded_channel();
+        let network = NodeNetwork::new(network, engine.clone(), clock, event_sender);
+        let metrics = Metrics::new(&node_name, epoch, measures.clone(), network.clone());
         let pressure_conditions = watch::Sender::new(BTreeSet::new());
         let driver_deps = DriverDeps {
             deps: deps.clone(),
             engine: engine.clone(),
             addresses,
+            network: network.clone(),
+            network_events,
             clock,
             logs: logs.clone(),
             metrics: metrics.clone(),
@@ -160,6 +171,7 @@ impl Kubelet {
             pressure_conditions,
             histories,
             engine,
+            network,
             deps,
             node_name,
             epoch,
@@ -175,6 +187,11 @@ impl Kubelet {
     /// Returns the node's Prometheus metrics.
     pub fn metrics(&self) -> &Metrics {
         &self.metrics
+    }
+
+    /// Returns the node's network.
+    pub fn network(&self) -> &NodeNetwork {
+        &self.network
     }
 
     /// Returns the resource usage samples.

@@ -13,7 +13,7 @@ mod driver;
 mod hooks;
 pub mod host;
 mod kubelet;
-mod net;
+pub mod net;
 pub mod pod;
 mod probes;
 mod references;

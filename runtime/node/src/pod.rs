@@ -9,7 +9,6 @@ pub(crate) mod target_view;
 pub(crate) mod upkeep;
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -19,12 +18,15 @@ use husk_core::io::{Hook, InstanceRef};
 use husk_core::memory::Throttle;
 use husk_core::spec::{ProbeKind, Resources};
 use husk_engine::Log;
+use husk_engine::net::Published;
 use husk_images::ResolvedImage;
 use k8s_openapi::api::core::v1::{Container, HostIP, LifecycleHandler, LinuxContainerUser, Pod, PodIP, Probe};
 use tokio::sync::Notify;
 
 use crate::container::ephemeral::ephemeral_containers;
 use crate::net::addresses::Address;
+use crate::net::pod_info::is_host_network;
+use crate::net::{NodeAddresses, PodNetwork};
 use crate::pod::sandbox::Sandbox;
 use crate::pod::start::{Start, Target};
 use crate::pod::upkeep::RefreshTarget;
@@ -47,12 +49,20 @@ pub(crate) struct LocalPod {
     pub(crate) reserved: Option<Address>,
     /// The pod's sandbox, once it is set up.
     pub(crate) sandbox: Option<Arc<Sandbox>>,
+    /// The pod's place in the network, from the setup of its sandbox until it has terminated.
+    pub(crate) attached: Option<Attached>,
     /// The pod-level CPU and memory account in the engine. It exists for as long as the sandbox does.
     pub(crate) share: Option<husk_engine::Pod>,
     /// Whether a setup or start failed, possibly because a referenced object is missing.
     pub(crate) retry_on_reference_change: bool,
     /// The sandbox operation in progress.
     pub(crate) operation: SandboxOperation,
+}
+
+/// A pod's network and the listeners of its host ports.
+pub(crate) struct Attached {
+    pub(crate) network: Arc<PodNetwork>,
+    pub(crate) _host_ports: Vec<Published>,
 }
 
 /// A sandbox operation that has not completed yet.
@@ -88,6 +98,7 @@ impl LocalPod {
             users: BTreeMap::new(),
             reserved: None,
             sandbox: None,
+            attached: None,
             share: None,
             retry_on_reference_change: false,
             operation: SandboxOperation::None,
@@ -106,16 +117,18 @@ impl LocalPod {
         file(&self.pod)
     }
 
-    /// Stores the sandbox and sets the pod and host IPs in the object's status.
-    pub(crate) fn set_sandbox(&mut self, sandbox: Sandbox) {
-        let ip = sandbox.address.ip().to_string();
-        let host = Ipv4Addr::LOCALHOST.to_string();
+    /// Sets the pod and host IPs in the object's status, for the downward API. Returns the pod IPs.
+    pub(crate) fn set_addresses(&mut self, node: &NodeAddresses) -> Vec<String> {
+        let host_ips: Vec<String> = node.internal().iter().map(ToString::to_string).collect();
+        let pod_ips = match &self.attached {
+            Some(_) if is_host_network(&self.pod) => host_ips.clone(),
+            attached => attached.iter().map(|attached| attached.network.ip.to_string()).collect(),
+        };
         let status = Arc::make_mut(&mut self.pod).status.get_or_insert_default();
-        status.pod_ips = Some(vec![PodIP { ip: ip.clone() }]);
-        status.pod_ip = Some(ip);
-        status.host_ips = Some(vec![HostIP { ip: host.clone() }]);
-        status.host_ip = Some(host);
-        self.sandbox = Some(Arc::new(sandbox));
+        (status.pod_ip, status.host_ip) = (pod_ips.first().cloned(), host_ips.first().cloned());
+        status.pod_ips = Some(pod_ips.iter().map(|ip| PodIP { ip: ip.clone() }).collect());
+        status.host_ips = Some(host_ips.into_iter().map(|ip| HostIP { ip }).collect());
+        pod_ips
     }
 
     /// Returns the image references of the pod's containers and volumes, as written in the spec.
@@ -178,6 +191,7 @@ impl LocalPod {
             container: self.container(name).ok_or("the pod has no such container")?.clone(),
             image: self.images.get(name).ok_or("the container's image is not present")?.image.clone(),
             sandbox: self.sandbox.clone().ok_or("the pod has no address yet")?,
+            network: self.attached.as_ref().ok_or("the pod has no address yet")?.network.clone(),
             allocated: allocated.cloned(),
             throttle,
             share: self.share.clone(),

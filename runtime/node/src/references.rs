@@ -1,9 +1,11 @@
-//! The objects that pods refer to: ConfigMaps, Secrets and Services.
+//! The objects that pods refer to: ConfigMaps, Secrets, Services and NetworkPolicies.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, RwLock, RwLockReadGuard};
 
+use husk_api::NetworkObjects;
+use husk_core::selector::Labels;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use tokio::sync::watch;
@@ -19,6 +21,23 @@ pub trait References: Send + Sync + 'static {
     /// Returns a receiver that is notified whenever an object may have changed. The kubelet then updates the volumes of
     /// running pods and retries the pods that are waiting for an object.
     fn changes(&self) -> watch::Receiver<u64>;
+
+    /// Returns the Services and NetworkPolicies, and the endpoints that users have listed.
+    fn network_objects(&self) -> NetworkObjects {
+        let mut objects = NetworkObjects::default();
+        objects.services = self.services().to_vec();
+        objects
+    }
+
+    /// Returns the labels of the namespaces, by name.
+    fn namespace_labels(&self) -> BTreeMap<String, Labels> {
+        BTreeMap::new()
+    }
+
+    /// Returns a receiver that is notified whenever the network objects or the namespaces may have changed.
+    fn network_changes(&self) -> watch::Receiver<u64> {
+        self.changes()
+    }
 }
 
 /// An in-memory set of objects, initially empty.
@@ -34,7 +53,7 @@ type ByName<T> = BTreeMap<(String, String), Arc<T>>;
 struct Objects {
     config_maps: ByName<ConfigMap>,
     secrets: ByName<Secret>,
-    services: Arc<[Service]>,
+    network: NetworkObjects,
 }
 
 impl MemoryReferences {
@@ -60,7 +79,12 @@ impl MemoryReferences {
 
     /// Replaces all Services.
     pub fn set_services(&self, services: Vec<Service>) {
-        self.change(|objects| objects.services = services.into());
+        self.change(|objects| objects.network.services = services);
+    }
+
+    /// Replaces all Services, NetworkPolicies and listed endpoints.
+    pub fn set_network_objects(&self, network: NetworkObjects) {
+        self.change(|objects| objects.network = network);
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Objects> {
@@ -96,7 +120,11 @@ impl References for MemoryReferences {
     }
 
     fn services(&self) -> Arc<[Service]> {
-        self.read().services.clone()
+        self.read().network.services.as_slice().into()
+    }
+
+    fn network_objects(&self) -> NetworkObjects {
+        self.read().network.clone()
     }
 
     fn changes(&self) -> watch::Receiver<u64> {

@@ -45,6 +45,7 @@ impl AgentConfiguration {
         self.evictions()?;
         self.guest_limits()?;
         self.log()?;
+        self.checked_network()?;
         self.husk.devices.check()?;
         if self.max_pods == Some(0) {
             return Err("maxPods: must be at least 1".into());

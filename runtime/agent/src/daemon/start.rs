@@ -4,11 +4,14 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use husk_apiserver::{Api, Listener, Memory, NODE_METRICS, Objects, POD_METRICS, controllers, serve_connections};
+use husk_apiserver::{
+    Api, Listener, Memory, NODE_METRICS, Objects, POD_METRICS, Registry, ServiceConfig, controllers, serve_connections,
+};
 use husk_core::event::EventKind;
 use husk_core::record::Interruption;
 use husk_images::bundle::{ForNode, pods_dir};
 use husk_node::host::clock::Clock;
+use husk_node::net::NetworkConfig;
 use husk_node::pod::directory::remove;
 use husk_node::{KubeletConfig, RestoredState, volumes};
 use husk_store::{Opened, Options, Store};
@@ -30,10 +33,10 @@ use crate::state::recovery::{self, Bases, RecoveredPods};
 use crate::state::references::StoredReferences;
 use crate::state::storage::StoreStorage;
 use crate::status::disk_full::DiskMonitor;
-use crate::status::manifests;
 use crate::status::metrics_storage::MetricsStorage;
 use crate::status::node_status::NodeStatusUpdater;
 use crate::status::wall_clock::WallClock;
+use crate::status::{manifests, service_events};
 
 /// Number of lease changes that are retained for watches.
 const LEASE_HISTORY: usize = 16;
@@ -59,16 +62,27 @@ type Tasks = JoinSet<&'static str>;
 impl Daemon {
     /// Starts the agent on the current Tokio runtime and restores the pods of its previous run.
     pub async fn start(config: DaemonConfig) -> Result<Self, DaemonError> {
+        Self::start_with(config, NetworkConfig::default()).await
+    }
+
+    /// Like [`start`](Self::start), with the given network settings.
+    pub async fn start_with(config: DaemonConfig, mut network: NetworkConfig) -> Result<Self, DaemonError> {
         let (on_change, version) = watch::channel(0);
         let opened = open_store(&config.node, on_change).await?;
         let mut events = node_events::for_start(&opened, &config.node.node_name, &boot().id);
         let (mut state, restored, mut recovery) = recover(&config, opened, version).await;
 
-        let node_config = KubeletConfig { references: state.references.clone(), ..config.node.clone() };
-        let node = Arc::new(LocalNode::restore(node_config, restored)?);
-        state.objects = with_resource_metrics(state.objects, &node);
-        let api = new_api(&config, &state, &node);
+        // Guests must never reach the unauthenticated port, so it must be known before any of them starts.
         let listeners = listen(&config).await?;
+        (network.unauthenticated_api, network.secure_api) = (listeners.unauthenticated, listeners.secure);
+        let services =
+            ServiceConfig { range: network.service_range, secure_port: listeners.secure.map(|at| at.port()) };
+        create_kubernetes_service(&state.objects, &services).await;
+
+        let node_config = KubeletConfig { references: state.references.clone(), ..config.node.clone() };
+        let node = Arc::new(LocalNode::start_with(node_config, network, Some(restored))?);
+        state.objects = with_resource_metrics(state.objects, &node);
+        let api = new_api(&config, &state, &node, services);
 
         let max_pods = watch::Sender::new(config.max_pods);
         let disk = DiskMonitor::new(config.node.data_dir.clone(), state.health.clone(), &state.store, state.clock);
@@ -82,13 +96,16 @@ impl Daemon {
         node.set_evictions(config.node.limits.evictions.clone());
 
         let mut tasks = Tasks::new();
-        tasks.spawn(named("the API", serve_api(api.clone(), listeners)));
+        tasks.spawn(named("the API", serve_api(api.clone(), listeners.all)));
         tasks.spawn(named("the controllers", controllers::run(api.registry().clone())));
         tasks.spawn(named("the pods", pod_sync.run()));
         tasks.spawn(named("the node's state", node_status.run()));
         tasks.spawn(named("the devices", node.peripherals().clone().monitor()));
         tasks.spawn(named("the records", state.records.clone().run(state.version.clone())));
         tasks.spawn(named("the references", state.references.clone().follow(state.objects.clone())));
+        let service_events =
+            service_events::report(node.network().service_problems(), state.objects.clone(), name.into());
+        tasks.spawn(named("the Services", service_events));
         let inbox = start_bundles(&config, &state.objects, &node, &mut tasks).await;
         let static_pods = start_static_pods(&config, &state.objects, &node, recovery, &mut tasks);
 
@@ -174,14 +191,22 @@ fn with_resource_metrics(objects: Objects, node: &LocalNode) -> Objects {
     objects.with(&NODE_METRICS.qualified(), metrics.clone()).with(&POD_METRICS.qualified(), metrics)
 }
 
-fn new_api(config: &DaemonConfig, state: &State, node: &Arc<LocalNode>) -> Api {
+/// Creates the Service `kubernetes`, so that the first containers get its environment variables.
+async fn create_kubernetes_service(objects: &Objects, services: &ServiceConfig) {
+    let registry = Registry::new(objects.clone(), husk_apiserver::NodeInfo::default()).with_services(services.clone());
+    if let Err(error) = registry.create_kubernetes_service().await {
+        tracing::warn!(%error, "cannot create the Service kubernetes yet");
+    }
+}
+
+fn new_api(config: &DaemonConfig, state: &State, node: &Arc<LocalNode>, services: ServiceConfig) -> Api {
     let info = husk_apiserver::NodeInfo {
         node_name: node.node_name().to_owned(),
         agent_version: env!("CARGO_PKG_VERSION").to_owned(),
         gates: config.gates,
     };
     let checks = state.health.checks(node, &state.store, state.clock);
-    Api::new(state.objects.clone(), Arc::new(node.containers()), info).with_checks(checks)
+    Api::new(state.objects.clone(), Arc::new(node.containers()), info).with_services(services).with_checks(checks)
 }
 
 /// Applies the pods that were created again, and writes every pod's status so that no client sees a pod without one.

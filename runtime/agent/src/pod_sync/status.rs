@@ -98,9 +98,10 @@ impl PodSync {
             return Ok(());
         }
         let Some(known) = self.known.get(uid) else { return Ok(()) };
-        let wall = self.wall.now();
+        let (wall, addresses) = (self.wall.now(), self.addresses());
         let written = self.objects.update(&known.key, |object| {
-            uid_of(object) == *uid && pod_object::apply_state(object, state, known.is_static, &wall)
+            uid_of(object) == *uid
+                && pod_object::apply_state(object, state, known.is_static, &wall, addresses.internal())
         });
         written.await.map(drop)
     }

@@ -5,3 +5,4 @@ pub(crate) mod records;
 pub(crate) mod recovery;
 pub(crate) mod references;
 pub(crate) mod storage;
+mod volatile;

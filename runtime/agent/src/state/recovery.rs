@@ -244,8 +244,10 @@ impl Recovery<'_> {
         }
         let views = ContainerView::for_terminated(pod.spec.as_ref());
         let state = State { status: Arc::new(record.status().clone()), views, deletion: None };
-        self.set_status(object, |object| pod_object::apply_state(object, &state, is_mirror_pod(object), self.wall))
-            .await;
+        self.set_status(object, |object| {
+            pod_object::apply_state(object, &state, is_mirror_pod(object), self.wall, &[])
+        })
+        .await;
     }
 
     async fn set_status(&self, object: &Value, change: impl FnMut(&mut Value) -> bool) {

@@ -1,57 +1,101 @@
-//! Provides the API's ConfigMaps and Secrets to the pods that refer to them.
+//! Provides the API's ConfigMaps, Secrets, Services and NetworkPolicies to the kubelet.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
 
-use husk_api::from_json;
-use husk_apiserver::{CONFIG_MAPS, Objects, SECRETS};
+use husk_api::{NetworkObjects, from_json};
+use husk_apiserver::{
+    CONFIG_MAPS, Change, ENDPOINT_SLICES, ENDPOINTS, NAMESPACES, NETWORK_POLICIES, Objects, Resource, SECRETS, SERVICES,
+};
+use husk_core::selector::Labels;
 use husk_node::References;
-use husk_store::{ObjectKey, Store};
+use husk_store::{Object, ObjectKey, Scope, Store};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service};
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::volatile::is_derived;
 
 /// Resolves references from the store.
 pub(crate) struct StoredReferences {
     store: Arc<Store>,
     changes: watch::Sender<u64>,
+    network_changes: watch::Sender<u64>,
+    /// The decoded Services, and the versions of the objects that they were decoded from. Each container start needs
+    /// them.
+    services: Mutex<(Vec<u64>, Arc<[Service]>)>,
 }
 
 impl StoredReferences {
     pub(crate) fn new(store: Arc<Store>) -> Self {
-        Self { store, changes: watch::Sender::new(0) }
+        let (changes, network_changes) = (watch::Sender::new(0), watch::Sender::new(0));
+        Self { store, changes, network_changes, services: Mutex::default() }
     }
 
     /// Notifies subscribers of changes, for the lifetime of the agent.
     pub(crate) async fn follow(self: Arc<Self>, objects: Objects) {
-        let resources = [&CONFIG_MAPS, &SECRETS];
-        loop {
-            // Start the watches before notifying, so that a change made while subscribers read triggers another
-            // notification.
-            let watches = resources.map(|resource| {
-                let scope = resource.scope(None);
-                let since = objects.storage(&scope.resource).revision();
-                objects.watch(scope, since)
-            });
-            self.changes.send_modify(|count| *count += 1);
-            let [config_maps, secrets] = watches.map(async |watch| watch?.next().await);
-            tokio::select! {
-                _ = config_maps => {}
-                _ = secrets => {}
-            }
+        let files = [&CONFIG_MAPS, &SECRETS].map(|resource| (resource, &self.changes));
+        let network = [&SERVICES, &ENDPOINTS, &ENDPOINT_SLICES, &NETWORK_POLICIES, &NAMESPACES];
+        let mut watches = JoinSet::new();
+        for (resource, subscribers) in
+            files.into_iter().chain(network.map(|resource| (resource, &self.network_changes)))
+        {
+            watches.spawn(notify_of_changes(objects.clone(), resource, subscribers.clone()));
         }
+        watches.join_next().await;
     }
 
     fn object<T: DeserializeOwned>(&self, resource: &str, namespace: &str, name: &str) -> Option<Arc<T>> {
         let object = self.store.object(&ObjectKey::new(resource, namespace, name))?;
-        let json = serde_json::from_slice(&object.body).map_err(|error| error.to_string());
-        match json.and_then(|json| from_json(&json).map_err(|error| error.to_string())) {
-            Ok(read) => Some(Arc::new(read)),
-            Err(error) => {
-                tracing::error!(object = %object.key, %error, "object is corrupt in the store");
-                None
+        decode(&object, &parse(&object)?).map(Arc::new)
+    }
+
+    fn stored(&self, resource: &Resource) -> Vec<Arc<Object>> {
+        self.store.list(Scope { resource: &resource.qualified(), namespace: None }).objects
+    }
+
+    /// Returns the objects of a resource, except for those that a controller has derived.
+    fn list<T: DeserializeOwned>(&self, resource: &Resource) -> Vec<T> {
+        let decode = |object: &Arc<Object>| {
+            decode(object, &parse(object).filter(|json| !is_derived(object.key.resource(), json))?)
+        };
+        self.stored(resource).iter().filter_map(decode).collect()
+    }
+}
+
+/// Notifies subscribers of each change of a resource. Never returns.
+async fn notify_of_changes(objects: Objects, resource: &'static Resource, subscribers: watch::Sender<u64>) {
+    let notify = || subscribers.send_modify(|count| *count += 1);
+    loop {
+        // Start the watch before notifying, so that a change made while subscribers read triggers another notification.
+        let scope = resource.scope(None);
+        let watch = objects.watch(scope.clone(), objects.storage(&scope.resource).revision());
+        notify();
+        if let Ok(mut watch) = watch {
+            while let Ok(change) = watch.next().await {
+                let Change { before, after, .. } = &*change;
+                // The kubelet knows its pods' readiness before the endpoints that are derived from it.
+                if !before.iter().chain(after).all(|object| is_derived(&scope.resource, object)) {
+                    notify();
+                }
             }
         }
+        tokio::task::yield_now().await;
     }
+}
+
+fn parse(object: &Object) -> Option<Value> {
+    serde_json::from_slice(&object.body).inspect_err(|error| log_corrupt(object, error)).ok()
+}
+
+fn decode<T: DeserializeOwned>(object: &Object, json: &Value) -> Option<T> {
+    from_json(json).inspect_err(|error| log_corrupt(object, error)).ok()
+}
+
+fn log_corrupt(object: &Object, error: &dyn std::fmt::Display) {
+    tracing::error!(object = %object.key, %error, "object is corrupt in the store");
 }
 
 impl References for StoredReferences {
@@ -64,10 +108,38 @@ impl References for StoredReferences {
     }
 
     fn services(&self) -> Arc<[Service]> {
-        Arc::from([])
+        let mut cached = self.services.lock().unwrap_or_else(PoisonError::into_inner);
+        let versions: Vec<u64> = self.stored(&SERVICES).iter().map(|object| object.version).collect();
+        if cached.0 != versions {
+            *cached = (versions, self.list(&SERVICES).into());
+        }
+        cached.1.clone()
     }
 
     fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
+    }
+
+    fn network_objects(&self) -> NetworkObjects {
+        let mut objects = NetworkObjects::default();
+        objects.services = self.services().to_vec();
+        objects.endpoints = self.list(&ENDPOINTS);
+        objects.endpoint_slices = self.list(&ENDPOINT_SLICES);
+        objects.policies = self.list(&NETWORK_POLICIES);
+        objects
+    }
+
+    fn namespace_labels(&self) -> BTreeMap<String, Labels> {
+        let labels = |object: &Arc<Object>| {
+            let json = parse(object)?;
+            let pairs = json["metadata"]["labels"].as_object()?.iter();
+            let labels = pairs.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned())));
+            Some((object.key.name().to_owned(), labels.collect()))
+        };
+        self.stored(&NAMESPACES).iter().filter_map(labels).collect()
+    }
+
+    fn network_changes(&self) -> watch::Receiver<u64> {
+        self.network_changes.subscribe()
     }
 }

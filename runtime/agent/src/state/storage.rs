@@ -10,11 +10,9 @@ use husk_store::{Batch, ChangeKind, CommitError, Committed, Expect, Object, Obje
 use serde_json::Value;
 use tokio::sync::watch;
 
+use super::volatile;
 use crate::health::Health;
 
-/// Resources whose status is kept only in memory and recomputed after each start, so that its frequent changes do not
-/// wear the flash.
-const STATUS_IN_MEMORY: [&str; 3] = ["nodes", "poddisruptionbudgets.policy", "pods"];
 /// Maximum number of changes that a watch fetches from the store at once.
 const CHUNK: usize = 64;
 
@@ -70,10 +68,7 @@ impl Storage for StoreStorage {
             Expected::Absent => Expect::Absent,
             Expected::Revision(revision) => Expect::Version(revision),
         };
-        let status = match object.as_object_mut() {
-            Some(fields) if STATUS_IN_MEMORY.contains(&&*key.resource) => fields.remove("status"),
-            _ => None,
-        };
+        let status = volatile::split_off(&key.resource, &mut object);
         if let Some(metadata) = object["metadata"].as_object_mut() {
             metadata.remove("resourceVersion");
         }
@@ -185,8 +180,8 @@ fn value_of(object: &Object) -> Result<Shared, StorageError> {
         read.map_err(|error| StorageError::Failed(format!("{} is damaged in the store: {error}", object.key)))
     };
     let mut value = read(&object.body)?;
-    if let (Some(status), Some(fields)) = (&object.status, value.as_object_mut()) {
-        fields.insert("status".into(), read(status)?);
+    if let Some(part) = object.status.as_ref().filter(|_| value.is_object()) {
+        volatile::merge(object.key.resource(), &mut value, read(part)?);
     }
     set_revision(&mut value, object.version);
     Ok(Arc::new(value))

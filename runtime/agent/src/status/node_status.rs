@@ -69,6 +69,7 @@ impl NodeStatusUpdater {
         let mut ticks = tokio::time::interval(UPDATE_INTERVAL);
         let mut max_pods = self.max_pods.clone();
         let mut pressure = self.node.pressure_conditions();
+        let mut addresses = self.node.network().addresses();
         let mut unusable = self.node.peripherals().unusable();
         let (mut reported, current) = (BTreeMap::new(), unusable.borrow_and_update().clone());
         self.report_devices(&mut reported, current).await;
@@ -82,6 +83,7 @@ impl NodeStatusUpdater {
                 // Also signalled when any other part of the configuration changes.
                 Ok(()) = max_pods.changed() => self.report().await,
                 Ok(()) = pressure.changed() => self.write().await?,
+                Ok(()) = addresses.changed() => self.write().await?,
                 Ok(()) = unusable.changed() => {
                     self.report().await;
                     let current = unusable.borrow_and_update().clone();
@@ -120,7 +122,8 @@ impl NodeStatusUpdater {
             disk_pressure: pressure.contains(Pressure::Disk.condition()) || self.disk.is_full(),
             ..NodeReport::default()
         };
-        self.objects.report_node(&fields).await
+        let addresses = self.node.network().addresses().borrow().clone();
+        self.objects.report_node_with_addresses(&fields, addresses.internal()).await
     }
 
     /// Records events for the peripherals that became unavailable or available.

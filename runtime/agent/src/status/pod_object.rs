@@ -1,5 +1,6 @@
 //! Operations on Pod objects, which separate the fields that the node owns from those that clients own.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use husk_api::{WallClockEpoch, status_object};
@@ -125,8 +126,15 @@ pub(crate) fn deletion(object: &Value) -> Input {
     }
 }
 
-/// Writes the node's state into an object. Returns `false` if the object was already up to date.
-pub(crate) fn apply_state(object: &mut Value, state: &State, is_static: bool, wall: &WallClockEpoch) -> bool {
+/// Writes the node's state into an object. `host_ips` are the node's addresses, if they are known. Returns `false` if
+/// the object was already up to date.
+pub(crate) fn apply_state(
+    object: &mut Value,
+    state: &State,
+    is_static: bool,
+    wall: &WallClockEpoch,
+    host_ips: &[IpAddr],
+) -> bool {
     let State { status, views, deletion } = state;
     let mut new = status_object(status, wall);
     ContainerView::complete(views, &mut new);
@@ -139,9 +147,12 @@ pub(crate) fn apply_state(object: &mut Value, state: &State, is_static: bool, wa
         node_conditions.retain(|condition| client_conditions.iter().all(|theirs| theirs["type"] != condition["type"]));
         node_conditions.extend(client_conditions);
     }
-    if status.start_time.is_some() {
-        new["hostIP"] = "127.0.0.1".into();
-        new["hostIPs"] = json!([{"ip": "127.0.0.1"}]);
+    if let (Some(first), Some(_)) = (host_ips.first(), status.start_time) {
+        let all: Value = host_ips.iter().map(|ip| json!({"ip": ip})).collect();
+        (new["hostIP"], new["hostIPs"]) = (json!(first), all.clone());
+        if object["spec"]["hostNetwork"] == true {
+            (new["podIP"], new["podIPs"]) = (json!(first), all);
+        }
     }
     let is_new_deletion = deletion.is_some() && !is_static && object["metadata"]["deletionTimestamp"].is_null();
     if let Some(deletion) = deletion.filter(|_| is_new_deletion) {

@@ -60,13 +60,35 @@ impl Objects {
         times: EventTimes,
         node: &str,
     ) -> Result<(), StorageError> {
-        self.record(Involved::Pod(pod), event, times, node, Some(event.count)).await
+        self.record(Involved::Pod(pod).reference(node), event, times, node, Some(event.count)).await
     }
 
     /// Records one occurrence of an event. Creates its series or increments the count.
     pub async fn record_occurrence(
         &self,
         about: Involved<'_>,
+        node: &str,
+        kind: EventKind,
+        reason: &'static str,
+        message: &str,
+    ) -> Result<(), StorageError> {
+        self.record_now(about.reference(node), node, kind, reason, message).await
+    }
+
+    /// Records one occurrence of a warning about a Service, given as its object or at least its identifying metadata.
+    pub async fn record_service_warning(
+        &self,
+        service: &Value,
+        node: &str,
+        reason: &'static str,
+        message: &str,
+    ) -> Result<(), StorageError> {
+        self.record_now(("Service", service.clone()), node, EventKind::Warning, reason, message).await
+    }
+
+    async fn record_now(
+        &self,
+        about: (&'static str, Value),
         node: &str,
         kind: EventKind,
         reason: &'static str,
@@ -90,13 +112,12 @@ impl Objects {
     /// namespace.
     async fn record(
         &self,
-        about: Involved<'_>,
+        (kind, involved): (&'static str, Value),
         event: &Event,
         times: EventTimes,
         node: &str,
         count: Option<u32>,
     ) -> Result<(), StorageError> {
-        let (kind, involved) = about.reference(node);
         let text = |field: &str| involved["metadata"][field].as_str().unwrap_or_default();
         let (uid, type_and_reason) = (text("uid"), [event.kind.as_str(), &*event.reason]);
         let compared = EventFields { object: &[component(event), kind, uid], type_and_reason, message: &event.message };
@@ -117,7 +138,7 @@ impl Objects {
                 )
             }
         };
-        self.write_event((about, node), series, &event, times, count).await
+        self.write_event((kind, &involved, node), series, &event, times, count).await
     }
 
     /// Mirrors an event series from another node. This operation is idempotent.
@@ -129,19 +150,19 @@ impl Objects {
         node: &str,
     ) -> Result<(), StorageError> {
         let series = hash([&*event.pod.0, &event.field_path, &event.reason, &event.message]);
-        self.write_event((about, node), series, event, times, Some(event.count)).await
+        let (kind, involved) = about.reference(node);
+        self.write_event((kind, &involved, node), series, event, times, Some(event.count)).await
     }
 
     /// Creates or updates the object of a series. `count` is the total number of occurrences, or `None` to add one.
     async fn write_event(
         &self,
-        (about, node): (Involved<'_>, &str),
+        (kind, involved, node): (&'static str, &Value, &str),
         series: u64,
         event: &Event,
         times: EventTimes,
         count: Option<u32>,
     ) -> Result<(), StorageError> {
-        let (kind, involved) = about.reference(node);
         let name = format!("{}.{series:016x}", involved["metadata"]["name"].as_str().unwrap_or_default());
         let namespace = involved["metadata"]["namespace"].as_str().unwrap_or(husk_api::DEFAULT_NAMESPACE);
         let key = EVENTS.key(namespace, &name);
@@ -155,13 +176,13 @@ impl Objects {
         if counted.await?.is_some() {
             return Ok(());
         }
-        if matches!(about, Involved::Pod(_)) {
+        if kind != "Node" {
             let namespace = self.get(&NAMESPACES.key("", namespace)).await?;
             if namespace.is_none_or(|namespace| !namespace["metadata"]["deletionTimestamp"].is_null()) {
                 return Ok(());
             }
         }
-        self.create_series(&key, object(kind, &involved, event, times, node, &name)).await
+        self.create_series(&key, object(kind, involved, event, times, node, &name)).await
     }
 
     async fn create_series(&self, key: &Key, event: Value) -> Result<(), StorageError> {

@@ -104,6 +104,13 @@ impl Registry {
     }
 
     /// Sets the configuration of Services for this registry and its clones. Only the first call has an effect.
+    /// Sets the range of cluster IPs and the port of the Service `kubernetes`.
+    #[must_use]
+    pub fn with_services(self, config: ServiceConfig) -> Self {
+        self.set_service_config(config);
+        self
+    }
+
     pub(crate) fn set_service_config(&self, config: ServiceConfig) {
         let _ = self.service_config.set(config);
     }

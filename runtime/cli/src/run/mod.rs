@@ -23,7 +23,7 @@ use husk_core::backoff::BackoffConfig;
 use husk_core::duration::HumanDuration;
 use husk_engine::EngineError;
 use husk_images::{ImageTable, ImagesConfig};
-use husk_node::{KubeletConfig, KubeletError, MemoryReferences, NodeLimits, Peripherals, PreflightError};
+use husk_node::{KubeletConfig, KubeletError, MemoryReferences, NodeLimits, PreflightError};
 
 use self::data::DataDir;
 use self::interrupts::Interrupts;
@@ -43,14 +43,14 @@ const SLOW_PREFLIGHT: Duration = Duration::from_millis(500);
 /// Arguments of `husk run`.
 #[derive(Args)]
 pub(crate) struct Run {
-    /// Manifests with Pods or workloads (Job, Deployment, …: one replica is run), and the ConfigMaps and Secrets they
-    /// reference; `-` reads standard input
+    /// Manifests with Pods or workloads (Job, Deployment, …: one replica is run), and their ConfigMaps, Secrets,
+    /// Services and NetworkPolicies; `-` reads standard input
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Map an image name to a .wasm file or to a directory that contains one; may override a well-known name
     #[arg(short, long = "image", value_name = "NAME=PATH", value_parser = crate::alias::parse)]
     images: Vec<(String, PathBuf)>,
-    /// Agent configuration file, read for the peripherals under `husk.devices`
+    /// Agent configuration file, read for `husk.devices`, `husk.network` and `resolvConf`
     #[arg(long, value_name = "FILE", env = "HUSK_CONFIG")]
     config: Option<PathBuf>,
     /// Delete the pods after this time, such as 90s or 1h, and exit with 124
@@ -88,6 +88,11 @@ impl Run {
         if !manifests.errors.is_empty() {
             return Ok(report_errors(&manifests));
         }
+        let file = self.config.as_deref().map(AgentConfiguration::read).transpose()?.unwrap_or_default();
+        if let Err(error) = manifests.network.allocate(file.network().service_range) {
+            err(format_args!("{}: {error}", style::red("error")));
+            return Ok(report_errors(&manifests));
+        }
         let runtime = tokio::runtime::Runtime::new().context("cannot start the async runtime")?;
         runtime.block_on(async {
             let mut interrupts = Interrupts::catch();
@@ -95,7 +100,8 @@ impl Run {
             let references = MemoryReferences::default();
             manifests.config_maps.drain(..).for_each(|object| references.put_config_map(object));
             manifests.secrets.drain(..).for_each(|object| references.put_secret(object));
-            let node = self.node(data.path(), references)?;
+            references.set_network_objects(std::mem::take(&mut manifests.network));
+            let node = self.node(data.path(), references, &file)?;
             for found in &manifests.pods {
                 let errors = tokio::select! {
                     errors = self.preflight(&node, found) => errors,
@@ -124,11 +130,7 @@ impl Run {
         })
     }
 
-    fn node(&self, data: &Path, references: MemoryReferences) -> Result<LocalNode> {
-        let devices = match &self.config {
-            Some(path) => AgentConfiguration::read(path)?.devices(),
-            None => Peripherals::default(),
-        };
+    fn node(&self, data: &Path, references: MemoryReferences, file: &AgentConfiguration) -> Result<LocalNode> {
         let config = KubeletConfig {
             data_dir: data.to_owned(),
             cache_dir: self.cache_dir.clone().or_else(default_cache_dir),
@@ -137,7 +139,7 @@ impl Run {
                 compiler: compile::compiler(&AgentConfiguration::default()),
                 ..ImagesConfig::default()
             },
-            devices,
+            devices: file.devices(),
             references: Arc::new(references),
             node_name: "husk".into(),
             limits: NodeLimits {
@@ -145,12 +147,12 @@ impl Run {
                 ..NodeLimits::default()
             },
         };
-        match LocalNode::start(config.clone()) {
+        match LocalNode::start_with(config.clone(), file.network(), None) {
             // An unusable cache is not fatal unless the user specified it.
             Err(error @ KubeletError::Engine(EngineError::Cache(_)))
                 if self.cache_dir.is_none() && config.cache_dir.is_some() =>
             {
-                let node = LocalNode::start(KubeletConfig { cache_dir: None, ..config })?;
+                let node = LocalNode::start_with(KubeletConfig { cache_dir: None, ..config }, file.network(), None)?;
                 let warning = style::yellow("warning");
                 err(format_args!(
                     "{warning}: {error}; continuing without a cache, so modules are compiled on each run"

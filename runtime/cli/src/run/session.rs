@@ -143,6 +143,8 @@ impl Session {
         });
         let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let (mut service_problems, mut reported) = (self.node.network().service_problems(), Vec::new());
+        service_problems.mark_changed();
         while !self.pods.values().all(|pod| pod.gone) {
             tokio::select! {
                 // Order matters: user input first, and log lines only after all earlier notifications.
@@ -164,6 +166,13 @@ impl Session {
                         return self.end(Outcome::Lost).await;
                     }
                 },
+                Ok(()) = service_problems.changed() => {
+                    let current = service_problems.borrow_and_update().clone();
+                    for problem in current.iter().filter(|problem| !reported.contains(*problem)) {
+                        self.note(&format!("Service {}/{}: {}", problem.namespace, problem.name, problem.message));
+                    }
+                    reported = current;
+                }
                 passed = self.printer.forward_one(), if !self.reader_gone => match passed {
                     Delivery::Queued => {
                         self.show_lines(None);

@@ -101,6 +101,7 @@ impl Driver {
     }
 
     pub(super) fn start(&mut self, instance: InstanceRef) {
+        self.catch_up_with_network_objects();
         let Some(local) = self.pods.get(&instance.pod) else { return };
         let target = local.target_of(&instance.container).and_then(|target| {
             let dir = pod_dir(&self.config.data_dir, &instance.pod).join("targets").join(&*instance.container);
@@ -125,12 +126,14 @@ impl Driver {
             let config = config
                 .unwrap_or_else(|error| Err(StartError { reason: "CreateContainerError", message: error.to_string() }));
             let result = match config {
-                Ok(Prepared { config, view, user }) => engine.create(config, log).await.map(|container| {
-                    if let Some(view) = view {
-                        husk_engine::task::spawn(update_view_while_running(container.clone(), view));
-                    }
-                    (container, user)
-                }),
+                Ok(Prepared { config, attachment, view, user }) => {
+                    engine.create_attached(config, attachment, log).await.map(|container| {
+                        if let Some(view) = view {
+                            husk_engine::task::spawn(update_view_while_running(container.clone(), view));
+                        }
+                        (container, user)
+                    })
+                }
                 Err(error) => Err(error),
             };
             TaskResult::Created { instance, version, result }
@@ -181,7 +184,7 @@ impl Driver {
         let found = self.pods.get(&instance.pod).and_then(|local| {
             let probe = local.probe(&instance.container, kind)?.clone();
             let container = local.container(&instance.container)?.clone();
-            Some((probe, container, local.sandbox.as_ref()?.address.ip()))
+            Some((probe, container, local.attached.as_ref()?.network.address()))
         });
         let (Some((probe, container, ip)), Some(Slot::Running(running))) = (found, self.instances.get(&instance))
         else {
@@ -202,7 +205,7 @@ impl Driver {
         let found = self.pods.get(&instance.pod).and_then(|local| {
             let handler = local.hook(&instance.container, hook)?.clone();
             let container = local.container(&instance.container)?.clone();
-            Some((handler, container, local.sandbox.as_ref()?.address.ip()))
+            Some((handler, container, local.attached.as_ref()?.network.address()))
         });
         let (Some((handler, container, ip)), Some(Slot::Running(running))) = (found, self.instances.get(&instance))
         else {

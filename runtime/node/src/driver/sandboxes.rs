@@ -27,6 +27,7 @@ impl Driver {
         let (object, base) = (local.pod.clone(), local.base.clone());
         let (addresses, reserved) = (self.addresses.clone(), local.reserved.take());
         let (dir, deps) = (pod_dir(&self.config.data_dir, &pod), self.deps.clone());
+        let network = self.network.clone();
         self.spawn_task(async move {
             let version = deps.references_version();
             let pull_context = PullContext::with(deps.pull_secrets(&object).0);
@@ -43,7 +44,7 @@ impl Driver {
             };
             let make = move || {
                 let address = || reserved.map_or_else(|| addresses.allocate(), Ok);
-                Sandbox::create(&object, images, &deps, address, &dir)
+                Sandbox::create(&object, images, &deps, address, &network.resolv_conf(&object), &dir)
             };
             let result = husk_engine::task::spawn_blocking(make).await;
             let result = result.unwrap_or_else(|error| Err(("FailedCreatePodSandBox", error.to_string())));
@@ -52,6 +53,7 @@ impl Driver {
     }
 
     pub(super) fn tear_down(&mut self, pod: PodUid, attempt: u32) {
+        self.detach(&pod);
         let Some(local) = self.pods.get_mut(&pod) else { return };
         if let SandboxOperation::SettingUp { then_tear_down, cancelled } = &mut local.operation {
             *then_tear_down = Some(attempt);
@@ -81,14 +83,18 @@ impl Driver {
         version: u64,
         result: Result<Sandbox, (&'static str, String)>,
     ) {
+        let result = result.and_then(|sandbox| {
+            self.attach(&pod, &sandbox).map_err(|message| ("FailedCreatePodSandBox", message))?;
+            Ok(sandbox)
+        });
         // The pod is forgotten only after its teardown, which waits for this setup.
         let Some(local) = self.pods.get_mut(&pod) else { return };
         let work = std::mem::take(&mut local.operation);
         local.retry_on_reference_change = result.is_err();
         let input = match result {
             Ok(sandbox) => {
-                let ips = vec![sandbox.address.ip().to_string()];
-                local.set_sandbox(sandbox);
+                let ips = local.set_addresses(&self.network.current_addresses());
+                local.sandbox = Some(Arc::new(sandbox));
                 local.share = self.node.spec(&pod).map(|spec| {
                     let share = self.engine.pod(shares::of_pod(spec), shares::pod_memory_limit(spec));
                     share.reserve_memory(self.config.limits.memory_qos.reservation(spec));

@@ -1,20 +1,25 @@
-//! The files that the node provides to every container: `/etc/hosts`, `/etc/hostname` and the namespace file (META-01).
+//! The files that the node provides to every container: `/etc/hosts`, `/etc/hostname`, `/etc/resolv.conf` and the
+//! namespace file (META-01).
 
 use std::fmt::Write as _;
 use std::fs;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
 use husk_api::Hostname;
 use husk_engine::Mount;
 use k8s_openapi::api::core::v1::{HostAlias, Pod, PodSpec};
 
+use super::CLUSTER_DOMAIN;
+use super::pod_info::is_host_network;
+
 /// The kernel's maximum host name length.
 const MAX_HOSTNAME: usize = 64;
 
 /// The name of each file in the pod's directory, and its path in the containers.
-const FILES: [(&str, &str); 3] = [
+const FILES: [(&str, &str); 4] = [
+    ("resolv.conf", "/etc/resolv.conf"),
     ("hosts", "/etc/hosts"),
     ("hostname", "/etc/hostname"),
     ("namespace", "/var/run/secrets/kubernetes.io/serviceaccount/namespace"),
@@ -38,8 +43,8 @@ pub(crate) struct NodeFiles {
 }
 
 /// Returns the output of `hostname` in the pod, and the pod's host name and domain.
-pub(crate) fn identity(pod: &Pod, cluster_domain: &str) -> Result<(String, Hostname), String> {
-    let hostname = husk_api::pod_hostname(pod, cluster_domain).map_err(|error| error.to_string())?;
+pub(crate) fn identity(pod: &Pod) -> Result<(String, Hostname), String> {
+    let hostname = husk_api::pod_hostname(pod, CLUSTER_DOMAIN).map_err(|error| error.to_string())?;
     let full = full_name(&hostname).filter(|_| spec_flag(pod, |spec| spec.set_hostname_as_fqdn) == Some(true));
     match full {
         Some(full) if full.len() > MAX_HOSTNAME => Err(format!(
@@ -52,21 +57,28 @@ pub(crate) fn identity(pod: &Pod, cluster_domain: &str) -> Result<(String, Hostn
     }
 }
 
-/// Returns the names that the pod's containers resolve locally: the pod's own and its host aliases.
-pub(crate) fn names(pod: &Pod, hostname: &Hostname, ip: Ipv4Addr) -> Vec<(String, Ipv4Addr)> {
-    let own = full_name(hostname).into_iter().chain([hostname.name.clone()]).map(|name| (name, ip));
-    let aliases = aliases(pod).filter_map(|alias| Some((alias.ip.parse().ok()?, alias.hostnames.as_ref()?)));
-    own.chain(aliases.flat_map(|(ip, names): (Ipv4Addr, _)| names.iter().map(move |name| (name.clone(), ip)))).collect()
+/// Parses a hosts file into names, in lower case, and their addresses.
+pub(super) fn host_entries(text: &str) -> Vec<(String, IpAddr)> {
+    let lines = text.lines().filter_map(|line| {
+        let mut fields = line.split('#').next()?.split_whitespace();
+        let ip: IpAddr = fields.next()?.parse().ok()?;
+        Some(fields.map(move |name| (name.trim_end_matches('.').to_ascii_lowercase(), ip.to_canonical())))
+    });
+    lines.flatten().collect()
 }
 
 impl NodeFiles {
     /// Writes the files into a directory of the pod.
-    pub(crate) fn write(dir: PathBuf, pod: &Pod, ip: Ipv4Addr, cluster_domain: &str) -> io::Result<Self> {
+    pub(crate) fn write(dir: PathBuf, pod: &Pod, ip: Ipv4Addr, resolv_conf: &str) -> io::Result<Self> {
         fs::create_dir_all(&dir)?;
         let mut names = Vec::new();
+        // Lookups do not read this file, so a pod from before a change of name servers can be restored on a full disk.
+        if write_if_changed(&dir.join("resolv.conf"), resolv_conf).is_ok() {
+            names.push("resolv.conf");
+        }
         // An invalid host name is reported when the pod's containers start.
-        if let Ok((nodename, hostname)) = identity(pod, cluster_domain) {
-            write_if_changed(&dir.join("hosts"), &hosts(pod, &hostname, ip))?;
+        if let Ok((nodename, _)) = identity(pod) {
+            write_if_changed(&dir.join("hosts"), &hosts(pod, ip))?;
             write_if_changed(&dir.join("hostname"), &format!("{nodename}\n"))?;
             names.extend(["hosts", "hostname"]);
         }
@@ -92,11 +104,15 @@ fn write_if_changed(path: &Path, text: &str) -> io::Result<()> {
 }
 
 /// Returns the content of `/etc/hosts`, byte for byte as upstream writes it.
-fn hosts(pod: &Pod, hostname: &Hostname, ip: Ipv4Addr) -> String {
-    let mut text = HOSTS.to_owned();
-    let _ = match full_name(hostname) {
-        Some(full) => writeln!(text, "{ip}\t{full}\t{}", hostname.name),
-        None => writeln!(text, "{ip}\t{}", hostname.name),
+pub(super) fn hosts(pod: &Pod, ip: Ipv4Addr) -> String {
+    let hostname = husk_api::pod_hostname(pod, CLUSTER_DOMAIN).unwrap_or_default();
+    let mut text = match (is_host_network(pod), full_name(&hostname)) {
+        (true, _) => {
+            let of_node = fs::read_to_string("/etc/hosts").unwrap_or_else(|_| "127.0.0.1\tlocalhost\n".into());
+            format!("# Kubernetes-managed hosts file (host network).\n{of_node}")
+        }
+        (false, Some(full)) => format!("{HOSTS}{ip}\t{full}\t{}\n", hostname.name),
+        (false, None) => format!("{HOSTS}{ip}\t{}\n", hostname.name),
     };
     let mut aliases = aliases(pod).peekable();
     if aliases.peek().is_some() {

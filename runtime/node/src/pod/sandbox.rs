@@ -16,9 +16,6 @@ use crate::references::References;
 use crate::security::users::{UserRange, Users, VolumeOwner};
 use crate::volumes::{MemoryVolumes, MountedImages, VolumeContext, Volumes};
 
-/// The DNS suffix of pod names.
-pub(crate) const CLUSTER_DOMAIN: &str = "cluster.local";
-
 /// A pod's address and volumes.
 #[derive(Debug)]
 pub(crate) struct Sandbox {
@@ -83,6 +80,7 @@ impl Sandbox {
         images: MountedImages,
         deps: &NodeDeps,
         address: impl FnOnce() -> io::Result<Address>,
+        resolv_conf: &str,
         dir: &Path,
     ) -> Result<Self, (&'static str, String)> {
         let failed = |message: String| ("FailedCreatePodSandBox", message);
@@ -92,7 +90,7 @@ impl Sandbox {
         let volumes = Volumes::make(volume_context, &dir.join("volumes"), owner)
             .map_err(|error| ("FailedMount", error.event_message()))?;
         let address = address().map_err(|error| failed(format!("cannot allocate an address for the pod: {error}")))?;
-        let files = NodeFiles::write(dir.join("node"), pod, address.ip(), CLUSTER_DOMAIN)
+        let files = NodeFiles::write(dir.join("node"), pod, address.ip(), resolv_conf)
             .map_err(|error| failed(format!("can't write the node-provided files into {}: {error}", dir.display())))?;
         Ok(Self { address, volumes, _images: images, users, files })
     }

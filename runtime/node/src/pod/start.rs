@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use husk_core::memory::Throttle;
 use husk_core::spec::Resources;
+use husk_engine::net::Attachment;
 use husk_engine::{ContainerConfig, Image, StartError};
 use k8s_openapi::api::core::v1::{Container, LinuxContainerUser, Pod};
 
 use crate::container::logs::Output;
-use crate::net::node_files;
+use crate::net::{PodNetwork, node_files, server};
 use crate::pod::process::{Process, Sources};
-use crate::pod::sandbox::{CLUSTER_DOMAIN, NodeDeps, Sandbox};
+use crate::pod::sandbox::{NodeDeps, Sandbox};
 use crate::pod::target_view::TargetView;
 use crate::{security, shares};
 
@@ -25,6 +26,8 @@ pub(crate) struct Start {
     pub(crate) image: Image,
     /// The pod's sandbox.
     pub(crate) sandbox: Arc<Sandbox>,
+    /// The pod's network.
+    pub(crate) network: Arc<PodNetwork>,
     /// The resources that the node allocated to the container.
     pub(crate) allocated: Option<Resources>,
     /// The container's memory throttle.
@@ -38,6 +41,7 @@ pub(crate) struct Start {
 /// The resolved configuration of an instance.
 pub(crate) struct Prepared {
     pub(crate) config: ContainerConfig,
+    pub(crate) attachment: Attachment,
     /// An ephemeral container's view of its target.
     pub(crate) view: Option<TargetView>,
     /// The user that the container runs as, as shown in its status.
@@ -59,10 +63,10 @@ impl Start {
     }
 
     fn resolve(self, deps: &NodeDeps) -> Result<Prepared, String> {
-        let Self { pod, container, image, sandbox, allocated, throttle, share, target } = self;
+        let Self { pod, container, image, sandbox, network, allocated, throttle, share, target } = self;
         let run_as = deps.users.run_as(&pod, &container, image.user(), sandbox.users)?;
-        let ip = sandbox.address.ip();
-        let (nodename, hostname) = node_files::identity(&pod, CLUSTER_DOMAIN)?;
+        let (nodename, _) = node_files::identity(&pod)?;
+        let attachment = network.attachment(server::config(&pod, &container)?);
         let sources = Sources::new(&pod, deps, Some(&sandbox.volumes));
         let process = Process::new(&pod, &container, &sources).map_err(|error| error.to_string())?;
         let mut mounts = sandbox.volumes.mounts(&container, &process.env)?;
@@ -83,8 +87,7 @@ impl Start {
         config.working_dir = container.working_dir.clone().filter(|dir| !dir.is_empty());
         config.read_only_root = security::has_read_only_root(&container);
         config.network = security::has_network(&container);
-        config.ip = ip;
-        config.hosts = node_files::names(&pod, &hostname, ip);
+        config.ip = sandbox.address.ip();
         config.hostname = nodename;
         config.last_words = container.termination_message_path.clone().filter(|path| !path.is_empty());
         config.stdin = container.stdin.unwrap_or(false);
@@ -95,6 +98,6 @@ impl Start {
         config.fuel_budget = allocated.as_ref().and_then(shares::fuel_budget);
         config.memory_limit = allocated.as_ref().and_then(shares::memory_limit);
         config.memory_throttle = throttle;
-        Ok(Prepared { config, view, user: run_as.shown })
+        Ok(Prepared { config, attachment, view, user: run_as.shown })
     }
 }

@@ -10,7 +10,7 @@ mod task_scope;
 mod tls;
 mod url;
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use husk_core::backoff::GoDuration;
@@ -38,7 +38,7 @@ pub(crate) struct Target<'a> {
     /// The running instance.
     pub(crate) running: &'a Running,
     /// The pod's address.
-    pub(crate) ip: Ipv4Addr,
+    pub(crate) ip: IpAddr,
 }
 
 impl Target<'_> {

@@ -1,6 +1,7 @@
 //! Prometheus metrics, with the kubelet's names where they exist. A pod's series are removed with the pod.
 
 mod machine;
+mod network;
 mod pods;
 mod usage;
 
@@ -16,8 +17,10 @@ use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
 
 use self::machine::ThisProcess;
+use self::network::NetworkCollector;
 use self::pods::Pods;
 use self::usage::UsageCollector;
+use crate::net::NodeNetwork;
 use crate::stats::usage::UsageSampler;
 use crate::updates::NodeUpdate;
 
@@ -41,11 +44,12 @@ impl Metrics {
     pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
     /// Creates the metrics of a node whose time starts at `epoch`, including the pods' resource usage.
-    pub(crate) fn new(node_name: &str, epoch: SystemTime, measures: UsageSampler) -> Self {
+    pub(crate) fn new(node_name: &str, epoch: SystemTime, measures: UsageSampler, network: NodeNetwork) -> Self {
         let mut registry = Registry::default();
         let pods = Pods::new(&mut registry, node_name, epoch);
         registry.register_collector(Box::new(ThisProcess::new()));
         registry.register_collector(Box::new(UsageCollector(measures)));
+        registry.register_collector(Box::new(NetworkCollector(network)));
         Self(Arc::new(Inner { registry, pods: Mutex::new(pods) }))
     }
 

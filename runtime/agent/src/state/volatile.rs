@@ -1,0 +1,54 @@
+//! The parts of API objects that are kept only in memory and recomputed after each start, so that their frequent
+//! changes do not wear the flash. The store holds them in place of a status.
+
+use serde_json::{Map, Value};
+
+/// Resources whose status is volatile.
+const WITH_VOLATILE_STATUS: [&str; 3] = ["nodes", "poddisruptionbudgets.policy", "pods"];
+/// Resources whose [`ENDPOINT_FIELDS`] are volatile in the objects that a controller derives.
+const ENDPOINT_RESOURCES: [&str; 2] = ["endpoints", "endpointslices.discovery.k8s.io"];
+/// The fields that change with the readiness of pods.
+const ENDPOINT_FIELDS: [&str; 3] = ["subsets", "endpoints", "ports"];
+
+/// The labels with which the controllers mark the endpoints that they derive, and their values.
+const DERIVED: [(&str, &str); 3] = [
+    ("endpoints.kubernetes.io/managed-by", "endpoint-controller"),
+    ("endpointslice.kubernetes.io/managed-by", "endpointslice-controller.k8s.io"),
+    ("endpointslice.kubernetes.io/managed-by", "endpointslicemirroring-controller.k8s.io"),
+];
+
+/// Returns whether an object is an Endpoints or EndpointSlice that a controller has derived.
+pub(super) fn is_derived(resource: &str, object: &Value) -> bool {
+    ENDPOINT_RESOURCES.contains(&resource)
+        && DERIVED.iter().any(|(label, value)| object["metadata"]["labels"][label] == *value)
+}
+
+/// Removes the volatile part from an object and returns it.
+pub(super) fn split_off(resource: &str, object: &mut Value) -> Option<Value> {
+    if WITH_VOLATILE_STATUS.contains(&resource) {
+        return object.as_object_mut()?.remove("status");
+    }
+    let mut part = Map::new();
+    if is_derived(resource, object) {
+        if let Some(generation) = object["metadata"].get_mut("generation") {
+            part.insert("generation".into(), std::mem::replace(generation, 1.into()));
+        }
+        let fields = object.as_object_mut()?;
+        part.extend(ENDPOINT_FIELDS.iter().filter_map(|name| fields.remove_entry(*name)));
+    }
+    // An empty part replaces that of an object that a user has taken over.
+    ENDPOINT_RESOURCES.contains(&resource).then(|| part.into())
+}
+
+/// Restores the part that [`split_off`] has removed.
+pub(super) fn merge(resource: &str, object: &mut Value, part: Value) {
+    match part {
+        Value::Object(part) if ENDPOINT_RESOURCES.contains(&resource) => {
+            for (name, value) in part {
+                let parent = if name == "generation" { &mut object["metadata"] } else { &mut *object };
+                parent[name] = value;
+            }
+        }
+        status => object["status"] = status,
+    }
+}

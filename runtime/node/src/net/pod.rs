@@ -1,0 +1,121 @@
+//! A pod's view of the node's network, which the engine consults for every connection and name.
+
+mod lookup;
+
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
+
+use husk_core::io::PodUid;
+use husk_engine::net::{Attachment, Network, Protocol, ProxyUse, Refused, Resolution, Route, ServerConfig, Traffic};
+use k8s_openapi::api::core::v1::Pod;
+
+use self::lookup::Names;
+use super::events::Warnings;
+use super::node::NodeNetwork;
+use super::pod_info::{is_host_network, namespace};
+use super::routing::Rejection;
+
+/// The network of one pod.
+#[derive(Debug)]
+pub(crate) struct PodNetwork {
+    node: NodeNetwork,
+    pub(crate) uid: PodUid,
+    pub(crate) namespace: String,
+    pub(crate) name: String,
+    /// The pod's key in the routing table.
+    pub(crate) ip: Ipv4Addr,
+    is_host_network: bool,
+    names: Arc<Names>,
+    traffic: Traffic,
+    /// Number of incoming connections and datagrams that a policy denied.
+    pub(crate) denied_ingress: AtomicU64,
+    /// Number of outgoing connections, datagrams and lookups that a policy denied.
+    pub(crate) denied_egress: AtomicU64,
+    warnings: Mutex<Warnings>,
+}
+
+impl PodNetwork {
+    pub(super) fn new(node: NodeNetwork, uid: PodUid, pod: &Pod, ip: Ipv4Addr) -> Self {
+        Self {
+            names: Arc::new(Names::new(node.clone(), pod, ip)),
+            node,
+            uid,
+            namespace: namespace(&pod.metadata),
+            name: pod.metadata.name.clone().unwrap_or_default(),
+            ip,
+            is_host_network: is_host_network(pod),
+            traffic: Traffic::default(),
+            denied_ingress: AtomicU64::new(0),
+            denied_egress: AtomicU64::new(0),
+            warnings: Mutex::default(),
+        }
+    }
+
+    /// Returns the attachment for one of the pod's containers.
+    pub(crate) fn attachment(self: &Arc<Self>, server: ServerConfig) -> Attachment {
+        let mut attachment = Attachment::with_client(self.clone(), self.node.0.http.clone());
+        attachment.server = server;
+        attachment
+    }
+
+    /// Returns the address under which the pod is known: `status.podIP`.
+    pub(crate) fn address(&self) -> IpAddr {
+        if self.is_host_network { self.node.current_addresses().primary() } else { self.ip.into() }
+    }
+}
+
+impl Network for PodNetwork {
+    fn is_host_network(&self) -> bool {
+        self.is_host_network
+    }
+
+    fn route(&self, protocol: Protocol, source_port: u16, destination: SocketAddr) -> Result<Route, Refused> {
+        let table = self.node.table();
+        // A pod leaves the table only after its containers have stopped.
+        let source = table.pods.get(&self.ip).ok_or(Refused::Denied)?;
+        let route = table.route(source, protocol, source_port, destination, Instant::now());
+        drop(table);
+        route.map_err(|rejection| match rejection {
+            Rejection::NoEndpoint => Refused::NoListener,
+            Rejection::Denied(denial) => {
+                self.node.report(&denial);
+                Refused::Denied
+            }
+        })
+    }
+
+    fn resolve(&self, name: &str) -> Resolution {
+        self.names.resolve(name)
+    }
+
+    fn proxy_use(&self, host: &str, port: u16) -> ProxyUse {
+        let (is_api_port, is_open) = {
+            let table = self.node.table();
+            let is_open = table.pods.get(&self.ip).is_some_and(|pod| table.has_open_egress(pod));
+            (table.config.unauthenticated_api.is_some_and(|api| api.port() == port), is_open)
+        };
+        // A proxy on the node could reach the unauthenticated port under any name.
+        if is_api_port || self.names.is_local(host) {
+            return ProxyUse::Never;
+        }
+        // Proxies accept forms of IP addresses such as `127.1` and `0x7f000001`.
+        let last_label = host.trim_end_matches('.').rsplit('.').next().unwrap_or_default();
+        let is_name = last_label.starts_with(|first: char| first.is_ascii_alphabetic());
+        if is_open && is_name { ProxyUse::Always } else { ProxyUse::IfRoutable }
+    }
+
+    fn traffic(&self) -> &Traffic {
+        &self.traffic
+    }
+
+    fn warn(&self, reason: &'static str, message: fmt::Arguments<'_>) {
+        let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(event) = warnings.record(&self.uid, self.node.0.clock.now(), reason, message) {
+            // The kubelet may have stopped.
+            let _ = self.node.0.events.send(event);
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! The attributes of a pod that routing depends on.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use husk_core::host_ports::HostPort;
+use husk_core::selector::Labels;
+use husk_engine::net::Protocol;
+use k8s_openapi::api::core::v1::{ContainerPort, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+
+/// A pod that has an address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct PodInfo {
+    pub(super) namespace: String,
+    pub(super) name: String,
+    pub(super) labels: Labels,
+    /// The pod's loopback address. With `hostNetwork` it is only an identifier, and is never shown.
+    pub(super) ip: Ipv4Addr,
+    pub(super) is_host_network: bool,
+    pub(super) ports: Vec<PodPort>,
+    /// `spec.hostname` and `spec.subdomain`, if both are set.
+    pub(super) dns_name: Option<(String, String)>,
+    pub(super) is_ready: bool,
+    pub(super) is_terminating: bool,
+}
+
+/// A TCP or UDP port that a container declares.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct PodPort {
+    pub(super) name: Option<String>,
+    pub(super) protocol: Protocol,
+    pub(super) number: u16,
+    /// `hostIP` and `hostPort`. No address means all of the node's.
+    pub(super) host: Option<(Option<IpAddr>, u16)>,
+}
+
+impl PodInfo {
+    pub(crate) fn new(pod: &Pod, ip: Ipv4Addr, is_ready: bool, is_terminating: bool) -> Self {
+        let spec = pod.spec.as_ref();
+        let port = |port: &ContainerPort| {
+            Some(PodPort {
+                name: port.name.clone(),
+                protocol: protocol(port.protocol.as_deref())?,
+                number: port_number(port.container_port)?,
+                host: port.host_port.and_then(port_number).map(|number| (host_ip(port), number)),
+            })
+        };
+        Self {
+            namespace: namespace(&pod.metadata),
+            name: pod.metadata.name.clone().unwrap_or_default(),
+            labels: pod.metadata.labels.clone().into_iter().flatten().collect(),
+            ip,
+            is_host_network: is_host_network(pod),
+            ports: declared_ports(pod).filter_map(port).collect(),
+            dns_name: spec.and_then(|spec| spec.hostname.clone().zip(spec.subdomain.clone())),
+            is_ready,
+            is_terminating,
+        }
+    }
+
+    /// Returns the number of a port that is given by number or by name.
+    pub(super) fn port(&self, protocol: Protocol, port: &IntOrString) -> Option<u16> {
+        match port {
+            IntOrString::Int(number) => port_number(*number),
+            IntOrString::String(name) => {
+                let is_match = |port: &&PodPort| port.protocol == protocol && port.name.as_ref() == Some(name);
+                self.ports.iter().find(is_match).map(|port| port.number)
+            }
+        }
+    }
+}
+
+/// Returns the host ports that a pod needs, for the scheduler.
+pub(crate) fn host_ports(pod: &Pod) -> Vec<HostPort> {
+    let host_port = |port: &ContainerPort| {
+        let protocol = port.protocol.clone().unwrap_or_else(|| "TCP".into());
+        Some(HostPort { protocol, ip: host_ip(port), port: port_number(port.host_port?)? })
+    };
+    declared_ports(pod).filter_map(host_port).collect()
+}
+
+pub(crate) fn is_host_network(pod: &Pod) -> bool {
+    pod.spec.as_ref().and_then(|spec| spec.host_network).unwrap_or(false)
+}
+
+/// Returns the ports of the app containers and sidecars. As upstream, those of other init containers do not count.
+fn declared_ports(pod: &Pod) -> impl Iterator<Item = &ContainerPort> {
+    pod.spec.iter().flat_map(|spec| {
+        let init = spec.init_containers.iter().flatten();
+        let sidecars = init.filter(|container| container.restart_policy.as_deref() == Some("Always"));
+        spec.containers.iter().chain(sidecars).flat_map(|container| container.ports.iter().flatten())
+    })
+}
+
+fn host_ip(port: &ContainerPort) -> Option<IpAddr> {
+    port.host_ip.as_ref()?.parse().ok().map(|ip: IpAddr| ip.to_canonical())
+}
+
+/// Parses a `protocol` field. Returns `None` for SCTP, which WASI does not have.
+pub(super) fn protocol(name: Option<&str>) -> Option<Protocol> {
+    match name {
+        None | Some("" | "TCP") => Some(Protocol::Tcp),
+        Some("UDP") => Some(Protocol::Udp),
+        Some(_) => None,
+    }
+}
+
+pub(super) fn port_number(number: i32) -> Option<u16> {
+    u16::try_from(number).ok().filter(|number| *number != 0)
+}
+
+pub(super) fn namespace(metadata: &ObjectMeta) -> String {
+    metadata.namespace.as_deref().filter(|name| !name.is_empty()).unwrap_or(husk_api::DEFAULT_NAMESPACE).to_owned()
+}

@@ -1,0 +1,102 @@
+//! The node's listeners for host ports and Services (NET-02, NET-03).
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use husk_engine::net::{Dispatch, Published, Selected};
+
+use super::node::{NodeNetwork, ServiceProblem};
+use super::pod::PodNetwork;
+use super::routing::Rejection;
+use super::table::Exposure;
+
+/// The listeners of all Services.
+pub(crate) struct Publisher {
+    network: NodeNetwork,
+    listeners: BTreeMap<Exposure, Published>,
+}
+
+impl Publisher {
+    pub(crate) fn new(network: NodeNetwork) -> Self {
+        Self { network, listeners: BTreeMap::new() }
+    }
+
+    /// Opens and closes listeners to match the routing table. A Service without endpoints has none, so that the kernel
+    /// refuses its clients.
+    pub(crate) fn reconcile(&mut self) {
+        let wanted: BTreeMap<Exposure, (String, String, String)> = {
+            let table = self.network.table();
+            let served = table
+                .service_exposures()
+                .filter(|(_, service, port)| table.pod_endpoints(service, port).next().is_some());
+            served
+                .map(|(exposure, service, _)| {
+                    (exposure, (service.key.0.clone(), service.key.1.clone(), service.uid.clone()))
+                })
+                .collect()
+        };
+        self.listeners.retain(|exposure, _| wanted.contains_key(exposure));
+        let mut problems = Vec::new();
+        for (exposure, (namespace, name, uid)) in wanted {
+            if !self.listeners.contains_key(&exposure) {
+                match listen(&self.network, &exposure) {
+                    Ok(listener) => drop(self.listeners.insert(exposure, listener)),
+                    Err(message) => problems.push(ServiceProblem { namespace, name, uid, message }),
+                }
+            }
+        }
+        self.network.0.problems.send_if_modified(|known| std::mem::replace(known, problems.clone()) != problems);
+    }
+
+    /// Returns whether a listener could not be opened, so that a retry is needed.
+    pub(crate) fn has_problems(&self) -> bool {
+        !self.network.0.problems.borrow().is_empty()
+    }
+
+    /// Opens the host ports of a pod. The error is a message for an event.
+    pub(crate) fn open_host_ports(&self, pod: &PodNetwork) -> Result<Vec<Published>, String> {
+        let exposures: Vec<_> =
+            self.network.table().pods.get(&pod.ip).into_iter().flat_map(|pod| pod.exposures()).collect();
+        exposures.iter().map(|exposure| listen(&self.network, exposure)).collect()
+    }
+}
+
+fn listen(network: &NodeNetwork, exposure: &Exposure) -> Result<Published, String> {
+    let (protocol, Exposure { ip, port, .. }) = (exposure.protocol(), exposure);
+    let dispatch = Arc::new(Dispatcher { network: network.clone(), exposure: exposure.clone() });
+    network.0.engine.publish(protocol, *ip, *port, dispatch).map_err(|error| {
+        let cause = match error.kind() {
+            io::ErrorKind::AddrInUse => {
+                "the port is in use; stop the process that holds it, or choose another port".into()
+            }
+            io::ErrorKind::PermissionDenied => {
+                "the agent lacks CAP_NET_BIND_SERVICE; use a port from 1024 up, or grant the capability".into()
+            }
+            _ => error.to_string(),
+        };
+        let address = ip.map_or("the node".into(), |ip| ip.to_string());
+        format!("cannot listen on {protocol} port {port} of {address}: {cause}")
+    })
+}
+
+struct Dispatcher {
+    network: NodeNetwork,
+    exposure: Exposure,
+}
+
+impl Dispatch for Dispatcher {
+    fn select(&self, client: SocketAddr) -> Option<Selected> {
+        let selected = self.network.table().dispatch(&self.exposure, client, Instant::now());
+        match selected {
+            Ok(address) => Some(Selected { address, network: self.network.pod(*address.ip())? }),
+            Err(Rejection::NoEndpoint) => None,
+            Err(Rejection::Denied(denial)) => {
+                self.network.report(&denial);
+                None
+            }
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! The routing table: the pods, Services and policies of the node. It does no I/O and reads no clock.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
+
+use husk_api::{DEFAULT_NAMESPACE, NetworkObjects};
+use husk_core::selector::Labels;
+use husk_engine::net::Protocol;
+
+use super::config::NetworkConfig;
+use super::host_addresses::NodeAddresses;
+use super::pod_info::PodInfo;
+use super::policy::Policies;
+use super::service::{Endpoint, Service, ServiceKey, ServicePort};
+
+#[derive(Debug)]
+pub(super) struct Table {
+    pub(super) config: NetworkConfig,
+    pub(super) node: NodeAddresses,
+    pub(super) pods: HashMap<Ipv4Addr, PodInfo>,
+    pub(super) services: BTreeMap<ServiceKey, Service>,
+    cluster_ips: HashMap<IpAddr, ServiceKey>,
+    pub(super) policies: Policies,
+}
+
+/// A port of the node on which it listens for pods.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Exposure {
+    pub(super) is_udp: bool,
+    /// The address to listen on, or `None` for all.
+    pub(super) ip: Option<IpAddr>,
+    pub(super) port: u16,
+    pub(super) target: Target,
+}
+
+/// The receiver of an exposed port's traffic.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Target {
+    /// A `hostPort`.
+    Pod(SocketAddrV4),
+    /// A port of a Service. `is_load_balancer` selects whether `loadBalancerSourceRanges` applies.
+    Service { key: ServiceKey, port: u16, is_load_balancer: bool },
+}
+
+impl Exposure {
+    pub(super) fn protocol(&self) -> Protocol {
+        if self.is_udp { Protocol::Udp } else { Protocol::Tcp }
+    }
+}
+
+impl Table {
+    pub(super) fn new(config: NetworkConfig, node: NodeAddresses) -> Self {
+        let (pods, services, cluster_ips, policies) = Default::default();
+        Self { config, node, pods, services, cluster_ips, policies }
+    }
+
+    /// Adds or updates a pod. Returns `false` if nothing changed.
+    pub(super) fn set_pod(&mut self, pod: PodInfo) -> bool {
+        if self.pods.get(&pod.ip) == Some(&pod) {
+            return false;
+        }
+        self.services.values_mut().for_each(|service| service.update_member(&pod));
+        self.pods.insert(pod.ip, pod);
+        true
+    }
+
+    pub(super) fn remove_pod(&mut self, ip: Ipv4Addr) {
+        self.pods.remove(&ip);
+        for service in self.services.values_mut() {
+            service.members.remove(&ip);
+        }
+    }
+
+    /// Replaces the Services and policies.
+    pub(super) fn set_objects(&mut self, objects: &NetworkObjects, namespaces: BTreeMap<String, Labels>) {
+        let previous = std::mem::take(&mut self.services);
+        self.cluster_ips.clear();
+        for mut service in objects.services.iter().filter_map(|service| Service::new(service, objects)) {
+            if let Some(previous) = previous.get(&service.key).filter(|previous| previous.uid == service.uid) {
+                service.balancer = previous.balancer.clone();
+            }
+            self.pods.values().for_each(|pod| service.update_member(pod));
+            self.cluster_ips.extend(service.cluster_ip.map(|ip| (ip, service.key.clone())));
+            self.services.insert(service.key.clone(), service);
+        }
+        self.policies = Policies::new(&objects.policies, namespaces);
+    }
+
+    pub(super) fn service_at(&self, cluster_ip: IpAddr) -> Option<&Service> {
+        self.services.get(self.cluster_ips.get(&cluster_ip)?)
+    }
+
+    /// Returns the address under which a pod is known: `status.podIP`.
+    pub(super) fn address_of(&self, pod: &PodInfo) -> IpAddr {
+        if pod.is_host_network { self.node.primary() } else { pod.ip.into() }
+    }
+
+    /// Returns the pods that a Service publishes: the ready ones, or all of them with `publishNotReadyAddresses`.
+    pub(super) fn published_pods<'a>(&'a self, service: &'a Service) -> impl Iterator<Item = &'a PodInfo> {
+        let members = service.members.iter().filter_map(|ip| self.pods.get(ip));
+        members.filter(|pod| service.publishes_not_ready || (pod.is_ready && !pod.is_terminating))
+    }
+
+    /// Returns the pods that may get new connections for a port of a Service.
+    pub(super) fn pod_endpoints<'a>(
+        &'a self,
+        service: &'a Service,
+        port: &'a ServicePort,
+    ) -> impl Iterator<Item = Endpoint> {
+        let pods = self.published_pods(service).filter(|pod| !pod.is_terminating);
+        pods.filter_map(|pod| Some(Endpoint::Pod(SocketAddrV4::new(pod.ip, pod.port(port.protocol, &port.target)?))))
+    }
+
+    /// Returns all endpoints that may get new connections for a port of a Service.
+    pub(super) fn endpoints(&self, service: &Service, port: &ServicePort) -> Vec<Endpoint> {
+        if service.key.0 == DEFAULT_NAMESPACE && service.key.1 == "kubernetes" {
+            return self.config.secure_api.map(Endpoint::Api).into_iter().collect();
+        }
+        let listed = service.listed.iter().filter_map(|listed| {
+            let (_, number) = listed.ports.iter().find(|(name, _)| *name == port.name)?;
+            Some(Endpoint::Listed(SocketAddr::new(listed.ip.to_canonical(), *number)))
+        });
+        self.pod_endpoints(service, port).chain(listed).collect()
+    }
+
+    /// Returns the node ports, load balancer ports and external addresses of all Services.
+    pub(super) fn service_exposures(&self) -> impl Iterator<Item = (Exposure, &Service, &ServicePort)> {
+        self.services.values().flat_map(|service| {
+            service.ports.iter().flat_map(move |port| {
+                let node_port = port.node_port.map(|number| (None, number, false));
+                let load_balancer = service.is_load_balancer.then_some((None, port.port, true));
+                // A load balancer already listens on every address.
+                let external_ips = service.external_ips.iter().filter(|_| !service.is_load_balancer);
+                let all = node_port.into_iter().chain(load_balancer);
+                all.chain(external_ips.map(|ip| (Some(*ip), port.port, false))).map(
+                    move |(ip, number, is_load_balancer)| {
+                        let target = Target::Service { key: service.key.clone(), port: port.port, is_load_balancer };
+                        (Exposure { is_udp: port.protocol == Protocol::Udp, ip, port: number, target }, service, port)
+                    },
+                )
+            })
+        })
+    }
+}
+
+impl PodInfo {
+    /// Returns the pod's host ports. On the host network the guests bind them directly.
+    pub(super) fn exposures(&self) -> impl Iterator<Item = Exposure> {
+        self.ports.iter().filter(|_| !self.is_host_network).filter_map(|port| {
+            let ((ip, number), target) = (port.host?, Target::Pod(SocketAddrV4::new(self.ip, port.number)));
+            Some(Exposure { is_udp: port.protocol == Protocol::Udp, ip, port: number, target })
+        })
+    }
+}
