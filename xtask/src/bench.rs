@@ -4,6 +4,7 @@ mod agent;
 mod end_to_end;
 mod limits;
 mod memory;
+mod network;
 mod running_agent;
 mod sample;
 
@@ -40,9 +41,12 @@ Measures the named sections, or all of them in one run:
            and resource use after a day's worth of pod churn
   agent    `husk agent` with its API: start, memory with 0 to 1,000 pods, recovery after kill -9,
            latency with 200 watching clients, and disk writes per hour
+  network  TCP through hostPort and ClusterIP compared with haproxy, wasi:http under wrk compared
+           with `wasmtime serve`, memory per idle connection, and the delay from readiness to
+           routing; uses haproxy, wrk and wasmtime from the PATH, and skips those that are missing
 
 All sections except core need a release build, which is slow. With --husk, the sections start, memory,
-limits, load and agent measure that binary instead, and nothing is built for them.
+limits, load, agent and network measure that binary instead, and nothing is built for them.
 
 Results are medians with their spread; for core, the minimum of several runs. Compare results within
 one run only, not across machines or days.",
@@ -63,9 +67,10 @@ enum Section {
     Limits,
     Load,
     Agent,
+    Network,
 }
 
-const SECTIONS: [(&str, Section); 8] = [
+const SECTIONS: [(&str, Section); 9] = [
     ("core", Section::Core),
     ("start", Section::Start),
     ("memory", Section::Memory),
@@ -74,6 +79,7 @@ const SECTIONS: [(&str, Section); 8] = [
     ("limits", Section::Limits),
     ("load", Section::Load),
     ("agent", Section::Agent),
+    ("network", Section::Network),
 ];
 
 fn bench(mut arguments: Arguments) -> Result<()> {
@@ -100,7 +106,9 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     if husk_override.is_none() || [Section::Engine, Section::Probes, Section::Limits].into_iter().any(is_selected) {
         // Build everything in one invocation: a different package set would change the features and rebuild wasmtime.
         let examples = ["density", "probes", "shares", "fuel", "kill"].map(|example| ["--example", example]);
-        run_quietly(cargo().args(["build", "--release", "--workspace", "--bin", "husk"]).args(examples.concat()))?;
+        // Each example takes minutes to link, and the network section uses none.
+        let examples = if selected == [Section::Network] { Vec::new() } else { examples.concat() };
+        run_quietly(cargo().args(["build", "--release", "--workspace", "--bin", "husk"]).args(examples))?;
     }
     let husk = husk_override.unwrap_or_else(|| release.join("husk"));
     fs::create_dir_all(target_dir().join("bench"))?;
@@ -125,6 +133,9 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     }
     if is_selected(Section::Agent) {
         agent::measure(&husk, runs)?;
+    }
+    if is_selected(Section::Network) {
+        network::measure(&husk)?;
     }
     Ok(())
 }

@@ -26,6 +26,8 @@ pub(super) struct BenchAgent {
     husk: PathBuf,
     dir: PathBuf,
     agent: Option<Child>,
+    /// The `husk` section of the configuration.
+    settings: Value,
 }
 
 impl BenchAgent {
@@ -36,7 +38,13 @@ impl BenchAgent {
             fs::remove_dir_all(&dir)?;
         }
         fs::create_dir_all(dir.join("manifests"))?;
-        Ok(Self { husk: husk.to_owned(), dir, agent: None })
+        let settings = json!({"cacheDir": target_dir().join("bench").join("modules").to_string_lossy()});
+        Ok(Self { husk: husk.to_owned(), dir, agent: None, settings })
+    }
+
+    /// Sets a field in the `husk` section of the configuration, for the next start.
+    pub(super) fn configure(&mut self, field: &str, value: &str) {
+        self.settings[field] = value.into();
     }
 
     /// Writes a static pod manifest with an old mtime, because the agent debounces recently modified files.
@@ -67,7 +75,7 @@ impl BenchAgent {
         command.args(["agent", "--node-name", "bench", "--data-dir"]).arg(self.dir.join("data"));
         command.arg("--socket").arg(self.socket()).arg("--static-pods").arg(self.dir.join("manifests"));
         command.arg("--config").arg(self.config()?);
-        for guest in ["pause", "crasher"] {
+        for guest in ["pause", "crasher", "hello-http", "net-bench"] {
             command.arg("--image").arg(format!("{guest}={}", guests.join(format!("{guest}.wasm")).display()));
         }
         let log = fs::File::options().create(true).append(true).open(self.dir.join("log"))?;
@@ -179,10 +187,10 @@ impl BenchAgent {
 
     fn config(&self) -> Result<PathBuf> {
         let path = self.dir.join("config.yaml");
-        let cache = target_dir().join("bench").join("modules");
         let text = format!(
-            "apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\nmaxPods: 2000\nhusk: {{cacheDir: '{}'}}\n",
-            cache.display()
+            "apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\nmaxPods: 2000\nresolvConf: ''\n\
+             husk: {}\n",
+            self.settings
         );
         fs::write(&path, text)?;
         Ok(path)

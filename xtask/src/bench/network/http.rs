@@ -1,0 +1,89 @@
+//! Request rate of a `wasi:http` server container, compared with `wasmtime serve`.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result, bail};
+use serde_json::json;
+
+use super::{
+    ROUNDS, ServerProcess, find_tool, free_address, http_server_pod, median, median_ratio, print_header, start_agent,
+    start_pod,
+};
+use crate::guests;
+use crate::run::output;
+
+/// Numbers of requests that one instance handles. The first is the default of both servers.
+const REQUESTS_PER_INSTANCE: [u32; 2] = [1, 128];
+/// Command that installs a wasmtime of the major version that Husk uses.
+const INSTALL_WASMTIME: &str = "cargo install wasmtime-cli --version ^48 --locked";
+
+/// Runs the benchmark and prints its table.
+pub(super) fn measure(husk: &Path) -> Result<()> {
+    let Some(wrk) = find_tool("wrk", "apt-get install wrk") else { return Ok(()) };
+    let wasmtime = find_tool("wasmtime", INSTALL_WASMTIME);
+    let version = wasmtime.as_ref().map(|wasmtime| output(Command::new(wasmtime).arg("--version"))).transpose()?;
+    let version = version.as_deref().unwrap_or("wasmtime");
+    let agent = start_agent(husk)?;
+    print_header(&["Requests per instance", "Husk, requests/s", &format!("{version}, requests/s"), "Ratio"]);
+    for count in REQUESTS_PER_INSTANCE {
+        let mut pod = http_server_pod(&format!("hello-{count}"));
+        pod["metadata"]["annotations"] = json!({"husk.dev/http-requests-per-instance": count.to_string()});
+        let container = start_pod(&agent, &pod)?;
+        let baseline = wasmtime.as_ref().map(|wasmtime| start_wasmtime(wasmtime, count)).transpose()?;
+        let (mut rates, mut baseline_rates) = (Vec::new(), Vec::new());
+        for _ in 0..ROUNDS {
+            rates.push(request_rate(&wrk, container).context("wrk against Husk")?);
+            if let Some((_, address)) = baseline {
+                baseline_rates.push(request_rate(&wrk, address).context("wrk against wasmtime serve")?);
+            }
+        }
+        let comparison = match baseline {
+            Some(_) => format!("{:.0} | {:.2}", median(&baseline_rates), median_ratio(&rates, &baseline_rates)),
+            None => "skipped |".into(),
+        };
+        println!("| {count} | {:.0} | {comparison} |", median(&rates));
+    }
+    Ok(())
+}
+
+/// Starts `wasmtime serve` with the example component, and returns the process and its address.
+fn start_wasmtime(wasmtime: &Path, requests_per_instance: u32) -> Result<(ServerProcess, SocketAddr)> {
+    let address = free_address()?;
+    let mut command = Command::new(wasmtime);
+    // Rust's standard library imports `wasi:cli`.
+    command.args(["serve", "-S", "cli", "--addr", &address.to_string()]);
+    command.args(["--max-instance-reuse-count", &requests_per_instance.to_string()]);
+    command.arg(guests::dir().join("hello-http.wasm"));
+    Ok((ServerProcess::start("wasmtime", &mut command, address)?, address))
+}
+
+/// Runs wrk and returns the requests per second.
+fn request_rate(wrk: &Path, server: SocketAddr) -> Result<f64> {
+    let options = ["--threads", "1", "--connections", "32", "--duration", "2s"];
+    parse_report(&output(Command::new(wrk).args(options).arg(format!("http://{server}/")))?)
+}
+
+/// Returns the requests per second in a report of wrk. Fails if any request did.
+fn parse_report(report: &str) -> Result<f64> {
+    if let Some(failures) = report.lines().find(|line| line.contains("Non-2xx") || line.contains("Socket errors")) {
+        bail!("requests failed: {}", failures.trim());
+    }
+    let rate = report.lines().find_map(|line| line.strip_prefix("Requests/sec:")?.trim().parse().ok());
+    rate.filter(|rate| *rate > 0.0).with_context(|| format!("no request was completed: {report}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::parse_report;
+
+    #[test]
+    fn failed_requests_invalidate_a_report() {
+        let rate = "Requests/sec:   1234.50\n";
+        assert_eq!(parse_report(rate).ok(), Some(1234.5));
+        assert!(parse_report(&format!("  Non-2xx or 3xx responses: 3\n{rate}")).is_err());
+        assert!(parse_report(&format!("  Socket errors: connect 0, read 2, write 0, timeout 0\n{rate}")).is_err());
+        assert!(parse_report("Requests/sec:      0.00\n").is_err());
+    }
+}
