@@ -1,7 +1,8 @@
 //! Guest for `cargo xtask bench network`. It uses the sockets of wasi-libc, as most guests do.
 //!
-//! `net-bench server ADDRESS` serves the protocol of [`client`] to any number of connections. `net-bench client ADDRESS`
-//! accepts control connections: for each line `TEST SERVER` it runs a test, and responds with the result or an error.
+//! - `net-bench server ADDRESS` serves the protocol of [`client`] to any number of connections.
+//! - `net-bench client ADDRESS` accepts control connections. For each line `TEST SERVER` it runs a test, and responds
+//!   with the result or an error.
 
 mod client;
 
