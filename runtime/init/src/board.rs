@@ -1,7 +1,7 @@
 //! Board configuration: the data partition, the network and the watchdog.
 
 use std::fs;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
@@ -47,8 +47,12 @@ pub(crate) struct Network {
     pub(crate) address: String,
     #[serde(default)]
     pub(crate) gateway: Option<Ipv4Addr>,
+    /// Name servers. If set, they replace those of a DHCP lease.
     #[serde(default)]
-    pub(crate) nameservers: Vec<Ipv4Addr>,
+    pub(crate) nameservers: Vec<IpAddr>,
+    /// Search domains. If set, they replace those of a DHCP lease.
+    #[serde(default)]
+    pub(crate) searches: Vec<String>,
 }
 
 /// Watchdog configuration: when an unhealthy board is rebooted.

@@ -2,15 +2,16 @@
 
 use std::io;
 use std::mem;
-use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::os::fd::AsRawFd as _;
 use std::time::{Duration, Instant};
 
 use dhcproto::v4::{DhcpOption, Flags, Message, MessageType, OptionCode};
-use dhcproto::{Decodable, Decoder, Encodable};
+use dhcproto::{Decodable, Decoder, Encodable, Name};
 
 use crate::logging::log;
 use crate::network::Address;
+use crate::resolv_conf::ResolvConf;
 
 /// Timeout for one reply. A server may probe an address for three seconds before offering it.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,6 +29,7 @@ const CLIENT_PORT: u16 = 68;
 /// A lease granted by a server.
 struct Lease {
     address: Address,
+    dns: ResolvConf,
     expires: Instant,
 }
 
@@ -43,6 +45,11 @@ impl Client {
     /// Returns the currently leased address.
     pub(crate) fn address(&self) -> Option<&Address> {
         self.lease.as_ref().map(|lease| &lease.address)
+    }
+
+    /// Returns the name servers and search domains of the current lease.
+    pub(crate) fn dns(&self) -> Option<&ResolvConf> {
+        self.lease.as_ref().map(|lease| &lease.dns)
     }
 
     /// Resets the backoff after a link change, since the board may be on a different network.
@@ -128,8 +135,14 @@ impl Transaction {
         // The client may not have an address yet at which it could receive a unicast reply.
         message.set_flags(Flags::default().set_broadcast());
         message.opts_mut().insert(DhcpOption::MessageType(kind));
-        let requested_options =
-            [OptionCode::SubnetMask, OptionCode::Router, OptionCode::DomainNameServer, OptionCode::AddressLeaseTime];
+        let requested_options = [
+            OptionCode::SubnetMask,
+            OptionCode::Router,
+            OptionCode::DomainNameServer,
+            OptionCode::DomainName,
+            OptionCode::DomainSearch,
+            OptionCode::AddressLeaseTime,
+        ];
         message.opts_mut().insert(DhcpOption::ParameterRequestList(requested_options.into()));
         message
     }
@@ -181,15 +194,21 @@ fn lease(reply: &Message) -> Lease {
         _ => None,
     };
     let nameservers = match option(OptionCode::DomainNameServer) {
-        Some(DhcpOption::DomainNameServer(servers)) => servers.clone(),
+        Some(DhcpOption::DomainNameServer(servers)) => servers.iter().copied().map(IpAddr::V4).collect(),
+        _ => Vec::new(),
+    };
+    let searches = match (option(OptionCode::DomainSearch), option(OptionCode::DomainName)) {
+        (Some(DhcpOption::DomainSearch(names)), _) if !names.is_empty() => names.iter().map(Name::to_ascii).collect(),
+        // Some servers list several domains in this option, or end it with a NUL.
+        (_, Some(DhcpOption::DomainName(names))) => names.split([' ', '\0']).map(str::to_owned).collect(),
         _ => Vec::new(),
     };
     let time = match option(OptionCode::AddressLeaseTime) {
         Some(DhcpOption::AddressLeaseTime(seconds)) => Duration::from_secs((*seconds).into()),
         _ => DEFAULT_LEASE_TIME,
     };
-    let address = Address { ip: reply.yiaddr(), prefix: mask.leading_ones() as u8, gateway, nameservers };
-    Lease { address, expires: Instant::now() + time }
+    let address = Address { ip: reply.yiaddr(), prefix: mask.leading_ones() as u8, gateway };
+    Lease { address, dns: ResolvConf::new(nameservers, searches), expires: Instant::now() + time }
 }
 
 /// Binds a socket to an interface, so that it can send before any route exists.
@@ -213,8 +232,8 @@ mod tests {
     use super::*;
 
     fn lease(expires: Instant) -> Option<Lease> {
-        let address = Address { ip: Ipv4Addr::new(10, 0, 0, 7), prefix: 24, gateway: None, nameservers: Vec::new() };
-        Some(Lease { address, expires })
+        let address = Address { ip: Ipv4Addr::new(10, 0, 0, 7), prefix: 24, gateway: None };
+        Some(Lease { address, dns: ResolvConf::default(), expires })
     }
 
     #[test]
@@ -232,6 +251,15 @@ mod tests {
         }
         client.reset_backoff();
         assert_eq!(client.update(None, now), INITIAL_BACKOFF);
+    }
+
+    #[test]
+    fn search_list_takes_precedence_over_domain_name() {
+        let mut reply = Message::default();
+        reply.opts_mut().insert(DhcpOption::DomainName("plant.test hall.test\0".into()));
+        assert_eq!(super::lease(&reply).dns.text(), "search plant.test hall.test\n");
+        reply.opts_mut().insert(DhcpOption::DomainSearch(vec!["site.test.".parse().expect("a name")]));
+        assert_eq!(super::lease(&reply).dns.text(), "search site.test\n");
     }
 
     #[test]

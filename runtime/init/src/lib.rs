@@ -16,6 +16,7 @@ mod modules;
 mod mounts;
 mod network;
 mod power;
+mod resolv_conf;
 mod stdio;
 mod supervise;
 mod usb;

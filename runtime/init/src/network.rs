@@ -1,9 +1,7 @@
-//! Configures the board's network. Pods do not depend on it: each has its own loopback address.
+//! Configures the board's network. Pods start without waiting for it.
 
-use std::fs;
 use std::net::Ipv4Addr;
 use std::os::fd::AsRawFd as _;
-use std::path::Path;
 use std::time::Duration;
 use std::{io, mem, thread};
 
@@ -13,6 +11,7 @@ use crate::board::{Board, Network};
 use crate::dhcp;
 use crate::link::Link;
 use crate::logging::log;
+use crate::resolv_conf::{self, ResolvConf};
 
 /// Delay before retrying after the kernel rejects a configuration.
 const RETRY_DELAY: Duration = Duration::from_secs(30);
@@ -23,7 +22,6 @@ pub(crate) struct Address {
     pub(crate) ip: Ipv4Addr,
     pub(crate) prefix: u8,
     pub(crate) gateway: Option<Ipv4Addr>,
-    pub(crate) nameservers: Vec<Ipv4Addr>,
 }
 
 /// Sets the hostname and brings up the interfaces. Slow steps run in the background, so no pod waits for the network.
@@ -43,12 +41,17 @@ pub(crate) fn start(board: &Board) {
         let invalid = &network.address;
         log(format_args!("network.address: `{invalid}` is not a valid address such as 10.0.0.7/24; using dhcp"));
     }
-    thread::spawn(move || maintain(network.interface.as_deref(), static_address.as_ref()));
+    for invalid in network.searches.iter().filter(|domain| !resolv_conf::is_domain(domain)) {
+        log(format_args!("network.searches: `{invalid}` is not a valid domain such as plant.example; ignoring it"));
+    }
+    let static_dns = ResolvConf::new(network.nameservers, network.searches);
+    thread::spawn(move || maintain(network.interface.as_deref(), static_address.as_ref(), &static_dns));
 }
 
 /// Keeps an interface configured, with a static address or by DHCP, for as long as the board runs.
-fn maintain(interface: Option<&str>, static_address: Option<&Address>) -> ! {
+fn maintain(interface: Option<&str>, static_address: Option<&Address>, static_dns: &ResolvConf) -> ! {
     let (mut client, mut assigned) = (dhcp::Client::default(), None);
+    let mut written_dns = ResolvConf::default();
     loop {
         let link = Link::wait_for(interface);
         assigned.take_if(|(index, _)| *index != link.index);
@@ -56,6 +59,13 @@ fn maintain(interface: Option<&str>, static_address: Option<&Address>) -> ! {
         let mut attempt = || -> io::Result<Duration> {
             bring_up(&link.name)?;
             let pause = if static_address.is_some() { Duration::MAX } else { client.acquire(&link.name) };
+            let dns = static_dns.or(client.dns());
+            if dns != written_dns {
+                match dns.write(resolv_conf::PATH.as_ref()) {
+                    Ok(()) => written_dns = dns,
+                    Err(error) => log(format_args!("{}: {error}", resolv_conf::PATH)),
+                }
+            }
             let address = static_address.or(client.address());
             if address != assigned.as_ref().map(|(_, address)| address) {
                 // The old address is removed even if `configure` fails.
@@ -76,17 +86,16 @@ fn maintain(interface: Option<&str>, static_address: Option<&Address>) -> ! {
 fn parse(network: &Network) -> Option<Address> {
     let (ip, prefix) = network.address.split_once('/')?;
     let prefix = prefix.parse().ok().filter(|prefix| *prefix <= 32)?;
-    let (gateway, nameservers) = (network.gateway, network.nameservers.clone());
-    Some(Address { ip: ip.parse().ok()?, prefix, gateway, nameservers })
+    Some(Address { ip: ip.parse().ok()?, prefix, gateway: network.gateway })
 }
 
-/// Replaces or removes the address of an interface, and writes the nameservers to `/etc/resolv.conf`.
+/// Replaces or removes the address of an interface.
 fn configure(interface: &str, address: Option<&Address>) -> io::Result<()> {
     // Clearing the address also removes its routes.
     let mut request = Request::of(interface)?;
     request.0.ifr_ifru.ifru_addr = socket_address(Ipv4Addr::UNSPECIFIED);
     request.ioctl(libc::SIOCSIFADDR)?;
-    let Some(Address { ip, prefix, gateway, nameservers }) = address else {
+    let Some(Address { ip, prefix, gateway }) = address else {
         log(format_args!("{interface}: address lost"));
         return Ok(());
     };
@@ -98,12 +107,6 @@ fn configure(interface: &str, address: Option<&Address>) -> io::Result<()> {
         None => String::new(),
     };
     log(format_args!("{interface}: {ip}/{prefix}{via}"));
-    let servers: String = nameservers.iter().map(|server| format!("nameserver {server}\n")).collect();
-    if !servers.is_empty()
-        && let Err(error) = fs::create_dir_all("/etc").and_then(|()| fs::write(Path::new("/etc/resolv.conf"), servers))
-    {
-        log(format_args!("/etc/resolv.conf: {error}"));
-    }
     Ok(())
 }
 
@@ -183,7 +186,13 @@ mod tests {
     #[test]
     fn address_requires_a_prefix_length() {
         let parse_address = |address: &str| {
-            parse(&Network { interface: None, address: address.into(), gateway: None, nameservers: Vec::new() })
+            parse(&Network {
+                interface: None,
+                address: address.into(),
+                gateway: None,
+                nameservers: Vec::new(),
+                searches: Vec::new(),
+            })
         };
         let address = parse_address("192.168.1.7/24").expect("an address");
         assert_eq!((address.ip, address.prefix), (Ipv4Addr::new(192, 168, 1, 7), 24));
