@@ -14,6 +14,7 @@ mod kernel;
 mod machine;
 pub(crate) mod mcu;
 mod own_modules;
+mod roots;
 mod strip;
 pub(crate) mod tier;
 

@@ -10,7 +10,7 @@ use super::cpio::Archive;
 use super::husk::Flavour;
 use super::kernel::Unpacked;
 use super::strip::strip;
-use super::{BUILD_TIME, Board, card, disk, husk, kernel, own_modules};
+use super::{BUILD_TIME, Board, card, disk, husk, kernel, own_modules, roots};
 
 /// Kernel modules that init needs on every board. ext4 requests its checksum module only at mount time.
 const COMMON_MODULES: &[&str] = &["crc32c_generic", "ext4", "overlay", "i2c-dev"];
@@ -77,6 +77,7 @@ fn root_archive(board: &Board, kernel: &Unpacked) -> Result<Archive> {
     }
     // The kernel opens the console before anything is mounted.
     archive.device("dev/console", 0o600, 5, 1);
+    roots::add(&mut archive)?;
     for dir in board.rootfs() {
         archive.tree(&dir, "")?;
     }

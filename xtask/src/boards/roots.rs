@@ -1,0 +1,47 @@
+//! The root certificates of a board, for image pulls and for the `https` requests of guests.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+
+use super::cpio::Archive;
+use crate::debian;
+use crate::run::cache_dir;
+
+/// The Debian package with Mozilla's root certificates.
+const PACKAGE: &str = "ca-certificates";
+/// Path of the bundle in the image, at which `rustls-native-certs` finds it.
+const BUNDLE: &str = "etc/ssl/certs/ca-certificates.crt";
+/// Path of the licence in the package and in the image. The MPL 2.0 requires that it accompanies the certificates.
+const COPYRIGHT: &str = "usr/share/doc/ca-certificates/copyright";
+
+/// Adds the root certificates and their licence to an image.
+///
+/// They come from the package, because the workstation's own bundle may contain private authorities.
+pub(super) fn add(archive: &mut Archive) -> Result<()> {
+    // Boards are built in parallel and share the cache.
+    static FETCHING: std::sync::Mutex<()> = std::sync::Mutex::new(());
+    let _guard = FETCHING.lock();
+    let package = cache_dir()?.join(PACKAGE);
+    if !package.is_dir() {
+        eprintln!("boards: fetching the root certificates ({PACKAGE}; unpacked into the cache)");
+        debian::unpack(PACKAGE, None, "main", &package)?;
+    }
+    archive.file(BUNDLE, 0o644, concatenate(&package.join("usr/share/ca-certificates/mozilla"))?.into_bytes());
+    archive.file(COPYRIGHT, 0o644, read(&package.join(COPYRIGHT))?.into_bytes());
+    Ok(())
+}
+
+/// Returns the PEM files of a directory as one text, in the order of their names.
+fn concatenate(dir: &Path) -> Result<String> {
+    let entries = dir.read_dir().with_context(|| format!("{}", dir.display()))?;
+    let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
+    ensure!(!paths.is_empty(), "{}: contains no certificates; remove {PACKAGE} from the cache", dir.display());
+    paths.sort();
+    paths.iter().map(|path| Ok(format!("{}\n", read(path)?.trim_end()))).collect()
+}
+
+fn read(path: &Path) -> Result<String> {
+    fs::read_to_string(path).with_context(|| format!("{}", path.display()))
+}
