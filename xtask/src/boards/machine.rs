@@ -55,6 +55,9 @@ pub(super) fn run(board: &Board, image: &Image, memory: Option<&str>) -> Result<
         // An isolated network with one forwarded port.
         emulator.args(["-netdev", &format!("user,id=net,restrict=on,hostfwd=tcp:{API}-:6443")]);
         emulator.args(["-device", "virtio-net-device,netdev=net"]);
+    } else {
+        // Some machines have a default interface, through which pods would reach the workstation's network.
+        emulator.args(["-nic", "none"]);
     }
     run_command(&mut emulator)
 }
