@@ -176,3 +176,24 @@ fn rejects_out_of_range_limits() {
         assert!(error.starts_with(expected), "{error}");
     }
 }
+
+#[test]
+fn invalid_network_settings_name_their_field() {
+    for (settings, expected) in [
+        ("egress: deny", "egress"),
+        ("allowedCIDRs: [10.0.0.0/33]", "husk.network.allowedCIDRs: `10.0.0.0/33` is not a valid range"),
+        ("serviceCIDR: 127.1.0.0/16", "husk.network.serviceCIDR"),
+        ("serviceCIDR: 169.0.0.0/8", "husk.network.serviceCIDR"),
+        ("serviceCIDR: 10.0.0.0/30", "husk.network.serviceCIDR"),
+        ("serviceCIDR: 'fd00::/108'", "husk.network.serviceCIDR"),
+        ("nodeIP: 0.0.0.0", "husk.network.nodeIP"),
+        ("httpsProxy: 'socks5://user:secret@proxy'", "husk.network.httpsProxy"),
+    ] {
+        let error = AgentConfiguration::from_yaml(&format!("husk: {{network: {{{settings}}}}}")).expect_err(settings);
+        assert!(error.to_string().contains(expected) && !error.to_string().contains("secret"), "{error}");
+    }
+    let text = "resolvConf: ''\nhusk: {network: {allowedCIDRs: [192.0.2.7, 10.1.2.3/8], httpProxy: ''}}";
+    let network = AgentConfiguration::from_yaml(text).expect("valid").network();
+    assert_eq!(format!("{:?}", network.allowed_cidrs), "[192.0.2.7/32, 10.0.0.0/8]");
+    assert_eq!((network.resolv_conf, network.http.proxies.http.as_str()), (None, ""));
+}

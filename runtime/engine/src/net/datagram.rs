@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
@@ -59,7 +60,6 @@ impl DatagramQueue {
 }
 
 /// A bound UDP socket of a guest.
-#[derive(Debug)]
 pub(crate) struct DatagramSocket {
     _port: OpenPort,
     interface: Arc<Interface>,
@@ -84,11 +84,12 @@ pub(crate) struct DatagramSocket {
 }
 
 /// A kernel socket.
-#[derive(Debug)]
 struct Outlet {
     socket: Arc<UdpSocket>,
     is_v6: bool,
     connected_to: Option<SocketAddr>,
+    /// Waits for an ICMP error, which does not make a socket readable.
+    error: Option<Pin<Box<dyn Future<Output = io::Error> + Send>>>,
 }
 
 impl DatagramSocket {
@@ -224,7 +225,7 @@ impl DatagramSocket {
         const SOURCES: usize = 3;
         for _ in 0..SOURCES {
             self.next_source = (self.next_source + 1) % SOURCES;
-            match (self.next_source, &self.uplink) {
+            match (self.next_source, &mut self.uplink) {
                 (0, _) => {
                     let Poll::Ready(Some(Queued { payload, reply, .. })) = self.inbox.poll_recv(context) else {
                         continue;
@@ -278,7 +279,7 @@ impl DatagramSocket {
 
 impl Outlet {
     fn new(socket: std::net::UdpSocket, is_v6: bool) -> io::Result<Self> {
-        Ok(Self { socket: Arc::new(UdpSocket::from_std(socket)?), is_v6, connected_to: None })
+        Ok(Self { socket: Arc::new(UdpSocket::from_std(socket)?), is_v6, connected_to: None, error: None })
     }
 
     /// Returns a destination in the socket's address family.
@@ -298,7 +299,14 @@ impl Outlet {
         Ok(())
     }
 
-    fn poll_receive(&self, context: &mut Context<'_>) -> Poll<io::Result<(Vec<u8>, SocketAddr)>> {
+    fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<io::Result<(Vec<u8>, SocketAddr)>> {
+        if self.connected_to.is_some() {
+            let error = self.error.get_or_insert_with(|| Box::pin(wait_for_error(self.socket.clone())));
+            if let Poll::Ready(error) = error.as_mut().poll(context) {
+                self.error = None;
+                return Poll::Ready(Err(error));
+            }
+        }
         loop {
             ready!(self.socket.poll_recv_ready(context))?;
             let receive = || {
@@ -313,6 +321,11 @@ impl Outlet {
             }
         }
     }
+}
+
+async fn wait_for_error(socket: Arc<UdpSocket>) -> io::Error {
+    let take = || socket.take_error()?.ok_or_else(|| io::ErrorKind::WouldBlock.into());
+    socket.async_io(Interest::ERROR, take).await.unwrap_or_else(|error| error)
 }
 
 /// A map that keeps at least the [`RECENT_PEERS`] keys that were inserted last, and at most twice as many.

@@ -14,6 +14,11 @@ pub(crate) const BACKLOG: u16 = 32;
 /// Time after which the kernel closes a connection whose peer acknowledges or reads nothing (`TCP_USER_TIMEOUT`).
 const PEER_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// The maximum segment size on Ethernet, in bytes.
+const ETHERNET_SEGMENT: u64 = 1460;
+/// Linux's maximum for `TCP_MAXSEG`.
+const MAX_SEGMENT: u64 = 32_767;
+
 /// The options of a guest's socket. They are stored because the kernel socket is created only when the guest binds or
 /// connects, and its address family is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +67,9 @@ impl Options {
         if protocol == Protocol::Tcp {
             // WASI has no `TCP_NODELAY`, so a guest could not turn off Nagle's algorithm itself.
             sockopt::set_tcp_nodelay(&socket, true)?;
+            // Segments on loopback have 64 KiB. A send buffer that holds fewer than two waits for each delayed ACK.
+            let segment = (self.send_buffer / 8).clamp(ETHERNET_SEGMENT, MAX_SEGMENT) as u32;
+            nix::sys::socket::setsockopt(&socket, nix::sys::socket::sockopt::TcpMaxSeg, &segment)?;
         }
         self.apply(protocol, &socket)?;
         Ok(socket)

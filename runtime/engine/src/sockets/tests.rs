@@ -16,16 +16,22 @@ use wasmtime_wasi::p2::bindings::sockets::udp::{
 };
 use wasmtime_wasi::p2::bindings::sockets::udp_create_socket::Host as _;
 
-use super::{ErrorCode, IpAddressFamily, Network, SocketResult, Sockets, TcpSocket, sockets, udp};
+use wasmtime_wasi::p2::SocketResult;
+use wasmtime_wasi::p2::bindings::sockets::network::{ErrorCode, IpAddress, IpAddressFamily, IpSocketAddress, Network};
+use wasmtime_wasi::p2::bindings::sockets::tcp::{self, ShutdownType, TcpSocket};
+use wasmtime_wasi::p2::bindings::sockets::udp::{self, UdpSocket};
+
+use super::{Sockets, sockets};
 use crate::account::Account;
 use crate::attach::ContainerOutput;
 use crate::buffers::Buffers;
 use crate::devices::Claims;
 use crate::guest::Guest;
 use crate::handles::{HandlePool, Lease};
+use crate::http::{self, Outbound};
 use crate::limits::MemoryLimiter;
 use crate::log::{Log, Stream};
-use crate::net::{Egress, PodAddress, PodNet, Ports};
+use crate::net::{Egress, HttpClient, HttpClientConfig, Interface, Ports, Protocol, Standalone};
 use crate::proc_fd::ProcFds;
 use crate::signal::Pending;
 use crate::stdio::{NullSink, Stdio};
@@ -33,33 +39,31 @@ use crate::wasi::{self, WasiConfig};
 
 /// Creates a pod at `ip`. Each test uses its own addresses, so that tests do not interfere.
 fn pod(ports: &Ports, ip: [u8; 4]) -> Guest {
-    let address = Arc::new(PodAddress {
+    let hosts = vec![("localhost".into(), ip.into()), ("db".into(), Ipv4Addr::new(127, 77, 0, 99))];
+    let interface = Arc::new(Interface {
         ip: ip.into(),
-        hostname: "web-0".into(),
-        hosts: vec![("db".into(), Ipv4Addr::new(127, 77, 0, 99))],
-        egress: Egress::Deny,
+        is_enabled: true,
+        network: Arc::new(Standalone::new(hosts, Egress::Deny)),
         ports: ports.clone(),
+        socket_buffer: crate::Bounds::default().socket_buffer,
     });
+    let (client, threads) = (HttpClient::new(HttpClientConfig::default()), tokio::runtime::Handle::current());
+    let outbound = Outbound::new(client, interface.clone(), Arc::new(Account::for_node(None)), &[], threads.clone());
     let stdio = Stdio { stdin: None, stdout: Arc::new(NullSink), stderr: Arc::new(NullSink), is_terminal: false };
     let buffers = Buffers::new(Arc::new(Account::for_node(None)), crate::Bounds::default().socket_buffer, &stdio);
-    let wasi = wasi::context(WasiConfig {
-        argv: &[],
-        env: &[],
-        working_dir: None,
-        mounts: &[],
-        address: Some(&address),
-        stdio,
-    })
-    .expect("context");
+    let wasi =
+        wasi::context(WasiConfig { argv: &[], env: &[], working_dir: None, mounts: &[], stdio }).expect("context");
     Guest {
         wasi,
         buffers,
         meter: MemoryLimiter::new(Arc::new(Account::for_node(None))),
-        handles: Lease::new(Arc::new(HandlePool::new(100, 0))),
+        handles: Lease::new(Arc::new(HandlePool::new(100, 1000))),
         signals: Arc::new(Pending::default()),
         ready: watch::Sender::new(None),
         devices: Arc::new(Claims::none()),
-        net: PodNet::new(address),
+        interface,
+        http: http::State::new(outbound),
+        threads,
         proc_fds: ProcFds::new(
             [Stream::Stdout, Stream::Stderr].map(|stream| Arc::new(ContainerOutput::new(Log::default(), stream))),
         ),
@@ -131,7 +135,7 @@ impl Sockets<'_> {
         (socket, input)
     }
 
-    async fn udp(&mut self, to: &str) -> SocketResult<Resource<super::UdpSocket>> {
+    async fn bind_udp(&mut self, to: &str) -> SocketResult<Resource<UdpSocket>> {
         let (network, socket) = (self.network(), self.create_udp_socket(IpAddressFamily::Ipv4).await?);
         udp::HostUdpSocket::start_bind(self, borrow(socket.rep()), network, address(to).into()).await?;
         udp::HostUdpSocket::finish_bind(self, borrow(socket.rep()))?;
@@ -143,13 +147,13 @@ impl Sockets<'_> {
         let stream = self.resolve_addresses(network, name.into())?;
         let address = self.resolve_next_address(borrow(stream.rep()))?.expect("one address");
         match address {
-            super::IpAddress::Ipv4((a, b, c, d)) => Ok(Ipv4Addr::new(a, b, c, d).to_string()),
-            super::IpAddress::Ipv6(_) => panic!("pods have IPv4 addresses"),
+            IpAddress::Ipv4((a, b, c, d)) => Ok(Ipv4Addr::new(a, b, c, d).to_string()),
+            IpAddress::Ipv6(_) => panic!("pods have IPv4 addresses"),
         }
     }
 }
 
-fn tcp_address(address: SocketResult<super::IpSocketAddress>) -> SocketAddr {
+fn tcp_address(address: SocketResult<IpSocketAddress>) -> SocketAddr {
     address.expect("bound").into()
 }
 
@@ -169,7 +173,7 @@ async fn pods_share_port_number_and_reach_each_other() {
     assert_eq!(other.local(&connection).ip(), Ipv4Addr::new(127, 77, 1, 2));
 
     let call = one.connect_to("127.0.0.1:8080").await.expect("its own localhost");
-    assert_eq!(one.remote(&call), address("127.77.1.1:8080"));
+    assert_eq!(one.remote(&call), address("127.0.0.1:8080"));
 }
 
 #[tokio::test]
@@ -189,21 +193,9 @@ async fn other_pods_and_host_localhost_are_unreachable() {
             assert_eq!(refused(one.connect_to(&format!("{target}:{port}")).await), ErrorCode::ConnectionRefused);
         }
     }
-    assert_eq!(refused(one.connect_to("192.0.2.1:80").await), ErrorCode::AccessDenied);
+    let outside = one.interface.route(Protocol::Tcp, 0, address("192.0.2.1:80"));
+    assert_eq!(outside.err(), Some(crate::net::Refused::Denied));
     assert_eq!(refused(one.bind_tcp(IpAddressFamily::Ipv4, "127.77.2.2:9").await), ErrorCode::AddressNotBindable);
-
-    // The agent can register a port itself.
-    let host = TcpListener::bind("127.0.0.1:0").expect("node's service");
-    let SocketAddr::V4(at) = host.local_addr().expect("bound") else { panic!("IPv4") };
-    let here = SocketAddrV4::new(Ipv4Addr::new(127, 77, 2, 9), at.port());
-    let open = ports.open(super::Protocol::Tcp, here, here);
-    let wanted = format!("127.77.2.9:{}", at.port());
-    assert_eq!(
-        refused(one.connect_to(&wanted).await),
-        ErrorCode::ConnectionRefused,
-        "the kernel refuses because there is no listener"
-    );
-    drop(open);
 }
 
 #[tokio::test]
@@ -217,14 +209,11 @@ async fn port_closes_with_socket_or_guest() {
         let mut one = sockets(&mut one);
         let listener = one.listen_on(IpAddressFamily::Ipv4, "0.0.0.0:8080").await.expect("listens");
         one.listen_on(IpAddressFamily::Ipv4, "0.0.0.0:8081").await.expect("listens");
-        super::tcp::HostTcpSocket::drop(&mut one, listener).expect("closed");
+        tcp::HostTcpSocket::drop(&mut one, listener).expect("closed");
     }
-    assert!(
-        ports.locate(super::Protocol::Tcp, at(8080)).is_none()
-            && ports.locate(super::Protocol::Tcp, at(8081)).is_some()
-    );
+    assert!(ports.locate(Protocol::Tcp, at(8080)).is_none() && ports.locate(Protocol::Tcp, at(8081)).is_some());
     drop(one);
-    assert!(ports.locate(super::Protocol::Tcp, at(8081)).is_none());
+    assert!(ports.locate(Protocol::Tcp, at(8081)).is_none());
     assert_eq!(refused(caller.connect_to("127.77.3.1:8081").await), ErrorCode::ConnectionRefused);
 }
 
@@ -261,7 +250,7 @@ async fn host_reaches_pod_at_its_address() {
     let stream = one.inner.table.get_mut(&input).expect("stream");
     assert_eq!(stream.blocking_read(16).await.expect("read"), "hello");
     one.inner.table.delete(input).expect("stream");
-    one.shutdown(socket, super::ShutdownType::Both).expect("shut down");
+    one.shutdown(socket, ShutdownType::Both).expect("shut down");
     assert_eq!(probe.await.expect("probe"), b"");
 }
 
@@ -270,8 +259,8 @@ async fn udp_follows_tcp_rules_and_allows_replies() {
     let ports = Ports::default();
     let (mut one, mut other) = (pod(&ports, [127, 77, 6, 1]), pod(&ports, [127, 77, 6, 2]));
     let (mut one, mut other) = (sockets(&mut one), sockets(&mut other));
-    let server = one.udp("0.0.0.0:5353").await.expect("bound");
-    let client = other.udp("0.0.0.0:5353").await.expect("same port");
+    let server = one.bind_udp("0.0.0.0:5353").await.expect("bound");
+    let client = other.bind_udp("0.0.0.0:5353").await.expect("same port");
     let (input, output) = udp::HostUdpSocket::stream(&mut one, server, None).await.expect("streams");
     let (_, client_output) = udp::HostUdpSocket::stream(&mut other, client, None).await.expect("streams");
 
@@ -316,9 +305,7 @@ async fn only_pod_host_list_resolves() {
     let ports = Ports::default();
     let mut one = pod(&ports, [127, 77, 7, 1]);
     let mut one = sockets(&mut one);
-    for (name, expected) in
-        [("localhost", "127.77.7.1"), ("web-0", "127.77.7.1"), ("DB.", "127.77.0.99"), ("127.1.2.3", "127.1.2.3")]
-    {
+    for (name, expected) in [("localhost", "127.77.7.1"), ("DB.", "127.77.0.99"), ("127.1.2.3", "127.1.2.3")] {
         assert_eq!(one.resolve_name(name).expect("resolves"), expected, "{name}");
     }
     assert_eq!(refused(one.resolve_name("example.com")), ErrorCode::NameUnresolvable);
@@ -354,12 +341,12 @@ async fn unprivileged_node_emulates_low_ports() {
     let (accepted, _) = one.accept_from(&listener).await;
     assert_eq!(one.local(&accepted), address("127.77.8.1:80"));
     one.connect_to("127.0.0.1:80").await.expect("its own localhost");
-    one.udp("0.0.0.0:53").await.expect("datagrams, too");
+    one.bind_udp("0.0.0.0:53").await.expect("datagrams, too");
 
     let SocketAddr::V4(wanted) = address("127.77.8.1:80") else { panic!("IPv4") };
-    let at = ports.locate(super::Protocol::Tcp, wanted).expect("open");
+    let at = ports.locate(Protocol::Tcp, wanted).expect("open");
     TcpStream::connect(at).expect("the agent can locate the port");
     let first = std::fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start").expect("Linux");
     let is_unprivileged = first.trim().parse::<u16>().expect("a port") <= 80;
-    assert_eq!(at == wanted, is_unprivileged, "substituted unless port 80 is unprivileged on this system");
+    assert_eq!(at == wanted.into(), is_unprivileged, "substituted unless port 80 is unprivileged on this system");
 }

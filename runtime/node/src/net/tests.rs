@@ -1,1 +1,262 @@
+//! Tests of the routing decisions. They open no sockets.
 
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::{Duration, Instant};
+
+use husk_core::io::PodUid;
+use husk_engine::net::{Egress, Protocol, Route};
+
+use super::config::NetworkConfig;
+use super::dns::{DnsSettings, PodDns};
+use super::events::Warnings;
+use super::host_addresses::{NodeAddresses, default_interface};
+use super::pod_info::PodInfo;
+use super::routing::{DenyRule, Rejection};
+use super::table::Table;
+
+const NODE: &str = "198.51.100.10";
+const CLIENT: Ipv4Addr = Ipv4Addr::new(127, 40, 0, 1);
+
+fn pod(name: &str, spec: &str) -> k8s_openapi::api::core::v1::Pod {
+    let text = format!(
+        "{{apiVersion: v1, kind: Pod, metadata: {{name: {name}, labels: {{app: {name}}}}}, spec: {{{spec} containers: \
+         [{{name: app, image: app, ports: [{{name: http, containerPort: 8080}}, {{name: dns, containerPort: 53, protocol: UDP}}]}}]}}}}"
+    );
+    let decoded = husk_api::check(&text, "pod.yaml");
+    assert!(decoded.errors.is_empty(), "{:?}", decoded.errors);
+    husk_api::pod_of(&decoded.documents[0].object).expect("a pod")
+}
+
+/// Returns a table with the pods `client` at 127.40.0.1, and two pods `web` at 127.40.0.2 and 127.40.0.3.
+fn table(config: NetworkConfig, client_spec: &str, objects: &str) -> Table {
+    let node = NodeAddresses::choose(&[("eth0".into(), NODE.parse().expect("an address"))], None, None);
+    let mut table = Table::new(config, node);
+    table.set_pod(PodInfo::new(&pod("client", client_spec), CLIENT, true, false));
+    for last in [2, 3] {
+        table.set_pod(PodInfo::new(&pod("web", ""), Ipv4Addr::new(127, 40, 0, last), true, false));
+    }
+    if !objects.is_empty() {
+        let (decoded, objects) = husk_api::check_manifest(objects, "objects.yaml");
+        assert!(decoded.errors.is_empty(), "{:?}", decoded.errors);
+        table.set_objects(&objects, BTreeMap::new());
+    }
+    table
+}
+
+fn policy(spec: &str) -> String {
+    format!("---\n{{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {{name: p}}, spec: {{{spec}}}}}\n")
+}
+
+fn service(spec: &str) -> String {
+    format!("---\n{{apiVersion: v1, kind: Service, metadata: {{name: s}}, spec: {{clusterIP: 10.96.0.9, {spec}}}}}\n")
+}
+
+fn route(table: &Table, protocol: Protocol, source_port: u16, to: &str, now: Instant) -> Result<Route, Rejection> {
+    table.route(&table.pods[&CLIENT], protocol, source_port, to.parse().expect("an address"), now)
+}
+
+/// Returns the rule that denies a TCP connection from the client, if any.
+fn denial(table: &Table, to: &str) -> Option<DenyRule> {
+    match route(table, Protocol::Tcp, 0, to, Instant::now()) {
+        Ok(_) => None,
+        Err(Rejection::Denied(denial)) => Some(denial.rule),
+        Err(Rejection::NoEndpoint) => panic!("{to} has no endpoint"),
+    }
+}
+
+fn allowing(egress: Egress, cidrs: &[&str]) -> NetworkConfig {
+    let allowed_cidrs = cidrs.iter().map(|cidr| cidr.parse().expect("a range")).collect();
+    NetworkConfig { egress, allowed_cidrs, ..NetworkConfig::default() }
+}
+
+// spec: NET-05
+#[test]
+fn link_local_addresses_need_their_own_entry() {
+    let open_policy = policy("podSelector: {}, policyTypes: [Egress], egress: [{}]");
+    for spec in ["", "hostNetwork: true,"] {
+        for (cidrs, objects) in [(&[][..], ""), (&["0.0.0.0/0", "::/0", "169.0.0.0/8"], ""), (&[], &open_policy)] {
+            let table = table(allowing(Egress::Allow, cidrs), spec, objects);
+            for address in ["169.254.169.254:80", "169.254.0.1:53", "[fe80::1]:80", "[febf::1]:80"] {
+                assert_eq!(denial(&table, address), Some(DenyRule::LinkLocal), "{address} {cidrs:?}");
+            }
+            for address in ["192.0.2.1:80", "[2001:db8::1]:443", "10.96.0.77:80", "198.51.100.10:22"] {
+                assert_eq!(denial(&table, address), None, "{address}");
+            }
+        }
+    }
+    let table = table(allowing(Egress::Deny, &["169.254.7.0/24"]), "", "");
+    assert_eq!(denial(&table, "169.254.7.1:80"), None);
+    assert_eq!(denial(&table, "169.254.169.254:80"), Some(DenyRule::LinkLocal));
+}
+
+// spec: NET-05
+#[test]
+fn deny_by_default_covers_the_node_and_lookups_but_not_pods() {
+    for spec in ["", "hostNetwork: true,"] {
+        let table = table(allowing(Egress::Deny, &[]), spec, "");
+        for address in ["192.0.2.1:80", "[2001:db8::1]:80", "198.51.100.10:22", "255.255.255.255:80"] {
+            assert_eq!(denial(&table, address), Some(DenyRule::NodeDefault), "{address}");
+        }
+        assert_eq!(denial(&table, "127.40.0.2:8080"), None);
+        assert!(table.check_lookup(&table.pods[&CLIENT]).is_err());
+    }
+}
+
+// spec: NET-05
+#[test]
+fn unauthenticated_port_is_denied_on_every_path() {
+    let config =
+        NetworkConfig { unauthenticated_api: "127.0.0.1:8001".parse().ok(), ..allowing(Egress::Allow, &["0.0.0.0/0"]) };
+    for spec in ["", "hostNetwork: true,"] {
+        let mut table = table(config.clone(), spec, &service("ports: [{port: 80}]"));
+        // The API server rejects such an endpoint, but the table must not depend on that.
+        let service = table.services.values_mut().next().expect("the Service");
+        let listed = super::service::Listed {
+            ip: Ipv4Addr::LOCALHOST.into(),
+            hostname: None,
+            ports: vec![(String::new(), 8001)],
+        };
+        service.listed.push(listed);
+        for address in ["127.0.0.1:8001", "127.0.0.2:8001", "[::1]:8001", "0.0.0.0:8001", "10.96.0.9:80"] {
+            assert_eq!(denial(&table, address), Some(DenyRule::UnauthenticatedApi), "{address}");
+        }
+        assert_eq!(denial(&table, "127.0.0.2:22"), spec.is_empty().then_some(DenyRule::HostLoopback));
+        assert_eq!(denial(&table, "192.0.2.1:8001"), None);
+    }
+}
+
+// spec: NET-05
+#[test]
+fn policy_rules_match_as_upstream() {
+    let egress = |rules: &str| format!("podSelector: {{}}, policyTypes: [Egress], egress: [{rules}]");
+    let (web, outside) = ("127.40.0.2:8080", "192.0.2.1:8080");
+    for (spec, allowed, denied) in [
+        (egress(""), vec!["127.40.0.1:8080"], vec![web, outside, "10.96.0.9:80"]),
+        (egress("{}"), vec![web, outside], vec![]),
+        (egress("{to: [{podSelector: {matchLabels: {app: web}}}]}"), vec![web, "10.96.0.9:80"], vec![outside]),
+        (egress("{to: [{namespaceSelector: {}}]}"), vec![web], vec![outside]),
+        (
+            egress("{to: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: other}}, podSelector: {}}]}"),
+            vec![],
+            vec![web],
+        ),
+        (
+            egress("{to: [{ipBlock: {cidr: 192.0.2.0/24, except: [192.0.2.8/29]}}]}"),
+            vec![outside],
+            vec!["192.0.2.9:80", web],
+        ),
+        (
+            egress("{to: [{ipBlock: {cidr: '2001:db8::/32'}}]}"),
+            vec!["[2001:db8::1]:1"],
+            vec!["[2001:db9::1]:1", outside],
+        ),
+        // A policy sees the endpoint's port, not the Service's.
+        (egress("{ports: [{port: 8080}]}"), vec![web, outside, "10.96.0.9:80"], vec!["192.0.2.1:80"]),
+        (egress("{ports: [{port: http}]}"), vec![web], vec![outside, "127.40.0.2:80"]),
+        (egress("{ports: [{port: 8000, endPort: 8080}]}"), vec![outside], vec!["192.0.2.1:8081", "192.0.2.1:7999"]),
+        (egress("{ports: [{protocol: UDP}]}"), vec![], vec![outside]),
+        ("podSelector: {}".into(), vec![outside], vec![web]),
+        ("podSelector: {matchLabels: {app: client}}".into(), vec![web], vec![]),
+    ] {
+        let objects = policy(&spec) + &service("selector: {app: web}, ports: [{port: 80, targetPort: http}]");
+        let isolated = table(NetworkConfig::default(), "", &objects);
+        let on_host = table(NetworkConfig::default(), "hostNetwork: true,", &objects);
+        for address in allowed {
+            assert_eq!(denial(&isolated, address), None, "{spec}: {address}");
+        }
+        for address in denied {
+            assert_eq!(denial(&isolated, address), Some(DenyRule::Policy("p".into())), "{spec}: {address}");
+            assert_eq!(denial(&on_host, address), None, "{spec}: {address}");
+        }
+    }
+}
+
+// spec: NET-03
+#[test]
+fn terminating_pod_is_excluded_even_if_not_ready_pods_are_published() {
+    let spec = "publishNotReadyAddresses: true, selector: {app: web}, ports: [{port: 80, targetPort: http}]";
+    let mut table = table(NetworkConfig::default(), "", &service(spec));
+    table.set_pod(PodInfo::new(&pod("web", ""), Ipv4Addr::new(127, 40, 0, 2), false, false));
+    table.set_pod(PodInfo::new(&pod("web", ""), Ipv4Addr::new(127, 40, 0, 3), true, true));
+    for _ in 0..4 {
+        let expected = Route::Pod("127.40.0.2:8080".parse().expect("an address"));
+        assert_eq!(route(&table, Protocol::Tcp, 0, "10.96.0.9:80", Instant::now()), Ok(expected));
+    }
+    table.remove_pod(Ipv4Addr::new(127, 40, 0, 2));
+    assert_eq!(route(&table, Protocol::Tcp, 0, "10.96.0.9:80", Instant::now()), Err(Rejection::NoEndpoint));
+}
+
+#[test]
+fn session_expires_after_its_timeout() {
+    let spec = "sessionAffinity: ClientIP, sessionAffinityConfig: {clientIP: {timeoutSeconds: 10}}, selector: {app: web}, ports: [{port: 80}]";
+    let (table, start) = (table(NetworkConfig::default(), "", &service(spec)), Instant::now());
+    let at = |seconds| route(&table, Protocol::Tcp, 0, "10.96.0.9:80", start + Duration::from_secs(seconds));
+    let first = at(0);
+    assert_eq!([at(9), at(18)], [first.clone(), first.clone()]);
+    assert_ne!(at(28), first);
+}
+
+#[test]
+fn datagrams_of_one_socket_stay_with_one_endpoint() {
+    let spec = "selector: {app: web}, ports: [{port: 53, protocol: UDP, targetPort: dns}]";
+    let table = table(NetworkConfig::default(), "", &service(spec));
+    let routes = || {
+        (1000..1032).map(|port| route(&table, Protocol::Udp, port, "10.96.0.9:53", Instant::now())).collect::<Vec<_>>()
+    };
+    let first = routes();
+    assert_eq!(first, routes());
+    assert!(first.iter().all(Result::is_ok) && first.iter().any(|route| *route != first[0]), "{first:?}");
+}
+
+// spec: NET-04
+#[test]
+fn search_path_follows_ndots() {
+    let node = DnsSettings::parse(
+        b"\xef\xbb\xbfnameserver 192.0.2.53\nsearch Lan. lan\nnonsense \xff\noptions ndots:99 rotate\n",
+    );
+    assert_eq!(node.node_servers, ["192.0.2.53:53".parse::<SocketAddr>().expect("an address")]);
+    assert_eq!((node.ndots, &node.searches), (15, &vec!["lan".to_owned()]));
+    let candidates =
+        |spec: &str, name: &str| PodDns::new(&pod("client", spec)).settings(&node).candidates(name).join(" ");
+    assert_eq!(candidates("", "db"), "db.default.svc.cluster.local db.svc.cluster.local db.cluster.local db.lan db");
+    assert_eq!(candidates("", "db.example."), "db.example");
+    assert_eq!(candidates("", "db.default.svc.cluster.local"), "db.default.svc.cluster.local");
+    let own = "dnsPolicy: Default, dnsConfig: {searches: [more], options: [{name: ndots, value: '1'}]},";
+    assert_eq!(candidates(own, "db.example"), "db.example db.example.lan db.example.more");
+}
+
+#[test]
+fn node_address_is_that_of_the_default_route() {
+    let routes = "Iface\tDestination\tGateway\tFlags\tRefCnt\tUse\tMetric\tMask\n\
+                  wwan0\t00000000\t0100000A\t0003\t0\t0\t700\t00000000\n\
+                  eth0\t0001A8C0\t00000000\t0001\t0\t0\t0\t00FFFFFF\n\
+                  eth1\t00000000\t0102A8C0\t0003\t0\t0\t100\t00000000\n";
+    let parse = |text: &str| text.parse::<IpAddr>().expect("an address");
+    let interfaces = [
+        ("lo", "127.0.0.1"),
+        ("eth0", "192.168.1.2"),
+        ("eth0", "2001:db8::2"),
+        ("eth1", "fe80::1"),
+        ("eth1", "192.168.2.2"),
+    ];
+    let interfaces = interfaces.map(|(name, ip)| (name.to_owned(), parse(ip)));
+    let internal = |interfaces, preferred, configured| {
+        NodeAddresses::choose(interfaces, preferred, configured).internal().to_vec()
+    };
+    assert_eq!(internal(&interfaces, default_interface(routes), None), [parse("192.168.2.2"), parse("2001:db8::2")]);
+    assert_eq!(internal(&interfaces, None, Some(parse(NODE))), [parse(NODE)]);
+    assert_eq!(internal(&interfaces[..1], None, None), [parse("127.0.0.1")]);
+}
+
+#[test]
+fn events_are_limited_per_reason_and_counted() {
+    let (mut warnings, pod) = (Warnings::default(), PodUid::from("pod"));
+    let mut record = |seconds, reason, number: u32| {
+        let now = husk_core::Instant::ZERO + Duration::from_secs(seconds);
+        warnings.record(&pod, now, reason, format_args!("{number}")).map(|event| event.count)
+    };
+    assert_eq!((0..1000).filter_map(|number| record(0, "Denied", number)).count(), 3);
+    assert_eq!([record(1, "Denied", 0), record(1, "Other", 0)], [None, Some(1)]);
+    assert_eq!([record(60, "Denied", 0), record(60, "Denied", 0), record(60, "Denied", 7)], [Some(3), None, Some(1)]);
+}

@@ -104,7 +104,7 @@ mod tests {
         let text = format!("pwm.husk.dev/a: {{chip: {}, channel: 2, period: 1us}}", chip.path().display());
         let read = husk_api::parse_settings::<NamedPeripherals>(&text).expect("valid");
         let (name, configured) = read.0.iter().next().expect("one");
-        let error = super::peripheral(name, configured).probe().expect_err("nobody makes it").reason;
+        let error = super::peripheral(name, configured).probe().expect_err("the directory never appears").reason;
         assert!(error.contains("pwm2/duty_cycle: No such file"), "{error}");
         assert_eq!(std::fs::read_to_string(chip.path().join("export")).expect("a file"), "2");
     }
