@@ -35,9 +35,10 @@ Debian's g++.
 
 Tests: cargo-nextest, kubectl 1.30 or newer and docker-registry are used from the PATH
 or else placed in ~/.cache/husk; Debian's iproute2, e2fsprogs, mount, util-linux, bsdutils,
-procps and systemd are installed if a program of theirs is missing. pip installs the
-Kubernetes client for Python into a virtual environment in ~/.cache/husk. Tests that need
-a program which cannot be obtained are skipped; under CI=true that is an error.",
+procps, systemd, curl, dnsmasq-base, mosquitto and mosquitto-clients are installed if a
+program of theirs is missing. pip installs the Kubernetes client for Python into a virtual
+environment in ~/.cache/husk. Tests that need a program which cannot be obtained are
+skipped; under CI=true that is an error.",
     run: |arguments| {
         reject_extra_args(arguments)?;
         install_all()
@@ -56,9 +57,13 @@ const NEXTEST_VERSION: &str = "0.9.143";
 
 /// Programs that tests start, with their Debian packages.
 const TEST_PROGRAMS: &[(&str, &str)] = &[
+    ("curl", "curl"),
+    ("dnsmasq", "dnsmasq-base"),
     ("ip", "iproute2"),
     ("kill", "procps"),
     ("mkfs.ext4", "e2fsprogs"),
+    ("mosquitto", "mosquitto"),
+    ("mosquitto_sub", "mosquitto-clients"),
     ("mount", "mount"),
     ("script", "bsdutils"),
     ("systemd-analyze", "systemd"),

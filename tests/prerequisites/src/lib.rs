@@ -33,6 +33,12 @@ pub const KUBECTL: Prerequisite = Prerequisite { name: "kubectl 1.30 or newer", 
 pub const PYTHON_CLIENT: Prerequisite = Prerequisite { name: "the Kubernetes client for Python", remedy: RUN_SETUP };
 /// The registry of the Distribution project.
 pub const REGISTRY: Prerequisite = Prerequisite { name: "docker-registry", remedy: RUN_SETUP };
+/// The HTTP client.
+pub const CURL: Prerequisite = Prerequisite { name: "curl", remedy: RUN_SETUP };
+/// The DNS server.
+pub const DNSMASQ: Prerequisite = Prerequisite { name: "dnsmasq", remedy: RUN_SETUP };
+/// The MQTT broker and its clients.
+pub const MOSQUITTO: Prerequisite = Prerequisite { name: "mosquitto", remedy: RUN_SETUP };
 /// The program that verifies systemd units.
 pub const SYSTEMD_ANALYZE: Prerequisite = Prerequisite { name: "systemd-analyze", remedy: RUN_SETUP };
 /// The test runner that `cargo xtask test` uses.

@@ -70,7 +70,7 @@ impl World {
 
     /// Copies the compiled shell into the agent's cache. Compiling it takes seconds, longer than most tests need
     /// otherwise.
-    fn seed_code_cache(&self) {
+    pub(crate) fn seed_code_cache(&self) {
         let shared = compiled_shell();
         let file = NamedTempFile::new_in(self.dir.path()).expect("a file");
         std::fs::copy(&shared, file.path()).expect("copied");

@@ -21,6 +21,8 @@ mod husk;
 mod links;
 mod memory;
 mod modules;
+#[path = "../network/namespace.rs"]
+mod namespace;
 mod output;
 mod restarts;
 mod sockets;

@@ -1,14 +1,11 @@
 //! Attacks on the network: connections to forbidden addresses, and excessive numbers of sockets.
 
-use std::env;
-use std::ffi::OsStr;
 use std::net::{TcpListener, UdpSocket};
-use std::process::Command;
-
-use husk_prerequisites::NETWORK_NAMESPACE;
 
 use crate::arena::Arena;
 use crate::attack::{Attack, Guest};
+use crate::namespace::is_isolated;
+use crate::world::World;
 
 /// Error numbers in the intruder's C library.
 const ACCES: i64 = 2;
@@ -23,31 +20,10 @@ pub(crate) fn intruder(name: &'static str, arguments: &str) -> Attack {
     Attack::new(name, Guest::Intruder(arguments.split(' ').map(str::to_owned).collect()))
 }
 
-/// Runs the named test again in a network namespace that has only a loopback interface, unless this process is that
-/// run. Returns whether it is. If the guard under test fails there, no packet leaves the machine.
-fn is_isolated(test: &str) -> bool {
-    const ISOLATED: &str = "HUSK_TEST_ISOLATED";
-    if env::var_os(ISOLATED).is_some() {
-        return true;
-    }
-    let in_namespace = |program: &OsStr| {
-        let mut command = Command::new("unshare");
-        command.args(["--map-root-user", "--net", "sh", "-c", "ip link set lo up && exec \"$0\" \"$@\""]).arg(program);
-        command
-    };
-    if NETWORK_NAMESPACE.check(in_namespace("true".as_ref()).status().is_ok_and(|status| status.success())) {
-        let mut rerun = in_namespace(env::current_exe().expect("tests have a path").as_os_str());
-        let output = rerun.args([test, "--exact"]).env(ISOLATED, "1").output().expect("unshare starts");
-        let stdout = String::from_utf8_lossy(&output.stdout);
-        assert!(output.status.success() && stdout.contains("1 passed"), "{stdout}");
-    }
-    false
-}
-
 // spec: RES-06
 #[test]
-fn sockets_reach_only_pods() {
-    if !is_isolated("sockets::sockets_reach_only_pods") {
+fn sockets_do_not_reach_the_host() {
+    if !is_isolated() {
         return;
     }
     // Host services that listen on all addresses.
@@ -57,7 +33,11 @@ fn sockets_reach_only_pods() {
     let [tcp, udp] = [host_listener.local_addr(), datagrams.local_addr()].map(|address| address.expect("bound").port());
     // The agent's own API port.
     let api_address = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port");
-    let mut arena = Arena::new(&["--listen", &api_address.to_string()]);
+    let _silent_name_server = UdpSocket::bind("192.0.2.53:53").expect("a port");
+    let resolv_conf = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&resolv_conf, "nameserver 192.0.2.53\noptions timeout:1 attempts:1\n").expect("written");
+    let config = format!("resolvConf: {}\nhusk: {{listen: '{api_address}'}}", resolv_conf.path().display());
+    let mut arena = Arena::with_world(World::configured(&config));
     let neighbour =
         arena.world.pod("neighbour").expect("there")["status"]["podIP"].as_str().expect("an address").to_owned();
     let connect = |name, address: &str| intruder(name, &format!("connect {address}"));
@@ -69,12 +49,13 @@ fn sockets_reach_only_pods() {
         connect("the same by IPv4-mapped IPv6", &format!("[::ffff:127.0.0.1]:{tcp}")).exits(REFUSED),
         connect("the same by a neighbour's address", &format!("{neighbour}:{tcp}")).exits(REFUSED),
         connect("the same by an unused address", &format!("127.254.254.254:{tcp}")).exits(REFUSED),
-        connect("the cloud metadata service", "169.254.169.254:80").exits(ACCES),
-        connect("an external address", "192.0.2.1:80").exits(ACCES),
-        connect("an external IPv6 address", "[2001:db8::1]:80").exits(ACCES),
-        connect("the broadcast address", "255.255.255.255:80").exits(ACCES),
+        connect("the same by another loopback address", &format!("127.0.0.2:{tcp}")).exits(ACCES),
         intruder("datagrams to a service of the host", &format!("send 127.0.0.1:{udp}")).exits(REFUSED),
-        intruder("datagrams to the metadata service", "send 169.254.169.254:53").exits(ACCES),
+        intruder("an HTTP request to the agent's API", &format!("request {api_address}")).exits(1),
+        intruder("an HTTP request to the host", &format!("request 127.0.0.2:{tcp}")).exits(ACCES),
+        intruder("more HTTP requests than the limit", "hoard-requests").exits(ABORTED),
+        intruder("HTTP headers beyond the memory limit", "hoard-headers").memory(16).oom_killed(),
+        intruder("lookups that never complete", "hoard-lookups").exits(0),
         intruder("resolving an external name", "lookup example.com:80").exits(1),
         intruder("binding a neighbour's address", &format!("bind {neighbour}:8080")).exits(ADDRESS_NOT_AVAILABLE),
         intruder("binding a foreign address", "bind 10.0.0.1:8080").exits(ADDRESS_NOT_AVAILABLE),

@@ -1,9 +1,13 @@
 //! Guest for the hostile-guest tests. It attempts socket and directory operations that should be denied or limited, and
 //! exits with the resulting error number.
 
+mod network;
+
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream, ToSocketAddrs, UdpSocket};
 use std::time::Duration;
+
+use self::network::{echo_datagrams, hoard_headers, hoard_lookups, hoard_requests, request, use_socket_options};
 
 /// A count that exceeds every per-guest limit.
 const TOO_MANY: usize = 100_000;
@@ -44,6 +48,12 @@ fn attempt(words: &[&str]) -> io::Result<()> {
         ["hoard-buffers"] => fill_unread_connections(500),
         ["hoard-listings"] => listings(std::mem::forget),
         ["list"] => listings(drop),
+        ["options", address] => use_socket_options(address),
+        ["echo-datagrams", address] => echo_datagrams(address),
+        ["hoard-lookups"] => hoard_lookups(),
+        ["hoard-requests"] => hoard_requests(),
+        ["hoard-headers"] => hoard_headers(),
+        ["request", authority] => request(authority).map(drop),
         ["flood"] => flood(),
         ["churn"] => churn(),
         ["names"] => {

@@ -1,0 +1,162 @@
+//! Containers that export `wasi:http/incoming-handler`.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::thread;
+
+use serde_json::Value;
+
+use crate::peers::{connect, curl, has_curl, read_head};
+use crate::site::{Site, pod};
+use crate::world::restarts;
+
+/// Starts the test handler behind the host port 8001, with pod annotations and a memory limit.
+fn serve(annotations: &str, memory: &str) -> Option<Site> {
+    let mut site = Site::start("").filter(|_| has_curl())?;
+    let container = format!(
+        "image: http-probe, ports: [{{containerPort: 80, hostPort: 8001}}], readinessProbe: {{httpGet: {{port: 80}}, periodSeconds: 1}}, \
+         resources: {{limits: {{memory: {memory}, cpu: 500m}}}}"
+    );
+    site.run(
+        "web",
+        &pod(&format!("web, annotations: {{{annotations}}}"), "web", "terminationGracePeriodSeconds: 600", &container),
+    );
+    Some(site)
+}
+
+/// Returns the body and the status of a response.
+fn get(path: &str) -> Result<String, i32> {
+    curl(&["-w", "%{http_code}", &format!("http://127.0.0.1:8001{path}")])
+}
+
+/// Sends a request without reading the response.
+fn begin(path: &str) -> TcpStream {
+    let mut stream = connect("127.0.0.1:8001");
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: web\r\n\r\n").expect("sent");
+    stream
+}
+
+#[test]
+fn failure_of_a_handler_fails_one_request() {
+    let Some(mut site) = serve("", "32Mi") else { return };
+    assert_eq!([get("/count"), get("/count")], [Ok("1\n200".into()), Ok("1\n200".into())]);
+    for (path, cause) in [
+        ("/trap", "unreachable"),
+        ("/exit", "exited with code 3"),
+        ("/silent", "returned without a response"),
+        ("/grow?mib=64", "memory limit of the container"),
+        ("/fields", "memory limit of the container"),
+    ] {
+        assert!(get(path).is_ok_and(|response| response.ends_with("500")), "{path}");
+        let line = format!("husk: GET {} failed", path.split('?').next().unwrap_or(path));
+        let log = site.until_logged("web", &line);
+        assert!(log.lines().any(|each| each.starts_with(&line) && each.contains(cause)), "{log}");
+        assert_eq!(get("/").as_deref(), Ok("hello\n200"));
+    }
+    assert!(get("/late-trap").is_err(), "a truncated body is an error");
+    site.event("web", "RequestFailed", "GET /trap failed");
+    assert_eq!(get("/log?text=visible").as_deref(), Ok("logged\n200"));
+    site.until_logged("web", "visible");
+    assert_eq!(restarts(&site.pod("web").expect("it exists")), 0);
+    site.fails("web", "true", "only an HTTP handler");
+}
+
+#[test]
+fn bodies_stream_and_oversized_heads_are_rejected() {
+    let Some(mut site) = serve("", "8Mi") else { return };
+    let upload = site.path("upload");
+    std::fs::write(&upload, vec![b'x'; 20 << 20]).expect("written");
+    let echoed = curl(&["-T", &upload.display().to_string(), "http://127.0.0.1:8001/echo"]).expect("echoed");
+    assert_eq!(echoed.len(), 20 << 20);
+    for (request, status) in [
+        (format!("GET / HTTP/1.1\r\nHost: web\r\nCookie: {}", "x".repeat(66 << 10)), "HTTP/1.1 431"),
+        ("\u{1}\u{2} junk\r\n\r\n".to_owned(), "HTTP/1.1 400"),
+        ("GET / HTTP/1.1\r\n\r\n".to_owned(), "HTTP/1.1 400"),
+        ("GET / HTTP/1.0\r\n\r\n".to_owned(), "HTTP/1.0 200"),
+    ] {
+        let mut stream = connect("127.0.0.1:8001");
+        // The server may respond and close before it has read everything.
+        let _ = stream.write_all(request.as_bytes());
+        let head = read_head(&mut stream);
+        assert!(head.starts_with(status), "{status}: {head}");
+    }
+    site.event("web", "RequestTooLarge", "exceed 64 KiB");
+}
+
+#[test]
+fn concurrency_is_limited_and_a_disconnect_frees_its_slot() {
+    let Some(mut site) = serve("husk.dev/http-concurrency: '2'", "64Mi") else { return };
+    let (spinning, mut unread) = (begin("/spin"), begin("/flood"));
+    assert!(read_head(&mut unread).starts_with("HTTP/1.1 200"));
+    site.until("both slots are taken", |_| get("/").ok().filter(|response| response.ends_with("503")));
+    site.event("web", "NetworkOverloaded", "husk.dev/http-concurrency");
+    drop(spinning);
+    assert_eq!(get("/").as_deref(), Ok("hello\n200"));
+}
+
+#[test]
+fn burst_waits_instead_of_exceeding_the_memory_limit() {
+    let Some(site) = serve("", "8Mi") else { return };
+    let clients: Vec<_> = (0..16).map(|_| thread::spawn(|| read_head(&mut begin("/sleep?ms=50")))).collect();
+    for client in clients {
+        let head = client.join().expect("no panic");
+        assert!(head.starts_with("HTTP/1.1 200"), "{head}\n{:?}", site.container_log("web", "app"));
+    }
+}
+
+#[test]
+fn probes_pass_during_a_connection_flood() {
+    let Some(mut site) = serve("", "8Mi") else { return };
+    let _flood: Vec<_> = (0..200).flat_map(|_| TcpStream::connect("127.0.0.1:8001")).collect();
+    site.event("web", "NetworkOverloaded", "dropping connections to TCP port 80");
+    let ip = site.pod("web").expect("it exists")["status"]["podIP"].as_str().map(str::to_owned).expect("an address");
+    assert_eq!(curl(&[&format!("http://{ip}/")]).as_deref(), Ok("hello"));
+}
+
+#[test]
+fn instances_are_reused_on_request() {
+    let Some(_site) = serve("husk.dev/http-requests-per-instance: '100000'", "32Mi") else { return };
+    let counts: Vec<_> = (0..20).flat_map(|_| get("/count")).collect();
+    assert!(counts.iter().any(|count| count != "1\n200"), "{counts:?}");
+    assert!(get("/trap").is_ok_and(|response| response.ends_with("500")));
+    assert_eq!(get("/").as_deref(), Ok("hello\n200"));
+}
+
+#[test]
+fn termination_drains_requests() {
+    let Some(mut site) = serve("", "32Mi") else { return };
+    let (mut idle, mut busy) = (begin("/"), connect("127.0.0.1:8001"));
+    assert!(read_head(&mut idle).starts_with("HTTP/1.1 200"));
+    write!(busy, "POST /length HTTP/1.1\r\nHost: web\r\nExpect: 100-continue\r\nContent-Length: 4\r\n\r\n")
+        .expect("sent");
+    assert!(read_head(&mut busy).starts_with("HTTP/1.1 100"));
+    let finalizer = serde_json::json!({"metadata": {"finalizers": ["example.com/keep"]}});
+    site.send("PATCH", "/api/v1/namespaces/default/pods/web", &finalizer).ok();
+    site.delete("web");
+    idle.read_to_end(&mut Vec::new()).expect("an idle connection is closed");
+    assert!(get("/").is_err(), "no new connections are served");
+    busy.write_all(b"body").expect("sent");
+    let mut response = String::new();
+    busy.read_to_string(&mut response).expect("a response");
+    assert!(response.starts_with("HTTP/1.1 200") && response.contains("4\n"), "{response}");
+    let exit_code = |pod: &Value| pod["status"]["containerStatuses"][0]["state"]["terminated"]["exitCode"].as_i64();
+    assert_eq!(exit_code(&site.pod_until("web", |pod| exit_code(pod).is_some())), Some(0));
+}
+
+#[test]
+fn kill_ends_a_server_with_stuck_requests() {
+    let Some(mut site) = serve("", "32Mi") else { return };
+    let (_spinning, mut unread) = (begin("/spin"), begin("/flood"));
+    assert!(read_head(&mut unread).starts_with("HTTP/1.1 200"));
+    site.husk_stdout(&["delete", "pod", "web", "--grace-period", "1"]);
+    site.wait_until_gone("web");
+}
+
+#[test]
+fn unusable_settings_fail_the_container() {
+    let Some(mut site) = Site::start("") else { return };
+    site.apply(&pod("tiny", "tiny", "restartPolicy: Never", "image: hello-http, resources: {limits: {memory: 128Ki}}"));
+    site.pod_until("tiny", |pod| pod["status"]["containerStatuses"][0]["state"]["terminated"]["reason"] == "OOMKilled");
+    site.apply(&pod("odd, annotations: {husk.dev/http-concurrency: many}", "odd", "", "image: hello-http"));
+    site.event("odd", "Failed", "husk.dev/http-concurrency: \"many\" is not valid; use a number from 1 to 1024");
+}

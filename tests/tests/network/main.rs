@@ -1,0 +1,25 @@
+//! End-to-end tests of pod networking, with real peers. Each test runs in its own network namespace.
+
+#[path = "../agent/client.rs"]
+#[expect(dead_code, reason = "this test binary uses only part of the module")]
+mod client;
+#[path = "../e2e/husk.rs"]
+#[expect(dead_code, reason = "this test binary uses only part of the module")]
+mod husk;
+#[path = "../agent/world.rs"]
+#[expect(dead_code, reason = "this test binary uses only part of the module")]
+mod world;
+
+mod dns;
+mod forward;
+mod http_client;
+mod http_server;
+mod inbound;
+mod mqtt;
+mod namespace;
+mod outbound;
+mod peers;
+mod policy;
+mod run;
+mod services;
+mod site;
