@@ -22,6 +22,8 @@ pub(crate) struct Board {
     pub(crate) workstation: Workstation,
     /// Host address of the board's API. With `None`, the board has no network.
     pub(crate) address: Option<SocketAddr>,
+    /// TAP interface to which the board is connected, instead of the emulator's own isolated network.
+    pub(crate) tap: Option<&'static str>,
     pub(crate) memory: &'static str,
     /// Additional arguments for the emulator.
     pub(crate) extra_args: Vec<String>,
@@ -44,6 +46,7 @@ impl Board {
         Self {
             workstation,
             address,
+            tap: None,
             memory: &BOARD_SPEC.memory,
             extra_args: Vec::new(),
             kernel_args: "",
@@ -66,7 +69,11 @@ impl Board {
         emulator.args(BOARD_SPEC.command[1..].iter().map(customize)).args(["-m", self.memory]).args(&self.extra_args);
         match self.address {
             Some(address) => {
-                let network = format!("user,id=net,restrict=on,hostfwd=tcp:{address}-:6443");
+                // Pods may connect to any address, so without `restrict` they would reach the workstation's network.
+                let network = match self.tap {
+                    Some(tap) => format!("tap,id=net,ifname={tap},script=no,downscript=no"),
+                    None => format!("user,id=net,restrict=on,hostfwd=tcp:{address}-:6443"),
+                };
                 emulator.args(["-netdev", &network, "-device", "virtio-net-device,netdev=net"])
             }
             None => emulator.args(["-nic", "none"]),

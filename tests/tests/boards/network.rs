@@ -31,7 +31,8 @@ fn dhcp_handles_late_and_replaced_router() {
 #[test]
 fn recreated_interface_regains_static_address() {
     let workstation = Workstation::with(&[script("shell", "sleep 100000")]);
-    let network = "network: {address: 10.0.2.15/24, gateway: 10.0.2.77}";
+    let network =
+        "network: {address: 10.0.2.15/24, gateway: 10.0.2.77, nameservers: [10.0.2.53], searches: [plant.test]}";
     workstation.write("data/board.yaml", format!("watchdog: {{timeoutSeconds: 45}}\n{network}"));
     let mut board = Board::new(workstation);
     board.power_on();
@@ -41,4 +42,6 @@ fn recreated_interface_regains_static_address() {
     board.create(&script("reset", &format!("sleep 1; {reset}")));
     until("again", || (board.console().matches("eth0: 10.0.2.15/24 via 10.0.2.77").count() == 2).then_some(()));
     assert_eq!(board.wait_for_exit("reset"), "0 Completed");
+    board.create(&script("resolver", "cat /etc/resolv.conf"));
+    board.wait_for_log("resolver", "cluster.local plant.test\nnameserver 10.0.2.53\n");
 }
