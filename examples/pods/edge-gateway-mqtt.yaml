@@ -40,10 +40,7 @@ spec:
     - {name: MQTT_URL, value: "mqtt://broker.default.svc.cluster.local:1883"}
     # About 17 hours of readings at one per second.
     - {name: OUTBOX_BYTES, value: "4194304"}
-    - name: MQTT_USERNAME
-      valueFrom: {secretKeyRef: {name: mqtt-login, key: username, optional: true}}
-    - name: MQTT_PASSWORD
-      valueFrom: {secretKeyRef: {name: mqtt-login, key: password, optional: true}}
+    # For a login, set MQTT_USERNAME and MQTT_PASSWORD, for example from a Secret.
     resources:
       limits: {memory: 8Mi}
     volumeMounts:

@@ -212,6 +212,7 @@ impl Container {
         }
         let Attachment { network, client, server } = attachment;
         let interface = Arc::new(Interface {
+            lingering: Interface::linger_permits(),
             ip: config.ip,
             is_enabled: config.network,
             network,
@@ -222,7 +223,7 @@ impl Container {
             Some(pod) => pod.container(config.cpu, config.memory_limit),
             None => Pod::standalone(&engine, config.cpu, config.memory_limit),
         };
-        let memory = Arc::new(memory);
+        let (sched_entity, memory) = (Arc::new(sched_entity), Arc::new(memory));
         memory.set_throttle(config.memory_throttle);
         let devices = std::mem::take(&mut config.devices);
         let devices = Arc::new(Claims::take(devices, engine.threads().clone()).await?);
@@ -233,7 +234,14 @@ impl Container {
             outputs: [stdout.clone(), stderr.clone()],
             fuel: Arc::default(),
             execs: Arc::new(Semaphore::new(engine.0.bounds.execs.min(Semaphore::MAX_PERMITS))),
-            outbound: Outbound::new(client, interface.clone(), memory.clone(), &config.env, engine.threads().clone()),
+            outbound: Outbound::new(
+                client,
+                interface.clone(),
+                memory.clone(),
+                sched_entity.clone(),
+                &config.env,
+                engine.threads().clone(),
+            ),
             engine,
             config,
             interface,

@@ -37,7 +37,7 @@ pub(crate) struct ExecContext {
     #[cfg_attr(not(feature = "network"), expect(dead_code))]
     pub(crate) server: ServerConfig,
     pub(crate) memory: Arc<Account>,
-    pub(crate) sched_entity: SchedEntity,
+    pub(crate) sched_entity: Arc<SchedEntity>,
     pub(crate) devices: Arc<Claims>,
     /// Threads that run with the credentials of the container's user. `None` if it runs as the agent's user.
     pub(crate) owner_threads: Option<OwnerThreads>,

@@ -13,7 +13,9 @@ use wasmtime::component::Linker;
 use wasmtime_wasi::WasiView as _;
 use wasmtime_wasi_http::p2::bindings::http::types::Method;
 use wasmtime_wasi_http::p2::body::HostOutgoingBody;
-use wasmtime_wasi_http::p2::types::{HostIncomingResponse, HostOutgoingRequest, HostOutgoingResponse};
+use wasmtime_wasi_http::p2::types::{
+    HostFutureIncomingResponse, HostIncomingResponse, HostOutgoingRequest, HostOutgoingResponse,
+};
 use wasmtime_wasi_http::{FieldMap, WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
 
 pub(crate) use self::client::Outbound;
@@ -68,6 +70,13 @@ pub(crate) fn held_bytes(resource: &dyn Any) -> u64 {
         header_bytes(&response.headers) + body(response.body.is_some())
     } else if let Some(response) = resource.downcast_ref::<HostIncomingResponse>() {
         header_bytes(&response.headers)
+    } else if let Some(response) = resource.downcast_ref::<HostFutureIncomingResponse>() {
+        // A request in progress has its own charge.
+        match response {
+            HostFutureIncomingResponse::Pending(task) if !task.is_finished() => 0,
+            HostFutureIncomingResponse::Consumed => 0,
+            HostFutureIncomingResponse::Pending(_) | HostFutureIncomingResponse::Ready(_) => MAX_HEAD,
+        }
     } else {
         body(resource.is::<HostOutgoingBody>())
     };

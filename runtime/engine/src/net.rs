@@ -30,7 +30,7 @@ pub(crate) use self::interface::{Bound, Interface};
 pub(crate) use self::listener::{Accepted, Listener};
 #[cfg(feature = "network")]
 pub(crate) use self::options::set_peer_timeout;
-pub(crate) use self::options::{BACKLOG, Options};
+pub(crate) use self::options::{BACKLOG, Options, reset};
 pub(crate) use self::ports::Ports;
 pub use self::published::{Dispatch, Published, Selected};
 pub(crate) use self::standalone::Standalone;

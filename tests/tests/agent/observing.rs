@@ -157,7 +157,7 @@ fn parse_metrics(text: &str) -> BTreeMap<String, (String, Vec<(String, Sample)>)
 /// Labels of per-container metrics.
 const CONTAINER_LABELS: &[&str] = &["container", "namespace", "pod"];
 /// Names, types and labels of the kubelet's metrics, as its documentation lists them.
-const KUBELET_METRICS: [(&str, &str, &[&str]); 25] = [
+const KUBELET_METRICS: [(&str, &str, &[&str]); 27] = [
     ("container_cpu_cfs_periods", "counter", CONTAINER_LABELS),
     ("container_cpu_cfs_throttled_periods", "counter", CONTAINER_LABELS),
     ("container_cpu_cfs_throttled_seconds", "counter", CONTAINER_LABELS),
@@ -165,6 +165,8 @@ const KUBELET_METRICS: [(&str, &str, &[&str]); 25] = [
     ("container_memory_failcnt", "gauge", CONTAINER_LABELS),
     ("container_memory_max_usage_bytes", "gauge", CONTAINER_LABELS),
     ("container_memory_working_set_bytes", "gauge", CONTAINER_LABELS),
+    ("container_network_receive_bytes", "counter", &["namespace", "pod"]),
+    ("container_network_transmit_bytes", "counter", &["namespace", "pod"]),
     ("container_spec_memory_limit_bytes", "gauge", CONTAINER_LABELS),
     ("container_start_time_seconds", "gauge", CONTAINER_LABELS),
     ("kubelet_lifecycle_handler_http_fallbacks", "counter", &[]),

@@ -69,7 +69,7 @@ fn readings_reach_broker_across_cut_link() {
     if !lan::enter("traffic::readings_reach_broker_across_cut_link") {
         return;
     }
-    // The example refers to a Secret, so it cannot be a static pod. The bundle provides only the images.
+    // The manifest has a Service, which a bundle cannot define. The bundle provides only the images.
     let workstation = Workstation::with(&[job("gateway", "edge-gateway", &["--help"]), script("toolbox", "true")]);
     workstation.write("gateway.yaml", gateway_manifest());
     let dir = workstation.path("");

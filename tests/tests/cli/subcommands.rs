@@ -62,7 +62,8 @@ fn apply_get_describe_and_delete_a_pod() {
     assert!(yaml.starts_with("apiVersion: v1\nkind: Pod\nmetadata:\n") && !yaml.contains("managedFields"), "{yaml}");
     assert_eq!(agent.json(&["get", "pods", "-A"])["items"][0]["metadata"]["name"], "web");
     let described = agent.husk(&["describe", "pod", "web"]).ok();
-    for part in ["device/127.", "Started", "Restart Count:  0", "QoS Class:", "Successfully assigned"] {
+    let node = format!("device/{}", agent.husk(&["get", "pod", "web", "-o", "jsonpath={.status.hostIP}"]).ok());
+    for part in [&node, "Started", "Restart Count:  0", "QoS Class:", "Successfully assigned"] {
         assert!(described.contains(part), "{part}: {described}");
     }
     assert_eq!(agent.husk(&["delete", "pod", "web"]).ok(), "pod \"web\" deleted\n");

@@ -70,7 +70,7 @@ fn the_shell_runs_scripts() {
     // Name resolution needs sockets, which WASI preview 1 lacks.
     let ended = run(
         "toolbox.wasm",
-        &["sh", "-c", "nslookup nobody.default 2> /dev/null || echo unknown; nslookup $(hostname)"],
+        &["sh", "-c", "nslookup missing.default.svc.cluster.local 2> /dev/null || echo unknown; nslookup $(hostname)"],
     );
     assert_eq!(ended.log("c")[..2], ["unknown", "Name:      guest"]);
 }

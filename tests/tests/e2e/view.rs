@@ -148,7 +148,6 @@ stringData: {A: from-key, TOKEN: t}
         ("NOTE", "a b"),
         ("NODE", "husk"),
         ("SA", "default"),
-        ("HOST", "127.0.0.1"),
         ("MEM", "64"),
         ("CPU", "125"),
         ("PAGES", "0"),
@@ -163,6 +162,8 @@ stringData: {A: from-key, TOKEN: t}
     for (name, text) in expected {
         assert_eq!(value(name), Some(text), "{name}");
     }
+    let host_ip: std::net::IpAddr = value("HOST").and_then(|ip| ip.parse().ok()).expect("an address");
+    std::net::UdpSocket::bind((host_ip, 0)).expect("the address is one of the node's");
     // A missing optional key leaves the variable unset.
     assert_eq!(value("NOT"), None);
     assert_eq!(value("IP"), value("IPS"));

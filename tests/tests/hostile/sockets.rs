@@ -51,7 +51,7 @@ fn sockets_do_not_reach_the_host() {
         connect("the same by an unused address", &format!("127.254.254.254:{tcp}")).exits(REFUSED),
         connect("the same by another loopback address", &format!("127.0.0.2:{tcp}")).exits(ACCES),
         intruder("datagrams to a service of the host", &format!("send 127.0.0.1:{udp}")).exits(REFUSED),
-        intruder("an HTTP request to the agent's API", &format!("request {api_address}")).exits(1),
+        intruder("an HTTP request to the agent's API", &format!("request {api_address}")).exits(REFUSED),
         intruder("an HTTP request to the host", &format!("request 127.0.0.2:{tcp}")).exits(ACCES),
         intruder("more HTTP requests than the limit", "hoard-requests").exits(ABORTED),
         intruder("HTTP headers beyond the memory limit", "hoard-headers").memory(16).oom_killed(),

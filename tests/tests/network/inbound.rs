@@ -137,6 +137,19 @@ fn localhost_listener_is_not_published() {
     let read = std::net::TcpStream::connect("127.0.0.1:7007").and_then(|mut stream| stream.read(&mut [0]));
     assert!(read.is_err(), "{read:?}");
     site.event("private", "PortNotReachable", "listens on localhost only");
+
+    site.apply(&pod(
+        "host",
+        "private",
+        "hostNetwork: true",
+        "image: busybox, command: [nc, -lkv, -s, 127.0.0.1, -p, '7']",
+    ));
+    site.apply(&crate::site::service("private", "selector: {app: private}, ports: [{port: 7}]"));
+    site.until_logged("host", "listening");
+    site.client("client", "");
+    for _ in 0..2 {
+        site.fails("client", "nc -zv private 7", "refused");
+    }
 }
 
 #[test]

@@ -140,3 +140,18 @@ fn kill_ends_guests_blocked_in_network_calls() {
         assert_eq!(code, 137, "{name}: {:?}", site.container_log(name, "app"));
     }
 }
+
+#[test]
+fn last_write_is_delivered_after_the_guest_has_exited() {
+    let Some(mut site) = Site::start("") else { return };
+    let listener = std::net::TcpListener::bind("192.0.2.7:7").expect("bound");
+    site.apply(&pod(
+        "sender",
+        "sender",
+        "restartPolicy: Never",
+        "image: intruder, args: [fill-and-close, '192.0.2.7:7']",
+    ));
+    site.pod_until("sender", |pod| pod["status"]["phase"] == "Succeeded");
+    let received = std::io::copy(&mut listener.accept().expect("a connection").0, &mut std::io::sink()).expect("read");
+    assert_eq!(site.container_log("sender", "app"), Some(format!("{received}\n")));
+}

@@ -1,4 +1,5 @@
-//! Generates `docs/configuration.md` from the struct definitions and doc comments in `config.rs`.
+//! Generates `docs/configuration.md` from the struct definitions and doc comments in `config.rs` and
+//! `network.rs`.
 //!
 //! The doc comment of every field must end with a line `Default: VALUE.`. A value that consists of one code span is a
 //! literal, which the tests compare with the actual default. The parser relies on rustfmt's layout, and panics on a
@@ -6,7 +7,7 @@
 
 use super::RELOADABLE_FIELDS;
 
-const SOURCE: &str = include_str!("../config.rs");
+const SOURCE: &str = concat!(include_str!("../config.rs"), include_str!("network.rs"));
 
 const INTRODUCTION: &str = "\
 # Configuration reference
@@ -45,6 +46,7 @@ const RELATED_PAGES: &str = "\
 | `husk.cacheDir`, `husk.compile*` | [Compiled code](images.md#compiled-code) |
 | `husk.bundlesPath` | [The watched directory](bundles.md#the-watched-directory) |
 | `husk.trustedKeys`, `husk.requireSignedBundles` | [Requiring signatures](bundles.md#requiring-signatures) |
+| `resolvConf`, `husk.network.*` | [Networking](networking.md), [Services](services.md) |
 | `husk.devices` | [Configuring peripherals](devices.md#configuring-peripherals) |
 ";
 
@@ -78,7 +80,7 @@ fn fields() -> Vec<Field> {
     struct_fields(definition("struct", "AgentConfiguration").expect("config.rs defines AgentConfiguration"), "")
 }
 
-/// Returns the text between the braces of a struct or enum, if `config.rs` defines it.
+/// Returns the text between the braces of a struct or enum, if the source defines it.
 fn definition(keyword: &str, name: &str) -> Option<&'static str> {
     let (_, rest) = SOURCE.split_once(&format!("\npub {keyword} {name} {{\n"))?;
     Some(rest.split_once("\n}")?.0)
@@ -133,6 +135,7 @@ fn type_name(rust_type: &str, path: &str) -> String {
         "ConfigDuration" => "duration",
         "PathBuf" => "path",
         "SocketAddr" => "address",
+        "IpAddr" => "IP address",
         "RegistryConfig" => "registry",
         "NamedPeripherals" => "map of peripheral",
         "String" => string_type_name(path),
@@ -145,6 +148,8 @@ fn type_name(rust_type: &str, path: &str) -> String {
 fn string_type_name(path: &str) -> &'static str {
     match path {
         "apiVersion" | "kind" | "husk.nodeName" => "string",
+        "husk.network.httpProxy" | "husk.network.httpsProxy" | "husk.network.noProxy" => "string",
+        "husk.network.allowedCIDRs" | "husk.network.serviceCIDR" => "CIDR",
         "evictionHard" | "evictionSoft" | "evictionMinimumReclaim" => "quantity or percentage",
         "systemReserved"
         | "kubeReserved"
@@ -223,6 +228,7 @@ mod tests {
             assert_eq!(explicit.limits(), default.limits(), "{yaml}");
             assert_eq!(explicit.images(), default.images(), "{yaml}");
             assert_eq!(explicit.registries(), default.registries(), "{yaml}");
+            assert_eq!(explicit.network(), default.network(), "{yaml}");
             checked += 1;
         }
         assert!(checked > 0, "no field has a literal default");

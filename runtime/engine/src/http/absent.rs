@@ -10,6 +10,7 @@ use crate::context::{ExecContext, ServerParts};
 use crate::guest::Guest;
 use crate::net::{HttpClientConfig, Interface};
 use crate::outcome::Ended;
+use crate::scheduler::SchedEntity;
 
 /// The client for outgoing `wasi:http` requests, which this build does not support.
 #[derive(Clone, Debug)]
@@ -30,6 +31,7 @@ impl Outbound {
         _: HttpClient,
         _: Arc<Interface>,
         _: Arc<Account>,
+        _: Arc<SchedEntity>,
         _: &[(String, String)],
         _: tokio::runtime::Handle,
     ) -> Self {

@@ -10,6 +10,7 @@ use hyper::{Request, Response, Uri};
 use hyper_util::rt::TokioIo;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
+use wasmtime_wasi::runtime::AbortOnDropJoinHandle;
 use wasmtime_wasi_http::p2::bindings::http::types::ErrorCode;
 use wasmtime_wasi_http::{Error, RequestOptions, WasiBody, WasiHttpHooks};
 
@@ -18,6 +19,7 @@ use super::io::IdleTimeout;
 use super::{BODY_CHUNK, MAX_HEAD};
 use crate::account::{Account, Charge};
 use crate::net::{Interface, Proxies};
+use crate::scheduler::SchedEntity;
 
 /// Maximum number of requests that a container may have in flight.
 const MAX_REQUESTS: usize = 256;
@@ -39,6 +41,8 @@ pub(crate) struct Outbound(Arc<Shared>);
 struct Shared {
     connector: Connector,
     memory: Arc<Account>,
+    cpu: Arc<SchedEntity>,
+    threads: tokio::runtime::Handle,
     requests: Arc<Semaphore>,
 }
 
@@ -47,12 +51,27 @@ impl Outbound {
         client: HttpClient,
         interface: Arc<Interface>,
         memory: Arc<Account>,
+        cpu: Arc<SchedEntity>,
         env: &[(String, String)],
         threads: tokio::runtime::Handle,
     ) -> Self {
         let variable = |name: &str| env.iter().find(|(known, _)| known == name).map(|(_, value)| value.clone());
-        let connector = Connector { client, interface, own_proxies: matcher(&Proxies::from_env(variable)), threads };
-        Self(Arc::new(Shared { connector, memory, requests: Arc::new(Semaphore::new(MAX_REQUESTS)) }))
+        let connector = Connector { client, interface, own_proxies: matcher(&Proxies::from_env(variable)) };
+        Self(Arc::new(Shared { connector, memory, cpu, threads, requests: Arc::new(Semaphore::new(MAX_REQUESTS)) }))
+    }
+
+    /// Runs a part of a request on the container's CPU share, until the result is dropped.
+    ///
+    /// wasmtime-wasi-http would run it on a thread that has the credentials of the container's user. Any blocking thread
+    /// started from there would inherit them.
+    fn spawn<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T, Error>> + Send + 'static,
+    ) -> Box<dyn Future<Output = Result<T, Error>> + Send> {
+        let cpu = self.0.cpu.clone();
+        let mut task = AbortOnDropJoinHandle::from(self.0.threads.spawn(async move { cpu.run(work).await }));
+        // The inner handle does not panic if the engine has shut down.
+        Box::new(async move { (&mut *task).await.unwrap_or(Err(Error::ConnectionTerminated)) })
     }
 
     /// Reserves a slot and memory for a request, until the result is dropped.
@@ -108,7 +127,7 @@ impl Outbound {
         };
         let response = timeout(options.first_byte_timeout.unwrap_or(READ_TIMEOUT), exchange).await;
         let response = response.map_err(|_| Error::ConnectionReadTimeout)??;
-        let driver = Box::new(async move {
+        let driver = self.spawn(async move {
             let _reservation = reservation;
             if let Some(connection) = connection {
                 // The guest gets any error through the body.
@@ -129,7 +148,7 @@ impl WasiHttpHooks for Outbound {
         _: Driver,
     ) -> Box<dyn Future<Output = Result<(Response<WasiBody>, Driver), Error>> + Send> {
         match self.admit(&request) {
-            Ok(reservation) => Box::new(self.clone().send(request, options.unwrap_or_default(), reservation)),
+            Ok(reservation) => self.spawn(self.clone().send(request, options.unwrap_or_default(), reservation)),
             Err(error) => Box::new(std::future::ready(Err(error))),
         }
     }

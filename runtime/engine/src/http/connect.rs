@@ -61,7 +61,6 @@ pub(super) struct Connector {
     pub(super) interface: Arc<Interface>,
     /// The proxies in the container's environment. They are reached under the pod's policies, like any server.
     pub(super) own_proxies: Matcher,
-    pub(super) threads: tokio::runtime::Handle,
 }
 
 /// An open connection.
@@ -138,9 +137,7 @@ impl Connector {
     async fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, Error> {
         let addresses = match self.interface.resolve(host) {
             Resolution::Ready(addresses) => addresses,
-            Resolution::Pending(query) => {
-                wasmtime_wasi::runtime::AbortOnDropJoinHandle::from(self.threads.spawn(query)).await
-            }
+            Resolution::Pending(query) => query.await,
         };
         match addresses {
             Ok(addresses) => Ok(addresses.into_iter().map(|ip| SocketAddr::new(ip, port)).collect()),
@@ -263,7 +260,7 @@ impl Connector {
     async fn tls_config(&self) -> Result<Arc<ClientConfig>, Error> {
         let load = || async {
             let ca_files = self.client.0.ca_files.clone();
-            let loaded = self.threads.spawn_blocking(move || load_tls_config(&ca_files)).await;
+            let loaded = crate::task::spawn_blocking(move || load_tls_config(&ca_files)).await;
             loaded.unwrap_or_else(|error| Err(error.to_string()))
         };
         // A failure is not remembered, so that a repaired file takes effect without a restart.

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use husk_core::io::{Outcome, Trap};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
-use hyper::header::{CONTENT_TYPE, HOST, HeaderValue, RETRY_AFTER};
+use hyper::header::{CONTENT_TYPE, HOST, HeaderValue, RETRY_AFTER, USER_AGENT};
 use hyper::{Request, Response, StatusCode};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use wasmtime::Store;
@@ -53,6 +53,8 @@ pub(super) struct Instances {
     parts: ServerParts,
     /// One permit per request that may run concurrently.
     slots: Arc<Semaphore>,
+    /// An additional slot for probes, so that slow clients cannot get the container restarted.
+    probe_slot: Arc<Semaphore>,
     /// Recent peak memory of one instance, in bytes.
     footprint: AtomicU64,
     /// Instances that may handle another request.
@@ -81,7 +83,17 @@ impl Instances {
         alive: mpsc::Sender<()>,
     ) -> Self {
         let slots = Arc::new(Semaphore::new((context.server.concurrency.get() as usize).min(Semaphore::MAX_PERMITS)));
-        Self { context, handler, parts, slots, footprint: 0.into(), idle: Mutex::default(), running, _alive: alive }
+        Self {
+            context,
+            handler,
+            parts,
+            slots,
+            probe_slot: Arc::new(Semaphore::new(1)),
+            footprint: 0.into(),
+            idle: Mutex::default(),
+            running,
+            _alive: alive,
+        }
     }
 
     /// Creates the first instance, so that a component that cannot be instantiated fails like any other container.
@@ -112,7 +124,12 @@ impl Instances {
     }
 
     /// Handles a request. Dropping the future, as happens when the client disconnects, terminates its instance.
-    pub(super) async fn respond(self: Arc<Self>, mut request: Request<Incoming>) -> Response<WasiBody> {
+    /// `is_direct` specifies that the request did not come through a published port.
+    pub(super) async fn respond(
+        self: Arc<Self>,
+        mut request: Request<Incoming>,
+        is_direct: bool,
+    ) -> Response<WasiBody> {
         if request.uri().authority().is_none() {
             match request.headers().get(HOST).map(HeaderValue::to_str) {
                 Some(Ok(_)) => {}
@@ -123,7 +140,14 @@ impl Instances {
                 _ => return plain(StatusCode::BAD_REQUEST, "the Host header is missing or invalid\n"),
             }
         }
-        let Some(slot) = self.acquire_slot().await else {
+        let agent = request.headers().get(USER_AGENT).map(HeaderValue::as_bytes);
+        let is_probe = is_direct && agent.is_some_and(|agent| agent.starts_with(b"kube-"));
+        let slot = tokio::select! {
+            biased;
+            slot = self.acquire_slot() => slot,
+            slot = self.probe_slot.clone().acquire_owned(), if is_probe => slot.ok(),
+        };
+        let Some(slot) = slot else {
             let message = format_args!(
                 "responding 503 to requests that waited {QUEUE_TIMEOUT:?} for a free instance; raise the container's \
                  CPU or memory limit, or the annotation husk.dev/http-concurrency"

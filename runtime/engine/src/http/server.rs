@@ -132,7 +132,7 @@ fn admit(context: &ExecContext, handles: &mut Lease, connections: usize) -> Resu
 
 async fn serve_connection(
     instances: Arc<Instances>,
-    Accepted { stream, peer, .. }: Accepted,
+    Accepted { stream, peer, is_published }: Accepted,
     mut draining: watch::Receiver<bool>,
     _charge: Charge,
 ) {
@@ -140,7 +140,7 @@ async fn serve_connection(
     let _ = set_peer_timeout(&stream, STALL_TIMEOUT);
     let interface = instances.context.interface.clone();
     let service = service_fn(move |request| {
-        let response = instances.clone().respond(request);
+        let response = instances.clone().respond(request, !is_published);
         async { Ok::<_, Infallible>(response.await) }
     });
     let mut builder = hyper::server::conn::http1::Builder::new();

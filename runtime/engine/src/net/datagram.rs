@@ -10,6 +10,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
 
 use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
@@ -27,6 +28,8 @@ use super::{Interface, Options, Protocol, Refused, canonical, in_family};
 pub(crate) const MAX_DATAGRAM: usize = 1 << 16;
 /// Number of recent peers that a socket remembers at least, in each direction.
 const RECENT_PEERS: usize = 256;
+/// Time without traffic after which a peer is forgotten. It is the default of Linux's connection tracking.
+const PEER_TIMEOUT: Duration = Duration::from_secs(120);
 /// Bytes that a queued datagram is assumed to occupy in addition to its payload.
 const QUEUE_OVERHEAD: usize = 256;
 /// Maximum number of unwanted datagrams that one poll discards before it yields.
@@ -245,7 +248,9 @@ impl DatagramSocket {
                 (_, Some(uplink)) => {
                     let Poll::Ready((payload, from)) = uplink.poll_receive(context)? else { continue };
                     // The uplink's port is not published, so it accepts only replies.
-                    return Poll::Ready(Ok(self.servers.get(&from).map(|server| (payload, *server))));
+                    let connected = self.remote.filter(|_| uplink.connected_to == Some(from));
+                    let server = connected.or_else(|| self.servers.get(&from).copied());
+                    return Poll::Ready(Ok(server.map(|server| (payload, server))));
                 }
                 (_, None) => {}
             }
@@ -328,11 +333,12 @@ async fn wait_for_error(socket: Arc<UdpSocket>) -> io::Error {
     socket.async_io(Interest::ERROR, take).await.unwrap_or_else(|error| error)
 }
 
-/// A map that keeps at least the [`RECENT_PEERS`] keys that were inserted last, and at most twice as many.
+/// A map that keeps at least the [`RECENT_PEERS`] keys that were inserted last, and at most twice as many. An entry
+/// expires when it has not been used for [`PEER_TIMEOUT`].
 #[derive(Debug)]
 struct Recent<V> {
-    current: HashMap<SocketAddr, V>,
-    previous: HashMap<SocketAddr, V>,
+    current: HashMap<SocketAddr, (V, Instant)>,
+    previous: HashMap<SocketAddr, (V, Instant)>,
 }
 
 impl<V> Default for Recent<V> {
@@ -342,14 +348,18 @@ impl<V> Default for Recent<V> {
 }
 
 impl<V> Recent<V> {
-    fn get(&self, peer: &SocketAddr) -> Option<&V> {
-        self.current.get(peer).or_else(|| self.previous.get(peer))
+    fn get(&mut self, peer: &SocketAddr) -> Option<&V> {
+        let (value, used) = self.current.get_mut(peer).or_else(|| self.previous.get_mut(peer))?;
+        (used.elapsed() < PEER_TIMEOUT).then(|| {
+            *used = Instant::now();
+            &*value
+        })
     }
 
     fn insert(&mut self, peer: SocketAddr, value: V) {
         if self.current.len() >= RECENT_PEERS && !self.current.contains_key(&peer) {
             self.previous = std::mem::take(&mut self.current);
         }
-        self.current.insert(peer, value);
+        self.current.insert(peer, (value, Instant::now()));
     }
 }

@@ -9,12 +9,15 @@ use std::sync::atomic::Ordering;
 use rustix::io::Errno;
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
 
 use super::ports::{Inbox, OpenPort, Port};
 use super::{LookupError, Network, Options, Ports, Protocol, Refused, Resolution, Route, canonical, in_family};
 
 /// Lowest port that can be bound without privileges.
 const FIRST_UNPRIVILEGED: u16 = 1024;
+/// Maximum number of a container's closed connections that still send data.
+const MAX_LINGERING: usize = 8;
 /// Maximum length of a host name, with the trailing dot.
 const MAX_NAME_LENGTH: usize = 254;
 
@@ -29,6 +32,8 @@ pub(crate) struct Interface {
     pub(crate) ports: Ports,
     /// Maximum size of a socket's kernel buffer in each direction, in bytes.
     pub(crate) socket_buffer: u64,
+    /// One permit per connection that may finish sending after the guest has closed it.
+    pub(crate) lingering: Arc<Semaphore>,
 }
 
 /// A bound kernel socket.
@@ -39,7 +44,7 @@ pub(crate) struct Bound {
     pub(crate) local: SocketAddr,
     /// The local address in the kernel.
     pub(crate) real: SocketAddr,
-    /// Whether the guest asked for localhost, in which case the socket gets no traffic from published ports.
+    /// Whether the guest asked for localhost, in which case other pods and published ports cannot reach the socket.
     pub(crate) is_localhost: bool,
 }
 
@@ -62,6 +67,11 @@ impl From<Refused> for io::Error {
 }
 
 impl Interface {
+    /// Returns the initial value of [`lingering`](Self::lingering).
+    pub(crate) fn linger_permits() -> Arc<Semaphore> {
+        Arc::new(Semaphore::new(MAX_LINGERING))
+    }
+
     /// Returns the default socket options.
     pub(crate) fn options(&self) -> Options {
         Options::new(self.socket_buffer)
@@ -73,7 +83,10 @@ impl Interface {
             return Err(Errno::ACCESS.into());
         }
         let (requested, is_host) = (canonical(requested), self.network.is_host_network());
-        let is_localhost = requested.ip() != self.ip && is_localhost(requested.ip());
+        let is_localhost = match requested.ip() {
+            ip if is_host => ip.is_loopback(),
+            ip => ip != self.ip && is_localhost(ip),
+        };
         let pod_address = SocketAddrV4::new(self.ip, requested.port());
         let address = match requested.ip() {
             _ if is_host => requested,
@@ -144,7 +157,8 @@ impl Interface {
         Ok(match self.network.route(protocol, source_port, address)? {
             Route::Host(real) => Destination { real, is_from_pod_address: false },
             Route::Pod(port) => {
-                let real = self.ports.locate(protocol, port).ok_or(Refused::NoListener)?;
+                let is_reachable = |open: &Port| open.inbox.is_some() || *port.ip() == self.ip;
+                let real = self.ports.get(protocol, port).filter(is_reachable).ok_or(Refused::NoListener)?.bound;
                 Destination { real, is_from_pod_address: !is_host && real.is_ipv4() }
             }
         })

@@ -5,6 +5,7 @@ use std::net::{Shutdown, SocketAddr};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::{Buf as _, Bytes};
@@ -13,16 +14,20 @@ use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::task::{JoinError, JoinHandle};
 use wasmtime_wasi::p2::{
     DynInputStream, DynOutputStream, InputStream, OutputStream, Pollable, StreamError, StreamResult,
 };
-use wasmtime_wasi::runtime::{AbortOnDropJoinHandle, poll_noop};
+use wasmtime_wasi::runtime::poll_noop;
 
 use crate::buffers::{NOT_PERMITTED, STREAM_BUFFER};
-use crate::net::Interface;
+use crate::net::{Interface, reset};
 
 /// Maximum number of bytes in one read or write.
 const CHUNK: usize = STREAM_BUFFER as usize;
+/// Maximum time for sending the rest of the last write after the guest has closed the connection.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An established connection, shared by its socket and its two streams.
 #[derive(Debug)]
@@ -84,13 +89,35 @@ impl Connection {
         Ok(())
     }
 
-    async fn flush(self: Arc<Self>, mut bytes: Bytes) -> io::Result<()> {
-        let mut result = Ok(());
-        while result.is_ok() && !bytes.is_empty() {
-            result = self.stream.async_io(Interest::WRITABLE, || self.send(&mut bytes)).await;
+    /// Sends `bytes`. If the guest closes the stream meanwhile, `closed` receives the permit to go on for a while.
+    async fn flush(
+        self: Arc<Self>,
+        mut bytes: Bytes,
+        closed: oneshot::Receiver<OwnedSemaphorePermit>,
+    ) -> io::Result<()> {
+        let sending = async {
+            while !bytes.is_empty() {
+                self.stream.async_io(Interest::WRITABLE, || self.send(&mut bytes)).await?;
+            }
+            Ok(())
+        };
+        let deadline = async {
+            if let Ok(_permit) = closed.await {
+                tokio::time::sleep(LINGER_TIMEOUT).await;
+                self.interface.report_timeout(self.peer, &io::ErrorKind::TimedOut.into());
+            }
+        };
+        tokio::select! {
+            result = sending => {
+                self.update_output(|output| output.is_flushing = false);
+                result
+            }
+            () = deadline => {
+                // The peer must not mistake the truncated stream for a complete one.
+                reset(&self.stream);
+                Err(io::ErrorKind::TimedOut.into())
+            }
         }
-        self.update_output(|output| output.is_flushing = false);
-        result
     }
 
     fn stream_error(&self, error: io::Error) -> StreamError {
@@ -148,17 +175,38 @@ impl Pollable for Reader {
 struct Writer {
     connection: Arc<Connection>,
     /// The task that sends the part of the last write for which the kernel had no room.
-    flush: Option<AbortOnDropJoinHandle<io::Result<()>>>,
+    flush: Option<(JoinHandle<io::Result<()>>, oneshot::Sender<OwnedSemaphorePermit>)>,
     /// An error that the guest has not received yet.
     error: Option<io::Error>,
 }
 
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.linger();
+    }
+}
+
 impl Writer {
+    /// Lets the last write complete in the background, as `close` does on Linux, if the container has a permit left.
+    fn linger(&mut self) {
+        if self.flush.is_some()
+            && let Ok(permit) = self.connection.interface.lingering.clone().try_acquire_owned()
+            && let Some((_, closed)) = self.flush.take()
+        {
+            // The task may have just finished.
+            let _ = closed.send(permit);
+        }
+    }
+
+    fn finish_flush(&mut self, result: Result<io::Result<()>, JoinError>) {
+        (self.flush, self.error) = (None, result.unwrap_or_else(|error| Err(error.into())).err());
+    }
+
     /// Returns whether the stream can accept a write.
     fn is_idle(&mut self) -> StreamResult<bool> {
-        if let Some(flush) = &mut self.flush {
-            let Some(result) = poll_noop(Pin::new(flush)) else { return Ok(false) };
-            (self.flush, self.error) = (None, result.err());
+        if let Some((task, _)) = &mut self.flush {
+            let Some(result) = poll_noop(Pin::new(task)) else { return Ok(false) };
+            self.finish_flush(result);
         }
         if let Some(error) = self.error.take() {
             self.connection.output().is_closed = true;
@@ -187,7 +235,8 @@ impl OutputStream for Writer {
             _ if bytes.is_empty() => return Ok(()),
             _ => {
                 self.connection.output().is_flushing = true;
-                self.flush = Some(tokio::spawn(self.connection.clone().flush(bytes)).into());
+                let (closed, receiver) = oneshot::channel();
+                self.flush = Some((tokio::spawn(self.connection.clone().flush(bytes, receiver)), closed));
                 return Ok(());
             }
         }
@@ -199,7 +248,8 @@ impl OutputStream for Writer {
     }
 
     async fn cancel(&mut self) {
-        // As with `close` on Linux, data that was accepted is still sent.
+        // Without a permit, the guest waits until its data is sent.
+        self.linger();
         self.ready().await;
     }
 }
@@ -207,9 +257,9 @@ impl OutputStream for Writer {
 #[async_trait]
 impl Pollable for Writer {
     async fn ready(&mut self) {
-        if let Some(flush) = &mut self.flush {
-            self.error = flush.await.err();
-            self.flush = None;
+        if let Some((task, _)) = &mut self.flush {
+            let result = task.await;
+            self.finish_flush(result);
         }
     }
 }

@@ -33,6 +33,7 @@ use crate::limits::MemoryLimiter;
 use crate::log::{Log, Stream};
 use crate::net::{Egress, HttpClient, HttpClientConfig, Interface, Ports, Protocol, Standalone};
 use crate::proc_fd::ProcFds;
+use crate::scheduler::CpuScheduler;
 use crate::signal::Pending;
 use crate::stdio::{NullSink, Stdio};
 use crate::wasi::{self, WasiConfig};
@@ -41,6 +42,7 @@ use crate::wasi::{self, WasiConfig};
 fn pod(ports: &Ports, ip: [u8; 4]) -> Guest {
     let hosts = vec![("localhost".into(), ip.into()), ("db".into(), Ipv4Addr::new(127, 77, 0, 99))];
     let interface = Arc::new(Interface {
+        lingering: Interface::linger_permits(),
         ip: ip.into(),
         is_enabled: true,
         network: Arc::new(Standalone::new(hosts, Egress::Deny)),
@@ -48,7 +50,9 @@ fn pod(ports: &Ports, ip: [u8; 4]) -> Guest {
         socket_buffer: crate::Bounds::default().socket_buffer,
     });
     let (client, threads) = (HttpClient::new(HttpClientConfig::default()), tokio::runtime::Handle::current());
-    let outbound = Outbound::new(client, interface.clone(), Arc::new(Account::for_node(None)), &[], threads.clone());
+    let cpu = Arc::new(CpuScheduler::new(1, &threads, None).entity(Default::default()));
+    let outbound =
+        Outbound::new(client, interface.clone(), Arc::new(Account::for_node(None)), cpu, &[], threads.clone());
     let stdio = Stdio { stdin: None, stdout: Arc::new(NullSink), stderr: Arc::new(NullSink), is_terminal: false };
     let buffers = Buffers::new(Arc::new(Account::for_node(None)), crate::Bounds::default().socket_buffer, &stdio);
     let wasi =
@@ -182,7 +186,10 @@ async fn other_pods_and_host_localhost_are_unreachable() {
     let (mut one, mut other) = (pod(&ports, [127, 77, 2, 1]), pod(&ports, [127, 77, 2, 2]));
     let (mut one, mut other) = (sockets(&mut one), sockets(&mut other));
     let _listener = one.listen_on(IpAddressFamily::Ipv4, "127.0.0.1:8080").await.expect("listens");
-    assert_eq!(refused(other.connect_to("127.0.0.1:8080").await), ErrorCode::ConnectionRefused);
+    for address in ["127.0.0.1:8080", "127.77.2.1:8080"] {
+        assert_eq!(refused(other.connect_to(address).await), ErrorCode::ConnectionRefused);
+    }
+    one.connect_to("127.0.0.1:8080").await.expect("its own localhost");
 
     // A host service on localhost, then on all addresses. The second would otherwise be reachable at every pod's
     // address.

@@ -92,13 +92,17 @@ impl Network for PodNetwork {
     }
 
     fn proxy_use(&self, host: &str, port: u16) -> ProxyUse {
-        let (is_api_port, is_open) = {
+        let (is_api_port, is_cluster_ip, is_open) = {
             let table = self.node.table();
             let is_open = table.pods.get(&self.ip).is_some_and(|pod| table.has_open_egress(pod));
-            (table.config.unauthenticated_api.is_some_and(|api| api.port() == port), is_open)
+            (
+                table.config.unauthenticated_api.is_some_and(|api| api.port() == port),
+                host.parse().is_ok_and(|ip| table.service_at(ip).is_some()),
+                is_open,
+            )
         };
         // A proxy on the node could reach the unauthenticated port under any name.
-        if is_api_port || self.names.is_local(host) {
+        if is_api_port || is_cluster_ip || self.names.is_local(host) {
             return ProxyUse::Never;
         }
         // Proxies accept forms of IP addresses such as `127.1` and `0x7f000001`.

@@ -7,7 +7,9 @@ use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream, ToSocketAddrs, UdpSocket};
 use std::time::Duration;
 
-use self::network::{echo_datagrams, hoard_headers, hoard_lookups, hoard_requests, request, use_socket_options};
+use self::network::{
+    echo_datagrams, fill_and_close, hoard_headers, hoard_lookups, hoard_requests, request, use_socket_options,
+};
 
 /// A count that exceeds every per-guest limit.
 const TOO_MANY: usize = 100_000;
@@ -50,6 +52,7 @@ fn attempt(words: &[&str]) -> io::Result<()> {
         ["list"] => listings(drop),
         ["options", address] => use_socket_options(address),
         ["echo-datagrams", address] => echo_datagrams(address),
+        ["fill-and-close", address] => fill_and_close(address),
         ["hoard-lookups"] => hoard_lookups(),
         ["hoard-requests"] => hoard_requests(),
         ["hoard-headers"] => hoard_headers(),

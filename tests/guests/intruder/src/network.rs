@@ -12,6 +12,8 @@ use crate::TOO_MANY;
 
 /// `EACCES` in wasi-libc.
 const ACCESS_DENIED: i32 = 2;
+/// `ECONNREFUSED` in wasi-libc.
+const REFUSED: i32 = 14;
 
 /// Sets the options of `std` on a connection to an echo server, and checks their effect.
 pub(crate) fn use_socket_options(address: &str) -> io::Result<()> {
@@ -38,6 +40,19 @@ pub(crate) fn use_socket_options(address: &str) -> io::Result<()> {
     Ok(())
 }
 
+/// Writes to a peer that does not read until the buffers are full, prints the number of bytes accepted, and closes.
+pub(crate) fn fill_and_close(address: &str) -> io::Result<()> {
+    let mut stream = TcpStream::connect(address)?;
+    stream.set_nonblocking(true)?;
+    let mut accepted = 0;
+    for _ in 0..20 {
+        accepted += std::iter::from_fn(|| stream.write(&[7; 1 << 16]).ok()).take(TOO_MANY).sum::<usize>();
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    println!("{accepted}");
+    Ok(())
+}
+
 pub(crate) fn echo_datagrams(address: &str) -> io::Result<()> {
     let (socket, mut buffer) = (UdpSocket::bind(address)?, vec![0; 1 << 16]);
     println!("listening");
@@ -51,7 +66,7 @@ pub(crate) fn echo_datagrams(address: &str) -> io::Result<()> {
 /// Starts lookups and never drops them.
 pub(crate) fn hoard_lookups() -> io::Result<()> {
     let network = instance_network::instance_network();
-    for number in 0..TOO_MANY {
+    for number in 0..TOO_MANY / 20 {
         std::mem::forget(ip_name_lookup::resolve_addresses(&network, &format!("host-{number}.example")));
     }
     Ok(())
@@ -60,6 +75,7 @@ pub(crate) fn hoard_lookups() -> io::Result<()> {
 fn start_request(authority: &str) -> Result<FutureIncomingResponse, ErrorCode> {
     let request = OutgoingRequest::new(Fields::new());
     request.set_scheme(Some(&Scheme::Http)).and(request.set_authority(Some(authority))).expect("a valid URL");
+    request.set_path_with_query(Some("/")).expect("a valid path");
     outgoing_handler::handle(request, None)
 }
 
@@ -71,6 +87,7 @@ pub(crate) fn request(authority: &str) -> io::Result<u16> {
     });
     response.map(|response| response.status()).map_err(|code| match code {
         ErrorCode::DestinationIpProhibited => io::Error::from_raw_os_error(ACCESS_DENIED),
+        ErrorCode::ConnectionRefused => io::Error::from_raw_os_error(REFUSED),
         code => io::Error::other(format!("{code:?}")),
     })
 }

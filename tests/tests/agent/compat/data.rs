@@ -112,7 +112,8 @@ fn assert_finished_pods_are_kept(world: &World, objects: &[Value]) {
     for name in ["succeeded", "failed"] {
         let released = released_pod(objects, name);
         // Records hold monotonic times, which are shown relative to the current wall clock.
-        let may_differ = |path: &str| path.ends_with("Time") || path.ends_with("At");
+        // Release 1 reported 127.0.0.1 instead of the node's address.
+        let may_differ = |path: &str| path.ends_with("Time") || path.ends_with("At") || path.contains(".hostIP");
         assert_contains(&current(world, released)["status"], &recorded_status(released), name, &may_differ);
     }
 }
