@@ -7,10 +7,12 @@ mod io;
 mod server;
 
 use std::any::Any;
+use std::pin::Pin;
 
 use hyper::HeaderMap;
 use wasmtime::component::Linker;
 use wasmtime_wasi::WasiView as _;
+use wasmtime_wasi::runtime::poll_noop;
 use wasmtime_wasi_http::p2::bindings::http::types::Method;
 use wasmtime_wasi_http::p2::body::HostOutgoingBody;
 use wasmtime_wasi_http::p2::types::{
@@ -57,7 +59,7 @@ pub(crate) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
 }
 
 /// Returns the host memory behind an entry of a resource table, or 0 if it does not belong to `wasi:http`.
-pub(crate) fn held_bytes(resource: &dyn Any) -> u64 {
+pub(crate) fn held_bytes(resource: &mut dyn Any) -> u64 {
     let body = |has_body: bool| if has_body { 2 * BODY_CHUNK } else { 0 };
     let bytes = if let Some(fields) = resource.downcast_ref::<FieldMap>() {
         header_bytes(fields)
@@ -70,12 +72,17 @@ pub(crate) fn held_bytes(resource: &dyn Any) -> u64 {
         header_bytes(&response.headers) + body(response.body.is_some())
     } else if let Some(response) = resource.downcast_ref::<HostIncomingResponse>() {
         header_bytes(&response.headers)
-    } else if let Some(response) = resource.downcast_ref::<HostFutureIncomingResponse>() {
+    } else if let Some(response) = resource.downcast_mut::<HostFutureIncomingResponse>() {
+        if let HostFutureIncomingResponse::Pending(task) = response
+            && task.is_finished()
+            && let Some(result) = poll_noop(Pin::new(task))
+        {
+            *response = HostFutureIncomingResponse::Ready(result);
+        }
         // A request in progress has its own charge.
         match response {
-            HostFutureIncomingResponse::Pending(task) if !task.is_finished() => 0,
-            HostFutureIncomingResponse::Consumed => 0,
-            HostFutureIncomingResponse::Pending(_) | HostFutureIncomingResponse::Ready(_) => MAX_HEAD,
+            HostFutureIncomingResponse::Ready(Ok((response, _))) => header_bytes(response.headers()),
+            _ => 0,
         }
     } else {
         body(resource.is::<HostOutgoingBody>())

@@ -60,7 +60,7 @@ pub(crate) fn add_to_linker(_: &mut Linker<Guest>) -> wasmtime::Result<()> {
     Ok(())
 }
 
-pub(crate) fn held_bytes(_: &dyn Any) -> u64 {
+pub(crate) fn held_bytes(_: &mut dyn Any) -> u64 {
     0
 }
 

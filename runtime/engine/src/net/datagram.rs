@@ -35,6 +35,9 @@ const QUEUE_OVERHEAD: usize = 256;
 /// Maximum number of unwanted datagrams that one poll discards before it yields.
 const MAX_DISCARDED: usize = 32;
 
+/// A payload and its sender's address.
+type Datagram = (Vec<u8>, SocketAddr);
+
 /// The sending side of a socket's queue for datagrams from published ports.
 #[derive(Clone, Debug)]
 pub(crate) struct DatagramQueue {
@@ -211,7 +214,7 @@ impl DatagramSocket {
     }
 
     /// Receives a datagram with its sender's address, in the guest's address family.
-    pub(crate) fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<io::Result<(Vec<u8>, SocketAddr)>> {
+    pub(crate) fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Datagram>> {
         for _ in 0..MAX_DISCARDED {
             let Some((payload, from)) = ready!(self.poll_sources(context))? else { continue };
             if self.remote.is_none_or(|remote| remote == from) {
@@ -224,7 +227,7 @@ impl DatagramSocket {
     }
 
     /// Polls the sources in rotation. Yields `None` for a datagram that is discarded.
-    fn poll_sources(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Option<(Vec<u8>, SocketAddr)>>> {
+    fn poll_sources(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Option<Datagram>>> {
         const SOURCES: usize = 3;
         for _ in 0..SOURCES {
             self.next_source = (self.next_source + 1) % SOURCES;
@@ -304,7 +307,7 @@ impl Outlet {
         Ok(())
     }
 
-    fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<io::Result<(Vec<u8>, SocketAddr)>> {
+    fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Datagram>> {
         if self.connected_to.is_some() {
             let error = self.error.get_or_insert_with(|| Box::pin(wait_for_error(self.socket.clone())));
             if let Poll::Ready(error) = error.as_mut().poll(context) {
