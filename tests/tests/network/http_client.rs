@@ -108,7 +108,10 @@ fn proxy_in_the_container_environment_is_used() {
 fn concurrent_requests_are_charged_and_bounded() {
     let Some(mut site) = Site::start("").filter(|_| has_curl()) else { return };
     peers::serve("192.0.2.7:80", peers::reflect);
-    peers::serve("192.0.2.7:81", |mut stream| drop(write!(stream, "HTTP/1.1 200 OK\r\nBig: {}", "x".repeat(1 << 20))));
+    peers::serve("192.0.2.7:81", |mut stream| {
+        read_head(&mut stream);
+        let _ = write!(stream, "HTTP/1.1 200 OK\r\nBig: {}", "x".repeat(1 << 20));
+    });
     peers::serve("192.0.2.7:82", |mut stream| {
         read_head(&mut stream);
         let _ = write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: 1000\r\n\r\n");
@@ -118,7 +121,7 @@ fn concurrent_requests_are_charged_and_bounded() {
     let ip = site.run("web", &pod("web", "web", "", container));
     let get = |path: &str| curl(&[&format!("http://{ip}:8080{path}")]).expect(path);
     assert_eq!(get("/fan-out?n=8&url=http://192.0.2.7/"), "succeeded=8 failed=0");
-    assert!(get("/fetch?url=http://192.0.2.7:81/").contains("Http"));
+    assert!(get("/fetch?url=http://192.0.2.7:81/").contains("HttpResponseHeaderSectionSize"));
     let outcome = get("/fan-out?n=200&url=http://192.0.2.7:82/");
     assert!(outcome.starts_with("succeeded=") && !outcome.ends_with("failed=0"), "{outcome}");
     site.event("web", "NetworkOverloaded", "rejecting outgoing HTTP requests: the memory limit is reached");
