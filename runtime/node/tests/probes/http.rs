@@ -146,16 +146,18 @@ async fn named_host_and_port_are_resolved() {
         let get = format!("httpGet: {{host: {host}, port: {port}, path: /200}}");
         format!("{ports}, {}", probe(&get))
     };
+    // A label of more than 63 octets cannot be encoded (RFC 1035), so the lookup fails without sending a query.
+    let unknown = format!("{}.invalid", "x".repeat(64));
     let containers = [
         ("named", get("localhost", "web")),
-        ("unknown-host", get("nowhere.invalid", "web")),
+        ("unknown-host", get(&unknown, "web")),
         ("unknown-port", get("127.0.0.1", "ftp")),
     ];
     let pod = node.apply("names", &containers);
     node.wait_until_ready(&pod, "named").await;
     assert!(server.seen().iter().all(|request| request.host == format!("localhost:{port}")), "{:?}", server.seen());
     let message = node.wait_for_event(&pod, "unknown-host", "Unhealthy").await;
-    assert!(message.contains(": dial tcp: lookup nowhere.invalid: "), "{message}");
+    assert!(message.contains(&format!(": dial tcp: lookup {unknown}: ")), "{message}");
     // A probe that cannot be run yields an unknown state, not a failure.
     let message = node.wait_for_event(&pod, "unknown-port", "Unhealthy").await;
     let beginning = "Readiness probe errored and resulted in unknown state: ";
