@@ -4,6 +4,7 @@ use husk_api::RawObject;
 use serde_json::Value;
 
 use crate::metadata::{remove_metadata, set_identity};
+use crate::registry::admission::Admission;
 use crate::registry::incoming::{self, FieldValidation, apply_path_identity};
 use crate::registry::patch::Applier;
 use crate::registry::{ObjectRef, Registry, WriteOptions, Written, services};
@@ -64,6 +65,8 @@ pub(super) async fn create(
         let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
         if attempt == 0 {
             (resource.strategy.default)(&mut object);
+            let (object_ref, warnings) = (&mut object, &mut warnings);
+            Admission { registry, resource, subresource: "", object: object_ref, old: None, warnings }.run().await?;
             let mut errors = reading.refused.clone();
             errors.extend((resource.strategy.validate)(&object, registry.node_info()));
             if !errors.is_empty() {

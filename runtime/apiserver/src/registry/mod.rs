@@ -2,6 +2,7 @@
 //!
 //! The HTTP handlers and the controllers both write through the [`Registry`]. Nothing in this module depends on HTTP.
 
+mod admission;
 pub(crate) mod budgets;
 mod create;
 mod delete;

@@ -4,6 +4,7 @@ use husk_api::RawObject;
 use serde_json::Value;
 
 use crate::metadata::is_removable;
+use crate::registry::admission::Admission;
 use crate::registry::incoming::{self, FieldValidation, apply_path_identity};
 use crate::registry::patch::{Applier, Patch};
 use crate::registry::{ObjectRef, Registry, WriteOptions, Written, create, services};
@@ -93,7 +94,7 @@ async fn change(
         let current = storage.get(&key).await.map_err(failed)?;
         let current = current.ok_or_else(|| ApiError::not_found(resource, target.name))?;
         decoded.value = desired(&current)?;
-        let (object, warnings) = candidate(registry, target, &requested, &current, &decoded)?;
+        let (object, warnings) = candidate(registry, target, &requested, &current, &decoded).await?;
         let Some(mut object) = object else { return Ok(updated(current, warnings)) };
         (resource.strategy.settle)(&mut object, registry.node_info());
         let allocation = services::allocate(registry, resource, &mut object, Some(&current)).await?;
@@ -120,7 +121,7 @@ async fn change(
 
 /// Computes and validates the updated object. Returns `None` for a no-op update, and also returns warnings for the
 /// client.
-fn candidate(
+async fn candidate(
     registry: &Registry,
     target: ObjectRef<'_>,
     requested: &UpdateOptions,
@@ -158,6 +159,10 @@ fn candidate(
         warnings.extend(strategy_warnings);
     }
     (resource.strategy.default)(&mut object);
+    let subresource = target.subresource.map_or("", |subresource| subresource.name);
+    let admission =
+        Admission { registry, resource, subresource, object: &mut object, old: Some(current), warnings: &mut warnings };
+    admission.run().await?;
     for field in ["uid", "resourceVersion"] {
         object["metadata"][field] = current["metadata"][field].clone();
     }

@@ -1,0 +1,8 @@
+//! Admission for storage.
+
+use super::Admission;
+use crate::status::ApiError;
+
+pub(super) async fn admit(_: &mut Admission<'_>) -> Result<(), ApiError> {
+    Ok(())
+}

@@ -1,0 +1,170 @@
+//! The summary of a pod on which the controllers base their decisions. It is a fraction of the size of a `Pod`.
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde_json::Value;
+
+use crate::plan::{Kind, Propagation, Target, Write};
+
+/// Prefixes of the annotations that controllers read.
+const KEPT_ANNOTATIONS: [&str; 2] = ["batch.kubernetes.io/", "controller.kubernetes.io/"];
+
+/// The fields of a pod that controllers read.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct PodInfo {
+    /// Metadata without `managedFields`, and with only the annotations that controllers read.
+    pub metadata: ObjectMeta,
+    /// `status.phase`.
+    pub phase: String,
+    /// `status.reason`, such as `Evicted`.
+    pub reason: String,
+    /// `status.conditions`.
+    pub conditions: Vec<PodCondition>,
+    /// Sum of the restart counts of all containers, including init containers.
+    pub restarts: i32,
+    /// The containers that are terminated, init containers first.
+    pub exits: Vec<ContainerExit>,
+    /// Reason and message of the first container that is waiting because of an error.
+    pub waiting: Option<(String, String)>,
+}
+
+/// A condition of a pod.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PodCondition {
+    /// `type`.
+    pub kind: String,
+    /// `True`, `False` or `Unknown`.
+    pub status: String,
+    /// `reason`.
+    pub reason: String,
+    /// `message`.
+    pub message: String,
+    /// `lastTransitionTime`.
+    pub since: Option<Timestamp>,
+}
+
+/// The termination of a container.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ContainerExit {
+    /// Name of the container.
+    pub container: String,
+    /// Exit code.
+    pub code: i32,
+    /// Time of the exit.
+    pub finished_at: Option<Timestamp>,
+}
+
+impl PodInfo {
+    /// Summarises a Pod object.
+    pub fn from_json(pod: &Value) -> Self {
+        let mut metadata: ObjectMeta = husk_api::from_json(&pod["metadata"]).unwrap_or_default();
+        metadata.managed_fields = None;
+        if let Some(annotations) = &mut metadata.annotations {
+            annotations.retain(|key, _| KEPT_ANNOTATIONS.iter().any(|prefix| key.starts_with(prefix)));
+        }
+        metadata.annotations.take_if(|annotations| annotations.is_empty());
+        let status = &pod["status"];
+        let containers = || items(&status["initContainerStatuses"]).iter().chain(items(&status["containerStatuses"]));
+        let condition = |condition: &Value| PodCondition {
+            kind: text(&condition["type"]),
+            status: text(&condition["status"]),
+            reason: text(&condition["reason"]),
+            message: text(&condition["message"]),
+            since: time(&condition["lastTransitionTime"]),
+        };
+        let exit = |container: &Value| {
+            let terminated = container["state"].get("terminated")?;
+            let (code, finished_at) = (number(&terminated["exitCode"]), time(&terminated["finishedAt"]));
+            Some(ContainerExit { container: text(&container["name"]), code, finished_at })
+        };
+        let waiting = containers()
+            .filter_map(|container| container["state"].get("waiting"))
+            .map(|waiting| (text(&waiting["reason"]), text(&waiting["message"])))
+            .find(|(reason, _)| !matches!(reason.as_str(), "" | "ContainerCreating" | "PodInitializing"));
+        Self {
+            metadata,
+            phase: text(&status["phase"]),
+            reason: text(&status["reason"]),
+            conditions: items(&status["conditions"]).iter().map(condition).collect(),
+            restarts: containers().map(|container| number(&container["restartCount"])).fold(0, i32::saturating_add),
+            exits: containers().filter_map(exit).collect(),
+            waiting,
+        }
+    }
+
+    /// Returns the name of the pod.
+    pub fn name(&self) -> &str {
+        self.metadata.name.as_deref().unwrap_or_default()
+    }
+
+    /// Returns the value of a label.
+    pub fn label(&self, key: &str) -> Option<&str> {
+        self.metadata.labels.as_ref()?.get(key).map(String::as_str)
+    }
+
+    /// Returns the condition of the given type.
+    pub fn condition(&self, kind: &str) -> Option<&PodCondition> {
+        self.conditions.iter().find(|condition| condition.kind == kind)
+    }
+
+    /// Returns whether the phase is `Succeeded` or `Failed`.
+    pub fn is_finished(&self) -> bool {
+        matches!(self.phase.as_str(), "Succeeded" | "Failed")
+    }
+
+    /// Returns whether the pod has a deletion timestamp.
+    pub fn is_deleted(&self) -> bool {
+        self.metadata.deletion_timestamp.is_some()
+    }
+
+    /// Returns whether the pod is neither finished nor deleted.
+    pub fn is_active(&self) -> bool {
+        !self.is_finished() && !self.is_deleted()
+    }
+
+    /// Returns whether the pod is deleted and not finished yet.
+    pub fn is_terminating(&self) -> bool {
+        self.is_deleted() && !self.is_finished()
+    }
+
+    /// Returns whether the condition `Ready` is true.
+    pub fn is_ready(&self) -> bool {
+        self.condition("Ready").is_some_and(|ready| ready.status == "True")
+    }
+
+    /// Returns the time at which a ready pod has been ready for `min_ready_seconds`, or `None` if it is not ready.
+    pub fn available_at(&self, min_ready_seconds: i32) -> Option<Timestamp> {
+        let ready = self.condition("Ready").filter(|ready| ready.status == "True")?;
+        if min_ready_seconds <= 0 {
+            return Some(Timestamp::MIN);
+        }
+        ready.since?.checked_add(SignedDuration::from_secs(min_ready_seconds.into())).ok()
+    }
+
+    /// Returns the pod as the target of a write.
+    pub fn target(&self) -> Target {
+        Target::new(Kind::of::<Pod>(), &self.metadata)
+    }
+
+    /// Returns the write that deletes the pod.
+    pub fn delete(&self) -> Write {
+        Write::Delete { target: self.target(), propagation: Propagation::Background }
+    }
+}
+
+fn items(list: &Value) -> &[Value] {
+    list.as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().unwrap_or_default().to_owned()
+}
+
+fn number(value: &Value) -> i32 {
+    value.as_i64().and_then(|number| i32::try_from(number).ok()).unwrap_or_default()
+}
+
+fn time(value: &Value) -> Option<Timestamp> {
+    value.as_str()?.parse().ok()
+}
