@@ -1,6 +1,21 @@
 //! Reasons of the `DisruptionTarget` condition, which marks a pod that is terminated externally (COND-06).
 
+use alloc::string::String;
+
 use serde::{Deserialize, Serialize};
+
+use crate::selector::Selector;
+
+/// The number of disruptions that a PodDisruptionBudget currently allows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BudgetAllowance {
+    /// `metadata.namespace`.
+    pub namespace: String,
+    /// `spec.selector`.
+    pub selector: Selector,
+    /// `status.disruptionsAllowed`.
+    pub disruptions_allowed: i64,
+}
 
 /// Reason of the condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

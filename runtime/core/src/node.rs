@@ -26,6 +26,7 @@ use shutdown::Shutdown;
 use crate::admission::NodeState;
 use crate::backoff::BackoffConfig;
 use crate::deletion::Deletion;
+use crate::disruption::BudgetAllowance;
 use crate::eviction::Pressure;
 use crate::io::{Action, Input, InstanceRef, PodUid};
 use crate::pod::{DeferredKey, Pod, ProbeResult, SyncContext};
@@ -91,6 +92,8 @@ pub struct Node {
     state: NodeState,
     allocations: Allocations,
     groups: Groups,
+    /// The disruption budgets, which preemption tries not to violate.
+    budgets: Vec<BudgetAllowance>,
     /// Deferred resizes, which are retried when resources are freed.
     deferred: BTreeSet<DeferredKey>,
     /// The resources under pressure.
@@ -300,6 +303,7 @@ impl Node {
     fn update_state(&mut self, now: Instant, state: NodeState) {
         let taints_changed = state.taints != self.state.taints;
         self.state = state;
+        self.allocations.awaits_node_state = false;
         self.allocations.request_retry();
         if taints_changed {
             let admitted: Vec<PodUid> =

@@ -43,6 +43,8 @@ pub(super) struct Allocations {
     host_ports: Vec<(PodUid, Vec<HostPort>)>,
     /// Whether pending pods and deferred resizes should be retried.
     needs_retry: bool,
+    /// Whether queued pods stay pending until the node's state is reported.
+    pub(super) awaits_node_state: bool,
 }
 
 /// The reason why a pod cannot be admitted now.
@@ -200,6 +202,13 @@ pub(super) fn with_pod_count(mut requests: ResourceList) -> ResourceList {
 }
 
 impl Node {
+    /// Keeps the pods that are restored as pending from being admitted before the next
+    /// [`Input::NodeChanged`](crate::Input::NodeChanged), even if they are applied again. Until then the node appears
+    /// to have no limits.
+    pub fn await_node_state(&mut self) {
+        self.allocations.awaits_node_state = true;
+    }
+
     /// Sets the host ports that a pod needs (NET-02). They are not part of its record, so the driver sets them before
     /// it applies or restores the pod, and clears them when the pod is forgotten.
     pub fn set_host_ports(&mut self, pod: &PodUid, ports: Vec<HostPort>) {
@@ -223,7 +232,10 @@ impl Node {
     /// Admits a pending pod if it fits, and otherwise records the reason.
     pub(super) fn try_admit(&mut self, now: Instant, uid: &PodUid) {
         let Some(pod) = self.pods.get(uid).filter(|pod| pod.is_waiting() && !pod.is_terminating()) else { return };
-        if pod.spec.placement.group.is_some() && pod.spec.placement.gates.is_empty() {
+        if pod.queued && self.allocations.awaits_node_state {
+            return;
+        }
+        if pod.spec.placement.gates.is_empty() && self.groups.constrains(pod) {
             return self.try_admit_group_of(now, uid);
         }
         match self.unschedulable_reason(pod, &self.allocations.used_or_reserved(pod), &[]) {

@@ -15,6 +15,9 @@ use crate::reasons;
 use crate::spec::ResourceList;
 use crate::time::Instant;
 
+/// Maximum number of `CompositePodGroup` levels above a `PodGroup`, as upstream.
+const MAX_ANCESTORS: usize = 3;
+
 /// The known groups, and the members of each group, whether or not it exists.
 #[derive(Debug, Default)]
 pub(super) struct Groups {
@@ -57,6 +60,18 @@ impl Groups {
         self.known.insert(group.name.clone(), group);
     }
 
+    /// Returns whether the pod's admission depends on its group: a group is missing, or is a gang.
+    pub(super) fn constrains(&self, pod: &Pod) -> bool {
+        let Some(name) = group_of(pod) else { return false };
+        self.missing(&name).is_some() || self.outermost_gang(&name).is_some()
+    }
+
+    /// Returns the outermost group with the `gang` policy among a group and its ancestors.
+    fn outermost_gang(&self, name: &GroupName) -> Option<&GroupName> {
+        let chain = core::iter::successors(self.known.get(name), |group| self.known.get(&parent_of(group)?));
+        chain.take(1 + MAX_ANCESTORS).filter(|group| group.gang.is_some()).last().map(|group| &group.name)
+    }
+
     fn members(&self, name: &GroupName) -> impl Iterator<Item = &PodUid> {
         self.members.get(name).into_iter().flatten().map(|(_, uid)| uid)
     }
@@ -96,6 +111,21 @@ struct Plan {
     enough: bool,
     /// The number of admitted members that the group would have, and the number it needs.
     count: (usize, usize),
+    /// The same two numbers for the nearest ancestor that does not reach its minimum, if there is one.
+    short_ancestor: Option<(usize, usize)>,
+    /// The name of the group.
+    name: String,
+}
+
+/// The tentative admission result for a hierarchy of groups.
+#[derive(Default)]
+struct TreePlan {
+    /// The resources of `pods`.
+    resources: ResourceList,
+    /// Pods that would be admitted.
+    pods: Vec<PodUid>,
+    /// The plan of each `PodGroup`.
+    groups: Vec<Plan>,
 }
 
 impl Node {
@@ -115,29 +145,36 @@ impl Node {
             let message = format!("waiting for {kind} {:?} to be created", missing.name);
             return self.mark_pending(now, uid, reasons::UNSCHEDULABLE, message);
         }
-        let parent = self.groups.known.get(&name).and_then(parent_of);
-        let gang_of_groups = parent.and_then(|parent| {
-            let min = self.groups.known.get(&parent)?.gang?;
-            Some((min, self.groups.children.get(&parent)?.iter().cloned().collect::<Vec<_>>()))
-        });
-        match gang_of_groups {
-            None => {
-                let plan = self.plan(&name, &mut ResourceList::new(), &mut Vec::new());
-                let message =
-                    format!("{} of the {} pods that PodGroup {:?} needs", plan.count.0, plan.count.1, name.name);
-                self.apply_plan(now, plan, true, &message);
-            }
-            Some((min, children)) => {
-                let (mut planned_resources, mut planned) = (ResourceList::new(), Vec::new());
-                let plans: Vec<Plan> =
-                    children.iter().map(|child| self.plan(child, &mut planned_resources, &mut planned)).collect();
-                let enough = plans.iter().filter(|plan| plan.enough).count();
-                let message = format!("{enough} of the {min} groups that have to be placed together");
-                for plan in plans {
-                    self.apply_plan(now, plan, enough >= min, &message);
-                }
+        let Some(root) = self.groups.outermost_gang(&name) else { return };
+        let mut tree = TreePlan::default();
+        self.plan_tree(root, root, MAX_ANCESTORS, &mut tree);
+        for plan in tree.groups {
+            self.apply_plan(now, plan);
+        }
+    }
+
+    /// Plans a group and `depth` levels of its descendants. Returns whether the group would reach its minimum size.
+    fn plan_tree(&self, name: &GroupName, root: &GroupName, depth: usize, tree: &mut TreePlan) -> bool {
+        if name.kind == GroupKind::Pods {
+            let plan = self.plan(name, &mut tree.resources, &mut tree.pods);
+            let enough = plan.enough;
+            tree.groups.push(plan);
+            return enough;
+        }
+        let (resources_before, pods_before, groups_before) =
+            (tree.resources.clone(), tree.pods.len(), tree.groups.len());
+        // A group has one parent, so a cycle leads back to the root.
+        let children = self.groups.children.get(name).into_iter().flatten().filter(|child| depth > 0 && *child != root);
+        let count = children.filter(|child| self.plan_tree(child, root, depth - 1, tree)).count();
+        let Some(min_count) = self.groups.known.get(name).and_then(|group| group.gang) else { return count > 0 };
+        if count < min_count {
+            tree.resources = resources_before;
+            tree.pods.truncate(pods_before);
+            for plan in &mut tree.groups[groups_before..] {
+                plan.short_ancestor.get_or_insert((count, min_count));
             }
         }
+        count >= min_count
     }
 
     /// Plans which members of a group can be admitted, given the resources and pods that the same plan already
@@ -170,11 +207,15 @@ impl Node {
             *planned_resources = resources_before;
             planned.truncate(planned_before);
         }
-        Plan { admitted, unschedulable, enough, count }
+        Plan { admitted, unschedulable, enough, count, short_ancestor: None, name: name.name.clone() }
     }
 
-    fn apply_plan(&mut self, now: Instant, plan: Plan, parent_satisfied: bool, message: &String) {
-        let can_admit = plan.enough && parent_satisfied;
+    fn apply_plan(&mut self, now: Instant, plan: Plan) {
+        let can_admit = plan.enough && plan.short_ancestor.is_none();
+        let message = match plan.short_ancestor {
+            Some((count, min)) => format!("{count} of the {min} groups that have to be placed together"),
+            None => format!("{} of the {} pods that PodGroup {:?} needs", plan.count.0, plan.count.1, plan.name),
+        };
         for uid in plan.admitted {
             if can_admit {
                 self.admit(now, &uid);

@@ -8,12 +8,18 @@ use core::cmp::Reverse;
 use super::Node;
 use super::allocations::charge_of;
 use crate::admission;
+use crate::disruption::BudgetAllowance;
 use crate::io::PodUid;
 use crate::pod::Pod;
 use crate::spec::ResourceList;
 use crate::time::Instant;
 
 impl Node {
+    /// Sets the disruption budgets. Among the pods that could be preempted, those whose budgets allow it are preferred.
+    pub fn set_disruption_budgets(&mut self, budgets: Vec<BudgetAllowance>) {
+        self.budgets = budgets;
+    }
+
     /// Preempts lower-priority pods if that lets the pod fit. Returns true if enough resources are being freed.
     pub(super) fn preempt_for(&mut self, now: Instant, uid: &PodUid) -> bool {
         let holds_resources = |uid: &PodUid| self.pods.get(uid).is_some_and(Pod::holds_resources);
@@ -35,7 +41,7 @@ impl Node {
     }
 
     /// Selects a minimal set of victims: assumes that all lower-priority pods are removed, then keeps as many as fit,
-    /// highest priority first.
+    /// first those that a budget protects and then by priority.
     fn victims(&self, pod: &Pod) -> Option<Victims> {
         if pod.spec.placement.never_preempts {
             return None;
@@ -64,7 +70,7 @@ impl Node {
         }
         candidates.sort_by_key(|other| (Reverse(other.spec.priority()), other.status.start_time, other.accepted));
         let mut chosen = Vec::new();
-        for candidate in candidates {
+        for candidate in self.protected_first(candidates) {
             let Some(charge) = &candidate.charged else { continue };
             let mut used_if_kept = used.clone();
             admission::charge(&mut used_if_kept, charge);
@@ -76,6 +82,24 @@ impl Node {
         }
         terminating.extend(chosen.iter().cloned());
         (!terminating.is_empty()).then_some(Victims { chosen, terminating })
+    }
+
+    /// Moves the pods whose preemption would violate a budget to the front, and otherwise keeps the order.
+    fn protected_first<'a>(&self, pods: Vec<&'a Pod>) -> Vec<&'a Pod> {
+        let mut allowed: Vec<i64> = self.budgets.iter().map(|budget| budget.disruptions_allowed).collect();
+        let (mut protected, mut others) = (Vec::new(), Vec::new());
+        for pod in pods {
+            let mut is_protected = false;
+            for (budget, allowed) in self.budgets.iter().zip(&mut allowed) {
+                if budget.namespace == pod.meta.namespace && budget.selector.matches(&pod.meta.labels) {
+                    *allowed = allowed.saturating_sub(1);
+                    is_protected |= *allowed < 0;
+                }
+            }
+            if is_protected { protected.push(pod) } else { others.push(pod) }
+        }
+        protected.append(&mut others);
+        protected
     }
 }
 

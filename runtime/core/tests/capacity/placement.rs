@@ -203,3 +203,34 @@ fn parent_groups_must_exist_and_be_satisfied() {
     world.apply("p2", "u3", member("h", "300m"));
     assert!(["u1", "u2", "u3"].iter().all(|uid| is_scheduled(&world, uid)));
 }
+
+#[test]
+fn outer_gang_waits_for_nested_groups() {
+    let mut world = world_with(&[("cpu", "1")]);
+    world.input(group(GroupKind::Groups, "outer", Some(2), None));
+    world.input(group(GroupKind::Groups, "inner", None, Some("outer")));
+    world.input(group(GroupKind::Pods, "g", None, Some("inner")));
+    world.input(group(GroupKind::Pods, "h", Some(1), Some("outer")));
+    world.apply("p0", "u1", member("g", "300m"));
+    assert!(pending_message(&world, "u1").contains("1 of the 2 groups"));
+    world.apply("p1", "u2", member("h", "300m"));
+    assert!(is_scheduled(&world, "u1") && is_scheduled(&world, "u2"));
+}
+
+#[test]
+fn cycle_of_groups_counts_each_group_once() {
+    let mut world = world_with(&[("cpu", "1")]);
+    world.input(group(GroupKind::Groups, "c", Some(2), Some("c")));
+    world.input(group(GroupKind::Pods, "g", None, Some("c")));
+    world.apply("p0", "u1", member("g", "300m"));
+    assert!(pending_message(&world, "u1").contains("1 of the 2 groups"));
+}
+
+#[test]
+fn pod_of_basic_group_preempts() {
+    let mut world = world_with(&[("cpu", "1")]);
+    world.input(group(GroupKind::Pods, "g", None, None));
+    world.apply("low", "u1", pod_requesting(&[("cpu", "700m")]));
+    world.apply("high", "u2", PodSpec { priority: Some(1), ..member("g", "700m") });
+    assert!(world.node.is_terminating(&"u1".into()));
+}
