@@ -62,6 +62,10 @@ const SHUTDOWN_TIMEOUT: time::Duration = time::Duration::from_secs(10);
 pub(crate) enum Command {
     /// Create or update a pod.
     Apply(Box<LocalPod>),
+    /// Update a pod, unless the node has already forgotten it.
+    Update(Box<LocalPod>),
+    /// Set the disruption budgets.
+    SetBudgets(Vec<husk_core::disruption::BudgetAllowance>),
     /// Delete a pod.
     Delete {
         /// The pod's UID.
@@ -326,6 +330,11 @@ impl Driver {
                 self.handle_input(Input::Applied { meta, spec: Box::new(spec) });
                 self.update_endpoint(&pod);
             }
+            Command::Update(local) => match PodUid::from(local.pod.metadata.uid.as_deref().unwrap_or_default()) {
+                uid if self.pods.contains_key(&uid) => self.command(Command::Apply(local)),
+                uid => self.logs.forget(&uid),
+            },
+            Command::SetBudgets(budgets) => self.node.set_disruption_budgets(budgets),
             Command::Delete { pod, grace_seconds } => self.handle_input(Input::DeleteRequested { pod, grace_seconds }),
             Command::Send(input) => self.handle_input(*input),
             Command::CollectImages => self.collect_images(),

@@ -246,6 +246,18 @@ impl Kubelet {
         handle
     }
 
+    /// Updates a pod like [`apply`](Self::apply), but never creates it. A pod that the node has already removed
+    /// therefore does not run again.
+    pub fn update(&self, pod: Pod, base: PathBuf) {
+        let logs = self.logs.for_pod(&PodUid::from(pod.metadata.uid.as_deref().unwrap_or_default()), &pod);
+        let _ = self.commands.send(Command::Update(Box::new(LocalPod::new(pod, base, &self.node_name, logs))));
+    }
+
+    /// Sets the disruption budgets that preemption tries not to violate.
+    pub fn set_disruption_budgets(&self, budgets: Vec<husk_core::disruption::BudgetAllowance>) {
+        let _ = self.commands.send(Command::SetBudgets(budgets));
+    }
+
     /// Requests the deletion of a pod. The grace period defaults to the pod's own.
     pub fn delete(&self, pod: &PodUid, grace_seconds: Option<i64>) {
         let _ = self.commands.send(Command::Delete { pod: pod.clone(), grace_seconds });

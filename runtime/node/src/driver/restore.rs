@@ -26,6 +26,9 @@ impl Driver {
         if !pods.is_empty() {
             self.node.spread_probes(self.now());
         }
+        if pods.iter().any(|pod| pod.record.is_waiting()) {
+            self.node.await_node_state();
+        }
         for Restored { record, pod, deletion, base } in pods {
             let uid = record.uid().clone();
             let logs = self.logs.for_pod(&uid, &pod);
