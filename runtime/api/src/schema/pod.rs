@@ -10,6 +10,11 @@ use super::security::POD_SECURITY_CONTEXT;
 use super::volumes::VOLUME;
 use super::{Object, field, object};
 
+const PENDING_UNLESS_MATCHED: &str =
+    "`husk run` starts the pod anyway, but an agent keeps it Pending until the node matches";
+const ORDINARY_SCHEDULING: &str = "the pod is scheduled on this node like any other";
+const NO_PREEMPTION: &str = "`husk run` preempts no pods, but an agent does";
+
 pub(super) static POD: Object = object(
     "Pod",
     &[
@@ -24,7 +29,7 @@ pub(super) static POD_SPEC: Object = object(
     "PodSpec",
     &[
         field("activeDeadlineSeconds", Int64),
-        field("affinity", Object(&AFFINITY)).warned_standalone("placement is not evaluated: the pod runs on this node"),
+        field("affinity", Object(&AFFINITY)).warned_standalone(PENDING_UNLESS_MATCHED),
         field("automountServiceAccountToken", Bool)
             .warned("there are no service accounts: the `namespace` file is mounted, but no token")
             .except(&["false"]),
@@ -43,23 +48,28 @@ pub(super) static POD_SPEC: Object = object(
         field("hostnameOverride", Str),
         field("imagePullSecrets", List(&Object(&LOCAL_OBJECT_REFERENCE))),
         field("initContainers", List(&Object(&CONTAINER))),
-        field("nodeName", Str).warned("the pod runs on this node"),
-        field("nodeSelector", Map(&Str)).warned_standalone("placement is not evaluated: the pod runs on this node"),
+        field("nodeName", Str).warned(ORDINARY_SCHEDULING),
+        field("nodeSelector", Map(&Str)).warned_standalone(PENDING_UNLESS_MATCHED),
         field("os", Object(&POD_OS)),
-        field("overhead", Map(&Quantity)).warned_standalone("overhead is not added to the pod's resources"),
-        field("preemptionPolicy", Str)
-            .warned_standalone("pods do not preempt each other")
-            .except(&["PreemptLowerPriority"]),
-        field("priority", Int32).warned_standalone("pods do not preempt each other"),
-        field("priorityClassName", Str).warned("there are no priority classes; an agent uses `priority`"),
+        field("overhead", Map(&Quantity))
+            .warned_standalone("`husk run` ignores it, but an agent adds it to the pod's requests"),
+        field("preemptionPolicy", Str).warned_standalone(NO_PREEMPTION).except(&["PreemptLowerPriority"]),
+        field("priority", Int32).warned_standalone(NO_PREEMPTION),
+        field("priorityClassName", Str)
+            .warned("there are no priority classes; an agent uses `priority` unless this class is created in its API")
+            .except(&["system-cluster-critical", "system-node-critical"]),
         field("readinessGates", List(&Object(&POD_READINESS_GATE))),
         field("resourceClaims", List(&Object(&POD_RESOURCE_CLAIM))).warned("no devices are allocated"),
         field("resources", Object(&RESOURCE_REQUIREMENTS)),
         field("restartPolicy", Str),
-        field("runtimeClassName", Str).warned("there is only one runtime"),
-        field("schedulerName", Str).warned("the pod runs on this node").except(&["default-scheduler"]),
-        field("schedulingGates", List(&Object(&POD_SCHEDULING_GATE))).warned_standalone("the pod starts immediately"),
-        field("schedulingGroup", Object(&POD_SCHEDULING_GROUP)).warned("the pod starts independently of its group"),
+        field("runtimeClassName", Str)
+            .warned("there is only one runtime, and a class applies only if it is created in an agent's API"),
+        field("schedulerName", Str).warned(ORDINARY_SCHEDULING).except(&["default-scheduler"]),
+        field("schedulingGates", List(&Object(&POD_SCHEDULING_GATE))).warned_standalone(
+            "`husk run` starts the pod immediately, but an agent keeps it Pending until its gates are removed",
+        ),
+        field("schedulingGroup", Object(&POD_SCHEDULING_GROUP))
+            .warned_standalone("`husk run` ignores the group, but an agent with the gate GenericWorkload waits for it"),
         field("securityContext", Object(&POD_SECURITY_CONTEXT)),
         field("serviceAccount", Str).warned("there are no service accounts"),
         field("serviceAccountName", Str).warned("there are no service accounts"),
@@ -67,9 +77,10 @@ pub(super) static POD_SPEC: Object = object(
         field("shareProcessNamespace", Bool).warned("WebAssembly modules have no process namespace"),
         field("subdomain", Str),
         field("terminationGracePeriodSeconds", Int64),
-        field("tolerations", List(&Object(&TOLERATION))).warned_standalone("the node has no taints"),
+        field("tolerations", List(&Object(&TOLERATION)))
+            .warned_standalone("`husk run` has no taints, but an agent's node may have"),
         field("topologySpreadConstraints", List(&Object(&TOPOLOGY_SPREAD_CONSTRAINT)))
-            .warned_standalone("placement is not evaluated: the pod runs on this node"),
+            .warned_standalone(PENDING_UNLESS_MATCHED),
         field("volumes", List(&Object(&VOLUME))),
     ],
 );

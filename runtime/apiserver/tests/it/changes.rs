@@ -136,7 +136,7 @@ async fn immutable_fields_cannot_change() {
 }
 
 #[tokio::test]
-async fn clients_may_set_only_custom_conditions() {
+async fn clients_may_set_conditions_but_not_the_phase() {
     let server = Server::start().await;
     let client = server.client();
     client.post(PODS, &pod("web")).await.ok();
@@ -147,9 +147,8 @@ async fn clients_may_set_only_custom_conditions() {
     assert_eq!(condition(&changed, "example.com/load-balanced").map(|c| &c["status"]), Some(&json!("True")));
     assert_eq!(condition(&changed, "Ready").map(|c| &c["status"]), Some(&json!("True")));
     let built_in = json!({"status": {"conditions": [{"type": "Ready", "status": "False"}]}});
-    let (code, _, message) = client.patch(&status, STRATEGIC, &built_in).await.error();
-    assert_eq!(code, 422);
-    assert!(message.contains("status.conditions[Ready]: Forbidden"), "{message}");
+    let changed = client.patch(&status, STRATEGIC, &built_in).await.ok();
+    assert_eq!(condition(&changed, "Ready").map(|c| &c["status"]), Some(&json!("False")));
     let phase = client.patch(&status, MERGE, &json!({"status": {"phase": "Failed"}})).await;
     assert_eq!(phase.ok()["status"]["phase"], "Running");
     assert!(phase.warnings()[0].contains("status: not changed"), "{:?}", phase.warnings());

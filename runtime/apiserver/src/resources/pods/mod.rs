@@ -9,6 +9,7 @@ use husk_api::{
     validate_pod_update, validate_pod_with,
 };
 use husk_core::qos;
+use husk_core::reasons::{POD_SCHEDULED, UNSCHEDULABLE};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
@@ -128,11 +129,14 @@ fn prepare_create(pod: &mut Value) {
     }
 }
 
-/// Binds a pod without scheduling gates to the only node.
+/// Binds a pod to the only node, unless it has scheduling gates or admission has marked it as unschedulable.
 fn bind(pod: &mut Value, node: &NodeInfo) {
     let spec = &pod["spec"];
     let is_gated = spec["schedulingGates"].as_array().is_some_and(|gates| !gates.is_empty());
-    if !is_gated && typed::text(pod, "/spec/nodeName", "").is_empty() && !node.node_name.is_empty() {
+    let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
+    let is_held =
+        conditions.any(|condition| condition["type"] == POD_SCHEDULED && condition["reason"] == UNSCHEDULABLE);
+    if !is_gated && !is_held && typed::text(pod, "/spec/nodeName", "").is_empty() && !node.node_name.is_empty() {
         pod["spec"]["nodeName"] = node.node_name.as_str().into();
     }
 }
@@ -170,7 +174,7 @@ fn validate_update(old: &Value, new: &Value, endpoint: Endpoint, node: &NodeInfo
         Endpoint::EphemeralContainers => husk_api::Subresource::EphemeralContainers,
         Endpoint::Resize => husk_api::Subresource::Resize,
         // The status has its own rules, and all other fields were restored from the old object.
-        Endpoint::Status => return strategy::validate_status(old, new),
+        Endpoint::Status => return strategy::validate_status(new),
         _ => husk_api::Subresource::None,
     };
     match (from_json::<Pod>(old), from_json::<Pod>(new)) {

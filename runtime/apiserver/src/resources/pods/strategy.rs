@@ -66,43 +66,41 @@ fn resize(old: &Value, new: &mut Value) {
     });
 }
 
-/// Keeps only the changes to custom conditions. The node owns the rest of the status.
+/// Keeps only the changes to the conditions, the message and the reason (COND-05). The node owns the rest of the status.
 fn status(old: &Value, new: &mut Value) -> Vec<String> {
     let mut requested = new["status"].take();
-    let conditions = requested["conditions"].take();
     let mut kept = old["status"].clone();
+    let mut conditions = items(&requested["conditions"]).to_vec();
+    // A built-in condition that the request omits is kept, so that replacing the list does not make the pod unready.
+    let built_in = items(&kept["conditions"]).iter().filter(|condition| is_built_in(condition));
+    let mut merged: Vec<Value> = built_in
+        .map(|current| match conditions.iter().position(|condition| condition["type"] == current["type"]) {
+            Some(index) => conditions.remove(index),
+            None => current.clone(),
+        })
+        .collect();
+    merged.append(&mut conditions);
     let mut rest = kept.clone();
-    for status in [&mut requested, &mut rest] {
-        put(status, "conditions", Value::Null);
-    }
-    let built_in = items(&old["status"]["conditions"]).iter().filter(|condition| is_built_in(condition));
-    let custom = items(&conditions).iter().filter(|condition| !is_built_in(condition));
-    let merged: Vec<Value> = built_in.chain(custom).cloned().collect();
-    // Append attempted changes to built-in conditions, so that `validate_status` rejects them.
-    let refused = items(&conditions).iter().filter(|condition| is_built_in(condition) && contradicts(old, condition));
-    let merged: Vec<Value> = merged.into_iter().chain(refused.cloned()).collect();
     if !merged.is_empty() || !kept["conditions"].is_null() {
         put(&mut kept, "conditions", merged.into());
     }
+    for field in ["message", "reason"] {
+        put(&mut kept, field, requested[field].clone());
+    }
+    for field in ["conditions", "message", "reason"] {
+        put(&mut requested, field, Value::Null);
+        put(&mut rest, field, Value::Null);
+    }
     *new = old.clone();
     put(new, "status", kept);
-    let warning = "status: not changed: clients may set only custom conditions";
+    let warning = "status: not changed except for conditions, message and reason; the node owns the other fields";
     let is_empty = requested.as_object().is_none_or(serde_json::Map::is_empty);
     if is_empty || requested == rest { Vec::new() } else { vec![warning.into()] }
 }
 
-/// Validates a status update. An attempt to change a built-in condition appears as a second entry of that type.
-pub(super) fn validate_status(old: &Value, new: &Value) -> Vec<FieldError> {
-    let conditions = items(&new["status"]["conditions"]).iter().enumerate();
-    let refused = conditions.filter(|(_, condition)| is_built_in(condition) && contradicts(old, condition));
-    let mut errors: Vec<FieldError> = refused
-        .map(|(_, condition)| {
-            let kind = condition["type"].as_str().unwrap_or_default();
-            let field = format!("status.conditions[{kind}]");
-            let detail = "this condition is owned by the node; use a custom condition type";
-            FieldError { field, kind: ErrorKind::Forbidden, detail: detail.into() }
-        })
-        .collect();
+/// Validates a status update.
+pub(super) fn validate_status(new: &Value) -> Vec<FieldError> {
+    let mut errors = Vec::new();
     for (index, condition) in items(&new["status"]["conditions"]).iter().enumerate() {
         let status = condition["status"].as_str().unwrap_or_default();
         if !matches!(status, "True" | "False" | "Unknown") {
@@ -116,11 +114,6 @@ pub(super) fn validate_status(old: &Value, new: &Value) -> Vec<FieldError> {
 
 fn is_built_in(condition: &Value) -> bool {
     condition["type"].as_str().is_some_and(|kind| BUILT_IN_CONDITIONS.contains(&kind))
-}
-
-fn contradicts(old: &Value, condition: &Value) -> bool {
-    let built_in = items(&old["status"]["conditions"]).iter().find(|built_in| built_in["type"] == condition["type"]);
-    built_in.is_none_or(|built_in| built_in["status"] != condition["status"])
 }
 
 fn items(list: &Value) -> &[Value] {

@@ -1,0 +1,88 @@
+//! Sets a pod's priority and preemption policy from its PriorityClass (META-08).
+
+use husk_api::scheduling::PREEMPT_LOWER_PRIORITY;
+use serde_json::Value;
+
+use super::{Admission, forbidden, get};
+use crate::registry::priority_classes::system_class;
+use crate::resources::{PRIORITY_CLASSES, put};
+use crate::status::{ApiError, api_error};
+use crate::storage::Shared;
+
+/// Sets the priority fields of a new pod.
+///
+/// Unlike upstream, the pod may set them itself unless a user's class applies, because manifests that predate
+/// PriorityClasses do so.
+pub(super) async fn resolve(admission: &mut Admission<'_>) -> Result<(), ApiError> {
+    let name = admission.object["spec"]["priorityClassName"].as_str().unwrap_or_default();
+    let system = system_class(name).map(Shared::new);
+    let is_system = system.is_some();
+    let class = match system {
+        None if name.is_empty() => default_class(admission).await?,
+        None => get(admission, &PRIORITY_CLASSES, name).await?,
+        system => system,
+    };
+    let (priority, policy) = match &class {
+        Some(class) => (class["value"].clone(), class["preemptionPolicy"].clone()),
+        None => (0.into(), PREEMPT_LOWER_PRIORITY.into()),
+    };
+    for (field, label, computed) in [
+        ("priority", "integer value of priority", priority),
+        ("preemptionPolicy", "string value of PreemptionPolicy", policy),
+    ] {
+        let written = &admission.object["spec"][field];
+        if written.is_null() {
+            put(&mut admission.object["spec"], field, computed);
+        } else if class.is_some() && *written != computed {
+            let (written, computed) = (unquoted(written), unquoted(&computed));
+            if !is_system {
+                let why = format!(
+                    "the {label} ({written}) must not be provided in pod spec; priority admission controller computed \
+                     {computed} from the given PriorityClass name"
+                );
+                return Err(forbidden(admission, &why));
+            }
+            let warning = format!("spec.{field}: {written} overrides the PriorityClass's {computed}; remove the field");
+            admission.warnings.push(warning);
+        }
+    }
+    if let Some(class) = class {
+        put(&mut admission.object["spec"], "priorityClassName", class["metadata"]["name"].clone());
+    }
+    Ok(())
+}
+
+/// Keeps the fields that [`resolve`] has set if an update omits them.
+pub(super) fn keep(old: &Value, new: &mut Value) {
+    for field in ["priority", "preemptionPolicy"] {
+        if new["spec"][field].is_null() {
+            put(&mut new["spec"], field, old["spec"][field].clone());
+        }
+    }
+}
+
+/// Rejects a PriorityClass that would be the second default.
+pub(super) async fn check_single_default(admission: &Admission<'_>) -> Result<(), ApiError> {
+    if admission.object["globalDefault"] != true {
+        return Ok(());
+    }
+    match default_class(admission).await? {
+        Some(other) if other["metadata"]["name"] != admission.object["metadata"]["name"] => {
+            let other = unquoted(&other["metadata"]["name"]);
+            let why = format!("PriorityClass {other} is already marked as default. Only one default can exist");
+            Err(forbidden(admission, &why))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns the default class. Of two that were created concurrently, the one with the lower value applies.
+async fn default_class(admission: &Admission<'_>) -> Result<Option<Shared>, ApiError> {
+    let page = admission.registry.objects().list(&PRIORITY_CLASSES.scope(None)).await;
+    let classes = page.map_err(|error| api_error(error, &PRIORITY_CLASSES, ""))?.items;
+    Ok(classes.into_iter().filter(|class| class["globalDefault"] == true).min_by_key(|class| class["value"].as_i64()))
+}
+
+fn unquoted(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}

@@ -1,0 +1,57 @@
+//! Adds the overhead and the scheduling constraints of its RuntimeClass to a new pod (META-09).
+
+use husk_core::quantity::Quantity;
+use serde_json::Value;
+
+use super::{Admission, forbidden, get};
+use crate::resources::{RUNTIME_CLASSES, put};
+use crate::status::ApiError;
+
+/// Applies the pod's RuntimeClass. A pod whose class does not exist is left as it is.
+pub(super) async fn apply(admission: &mut Admission<'_>) -> Result<(), ApiError> {
+    let name = admission.object["spec"]["runtimeClassName"].as_str().unwrap_or_default();
+    let Some(class) = get(admission, &RUNTIME_CLASSES, name).await? else { return Ok(()) };
+    merge(&class, &mut admission.object["spec"]).map_err(|why| forbidden(admission, &why))
+}
+
+fn merge(class: &Value, spec: &mut Value) -> Result<(), String> {
+    let overhead = &class["overhead"]["podFixed"];
+    let written = amounts(&spec["overhead"]);
+    if !written.is_empty() && written != amounts(overhead) {
+        return Err(match overhead {
+            Value::Null => "pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead".into(),
+            _ => "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead".into(),
+        });
+    }
+    put(spec, "overhead", overhead.clone());
+
+    for (key, value) in class["scheduling"]["nodeSelector"].as_object().into_iter().flatten() {
+        let wanted = value.as_str().unwrap_or_default();
+        if let Some(own) = spec["nodeSelector"][key].as_str().filter(|own| *own != wanted) {
+            return Err(format!(
+                "conflict: runtimeClass.scheduling.nodeSelector[{key}] = {wanted}; pod.spec.nodeSelector[{key}] = {own}"
+            ));
+        }
+        spec["nodeSelector"][key] = value.clone();
+    }
+
+    if let Some(added) = class["scheduling"]["tolerations"].as_array() {
+        let mut tolerations = spec["tolerations"].as_array().cloned().unwrap_or_default();
+        for toleration in added {
+            if !tolerations.contains(toleration) {
+                tolerations.push(toleration.clone());
+            }
+        }
+        spec["tolerations"] = tolerations.into();
+    }
+    Ok(())
+}
+
+/// Parses a resource list, so that `1Ki` equals `1024`.
+fn amounts(list: &Value) -> Vec<(&String, Option<Quantity>)> {
+    let entries = list.as_object().into_iter().flatten();
+    let mut amounts: Vec<_> =
+        entries.map(|(name, amount)| (name, amount.as_str().and_then(|text| Quantity::parse(text).ok()))).collect();
+    amounts.sort_by_key(|(name, _)| *name);
+    amounts
+}

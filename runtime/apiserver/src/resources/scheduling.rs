@@ -1,0 +1,144 @@
+//! Definitions of the `priorityclasses`, `runtimeclasses`, `podgroups` and `compositepodgroups` resources.
+
+use husk_api::scheduling;
+use jiff::Timestamp;
+use serde_json::{Value, json};
+
+use super::typed::{self, CREATED, age, text};
+use crate::resource::{
+    ALL_VERBS, Column, DecodedObject, Endpoint, ListMerge, Removal, Resource, Strategy, Subresource,
+};
+
+const STRATEGY: Strategy = Strategy {
+    read,
+    default: scheduling::default,
+    prepare_create: typed::noop_mutation,
+    prepare_update: typed::noop_prepare_update,
+    drop_disabled: typed::noop_drop_disabled,
+    settle: typed::noop_settle,
+    validate: |object, _| scheduling::validate(object),
+    validate_update: |old, new, _, _| scheduling::validate_update(old, new),
+    removal: Removal::AtOnce,
+};
+const AGE: Column = Column::text("Age", "Time since creation");
+
+/// PriorityClasses.
+pub static PRIORITY_CLASSES: Resource = Resource {
+    group: "scheduling.k8s.io",
+    version: "v1",
+    kind: "PriorityClass",
+    plural: "priorityclasses",
+    singular: "priorityclass",
+    short_names: &["pc"],
+    namespaced: false,
+    categories: &[],
+    verbs: ALL_VERBS,
+    subresources: &[],
+    strategy: Strategy { prepare_create: |class| class["metadata"]["generation"] = 1.into(), ..STRATEGY },
+    lists: &[],
+    columns: &[
+        Column::text("Name", "Name of the class"),
+        Column::number("Value", "Priority of the pods of this class"),
+        Column { kind: "boolean", ..Column::text("Global-Default", "Whether pods without a class get this one") },
+        AGE,
+        Column::text("PreemptionPolicy", "Whether pods of this class preempt other pods"),
+    ],
+    row: |class, now| {
+        vec![
+            name(class),
+            class["value"].clone(),
+            (class["globalDefault"] == true).into(),
+            age(class, CREATED, now).into(),
+            class["preemptionPolicy"].clone(),
+        ]
+    },
+    selectable: &[],
+};
+
+/// RuntimeClasses.
+pub static RUNTIME_CLASSES: Resource = Resource {
+    group: "node.k8s.io",
+    version: "v1",
+    kind: "RuntimeClass",
+    plural: "runtimeclasses",
+    singular: "runtimeclass",
+    short_names: &[],
+    namespaced: false,
+    categories: &[],
+    verbs: ALL_VERBS,
+    subresources: &[],
+    strategy: STRATEGY,
+    lists: &[],
+    columns: &[Column::text("Name", "Name of the class"), Column::text("Handler", "Name of the runtime"), AGE],
+    row: |class, now| vec![name(class), class["handler"].clone(), age(class, CREATED, now).into()],
+    selectable: &[],
+};
+
+/// PodGroups, in the version in which they are stored.
+pub static POD_GROUPS: Resource = group("v1beta1", "PodGroup", "podgroups", "podgroup");
+/// PodGroups in the alpha version, which has the same fields.
+pub(crate) static ALPHA_POD_GROUPS: Resource = group("v1alpha3", "PodGroup", "podgroups", "podgroup");
+/// CompositePodGroups.
+pub static COMPOSITE_POD_GROUPS: Resource =
+    group("v1alpha3", "CompositePodGroup", "compositepodgroups", "compositepodgroup");
+
+const GROUP_COLUMNS: &[Column] = &[
+    Column::text("Name", "Name of the group"),
+    Column::text("Policy", "Scheduling policy"),
+    Column::text("Workload", "Workload from which the group was created"),
+    Column::text("Status", "Whether the group has been scheduled"),
+    AGE,
+];
+
+const fn group(version: &'static str, kind: &'static str, plural: &'static str, singular: &'static str) -> Resource {
+    Resource {
+        group: "scheduling.k8s.io",
+        version,
+        kind,
+        plural,
+        singular,
+        short_names: &[],
+        namespaced: true,
+        categories: &[],
+        verbs: ALL_VERBS,
+        subresources: &[Subresource {
+            name: "status",
+            door: Endpoint::Status,
+            kind: None,
+            verbs: &["get", "patch", "update"],
+        }],
+        strategy: Strategy {
+            prepare_create: |group| {
+                group["metadata"]["generation"] = 1.into();
+                group["status"] = json!({});
+            },
+            prepare_update: typed::keep_status,
+            ..STRATEGY
+        },
+        lists: &[("status.conditions", ListMerge::ByKey("type"))],
+        columns: GROUP_COLUMNS,
+        row: group_row,
+        selectable: &[],
+    }
+}
+
+fn read(json: &Value) -> Result<DecodedObject, String> {
+    let scheduling::Reading { object, unknown, warnings, .. } = scheduling::read(json)?;
+    Ok(DecodedObject { object, unknown, remarks: warnings, refused: Vec::new() })
+}
+
+fn name(object: &Value) -> Value {
+    text(object, "/metadata/name", "").into()
+}
+
+fn group_row(group: &Value, now: Timestamp) -> Vec<Value> {
+    let policy = if group["spec"]["schedulingPolicy"]["gang"].is_null() { "Basic" } else { "Gang" };
+    let mut conditions = group["status"]["conditions"].as_array().into_iter().flatten();
+    let status = match conditions.find(|condition| text(condition, "/type", "").ends_with("InitiallyScheduled")) {
+        None => "Pending",
+        Some(condition) if condition["status"] == "True" => "Scheduled",
+        Some(_) => "Unschedulable",
+    };
+    let workload = text(group, "/spec/workloadRef/workloadName", "<none>");
+    vec![name(group), policy.into(), workload.into(), status.into(), age(group, CREATED, now).into()]
+}
