@@ -1,6 +1,8 @@
 //! Synchronises pods between the API and the node: desired state goes to the node, and statuses come back.
 
 mod mirrors;
+mod placement;
+pub(crate) mod scheduling;
 mod spec;
 mod status;
 mod status_queue;
@@ -23,6 +25,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::health::Health;
 use crate::node::LocalNode;
+use crate::pod_sync::spec::has_zero_grace_period;
 use crate::pod_sync::status_queue::StatusQueue;
 use crate::state::records::RecordWriter;
 use crate::status::pod_object::{State, is_mirror_pod, is_terminating, key_of, uid_of};
@@ -58,6 +61,8 @@ struct KnownPod {
     is_forgotten: bool,
     /// A mirror of this static pod was deleted, so the next one needs a uid of its own.
     mirror_was_deleted: bool,
+    /// Revision of the object after the node's status was last written to it.
+    status_revision: u64,
 }
 
 impl PodSync {
@@ -89,8 +94,9 @@ impl PodSync {
 
     /// Runs for the lifetime of the agent.
     pub(crate) async fn run(mut self) {
+        let mut is_restart = false;
         loop {
-            match self.follow().await {
+            match self.follow(std::mem::replace(&mut is_restart, true)).await {
                 Ok(()) => return,
                 // The retry starts with a fresh list, so no change is missed.
                 Err(error) => tracing::warn!(%error, "restarting the watch of pods"),
@@ -99,10 +105,14 @@ impl PodSync {
         }
     }
 
-    /// Lists and watches the pods. Returns when the node has stopped.
-    async fn follow(&mut self) -> Result<(), StorageError> {
+    /// Lists and watches the pods. Returns when the node has stopped. `is_restart` is set if an earlier watch
+    /// failed.
+    async fn follow(&mut self, is_restart: bool) -> Result<(), StorageError> {
         let scope = PODS.scope(None);
         let page = self.objects.list(&scope).await?;
+        if is_restart {
+            self.apply_missed_changes(&page.items);
+        }
         for object in &page.items {
             self.apply_desired(object, None);
         }
@@ -157,7 +167,11 @@ impl PodSync {
             {
                 self.pending.push_file_change(&uid, file.to_owned());
             }
-            if !is_on_node && (is_static || is_terminating(object)) {
+            if !is_on_node && is_terminating(object) && !is_mirror_pod(object) && has_zero_grace_period(object) {
+                self.known.entry(uid.clone()).or_insert_with(|| KnownPod::from_object(object));
+            }
+            // This includes pods that the node deleted itself, for example by preemption.
+            if !is_on_node && self.known.contains_key(&uid) {
                 self.pending.push_missed_termination(&uid, !on_node.contains_key(&uid));
             }
         }
@@ -190,6 +204,6 @@ impl PodSync {
 impl KnownPod {
     fn from_object(object: &Value) -> Self {
         let is_static = is_mirror_pod(object);
-        Self { key: key_of(object), is_static, is_forgotten: false, mirror_was_deleted: false }
+        Self { key: key_of(object), is_static, is_forgotten: false, mirror_was_deleted: false, status_revision: 0 }
     }
 }

@@ -1,11 +1,14 @@
 //! From the API to the kubelet: applies created and updated pods, and forwards deletions.
 
+use std::collections::HashSet;
+
 use husk_apiserver::{Change, Shared, StorageError};
 use husk_core::Input;
+use husk_core::io::PodUid;
 use serde_json::Value;
 
 use super::{KnownPod, PodSync};
-use crate::status::pod_object::{self, is_mirror_pod, is_terminating, object_uid, uid_of};
+use crate::status::pod_object::{self, State, is_mirror_pod, is_terminating, object_uid, uid_of};
 
 impl PodSync {
     /// Handles a change of a pod object.
@@ -17,6 +20,10 @@ impl PodSync {
                 if is_mirror && is_terminating(object) && before.as_ref().is_none_or(|before| !is_terminating(before)) {
                     // Deleting a mirror pod does not delete the static pod (META-12).
                     self.objects.remove(&change.key, object_uid(object)).await?;
+                }
+                match before {
+                    Some(before) => self.restore_conditions(before, object, change.revision).await,
+                    None => self.check_runtime_handler(object).await?,
                 }
                 Ok(())
             }
@@ -37,6 +44,37 @@ impl PodSync {
         }
     }
 
+    /// Queues the node's status again if a client has overwritten a condition that the node owns (COND-05).
+    async fn restore_conditions(&mut self, before: &Value, after: &Value, revision: u64) {
+        let uid = uid_of(after);
+        let is_from_client = self.known.get(&uid).is_some_and(|known| revision > known.status_revision);
+        if !is_from_client || pod_object::node_conditions(before).eq(pod_object::node_conditions(after)) {
+            return;
+        }
+        let states = self.node.pods().await.unwrap_or_default();
+        if let Some(state) = states.iter().find(|state| state.uid == uid).and_then(State::from_pod_state) {
+            self.pending.state(&uid, state);
+        }
+    }
+
+    /// Passes on the updates and deletions of known pods that happened while no watch was running.
+    pub(super) fn apply_missed_changes(&mut self, objects: &[Shared]) {
+        let existing: HashSet<PodUid> = objects.iter().map(|object| uid_of(object)).collect();
+        self.known.retain(|uid, known| {
+            let is_removed = !known.is_static && !existing.contains(uid);
+            if is_removed && known.is_forgotten {
+                self.records.forget(uid);
+            } else if is_removed {
+                self.node.delete(uid, Some(0));
+            }
+            !(is_removed && known.is_forgotten)
+        });
+        let is_active = |object: &&Shared| !is_mirror_pod(object) && !pod_object::has_finished(object);
+        for pod in objects.iter().filter(is_active).filter_map(|object| pod_object::pod_of(object)) {
+            self.node.update(pod, self.base.clone());
+        }
+    }
+
     /// Passes a pod's desired state to the node. `before` is the previous version of the object.
     pub(super) fn apply_desired(&mut self, object: &Shared, before: Option<&Shared>) {
         let uid = uid_of(object);
@@ -50,10 +88,12 @@ impl PodSync {
         }
         if is_new || before.is_some_and(|before| pod_object::desired_state_changed(before, object)) {
             match husk_api::from_json(object) {
-                Ok(pod) => drop(self.node.apply(pod, self.base.clone())),
+                Ok(pod) if is_new => drop(self.node.apply(pod, self.base.clone())),
+                // The node may have removed the pod by now, and must not run it a second time.
+                Ok(pod) => self.node.update(pod, self.base.clone()),
                 Err(error) => return tracing::error!(pod = %uid, %error, "cannot decode the Pod object"),
             }
-            self.known.insert(uid.clone(), KnownPod::from_object(object));
+            self.known.entry(uid.clone()).or_insert_with(|| KnownPod::from_object(object));
         }
         for condition in pod_object::changed_client_conditions(object, before) {
             self.node.send_input(Input::ConditionSet { pod: uid.clone(), condition });
@@ -68,6 +108,6 @@ impl PodSync {
 }
 
 /// Returns whether the pod was deleted with a grace period of zero, so that nothing of it may run.
-fn has_zero_grace_period(object: &Value) -> bool {
+pub(super) fn has_zero_grace_period(object: &Value) -> bool {
     object["metadata"]["deletionGracePeriodSeconds"] == 0
 }

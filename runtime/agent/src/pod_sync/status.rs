@@ -1,7 +1,7 @@
 //! From the kubelet to the API: writes statuses and events, and removes the objects of terminated pods.
 
 use husk_api::static_pod::FILE_ANNOTATION;
-use husk_apiserver::{EventTimes, Key, StorageError};
+use husk_apiserver::{EventTimes, Key, StorageError, revision_of};
 use husk_core::event::Event;
 use husk_core::io::PodUid;
 use serde_json::{Value, json};
@@ -97,13 +97,18 @@ impl PodSync {
         if !self.known.contains_key(uid) && !self.make_mirror(uid, Attempt::First).await? {
             return Ok(());
         }
-        let Some(known) = self.known.get(uid) else { return Ok(()) };
         let (wall, addresses) = (self.wall.now(), self.addresses());
+        let Some(known) = self.known.get_mut(uid) else { return Ok(()) };
         let written = self.objects.update(&known.key, |object| {
             uid_of(object) == *uid
                 && pod_object::apply_state(object, state, known.is_static, &wall, addresses.internal())
         });
-        written.await.map(drop)
+        let Some(object) = written.await?.filter(|object| uid_of(object) == *uid) else { return Ok(()) };
+        known.status_revision = revision_of(&object);
+        if let Err(error) = self.record_placement(&object).await {
+            tracing::warn!(pod = %uid, %error, "cannot record a pod's placement until its next status");
+        }
+        Ok(())
     }
 
     /// Records the manifest's file name in the mirror pod. After a restart, this identifies the pod of a file that
@@ -135,6 +140,9 @@ impl PodSync {
         if known.is_static {
             self.remove_mirror(&known.key, uid).await
         } else {
+            self.objects
+                .update(&known.key, |object| uid_of(object) == *uid && pod_object::fail_if_kept(object))
+                .await?;
             self.objects.end(&known.key, &uid.0).await
         }
     }

@@ -8,8 +8,9 @@ use husk_apiserver::{Key, PODS, STATIC_POD_UID, node_pod_uid};
 use husk_core::deletion::Deletion;
 use husk_core::disruption::Disruption;
 use husk_core::io::PodUid;
+use husk_core::record::{Interruption, PodRecord};
 use husk_core::status::{Condition, ConditionStatus, PodStatus};
-use husk_core::{Input, reasons};
+use husk_core::{Input, Instant, Node, reasons};
 use husk_node::{ContainerView, PodState};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
@@ -78,12 +79,41 @@ pub(crate) fn desired_state_changed(before: &Value, after: &Value) -> bool {
         || metadata.iter().any(|field| before["metadata"][field] != after["metadata"][field])
 }
 
+/// Returns the conditions of an object.
+pub(crate) fn conditions(object: &Value) -> &[Value] {
+    object["status"]["conditions"].as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
+/// Returns the conditions that only the node determines.
+pub(crate) fn node_conditions(object: &Value) -> impl Iterator<Item = &Value> {
+    conditions(object).iter().filter(|condition| condition["type"].as_str().is_some_and(reasons::is_owned_by_node))
+}
+
+/// Returns whether the pod's phase is terminal.
+pub(crate) fn has_finished(object: &Value) -> bool {
+    matches!(object["status"]["phase"].as_str(), Some("Succeeded" | "Failed"))
+}
+
+/// Returns whether a finalizer keeps the object after the pod's deletion.
+fn has_finalizers(object: &Value) -> bool {
+    object["metadata"]["finalizers"].as_array().is_some_and(|finalizers| !finalizers.is_empty())
+}
+
+/// Sets the phase Failed if a finalizer keeps the object of a pod that the node removed without a terminal status,
+/// such as a pod that was never admitted. Controllers wait for that phase. Returns whether the object changed.
+pub(crate) fn fail_if_kept(object: &mut Value) -> bool {
+    let is_unfinished = has_finalizers(object) && !has_finished(object);
+    if is_unfinished {
+        object["status"]["phase"] = "Failed".into();
+    }
+    is_unfinished
+}
+
 /// Returns the conditions that clients set or changed since `before`. The node owns none of them (COND-05).
 pub(crate) fn changed_client_conditions(after: &Value, before: Option<&std::sync::Arc<Value>>) -> Vec<Condition> {
-    let conditions = |object: &Value| object["status"]["conditions"].as_array().cloned().unwrap_or_default();
     let known = before.map(|before| conditions(before)).unwrap_or_default();
     let changed =
-        conditions(after).into_iter().filter(|condition| is_client_condition(condition) && !known.contains(condition));
+        conditions(after).iter().filter(|condition| is_client_condition(condition) && !known.contains(condition));
     changed
         .map(|condition| {
             let text = |field: &str| condition[field].as_str().unwrap_or_default().to_owned();
@@ -120,10 +150,27 @@ pub(crate) fn is_terminating(object: &Value) -> bool {
 /// deletion, because the node tracks how much has elapsed.
 pub(crate) fn deletion(object: &Value) -> Input {
     let (pod, grace_seconds) = (uid_of(object), object["metadata"]["deletionGracePeriodSeconds"].as_i64());
+    // With a grace period of zero the node would report no final status, which the owner of a finalizer waits for.
+    let grace_seconds = grace_seconds.map(|seconds| if has_finalizers(object) { seconds.max(1) } else { seconds });
     match is_evicted(object) {
         true => Input::Evict { pod, disruption: Disruption::EvictionByEvictionApi, grace_seconds },
         false => Input::DeleteRequested { pod, grace_seconds },
     }
+}
+
+/// Returns the final status of a deleted pod of the previous run, if it has one. The node may remove such a pod before
+/// anything receives its updates, so this replays the end of the pod's lost containers.
+pub(crate) fn final_status(record: &PodRecord, object: &Value, now: Instant) -> Option<PodStatus> {
+    if record.status().phase.is_terminal() {
+        return Some(record.status().clone());
+    }
+    if !has_finalizers(object) {
+        return None;
+    }
+    let mut node = Node::default();
+    node.handle(now, Input::Restored { record: Box::new(record.clone()), after: Interruption::Reboot });
+    node.handle(now, deletion(object));
+    node.status(record.uid()).filter(|status| status.phase.is_terminal()).cloned()
 }
 
 /// Writes the node's state into an object. `host_ips` are the node's addresses, if they are known. Returns `false` if
@@ -140,12 +187,24 @@ pub(crate) fn apply_state(
     ContainerView::complete(views, &mut new);
     let Ok(mut new) = serde_json::to_value(new) else { return false };
     let old = &object["status"];
-    let conditions = |status: &Value| status["conditions"].as_array().cloned().unwrap_or_default();
-    let client_conditions: Vec<Value> = conditions(old).into_iter().filter(is_client_condition).collect();
-    if let Some(node_conditions) = new["conditions"].as_array_mut() {
-        // A condition in the object is newer than the node's copy of it.
-        node_conditions.retain(|condition| client_conditions.iter().all(|theirs| theirs["type"] != condition["type"]));
-        node_conditions.extend(client_conditions);
+    if let Some(merged) = new["conditions"].as_array_mut() {
+        for condition in conditions(object) {
+            let is_same = |other: &Value| other["type"] == condition["type"];
+            if is_client_condition(condition) {
+                // A condition in the object is newer than the node's copy of it.
+                merged.retain(|other| !is_same(other));
+                merged.push(condition.clone());
+            } else if condition["type"] == reasons::DISRUPTION_TARGET && !merged.iter().any(is_same) {
+                // The Eviction API sets this condition before the node receives the deletion.
+                merged.push(condition.clone());
+            }
+        }
+    }
+    // A client's reason and message last until the phase changes or the node has its own.
+    if old["phase"] == new["phase"] && new["reason"].is_null() && new["message"].is_null() {
+        for field in ["reason", "message"].into_iter().filter(|field| !old[field].is_null()) {
+            new[field] = old[field].clone();
+        }
     }
     if let (Some(first), Some(_)) = (host_ips.first(), status.start_time) {
         let all: Value = host_ips.iter().map(|ip| json!({"ip": ip})).collect();
