@@ -13,6 +13,7 @@ use serde_json::Value;
 use crate::metadata::{is_removable, now};
 use crate::objects::event_correlator::Correlator;
 use crate::resources::EVENTS;
+use crate::storage::alpha_groups::{ALPHA_GROUPS, AlphaGroups};
 use crate::storage::changes::Watch;
 use crate::storage::{Expected, Key, Page, Scope, Shared, Storage, StorageError, revision_of};
 
@@ -37,8 +38,8 @@ impl Objects {
     /// Creates an object store on top of a storage.
     pub fn new(storage: Arc<dyn Storage>) -> Self {
         Self {
+            others: vec![(ALPHA_GROUPS.into(), Arc::new(AlphaGroups(storage.clone())))],
             storage,
-            others: Vec::new(),
             events: Arc::default(),
             correlator: Arc::default(),
             service_allocation: Arc::default(),

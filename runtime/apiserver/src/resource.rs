@@ -1,11 +1,10 @@
 //! Resource definitions. The handlers are generic, and a [`Resource`] holds all resource-specific behaviour.
 
-use std::sync::Arc;
-
 use husk_api::{FieldError, Gates};
 use jiff::Timestamp;
 use serde_json::Value;
 
+use crate::storage::alpha_groups::storage_name;
 use crate::storage::{Key, Scope};
 
 /// Properties of the node that affect responses.
@@ -200,13 +199,13 @@ impl Resource {
 
     /// Returns the storage key of an object.
     pub fn key(&self, namespace: &str, name: &str) -> Key {
-        Key::new(Arc::from(self.qualified()), if self.namespaced { namespace } else { "" }, name)
+        Key::new(storage_name(self), if self.namespaced { namespace } else { "" }, name)
     }
 
     /// Returns the scope of the objects in one namespace, or in all namespaces.
     pub fn scope(&self, namespace: Option<&str>) -> Scope {
         let namespace = namespace.filter(|_| self.namespaced).map(str::to_owned);
-        Scope { resource: Arc::from(self.qualified()), namespace }
+        Scope { resource: storage_name(self), namespace }
     }
 
     /// Returns the subresource with the given name.

@@ -1,5 +1,6 @@
 //! The storage interface: compare-and-swap on `metadata.resourceVersion`, lists and watches.
 
+pub(crate) mod alpha_groups;
 pub(crate) mod changes;
 pub(crate) mod memory;
 

@@ -24,6 +24,7 @@ use crate::health::Health;
 use crate::node::LocalNode;
 use crate::node_events;
 use crate::pod_sync::PodSync;
+use crate::pod_sync::scheduling::SchedulingSync;
 use crate::sources::bundles;
 use crate::sources::bundles::inbox::RescanHandle;
 use crate::sources::static_pods::{StaticPods, StaticPodsConfig};
@@ -87,6 +88,7 @@ impl Daemon {
         let max_pods = watch::Sender::new(config.max_pods);
         let disk = DiskMonitor::new(config.node.data_dir.clone(), state.health.clone(), &state.store, state.clock);
         let node_status = NodeStatusUpdater::new(node.clone(), state.objects.clone(), max_pods.subscribe(), disk);
+        let scheduling = SchedulingSync::start(node.clone(), state.objects.clone()).await;
         node_status.report().await;
         let name = node.node_name();
         events.push((EventKind::Normal, "NodeReady", format!("Node {name} status is now: NodeReady")));
@@ -99,6 +101,7 @@ impl Daemon {
         tasks.spawn(named("the API", serve_api(api.clone(), listeners.all)));
         tasks.spawn(named("the controllers", controllers::run(api.registry().clone())));
         tasks.spawn(named("the pods", pod_sync.run()));
+        tasks.spawn(named("the pod groups", scheduling.run()));
         tasks.spawn(named("the node's state", node_status.run()));
         tasks.spawn(named("the devices", node.peripherals().clone().monitor()));
         tasks.spawn(named("the records", state.records.clone().run(state.version.clone())));

@@ -239,11 +239,11 @@ impl Recovery<'_> {
     }
 
     async fn set_deleted_status(&self, record: &PodRecord, pod: &Pod, object: &Value) {
-        if !record.status().phase.is_terminal() {
+        let Some(status) = pod_object::final_status(record, object, self.now) else {
             return self.set_new_status(object).await;
-        }
+        };
         let views = ContainerView::for_terminated(pod.spec.as_ref());
-        let state = State { status: Arc::new(record.status().clone()), views, deletion: None };
+        let state = State { status: Arc::new(status), views, deletion: None };
         self.set_status(object, |object| {
             pod_object::apply_state(object, &state, is_mirror_pod(object), self.wall, &[])
         })

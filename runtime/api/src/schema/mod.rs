@@ -10,6 +10,7 @@ mod container;
 mod meta;
 mod network;
 mod pod;
+pub(crate) mod scheduling;
 mod security;
 mod volumes;
 mod workloads;

@@ -32,6 +32,7 @@ mod projected;
 mod resize;
 mod resources;
 mod restart_rules;
+pub(crate) mod scheduling;
 mod security;
 mod service;
 mod sources;

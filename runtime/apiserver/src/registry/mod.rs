@@ -9,6 +9,7 @@ mod delete;
 mod eviction;
 mod incoming;
 mod patch;
+mod priority_classes;
 pub(crate) mod services;
 mod update;
 
@@ -152,6 +153,7 @@ impl Registry {
     /// Removes an object, or marks it as deleted if it has a grace period or finalizers.
     pub async fn delete(&self, target: ObjectRef<'_>, options: &DeleteOptions) -> Result<Deleted, ApiError> {
         options.check()?;
+        priority_classes::check_deletable(target.resource, target.name)?;
         delete::remove(self, target.resource, &target.key(), options).await
     }
 
@@ -161,8 +163,9 @@ impl Registry {
         eviction::evict(self, PODS.key(namespace, name), options).await
     }
 
-    /// Creates `default`, `kube-node-lease` and `kube-system` unless they exist.
+    /// Creates `default`, `kube-node-lease` and `kube-system`, and the system PriorityClasses, unless they exist.
     pub async fn create_default_namespaces(&self) -> Result<(), StorageError> {
+        priority_classes::create_system_classes(&self.objects).await;
         for name in SYSTEM_NAMESPACES {
             let mut namespace = serde_json::json!({
                 "apiVersion": "v1", "kind": "Namespace",

@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use super::typed::{self, CREATED, age, text};
 use crate::resource::{ALL_VERBS, Column, Endpoint, ListMerge, Resource, Strategy, Subresource};
 
-pub(crate) static BUDGETS: Resource = Resource {
+/// PodDisruptionBudgets.
+pub static BUDGETS: Resource = Resource {
     group: "policy",
     version: "v1",
     kind: "PodDisruptionBudget",

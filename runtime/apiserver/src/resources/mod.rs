@@ -11,6 +11,7 @@ mod network;
 mod network_policies;
 mod nodes;
 mod pods;
+mod scheduling;
 mod services;
 mod typed;
 
@@ -30,11 +31,16 @@ pub static RESOURCES: &[&Resource] = &[
     &leases::LEASES,
     &endpoints::ENDPOINT_SLICES,
     &network_policies::NETWORK_POLICIES,
+    &scheduling::PRIORITY_CLASSES,
+    &scheduling::POD_GROUPS,
+    &scheduling::ALPHA_POD_GROUPS,
+    &scheduling::COMPOSITE_POD_GROUPS,
+    &scheduling::RUNTIME_CLASSES,
     &metrics::NODE_METRICS,
     &metrics::POD_METRICS,
 ];
 
-pub(crate) use budgets::BUDGETS;
+pub use budgets::BUDGETS;
 pub use config::{CONFIG_MAPS, SECRETS};
 pub use endpoints::{ENDPOINT_SLICES, ENDPOINTS};
 pub(crate) use events::EVENTS;
@@ -46,6 +52,8 @@ pub use network_policies::NETWORK_POLICIES;
 pub use nodes::NODES;
 pub use pods::PODS;
 pub use pods::mirrors::{STATIC_POD_UID, node_pod_uid};
+pub(crate) use scheduling::ALPHA_POD_GROUPS;
+pub use scheduling::{COMPOSITE_POD_GROUPS, POD_GROUPS, PRIORITY_CLASSES, RUNTIME_CLASSES};
 pub use services::SERVICES;
 pub(crate) use typed::put;
 

@@ -9,6 +9,7 @@ mod kubectl;
 mod kubectl_pods;
 mod kubectl_services;
 mod objects;
+mod placement;
 mod port_forward;
 mod processes;
 mod registry;
