@@ -28,6 +28,7 @@ mod problem;
 mod quote;
 mod raw;
 mod scalar;
+pub mod schedule;
 mod schema;
 mod settings;
 pub mod static_pod;
