@@ -83,7 +83,7 @@ fn without_added_types(mut object: Json, written: &Json) -> Json {
     object
 }
 
-fn job(job: &mut Job) {
+pub(super) fn job(job: &mut Job) {
     let spec = job.spec.get_or_insert_default();
     if spec.completions.is_none() && spec.parallelism.is_none() {
         (spec.completions, spec.parallelism) = (Some(1), Some(1));
@@ -112,7 +112,7 @@ fn failure_policy(spec: &mut JobSpec) {
     }
 }
 
-fn cron_job(cron_job: &mut CronJob) {
+pub(super) fn cron_job(cron_job: &mut CronJob) {
     let spec = &mut cron_job.spec;
     default_string(&mut spec.concurrency_policy, "Allow");
     spec.suspend.get_or_insert(false);
@@ -125,7 +125,7 @@ fn cron_job(cron_job: &mut CronJob) {
     }
 }
 
-fn deployment(deployment: &mut Deployment) {
+pub(super) fn deployment(deployment: &mut Deployment) {
     let spec = &mut deployment.spec;
     spec.replicas.get_or_insert(1);
     spec.revision_history_limit.get_or_insert(REVISIONS);
@@ -141,13 +141,13 @@ fn deployment(deployment: &mut Deployment) {
     fill_template(&mut spec.template);
 }
 
-fn replica_set(replica_set: &mut ReplicaSet) {
+pub(super) fn replica_set(replica_set: &mut ReplicaSet) {
     let spec = &mut replica_set.spec;
     spec.replicas.get_or_insert(1);
     fill_template(spec.template.get_or_insert_default());
 }
 
-fn daemon_set(daemon_set: &mut DaemonSet) {
+pub(super) fn daemon_set(daemon_set: &mut DaemonSet) {
     let spec = &mut daemon_set.spec;
     spec.revision_history_limit.get_or_insert(REVISIONS);
     let strategy = spec.update_strategy.get_or_insert_with(DaemonSetUpdateStrategy::default);
@@ -160,7 +160,7 @@ fn daemon_set(daemon_set: &mut DaemonSet) {
     fill_template(&mut spec.template);
 }
 
-fn stateful_set(stateful_set: &mut StatefulSet) {
+pub(super) fn stateful_set(stateful_set: &mut StatefulSet) {
     let spec = &mut stateful_set.spec;
     spec.replicas.get_or_insert(1);
     spec.revision_history_limit.get_or_insert(REVISIONS);
