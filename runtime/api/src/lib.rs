@@ -47,6 +47,7 @@ pub use check::{check, check_for_agent, check_manifest, check_with_others};
 pub use containers::{container_names, containers};
 pub use core_spec::{as_container, core_meta, core_spec};
 pub use decode::{Decoded, Document, decode, pod_from_json};
+pub use defaults::WorkloadDefaults;
 pub use defaults::{
     default_endpoint_slice, default_endpoints, default_json, default_network_policy, default_object, default_pod,
     default_template,
@@ -73,6 +74,7 @@ pub use typed::{DecodeError, from_json, from_json_and_unknown};
 pub use validate::{
     ErrorKind, FieldError, ObjectRules, Report, Subresource, validate_pod, validate_pod_update, validate_pod_with,
 };
+pub use validate::{JOB_NAME_LABELS, JOB_UID_LABELS, WorkloadRules};
 pub use version::{KUBERNETES_MINOR, git_version};
 pub use written::{Written, written};
 pub use yaml::{MAX_BYTES, MAX_DEPTH, MAX_UNFOLDED_BYTES, MAX_VALUES};

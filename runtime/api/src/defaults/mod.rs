@@ -6,6 +6,7 @@ mod network;
 mod objects;
 mod pod;
 mod volumes;
+mod workloads;
 
 pub(crate) use image::has_latest_tag;
 pub(crate) use network::default_service;
@@ -13,3 +14,4 @@ pub use network::{default_endpoint_slice, default_endpoints, default_network_pol
 pub use objects::{default_json, default_object};
 pub(crate) use pod::containers_only_spec;
 pub use pod::{default_pod, default_template};
+pub use workloads::WorkloadDefaults;

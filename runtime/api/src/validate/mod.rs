@@ -37,8 +37,10 @@ mod service;
 mod sources;
 mod update;
 mod volumes;
+mod workloads;
 
 pub use errors::{ErrorKind, FieldError};
 pub use objects::{ObjectRules, Report};
 pub use pod::{validate_pod, validate_pod_with};
 pub use update::{Subresource, validate_pod_update};
+pub use workloads::{JOB_NAME_LABELS, JOB_UID_LABELS, WorkloadRules};

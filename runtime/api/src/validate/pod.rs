@@ -53,7 +53,7 @@ pub(super) fn metadata_and_spec(pod: &k8s::Pod, gates: &Gates, errors: &mut Erro
     trimmed_images(spec.init_containers.as_deref().unwrap_or_default(), &path.child("initContainers"), errors);
 }
 
-fn validate_spec(
+pub(super) fn validate_spec(
     spec: &k8s::PodSpec,
     metadata: &k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta,
     gates: &Gates,
