@@ -9,6 +9,8 @@ pub(crate) struct Lists(pub(crate) &'static [(&'static str, ListMerge)]);
 
 /// The fields that `{containers}` matches in a rule.
 const CONTAINERS: [&str; 3] = ["containers", "initContainers", "ephemeralContainers"];
+/// The paths that `{template}` matches at the start of a rule.
+const TEMPLATES: [&[&str]; 3] = [&["template"], &["spec", "template"], &["spec", "jobTemplate", "spec", "template"]];
 
 impl Lists {
     /// Returns the merge rule of a list, or `None` if it is replaced as a whole. In a path, `*` matches any item.
@@ -36,6 +38,9 @@ impl Lists {
 }
 
 fn matches(pattern: &str, path: &[&str]) -> bool {
+    if let Some(pattern) = pattern.strip_prefix("{template}.") {
+        return TEMPLATES.iter().filter_map(|template| path.strip_prefix(*template)).any(|rest| matches(pattern, rest));
+    }
     let mut parts = pattern.split('.');
     let fits = path.iter().all(|step| match parts.next() {
         Some("{containers}") => CONTAINERS.contains(step),

@@ -1,0 +1,204 @@
+//! Definitions of the resources in the group `apps`.
+
+use jiff::Timestamp;
+use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet};
+use serde_json::Value;
+
+use super::columns::{self, AGE, CONTAINERS, IMAGES, NAME, SELECTOR, count};
+use super::strategy::{self, increment_generation, workload};
+use super::{LISTS, SCALE, STATUS};
+use crate::resource::{ALL_VERBS, Column, Endpoint, Resource, Strategy};
+use crate::resources::network::{items, label_pairs, or_none};
+use crate::resources::typed::{self, CREATED, age, text};
+
+/// The annotation that counts the changes of a DaemonSet's template.
+const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
+
+/// Deployments.
+pub static DEPLOYMENTS: Resource = Resource {
+    group: "apps",
+    version: "v1",
+    kind: "Deployment",
+    plural: "deployments",
+    singular: "deployment",
+    short_names: &["deploy"],
+    namespaced: true,
+    categories: &["all"],
+    verbs: ALL_VERBS,
+    subresources: &[SCALE, STATUS],
+    strategy: Strategy { prepare_update: prepare_deployment_update, ..workload::<Deployment>() },
+    lists: LISTS,
+    columns: &[
+        NAME,
+        Column::text("Ready", "Ready and desired number of pods"),
+        Column::number("Up-to-date", "Number of pods with the current template"),
+        Column::number("Available", "Number of pods that have been ready for minReadySeconds"),
+        AGE,
+        CONTAINERS,
+        IMAGES,
+        SELECTOR,
+    ],
+    row: |object, now| {
+        let [updated, available] = ["/status/updatedReplicas", "/status/availableReplicas"].map(|at| count(object, at));
+        columns::row(object, &[columns::ready(object), updated.into(), available.into()], now)
+    },
+    selectable: &[],
+};
+
+/// ReplicaSets.
+pub static REPLICA_SETS: Resource = Resource {
+    group: "apps",
+    version: "v1",
+    kind: "ReplicaSet",
+    plural: "replicasets",
+    singular: "replicaset",
+    short_names: &["rs"],
+    namespaced: true,
+    categories: &["all"],
+    verbs: ALL_VERBS,
+    subresources: &[SCALE, STATUS],
+    strategy: workload::<ReplicaSet>(),
+    lists: LISTS,
+    columns: columns::REPLICAS,
+    row: columns::replicas_row,
+    selectable: &["status.replicas"],
+};
+
+/// DaemonSets.
+pub static DAEMON_SETS: Resource = Resource {
+    group: "apps",
+    version: "v1",
+    kind: "DaemonSet",
+    plural: "daemonsets",
+    singular: "daemonset",
+    short_names: &["ds"],
+    namespaced: true,
+    categories: &["all"],
+    verbs: ALL_VERBS,
+    subresources: &[STATUS],
+    strategy: Strategy {
+        prepare_create: |object| {
+            strategy::prepare_create(object);
+            set_template_generation(object, template_generation(object));
+        },
+        prepare_update: |old, new, endpoint| {
+            let warnings = strategy::prepare_update(old, new, endpoint);
+            let is_changed = new["spec"]["template"] != old["spec"]["template"];
+            set_template_generation(new, template_generation(old).saturating_add(is_changed.into()));
+            warnings
+        },
+        ..workload::<DaemonSet>()
+    },
+    lists: LISTS,
+    columns: &[
+        NAME,
+        Column::number("Desired", "Number of nodes that should run the pod"),
+        Column::number("Current", "Number of nodes that run the pod"),
+        Column::number("Ready", "Number of nodes on which the pod is ready"),
+        Column::number("Up-to-date", "Number of nodes that run the current template"),
+        Column::number("Available", "Number of nodes on which the pod has been ready for minReadySeconds"),
+        Column::text("Node Selector", "Labels of the nodes that should run the pod"),
+        AGE,
+        CONTAINERS,
+        IMAGES,
+        SELECTOR,
+    ],
+    row: daemon_set_row,
+    selectable: &[],
+};
+
+/// StatefulSets.
+pub static STATEFUL_SETS: Resource = Resource {
+    group: "apps",
+    version: "v1",
+    kind: "StatefulSet",
+    plural: "statefulsets",
+    singular: "statefulset",
+    short_names: &["sts"],
+    namespaced: true,
+    categories: &["all"],
+    verbs: ALL_VERBS,
+    subresources: &[SCALE, STATUS],
+    strategy: workload::<StatefulSet>(),
+    lists: LISTS,
+    columns: &[NAME, Column::text("Ready", "Ready and desired number of pods"), AGE, CONTAINERS, IMAGES],
+    row: |object, now| {
+        let mut row = columns::row(object, &[columns::ready(object)], now);
+        row.truncate(STATEFUL_SETS.columns.len());
+        row
+    },
+    selectable: &[],
+};
+
+/// ControllerRevisions, which hold the past templates of DaemonSets and StatefulSets.
+pub static CONTROLLER_REVISIONS: Resource = Resource {
+    group: "apps",
+    version: "v1",
+    kind: "ControllerRevision",
+    plural: "controllerrevisions",
+    singular: "controllerrevision",
+    short_names: &[],
+    namespaced: true,
+    categories: &[],
+    verbs: ALL_VERBS,
+    subresources: &[],
+    strategy: Strategy { prepare_create: typed::noop_mutation, ..workload::<ControllerRevision>() },
+    lists: &[],
+    columns: &[
+        NAME,
+        Column::text("Controller", "Workload that owns the revision"),
+        Column::number("Revision", "Number of the revision"),
+        AGE,
+    ],
+    row: revision_row,
+    selectable: &[],
+};
+
+/// Prepares an update of a Deployment, whose annotations are copied to its ReplicaSets.
+///
+/// As upstream, changing them starts a new generation, except in a status write, with which the controller records the
+/// revision. A status write without annotations leaves them unchanged.
+fn prepare_deployment_update(old: &Value, new: &mut Value, endpoint: Endpoint) -> Vec<String> {
+    let annotations =
+        |object: &Value| object["metadata"]["annotations"].as_object().filter(|map| !map.is_empty()).cloned();
+    let requested = annotations(new);
+    let warnings = strategy::prepare_update(old, new, endpoint);
+    match requested {
+        Some(requested) if endpoint == Endpoint::Status => new["metadata"]["annotations"] = requested.into(),
+        _ if endpoint != Endpoint::Status && requested != annotations(old) => increment_generation(old, new),
+        _ => {}
+    }
+    warnings
+}
+
+fn template_generation(object: &Value) -> i64 {
+    let written = object["metadata"]["annotations"][TEMPLATE_GENERATION].as_str();
+    written.and_then(|text| text.parse().ok()).unwrap_or(1).max(1)
+}
+
+fn set_template_generation(object: &mut Value, generation: i64) {
+    object["metadata"]["annotations"][TEMPLATE_GENERATION] = generation.to_string().into();
+}
+
+fn daemon_set_row(object: &Value, now: Timestamp) -> Vec<Value> {
+    let counters = [
+        "/desiredNumberScheduled",
+        "/currentNumberScheduled",
+        "/numberReady",
+        "/updatedNumberScheduled",
+        "/numberAvailable",
+    ];
+    let mut cells: Vec<Value> = counters.iter().map(|at| count(&object["status"], at).into()).collect();
+    cells.push(or_none(label_pairs(&object["spec"]["template"]["spec"]["nodeSelector"])).into());
+    columns::row(object, &cells, now)
+}
+
+fn revision_row(object: &Value, now: Timestamp) -> Vec<Value> {
+    let owner = items(&object["metadata"]["ownerReferences"]).iter().find(|owner| owner["controller"] == true);
+    let controller = owner.map_or("<none>".into(), |owner| {
+        let group = text(owner, "/apiVersion", "").split_once('/').map(|(group, _)| format!(".{group}"));
+        format!("{}{}/{}", text(owner, "/kind", "").to_lowercase(), group.unwrap_or_default(), text(owner, "/name", ""))
+    });
+    let name = text(object, "/metadata/name", "");
+    vec![name.into(), controller.into(), count(object, "/revision").into(), age(object, CREATED, now).into()]
+}

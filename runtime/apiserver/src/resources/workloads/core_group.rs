@@ -1,0 +1,68 @@
+//! Definitions of the workload resources in the core group.
+
+use k8s_openapi::api::core::v1::{PodTemplate, ReplicationController};
+
+use super::columns::{self, NAME};
+use super::strategy::{increment_generation, workload};
+use super::{LISTS, SCALE, STATUS};
+use crate::resource::{ALL_VERBS, Column, Resource, Strategy};
+use crate::resources::network::{label_pairs, or_none};
+use crate::resources::typed::text;
+
+/// ReplicationControllers.
+pub static REPLICATION_CONTROLLERS: Resource = Resource {
+    group: "",
+    version: "v1",
+    kind: "ReplicationController",
+    plural: "replicationcontrollers",
+    singular: "replicationcontroller",
+    short_names: &["rc"],
+    namespaced: true,
+    categories: &["all"],
+    verbs: ALL_VERBS,
+    subresources: &[SCALE, STATUS],
+    strategy: workload::<ReplicationController>(),
+    lists: LISTS,
+    columns: columns::REPLICAS,
+    row: columns::replicas_row,
+    selectable: &["status.replicas"],
+};
+
+/// PodTemplates.
+pub static POD_TEMPLATES: Resource = Resource {
+    group: "",
+    version: "v1",
+    kind: "PodTemplate",
+    plural: "podtemplates",
+    singular: "podtemplate",
+    short_names: &[],
+    namespaced: true,
+    categories: &[],
+    verbs: ALL_VERBS,
+    subresources: &[],
+    strategy: Strategy {
+        prepare_update: |old, new, _| {
+            if new["template"] != old["template"] {
+                increment_generation(old, new);
+            }
+            Vec::new()
+        },
+        ..workload::<PodTemplate>()
+    },
+    lists: LISTS,
+    columns: &[
+        NAME,
+        Column::text("Containers", "Names of the containers in the template"),
+        Column::text("Images", "Images of the containers in the template"),
+        Column::text("Pod Labels", "Labels of the template"),
+    ],
+    row: |object, _| {
+        vec![
+            text(object, "/metadata/name", "").into(),
+            columns::containers(object, "/name"),
+            columns::containers(object, "/image"),
+            or_none(label_pairs(&object["template"]["metadata"]["labels"])).into(),
+        ]
+    },
+    selectable: &[],
+};

@@ -1,0 +1,44 @@
+//! Generation of a Job's selector and of the labels that tie its pods to it.
+
+use husk_api::{JOB_NAME_LABELS, JOB_UID_LABELS};
+use serde_json::Value;
+
+use crate::resource::NodeInfo;
+
+/// Adds the selector and the template labels that hold the UID of a new Job. Conflicting values are left for
+/// validation to reject.
+pub(super) fn add_uid(job: &mut Value) {
+    if job["spec"]["manualSelector"] == true {
+        return;
+    }
+    let uid = job["metadata"]["uid"].clone();
+    let fill = |label: &mut Value| {
+        if label.is_null() {
+            label.clone_from(&uid);
+        }
+    };
+    for key in JOB_UID_LABELS {
+        fill(&mut job["spec"]["template"]["metadata"]["labels"][key]);
+    }
+    fill(&mut job["spec"]["selector"]["matchLabels"][JOB_UID_LABELS[0]]);
+}
+
+/// Sets the template labels that hold the Job's name, and gives a Job without labels those of its template.
+///
+/// A generated name is replaced if it is already in use, so this step may run again with another name.
+pub(super) fn add_name(job: &mut Value, _: &NodeInfo) {
+    if job["spec"]["manualSelector"] != true {
+        let name = job["metadata"]["name"].clone();
+        for key in JOB_NAME_LABELS {
+            let previous = std::mem::replace(&mut job["spec"]["template"]["metadata"]["labels"][key], name.clone());
+            let own = job["metadata"].get_mut("labels").and_then(|labels| labels.get_mut(key));
+            if let Some(inherited) = own.filter(|own| **own == previous) {
+                inherited.clone_from(&name);
+            }
+        }
+    }
+    let has_labels = |object: &Value| object["metadata"]["labels"].as_object().is_some_and(|labels| !labels.is_empty());
+    if !has_labels(job) && has_labels(&job["spec"]["template"]) {
+        job["metadata"]["labels"] = job["spec"]["template"]["metadata"]["labels"].clone();
+    }
+}
