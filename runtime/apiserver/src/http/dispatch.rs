@@ -13,7 +13,7 @@ use crate::http::query::Query;
 use crate::http::request::ObjectRequest;
 use crate::http::respond::{self, Response};
 use crate::http::route::{Location, Route, route};
-use crate::http::{discovery, exec, health, logs, openapi, port_forward, read, stream, timeline, write};
+use crate::http::{discovery, exec, health, logs, openapi, port_forward, read, scale, stream, timeline, write};
 use crate::resource::Endpoint;
 use crate::status::ApiError;
 
@@ -88,6 +88,8 @@ impl Api {
         let body =
             async |request: &mut Request<Incoming>| Body::read(content_type.as_deref(), request.body_mut()).await;
         match verb {
+            "get" if scale::is_target(&req) => scale::get(self, req).await,
+            _ if scale::is_target(&req) => scale::write(self, req, verb, body(request).await?).await,
             "get" => read::get(self, &req).await,
             "list" => read::list(self, &req).await,
             "watch" => stream::watch(self, &req).await,

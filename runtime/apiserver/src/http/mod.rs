@@ -18,6 +18,7 @@ mod read;
 mod request;
 pub(crate) mod respond;
 mod route;
+mod scale;
 mod selection;
 pub(crate) mod serve;
 mod stream;

@@ -104,7 +104,7 @@ fn response(req: &ObjectRequest, written: &Written) -> Result<Response, ApiError
     Ok(respond::with_warnings(object_response(req, code, &written.object)?, &written.warnings))
 }
 
-fn write_options(query: &Query) -> Result<WriteOptions, ApiError> {
+pub(crate) fn write_options(query: &Query) -> Result<WriteOptions, ApiError> {
     let dry_run = query.dry_run()?;
     let field_validation = match query.get("fieldValidation") {
         Some("Strict") => FieldValidation::Strict,
@@ -140,7 +140,7 @@ fn delete_options(req: &ObjectRequest, body: &Body) -> Result<DeleteOptions, Api
 }
 
 /// Parses a patch according to its media type.
-fn read_patch(body: &Body) -> Result<Patch, ApiError> {
+pub(crate) fn read_patch(body: &Body) -> Result<Patch, ApiError> {
     match body.media_type.as_str() {
         "application/json-patch+json" => Patch::json(body.json()?.value),
         "application/merge-patch+json" => object(body.json()?.value).map(Patch::Merge),

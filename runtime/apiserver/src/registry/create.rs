@@ -73,9 +73,9 @@ pub(super) async fn create(
                 return Err(ApiError::invalid(resource, &name, &errors));
             }
             check_namespace(registry, target, &name).await?;
-            // Sets the fields that depend on this node, such as a pod's `spec.nodeName`.
-            (resource.strategy.settle)(&mut object, registry.node_info());
         }
+        // Sets the fields that depend on this node or on the name, such as a pod's `spec.nodeName`.
+        (resource.strategy.settle)(&mut object, registry.node_info());
         let key = resource.key(target.namespace, &name);
         let storage = registry.objects().storage(&key.resource);
         let allocation = services::allocate(registry, resource, &mut object, None).await?;

@@ -9,6 +9,7 @@ mod delete;
 mod eviction;
 mod incoming;
 mod patch;
+mod scale;
 pub(crate) mod services;
 mod update;
 

@@ -9,6 +9,7 @@ use crate::registry::incoming::{self, FieldValidation, apply_path_identity};
 use crate::registry::patch::{Applier, Patch};
 use crate::registry::{ObjectRef, Registry, WriteOptions, Written, create, services};
 use crate::resource::{Endpoint, Resource};
+use crate::resources::workloads::trim_status_write;
 use crate::status::{ApiError, api_error};
 use crate::storage::{Expected, Shared, StorageError, revision_of};
 
@@ -94,6 +95,7 @@ async fn change(
         let current = storage.get(&key).await.map_err(failed)?;
         let current = current.ok_or_else(|| ApiError::not_found(resource, target.name))?;
         decoded.value = desired(&current)?;
+        trim_status_write(resource, target.subresource, &mut decoded.value);
         let (object, warnings) = candidate(registry, target, &requested, &current, &decoded).await?;
         let Some(mut object) = object else { return Ok(updated(current, warnings)) };
         (resource.strategy.settle)(&mut object, registry.node_info());
@@ -134,7 +136,8 @@ async fn candidate(
     let mut object = reading.object;
     apply_path_identity(resource, &mut object, target.namespace, target.name)?;
     preconditions(resource, target.name, current, &object)?;
-    let old = (resource.strategy.read)(current).unwrap_or_default();
+    let has_findings = !warnings.is_empty() || !reading.refused.is_empty();
+    let old = has_findings.then(|| (resource.strategy.read)(current).ok()).flatten().unwrap_or_default();
     warnings.retain(|warning| !old.remarks.contains(warning));
     for field in SERVER_MANAGED_FIELDS.into_iter().filter(|field| !(requested.is_apply && *field == "managedFields")) {
         let kept = current["metadata"].get(field).cloned();

@@ -13,6 +13,7 @@ mod nodes;
 mod pods;
 mod services;
 mod typed;
+pub(crate) mod workloads;
 
 use crate::resource::{ListMerge, Resource};
 
@@ -24,8 +25,17 @@ pub static RESOURCES: &[&Resource] = &[
     &namespaces::NAMESPACES,
     &nodes::NODES,
     &pods::PODS,
+    &workloads::POD_TEMPLATES,
+    &workloads::REPLICATION_CONTROLLERS,
     &config::SECRETS,
     &services::SERVICES,
+    &workloads::CONTROLLER_REVISIONS,
+    &workloads::DAEMON_SETS,
+    &workloads::DEPLOYMENTS,
+    &workloads::REPLICA_SETS,
+    &workloads::STATEFUL_SETS,
+    &workloads::CRON_JOBS,
+    &workloads::JOBS,
     &budgets::BUDGETS,
     &leases::LEASES,
     &endpoints::ENDPOINT_SLICES,
@@ -51,7 +61,11 @@ pub(crate) use typed::put;
 
 /// Returns the rules by which server-side apply merges the lists of a resource and tracks their owners.
 pub(crate) fn apply_lists(resource: &Resource) -> &'static [(&'static str, ListMerge)] {
-    if resource.kind == SERVICES.kind { services::APPLY_LISTS } else { resource.lists }
+    if resource.kind == SERVICES.kind {
+        services::APPLY_LISTS
+    } else {
+        workloads::apply_lists(resource).unwrap_or(resource.lists)
+    }
 }
 
 /// Returns the resource with the given group, version and plural name.
