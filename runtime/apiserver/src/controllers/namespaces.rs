@@ -69,6 +69,10 @@ async fn terminate(registry: Registry, namespace: Shared) {
 async fn delete_contents(registry: &Registry, namespace: &str) -> Result<bool, ApiError> {
     let mut was_empty = true;
     let is_deletable = |resource: &&&Resource| resource.namespaced && resource.verbs.contains(&"delete");
+    // Start all deletions before waiting for any, because a finalizer may depend on the deletion of another kind.
+    for resource in RESOURCES.iter().filter(is_deletable) {
+        was_empty &= delete_all(registry, resource, namespace).await?.is_none();
+    }
     for resource in RESOURCES.iter().filter(is_deletable) {
         was_empty &= clear(registry, resource, namespace).await?;
     }
@@ -80,25 +84,36 @@ async fn clear(registry: &Registry, resource: &'static Resource, namespace: &str
     let failed = |error| api_error(error, resource, "");
     let scope = resource.scope(Some(namespace));
     let mut was_empty = true;
-    loop {
-        let page = registry.objects().list(&scope).await.map_err(failed)?;
-        if page.items.is_empty() {
-            return Ok(was_empty);
-        }
+    while let Some(revision) = delete_all(registry, resource, namespace).await? {
         was_empty = false;
-        for object in &page.items {
-            let name = object["metadata"]["name"].as_str().unwrap_or_default();
-            match registry.delete(ObjectRef::new(resource, namespace, name), &DeleteOptions::default()).await {
-                Ok(_) => {}
-                Err(error) if error.code == 404 => {}
-                Err(error) => return Err(error),
-            }
-        }
-        match registry.objects().watch(scope.clone(), page.revision).map_err(failed)?.next().await {
+        match registry.objects().watch(scope.clone(), revision).map_err(failed)?.next().await {
             Ok(_) | Err(StorageError::Expired { .. }) => {}
             Err(error) => return Err(failed(error)),
         }
     }
+    Ok(was_empty)
+}
+
+/// Starts the deletion of all objects of one resource in a namespace. Returns the revision at which they were listed, or
+/// `None` if there were none.
+async fn delete_all(
+    registry: &Registry,
+    resource: &'static Resource,
+    namespace: &str,
+) -> Result<Option<u64>, ApiError> {
+    let page = registry.objects().list(&resource.scope(Some(namespace))).await;
+    let page = page.map_err(|error| api_error(error, resource, ""))?;
+    // This policy removes the garbage collector's finalizers. The dependents are deleted with the namespace anyway.
+    let options = DeleteOptions { propagation_policy: Some("Background".into()), ..DeleteOptions::default() };
+    for object in &page.items {
+        let name = object["metadata"]["name"].as_str().unwrap_or_default();
+        match registry.delete(ObjectRef::new(resource, namespace, name), &options).await {
+            Ok(_) => {}
+            Err(error) if error.code == 404 => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok((!page.items.is_empty()).then_some(page.revision))
 }
 
 /// Clears the spec finalizers of an empty namespace and removes it. If it has other finalizers, it is removed with the

@@ -122,16 +122,15 @@ pub(crate) fn write_options(query: &Query) -> Result<WriteOptions, ApiError> {
 
 /// Reads the options from the body if there is one, and otherwise from the query.
 fn delete_options(req: &ObjectRequest, body: &Body) -> Result<DeleteOptions, ApiError> {
-    let mut options = if body.is_empty() {
-        DeleteOptions {
-            grace_period_seconds: req.query.number("gracePeriodSeconds")?,
-            propagation_policy: req.query.get("propagationPolicy").map(str::to_owned),
-            ..DeleteOptions::default()
-        }
+    let mut options = DeleteOptions::from_json(&if body.is_empty() {
+        json!({
+            "gracePeriodSeconds": req.query.number("gracePeriodSeconds")?,
+            "propagationPolicy": req.query.get("propagationPolicy"),
+            "orphanDependents": req.query.get("orphanDependents").map(|_| req.query.flag("orphanDependents")),
+        })
     } else {
-        husk_api::from_json::<DeleteOptions>(&body.object()?.value)
-            .map_err(|error| ApiError::bad_request(format!("DeleteOptions: {error}")))?
-    };
+        body.object()?.value
+    })?;
     if req.query.dry_run()? {
         options.dry_run = Some(vec!["All".into()]);
     }

@@ -8,11 +8,17 @@ use serde_json::Value;
 use crate::metadata::{instant, is_removable, now, timestamp};
 use crate::registry::{Registry, SYSTEM_NAMESPACES};
 use crate::resource::{Removal, Resource};
-use crate::status::{ApiError, api_error};
+use crate::resources::workloads::{JOBS, REPLICATION_CONTROLLERS};
+use crate::resources::{EVENTS, items, put};
+use crate::status::{ApiError, Cause, api_error};
 use crate::storage::{Expected, Key, Shared, StorageError, revision_of};
 
 /// Maximum number of attempts for a deletion that conflicts with concurrent writes.
 const ATTEMPTS: usize = 8;
+/// The finalizer that keeps an object until the garbage collector has detached its dependents.
+const ORPHAN: &str = "orphan";
+/// The finalizer that keeps an object until the garbage collector has deleted its dependents.
+const FOREGROUND: &str = "foregroundDeletion";
 
 /// Options of a delete request.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -24,7 +30,9 @@ pub struct DeleteOptions {
     pub preconditions: Option<Preconditions>,
     /// With `["All"]`, the deletion is checked but not performed.
     pub dry_run: Option<Vec<String>>,
-    /// `Background`, `Foreground` or `Orphan`. It is validated and has no effect.
+    /// Treatment of the object's dependents: `Background`, `Foreground` or `Orphan`. The last two add a finalizer that a
+    /// garbage collector must remove. The default is `Orphan` for Jobs and ReplicationControllers, and `Background` for
+    /// all other kinds.
     pub propagation_policy: Option<String>,
 }
 
@@ -39,6 +47,26 @@ pub struct Preconditions {
 }
 
 impl DeleteOptions {
+    /// Decodes the options of a request. The deprecated `orphanDependents` is converted to a propagation policy.
+    pub(crate) fn from_json(json: &Value) -> Result<Self, ApiError> {
+        let malformed = |why: &str| ApiError::bad_request(format!("DeleteOptions: {why}"));
+        let mut options: Self = husk_api::from_json(json).map_err(|error| malformed(&error.to_string()))?;
+        let policy = match json["orphanDependents"] {
+            Value::Null => return Ok(options),
+            Value::Bool(true) => "Orphan",
+            Value::Bool(false) => "Background",
+            _ => return Err(malformed("orphanDependents: expected a boolean")),
+        };
+        if options.propagation_policy.replace(policy.into()).is_none() {
+            return Ok(options);
+        }
+        let field = "propagationPolicy";
+        let message = "Invalid value: orphanDependents and deletionPropagation cannot be both set";
+        let error =
+            ApiError::new(422, "Invalid", format!("DeleteOptions.meta.k8s.io \"\" is invalid: {field}: {message}"));
+        Err(error.causes([Cause { reason: "FieldValueInvalid", message: message.into(), field: field.into() }]))
+    }
+
     pub(crate) fn check(&self) -> Result<(), ApiError> {
         if let Some(other) = self.dry_run.iter().flatten().find(|value| *value != "All") {
             return Err(ApiError::bad_request(format!("dryRun: {other:?} is not supported, only \"All\" is")));
@@ -81,7 +109,7 @@ pub(super) async fn remove(
         let current = storage.get(key).await.map_err(failed)?;
         let current = current.ok_or_else(|| ApiError::not_found(resource, &key.name))?;
         preconditions(resource, &key.name, &current, options)?;
-        let Some(object) = marked(resource, &current, options.grace_period_seconds) else {
+        let Some(object) = marked(resource, &current, options) else {
             return Ok(Deleted { object: current, is_gone: false });
         };
         let is_gone = is_removable(&object);
@@ -106,25 +134,56 @@ pub(super) async fn remove(
 }
 
 /// Returns the object marked for deletion, or `None` if the request changes nothing.
-fn marked(resource: &Resource, current: &Value, grace: Option<i64>) -> Option<Value> {
+fn marked(resource: &Resource, current: &Value, options: &DeleteOptions) -> Option<Value> {
     let mut object = current.clone();
+    set_propagation(resource, &mut object, options.propagation_policy.as_deref().unwrap_or_default());
     let is_marked = !current["metadata"]["deletionTimestamp"].is_null();
     match resource.strategy.removal {
-        Removal::Graceful => return graceful(object, grace),
-        Removal::WithContents => {
-            object["status"]["phase"] = "Terminating".into();
-        }
+        Removal::Graceful => object = graceful(object, options.grace_period_seconds)?,
+        Removal::WithContents => object["status"]["phase"] = "Terminating".into(),
         Removal::AtOnce => {}
     }
-    if is_marked {
-        return is_removable(&object).then_some(object);
+    if !is_marked && resource.strategy.removal != Removal::Graceful {
+        object["metadata"]["deletionTimestamp"] = now().to_string().into();
+        object["metadata"]["deletionGracePeriodSeconds"] = 0.into();
+        if !is_removable(&object) {
+            increment_generation(&mut object);
+        }
     }
-    object["metadata"]["deletionTimestamp"] = now().to_string().into();
-    object["metadata"]["deletionGracePeriodSeconds"] = 0.into();
-    Some(object)
+    (is_removable(&object) || object["metadata"] != current["metadata"]).then_some(object)
 }
 
-/// Applies the core's graceful deletion rules to a pod.
+/// Adds the finalizer of a propagation policy and removes that of any other. Without a policy, an existing finalizer
+/// takes precedence over the resource's default.
+fn set_propagation(resource: &Resource, object: &mut Value, policy: &str) {
+    let mut finalizers = items(&object["metadata"]["finalizers"]).to_vec();
+    let is_propagation = |finalizer: &Value| *finalizer == ORPHAN || *finalizer == FOREGROUND;
+    let wanted = match policy {
+        // As upstream, events are exempt from garbage collection.
+        _ if resource.kind == EVENTS.kind => return,
+        "" if finalizers.iter().any(is_propagation) => return,
+        "" => [JOBS.kind, REPLICATION_CONTROLLERS.kind].contains(&resource.kind).then_some(ORPHAN),
+        "Orphan" => Some(ORPHAN),
+        "Foreground" => Some(FOREGROUND),
+        _ => None,
+    };
+    finalizers.retain(|finalizer| !is_propagation(finalizer) || finalizer.as_str() == wanted);
+    if !finalizers.iter().any(is_propagation) {
+        finalizers.extend(wanted.map(Value::from));
+    }
+    if finalizers != items(&object["metadata"]["finalizers"]) {
+        put(&mut object["metadata"], "finalizers", if finalizers.is_empty() { Value::Null } else { finalizers.into() });
+    }
+}
+
+/// Increments the generation, if the object has one, because its deletion changes the desired state.
+fn increment_generation(object: &mut Value) {
+    if let Some(generation) = object["metadata"]["generation"].as_i64() {
+        object["metadata"]["generation"] = (generation + 1).into();
+    }
+}
+
+/// Applies the core's graceful deletion rules to a pod. Returns `None` if its current grace period continues.
 fn graceful(mut pod: Value, requested: Option<i64>) -> Option<Value> {
     let metadata = &pod["metadata"];
     let deletion = metadata["deletionTimestamp"].as_str().map(|timestamp| Deletion {
@@ -146,14 +205,12 @@ fn graceful(mut pod: Value, requested: Option<i64>) -> Option<Value> {
     };
     let set = match deletion::decide(&target, requested, instant(now())) {
         Verdict::Begin(deletion) => {
-            if let Some(generation) = pod["metadata"]["generation"].as_i64() {
-                pod["metadata"]["generation"] = (generation + 1).into();
-            }
+            increment_generation(&mut pod);
             deletion
         }
         Verdict::Shorten(deletion) => deletion,
         Verdict::Pending => return None,
-        Verdict::RemoveNow => return is_removable(&pod).then_some(pod),
+        Verdict::RemoveNow => return Some(pod),
     };
     pod["metadata"]["deletionTimestamp"] = timestamp(set.timestamp).to_string().into();
     pod["metadata"]["deletionGracePeriodSeconds"] = set.grace_seconds.into();
