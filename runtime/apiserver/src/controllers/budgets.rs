@@ -5,8 +5,9 @@ use serde_json::Value;
 
 use crate::metadata::labels;
 use crate::objects::Objects;
-use crate::registry::budgets::{has_ended, is_ready, key_of, refresh, selector};
+use crate::registry::budgets::{SCALABLE, controller, has_ended, is_ready, key_of, refresh, selector};
 use crate::resources::{BUDGETS, PODS};
+use crate::storage::changes::Watch;
 use crate::storage::{Shared, StorageError};
 
 /// Keeps the statuses of all budgets up to date until the future is dropped.
@@ -14,6 +15,12 @@ pub(crate) async fn run_controller(objects: &Objects) -> Result<(), StorageError
     let (pods, budgets) = (PODS.scope(None), BUDGETS.scope(None));
     let mut pods = objects.watch(pods.clone(), objects.storage(&pods.resource).revision())?;
     let mut changes = objects.watch(budgets.clone(), objects.storage(&budgets.resource).revision())?;
+    let [deployments, replica_sets, stateful_sets, replication_controllers] = SCALABLE.map(|resource| {
+        let scope = resource.scope(None);
+        let revision = objects.storage(&scope.resource).revision();
+        objects.watch(scope, revision)
+    });
+    let mut workloads = [deployments?, replica_sets?, stateful_sets?, replication_controllers?];
     for budget in objects.list(&budgets).await?.items {
         refresh(objects, &key_of(&budget)).await?;
     }
@@ -23,6 +30,11 @@ pub(crate) async fn run_controller(objects: &Objects) -> Result<(), StorageError
                 let change = change?;
                 if change.after.is_some() {
                     refresh(objects, &change.key).await?;
+                }
+            }
+            namespace = next_scale_change(&mut workloads) => {
+                for budget in objects.list(&BUDGETS.scope(Some(&namespace?))).await?.items {
+                    refresh(objects, &key_of(&budget)).await?;
                 }
             }
             change = pods.next() => {
@@ -46,7 +58,26 @@ pub(crate) async fn run_controller(objects: &Objects) -> Result<(), StorageError
     }
 }
 
+/// Waits until a workload is created, deleted, scaled or given another controller, and returns its namespace.
+async fn next_scale_change([a, b, c, d]: &mut [Watch; 4]) -> Result<String, StorageError> {
+    fn scale(workload: &Shared) -> (&Value, Option<&Value>) {
+        (&workload["spec"]["replicas"], controller(workload))
+    }
+    loop {
+        let change = tokio::select! {
+            change = a.next() => change?,
+            change = b.next() => change?,
+            change = c.next() => change?,
+            change = d.next() => change?,
+        };
+        if change.before.as_ref().map(scale) != change.after.as_ref().map(scale) {
+            return Ok(change.key.namespace.clone());
+        }
+    }
+}
+
 /// Returns the properties of a pod that affect a budget.
-fn relevant_state(pod: &Value) -> (bool, bool, bool, &Value) {
-    (has_ended(pod), is_ready(pod), pod["metadata"]["deletionTimestamp"].is_null(), &pod["metadata"]["labels"])
+fn relevant_state(pod: &Value) -> (bool, bool, bool, &Value, Option<&Value>) {
+    let metadata = &pod["metadata"];
+    (has_ended(pod), is_ready(pod), metadata["deletionTimestamp"].is_null(), &metadata["labels"], controller(pod))
 }

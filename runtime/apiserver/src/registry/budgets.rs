@@ -1,5 +1,7 @@
 //! Computes the status of a PodDisruptionBudget: how many of its pods may be evicted now (DISR-02).
 
+use std::collections::BTreeMap;
+
 use husk_api::label_selector;
 use husk_core::pdb::{Budget, BudgetError, BudgetStatus, BudgetedPod, Share, budget_status, condition_reason};
 use husk_core::selector::Selector;
@@ -8,11 +10,19 @@ use serde_json::{Map, Value, json};
 
 use crate::metadata::{instant, labels, now, timestamp};
 use crate::objects::Objects;
-use crate::resources::{BUDGETS, PODS};
+use crate::resource::Resource;
+use crate::resources::workloads::{DEPLOYMENTS, REPLICA_SETS, REPLICATION_CONTROLLERS, STATEFUL_SETS};
+use crate::resources::{BUDGETS, PODS, items};
 use crate::storage::{Expected, Key, Shared, StorageError, revision_of};
 
 /// Maximum number of attempts to write a status when the budget is modified concurrently.
 const ATTEMPTS: usize = 16;
+
+/// The controllers whose `spec.replicas` gives a budget its expected number of pods.
+pub(crate) static SCALABLE: [&Resource; 4] = [&DEPLOYMENTS, &REPLICA_SETS, &STATEFUL_SETS, &REPLICATION_CONTROLLERS];
+
+/// The workloads that set the scale of pods, by the UID of the pods' controller.
+type Workloads = BTreeMap<String, Shared>;
 
 pub(crate) fn has_ended(pod: &Value) -> bool {
     matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"))
@@ -37,9 +47,12 @@ pub(crate) async fn refresh(objects: &Objects, key: &Key) -> Result<(), StorageE
     for _ in 0..ATTEMPTS {
         let Some(current) = storage.get(key).await? else { return Ok(()) };
         // Read the pods after the budget, so that a concurrent eviction causes a conflict instead of being overwritten.
-        let pods = objects.list(&PODS.scope(Some(&key.namespace))).await?.items;
+        let mut pods = objects.list(&PODS.scope(Some(&key.namespace))).await?.items;
+        let selector = selector(&current);
+        pods.retain(|pod| !has_ended(pod) && selector.matches(&labels(pod)));
+        let workloads = workloads(objects, &key.namespace, &pods).await?;
         let mut budget = (*current).clone();
-        budget["status"] = compute_status(&current, &pods);
+        budget["status"] = compute_status(&current, &pods, &workloads);
         if budget["status"] == current["status"] {
             return Ok(());
         }
@@ -51,24 +64,62 @@ pub(crate) async fn refresh(objects: &Objects, key: &Key) -> Result<(), StorageE
     Err(StorageError::Failed(format!("too many conflicting updates of {}", key.name)))
 }
 
-fn compute_status(budget: &Value, pods: &[Shared]) -> Value {
+/// Looks up the workloads that set the scale of the pods. For a ReplicaSet of a Deployment, that is the Deployment.
+async fn workloads(objects: &Objects, namespace: &str, pods: &[Shared]) -> Result<Workloads, StorageError> {
+    let mut workloads = Workloads::new();
+    for owner in pods.iter().filter_map(|pod| controller(pod)) {
+        if workloads.contains_key(uid(owner)) {
+            continue;
+        }
+        let Some(mut workload) = scalable_owner(objects, namespace, owner).await? else { continue };
+        let is_replica_set = workload["kind"] == REPLICA_SETS.kind;
+        if let Some(parent) =
+            controller(&workload).filter(|parent| is_replica_set && parent["kind"] == DEPLOYMENTS.kind)
+            && let Some(deployment) = scalable_owner(objects, namespace, parent).await?
+        {
+            workload = deployment;
+        }
+        workloads.insert(uid(owner).into(), workload);
+    }
+    Ok(workloads)
+}
+
+/// Returns the object that an owner reference identifies, if it exists and has a scale.
+async fn scalable_owner(objects: &Objects, namespace: &str, owner: &Value) -> Result<Option<Shared>, StorageError> {
+    let Some(resource) = SCALABLE.iter().find(|resource| owner["kind"] == resource.kind) else { return Ok(None) };
+    let found = objects.get(&resource.key(namespace, owner["name"].as_str().unwrap_or_default())).await?;
+    Ok(found.filter(|found| uid(&found["metadata"]) == uid(owner)))
+}
+
+/// Returns the UID in an owner reference or in metadata.
+fn uid(holder: &Value) -> &str {
+    holder["uid"].as_str().unwrap_or_default()
+}
+
+/// Computes the status of a budget from the pods that it selects.
+fn compute_status(budget: &Value, pods: &[Shared], workloads: &Workloads) -> Value {
     let disrupted = &budget["status"]["disruptedPods"];
     let time = |text: &Value| text.as_str().and_then(|text| text.parse().ok()).map(instant);
-    let selector = selector(budget);
-    let selected = pods.iter().filter(|pod| !has_ended(pod) && selector.matches(&labels(pod)));
-    let counted: Vec<BudgetedPod> = selected
+    // The ReplicaSets of one Deployment count as one owner.
+    let scaled_by = |owner: &Value| uid(workloads.get(uid(owner)).map_or(owner, |found| &found["metadata"])).to_owned();
+    let scale = |owner: &str| {
+        let workload = workloads.values().find(|workload| uid(&workload["metadata"]) == owner)?;
+        workload["spec"]["replicas"].as_i64()?.try_into().ok()
+    };
+    let counted: Vec<BudgetedPod> = pods
+        .iter()
         .map(|pod| {
             let name = pod["metadata"]["name"].as_str().unwrap_or_default();
             BudgetedPod {
                 name: name.into(),
-                owner: controller(pod),
+                owner: controller(pod).map(scaled_by),
                 ready: is_ready(pod),
                 deleting: !pod["metadata"]["deletionTimestamp"].is_null(),
                 evicted_at: time(&disrupted[name]),
             }
         })
         .collect();
-    let status = budget_spec(budget).and_then(|budget| budget_status(budget, &counted, |_| None, instant(now())));
+    let status = budget_spec(budget).and_then(|budget| budget_status(budget, &counted, scale, instant(now())));
     status_json(budget, &status)
 }
 
@@ -81,10 +132,9 @@ fn budget_spec(budget: &Value) -> Result<Budget, BudgetError> {
     }
 }
 
-fn controller(pod: &Value) -> Option<String> {
-    let owners = pod["metadata"]["ownerReferences"].as_array()?;
-    let owner = owners.iter().find(|owner| owner["controller"] == true)?;
-    owner["uid"].as_str().map(str::to_owned)
+/// Returns the reference to an object's controller.
+pub(crate) fn controller(object: &Value) -> Option<&Value> {
+    items(&object["metadata"]["ownerReferences"]).iter().find(|owner| owner["controller"] == true)
 }
 
 fn status_json(budget: &Value, status: &Result<BudgetStatus, BudgetError>) -> Value {
