@@ -110,6 +110,8 @@ fn invalid_services_are_rejected() {
         ("type: Bogus", "spec.type: Unsupported value"),
         ("clusterIP: 10.96.0.256", "spec.clusterIPs[0]: Invalid value: must be a valid IP address"),
         ("clusterIP: '2001:db8::1'", "IPv6 is not configured on this cluster"),
+        ("clusterIP: 10.96.0.9, clusterIPs: [10.96.0.9, 10.96.0.8], ipFamilyPolicy: PreferDualStack", "each IP family"),
+        ("clusterIP: '2001:db8::1', ipFamilies: [IPv6]", "spec.ipFamilies[0]: Invalid value"),
         ("clusterIPs: [10.96.0.9]", "must be empty when `clusterIP` is not specified"),
         ("type: NodePort, clusterIP: None", "may not be set to 'None' for NodePort services"),
         ("ipFamilies: [IPv6]", "spec.ipFamilies[0]: Invalid value \"IPv6\": not configured on this cluster"),
@@ -119,7 +121,7 @@ fn invalid_services_are_rejected() {
         ("externalIPs: [127.0.0.1]", "may not be in the loopback range"),
         ("externalTrafficPolicy: Local", "may only be set for externally-accessible services"),
         ("healthCheckNodePort: 30001", "spec.healthCheckNodePort: Invalid value"),
-        ("loadBalancerClass: a.b/c", "may only be used when `type` is 'LoadBalancer'"),
+        ("loadBalancerClass: a/b/c", "may only be used when `type` is 'LoadBalancer'"),
         ("type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.1]", "must be a valid CIDR value"),
         ("sessionAffinity: ClientIP, sessionAffinityConfig: {clientIP: {timeoutSeconds: 0}}", "greater than 0"),
         ("selector: {a: 'b c'}", "spec.selector: Invalid value"),
@@ -140,6 +142,30 @@ fn invalid_services_are_rejected() {
 }
 
 #[test]
+fn cluster_ips_must_agree_with_families() {
+    let table = [
+        ("clusterIP: 10.96.0.9, ipFamilies: [IPv6]", "expected an IPv6 value as indicated by `ipFamilies[0]`"),
+        ("clusterIP: 10.96.0.9, clusterIPs: [10.96.0.9, '2001:db8::1']", "when multiple cluster IPs are specified"),
+    ];
+    for (spec, expected) in table {
+        let errors = check(&service("web", &format!("ports: [{{port: 80}}], {spec}")), "a.yaml").errors;
+        assert!(errors.iter().any(|error| error.message.contains(expected)), "{spec}: {errors:#?}");
+    }
+}
+
+#[test]
+fn invalid_service_annotations_are_rejected() {
+    let annotated = |annotations: &str, spec| service(&format!("web, annotations: {{{annotations}}}"), spec);
+    let topology = "service.kubernetes.io/topology-mode: Auto, service.kubernetes.io/topology-aware-hints: Disabled";
+    let ranges = "service.beta.kubernetes.io/load-balancer-source-ranges: '10.0.0.0/8, 192.0.2.0/24'";
+    let table = [(topology, "when both are specified"), (ranges, "may only be used when `type` is 'LoadBalancer'")];
+    assert_errors(&table, |annotations| annotated(annotations, "ports: [{port: 80}]"));
+    let balanced = |annotations: &str| annotated(annotations, "type: LoadBalancer, ports: [{port: 80}]");
+    assert_eq!(check(&balanced(ranges), "a.yaml").errors, []);
+    assert_errors(&[(&ranges.replace("/24", ""), "must be a valid CIDR value")], balanced);
+}
+
+#[test]
 fn invalid_endpoints_are_rejected() {
     let addresses = [
         ("127.1.0.1", "loopback range"),
@@ -157,6 +183,11 @@ fn invalid_endpoints_are_rejected() {
     let slices = [
         ("endpoints: []", "addressType: Required value"),
         ("addressType: IPv4, endpoints: [{}]", "must contain at least 1 address"),
+        ("addressType: IPv6, endpoints: [{addresses: [192.0.2.1]}]", "endpoints[0].addresses: Invalid value"),
+        ("addressType: IPv6, endpoints: [{addresses: ['2001:DB8::1']}]", "must be in canonical form (\"2001:db8::1\")"),
+        ("addressType: FQDN, endpoints: [{addresses: ['']}]", "endpoints[0].addresses[0]: Required value"),
+        ("addressType: FQDN, endpoints: [{addresses: [A]}]", "a lowercase RFC 1123 subdomain"),
+        ("addressType: FQDN, endpoints: [{addresses: [a.]}]", "at least two segments"),
         ("addressType: IPv4, ports: [{port: 1}, {port: 2}]", "ports[1].name: Duplicate value"),
     ];
     assert_errors(&slices, |rest| manifest("EndpointSlice", "a", rest));
@@ -170,6 +201,8 @@ fn invalid_policies_are_rejected() {
         ("from: [{ipBlock: {cidr: 10.0.0.1/8}}]", "must not have bits set beyond the prefix length"),
         ("from: [{ipBlock: {cidr: 10.0.0.0/8, except: [10.0.0.0/8]}}]", "must be a strict subset of `cidr`"),
         ("from: [{podSelector: {matchExpressions: [{key: a, operator: In}]}}]", "matchExpressions[0].values"),
+        ("from: [{ipBlock: {cidr: 10.0.0.0/08}}]", "must not have leading 0s in IP or prefix length"),
+        ("ports: [{protocol: tcp}]", "supported values: \"TCP\", \"UDP\", \"SCTP\""),
         ("ports: [{port: 80, endPort: 79}]", "must be greater than or equal to `port`"),
         ("ports: [{port: http, endPort: 90}]", "may not be specified when `port` is non-numeric"),
     ];

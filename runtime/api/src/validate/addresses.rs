@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use super::errors::{Errors, Path};
 use super::names;
 
-pub(super) const PROTOCOLS: &[&str] = &["SCTP", "TCP", "UDP"];
+const PROTOCOLS: &[&str] = &["SCTP", "TCP", "UDP"];
 
 /// Checks that `text` is an IP address to which a Service may forward connections.
 pub(super) fn endpoint_ip(text: &str, path: &Path, errors: &mut Errors) {
@@ -27,11 +27,12 @@ pub(super) fn endpoint_ip(text: &str, path: &Path, errors: &mut Errors) {
 
 /// Validates a CIDR, and returns it if it is valid.
 pub(super) fn cidr(text: &str, path: &Path, errors: &mut Errors) -> Option<IpNet> {
-    // `IpNet` accepts leading zeros, which are ambiguous, so the address is also validated separately.
-    let has_valid_address = text.split_once('/').is_some_and(|(address, _)| names::ip(address).is_empty());
+    // `IpNet` accepts leading zeros, which are ambiguous, so both parts are also validated separately.
+    let (address, length) = text.split_once('/').unwrap_or_default();
+    let has_leading_zeros = !names::ip(address).is_empty() || length.len() > 1 && length.starts_with('0');
     let rule = match text.parse::<IpNet>() {
         Ok(IpNet::V6(net)) if net.addr().to_ipv4_mapped().is_some() => "must not have an IPv4-mapped IPv6 address",
-        Ok(_) if !has_valid_address => "must not have leading 0s in IP or prefix length",
+        Ok(_) if has_leading_zeros => "must not have leading 0s in IP or prefix length",
         Ok(net) if net != net.trunc() => "must not have bits set beyond the prefix length",
         Ok(net) => return Some(net),
         Err(_) => "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)",

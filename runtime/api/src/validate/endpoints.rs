@@ -94,6 +94,7 @@ impl ObjectRules for EndpointSlice {
         let mut errors = Errors::default();
         update::object_meta(&old.metadata, &self.metadata, &Path::new("metadata"), &mut errors);
         errors.invalid_if(self.address_type != old.address_type, &Path::new("addressType"), "field is immutable");
+        // Unlike upstream, validate the addresses again if the ports change, because they may be loopback addresses.
         if self.endpoints != old.endpoints || self.ports != old.ports {
             self.rules(&mut Report(&mut errors));
         }
@@ -109,18 +110,9 @@ fn endpoint(endpoint: &Endpoint, address_type: &str, path: &Path, errors: &mut E
         _ => {}
     }
     for (index, address) in endpoint.addresses.iter().enumerate() {
-        let path = list.index(index);
-        match (address_type, address.parse()) {
-            ("IPv4", Ok(IpAddr::V6(_))) | ("IPv6", Ok(IpAddr::V4(_))) => {
-                errors.invalid(&path, format!("must be an {address_type} address"));
-            }
-            ("IPv4" | "IPv6", _) => addresses::endpoint_ip(address, &path, errors),
-            ("FQDN", _) => {
-                let name = address.strip_suffix('.').unwrap_or(address);
-                errors.invalid_all(&path, names::subdomain(name));
-                let rule = "should be a domain with at least two segments separated by dots";
-                errors.invalid_if(!name.contains('.'), &path, rule);
-            }
+        match address_type {
+            "IPv4" | "IPv6" => slice_ip(address, address_type, &list, index, errors),
+            "FQDN" => domain_name(address, &list.index(index), errors),
             _ => {}
         }
     }
@@ -130,6 +122,33 @@ fn endpoint(endpoint: &Endpoint, address_type: &str, path: &Path, errors: &mut E
     hint_names(zones, names::label_value, &path.child("hints.forZones"), errors);
     let nodes = hints.for_nodes.iter().flatten().map(|node| node.name.as_str()).collect();
     hint_names(nodes, names::subdomain, &path.child("hints.forNodes"), errors);
+}
+
+/// Validates the IP address at `index` of the list at the path `list`.
+fn slice_ip(text: &str, family: &str, list: &Path, index: usize, errors: &mut Errors) {
+    let path = list.index(index);
+    let Some(address) = text.parse::<IpAddr>().ok().filter(|_| names::ip(text).is_empty()) else {
+        return errors.invalid_all(&path, names::ip(text));
+    };
+    if family == "IPv6" && address.to_string() != text {
+        return errors.invalid(&path, format!("must be in canonical form (\"{address}\")"));
+    }
+    // Upstream reports the wrong family at the list, without an index.
+    errors.invalid_if(address.is_ipv6() != (family == "IPv6"), list, &format!("must be an {family} address"));
+    addresses::endpoint_ip(text, &path, errors);
+}
+
+/// Validates a fully qualified domain name. As upstream, only the first rule that it violates is reported.
+fn domain_name(text: &str, path: &Path, errors: &mut Errors) {
+    if text.is_empty() {
+        return errors.required(path, "");
+    }
+    let name = text.strip_suffix('.').unwrap_or(text);
+    let segments = "should be a domain with at least two segments separated by dots";
+    let of_name = [names::subdomain(name), if name.contains('.') { Vec::new() } else { vec![segments.into()] }];
+    if let Some(rules) = of_name.into_iter().chain(name.split('.').map(names::label)).find(|rules| !rules.is_empty()) {
+        errors.invalid(path, rules.join(","));
+    }
 }
 
 fn hint_names(hints: Vec<&str>, violations: fn(&str) -> Vec<String>, path: &Path, errors: &mut Errors) {

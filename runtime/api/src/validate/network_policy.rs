@@ -4,7 +4,7 @@ use k8s_openapi::api::networking::v1::{IPBlock, NetworkPolicy, NetworkPolicyPeer
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use super::addresses::{self, PROTOCOLS};
+use super::addresses;
 use super::affinity::label_selector;
 use super::errors::{Errors, Path};
 use super::objects::{ObjectRules, Report};
@@ -43,7 +43,7 @@ impl ObjectRules for NetworkPolicy {
 
 fn port(port: &NetworkPolicyPort, path: &Path, errors: &mut Errors) {
     if let Some(protocol) = &port.protocol {
-        errors.one_of(protocol, &path.child("protocol"), PROTOCOLS);
+        errors.one_of(protocol, &path.child("protocol"), &["TCP", "UDP", "SCTP"]);
     }
     if let Some(start) = &port.port {
         addresses::port_number_or_name(start, &path.child("port"), errors);

@@ -19,6 +19,11 @@ const MAX_AFFINITY_SECONDS: i32 = 86400;
 const TRAFFIC_POLICIES: &[&str] = &["Cluster", "Local"];
 const ONLY_LOAD_BALANCER: &str = "may only be used when `type` is 'LoadBalancer'";
 const SET_ONCE: &str = "may not change once set";
+const TOPOLOGY_MODE: &str = "service.kubernetes.io/topology-mode";
+/// The deprecated name of [`TOPOLOGY_MODE`].
+const TOPOLOGY_HINTS: &str = "service.kubernetes.io/topology-aware-hints";
+/// The annotation that preceded `spec.loadBalancerSourceRanges`.
+const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 
 impl ObjectRules for Service {
     fn object_meta(&self) -> &ObjectMeta {
@@ -45,6 +50,7 @@ impl ObjectRules for Service {
         session_affinity(spec, &path, errors);
         load_balancer(spec, &path, errors);
         traffic_policies(spec, &path, errors);
+        annotations(&self.metadata, spec, errors);
     }
 
     fn update_rules(&self, old: &Self, Report(errors): &mut Report<'_>) {
@@ -63,6 +69,22 @@ impl ObjectRules for Service {
             errors.forbidden_if(differs, &path.child("healthCheckNodePort"), "field is immutable");
         }
         load_balancer_status(self, is_load_balancer(spec), errors);
+    }
+}
+
+fn annotations(metadata: &ObjectMeta, spec: &ServiceSpec, errors: &mut Errors) {
+    let Some(annotations) = &metadata.annotations else { return };
+    let path = Path::new("metadata.annotations");
+    if annotations.get(TOPOLOGY_MODE).zip(annotations.get(TOPOLOGY_HINTS)).is_some_and(|(mode, hints)| mode != hints) {
+        let rule = format!("must match annotations[{TOPOLOGY_HINTS}] when both are specified");
+        errors.invalid(&path.key(TOPOLOGY_MODE), rule);
+    }
+    if let (Some(ranges), None) = (annotations.get(SOURCE_RANGES), &spec.load_balancer_source_ranges) {
+        let path = path.key(SOURCE_RANGES);
+        errors.forbidden_if(!is_load_balancer(spec), &path, ONLY_LOAD_BALANCER);
+        for range in ranges.split(',').filter(|_| !ranges.trim().is_empty()) {
+            addresses::cidr(range.trim(), &path, errors);
+        }
     }
 }
 
@@ -96,17 +118,26 @@ fn cluster_ips(spec: &ServiceSpec, path: &Path, errors: &mut Errors) {
         }
         return;
     }
-    let (mut ipv4_count, count) = (0, ips.len());
+    errors.invalid_if(ips.len() > 2, &path, "may only hold up to 2 values");
+    let before = errors.len();
     for (index, ip) in ips.iter().enumerate() {
         errors.invalid_all(&path.index(index), names::ip(ip));
-        match ip.parse() {
-            Ok(IpAddr::V4(_)) => ipv4_count += 1,
-            Ok(IpAddr::V6(_)) => errors.invalid(&path.index(index), "IPv6 is not configured on this cluster"),
-            Err(_) => {}
-        }
     }
-    errors.invalid_if(count > 2, &path, "may only hold up to 2 values");
-    errors.invalid_if(ipv4_count > 1, &path, "may specify no more than one IP for each IP family");
+    if errors.len() > before {
+        return;
+    }
+    let is_ipv6 = |ip: &String| ip.contains(':');
+    let is_one_family = ips.len() > 1 && ips.iter().all(|ip| is_ipv6(ip) == is_ipv6(&ips[0]));
+    errors.invalid_if(is_one_family, &path, "may specify no more than one IP for each IP family");
+    for (index, ip) in ips.iter().enumerate() {
+        let wants_ipv6 = spec.ip_families.iter().flatten().nth(index).is_some_and(|family| family == "IPv6");
+        let rule = match (is_ipv6(ip), wants_ipv6) {
+            (true, false) => "IPv6 is not configured on this cluster".into(),
+            (false, true) => format!("expected an IPv6 value as indicated by `ipFamilies[{index}]`"),
+            _ => continue,
+        };
+        errors.invalid(&path.index(index), rule);
+    }
 }
 
 fn ip_families(spec: &ServiceSpec, path: &Path, errors: &mut Errors) {
@@ -127,8 +158,12 @@ fn ip_families(spec: &ServiceSpec, path: &Path, errors: &mut Errors) {
     errors.one_of(policy, &path, &["PreferDualStack", "RequireDualStack", "SingleStack"]);
     let rule = "this cluster is not configured for dual-stack services";
     errors.invalid_if(policy == "RequireDualStack" && !is_unrestricted, &path, rule);
-    let rule = "must be 'RequireDualStack' or 'PreferDualStack' when multiple IP families are specified";
-    errors.invalid_if(policy == "SingleStack" && families.len() > 1, &path, rule);
+    for (count, noun) in [(spec.cluster_ips.iter().flatten().count(), "cluster IPs"), (families.len(), "IP families")] {
+        if policy == "SingleStack" && count == 2 {
+            let rule = format!("must be 'RequireDualStack' or 'PreferDualStack' when multiple {noun} are specified");
+            errors.invalid(&path, rule);
+        }
+    }
 }
 
 fn ports(spec: &ServiceSpec, path: &Path, errors: &mut Errors) {
@@ -185,7 +220,7 @@ fn load_balancer(spec: &ServiceSpec, path: &Path, errors: &mut Errors) {
     for (index, range) in spec.load_balancer_source_ranges.iter().flatten().enumerate() {
         addresses::cidr(range.trim(), &path.child(ranges).index(index), errors);
     }
-    if let Some(class) = &spec.load_balancer_class {
+    if let Some(class) = spec.load_balancer_class.as_ref().filter(|_| is_load_balancer(spec)) {
         errors.invalid_all(&path.child("loadBalancerClass"), names::qualified(class));
     }
 }
