@@ -136,7 +136,7 @@ async fn unknown_paths_methods_and_formats_are_rejected() {
     for (method, path, code) in [
         ("GET", "/", 404),
         ("GET", "/api/v1/bogus", 404),
-        ("GET", "/apis/apps/v1/deployments", 404),
+        ("GET", "/apis/example.com/v1/widgets", 404),
         ("GET", "/api/v1/namespaces/default/pods/web/proxy", 404),
         ("GET", "/api/v1/namespaces/default/pods/web/log", 404),
         ("GET", "/api/v1/namespaces/default/pods/%2e%2e%2fetc", 404),

@@ -17,3 +17,4 @@ mod services;
 mod streams;
 mod until;
 mod watches;
+mod workloads;
