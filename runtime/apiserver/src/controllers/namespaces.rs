@@ -94,8 +94,8 @@ async fn clear(registry: &Registry, resource: &'static Resource, namespace: &str
     Ok(was_empty)
 }
 
-/// Starts the deletion of all objects of one resource in a namespace. Returns the revision at which they were listed, or
-/// `None` if there were none.
+/// Starts the deletion of all objects of one resource in a namespace. Returns the revision at which they were listed,
+/// or `None` if there were none.
 async fn delete_all(
     registry: &Registry,
     resource: &'static Resource,

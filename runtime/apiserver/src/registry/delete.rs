@@ -30,9 +30,9 @@ pub struct DeleteOptions {
     pub preconditions: Option<Preconditions>,
     /// With `["All"]`, the deletion is checked but not performed.
     pub dry_run: Option<Vec<String>>,
-    /// Treatment of the object's dependents: `Background`, `Foreground` or `Orphan`. The last two add a finalizer that a
-    /// garbage collector must remove. The default is `Orphan` for Jobs and ReplicationControllers, and `Background` for
-    /// all other kinds.
+    /// Treatment of the object's dependents: `Background`, `Foreground` or `Orphan`. The last two add a finalizer that
+    /// a garbage collector must remove. The default is `Orphan` for Jobs and ReplicationControllers, and `Background`
+    /// for all other kinds.
     pub propagation_policy: Option<String>,
 }
 

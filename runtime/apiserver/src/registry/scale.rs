@@ -75,7 +75,7 @@ impl Registry {
         for field in ["uid", "resourceVersion"] {
             put(&mut object["metadata"], field, scale["metadata"][field].clone());
         }
-        // Go clients omit a count of 0. In a server-side apply, an omitted field is one that the client does not manage.
+        // Go clients omit a count of 0. In a server-side apply, the client does not manage a field that it omits.
         if let Some(replicas) = scale["spec"]["replicas"].as_i64().or((!is_apply).then_some(0)) {
             object["spec"]["replicas"] = replicas.into();
         }

@@ -107,7 +107,8 @@ fn count_indexes(list: &str, completions: i32) -> Result<i32, String> {
         let limits: Vec<&str> = interval.split('-').collect();
         if limits.len() > 2 {
             return Err(format!(
-                "the fragment {interval:?} violates the requirement that an index interval can have at most two parts separated by '-'"
+                "the fragment {interval:?} violates the requirement that an index interval can have at most two \
+                 parts separated by '-'"
             ));
         }
         for (position, limit) in limits.into_iter().enumerate() {
