@@ -7,6 +7,7 @@ mod memory;
 mod network;
 mod running_agent;
 mod sample;
+mod workloads;
 
 use std::fs;
 use std::path::PathBuf;
@@ -44,9 +45,11 @@ Measures the named sections, or all of them in one run:
   network  TCP through hostPort and ClusterIP compared with haproxy, wasi:http under wrk compared
            with `wasmtime serve`, memory per idle connection, and the delay from readiness to
            routing; uses haproxy, wrk and wasmtime from the PATH, and skips those that are missing
+  workloads
+           time and disk writes of a rolling update of 10 and 100 replicas, and of 100 and 1,000 Jobs
 
 All sections except core need a release build, which is slow. With --husk, the sections start, memory,
-limits, load, agent and network measure that binary instead, and nothing is built for them.
+limits, load, agent, network and workloads measure that binary instead, and nothing is built for them.
 
 Results are medians with their spread; for core, the minimum of several runs. Compare results within
 one run only, not across machines or days.",
@@ -68,9 +71,10 @@ enum Section {
     Load,
     Agent,
     Network,
+    Workloads,
 }
 
-const SECTIONS: [(&str, Section); 9] = [
+const SECTIONS: [(&str, Section); 10] = [
     ("core", Section::Core),
     ("start", Section::Start),
     ("memory", Section::Memory),
@@ -80,6 +84,7 @@ const SECTIONS: [(&str, Section); 9] = [
     ("load", Section::Load),
     ("agent", Section::Agent),
     ("network", Section::Network),
+    ("workloads", Section::Workloads),
 ];
 
 fn bench(mut arguments: Arguments) -> Result<()> {
@@ -106,8 +111,9 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     if husk_override.is_none() || [Section::Engine, Section::Probes, Section::Limits].into_iter().any(is_selected) {
         // Build everything in one invocation: a different package set would change the features and rebuild wasmtime.
         let examples = ["density", "probes", "shares", "fuel", "kill"].map(|example| ["--example", example]);
-        // Each example takes minutes to link, and the network section uses none.
-        let examples = if selected == [Section::Network] { Vec::new() } else { examples.concat() };
+        // Each example takes minutes to link, and the sections network and workloads use none.
+        let needs_none = matches!(selected[..], [Section::Network | Section::Workloads]);
+        let examples = if needs_none { Vec::new() } else { examples.concat() };
         run_quietly(cargo().args(["build", "--release", "--workspace", "--bin", "husk"]).args(examples))?;
     }
     let husk = husk_override.unwrap_or_else(|| release.join("husk"));
@@ -136,6 +142,9 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     }
     if is_selected(Section::Network) {
         network::measure(&husk)?;
+    }
+    if is_selected(Section::Workloads) {
+        workloads::measure(&husk)?;
     }
     Ok(())
 }
