@@ -101,7 +101,6 @@ impl Service {
         let labels = spec.selector.as_ref().filter(|labels| !labels.is_empty());
         let affinity_seconds =
             || spec.session_affinity_config.as_ref()?.client_ip.as_ref()?.timeout_seconds?.try_into().ok();
-        let ranges = spec.load_balancer_source_ranges.as_ref().filter(|ranges| !ranges.is_empty());
         Some(Self {
             uid: service.metadata.uid.clone().unwrap_or_default(),
             cluster_ip: spec.cluster_ip.as_ref().and_then(|ip| ip.parse().ok()),
@@ -109,7 +108,7 @@ impl Service {
             ports: spec.ports.iter().flatten().filter_map(port).collect(),
             is_load_balancer: kind == "LoadBalancer" && spec.load_balancer_class.is_none(),
             external_ips: spec.external_ips.iter().flatten().filter_map(|ip| ip.parse().ok()).collect(),
-            source_ranges: ranges.map(|ranges| ranges.iter().filter_map(|cidr| cidr.trim().parse().ok()).collect()),
+            source_ranges: source_ranges(service),
             publishes_not_ready: spec.publish_not_ready_addresses.unwrap_or(false),
             selector: labels.map(|labels| Selector::of_labels(&labels.clone().into_iter().collect())),
             members: BTreeSet::new(),
@@ -168,6 +167,17 @@ impl Service {
         }
         Some(endpoint)
     }
+}
+
+/// Returns the clients of a load balancer, from `loadBalancerSourceRanges` or else from the annotation that preceded it.
+fn source_ranges(service: &k8s::Service) -> Option<Vec<IpNet>> {
+    let field = service.spec.as_ref()?.load_balancer_source_ranges.as_ref().filter(|ranges| !ranges.is_empty());
+    let annotation = || {
+        let annotations = service.metadata.annotations.as_ref()?;
+        annotations.get("service.beta.kubernetes.io/load-balancer-source-ranges").cloned()
+    };
+    let ranges = field.map(|ranges| ranges.join(",")).or_else(annotation).filter(|ranges| !ranges.trim().is_empty())?;
+    Some(ranges.split(',').filter_map(|cidr| cidr.trim().parse().ok()).collect())
 }
 
 /// Returns the ready addresses in a Service's Endpoints and EndpointSlices.

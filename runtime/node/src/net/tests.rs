@@ -260,3 +260,15 @@ fn events_are_limited_per_reason_and_counted() {
     assert_eq!([record(1, "Denied", 0), record(1, "Other", 0)], [None, Some(1)]);
     assert_eq!([record(60, "Denied", 0), record(60, "Denied", 0), record(60, "Denied", 7)], [Some(3), None, Some(1)]);
 }
+
+#[test]
+fn source_range_annotation_restricts_a_load_balancer() {
+    let metadata =
+        "name: s, annotations: {service.beta.kubernetes.io/load-balancer-source-ranges: '10.0.0.0/8, 192.0.2.0/28'}";
+    let objects = service("type: LoadBalancer, selector: {app: web}, ports: [{port: 80}]").replace("name: s", metadata);
+    let table = table(NetworkConfig::default(), "", &objects);
+    let (exposure, ..) = table.service_exposures().find(|(exposure, ..)| exposure.port == 80).expect("a port");
+    let dispatch = |client: &str| table.dispatch(&exposure, client.parse().expect("an address"), Instant::now());
+    assert!(dispatch("192.0.2.9:5000").is_ok());
+    assert!(matches!(dispatch("192.0.2.99:5000"), Err(Rejection::Denied(_))));
+}
