@@ -18,3 +18,4 @@ mod services;
 mod streams;
 mod until;
 mod watches;
+mod workloads;
