@@ -1,4 +1,4 @@
-//! Validation of the claim template of an ephemeral volume.
+//! Validation of the spec of a claim, and of the claim template of an ephemeral volume.
 
 use k8s_openapi::api::core::v1 as k8s;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -18,7 +18,10 @@ pub(super) fn ephemeral(volume: &k8s::Volume, path: &Path, errors: &mut Errors) 
     if let Some(metadata) = &template.metadata {
         template_metadata(metadata, &path.child("metadata"), errors);
     }
-    let (spec, path) = (&template.spec, path.child("spec"));
+    spec(&template.spec, &path.child("spec"), errors);
+}
+
+pub(super) fn spec(spec: &k8s::PersistentVolumeClaimSpec, path: &Path, errors: &mut Errors) {
     access_modes(spec.access_modes.as_deref().unwrap_or_default(), &path.child("accessModes"), errors);
     affinity::label_selector(spec.selector.as_ref(), &path.child("selector"), errors);
     storage(spec, &path.child("resources").key("storage"), errors);
@@ -34,7 +37,7 @@ pub(super) fn ephemeral(volume: &k8s::Volume, path: &Path, errors: &mut Errors) 
     if let Some(mode) = &spec.volume_mode {
         errors.one_of(mode, &path.child("volumeMode"), &["Block", "Filesystem"]);
     }
-    data_sources(spec, &path, errors);
+    data_sources(spec, path, errors);
 }
 
 /// Validates the template's metadata, in which only labels and annotations may be set.
@@ -62,7 +65,7 @@ fn template_metadata(template: &ObjectMeta, path: &Path, errors: &mut Errors) {
     }
 }
 
-fn access_modes(modes: &[String], path: &Path, errors: &mut Errors) {
+pub(super) fn access_modes(modes: &[String], path: &Path, errors: &mut Errors) {
     const MODES: [&str; 4] = ["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
     if modes.is_empty() {
         errors.required(path, "at least 1 access mode is required");

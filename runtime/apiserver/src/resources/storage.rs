@@ -1,0 +1,226 @@
+//! Definitions of the resources `persistentvolumeclaims`, `persistentvolumes` and `storageclasses`.
+
+use husk_api::storage::{self, PersistentVolume};
+use husk_api::{FieldError, ObjectRules as _};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::storage::v1::StorageClass;
+use serde_json::{Value, json};
+
+use super::network::items;
+use super::typed::{self, CREATED, age, text};
+use crate::metadata::now;
+use crate::resource::{
+    ALL_VERBS, Column, DecodedObject, Endpoint, ListMerge, Removal, Resource, Strategy, Subresource,
+};
+
+const STATUS: &[Subresource] =
+    &[Subresource { name: "status", door: Endpoint::Status, kind: None, verbs: &["get", "patch", "update"] }];
+
+/// PersistentVolumeClaims.
+pub static PERSISTENT_VOLUME_CLAIMS: Resource = Resource {
+    group: "",
+    version: "v1",
+    kind: "PersistentVolumeClaim",
+    plural: "persistentvolumeclaims",
+    singular: "persistentvolumeclaim",
+    short_names: &["pvc"],
+    namespaced: true,
+    categories: &[],
+    verbs: ALL_VERBS,
+    subresources: STATUS,
+    strategy: Strategy {
+        default: default_claim,
+        prepare_create: |claim| claim["status"] = json!({"phase": "Pending"}),
+        prepare_update: typed::keep_status,
+        ..typed::plain::<PersistentVolumeClaim>()
+    },
+    lists: &[("status.conditions", ListMerge::ByKey("type"))],
+    columns: &[
+        Column::text("Name", "Name of the claim"),
+        Column::text("Status", "Pending, Bound, Lost or Terminating"),
+        Column::text("Volume", "Name of the bound volume"),
+        Column::text("Capacity", "Size of the bound volume"),
+        Column::text("Access Modes", "Access modes of the bound volume"),
+        Column::text("StorageClass", "Class that the claim requests"),
+        Column::text("VolumeAttributesClass", "Attributes class that the claim requests"),
+        Column::text("Age", "Time since creation"),
+        Column::wide("VolumeMode", "Filesystem or Block"),
+    ],
+    row: claim_row,
+    selectable: &[],
+};
+
+/// PersistentVolumes.
+pub static PERSISTENT_VOLUMES: Resource = Resource {
+    group: "",
+    version: "v1",
+    kind: "PersistentVolume",
+    plural: "persistentvolumes",
+    singular: "persistentvolume",
+    short_names: &["pv"],
+    namespaced: false,
+    categories: &[],
+    verbs: ALL_VERBS,
+    subresources: STATUS,
+    strategy: Strategy {
+        read: read_volume,
+        default: |json| {
+            if let Ok((mut volume, _)) = PersistentVolume::decode(json) {
+                volume.apply_defaults();
+                *json = volume.to_json();
+            }
+        },
+        prepare_create: |volume| {
+            volume["status"] = json!({"phase": "Pending", "lastPhaseTransitionTime": now().to_string()});
+        },
+        prepare_update: typed::keep_status,
+        drop_disabled: typed::noop_drop_disabled,
+        settle: typed::noop_settle,
+        validate: |volume, _| validate_volume(None, volume),
+        validate_update: |old, new, _, _| validate_volume(Some(old), new),
+        removal: Removal::AtOnce,
+    },
+    lists: &[],
+    columns: &[
+        Column::text("Name", "Name of the volume"),
+        Column::text("Capacity", "Size of the volume"),
+        Column::text("Access Modes", "Ways in which the volume can be mounted"),
+        Column::text("Reclaim Policy", "Treatment of the data after the claim is deleted"),
+        Column::text("Status", "Pending, Available, Bound, Released, Failed or Terminating"),
+        Column::text("Claim", "Claim that the volume is bound to"),
+        Column::text("StorageClass", "Class of the volume"),
+        Column::text("VolumeAttributesClass", "Attributes class of the volume"),
+        Column::text("Reason", "Reason for a failure"),
+        Column::text("Age", "Time since creation"),
+        Column::wide("VolumeMode", "Filesystem or Block"),
+    ],
+    row: volume_row,
+    selectable: &[],
+};
+
+/// StorageClasses.
+pub static STORAGE_CLASSES: Resource = Resource {
+    group: "storage.k8s.io",
+    version: "v1",
+    kind: "StorageClass",
+    plural: "storageclasses",
+    singular: "storageclass",
+    short_names: &["sc"],
+    namespaced: false,
+    categories: &[],
+    verbs: ALL_VERBS,
+    subresources: &[],
+    strategy: Strategy {
+        default: |class| {
+            for (field, default) in [("reclaimPolicy", "Delete"), ("volumeBindingMode", "Immediate")] {
+                if class[field].is_null() {
+                    class[field] = default.into();
+                }
+            }
+        },
+        ..typed::plain::<StorageClass>()
+    },
+    lists: &[],
+    columns: &[
+        Column::text("Name", "Name of the class"),
+        Column::text("Provisioner", "Provisioner that creates the volumes"),
+        Column::text("ReclaimPolicy", "Reclaim policy of new volumes"),
+        Column::text("VolumeBindingMode", "Whether binding waits for a pod"),
+        Column::text("AllowVolumeExpansion", "Whether claims can grow"),
+        Column::text("Age", "Time since creation"),
+    ],
+    row: class_row,
+    selectable: &[],
+};
+
+fn default_claim(claim: &mut Value) {
+    let Some(defaulted) = husk_api::default_json(claim) else { return };
+    *claim = defaulted;
+    let spec = &mut claim["spec"];
+    if spec["volumeName"] == "" {
+        typed::put(spec, "volumeName", Value::Null);
+    }
+    // The two fields mirror each other, unless the source is in another namespace.
+    if spec["dataSourceRef"].is_null() {
+        let source = spec["dataSource"].clone();
+        typed::put(spec, "dataSourceRef", source);
+    } else if spec["dataSource"].is_null() && spec["dataSourceRef"]["namespace"].is_null() {
+        spec["dataSource"] = spec["dataSourceRef"].clone();
+    }
+}
+
+fn read_volume(json: &Value) -> Result<DecodedObject, String> {
+    let (volume, unknown) = PersistentVolume::decode(json).map_err(|error| error.to_string())?;
+    let unsupported = storage::unsupported_source(json)
+        .map(|field| format!("spec.{field}: a Husk node cannot mount this kind of volume; use hostPath or local"));
+    Ok(DecodedObject { object: volume.to_json(), unknown, remarks: Vec::from_iter(unsupported), refused: Vec::new() })
+}
+
+fn validate_volume(old: Option<&Value>, new: &Value) -> Vec<FieldError> {
+    match (old.map(PersistentVolume::decode).transpose(), PersistentVolume::decode(new)) {
+        (Ok(None), Ok((new, _))) => new.validate(),
+        (Ok(Some((old, _))), Ok((new, _))) => new.validate_update(&old),
+        (Err(error), _) | (_, Err(error)) => vec![typed::malformed(&error)],
+    }
+}
+
+fn claim_row(claim: &Value, now: Timestamp) -> Vec<Value> {
+    let cells = [
+        text(claim, "/metadata/name", ""),
+        phase(claim),
+        text(claim, "/spec/volumeName", ""),
+        text(claim, "/status/capacity/storage", if claim["spec"]["volumeName"].is_null() { "" } else { "0" }),
+        &access_modes(&claim["status"]),
+        storage::class_name(claim).unwrap_or_default(),
+        text(claim, "/spec/volumeAttributesClassName", "<unset>"),
+        &age(claim, CREATED, now),
+        text(claim, "/spec/volumeMode", "<unset>"),
+    ];
+    cells.into_iter().map(Value::from).collect()
+}
+
+fn volume_row(volume: &Value, now: Timestamp) -> Vec<Value> {
+    let claim = match &volume["spec"]["claimRef"] {
+        Value::Null => String::new(),
+        claim => format!("{}/{}", text(claim, "/namespace", ""), text(claim, "/name", "")),
+    };
+    let cells = [
+        text(volume, "/metadata/name", ""),
+        text(volume, "/spec/capacity/storage", "0"),
+        &access_modes(&volume["spec"]),
+        text(volume, "/spec/persistentVolumeReclaimPolicy", ""),
+        phase(volume),
+        &claim,
+        storage::class_name(volume).unwrap_or_default(),
+        text(volume, "/spec/volumeAttributesClassName", "<unset>"),
+        text(volume, "/status/reason", ""),
+        &age(volume, CREATED, now),
+        text(volume, "/spec/volumeMode", "<unset>"),
+    ];
+    cells.into_iter().map(Value::from).collect()
+}
+
+fn class_row(class: &Value, now: Timestamp) -> Vec<Value> {
+    let suffix = if storage::default_class([class]).is_some() { " (default)" } else { "" };
+    vec![
+        json!(format!("{}{suffix}", text(class, "/metadata/name", ""))),
+        json!(text(class, "/provisioner", "")),
+        json!(text(class, "/reclaimPolicy", "Delete")),
+        json!(text(class, "/volumeBindingMode", "Immediate")),
+        json!(class["allowVolumeExpansion"] == true),
+        json!(age(class, CREATED, now)),
+    ]
+}
+
+fn phase(object: &Value) -> &str {
+    if object["metadata"]["deletionTimestamp"].is_null() { text(object, "/status/phase", "") } else { "Terminating" }
+}
+
+/// Abbreviates the `accessModes` of a spec or a status.
+fn access_modes(parent: &Value) -> String {
+    let all =
+        [("ReadWriteOnce", "RWO"), ("ReadOnlyMany", "ROX"), ("ReadWriteMany", "RWX"), ("ReadWriteOncePod", "RWOP")];
+    let present = all.into_iter().filter(|(mode, _)| items(&parent["accessModes"]).iter().any(|item| item == mode));
+    present.map(|(_, short)| short).collect::<Vec<_>>().join(",")
+}
