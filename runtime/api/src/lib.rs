@@ -32,6 +32,7 @@ mod schema;
 mod settings;
 pub mod static_pod;
 mod status_object;
+pub mod storage;
 mod strict;
 mod suggest;
 mod tree;

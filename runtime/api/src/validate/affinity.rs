@@ -28,15 +28,19 @@ pub(super) fn validate(affinity: Option<&k8s::Affinity>, path: &Path, errors: &m
     }
 }
 
+pub(super) fn node_selector(selector: &k8s::NodeSelector, path: &Path, errors: &mut Errors) {
+    let path = path.child("nodeSelectorTerms");
+    if selector.node_selector_terms.is_empty() {
+        errors.required(&path, "must have at least one node selector term");
+    }
+    for (index, term) in selector.node_selector_terms.iter().enumerate() {
+        node_term(term, true, &path.index(index), errors);
+    }
+}
+
 fn node_affinity(affinity: &k8s::NodeAffinity, path: &Path, errors: &mut Errors) {
     if let Some(selector) = &affinity.required_during_scheduling_ignored_during_execution {
-        let path = path.child(REQUIRED).child("nodeSelectorTerms");
-        if selector.node_selector_terms.is_empty() {
-            errors.required(&path, "must have at least one node selector term");
-        }
-        for (index, term) in selector.node_selector_terms.iter().enumerate() {
-            node_term(term, true, &path.index(index), errors);
-        }
+        node_selector(selector, &path.child(REQUIRED), errors);
     }
     let preferred = affinity.preferred_during_scheduling_ignored_during_execution.iter().flatten();
     for (index, term) in preferred.enumerate() {

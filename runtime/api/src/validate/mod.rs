@@ -35,6 +35,7 @@ mod restart_rules;
 mod security;
 mod service;
 mod sources;
+mod storage;
 mod update;
 mod volumes;
 

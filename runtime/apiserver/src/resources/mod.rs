@@ -12,6 +12,7 @@ mod network_policies;
 mod nodes;
 mod pods;
 mod services;
+mod storage;
 mod typed;
 
 use crate::resource::{ListMerge, Resource};
@@ -24,12 +25,16 @@ pub static RESOURCES: &[&Resource] = &[
     &namespaces::NAMESPACES,
     &nodes::NODES,
     &pods::PODS,
+    // A namespace is emptied in this order, and a claim cannot be removed before the pods that use it.
+    &storage::PERSISTENT_VOLUME_CLAIMS,
+    &storage::PERSISTENT_VOLUMES,
     &config::SECRETS,
     &services::SERVICES,
     &budgets::BUDGETS,
     &leases::LEASES,
     &endpoints::ENDPOINT_SLICES,
     &network_policies::NETWORK_POLICIES,
+    &storage::STORAGE_CLASSES,
     &metrics::NODE_METRICS,
     &metrics::POD_METRICS,
 ];
@@ -47,6 +52,7 @@ pub use nodes::NODES;
 pub use pods::PODS;
 pub use pods::mirrors::{STATIC_POD_UID, node_pod_uid};
 pub use services::SERVICES;
+pub use storage::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES};
 pub(crate) use typed::put;
 
 /// Returns the rules by which server-side apply merges the lists of a resource and tracks their owners.

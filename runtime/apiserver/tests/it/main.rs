@@ -14,6 +14,7 @@ mod processes;
 mod registry;
 mod server;
 mod services;
+mod storage;
 mod streams;
 mod until;
 mod watches;
