@@ -219,6 +219,7 @@ impl Container {
             ports: engine.ports().clone(),
             socket_buffer: engine.0.bounds.socket_buffer,
         });
+        let quotas = config.pod.as_ref().map(|pod| pod.quotas.clone()).unwrap_or_default();
         let (sched_entity, memory) = match config.pod.take() {
             Some(pod) => pod.container(config.cpu, config.memory_limit),
             None => Pod::standalone(&engine, config.cpu, config.memory_limit),
@@ -249,6 +250,7 @@ impl Container {
             memory,
             sched_entity,
             devices,
+            quotas,
             owner_threads: acts_as,
             ended: watch::Sender::new(None),
             termination_message: OnceLock::new(),

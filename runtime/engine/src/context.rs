@@ -22,6 +22,7 @@ use crate::outcome::Ended;
 use crate::owner::OwnerThreads;
 use crate::proc_fd::ProcFds;
 use crate::program::Program;
+use crate::quota::{Quota, Quotas};
 use crate::scheduler::SchedEntity;
 use crate::signal::{self, Pending};
 use crate::stdio::Stdio;
@@ -39,6 +40,7 @@ pub(crate) struct ExecContext {
     pub(crate) memory: Arc<Account>,
     pub(crate) sched_entity: Arc<SchedEntity>,
     pub(crate) devices: Arc<Claims>,
+    pub(crate) quotas: Vec<Arc<Quota>>,
     /// Threads that run with the credentials of the container's user. `None` if it runs as the agent's user.
     pub(crate) owner_threads: Option<OwnerThreads>,
     pub(crate) ended: watch::Sender<Option<Ended>>,
@@ -112,6 +114,7 @@ impl ExecContext {
             http: http::State::new(self.outbound.clone()),
             threads: self.engine.threads().clone(),
             proc_fds: ProcFds::new(self.outputs.clone()),
+            quotas: Quotas::new(&self.quotas, &self.config.mounts),
         })
     }
 

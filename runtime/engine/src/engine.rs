@@ -469,6 +469,7 @@ fn linkers(engine: &wasmtime::Engine) -> wasmtime::Result<Linkers> {
     buffers::add_to_components(&mut component)?;
     listing::add_to_components(&mut component)?;
     proc_fd::add_to_components(&mut component)?;
+    crate::quota::components::add_to_linker(&mut component)?;
     lifecycle::add_to_components(&mut component)?;
     devices::add_to_components(&mut component)?;
 
@@ -481,6 +482,7 @@ fn linkers(engine: &wasmtime::Engine) -> wasmtime::Result<Linkers> {
     })?;
     listing::add_to_modules(&mut core)?;
     proc_fd::add_to_modules(&mut core)?;
+    crate::quota::modules::add_to_linker(&mut core)?;
     random::add_to_modules(&mut core)?;
     lifecycle::add_to_modules(&mut core)?;
     devices::add_to_modules(&mut core)?;

@@ -14,6 +14,7 @@ use crate::http;
 use crate::limits::MemoryLimiter;
 use crate::net::Interface;
 use crate::proc_fd::ProcFds;
+use crate::quota::Quotas;
 use crate::signal::Pending;
 
 /// The store data of one instance.
@@ -41,6 +42,8 @@ pub(crate) struct Guest {
     pub(crate) threads: tokio::runtime::Handle,
     /// The container's stdout and stderr, as `/proc/1/fd/1` and `/proc/1/fd/2`.
     pub(crate) proc_fds: ProcFds,
+    /// The size limits of the directories that the instance can write to.
+    pub(crate) quotas: Quotas,
 }
 
 impl WasiView for Guest {

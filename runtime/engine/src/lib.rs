@@ -56,6 +56,7 @@ mod pod;
 mod precompile;
 mod proc_fd;
 mod program;
+mod quota;
 mod random;
 mod remove;
 mod root;
@@ -93,6 +94,7 @@ pub use pod::Pod;
 pub use precompile::run_compile_worker;
 #[cfg(feature = "cross")]
 pub use precompile::{CrossCompileError, cross_compile};
+pub use quota::Quota;
 pub use remove::{remove_tree, remove_tree_in};
 pub use signal::{Delivery, UnknownSignal};
 pub use target::{ENGINE_VERSION, Target, UnknownTarget};

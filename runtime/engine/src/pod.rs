@@ -7,6 +7,7 @@ use husk_core::memory::Reservation;
 
 use crate::account::{Account, InUse, MemoryUse};
 use crate::engine::Engine;
+use crate::quota::Quota;
 use crate::scheduler::{PodShare, SchedEntity};
 
 /// The CPU share and memory account of a pod. Clones refer to the same pod, which exists until all clones and all its
@@ -15,12 +16,19 @@ use crate::scheduler::{PodShare, SchedEntity};
 pub struct Pod {
     share: PodShare,
     memory: Arc<Account>,
+    pub(crate) quotas: Vec<Arc<Quota>>,
 }
 
 impl Pod {
     pub(crate) fn new(engine: &Engine, cpu: CpuShare, memory_limit: Option<u64>) -> Self {
         let memory = Arc::new(Account::for_pod(engine.memory().clone(), memory_limit));
-        Self { share: engine.scheduler().pod(cpu), memory }
+        Self { share: engine.scheduler().pod(cpu), memory, quotas: Vec::new() }
+    }
+
+    /// Returns a handle to the same pod whose new containers are subject to the given directory quotas.
+    #[must_use]
+    pub fn with_quotas(self, quotas: Vec<Arc<Quota>>) -> Self {
+        Self { quotas, ..self }
     }
 
     /// Creates the scheduler entity and memory account for a container that is its own pod. Changes to the container

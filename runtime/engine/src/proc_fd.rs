@@ -18,7 +18,7 @@ use wasmtime_wasi::p2::DynOutputStream;
 use wasmtime_wasi::{FsPerms, OpenMode};
 
 pub(crate) use self::components::add_to_components;
-pub(crate) use self::modules::add_to_modules;
+pub(crate) use self::modules::{PathOpen, add_to_modules, enter};
 use crate::attach::ContainerOutput;
 use crate::log::Stream;
 use crate::stdio::Output;

@@ -16,6 +16,7 @@ use wasmtime_wasi::p2::{DynOutputStream, FsResult};
 use super::{STREAMS, may_match, stream_at};
 use crate::guest::Guest;
 use crate::log::Stream;
+use crate::quota::components::{open_at, write_stream};
 
 type Store<'a> = StoreContextMut<'a, Guest>;
 type Fd = Resource<Descriptor>;
@@ -30,7 +31,7 @@ pub(crate) fn add_to_components(linker: &mut Linker<Guest>) -> wasmtime::Result<
                 let guest = store.data_mut();
                 to_guest(match resolve(guest, &dir, &path)? {
                     Some(stream) => open(guest, stream, how, flags),
-                    None => guest.wasi.filesystem().open_at(dir, lookup, path, how, flags).await,
+                    None => open_at(guest, dir, lookup, path, how, flags).await,
                 })
             })
         },
@@ -69,11 +70,11 @@ pub(crate) fn add_to_components(linker: &mut Linker<Guest>) -> wasmtime::Result<
     )?;
     types.func_wrap("[method]descriptor.write-via-stream", |mut store: Store<'_>, (file, offset): (Fd, u64)| {
         let guest = store.data_mut();
-        to_guest(log_writer(guest, &file).unwrap_or_else(|| guest.wasi.filesystem().write_via_stream(file, offset)))
+        to_guest(log_writer(guest, &file).unwrap_or_else(|| write_stream(guest, file, Some(offset))))
     })?;
     types.func_wrap("[method]descriptor.append-via-stream", |mut store: Store<'_>, (file,): (Fd,)| {
         let guest = store.data_mut();
-        to_guest(log_writer(guest, &file).unwrap_or_else(|| guest.wasi.filesystem().append_via_stream(file)))
+        to_guest(log_writer(guest, &file).unwrap_or_else(|| write_stream(guest, file, None)))
     })
 }
 

@@ -18,7 +18,7 @@ use wiggle::{GuestMemory, GuestPtr};
 use super::{STREAMS, may_match, stream_at};
 use crate::guest::{Guest, memory_of};
 use crate::log::Stream;
-use crate::scheduler;
+use crate::{quota, scheduler};
 
 const MODULE: &str = "wasi_snapshot_preview1";
 /// Maximum length of a path that is compared with `/proc/1/fd/1` and `/proc/1/fd/2`, in bytes.
@@ -29,30 +29,16 @@ const IOV_MAX: u32 = 1024;
 const CHUNK: usize = 4096;
 
 /// The arguments of `path_open`.
-type PathOpen = (i32, i32, i32, i32, i32, i64, i64, i32, i32);
+pub(crate) type PathOpen = (i32, i32, i32, i32, i32, i64, i64, i32, i32);
 
 /// Wraps `path_open`, `path_filestat_get` and `fd_write`.
 pub(crate) fn add_to_modules(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
     linker.func_wrap_async(MODULE, "path_open", |mut caller: Caller<'_, Guest>, arguments: PathOpen| {
         Box::new(async move {
-            let (dir, lookup, path, length, how, rights, inherited, flags, result) = arguments;
+            let (dir, _, path, length, how, rights, _, flags, result) = arguments;
             let (mut memory, guest) = enter(&mut caller)?;
             let Some(stream) = resolve(&mut guest.wasi, &memory, dir, path, length) else {
-                let wasi = &mut guest.wasi;
-                return p1::path_open(
-                    wasi,
-                    &mut memory,
-                    dir,
-                    lookup,
-                    path,
-                    length,
-                    how,
-                    rights,
-                    inherited,
-                    flags,
-                    result,
-                )
-                .await;
+                return quota::modules::path_open(guest, &mut memory, arguments).await;
             };
             let writes = Rights::from_bits_truncate(rights as u64).contains(Rights::FD_WRITE);
             if !writes || Oflags::from_bits_truncate(how as u16).intersects(Oflags::DIRECTORY | Oflags::EXCL) {
@@ -85,7 +71,7 @@ pub(crate) fn add_to_modules(linker: &mut Linker<Guest>) -> wasmtime::Result<()>
             Box::new(async move {
                 let (mut memory, guest) = enter(&mut caller)?;
                 let Some(stream) = stream_of(guest, fd.into()).await else {
-                    return p1::fd_write(&mut guest.wasi, &mut memory, fd, buffers, count, result).await;
+                    return quota::modules::fd_write(guest, &mut memory, (fd, buffers, count, result)).await;
                 };
                 let written = write(guest, &memory, stream, GuestPtr::new((buffers as u32, count as u32))).await;
                 errno(written.and_then(|bytes| Ok(memory.write(GuestPtr::new(result as u32), bytes)?)))
@@ -96,7 +82,7 @@ pub(crate) fn add_to_modules(linker: &mut Linker<Guest>) -> wasmtime::Result<()>
 }
 
 /// Prepares a host call as wasmtime-wasi's own wrappers do, and returns the caller's memory and state.
-fn enter<'a>(caller: &'a mut Caller<'_, Guest>) -> wasmtime::Result<(GuestMemory<'a>, &'a mut Guest)> {
+pub(crate) fn enter<'a>(caller: &'a mut Caller<'_, Guest>) -> wasmtime::Result<(GuestMemory<'a>, &'a mut Guest)> {
     let fuel = caller.as_context_mut().hostcall_fuel();
     let (memory, guest) = memory_of(caller)?.data_and_store_mut(caller);
     guest.wasi.set_hostcall_fuel(fuel);

@@ -68,6 +68,7 @@ fn pod(ports: &Ports, ip: [u8; 4]) -> Guest {
         interface,
         http: http::State::new(outbound),
         threads,
+        quotas: Default::default(),
         proc_fds: ProcFds::new(
             [Stream::Stdout, Stream::Stderr].map(|stream| Arc::new(ContainerOutput::new(Log::default(), stream))),
         ),

@@ -15,6 +15,7 @@ mod memory;
 mod network;
 mod outcomes;
 mod proc_fd;
+mod quota;
 mod single_files;
 mod streams;
 mod support;
