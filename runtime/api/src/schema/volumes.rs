@@ -26,8 +26,7 @@ pub(super) static VOLUME: Object = object(
             .rejected("this kind of volume does not exist on a Husk node; use emptyDir or hostPath"),
         field("downwardAPI", Object(&DOWNWARD_API_VOLUME_SOURCE)),
         field("emptyDir", Object(&EMPTY_DIR_VOLUME_SOURCE)),
-        field("ephemeral", Object(&EPHEMERAL_VOLUME_SOURCE))
-            .rejected("this kind of volume does not exist on a Husk node; use emptyDir or hostPath"),
+        field("ephemeral", Object(&EPHEMERAL_VOLUME_SOURCE)),
         field("fc", Object(&FC_VOLUME_SOURCE))
             .rejected("this kind of volume does not exist on a Husk node; use emptyDir or hostPath"),
         field("flexVolume", Object(&FLEX_VOLUME_SOURCE))
@@ -47,8 +46,7 @@ pub(super) static VOLUME: Object = object(
         field("name", Str),
         field("nfs", Object(&NFS_VOLUME_SOURCE))
             .rejected("this kind of volume does not exist on a Husk node; use emptyDir or hostPath"),
-        field("persistentVolumeClaim", Object(&PERSISTENT_VOLUME_CLAIM_VOLUME_SOURCE))
-            .rejected("this kind of volume does not exist on a Husk node; use emptyDir or hostPath"),
+        field("persistentVolumeClaim", Object(&PERSISTENT_VOLUME_CLAIM_VOLUME_SOURCE)),
         field("photonPersistentDisk", Object(&PHOTON_PERSISTENT_DISK_VOLUME_SOURCE))
             .rejected("this kind of volume does not exist on a Husk node; use emptyDir or hostPath"),
         field("portworxVolume", Object(&PORTWORX_VOLUME_SOURCE))

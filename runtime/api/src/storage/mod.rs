@@ -22,6 +22,8 @@ pub const CLAIM_PROTECTION: &str = "kubernetes.io/pvc-protection";
 pub const VOLUME_PROTECTION: &str = "kubernetes.io/pv-protection";
 /// Annotation that names the provisioner of a volume.
 pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
+/// Annotation of a volume that holds the uid of its claim, once the deletion of that claim has been requested.
+pub const CLAIM_DELETED: &str = "husk.dev/claim-deleted";
 /// Annotation that marks the default StorageClass.
 pub const IS_DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 
@@ -92,6 +94,12 @@ pub fn provisioned_directory(volume: &Value) -> Option<&str> {
     let is_provisioned = volume["metadata"]["annotations"][PROVISIONED_BY] == PROVISIONER
         && path.ends_with(&format!("/{VOLUMES_DIR}/{name}"));
     is_provisioned.then_some(name)
+}
+
+/// Returns whether a volume records that the deletion of its claim has been requested.
+pub fn is_claim_deleted(volume: &Value) -> bool {
+    let deleted = volume["metadata"]["annotations"][CLAIM_DELETED].as_str();
+    deleted.is_some_and(|uid| volume["spec"]["claimRef"]["uid"] == uid)
 }
 
 /// Returns the path of a `hostPath` or `local` volume.

@@ -4,10 +4,13 @@
 //! |---|---|---|
 //! | `emptyDir` | a directory with the lifetime of the pod, on disk or in memory | yes |
 //! | `hostPath` | a directory or file on the host | yes |
+//! | `persistentVolumeClaim`, `ephemeral` | the directory of a claim, with a size limit | yes |
 //! | `configMap`, `secret`, `downwardAPI`, `projected` | files from objects, kept up to date | no |
 //! | `image` | the files of an image | no |
 
 mod atomic;
+mod bound;
+mod claims;
 mod confined;
 mod disk;
 mod empty_dir;
@@ -23,10 +26,10 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use husk_core::expansion::{ByteBudget, expand};
-use husk_engine::Mount;
+use husk_engine::{Mount, Quota};
 use k8s_openapi::api::core::v1::{
     Container, EmptyDirVolumeSource, HostPathVolumeSource, Pod, PodSpec, Volume, VolumeMount,
 };
@@ -37,6 +40,10 @@ use crate::host::machine::ThisMachine;
 use crate::references::References;
 use crate::security::users::VolumeOwner;
 
+pub use self::bound::{BoundClaim, ClaimError};
+pub(crate) use self::bound::{Claims, bind_standalone};
+pub(crate) use self::claims::MountedClaims;
+pub use self::claims::is_claim_mounted;
 pub(crate) use self::disk::DiskNumber;
 pub use self::disk::is_read_only;
 pub(crate) use self::empty_dir::Limits;
@@ -54,6 +61,8 @@ pub(crate) struct Volumes {
     /// Size of the memory-backed volumes at the last measurement, in bytes.
     memory: AtomicU64,
     owner: VolumeOwner,
+    /// The size limits of the claims, by volume name.
+    quotas: BTreeMap<String, Arc<Quota>>,
 }
 
 #[derive(Debug)]
@@ -80,6 +89,8 @@ pub(crate) struct VolumeContext<'a> {
     pub(crate) machine: &'a ThisMachine,
     /// The location of memory-backed volumes.
     pub(crate) memory: &'a MemoryVolumes,
+    /// The claims that the node's pods have mounted.
+    pub(crate) claims: &'a MountedClaims,
 }
 
 /// An error in a volume, with its field and a remedy.
@@ -99,6 +110,7 @@ type FieldError = (&'static str, String);
 enum Kind<'a> {
     EmptyDir(&'a EmptyDirVolumeSource),
     HostPath(&'a HostPathVolumeSource),
+    Claim,
     Image,
     Files(Files),
 }
@@ -107,13 +119,13 @@ impl Volumes {
     /// Creates the volumes of a pod. Those that the pod owns are placed in the given directory, which is private to the
     /// agent.
     pub(crate) fn make(context: VolumeContext<'_>, dir: &Path, owner: VolumeOwner) -> Result<Self, VolumeError> {
-        let mut made = BTreeMap::new();
+        let (mut made, mut quotas) = (BTreeMap::new(), BTreeMap::new());
         for (n, volume) in volumes(context.pod.spec.as_ref()).enumerate() {
-            let one =
-                make(volume, context, dir, owner).map_err(|field_error| VolumeError::new(n, volume, field_error))?;
+            let one = make(volume, context, dir, owner, &mut quotas)
+                .map_err(|field_error| VolumeError::new(n, volume, field_error))?;
             made.insert(volume.name.clone(), one);
         }
-        Ok(Self { created: made, closed: Mutex::default(), memory: AtomicU64::new(0), owner })
+        Ok(Self { created: made, closed: Mutex::default(), memory: AtomicU64::new(0), owner, quotas })
     }
 
     /// Returns all the errors that `make` would report, without creating anything.
@@ -123,13 +135,17 @@ impl Volumes {
         volumes(context.pod.spec.as_ref()).enumerate().filter_map(check).collect()
     }
 
-    /// Updates the files that come from objects. A volume whose sources are unavailable keeps its content.
+    /// Updates the files that come from objects, and the sizes of claims. A volume whose sources are unavailable keeps
+    /// its content.
     pub(crate) fn update(&self, context: VolumeContext<'_>) {
         let closed = self.closed.lock().unwrap_or_else(PoisonError::into_inner);
         if *closed {
             return;
         }
         for volume in volumes(context.pod.spec.as_ref()) {
+            if let Some(quota) = self.quotas.get(&volume.name) {
+                claims::update(volume, context, quota);
+            }
             let (Some(made), Ok(Kind::Files(files))) = (self.created.get(&volume.name), kind(volume)) else { continue };
             let updated = files.collect(context).and_then(|files| write(&made.path, &files, self.owner));
             if let Err(why) = updated {
@@ -141,7 +157,12 @@ impl Volumes {
 
     /// Returns whether any of the volumes must be kept up to date.
     pub(crate) fn need_updates(&self) -> bool {
-        self.created.values().any(|made| made.tracks_objects)
+        !self.quotas.is_empty() || self.created.values().any(|made| made.tracks_objects)
+    }
+
+    /// Returns the size limits of the claims.
+    pub(crate) fn quotas(&self) -> Vec<Arc<Quota>> {
+        self.quotas.values().cloned().collect()
     }
 
     /// Returns the disks that hold the volumes and can fail.
@@ -196,7 +217,13 @@ impl Volumes {
         };
         let open = confined::open(&made.path, &path, (!made.read_only).then_some(self.owner));
         let open = open.map_err(|error| (field, format!("can't use `{path}` of volume `{}`: {error}", mount.name)))?;
-        Ok(Mount::from_fd(open, &mount.mount_path, read_only))
+        let opened = Mount::from_fd(open, &mount.mount_path, read_only);
+        if let Some(quota) = self.quotas.get(&mount.name)
+            && let Some(metadata) = fs::metadata(&opened.host).ok().filter(fs::Metadata::is_file)
+        {
+            quota.include_file(&metadata);
+        }
+        Ok(opened)
     }
 }
 
@@ -206,9 +233,12 @@ impl VolumeError {
         Self { field, volume: volume.name.clone(), message }
     }
 
-    /// Returns upstream's message for the `FailedMount` event.
-    pub(crate) fn event_message(&self) -> String {
-        format!("MountVolume.SetUp failed for volume {:?} : {}", self.volume, self.message)
+    /// Returns upstream's reason and message for the event. Upstream does not schedule a pod that waits for a claim.
+    pub(crate) fn into_event(self) -> (&'static str, String) {
+        if self.message.starts_with(claims::UNSCHEDULABLE) {
+            return ("FailedScheduling", self.message);
+        }
+        ("FailedMount", format!("MountVolume.SetUp failed for volume {:?} : {}", self.volume, self.message))
     }
 }
 
@@ -223,12 +253,15 @@ fn kind(volume: &Volume) -> Result<Kind<'_>, FieldError> {
     if let Some(source) = &volume.host_path {
         return Ok(Kind::HostPath(source));
     }
+    if claims::is_claim(volume) {
+        return Ok(Kind::Claim);
+    }
     if volume.image.is_some() {
         return Ok(Kind::Image);
     }
     Files::from_volume(volume).map(Kind::Files).ok_or_else(|| {
         let message = "volumes of this kind are not supported here; use emptyDir, hostPath, configMap, secret, \
-                       downwardAPI, projected or image";
+                       downwardAPI, projected, persistentVolumeClaim, ephemeral or image";
         ("", message.to_owned())
     })
 }
@@ -238,6 +271,7 @@ fn make(
     context: VolumeContext<'_>,
     dir: &Path,
     owner: VolumeOwner,
+    quotas: &mut BTreeMap<String, Arc<Quota>>,
 ) -> Result<CreatedVolume, FieldError> {
     let kind = kind(volume)?;
     if matches!(kind, Kind::EmptyDir(_) | Kind::Files(_)) {
@@ -263,6 +297,13 @@ fn make(
             let disk = disk_of(&path).map_err(|field_error| ("hostPath.path", field_error))?;
             Ok(CreatedVolume { path, disk: Some(disk), read_only: false, tracks_objects: false })
         }
+        Kind::Claim => {
+            let claims::MountedClaim { path, quota } = claims::mount(volume, context, dir, owner)?;
+            quotas.extend(quota.map(|quota| (volume.name.clone(), quota)));
+            let read_only = volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only == Some(true));
+            let disk = disk_of(&path).map_err(|why| ("", why))?;
+            Ok(CreatedVolume { path, disk: Some(disk), read_only, tracks_objects: false })
+        }
         Kind::Image => {
             Ok(CreatedVolume { path: context.images.dir(volume)?, disk: None, read_only: true, tracks_objects: false })
         }
@@ -278,6 +319,7 @@ fn check(volume: &Volume, context: VolumeContext<'_>) -> Result<(), FieldError> 
     match kind(volume)? {
         Kind::EmptyDir(_) => Ok(()),
         Kind::HostPath(source) => host_path::check(source).map(|_| ()),
+        Kind::Claim => claims::check(volume, context),
         Kind::Image => context.images.dir(volume).map(|_| ()),
         Kind::Files(files) => files.collect(context).map(|_| ()).map_err(|why| ("", why)),
     }

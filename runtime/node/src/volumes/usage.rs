@@ -8,6 +8,7 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
+use husk_engine::Quota;
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, Statx, StatxFlags};
 
 use super::memory::is_in_memory;
@@ -60,6 +61,13 @@ pub(super) fn usage(volume: &Path, max_bytes: u64) -> io::Result<u64> {
     Ok(walk.bytes)
 }
 
+/// Returns the size of a volume as a [`Quota`] counts it: by the lengths of its files, whatever the file system.
+pub(super) fn quota_usage(volume: &Path) -> io::Result<u64> {
+    let mut walk = Walk { min_entry_bytes: Quota::BLOCK, counts_lengths: true, ..Walk::new(volume)? };
+    while walk.step().is_some() {}
+    Ok(walk.bytes)
+}
+
 /// A depth-first walk of a directory tree.
 struct Walk {
     top: OwnedFd,
@@ -71,6 +79,8 @@ struct Walk {
     linked: HashSet<u64>,
     /// Minimum size that is counted for each entry.
     min_entry_bytes: u64,
+    /// Whether a file counts with its length instead of its allocated blocks.
+    counts_lengths: bool,
     /// Number of directories that may still be reopened to recover the position.
     reopens_left: u32,
     bytes: u64,
@@ -109,6 +119,7 @@ impl Walk {
             closed: Vec::new(),
             linked: HashSet::new(),
             min_entry_bytes,
+            counts_lengths: false,
             reopens_left: MAX_REOPENS,
             bytes: 0,
             inodes: 0,
@@ -142,7 +153,11 @@ impl Walk {
         let is_dir = FileType::from_raw_mode(stat.stx_mode.into()) == FileType::Directory;
         let is_already_counted =
             !is_dir && stat.stx_nlink > 1 && self.linked.len() < MAX_HARD_LINKS && !self.linked.insert(stat.stx_ino);
-        let bytes = if is_already_counted { 0 } else { stat.stx_blocks.saturating_mul(512) };
+        let bytes = match (is_already_counted, self.counts_lengths) {
+            (true, _) => 0,
+            (false, true) => Quota::cost(if is_dir { 0 } else { stat.stx_size }),
+            (false, false) => stat.stx_blocks.saturating_mul(512),
+        };
         self.bytes = self.bytes.saturating_add(bytes.max(self.min_entry_bytes));
         self.inodes += u64::from(!is_already_counted);
         if !is_dir {

@@ -1,0 +1,67 @@
+//! Capacity and usage of the mounted PersistentVolumeClaims.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use husk_engine::Quota;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::gauge::ConstGauge;
+
+use crate::volumes::MountedClaims;
+
+/// Minimum interval between the measurements that scrapes start. It matches the kubelet's period.
+const PERIOD: Duration = Duration::from_secs(60);
+
+/// The name, the help text and the accessor of a gauge.
+type Gauge = (&'static str, &'static str, fn(&Quota) -> Option<u64>);
+
+const GAUGES: [Gauge; 3] = [
+    ("kubelet_volume_stats_capacity_bytes", "Capacity in bytes of the volume", |quota| Some(quota.limit())),
+    ("kubelet_volume_stats_used_bytes", "Number of used bytes in the volume", Quota::used),
+    ("kubelet_volume_stats_available_bytes", "Number of available bytes in the volume", |quota| {
+        Some(quota.limit().saturating_sub(quota.used()?))
+    }),
+];
+
+/// The collector of the claims' gauges. A scrape starts a measurement in the background, for the next scrape.
+#[derive(Debug)]
+pub(super) struct ClaimCollector {
+    claims: MountedClaims,
+    /// End of the last measurement. The lock is held while one is running.
+    measured_at: Arc<Mutex<Option<Instant>>>,
+}
+
+impl ClaimCollector {
+    pub(super) fn new(claims: MountedClaims) -> Self {
+        Self { claims, measured_at: Arc::default() }
+    }
+}
+
+impl Collector for ClaimCollector {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+        let claims = self.claims.all();
+        if claims.is_empty() {
+            return Ok(());
+        }
+        for (name, help, value) in GAUGES {
+            let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+            for (namespace, claim, quota) in &claims {
+                let Some(value) = value(quota).map(|value| i64::try_from(value).unwrap_or(i64::MAX)) else { continue };
+                let labels = vec![("namespace", namespace.as_str()), ("persistentvolumeclaim", claim.as_str())];
+                ConstGauge::new(value).encode(metric.encode_family(&labels)?)?;
+            }
+        }
+        if self.measured_at.try_lock().is_ok_and(|time| time.is_none_or(|time| time.elapsed() >= PERIOD)) {
+            let measured_at = self.measured_at.clone();
+            husk_engine::task::detach(move || {
+                let mut measured_at = measured_at.lock().unwrap_or_else(PoisonError::into_inner);
+                claims.iter().for_each(|(_, _, quota)| quota.remeasure());
+                *measured_at = Some(Instant::now());
+            });
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,207 @@
+//! `persistentVolumeClaim` and `ephemeral` volumes.
+//!
+//! A pod that mounts a claim records this as an empty file in its own directory, named after the claim's uid. These
+//! markers survive a restart, so a restored pod keeps a `ReadWriteOncePod` claim and a claim that is being deleted.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use husk_api::storage;
+use husk_engine::Quota;
+use k8s_openapi::api::core::v1::{Pod, Volume};
+
+use super::bound::{BoundClaim, ClaimError};
+use super::{FieldError, VolumeContext, create_private_dir, empty_dir, host_path, usage};
+use crate::security::users::{PODS_DIR, VolumeOwner};
+
+/// Subdirectory of a pod's directory that holds the markers of its claims.
+const MARKERS_DIR: &str = "claims";
+/// Start of the messages about a pod that upstream's scheduler would not schedule.
+pub(super) const UNSCHEDULABLE: &str = "0/1 nodes are available: ";
+
+/// The quotas of the claims that pods have mounted, by the namespace and the name of the claim.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MountedClaims(Arc<Mutex<QuotasByClaim>>);
+
+type QuotasByClaim = BTreeMap<(String, String), Weak<Quota>>;
+
+/// A claim that one pod has mounted.
+pub(super) struct MountedClaim {
+    pub(super) path: PathBuf,
+    /// The size limit. A volume that is a single file has none.
+    pub(super) quota: Option<Arc<Quota>>,
+}
+
+impl MountedClaims {
+    /// Returns the namespace, the name and the quota of each mounted claim.
+    pub(crate) fn all(&self) -> Vec<(String, String, Arc<Quota>)> {
+        let claims = self.lock();
+        let live = claims.iter().filter_map(|((namespace, name), quota)| Some((namespace, name, quota.upgrade()?)));
+        live.map(|(namespace, name, quota)| (namespace.clone(), name.clone(), quota)).collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, QuotasByClaim> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Returns whether a pod in the data directory has mounted the claim with this uid and has not been torn down.
+pub fn is_claim_mounted(data_dir: &Path, claim_uid: &str) -> bool {
+    is_marked_in(&data_dir.join(PODS_DIR), claim_uid)
+}
+
+fn is_marked_in(pods_dir: &Path, claim_uid: &str) -> bool {
+    let mut pods = fs::read_dir(pods_dir).into_iter().flatten().flatten();
+    !claim_uid.is_empty() && pods.any(|pod| pod.path().join(MARKERS_DIR).join(claim_uid).exists())
+}
+
+/// Returns whether a volume refers to a claim.
+pub(super) fn is_claim(volume: &Volume) -> bool {
+    volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some()
+}
+
+/// Returns the namespace and the name of a volume's claim.
+fn claim_of(volume: &Volume, pod: &Pod) -> (String, String) {
+    let namespace = pod.metadata.namespace.as_deref().unwrap_or(husk_api::DEFAULT_NAMESPACE);
+    let name = match &volume.persistent_volume_claim {
+        Some(source) => source.claim_name.clone(),
+        None => format!("{}-{}", pod.metadata.name.as_deref().unwrap_or_default(), volume.name),
+    };
+    (namespace.to_owned(), name)
+}
+
+/// Returns whether an `ephemeral` volume is a directory of its pod, because no controller creates claims.
+fn is_pod_owned(volume: &Volume, context: VolumeContext<'_>) -> bool {
+    volume.ephemeral.is_some() && !context.references.creates_ephemeral_claims()
+}
+
+fn unschedulable(why: &str) -> FieldError {
+    ("", format!("{UNSCHEDULABLE}{why}."))
+}
+
+fn resolve(volume: &Volume, context: VolumeContext<'_>) -> Result<BoundClaim, FieldError> {
+    let (namespace, name) = claim_of(volume, context.pod);
+    let claim = context.references.claim(&namespace, &name).map_err(|error| match error {
+        ClaimError::NotFound if volume.ephemeral.is_some() => unschedulable(&format!(
+            "waiting for ephemeral volume controller to create the persistentvolumeclaim {name:?}"
+        )),
+        ClaimError::NotFound => unschedulable(&format!("persistentvolumeclaim {name:?} not found")),
+        ClaimError::Unbound => unschedulable("pod has unbound immediate PersistentVolumeClaims"),
+        ClaimError::Unschedulable(why) => unschedulable(&why),
+        ClaimError::Unmountable(why) => ("", why),
+    })?;
+    if volume.ephemeral.is_some() && claim.controller_uid != context.pod.metadata.uid {
+        let pod = context.pod.metadata.name.as_deref().unwrap_or_default();
+        let why = format!("PVC {namespace}/{name} was not created for pod {namespace}/{pod} (pod is not owner)");
+        return Err(unschedulable(&why));
+    }
+    Ok(claim)
+}
+
+/// Returns the error that [`mount`] would report for a missing claim or directory.
+pub(super) fn check(volume: &Volume, context: VolumeContext<'_>) -> Result<(), FieldError> {
+    if is_pod_owned(volume, context) {
+        return Ok(());
+    }
+    let claim = resolve(volume, context).map_err(|(_, why)| {
+        (
+            "persistentVolumeClaim.claimName",
+            why.strip_prefix(UNSCHEDULABLE).unwrap_or(&why).trim_end_matches('.').into(),
+        )
+    })?;
+    host_path::check(&claim.source).map(drop).map_err(|(_, why)| ("", why))
+}
+
+/// Mounts the claim of a volume. `volumes_dir` holds the volumes that the pod owns.
+pub(super) fn mount(
+    volume: &Volume,
+    context: VolumeContext<'_>,
+    volumes_dir: &Path,
+    owner: VolumeOwner,
+) -> Result<MountedClaim, FieldError> {
+    let failed = |path: &Path, error: io::Error| ("", format!("cannot prepare {}: {error}", path.display()));
+    let (path, size) = if is_pod_owned(volume, context) {
+        let path = volumes_dir.join(&volume.name);
+        let created =
+            create_private_dir(volumes_dir).and_then(|()| empty_dir::create(&path, &Default::default(), owner));
+        created.map_err(|error| failed(&path, error))?;
+        (path, template_bytes(volume))
+    } else {
+        let claim = resolve(volume, context)?;
+        acquire(&claim, volume, context, volumes_dir.parent().unwrap_or(volumes_dir))?;
+        let path = host_path::create(&claim.source).map_err(|(_, why)| ("", why))?;
+        let is_read_only = volume.persistent_volume_claim.as_ref().is_some_and(|source| source.read_only == Some(true));
+        if claim.applies_fs_group && owner.has_group() && !is_read_only {
+            apply_fs_group(&path, owner).map_err(|error| failed(&path, error))?;
+        }
+        (path, claim.capacity)
+    };
+    let path = fs::canonicalize(&path).map_err(|error| failed(&path, error))?;
+    let quota = path.is_dir().then(|| shared_quota(volume, context, &path, size));
+    Ok(MountedClaim { path, quota })
+}
+
+/// Applies the current capacity of a volume's claim.
+pub(super) fn update(volume: &Volume, context: VolumeContext<'_>, quota: &Quota) {
+    if let Ok(claim) = resolve(volume, context) {
+        quota.set_limit(claim.capacity);
+    }
+}
+
+fn template_bytes(volume: &Volume) -> u64 {
+    let template = volume.ephemeral.as_ref().and_then(|source| source.volume_claim_template.as_ref());
+    let request = template.and_then(|template| template.spec.resources.as_ref()?.requests.as_ref()?.get("storage"));
+    request.map_or(0, |quantity| storage::bytes(&quantity.0.as_str().into()))
+}
+
+/// Checks that the pod may use the claim, and writes its marker.
+fn acquire(claim: &BoundClaim, volume: &Volume, context: VolumeContext<'_>, pod_dir: &Path) -> Result<(), FieldError> {
+    let markers = pod_dir.join(MARKERS_DIR);
+    let marker = markers.join(&claim.uid);
+    {
+        // The lock keeps two pods from acquiring an exclusive claim at the same time.
+        let _guard = context.claims.lock();
+        if marker.exists() {
+            return Ok(());
+        }
+        let created = context.pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
+        if claim.deleted_at.is_some_and(|deleted| created.is_none_or(|created| created >= deleted)) {
+            let (_, name) = claim_of(volume, context.pod);
+            return Err(unschedulable(&format!("persistentvolumeclaim {name:?} is being deleted")));
+        }
+        if claim.is_exclusive && is_marked_in(pod_dir.parent().unwrap_or(pod_dir), &claim.uid) {
+            return Err(unschedulable(
+                "1 node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use \
+                 by another pod",
+            ));
+        }
+        fs::create_dir_all(&markers).and_then(|()| File::create(&marker))
+    }
+    .and_then(|file| file.sync_all())
+    .map_err(|error| ("", format!("cannot create {}: {error}", marker.display())))
+}
+
+/// Gives the pod's `fsGroup` access to the top of a volume. New files inherit the group.
+fn apply_fs_group(path: &Path, owner: VolumeOwner) -> io::Result<()> {
+    owner.chown_path(path, None)?;
+    match fs::set_permissions(path, Permissions::from_mode(fs::metadata(path)?.mode() | 0o2070)) {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+        done => done,
+    }
+}
+
+/// Returns the quota that all pods of a claim share.
+fn shared_quota(volume: &Volume, context: VolumeContext<'_>, path: &Path, size: u64) -> Arc<Quota> {
+    let mut claims = context.claims.lock();
+    claims.retain(|_, quota| quota.strong_count() > 0);
+    let entry = claims.entry(claim_of(volume, context.pod)).or_default();
+    let known = entry.upgrade().filter(|quota| quota.root() == path);
+    let quota = known.unwrap_or_else(|| Arc::new(Quota::new(path.to_owned(), size, usage::quota_usage)));
+    quota.set_limit(size);
+    *entry = Arc::downgrade(&quota);
+    quota
+}
