@@ -133,7 +133,8 @@ impl Kubelet {
         let users = Users::new(path, config.limits.ids_per_pod);
         let memory = restored.as_ref().map_or_else(MemoryVolumes::none, |state| state.memory.clone());
         let (references, peripherals) = (config.references.clone(), config.devices.clone());
-        let deps = NodeDeps { images, references, machine, devices: peripherals, users, memory };
+        let deps =
+            NodeDeps { images, references, machine, devices: peripherals, users, memory, claims: Default::default() };
         let node_name = config.node_name.clone();
         let clock = Clock::starting_at(restored.as_ref().map_or(Instant::ZERO, |state| state.now));
         let epoch = SystemTime::now() - clock.now().since_epoch();
@@ -141,7 +142,7 @@ impl Kubelet {
         let (measures, histories) = (UsageSampler::new(clock.now()), Histories::new(clock));
         let (event_sender, network_events) = mpsc::unbounded_channel();
         let network = NodeNetwork::new(network, engine.clone(), clock, event_sender);
-        let metrics = Metrics::new(&node_name, epoch, measures.clone(), network.clone());
+        let metrics = Metrics::new(&node_name, epoch, measures.clone(), network.clone(), deps.claims.clone());
         let pressure_conditions = watch::Sender::new(BTreeSet::new());
         let driver_deps = DriverDeps {
             deps: deps.clone(),

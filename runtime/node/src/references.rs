@@ -1,7 +1,8 @@
-//! The objects that pods refer to: ConfigMaps, Secrets, Services and NetworkPolicies.
+//! The objects that pods refer to: ConfigMaps, Secrets, claims, Services and NetworkPolicies.
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::Path;
 use std::sync::{Arc, RwLock, RwLockReadGuard};
 
 use husk_api::NetworkObjects;
@@ -9,6 +10,8 @@ use husk_core::selector::Labels;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use tokio::sync::watch;
+
+use crate::volumes::{BoundClaim, ClaimError, Claims, bind_standalone};
 
 /// A source of the objects that pods refer to. Its methods are called on the kubelet's main task and must not block.
 pub trait References: Send + Sync + 'static {
@@ -27,6 +30,17 @@ pub trait References: Send + Sync + 'static {
         let mut objects = NetworkObjects::default();
         objects.services = self.services().to_vec();
         objects
+    }
+
+    /// Returns the named PersistentVolumeClaim with its volume.
+    fn claim(&self, _namespace: &str, _name: &str) -> Result<BoundClaim, ClaimError> {
+        Err(ClaimError::NotFound)
+    }
+
+    /// Returns whether a controller creates the claims of `ephemeral` volumes. Otherwise such a volume is a directory
+    /// of its pod.
+    fn creates_ephemeral_claims(&self) -> bool {
+        false
     }
 
     /// Returns the labels of the namespaces, by name.
@@ -53,6 +67,7 @@ type ByName<T> = BTreeMap<(String, String), Arc<T>>;
 struct Objects {
     config_maps: ByName<ConfigMap>,
     secrets: ByName<Secret>,
+    claims: Claims,
     network: NetworkObjects,
 }
 
@@ -75,6 +90,14 @@ impl MemoryReferences {
     /// Removes a Secret.
     pub fn remove_secret(&self, namespace: &str, name: &str) {
         self.change(|objects| objects.secrets.remove(&(namespace.to_owned(), name.to_owned())));
+    }
+
+    /// Replaces all PersistentVolumeClaims with those among `objects`, which must be valid. Each is bound to a matching
+    /// PersistentVolume among them, or else to the directory `claims/NAMESPACE/NAME` in `data_dir`, which is created
+    /// and never removed. Objects of other kinds are ignored.
+    pub fn set_claims(&self, objects: &[serde_json::Value], data_dir: &Path) {
+        let claims = bind_standalone(objects, data_dir);
+        self.change(|objects| objects.claims = claims);
     }
 
     /// Replaces all Services.
@@ -121,6 +144,10 @@ impl References for MemoryReferences {
 
     fn services(&self) -> Arc<[Service]> {
         self.read().network.services.as_slice().into()
+    }
+
+    fn claim(&self, namespace: &str, name: &str) -> Result<BoundClaim, ClaimError> {
+        self.read().claims.get(&(namespace.to_owned(), name.to_owned())).cloned().unwrap_or(Err(ClaimError::NotFound))
     }
 
     fn network_objects(&self) -> NetworkObjects {

@@ -14,7 +14,7 @@ use crate::net::addresses::Address;
 use crate::net::node_files::NodeFiles;
 use crate::references::References;
 use crate::security::users::{UserRange, Users, VolumeOwner};
-use crate::volumes::{MemoryVolumes, MountedImages, VolumeContext, Volumes};
+use crate::volumes::{MemoryVolumes, MountedClaims, MountedImages, VolumeContext, VolumeError, Volumes};
 
 /// A pod's address and volumes.
 #[derive(Debug)]
@@ -46,12 +46,21 @@ pub(crate) struct NodeDeps {
     pub(crate) users: Users,
     /// The location of memory-backed volumes.
     pub(crate) memory: MemoryVolumes,
+    /// The claims that pods have mounted.
+    pub(crate) claims: MountedClaims,
 }
 
 impl NodeDeps {
     /// Returns the inputs from which a pod's volumes are created.
     pub(crate) fn volume_context<'a>(&'a self, pod: &'a Pod, images: &'a MountedImages) -> VolumeContext<'a> {
-        VolumeContext { pod, images, references: &*self.references, machine: &self.machine, memory: &self.memory }
+        VolumeContext {
+            pod,
+            images,
+            references: &*self.references,
+            machine: &self.machine,
+            memory: &self.memory,
+            claims: &self.claims,
+        }
     }
 
     /// Returns the registry credentials from a pod's `imagePullSecrets`, and the names of the missing Secrets.
@@ -87,8 +96,7 @@ impl Sandbox {
         let users = deps.users.range(pod, dir);
         let users = users.map_err(|error| failed(format!("cannot allocate user IDs for the pod: {error}")))?;
         let (volume_context, owner) = (deps.volume_context(pod, &images), VolumeOwner::of(pod, users));
-        let volumes = Volumes::make(volume_context, &dir.join("volumes"), owner)
-            .map_err(|error| ("FailedMount", error.event_message()))?;
+        let volumes = Volumes::make(volume_context, &dir.join("volumes"), owner).map_err(VolumeError::into_event)?;
         let address = address().map_err(|error| failed(format!("cannot allocate an address for the pod: {error}")))?;
         let files = NodeFiles::write(dir.join("node"), pod, address.ip(), resolv_conf)
             .map_err(|error| failed(format!("can't write the node-provided files into {}: {error}", dir.display())))?;

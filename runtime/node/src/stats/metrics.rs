@@ -1,5 +1,6 @@
 //! Prometheus metrics, with the kubelet's names where they exist. A pod's series are removed with the pod.
 
+mod claims;
 mod machine;
 mod network;
 mod pods;
@@ -16,6 +17,7 @@ use k8s_openapi::api::core::v1::Pod;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
 
+use self::claims::ClaimCollector;
 use self::machine::ThisProcess;
 use self::network::NetworkCollector;
 use self::pods::Pods;
@@ -23,6 +25,7 @@ use self::usage::UsageCollector;
 use crate::net::NodeNetwork;
 use crate::stats::usage::UsageSampler;
 use crate::updates::NodeUpdate;
+use crate::volumes::MountedClaims;
 
 /// The metrics of a node.
 #[derive(Clone, Debug)]
@@ -44,12 +47,19 @@ impl Metrics {
     pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
     /// Creates the metrics of a node whose time starts at `epoch`, including the pods' resource usage.
-    pub(crate) fn new(node_name: &str, epoch: SystemTime, measures: UsageSampler, network: NodeNetwork) -> Self {
+    pub(crate) fn new(
+        node_name: &str,
+        epoch: SystemTime,
+        measures: UsageSampler,
+        network: NodeNetwork,
+        claims: MountedClaims,
+    ) -> Self {
         let mut registry = Registry::default();
         let pods = Pods::new(&mut registry, node_name, epoch);
         registry.register_collector(Box::new(ThisProcess::new()));
         registry.register_collector(Box::new(UsageCollector(measures)));
         registry.register_collector(Box::new(NetworkCollector(network)));
+        registry.register_collector(Box::new(ClaimCollector::new(claims)));
         Self(Arc::new(Inner { registry, pods: Mutex::new(pods) }))
     }
 
