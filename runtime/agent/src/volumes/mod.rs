@@ -227,7 +227,7 @@ impl VolumeController {
         }
         let level = if *is_warning { EventKind::Warning } else { EventKind::Normal };
         let recorded =
-            self.registry.objects().record_core_event((kind, about), &self.node_name, level, reason, message);
+            self.registry.objects().record_about(kind, about, &self.node_name, level, reason, message);
         if let Err(error) = recorded.await {
             tracing::warn!(%error, reason, "cannot record an event of a volume");
         }
