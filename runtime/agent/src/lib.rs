@@ -20,6 +20,7 @@ mod pod_sync;
 mod sources;
 mod state;
 mod status;
+mod volumes;
 
 pub use backend::Containers;
 #[allow(deprecated)]

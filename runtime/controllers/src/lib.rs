@@ -11,6 +11,7 @@ mod plan;
 mod pod_info;
 pub mod stateful_set;
 pub mod template;
+pub mod volumes;
 
 pub use plan::{Context, Event, Kind, Plan, Propagation, Target, Write};
 pub use pod_info::{ContainerExit, PodCondition, PodInfo};

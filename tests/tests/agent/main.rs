@@ -10,6 +10,7 @@ mod servers;
 mod bad_pods;
 mod bad_requests;
 mod bundles;
+mod claims;
 mod client;
 mod clocks;
 mod compat;

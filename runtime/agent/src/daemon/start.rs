@@ -37,6 +37,7 @@ use crate::status::metrics_storage::MetricsStorage;
 use crate::status::node_status::NodeStatusUpdater;
 use crate::status::wall_clock::WallClock;
 use crate::status::{manifests, service_events};
+use crate::volumes::VolumeController;
 
 /// Number of lease changes that are retained for watches.
 const LEASE_HISTORY: usize = 16;
@@ -95,7 +96,9 @@ impl Daemon {
         let pod_sync = start_pod_sync(&config, &state, &node, &mut recovery).await;
         node.set_evictions(config.node.limits.evictions.clone());
 
+        let volumes = VolumeController::new(api.registry().clone(), &config.node.data_dir, name).await;
         let mut tasks = Tasks::new();
+        tasks.spawn(named("the volumes", volumes.run()));
         tasks.spawn(named("the API", serve_api(api.clone(), listeners.all)));
         tasks.spawn(named("the controllers", controllers::run(api.registry().clone())));
         tasks.spawn(named("the pods", pod_sync.run()));
@@ -147,7 +150,7 @@ async fn recover(
     version: watch::Receiver<u64>,
 ) -> (State, RestoredState, RecoveredPods) {
     let Opened { store, now, interruption, records, unreadable, degraded, .. } = opened;
-    let state = State::new(store, Clock::starting_at(now), version);
+    let state = State::new(store, Clock::starting_at(now), version, &config.node.data_dir);
     if let Some(error) = &degraded {
         state.health.store.record_failure(error);
     }
@@ -170,7 +173,7 @@ async fn recover(
 }
 
 impl State {
-    fn new(store: Store, clock: Clock, version: watch::Receiver<u64>) -> Self {
+    fn new(store: Store, clock: Clock, version: watch::Receiver<u64>, data_dir: &Path) -> Self {
         let (store, health) = (Arc::new(store), Arc::new(Health::default()));
         let storage = StoreStorage::new(store.clone(), clock, version.clone(), health.clone());
         // Events are numerous and short-lived, and the node's lease is renewed every ten seconds, so both stay in
@@ -179,7 +182,7 @@ impl State {
             .with("events", Arc::new(Memory::default()))
             .with("leases.coordination.k8s.io", Arc::new(Memory::new(LEASE_HISTORY)));
         let records = Arc::new(RecordWriter::new(store.clone(), clock, health.clone()));
-        let references = Arc::new(StoredReferences::new(store.clone()));
+        let references = Arc::new(StoredReferences::new(store.clone(), data_dir));
         Self { store, version, objects, records, references, clock, wall: Arc::new(WallClock::new(clock)), health }
     }
 }

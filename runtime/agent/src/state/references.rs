@@ -1,14 +1,17 @@
-//! Provides the API's ConfigMaps, Secrets, Services and NetworkPolicies to the kubelet.
+//! Provides the API's ConfigMaps, Secrets, claims, Services and NetworkPolicies to the kubelet.
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use husk_api::{NetworkObjects, from_json};
 use husk_apiserver::{
     CONFIG_MAPS, Change, ENDPOINT_SLICES, ENDPOINTS, NAMESPACES, NETWORK_POLICIES, Objects, Resource, SECRETS, SERVICES,
 };
+use husk_apiserver::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
 use husk_core::selector::Labels;
 use husk_node::References;
+use husk_node::volumes::{BoundClaim, ClaimError};
 use husk_store::{Object, ObjectKey, Scope, Store};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service};
 use serde::de::DeserializeOwned;
@@ -21,6 +24,7 @@ use super::volatile::is_derived;
 /// Resolves references from the store.
 pub(crate) struct StoredReferences {
     store: Arc<Store>,
+    data_dir: PathBuf,
     changes: watch::Sender<u64>,
     network_changes: watch::Sender<u64>,
     /// The decoded Services, and the versions of the objects that they were decoded from. Each container start needs
@@ -29,14 +33,15 @@ pub(crate) struct StoredReferences {
 }
 
 impl StoredReferences {
-    pub(crate) fn new(store: Arc<Store>) -> Self {
+    pub(crate) fn new(store: Arc<Store>, data_dir: &Path) -> Self {
         let (changes, network_changes) = (watch::Sender::new(0), watch::Sender::new(0));
-        Self { store, changes, network_changes, services: Mutex::default() }
+        Self { store, data_dir: data_dir.to_owned(), changes, network_changes, services: Mutex::default() }
     }
 
     /// Notifies subscribers of changes, for the lifetime of the agent.
     pub(crate) async fn follow(self: Arc<Self>, objects: Objects) {
-        let files = [&CONFIG_MAPS, &SECRETS].map(|resource| (resource, &self.changes));
+        let files = [&CONFIG_MAPS, &SECRETS, &PERSISTENT_VOLUME_CLAIMS, &PERSISTENT_VOLUMES]
+            .map(|resource| (resource, &self.changes));
         let network = [&SERVICES, &ENDPOINTS, &ENDPOINT_SLICES, &NETWORK_POLICIES, &NAMESPACES];
         let mut watches = JoinSet::new();
         for (resource, subscribers) in
@@ -127,6 +132,14 @@ impl References for StoredReferences {
         objects.endpoint_slices = self.list(&ENDPOINT_SLICES);
         objects.policies = self.list(&NETWORK_POLICIES);
         objects
+    }
+
+    fn claim(&self, namespace: &str, name: &str) -> Result<BoundClaim, ClaimError> {
+        crate::volumes::bound_claim(&self.store, &self.data_dir, namespace, name)
+    }
+
+    fn creates_ephemeral_claims(&self) -> bool {
+        true
     }
 
     fn namespace_labels(&self) -> BTreeMap<String, Labels> {

@@ -74,7 +74,8 @@ impl Storage for StoreStorage {
         }
         let uid = object["metadata"]["uid"].as_str().unwrap_or_default().to_owned();
         // Marking an object for deletion and removing its finalizers have to work on a full disk.
-        let is_deletion = !object["metadata"]["deletionTimestamp"].is_null();
+        let is_deletion =
+            !object["metadata"]["deletionTimestamp"].is_null() || husk_api::storage::is_claim_deleted(&object);
         let (key, body) = (key_of(key), bytes_of(&object)?);
         let before = self.store.object(&key);
         let same_body = before.is_some_and(|before| *before.uid == *uid && *before.body == *body);
