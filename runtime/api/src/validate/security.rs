@@ -43,8 +43,6 @@ pub(super) fn pod_context(context: &k8s::PodSecurityContext, spec: &k8s::PodSpec
 
 pub(super) fn container_context(context: &k8s::SecurityContext, spec: &k8s::PodSpec, path: &Path, errors: &mut Errors) {
     let privileged = context.privileged == Some(true);
-    // Husk never allows privileged containers, which is also upstream's default.
-    errors.forbidden_if(privileged, &path.child("privileged"), "disallowed by cluster policy");
     user_or_group(context.run_as_user, &path.child("runAsUser"), errors);
     user_or_group(context.run_as_group, &path.child("runAsGroup"), errors);
     if let Some(mount) = &context.proc_mount {
