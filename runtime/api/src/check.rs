@@ -11,9 +11,10 @@ use crate::network::NetworkObjects;
 use crate::network::document::NetworkDocument;
 use crate::object::{Object, pod_of};
 use crate::problem::Problem;
+use crate::schema::{Kind, Runner};
 use crate::tree::Node;
 use crate::validate::{ErrorKind, FieldError, ObjectRules as _, validate_pod_with};
-use crate::{DEFAULT_NAMESPACE, default_pod};
+use crate::{DEFAULT_NAMESPACE, Written, default_pod};
 
 /// Decodes a manifest like [`decode`](crate::decode()) and validates its objects against the rules of Kubernetes.
 ///
@@ -27,8 +28,8 @@ pub fn check_manifest(text: &str, file: &str) -> (Decoded, NetworkObjects) {
     read_and_validate(text, file, Reader::Command, &Gates::default())
 }
 
-/// Decodes and validates a manifest for an agent, which supports more fields than `husk run`. Network objects such as
-/// Services are skipped with a warning.
+/// Decodes and validates a manifest for an agent that has no API server. Network objects such as Services are skipped
+/// with a warning. [`crate::manifest::Reader`] reads all kinds.
 pub fn check_for_agent(text: &str, file: &str, gates: &Gates) -> Decoded {
     read_and_validate(text, file, Reader::Agent, gates).0
 }
@@ -40,7 +41,27 @@ pub fn check_with_others(text: &str, file: &str) -> Decoded {
 }
 
 fn read_and_validate(text: &str, file: &str, reader: Reader, gates: &Gates) -> (Decoded, NetworkObjects) {
-    let (mut decoded, network_documents) = decode::read(text, file, reader);
+    validate(decode::read(text, file, reader), file, gates)
+}
+
+/// Decodes and validates one object of a kind that has a schema.
+pub(crate) fn check_object(
+    written: &Written,
+    kind: &Kind,
+    file: &str,
+    runner: Runner,
+    gates: &Gates,
+) -> (Decoded, NetworkObjects) {
+    validate(decode::read_object(written, kind, file, runner), file, gates)
+}
+
+/// Locates a validation error in the text of an object.
+pub(crate) fn field_problem(written: &Written, kind: &'static str, file: &str, error: &FieldError) -> Problem {
+    Source { file, index: written.index, prefix: &written.prefix, node: &written.node, kind }.problem(error)
+}
+
+fn validate(read: (Decoded, Vec<NetworkDocument>), file: &str, gates: &Gates) -> (Decoded, NetworkObjects) {
+    let (mut decoded, network_documents) = read;
     let mut names = Names::new();
     for Document { index, prefix, node, object, .. } in &decoded.documents {
         let source = Source { file, index: *index, prefix, node, kind: object.kind() };
@@ -70,7 +91,9 @@ fn object_errors(object: &Object, gates: &Gates) -> Vec<FieldError> {
     let Some(mut pod) = pod_of(object) else {
         return vec![error("spec.template", ErrorKind::Required, "")];
     };
-    if let (None, Some(prefix)) = (&pod.metadata.name, &pod.metadata.generate_name) {
+    if let (None, Some(prefix)) =
+        (pod.metadata.name.as_ref().filter(|name| !name.is_empty()), &pod.metadata.generate_name)
+    {
         // Use a name as long as a generated one, so that length errors are detected.
         pod.metadata.name = Some(format!("{prefix}xxxxx"));
     }

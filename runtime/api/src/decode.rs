@@ -13,7 +13,10 @@ use crate::strict::{self, Finding, Findings};
 use crate::suggest;
 use crate::tree::{Node, Value};
 use crate::typed::{DecodeError, from_json_and_unknown};
-use crate::{Object, yaml};
+use crate::{Object, Written, yaml};
+
+/// The error message for a file without any document.
+pub(crate) const NO_OBJECT: &str = "the file contains no object; add one with apiVersion, kind, metadata and spec";
 
 /// Result of decoding a manifest.
 #[derive(Debug, Default)]
@@ -62,7 +65,7 @@ pub fn decode(text: &str, file: &str) -> Decoded {
 pub(crate) enum Reader {
     /// A command such as `husk run`, which runs the pods itself.
     Command,
-    /// An agent, which runs the pods. Network objects are skipped with a warning.
+    /// An agent without an API server, such as a microcontroller. Network objects are skipped with a warning.
     Agent,
     /// A client that sends the objects to an agent. For network objects and unknown kinds, only duplicate keys are
     /// reported, because the server cannot detect them afterwards.
@@ -98,13 +101,21 @@ pub(crate) fn read(text: &str, file: &str, reader: Reader) -> (Decoded, Vec<Netw
         decoder.decoded.errors.push(problem);
     }
     if is_empty {
-        decoder.error(
-            1,
-            None,
-            "",
-            "the file contains no object; add one with apiVersion, kind, metadata and spec".into(),
-        );
+        decoder.error(1, None, "", NO_OBJECT.into());
     }
+    (decoder.decoded, decoder.network)
+}
+
+/// Decodes one object of a kind that has a schema. Returns a network object separately.
+pub(crate) fn read_object(
+    written: &Written,
+    kind: &Kind,
+    file: &str,
+    runner: Runner,
+) -> (Decoded, Vec<NetworkDocument>) {
+    let reader = if runner == Runner::Agent { Reader::Agent } else { Reader::Command };
+    let mut decoder = Decoder { file, reader, decoded: Decoded::default(), network: Vec::new() };
+    decoder.object(written.index, written.node.clone(), &written.prefix, kind);
     (decoder.decoded, decoder.network)
 }
 
@@ -150,14 +161,11 @@ impl Decoder<'_> {
         }
     }
 
-    /// Warns that an agent does not read a network object from a file.
+    /// Warns that a network object is not read.
     fn skip(&mut self, index: usize, node: &Node, prefix: &str, kind: &Kind) {
         let name = node.display_value("metadata.name").map(|name| format!(" {name}")).unwrap_or_default();
-        let message = format!(
-            "{}{name} is skipped: static pod files and bundles cannot define this kind; apply it through the API, as \
-             with `kubectl apply`",
-            kind.kind
-        );
+        let message =
+            format!("{}{name} is skipped: only pods are read here; apply it through the API of an agent", kind.kind);
         let (file, line) = (self.file.into(), Some(node.line));
         self.decoded.warnings.push(Problem { file, document: index, line, path: prefix.into(), message });
     }

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::{ConfigMap, Pod, PodTemplateSpec, Secret};
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaimVolumeSource, Pod, PodTemplateSpec, Secret, Volume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 /// An object of a manifest.
@@ -83,7 +83,7 @@ impl Object {
 pub const DEFAULT_NAMESPACE: &str = "default";
 
 /// Returns the pod itself, or a pod created from the workload's template and named after the workload. Returns `None`
-/// if the object defines no pod.
+/// if the object defines no pod. The pod of a StatefulSet mounts the claims of the first ordinal.
 pub fn pod_of(object: &Object) -> Option<Pod> {
     let mut pod = match (object, object.template()) {
         (Object::Pod(pod), _) => (**pod).clone(),
@@ -92,15 +92,36 @@ pub fn pod_of(object: &Object) -> Option<Pod> {
             let owner = object.metadata();
             let metadata = ObjectMeta {
                 name: owner.name.clone(),
+                generate_name: owner.generate_name.clone(),
                 namespace: owner.namespace.clone(),
                 ..template.metadata.clone().unwrap_or_default()
             };
             Pod { metadata, spec: template.spec.clone(), status: None }
         }
     };
+    if let Object::StatefulSet(set) = object {
+        add_claim_volumes(&mut pod, set);
+    }
     let namespace = pod.metadata.namespace.get_or_insert_default();
     if namespace.is_empty() {
         *namespace = DEFAULT_NAMESPACE.into();
     }
     Some(pod)
+}
+
+/// Adds a volume for each claim template. It replaces a volume of the same name, as upstream.
+fn add_claim_volumes(pod: &mut Pod, set: &StatefulSet) {
+    let Some(spec) = &mut pod.spec else { return };
+    let owner = set.metadata.name.as_deref().or(set.metadata.generate_name.as_deref()).unwrap_or_default();
+    let ordinal = set.spec.ordinals.as_ref().and_then(|ordinals| ordinals.start).unwrap_or(0);
+    for name in set.spec.volume_claim_templates.iter().flatten().filter_map(|claim| claim.metadata.name.clone()) {
+        let claim =
+            PersistentVolumeClaimVolumeSource { claim_name: format!("{name}-{owner}-{ordinal}"), read_only: None };
+        let volume = Volume { name, persistent_volume_claim: Some(claim), ..Volume::default() };
+        let volumes = spec.volumes.get_or_insert_default();
+        match volumes.iter_mut().find(|known| known.name == volume.name) {
+            Some(known) => *known = volume,
+            None => volumes.push(volume),
+        }
+    }
 }

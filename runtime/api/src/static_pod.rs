@@ -9,6 +9,7 @@ use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 use crate::k8s::{Pod, Toleration};
+use crate::manifest::{Entry, Manifest, template_path};
 use crate::{DEFAULT_NAMESPACE, Document, Gates, Object, Problem};
 
 /// Maximum number of warnings that are logged per file. `husk check` shows all of them.
@@ -101,19 +102,96 @@ pub fn read(
     gates: &Gates,
 ) -> Result<Vec<StaticPod>, Vec<Problem>> {
     let decoded = crate::check_for_agent(text, &path.display().to_string(), gates);
-    let (mut pods, mut problems) = (Vec::new(), decoded.errors);
-    let head = if file.starts_with(BUNDLE_PREFIX) { text.split("\n---").next().unwrap_or_default() } else { "" };
-    for document in &decoded.documents {
-        match from_document(document, head, node_name, gates) {
+    let pods =
+        convert(&decoded.documents, decoded.errors, &Source { text, path, file }, node_name, gates, &REFERENCES)?;
+    log_warnings(&decoded.warnings);
+    Ok(pods)
+}
+
+/// A manifest file.
+#[derive(Clone, Copy, Debug)]
+pub struct Source<'a> {
+    /// The content of the file.
+    pub text: &'a str,
+    /// The path under which problems are reported.
+    pub path: &'a Path,
+    /// The name that is recorded in annotations.
+    pub file: &'a str,
+}
+
+impl Source<'_> {
+    /// Returns the digest that a bundle has recorded for the images of a pod or a workload. See [`images_key`].
+    fn images_digest(&self, key: &str) -> Option<&str> {
+        let head = self.text.split("\n---").next().filter(|_| self.file.starts_with(BUNDLE_PREFIX))?;
+        let line = images_line(key, "");
+        head.lines().find_map(|known| known.strip_prefix(&line))
+    }
+
+    /// Annotates the pod template in `object` with the digest of its images, if the file is that of a bundle. A bundle
+    /// with new content under the same image names therefore causes a rollout.
+    pub fn annotate_template(&self, entry: &Entry, object: &mut Value) {
+        let Some(path) = template_path(entry.kind) else { return };
+        let template = path.split('.').try_fold(object, |value, key| value.get_mut(key));
+        if let (Some(template), Some(digest)) = (template, self.images_digest(&images_key(entry))) {
+            template["metadata"]["annotations"][IMAGES_ANNOTATION] = digest.into();
+        }
+    }
+}
+
+/// Returns the name of a pod or a workload in a bundle: `namespace/name` or `Kind/namespace/name`.
+pub fn images_key(entry: &Entry) -> String {
+    let Entry { kind, namespace, name, .. } = entry;
+    if *kind == "Pod" { format!("{namespace}/{name}") } else { format!("{kind}/{namespace}/{name}") }
+}
+
+/// Returns the Pods among the objects of a manifest as static pods, or all problems of the manifest.
+///
+/// Unlike [`read`], this is for a node with an API server, so the pods may refer to other objects.
+pub fn from_manifest(
+    manifest: &Manifest,
+    source: &Source<'_>,
+    node_name: &str,
+    gates: &Gates,
+) -> Result<Vec<StaticPod>, Vec<Problem>> {
+    let pod = |entry: &Entry| {
+        let mut document = entry.document.clone()?;
+        let Object::Pod(pod) = &mut document.object else { return None };
+        pod.metadata.name = Some(entry.name.clone());
+        Some(document)
+    };
+    let documents: Vec<Document> =
+        manifest.entries.iter().filter(|entry| entry.kind == "Pod").filter_map(pod).collect();
+    convert(&documents, manifest.errors.clone(), source, node_name, gates, &["ephemeralContainers"])
+}
+
+/// Logs the first warnings about a manifest.
+pub fn log_warnings(warnings: &[Problem]) {
+    warnings.iter().take(MAX_WARNINGS).for_each(|warning| tracing::warn!(%warning, "manifest"));
+}
+
+/// Converts documents to static pods, which may not use the `forbidden` fields. Fails if there is any problem.
+fn convert(
+    documents: &[Document],
+    mut problems: Vec<Problem>,
+    source: &Source<'_>,
+    node_name: &str,
+    gates: &Gates,
+    forbidden: &[&str],
+) -> Result<Vec<StaticPod>, Vec<Problem>> {
+    let Source { path, file, .. } = *source;
+    let mut pods = Vec::new();
+    for document in documents {
+        match from_document(document, source, node_name, gates, forbidden) {
             Ok(mut pod) => {
                 pod.pod.metadata.annotations.get_or_insert_default().insert(FILE_ANNOTATION.into(), file.into());
                 pods.push(pod);
             }
             Err(errors) => {
                 for (field, message) in errors {
+                    let line = Some(document.line_of(&field));
+                    let field = if document.prefix.is_empty() { field } else { format!("{}.{field}", document.prefix) };
                     // Skip the problems that decoding has already reported.
                     if !problems.iter().any(|known| (known.document, &known.path) == (document.index, &field)) {
-                        let line = Some(document.line_of(&field));
                         problems.push(Problem {
                             document: document.index,
                             line,
@@ -125,11 +203,7 @@ pub fn read(
             }
         }
     }
-    if !problems.is_empty() {
-        return Err(problems);
-    }
-    decoded.warnings.iter().take(MAX_WARNINGS).for_each(|warning| tracing::warn!(%warning, "static pod"));
-    Ok(pods)
+    if problems.is_empty() { Ok(pods) } else { Err(problems) }
 }
 
 /// Returns the name and the content digest of each pod in a manifest. The digest does not depend on which file holds
@@ -157,12 +231,13 @@ pub fn problem(path: &Path, message: String) -> Problem {
 /// The field path and the message of a problem.
 type FieldProblem = (String, String);
 
-/// Converts a document to a static pod. `head` is the header that a bundle writes before its pods.
+/// Converts a document to a static pod.
 fn from_document(
     document: &Document,
-    head: &str,
+    source: &Source<'_>,
     node_name: &str,
     gates: &Gates,
+    forbidden: &[&str],
 ) -> Result<StaticPod, Vec<FieldProblem>> {
     let failed = |field: &str, message: String| vec![(field.to_owned(), message)];
     let Object::Pod(pod) = &document.object else {
@@ -177,8 +252,7 @@ fn from_document(
     let namespace = meta.namespace.take().filter(|namespace| !namespace.is_empty());
     let namespace = namespace.unwrap_or_else(|| DEFAULT_NAMESPACE.into());
     meta.namespace = Some(namespace.clone());
-    let line = images_line(&format!("{namespace}/{name}"), "");
-    if let Some(images) = head.lines().find_map(|known| known.strip_prefix(&line)) {
+    if let Some(images) = source.images_digest(&format!("{namespace}/{name}")) {
         meta.annotations.get_or_insert_default().insert(IMAGES_ANNOTATION.into(), images.into());
     }
     let name = format!("{name}-{}", node_name.to_lowercase());
@@ -198,7 +272,7 @@ fn from_document(
         return Err(errors.into_iter().map(|error| (error.field.clone(), error.message())).collect());
     }
     let json = serde_json::to_value(&pod).map_err(|error| failed("", error.to_string()))?;
-    let references = references(&json["spec"], "spec");
+    let references = references(&json["spec"], "spec", forbidden);
     if !references.is_empty() {
         let message = "a static pod may not refer to other objects: there may be no API server to get them from";
         return Err(references.into_iter().map(|field| (field, message.to_owned())).collect());
@@ -275,9 +349,9 @@ const REFERENCES: [&str; 12] = [
     "serviceAccountToken",
 ];
 
-/// Returns the paths of the fields in `REFERENCES`. User-chosen keys, such as label names, have string values and are
+/// Returns the paths of the `forbidden` fields. User-chosen keys, such as label names, have string values and are
 /// therefore not matched.
-fn references(value: &Value, path: &str) -> Vec<String> {
+fn references(value: &Value, path: &str, forbidden: &[&str]) -> Vec<String> {
     match value {
         Value::Object(fields) => fields
             .iter()
@@ -289,12 +363,18 @@ fn references(value: &Value, path: &str) -> Vec<String> {
                     Value::String(text) => name == "serviceAccountName" && !text.is_empty(),
                     _ => false,
                 };
-                if is_reference && REFERENCES.contains(&name.as_str()) { vec![path] } else { references(value, &path) }
+                if is_reference && forbidden.contains(&name.as_str()) {
+                    vec![path]
+                } else {
+                    references(value, &path, forbidden)
+                }
             })
             .collect(),
-        Value::Array(items) => {
-            items.iter().enumerate().flat_map(|(n, item)| references(item, &format!("{path}[{n}]"))).collect()
-        }
+        Value::Array(items) => items
+            .iter()
+            .enumerate()
+            .flat_map(|(n, item)| references(item, &format!("{path}[{n}]"), forbidden))
+            .collect(),
         _ => Vec::new(),
     }
 }

@@ -3,7 +3,8 @@
 use serde_json::Value as Json;
 
 use crate::problem::Problem;
-use crate::tree::{Node, Value};
+use crate::schema::all_kinds;
+use crate::tree::{Entry, Node, Value};
 use crate::yaml;
 
 /// An object as written in a manifest.
@@ -16,8 +17,8 @@ pub struct Written {
     /// The object's content. For a duplicate key, the last value wins.
     pub json: Json,
     /// Path of the object within its document: empty, or for example `items[3]` in a list.
-    prefix: String,
-    node: Node,
+    pub(crate) prefix: String,
+    pub(crate) node: Node,
 }
 
 impl Written {
@@ -38,6 +39,12 @@ impl Written {
 /// Returns errors if the text cannot be parsed or contains anything other than objects with an `apiVersion` and a
 /// `kind`.
 pub fn written(text: &str, file: &str) -> Result<Vec<Written>, Vec<Problem>> {
+    let (objects, errors) = collect(text, file);
+    if errors.is_empty() { Ok(objects) } else { Err(errors) }
+}
+
+/// Like [`written`], but returns the objects even if there are errors.
+pub(crate) fn collect(text: &str, file: &str) -> (Vec<Written>, Vec<Problem>) {
     let (nodes, syntax_error) = yaml::documents(text);
     let mut collector = Collector { file, objects: Vec::new(), errors: Vec::new() };
     for (index, node) in nodes {
@@ -47,7 +54,7 @@ pub fn written(text: &str, file: &str) -> Result<Vec<Written>, Vec<Problem>> {
         let (document, line, message) = (syntax_error.document, syntax_error.line, syntax_error.message);
         collector.errors.push(Problem { file: file.into(), document, line, path: String::new(), message });
     }
-    if collector.errors.is_empty() { Ok(collector.objects) } else { Err(collector.errors) }
+    (collector.objects, collector.errors)
 }
 
 struct Collector<'a> {
@@ -65,7 +72,8 @@ impl Collector<'_> {
             let message = format!("expected an object with apiVersion and kind, found {}", node.describe());
             return error(node.line, prefix, message);
         }
-        for (field, example) in [("apiVersion", "v1"), ("kind", "Pod")] {
+        let known = all_kinds().find(|known| Some(known.kind) == node.text("kind"));
+        for (field, example) in [("apiVersion", known.map_or("v1", |known| known.api_version)), ("kind", "Pod")] {
             if node.text(field).unwrap_or_default().is_empty() {
                 return error(
                     node.line,
@@ -81,12 +89,31 @@ impl Collector<'_> {
                 for (position, item) in items.iter().enumerate() {
                     let at = format!("items[{position}]");
                     let at = if prefix.is_empty() { at } else { format!("{prefix}.{at}") };
-                    self.document(index, item.clone(), at);
+                    self.document(index, with_type_of_list(item, &node), at);
                 }
+            }
+            Some(Value::Null) if is_list => {}
+            _ if node.text("kind") == Some("List") => {
+                error(node.line, prefix, "a List needs `items`, a list of objects".into());
             }
             _ => self.objects.push(Written { index, line: node.line, json: node.to_json(), prefix, node }),
         }
     }
+}
+
+/// Returns an item of a list. In a typed list such as `PodList`, the items may omit `apiVersion` and `kind`.
+fn with_type_of_list(item: &Node, list: &Node) -> Node {
+    let mut item = item.clone();
+    let kind = list.text("kind").and_then(|kind| kind.strip_suffix("List")).unwrap_or_default();
+    if let (Value::Map(entries), false) = (&mut item.value, kind.is_empty()) {
+        for (key, text) in [("apiVersion", list.text("apiVersion").unwrap_or_default()), ("kind", kind)] {
+            if entries.iter().all(|entry| entry.key != key) {
+                let value = Node { line: item.line, value: Value::Str(text.into()) };
+                entries.push(Entry { key: key.into(), line: item.line, value });
+            }
+        }
+    }
+    item
 }
 
 #[cfg(test)]

@@ -14,6 +14,8 @@ mod security;
 mod volumes;
 mod workloads;
 
+pub(crate) use workloads::POD_TEMPLATE_SPEC;
+
 /// An object kind supported in a manifest.
 pub(crate) struct Kind {
     /// `apiVersion`.

@@ -1,11 +1,14 @@
-//! Manifest schema of the workload kinds, which have a pod template. `warned` marks a field that is accepted with a
-//! warning because it has no effect, and `except` lists values that cause no warning.
+//! Manifest schema of the workload kinds, which have a pod template. `warned_standalone` marks a field that needs
+//! the controllers of an agent, and `except` lists values that cause no warning.
 
 use super::Type::*;
 use super::meta::{LABEL_SELECTOR, OBJECT_META};
 use super::pod::POD_SPEC;
 use super::volumes::PERSISTENT_VOLUME_CLAIM;
 use super::{Object, field, object};
+
+const ONE_POD: &str = "without an agent, a Job runs one pod once";
+const NO_ROLLOUT: &str = "without an agent, there are no rollouts";
 
 pub(super) static JOB: Object = object(
     "Job",
@@ -20,23 +23,23 @@ pub(super) static JOB: Object = object(
 pub(super) static JOB_SPEC: Object = object(
     "JobSpec",
     &[
-        field("activeDeadlineSeconds", Int64).warned("the template is run as one pod"),
-        field("backoffLimit", Int32).warned("the template is run as one pod"),
-        field("backoffLimitPerIndex", Int32).warned("the template is run as one pod"),
-        field("completionMode", Str).warned("the template is run as one pod"),
-        field("completions", Int32).warned("the template is run as one pod").except(&["1"]),
-        field("managedBy", Str).warned("the template is run as one pod"),
-        field("manualSelector", Bool).warned("the template is run as one pod"),
-        field("maxFailedIndexes", Int32).warned("the template is run as one pod"),
-        field("parallelism", Int32).warned("the template is run as one pod").except(&["1"]),
-        field("podFailurePolicy", Object(&POD_FAILURE_POLICY)).warned("the template is run as one pod"),
-        field("podReplacementPolicy", Str).warned("the template is run as one pod"),
-        field("scheduling", Object(&JOB_SCHEDULING_CONFIGURATION)).warned("the template is run as one pod"),
+        field("activeDeadlineSeconds", Int64).warned_standalone(ONE_POD),
+        field("backoffLimit", Int32).warned_standalone(ONE_POD),
+        field("backoffLimitPerIndex", Int32).warned_standalone(ONE_POD),
+        field("completionMode", Str).warned_standalone(ONE_POD),
+        field("completions", Int32).warned_standalone(ONE_POD).except(&["1"]),
+        field("managedBy", Str).warned_standalone(ONE_POD),
+        field("manualSelector", Bool).warned_standalone(ONE_POD),
+        field("maxFailedIndexes", Int32).warned_standalone(ONE_POD),
+        field("parallelism", Int32).warned_standalone(ONE_POD).except(&["1"]),
+        field("podFailurePolicy", Object(&POD_FAILURE_POLICY)).warned_standalone(ONE_POD),
+        field("podReplacementPolicy", Str).warned_standalone(ONE_POD),
+        field("scheduling", Object(&JOB_SCHEDULING_CONFIGURATION)).warned("the pods of a Job are scheduled one by one"),
         field("selector", Object(&LABEL_SELECTOR)),
-        field("successPolicy", Object(&SUCCESS_POLICY)).warned("the template is run as one pod"),
-        field("suspend", Bool).warned("the template is run as one pod"),
+        field("successPolicy", Object(&SUCCESS_POLICY)).warned_standalone(ONE_POD),
+        field("suspend", Bool).warned_standalone(ONE_POD),
         field("template", Object(&POD_TEMPLATE_SPEC)),
-        field("ttlSecondsAfterFinished", Int32).warned("the template is run as one pod"),
+        field("ttlSecondsAfterFinished", Int32).warned_standalone(ONE_POD),
     ],
 );
 pub(super) static POD_FAILURE_POLICY: Object =
@@ -96,7 +99,7 @@ pub(super) static SUCCESS_POLICY: Object =
     object("SuccessPolicy", &[field("rules", List(&Object(&SUCCESS_POLICY_RULE)))]);
 pub(super) static SUCCESS_POLICY_RULE: Object =
     object("SuccessPolicyRule", &[field("succeededCount", Int32), field("succeededIndexes", Str)]);
-pub(super) static POD_TEMPLATE_SPEC: Object =
+pub(crate) static POD_TEMPLATE_SPEC: Object =
     object("PodTemplateSpec", &[field("metadata", Object(&OBJECT_META)), field("spec", Object(&POD_SPEC))]);
 pub(super) static DEPLOYMENT: Object = object(
     "Deployment",
@@ -111,13 +114,13 @@ pub(super) static DEPLOYMENT: Object = object(
 pub(super) static DEPLOYMENT_SPEC: Object = object(
     "DeploymentSpec",
     &[
-        field("minReadySeconds", Int32).warned("the template is run as one pod"),
-        field("paused", Bool).warned("the template is run as one pod"),
-        field("progressDeadlineSeconds", Int32).warned("the template is run as one pod"),
-        field("replicas", Int32).warned("the template is run as one pod").except(&["1"]),
-        field("revisionHistoryLimit", Int32).warned("the template is run as one pod"),
+        field("minReadySeconds", Int32).warned_standalone(NO_ROLLOUT),
+        field("paused", Bool).warned_standalone(NO_ROLLOUT),
+        field("progressDeadlineSeconds", Int32).warned_standalone(NO_ROLLOUT),
+        field("replicas", Int32),
+        field("revisionHistoryLimit", Int32).warned_standalone(NO_ROLLOUT),
         field("selector", Object(&LABEL_SELECTOR)),
-        field("strategy", Object(&DEPLOYMENT_STRATEGY)).warned("the template is run as one pod"),
+        field("strategy", Object(&DEPLOYMENT_STRATEGY)).warned_standalone(NO_ROLLOUT),
         field("template", Object(&POD_TEMPLATE_SPEC)),
     ],
 );
@@ -138,8 +141,8 @@ pub(super) static REPLICA_SET: Object = object(
 pub(super) static REPLICA_SET_SPEC: Object = object(
     "ReplicaSetSpec",
     &[
-        field("minReadySeconds", Int32).warned("the template is run as one pod"),
-        field("replicas", Int32).warned("the template is run as one pod").except(&["1"]),
+        field("minReadySeconds", Int32).warned_standalone(NO_ROLLOUT),
+        field("replicas", Int32),
         field("selector", Object(&LABEL_SELECTOR)),
         field("template", Object(&POD_TEMPLATE_SPEC)),
     ],
@@ -157,11 +160,11 @@ pub(super) static DAEMON_SET: Object = object(
 pub(super) static DAEMON_SET_SPEC: Object = object(
     "DaemonSetSpec",
     &[
-        field("minReadySeconds", Int32).warned("the template is run as one pod"),
-        field("revisionHistoryLimit", Int32).warned("the template is run as one pod"),
+        field("minReadySeconds", Int32).warned_standalone(NO_ROLLOUT),
+        field("revisionHistoryLimit", Int32).warned_standalone(NO_ROLLOUT),
         field("selector", Object(&LABEL_SELECTOR)),
         field("template", Object(&POD_TEMPLATE_SPEC)),
-        field("updateStrategy", Object(&DAEMON_SET_UPDATE_STRATEGY)).warned("the template is run as one pod"),
+        field("updateStrategy", Object(&DAEMON_SET_UPDATE_STRATEGY)).warned_standalone(NO_ROLLOUT),
     ],
 );
 pub(super) static DAEMON_SET_UPDATE_STRATEGY: Object = object(
@@ -183,18 +186,18 @@ pub(super) static STATEFUL_SET: Object = object(
 pub(super) static STATEFUL_SET_SPEC: Object = object(
     "StatefulSetSpec",
     &[
-        field("minReadySeconds", Int32).warned("the template is run as one pod"),
-        field("ordinals", Object(&STATEFUL_SET_ORDINALS)).warned("the template is run as one pod"),
+        field("minReadySeconds", Int32).warned_standalone(NO_ROLLOUT),
+        field("ordinals", Object(&STATEFUL_SET_ORDINALS)),
         field("persistentVolumeClaimRetentionPolicy", Object(&STATEFUL_SET_PERSISTENT_VOLUME_CLAIM_RETENTION_POLICY))
-            .warned("the template is run as one pod"),
-        field("podManagementPolicy", Str).warned("the template is run as one pod"),
-        field("replicas", Int32).warned("the template is run as one pod").except(&["1"]),
-        field("revisionHistoryLimit", Int32).warned("the template is run as one pod"),
+            .warned_standalone("the pods are never scaled or replaced"),
+        field("podManagementPolicy", Str).warned_standalone("all pods start at once").except(&["Parallel"]),
+        field("replicas", Int32),
+        field("revisionHistoryLimit", Int32).warned_standalone(NO_ROLLOUT),
         field("selector", Object(&LABEL_SELECTOR)),
-        field("serviceName", Str).warned("the template is run as one pod"),
+        field("serviceName", Str),
         field("template", Object(&POD_TEMPLATE_SPEC)),
-        field("updateStrategy", Object(&STATEFUL_SET_UPDATE_STRATEGY)).warned("the template is run as one pod"),
-        field("volumeClaimTemplates", List(&Object(&PERSISTENT_VOLUME_CLAIM))).warned("the template is run as one pod"),
+        field("updateStrategy", Object(&STATEFUL_SET_UPDATE_STRATEGY)).warned_standalone(NO_ROLLOUT),
+        field("volumeClaimTemplates", List(&Object(&PERSISTENT_VOLUME_CLAIM))),
     ],
 );
 pub(super) static STATEFUL_SET_ORDINALS: Object = object("StatefulSetOrdinals", &[field("start", Int32)]);
