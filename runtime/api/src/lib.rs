@@ -20,6 +20,7 @@ mod field_table;
 mod gates;
 mod hostname;
 mod json;
+pub mod manifest;
 mod network;
 mod object;
 mod placement;
