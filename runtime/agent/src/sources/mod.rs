@@ -1,5 +1,6 @@
-//! Sources of pods other than the API: manifest files and bundles.
+//! Sources of pods and objects other than the API: manifest files and bundles.
 
 pub(crate) mod bundles;
 mod dir_watcher;
+pub(crate) mod objects;
 pub(crate) mod static_pods;

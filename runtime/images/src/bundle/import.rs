@@ -39,7 +39,7 @@ pub struct TakenBundle {
     pub signed: Signed,
     /// The imported images, with their warnings.
     pub images: Vec<Imported>,
-    /// The bundle's pods, as `namespace/name`.
+    /// The bundle's pods as `namespace/name`, and its workloads as `Kind/namespace/name`.
     pub pods: Vec<String>,
     /// Digest of the bundle that this one replaced, if it differs.
     pub replaces: Option<Digest>,
@@ -105,7 +105,7 @@ fn import_once(
     let (bundle, signed) = Bundle::open_trusted(path, &trust.clone().signed_only(signed_only))?;
     let pods = check(&bundle.pods, node).map_err(BundleError::Pods)?;
     let head = pods.images_lines(&bundle.images);
-    let file = match pods.names.is_empty() {
+    let file = match bundle.pods.is_empty() {
         true => None,
         false => Some(join(bundle.name(), bundle.digest(), &head, &bundle.pods, node).map_err(BundleError::Pods)?),
     };

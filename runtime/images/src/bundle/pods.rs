@@ -1,11 +1,16 @@
-//! Validates the pod manifests of a bundle and joins them into one static pod file.
+//! Validates the manifests of a bundle and joins them into one file for the agent.
+//!
+//! This crate does not know the API server's kinds, so it validates only pods, workloads, configuration and network
+//! objects. `husk bundle build` and the agent validate the rest.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use husk_api::k8s::PodSpec;
-use husk_api::{Document, Gates, Object, Problem, static_pod};
+use husk_api::manifest::{Audience, Manifest, Reader};
+use husk_api::static_pod::{self, Source};
+use husk_api::{Gates, Problem};
 use husk_engine::{HAS_COMPILER, Metering};
+use serde_json::Value;
 
 use super::read::Image;
 use crate::{Digest, ImageTable, Reference};
@@ -44,7 +49,7 @@ impl Default for ForNode {
 /// The validated pods of a bundle.
 #[derive(Debug)]
 pub(crate) struct Pods {
-    /// Pod names as written in the manifests, as `namespace/name`.
+    /// The pods as `namespace/name`, and the workloads as `Kind/namespace/name`.
     pub(crate) names: Vec<String>,
     /// Images that the pods reference.
     pub(crate) images: Vec<ImageUse>,
@@ -54,7 +59,7 @@ pub(crate) struct Pods {
 #[derive(Clone, Debug)]
 pub(crate) struct ImageUse {
     pub(crate) image: String,
-    /// The referencing pod, as `namespace/name`.
+    /// The referencing pod or workload, as in [`Pods::names`].
     pod: String,
     location: Problem,
 }
@@ -72,29 +77,31 @@ pub(crate) fn check(files: &[PodFile], node: &ForNode) -> Result<Pods, Vec<Probl
     let mut pods = Pods { names: Vec::new(), images: Vec::new() };
     let mut defined_in: BTreeMap<String, &str> = BTreeMap::new();
     for file in files {
-        if let Err(found) = static_pod::identities(&file.text, Path::new(&file.name), &node.name, &node.gates) {
-            problems.extend(found);
-            continue;
-        }
-        let decoded = husk_api::check_for_agent(&file.text, &file.name, &node.gates);
-        if decoded.documents.is_empty() {
-            problems.push(file_problem(&file.name, "the file contains no pod: omit it or add one"));
-        }
-        for document in &decoded.documents {
-            let Object::Pod(pod) = &document.object else { continue };
-            let meta = &pod.metadata;
-            let namespace = meta.namespace.as_deref().filter(|name| !name.is_empty());
-            let name = meta.name.as_deref().unwrap_or_default();
-            let name = format!("{}/{name}", namespace.unwrap_or(husk_api::DEFAULT_NAMESPACE));
-            if let Some(first) = defined_in.insert(name.clone(), &file.name).filter(|first| *first != file.name) {
-                let message = format!("pod {name} is already defined in {first}: rename one of them");
-                problems.push(field_problem(file, document, "metadata.name", message));
+        let manifest = match read(&file.name, &file.text, node) {
+            Ok(manifest) => manifest,
+            Err(found) => {
+                problems.extend(found);
+                continue;
             }
-            for (path, image) in images(pod.spec.as_ref()) {
-                let location = field_problem(file, document, &path, String::new());
-                pods.images.push(ImageUse { image: image.to_owned(), pod: name.clone(), location });
+        };
+        if manifest.entries.is_empty() && manifest.skipped.is_empty() {
+            problems.push(file_problem(&file.name, "the file contains no object: omit it or add one"));
+        }
+        for entry in &manifest.entries {
+            let name = static_pod::images_key(entry);
+            if let Some(first) = defined_in.insert(name.clone(), &file.name) {
+                let kind = if entry.kind == "Pod" { "pod" } else { entry.kind };
+                let message = format!(
+                    "{kind} {}/{} is already defined in {first}: rename one of them",
+                    entry.namespace, entry.name
+                );
+                problems.push(entry.written.problem(&file.name, "metadata.name", message));
             }
-            pods.names.push(name);
+            for (path, image) in entry.images() {
+                let location = entry.written.problem(&file.name, &path, String::new());
+                pods.images.push(ImageUse { image, pod: name.clone(), location });
+            }
+            pods.names.extend(entry.pod.is_some().then_some(name));
         }
     }
     problems.extend(pods.images.iter().filter(|image_use| ImageTable::is_path(&image_use.image)).map(|wanted| {
@@ -106,6 +113,14 @@ pub(crate) fn check(files: &[PodFile], node: &ForNode) -> Result<Pods, Vec<Probl
     }
     problems.truncate(MAX_PROBLEMS);
     Err(problems)
+}
+
+/// Returns the objects of a file, or its errors.
+fn read(name: &str, text: &str, node: &ForNode) -> Result<Manifest, Vec<Problem>> {
+    let manifest = Reader::new(None, Audience::Agent, node.gates).read(text, name);
+    let source = Source { text, path: Path::new(name), file: "" };
+    static_pod::from_manifest(&manifest, &source, &node.name, &node.gates)?;
+    Ok(manifest)
 }
 
 impl Pods {
@@ -129,7 +144,7 @@ impl Pods {
     }
 }
 
-/// Joins the files into one, preceded by the comments in `head`. Fails unless the result defines the same pods.
+/// Joins the files into one, preceded by the comments in `head`. Fails unless the result defines the same objects.
 pub(crate) fn join(
     bundle: &str,
     digest: Digest,
@@ -142,12 +157,18 @@ pub(crate) fn join(
     );
     let mut separate = Vec::new();
     for file in files {
+        let defined = objects(&file.name, &file.text)?;
         let text = file.text.trim_start_matches('\u{feff}').trim_end();
-        joined.push_str(&format!("---\n# {}\n{text}\n", file.name.escape_debug()));
-        separate.extend(static_pod::identities(&file.text, Path::new(&file.name), &node.name, &node.gates)?);
+        let mut part = format!("---\n# {}\n{text}\n", file.name.escape_debug());
+        // Some texts change their meaning here, such as one that ends inside a block scalar. JSON never does.
+        if objects(&file.name, &part).ok().as_ref() != Some(&defined) {
+            part = defined.iter().map(|object| format!("---\n{object}\n")).collect();
+        }
+        joined.push_str(&part);
+        separate.extend(defined);
     }
     let name = format!("{bundle}.yaml");
-    let together = static_pod::identities(&joined, Path::new(&name), &node.name, &node.gates).map_err(|problems| {
+    let together = read(&name, &joined, node).and_then(|_| objects(&name, &joined)).map_err(|problems| {
         let message = problems.first().map(|problem| problem.message.clone()).unwrap_or_default();
         vec![file_problem(&name, format!("the manifests cannot be joined into one file: {message}"))]
     })?;
@@ -160,26 +181,8 @@ pub(crate) fn join(
     }
 }
 
-/// Returns the images of a pod, each with its field path.
-fn images(spec: Option<&PodSpec>) -> Vec<(String, &str)> {
-    let Some(spec) = spec else { return Vec::new() };
-    let lists =
-        [("initContainers", spec.init_containers.as_deref().unwrap_or_default()), ("containers", &spec.containers)];
-    let container_images = lists.into_iter().flat_map(|(list, containers)| {
-        containers.iter().enumerate().filter_map(move |(n, container)| {
-            let path = format!("spec.{list}[{n}].image");
-            Some((path, container.image.as_deref()?))
-        })
-    });
-    let volume_images = spec.volumes.iter().flatten().enumerate().filter_map(|(n, volume)| {
-        Some((format!("spec.volumes[{n}].image.reference"), volume.image.as_ref()?.reference.as_deref()?))
-    });
-    container_images.chain(volume_images).collect()
-}
-
-fn field_problem(file: &PodFile, document: &Document, path: &str, message: String) -> Problem {
-    let line = Some(document.line_of(path));
-    Problem { file: file.name.clone(), document: document.index, line, path: path.to_owned(), message }
+fn objects(name: &str, text: &str) -> Result<Vec<Value>, Vec<Problem>> {
+    Ok(husk_api::written(text, name)?.into_iter().map(|written| written.json).collect())
 }
 
 fn file_problem(file: &str, message: impl Into<String>) -> Problem {
@@ -234,7 +237,7 @@ mod tests {
                 vec![pod("a", "x"), pod("a", "z")],
                 "2.yaml, document 1, line 3: metadata.name: pod default/a is already defined in 1.yaml",
             ),
-            (vec![deployment.to_owned()], "a Deployment needs a controller"),
+            (vec![deployment.to_owned(); 2], "Deployment default/d is already defined in 1.yaml"),
             (vec!["# nothing\n".to_owned()], "1.yaml, document 1: the file contains no object"),
             (vec![pod("A", "x")], "metadata.name"),
         ] {

@@ -35,7 +35,7 @@ pub struct SignatureSummary {
 pub struct PodsSummary {
     /// File name.
     pub file: String,
-    /// Pods in the file, as `namespace/name`.
+    /// Pods in the file as `namespace/name`, and workloads as `Kind/namespace/name`.
     pub pods: Vec<String>,
 }
 

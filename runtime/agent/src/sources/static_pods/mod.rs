@@ -8,6 +8,8 @@
 //! A pod's UID is derived from its node, namespace, name and content, so it does not depend on the file name, the
 //! formatting or agent restarts. A changed manifest yields a new pod, which starts after the old one has terminated
 //! with its own grace period.
+//!
+//! On a node with an API server, the same scan also provides the files' other objects to [`super::objects`].
 
 mod problem;
 mod scan;
@@ -32,6 +34,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use self::scan::ManifestDirs;
 use crate::node::LocalNode;
 use crate::sources::dir_watcher::DirWatcher;
+use crate::sources::objects::Snapshot;
 
 pub use self::problem::ManifestProblem;
 
@@ -109,17 +112,30 @@ impl StaticPods {
     /// Like `start`, for a node that already has static pods from the previous run. Those whose manifests are gone are
     /// terminated. `leftovers` are pod directories that are removed unless they belong to one of the manifests.
     pub fn restore(config: StaticPodsConfig, node: Arc<LocalNode>, pods: Vec<Pod>, leftovers: Vec<PathBuf>) -> Self {
+        Self::restore_with(config, node, pods, leftovers, None)
+    }
+
+    /// Like `restore`. If there is a sender for `objects`, the files may also define objects of other kinds.
+    pub(crate) fn restore_with(
+        config: StaticPodsConfig,
+        node: Arc<LocalNode>,
+        pods: Vec<Pod>,
+        leftovers: Vec<PathBuf>,
+        objects: Option<watch::Sender<Arc<Snapshot>>>,
+    ) -> Self {
         let rescan = Arc::new(Notify::new());
         let (report, problems) = watch::channel(Vec::new());
         let running: BTreeMap<Identity, StaticPod> =
             pods.into_iter().filter_map(StaticPod::from_mirror).map(|pod| (pod.identity.clone(), pod)).collect();
-        let folder = ManifestDirs::new(config.clone(), node.node_name().to_owned(), running.values());
+        let mut folder = ManifestDirs::new(config.clone(), node.node_name().to_owned(), running.values());
+        folder.allows_objects = objects.is_some();
         let reconciler = StaticPodReconciler {
             watchers: config.sources().into_iter().map(|source| DirWatcher::new(source.path, rescan.clone())).collect(),
             config,
             node,
             rescan: rescan.clone(),
             report,
+            objects,
             dirs: Some(folder),
             running,
             has_scanned: false,
@@ -159,6 +175,8 @@ struct StaticPodReconciler {
     watchers: Vec<DirWatcher>,
     rescan: Arc<Notify>,
     report: watch::Sender<Vec<ManifestProblem>>,
+    /// Receives the objects other than Pods.
+    objects: Option<watch::Sender<Arc<Snapshot>>>,
     /// The scan state. It is `None` while a scan is running.
     dirs: Option<ManifestDirs>,
     running: BTreeMap<Identity, StaticPod>,
@@ -216,6 +234,10 @@ impl StaticPodReconciler {
         });
         // Only a bug can make the scan panic. The scan state is then lost, and no further scans run.
         let Ok((folder, settled, problems)) = scanned.await else { return Instant::now() + self.config.check };
+        if let Some(objects) = &self.objects {
+            let snapshot = Arc::new(folder.snapshot(settled));
+            objects.send_if_modified(|known| *std::mem::replace(known, snapshot.clone()) != *snapshot);
+        }
         (self.dirs, self.has_scanned) = (Some(folder), true);
         self.report_problems(problems);
         self.reconcile();

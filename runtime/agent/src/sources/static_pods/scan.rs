@@ -6,14 +6,16 @@ use std::fs::{self, File, Metadata};
 use std::io::{self, Read};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use husk_api::static_pod::{Identity, StaticPod, problem};
+use husk_api::static_pod::{Identity, Source, StaticPod, problem};
 use husk_api::{Gates, Problem, static_pod as manifest};
 use husk_core::io::PodUid;
 
 use super::problem::ManifestProblem;
 use super::{ManifestSource, StaticPodsConfig};
+use crate::sources::objects::{self, FileObject, Snapshot};
 
 /// File name suffixes of manifests. The temporary files of editors and tools have other suffixes.
 const SUFFIXES: [&str; 3] = [".yaml", ".yml", ".json"];
@@ -33,6 +35,10 @@ pub(super) struct ManifestDirs {
     desired_pods: BTreeMap<Identity, StaticPod>,
     /// An error for each directory that cannot be listed.
     unreadable: Vec<Problem>,
+    /// The prefixes of the directories that were listed.
+    listed: Vec<&'static str>,
+    /// Whether the files may define objects other than Pods.
+    pub(super) allows_objects: bool,
 }
 
 /// The state of a file as it was last read.
@@ -41,6 +47,10 @@ struct KnownFile {
     stamp: Option<Stamp>,
     /// The pods of the file's last valid version.
     pods: Vec<StaticPod>,
+    /// The other objects of the file's last valid version.
+    objects: Vec<Arc<FileObject>>,
+    /// The names that occur in the file's current version, if it is invalid.
+    mentioned: Vec<String>,
     /// The problems of the file's current version.
     problems: Vec<Problem>,
     /// When the file was first found to be missing.
@@ -83,7 +93,17 @@ impl ManifestDirs {
                 files.entry(name).or_default().pods.push(pod.clone());
             }
         }
-        Self { sources, node_name, settle, gates, files, desired_pods: BTreeMap::new(), unreadable: Vec::new() }
+        Self {
+            sources,
+            node_name,
+            settle,
+            gates,
+            files,
+            desired_pods: BTreeMap::new(),
+            unreadable: Vec::new(),
+            listed: Vec::new(),
+            allows_objects: false,
+        }
     }
 
     /// Returns the directory against which a pod's image paths are resolved.
@@ -107,6 +127,19 @@ impl ManifestDirs {
         &self.desired_pods
     }
 
+    /// Returns the objects other than Pods. `is_settled` is the result of the last scan.
+    pub(super) fn snapshot(&self, is_settled: bool) -> Snapshot {
+        let mut snapshot = Snapshot { listed: self.listed.clone(), is_settled, ..Snapshot::default() };
+        for (name, file) in self.files.iter().filter(|(_, file)| file.gone_since.is_none()) {
+            snapshot.objects.extend_from_slice(&file.objects);
+            if file.stamp.is_none() || !file.problems.is_empty() {
+                snapshot.broken.push(name.to_string_lossy().into_owned());
+                snapshot.mentioned.extend_from_slice(&file.mentioned);
+            }
+        }
+        snapshot
+    }
+
     /// Returns whether all directories were listed and all files were read and valid. Only then is the set of pods
     /// complete.
     pub(super) fn is_complete(&self) -> bool {
@@ -118,9 +151,11 @@ impl ManifestDirs {
         let mut settled = true;
         let mut seen = HashSet::new();
         self.unreadable.clear();
+        self.listed.clear();
         for source in self.sources.clone() {
             match fs::read_dir(&source.path).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
                 Ok(entries) => {
+                    self.listed.push(source.prefix);
                     let names = entries.into_iter().map(|entry| entry.file_name()).filter(is_manifest);
                     settled &= self.scan_source(&source, names, &mut seen, wall_time);
                 }
@@ -197,10 +232,19 @@ impl ManifestDirs {
                 }
             };
             known.stamp = Some(stamp);
-            match text(bytes, &path).and_then(|text| manifest::read(&text, &path, &file, &self.node_name, &self.gates))
-            {
-                Ok(pods) => (known.pods, known.problems) = (pods, Vec::new()),
-                Err(problems) => known.problems = truncate_problems(problems, &path),
+            let text = text(bytes, &path);
+            let contents = text.as_deref().map_err(Clone::clone).and_then(|text| match self.allows_objects {
+                true => objects::file::read(&Source { text, path: &path, file: &file }, &self.node_name, &self.gates),
+                false => {
+                    manifest::read(text, &path, &file, &self.node_name, &self.gates).map(|pods| (pods, Vec::new()))
+                }
+            });
+            match contents {
+                Ok((pods, objects)) => *known = KnownFile { stamp: known.stamp, pods, objects, ..KnownFile::default() },
+                Err(problems) => {
+                    known.problems = truncate_problems(problems, &path);
+                    known.mentioned = objects::file::mentioned_names(text.as_deref().unwrap_or_default());
+                }
             }
         }
         settled

@@ -1,0 +1,70 @@
+//! The objects other than Pods in manifest directories and bundles. They are applied to the API and pruned from it.
+//!
+//! The scan of the directories publishes a [`Snapshot`], and [`reconcile::run`] makes the API match it. The only state
+//! is on the objects themselves: annotations name the file and the version that each was applied from.
+
+pub(crate) mod file;
+mod prune;
+pub(crate) mod reconcile;
+
+use std::sync::Arc;
+
+use husk_api::Problem;
+use husk_apiserver::{Key, ManifestKinds, Resource};
+use serde_json::Value;
+
+/// The field manager of the objects that come from files.
+const MANAGER: &str = "husk-manifests";
+/// The annotation that names the file of an object.
+const FILE_ANNOTATION: &str = "husk.dev/manifest";
+/// The annotation that holds a digest of the version that was last applied.
+const DIGEST_ANNOTATION: &str = "husk.dev/manifest-digest";
+
+/// An object that a file defines.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct FileObject {
+    key: Key,
+    /// The name of the file, with the prefix of its directory.
+    file: String,
+    /// The object as JSON text, which needs far less memory than a tree.
+    json: String,
+    digest: String,
+    /// The position of the object, without a message.
+    location: Problem,
+}
+
+/// The contents of the manifest directories at one scan.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Snapshot {
+    /// The objects of the last valid version of each file, ordered by file name.
+    pub(crate) objects: Vec<Arc<FileObject>>,
+    /// The prefixes of the directories that could be listed.
+    pub(crate) listed: Vec<&'static str>,
+    /// The files whose current content is unknown, because they are invalid or unreadable.
+    pub(crate) broken: Vec<String>,
+    /// The names that occur in those files. An object may have been moved into one of them.
+    pub(crate) mentioned: Vec<String>,
+    /// Whether no file was being written, renamed or removed.
+    pub(crate) is_settled: bool,
+}
+
+impl FileObject {
+    fn resource(&self) -> Option<&'static Resource> {
+        ManifestKinds::resources().find(|resource| resource.qualified() == *self.key.resource)
+    }
+
+    fn problem(&self, message: String) -> String {
+        Problem { message, ..self.location.clone() }.to_string()
+    }
+}
+
+/// Returns the file that a stored object is annotated with.
+fn file_of(object: &Value) -> Option<&str> {
+    object["metadata"]["annotations"][FILE_ANNOTATION].as_str()
+}
+
+/// Formats an object's kind, namespace and name for a message.
+fn describe(resource: &Resource, key: &Key) -> String {
+    let separator = if key.namespace.is_empty() { "" } else { "/" };
+    format!("{} {}{separator}{}", resource.kind, key.namespace, key.name)
+}

@@ -1,0 +1,78 @@
+//! Deletes the objects whose documents have been removed.
+
+use husk_api::static_pod::BUNDLE_PREFIX;
+use husk_apiserver::{ApiError, DeleteOptions, Key, ManifestKinds, ObjectRef, Preconditions, Registry, Resource};
+use serde_json::Value;
+
+use super::{MANAGER, Snapshot, describe, file_of};
+
+/// Kinds that are never pruned, because deleting them destroys data or objects that no file defines.
+const KEPT_KINDS: [&str; 3] = ["Namespace", "PersistentVolume", "PersistentVolumeClaim"];
+
+/// Deletes the objects that came from a file and are certainly no longer in one. Returns the errors.
+pub(super) async fn prune(
+    registry: &Registry,
+    snapshot: &Snapshot,
+    is_desired: &(dyn Fn(&Key) -> bool + Sync),
+) -> Vec<String> {
+    let mut errors = Vec::new();
+    for resource in ManifestKinds::resources().filter(|resource| resource.kind != "Pod") {
+        let stored = match registry.objects().list(&resource.scope(None)).await {
+            Ok(page) => page.items,
+            Err(error) => {
+                errors.push(format!("cannot list the {} to prune them: {error}", resource.plural));
+                continue;
+            }
+        };
+        for object in stored.iter().filter(|object| object["metadata"]["deletionTimestamp"].is_null()) {
+            let text = |field: &str| object["metadata"][field].as_str().unwrap_or_default();
+            let key = resource.key(text("namespace"), text("name"));
+            let Some(file) = file_of(object).filter(|_| was_applied_here(object)) else { continue };
+            if is_desired(&key) || !snapshot.proves_removal(file, &key.name) {
+                continue;
+            }
+            let name = describe(resource, &key);
+            if KEPT_KINDS.contains(&resource.kind) {
+                tracing::info!(
+                    "{name} is no longer in {file}, but is kept because it may hold data; delete it to free the space"
+                );
+            } else if let Err(error) = delete(registry, resource, object).await {
+                errors.push(format!("cannot delete {name}, which is no longer in {file}: {error}"));
+            } else {
+                tracing::info!("deleted {name}, which is no longer in {file}");
+            }
+        }
+    }
+    errors
+}
+
+impl Snapshot {
+    /// Returns whether an object that is not among `objects` has been removed from its file, and not merely lost from
+    /// sight.
+    fn proves_removal(&self, file: &str, name: &str) -> bool {
+        let prefix = if file.starts_with(BUNDLE_PREFIX) { BUNDLE_PREFIX } else { "" };
+        self.listed.contains(&prefix)
+            && !self.broken.iter().any(|broken| broken == file)
+            && !self.mentioned.iter().any(|mentioned| mentioned == name)
+    }
+}
+
+/// Returns whether the object was applied from a file. The annotation does not prove this, because clients and
+/// controllers copy annotations to other objects.
+fn was_applied_here(object: &Value) -> bool {
+    object["metadata"]["managedFields"].as_array().into_iter().flatten().any(|entry| entry["manager"] == MANAGER)
+}
+
+/// Deletes an object and, in the background, its dependents. Does nothing if the object is already gone.
+pub(super) async fn delete(registry: &Registry, resource: &'static Resource, object: &Value) -> Result<(), ApiError> {
+    let text = |field: &str| object["metadata"][field].as_str().unwrap_or_default();
+    let options = DeleteOptions {
+        preconditions: Some(Preconditions { uid: Some(text("uid").into()), resource_version: None }),
+        propagation_policy: Some("Background".into()),
+        ..DeleteOptions::default()
+    };
+    match registry.delete(ObjectRef::new(resource, text("namespace"), text("name")), &options).await {
+        Err(error) if error.code != 404 => Err(error),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,219 @@
+//! Makes the API's objects match those of the manifest files.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use husk_api::manifest::template_path;
+use husk_apiserver::{Key, NAMESPACES, ObjectRef, Objects, Registry, Resource, Scope, WriteOptions};
+use husk_core::event::EventKind;
+use serde_json::Value;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use super::prune::{delete, prune};
+use super::{DIGEST_ANNOTATION, FILE_ANNOTATION, FileObject, MANAGER, Snapshot, describe, file_of};
+use crate::node_events;
+
+/// Delay before a deleted object is recreated, and before the first retry. It limits the rate of writes if a client
+/// keeps deleting an object.
+const MIN_DELAY: Duration = Duration::from_secs(1);
+/// Maximum delay between retries.
+const MAX_DELAY: Duration = Duration::from_mins(5);
+/// Interval at which a persistent error is reported again, because events are kept for only an hour.
+const REPEAT_INTERVAL: Duration = Duration::from_mins(30);
+/// Maximum number of errors that are logged at once.
+const MAX_LOGGED: usize = 20;
+
+/// The definitions of each object. There are several if several files define it.
+type Desired<'a> = BTreeMap<&'a Key, Vec<&'a FileObject>>;
+
+/// Applies and prunes objects for as long as the agent runs. It sets a timer only while there is an error.
+pub(crate) async fn run(mut snapshots: watch::Receiver<Arc<Snapshot>>, registry: Registry, node: String) {
+    // The API server does this too, but may not have started yet. An error shows when the objects are applied.
+    let _ = registry.create_default_namespaces().await;
+    let mut reporter = Reporter { reported: BTreeSet::new(), since: Instant::now() };
+    let (mut delay, mut needs_pruning) = (MIN_DELAY, true);
+    loop {
+        let snapshot = snapshots.borrow_and_update().clone();
+        let mut desired = Desired::new();
+        for object in &snapshot.objects {
+            desired.entry(&object.key).or_default().push(object);
+        }
+        let mut disturbances = watch_objects(registry.objects(), &desired);
+        // Prune first, so that a renamed Service can reuse its addresses.
+        let mut errors = Vec::new();
+        if needs_pruning && snapshot.is_settled {
+            errors = prune(&registry, &snapshot, &|key| desired.contains_key(key)).await;
+            needs_pruning = !errors.is_empty();
+        }
+        apply_all(&registry, &desired, &mut errors).await;
+        reporter.report(registry.objects(), &node, &errors).await;
+        tokio::select! {
+            changed = snapshots.changed() => match changed {
+                Ok(()) => (delay, needs_pruning) = (MIN_DELAY, true),
+                // The scan has stopped, because the agent is shutting down.
+                Err(_) => std::future::pending().await,
+            },
+            Some(_) = disturbances.join_next() => {}
+            () = sleep(delay), if !errors.is_empty() => delay = (delay * 2).min(MAX_DELAY),
+        }
+    }
+}
+
+/// Starts tasks that end shortly after a desired object is deleted or its file annotation is changed, or after a
+/// namespace is created that a desired object needs.
+fn watch_objects(objects: &Objects, desired: &Desired<'_>) -> JoinSet<()> {
+    let mut keys: BTreeMap<Arc<str>, BTreeSet<Key>> = BTreeMap::new();
+    for key in desired.keys() {
+        let namespace = (!key.namespace.is_empty()).then(|| NAMESPACES.key("", &key.namespace));
+        for key in namespace.into_iter().chain([(*key).clone()]) {
+            keys.entry(key.resource.clone()).or_default().insert(key);
+        }
+    }
+    let mut tasks = JoinSet::new();
+    for (resource, keys) in keys {
+        let since = objects.storage(&resource).revision();
+        let watch = objects.watch(Scope { resource, namespace: None }, since);
+        tasks.spawn(async move {
+            if let Ok(mut watch) = watch {
+                while let Ok(change) = watch.next().await {
+                    let (before, after) = (change.before.as_deref().map(file_of), change.after.as_deref().map(file_of));
+                    let is_own_write = before.is_none() && after.flatten().is_some();
+                    if keys.contains(&change.key) && before != after && !is_own_write {
+                        break;
+                    }
+                }
+            }
+            sleep(MIN_DELAY).await;
+        });
+    }
+    tasks
+}
+
+/// Applies all objects, each after the kinds that it may depend on.
+async fn apply_all(registry: &Registry, desired: &Desired<'_>, errors: &mut Vec<String>) {
+    let stage = |resource: &Resource| match resource.kind {
+        "Namespace" => 0,
+        _ if !resource.namespaced => 1,
+        kind if template_path(kind).is_none() => 2,
+        _ => 3,
+    };
+    let all: Vec<_> = desired.values().filter_map(|found| Some((found.first()?.resource()?, found))).collect();
+    for current_stage in 0..4 {
+        for (resource, definitions) in &all {
+            if stage(resource) == current_stage {
+                apply_one(registry, resource, definitions, errors).await;
+            }
+        }
+    }
+}
+
+/// Applies an object unless its stored version is up to date. Of several definitions, the one in use wins, so that a
+/// stray copy of a file changes nothing.
+async fn apply_one(
+    registry: &Registry,
+    resource: &'static Resource,
+    definitions: &[&FileObject],
+    errors: &mut Vec<String>,
+) {
+    let Some(first) = definitions.first() else { return };
+    let name = describe(resource, &first.key);
+    let stored = match registry.objects().get(&first.key).await {
+        Ok(stored) => stored,
+        Err(error) => return errors.push(first.problem(format!("cannot read {name}: {error}"))),
+    };
+    let stored = stored.as_deref();
+    let chosen = definitions.iter().find(|found| Some(&*found.file) == stored.and_then(file_of)).unwrap_or(first);
+    for other in definitions.iter().filter(|other| other.file != chosen.file) {
+        errors.push(other.problem(format!("{name} is in {} already; remove one of them, or rename it", chosen.file)));
+    }
+    if let Err(cause) = apply(registry, resource, chosen, stored).await {
+        errors.push(chosen.problem(format!("{name} is not applied: {cause}")));
+    }
+}
+
+/// Returns the cause as text if the object cannot be applied.
+async fn apply(
+    registry: &Registry,
+    resource: &'static Resource,
+    desired: &FileObject,
+    stored: Option<&Value>,
+) -> Result<(), String> {
+    if let Some(stored) = stored {
+        let metadata = &stored["metadata"];
+        let is_current =
+            file_of(stored) == Some(&desired.file) && metadata["annotations"][DIGEST_ANNOTATION] == desired.digest;
+        // An object that is being deleted is created again once it is gone.
+        if is_current || !metadata["deletionTimestamp"].is_null() {
+            return Ok(());
+        }
+    }
+    let mut object: Value = serde_json::from_str(&desired.json).map_err(|error| error.to_string())?;
+    if let Some(stored) = stored.filter(|stored| file_of(stored).is_none() && !is_built_in(resource, &desired.key)) {
+        if resource.kind == "Namespace" && contains(stored, &object) {
+            return Ok(());
+        }
+        return Err(format!(
+            "it exists and does not come from a file; delete it, or annotate it with {FILE_ANNOTATION}={} to let the \
+             file manage it",
+            desired.file
+        ));
+    }
+    object["metadata"]["annotations"][FILE_ANNOTATION] = desired.file.as_str().into();
+    object["metadata"]["annotations"][DIGEST_ANNOTATION] = desired.digest.as_str().into();
+    let target = ObjectRef::new(resource, &desired.key.namespace, &desired.key.name);
+    let options = WriteOptions { field_manager: Some(MANAGER.into()), force: true, ..WriteOptions::default() };
+    match (registry.server_side_apply(target, object, &options).await, stored) {
+        (Ok(_), _) => tracing::info!("applied {} from {}", describe(resource, &desired.key), desired.file),
+        // The file is valid, so it changes an immutable field. The new Job is created when the old one is gone.
+        (Err(error), Some(stored)) if error.code == 422 && resource.kind == "Job" => {
+            delete(registry, resource, stored).await.map_err(|error| error.message)?;
+        }
+        (Err(error), Some(_)) if error.code == 422 => {
+            return Err(format!("{error}; delete the object to have it created from the file again"));
+        }
+        (Err(error), _) => return Err(error.message),
+    }
+    Ok(())
+}
+
+/// Returns whether the agent creates the object by itself. A file may then take it over.
+fn is_built_in(resource: &Resource, key: &Key) -> bool {
+    match resource.kind {
+        "Namespace" => matches!(&*key.name, "default" | "kube-node-lease" | "kube-public" | "kube-system"),
+        "ServiceAccount" => key.name == "default",
+        _ => false,
+    }
+}
+
+/// Returns whether `whole` has every field of `part` with the same value.
+fn contains(whole: &Value, part: &Value) -> bool {
+    match part {
+        Value::Object(fields) => fields.iter().all(|(key, value)| contains(&whole[key], value)),
+        value => value.is_null() || value == whole,
+    }
+}
+
+/// Logs new errors and records one node event for them.
+struct Reporter {
+    reported: BTreeSet<String>,
+    since: Instant,
+}
+
+impl Reporter {
+    async fn report(&mut self, objects: &Objects, node: &str, errors: &[String]) {
+        if self.since.elapsed() >= REPEAT_INTERVAL {
+            (self.reported, self.since) = (BTreeSet::new(), Instant::now());
+        }
+        let new: Vec<&String> = errors.iter().filter(|error| !self.reported.contains(*error)).collect();
+        new.iter().take(MAX_LOGGED).for_each(|problem| tracing::warn!(%problem, "manifest"));
+        if let [first, more @ ..] = new.as_slice() {
+            let more = if more.is_empty() { String::new() } else { format!(" (and {} more)", more.len()) };
+            node_events::record(objects, node, vec![(EventKind::Warning, "FailedApply", format!("{first}{more}"))])
+                .await;
+        }
+        self.reported = errors.iter().cloned().collect();
+    }
+}
