@@ -27,6 +27,7 @@ mod flags;
 mod full_disk;
 mod images;
 mod limits;
+mod manifest_objects;
 mod many_crashes;
 mod many_pods;
 mod memory;

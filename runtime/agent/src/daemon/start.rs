@@ -107,7 +107,7 @@ impl Daemon {
             service_events::report(node.network().service_problems(), state.objects.clone(), name.into());
         tasks.spawn(named("the Services", service_events));
         let inbox = start_bundles(&config, &state.objects, &node, &mut tasks).await;
-        let static_pods = start_static_pods(&config, &state.objects, &node, recovery, &mut tasks);
+        let static_pods = start_static_pods(&config, api.registry(), &node, recovery, &mut tasks);
 
         let State { store, records, clock, health, .. } = state;
         let grace = grace(config.shutdown_grace, config.shutdown_grace_critical);
@@ -258,7 +258,7 @@ async fn start_bundles(
 /// previous run.
 fn start_static_pods(
     config: &DaemonConfig,
-    objects: &Objects,
+    registry: &Registry,
     node: &Arc<LocalNode>,
     recovery: RecoveredPods,
     tasks: &mut Tasks,
@@ -274,8 +274,13 @@ fn start_static_pods(
     }
     let default = StaticPodsConfig { gates: config.gates, ..StaticPodsConfig::default() };
     let source = StaticPodsConfig { bundles, ..config.static_pods.clone().unwrap_or(default) };
-    let static_pods = StaticPods::restore(source, node.clone(), recovery.static_pods, recovery.leftovers);
-    let reporter = manifests::report_errors(static_pods.problems(), objects.clone(), node.node_name().to_owned());
+    let (sender, snapshots) = watch::channel(Arc::default());
+    let static_pods =
+        StaticPods::restore_with(source, node.clone(), recovery.static_pods, recovery.leftovers, Some(sender));
+    let name = node.node_name().to_owned();
+    let reconciler = crate::sources::objects::reconcile::run(snapshots, registry.clone(), name.clone());
+    tasks.spawn(named("the objects of manifests", reconciler));
+    let reporter = manifests::report_errors(static_pods.problems(), registry.objects().clone(), name);
     tasks.spawn(named("the manifests", reporter));
     Some(static_pods)
 }
