@@ -5,8 +5,9 @@ use std::process::ExitCode;
 
 use clap::Args;
 use husk_api::Problem;
+use husk_api::manifest::Audience;
 
-use crate::manifest::{self, Manifests};
+use crate::manifest;
 use crate::out::{err, out};
 use crate::{BAD_INPUT, style};
 
@@ -22,30 +23,41 @@ pub(crate) struct Check {
 }
 
 impl Check {
-    /// Prints all problems. The exit code indicates whether any of them is an error.
+    /// Prints all problems that an agent would report. The exit code indicates whether any of them is an error.
     pub(crate) fn run(&self) -> ExitCode {
-        let manifests = manifest::read(&self.files);
-        report(&manifests);
-        if !manifests.errors.is_empty() {
-            let count = manifests.errors.len();
+        let (mut warnings, mut errors, mut names) = (Vec::new(), Vec::new(), Vec::new());
+        for path in &self.files {
+            let read = manifest::read_file(path, Audience::Agent);
+            warnings.extend(read.all_warnings());
+            errors.extend(read.errors);
+            names.extend(read.entries.iter().map(|entry| match (&entry.pod, &*entry.namespace) {
+                (Some(_), namespace) => format!("{namespace}/{}", entry.name),
+                (None, "") => format!("{} {}", entry.kind, entry.name),
+                (None, namespace) => format!("{} {namespace}/{}", entry.kind, entry.name),
+            }));
+        }
+        if let ([first, ..], true) = (&*self.files, names.is_empty() && warnings.is_empty() && errors.is_empty()) {
+            errors.push(manifest::file_problem(first, "contains no object: pass a manifest that has one".into()));
+        }
+        problems(&warnings, &errors);
+        if !errors.is_empty() {
+            let count = errors.len();
             err(format_args!("{count} {} found", if count == 1 { "error" } else { "errors" }));
             return ExitCode::from(BAD_INPUT);
         }
         if !self.quiet {
-            for found in &manifests.pods {
-                out(format_args!("{} is valid", found.name()));
-            }
+            names.iter().for_each(|name| out(format_args!("{name} is valid")));
         }
         ExitCode::SUCCESS
     }
 }
 
-/// Prints the warnings and errors of `manifests`, one per line with its location.
-pub(crate) fn report(manifests: &Manifests) {
+/// Prints the warnings and errors of `manifests`.
+pub(crate) fn report(manifests: &manifest::Manifests) {
     problems(&manifests.warnings, &manifests.errors);
 }
 
-/// Prints warnings and errors like `report`, for manifests that are not run by this process.
+/// Prints warnings and errors, one per line with its location.
 pub(crate) fn problems(warnings: &[Problem], errors: &[Problem]) {
     for warning in warnings {
         err(line(&style::yellow("warning"), warning));

@@ -1,11 +1,17 @@
 //! Reads manifest files into runnable pods, and collects their errors and warnings.
 
+mod replicas;
+
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use husk_api::k8s::{ConfigMap, Pod, Secret};
-use husk_api::{Document, NetworkObjects, Object, Problem};
+use husk_api::manifest::{Audience, Entry, Manifest, Reader, template_path};
+use husk_api::{Gates, NetworkObjects, Object, Problem, Written};
+use husk_apiserver::ManifestKinds;
+use serde_json::Value;
 
 /// The result of reading manifest files.
 #[derive(Default)]
@@ -18,6 +24,10 @@ pub(crate) struct Manifests {
     pub(crate) secrets: Vec<Secret>,
     /// The Services, endpoints and NetworkPolicies, without allocated addresses.
     pub(crate) network: NetworkObjects,
+    /// The PersistentVolumeClaims, including those made from claim templates. Each has a name and a namespace.
+    pub(crate) claims: Vec<Value>,
+    /// Number of objects of any kind.
+    objects: usize,
     /// Problems that must be fixed before anything runs.
     pub(crate) errors: Vec<Problem>,
     /// Fields that are accepted but do not have their usual effect.
@@ -32,18 +42,17 @@ pub(crate) struct ManifestPod {
     pub(crate) base: PathBuf,
     /// File name, as given on the command line.
     file: String,
-    /// The document it came from.
-    document: Document,
-    /// Path of the pod within its document: empty, or `spec.template.`.
-    prefix: &'static str,
+    /// The object it came from.
+    source: Arc<Written>,
+    /// Path of the pod template within that object, if the object is not a Pod.
+    template: Option<&'static str>,
 }
 
 impl ManifestPod {
     /// Creates a problem for a field of this pod.
     pub(crate) fn problem(&self, field: &str, message: String) -> Problem {
-        let path = format!("{}{field}", self.prefix);
-        let line = Some(self.document.line_of(&path));
-        Problem { file: self.file.clone(), document: self.document.index, line, path, message }
+        let path = self.template.map_or_else(|| field.to_owned(), |template| format!("{template}.{field}"));
+        self.source.problem(&self.file, &path, message)
     }
 
     /// Returns the images of its containers, without duplicates.
@@ -64,23 +73,60 @@ impl ManifestPod {
     }
 }
 
-/// Reads all files; `-` is standard input.
-pub(crate) fn read(files: &[PathBuf]) -> Manifests {
-    let mut manifests = Manifests::default();
-    for path in files {
-        let file = path.display().to_string();
-        match read_text(path) {
-            Ok(text) => manifests.add(path, &file, &text),
-            Err(message) => {
-                let problem = Problem { file, document: 1, line: None, path: String::new(), message };
-                manifests.errors.push(problem);
-            }
+/// Returns the reader for manifests, which knows every kind that an agent of this version serves.
+pub(crate) fn reader(audience: Audience) -> Reader<'static> {
+    // A client does not know the feature gates of its agent.
+    let gates = if audience == Audience::Client { Gates::ALL } else { Gates::default() };
+    Reader::new(Some(&ManifestKinds), audience, gates)
+}
+
+/// Reads and validates one file; `-` is standard input.
+pub(crate) fn read_file(path: &Path, audience: Audience) -> Manifest {
+    match read_text(path) {
+        Ok(text) => reader(audience).read(&text, &path.display().to_string()),
+        Err(message) => {
+            let mut manifest = Manifest::default();
+            manifest.errors.push(file_problem(path, message));
+            manifest
         }
     }
-    if let ([first, ..], true, true) = (files, manifests.pods.is_empty(), manifests.errors.is_empty()) {
-        let message = "contains no pod: pass a manifest that has one".to_owned();
-        let file = first.display().to_string();
-        manifests.errors.push(Problem { file, document: 1, line: None, path: String::new(), message });
+}
+
+/// Returns a problem that concerns a whole file.
+pub(crate) fn file_problem(path: &Path, message: String) -> Problem {
+    husk_api::static_pod::problem(path, message)
+}
+
+/// Reads the files for `husk run`, with one pod per replica. There may be no pod if there are other objects.
+pub(crate) fn read_for_run(files: &[PathBuf]) -> Manifests {
+    let mut manifests = read_all(files, true);
+    if manifests.objects == 0 {
+        manifests.require_pod(files);
+    }
+    manifests
+}
+
+/// Reads the files with one pod per workload. There must be at least one pod.
+#[cfg(feature = "tools")]
+pub(crate) fn read(files: &[PathBuf]) -> Manifests {
+    let mut manifests = read_all(files, false);
+    manifests.require_pod(files);
+    manifests
+}
+
+fn read_all(files: &[PathBuf], with_replicas: bool) -> Manifests {
+    let mut manifests = Manifests::default();
+    for path in files {
+        let read = read_file(path, Audience::Standalone);
+        let first_warning = manifests.warnings.len();
+        manifests.objects += read.entries.len() + read.skipped.len();
+        manifests.warnings.extend(read.all_warnings());
+        manifests.network.extend(read.network);
+        manifests.errors.extend(read.errors);
+        for entry in read.entries {
+            manifests.add(path, entry, with_replicas);
+        }
+        manifests.warnings[first_warning..].sort_by_key(|warning| warning.line);
     }
     manifests
 }
@@ -108,30 +154,55 @@ pub(crate) fn read_text(path: &Path) -> Result<String, String> {
 }
 
 impl Manifests {
-    fn add(&mut self, path: &Path, file: &str, text: &str) {
-        let (decoded, network) = husk_api::check_manifest(text, file);
-        self.network.extend(network);
-        self.errors.extend(decoded.errors);
-        self.warnings.extend(decoded.warnings);
-        let base = match path.parent() {
-            Some(dir) if !dir.as_os_str().is_empty() => dir.to_owned(),
-            _ => PathBuf::from("."),
-        };
-        for document in decoded.documents {
-            match &document.object {
-                Object::ConfigMap(object) => self.config_maps.push((**object).clone()),
-                Object::Secret(object) => self.secrets.push((**object).clone()),
-                _ => {}
+    fn require_pod(&mut self, files: &[PathBuf]) {
+        if let ([first, ..], true) = (files, self.pods.is_empty() && self.errors.is_empty()) {
+            self.errors.push(file_problem(first, "contains no pod: pass a manifest that has one".into()));
+        }
+    }
+
+    fn add(&mut self, path: &Path, mut entry: Entry, with_replicas: bool) {
+        let file = path.display().to_string();
+        match (entry.object(), entry.kind) {
+            (Some(Object::ConfigMap(object)), _) => self.config_maps.push((**object).clone()),
+            (Some(Object::Secret(object)), _) => self.secrets.push((**object).clone()),
+            (_, "PersistentVolumeClaim") => self.claims.push(entry.named_json()),
+            (_, "Service" | "Endpoints" | "EndpointSlice" | "NetworkPolicy") => {}
+            // Without an API server every namespace exists, but has no labels.
+            (_, "Namespace") if entry.written.json["metadata"]["labels"].is_null() => {}
+            (_, kind) if entry.pod.is_none() || matches!(kind, "CronJob" | "PodTemplate") => {
+                let what = if kind == "CronJob" { "is not run" } else { "has no effect" };
+                let message =
+                    format!("{kind} {:?} {what} without an agent; use `husk apply` with `husk agent`", entry.name);
+                return self
+                    .warnings
+                    .extend(self.errors.is_empty().then(|| entry.written.problem(&file, "kind", message)));
             }
-            let Some(mut pod) = husk_api::pod_of(&document.object) else { continue };
-            let prefix = if document.object.template().is_some() { "spec.template." } else { "" };
+            _ => {}
+        }
+        let Some(pod) = entry.pod.take() else { return };
+        let pods = match with_replicas {
+            true => replicas::expand(&entry, pod, &mut self.claims),
+            false => Ok(vec![pod]),
+        };
+        let pods = match pods {
+            Ok(pods) => pods,
+            Err(message) => return self.errors.push(entry.written.problem(&file, "spec.replicas", message)),
+        };
+        let base = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let (source, template) = (Arc::new(entry.written), template_path(entry.kind));
+        for mut pod in pods {
             fill_metadata(&mut pod);
             husk_api::default_pod(&mut pod);
             if let Some(spec) = &mut pod.spec {
                 spec.service_account_name.get_or_insert_with(|| "default".into());
             }
-            let found = ManifestPod { pod, base: base.clone(), file: file.to_owned(), document, prefix };
-            self.pods.push(found);
+            self.pods.push(ManifestPod {
+                pod,
+                base: base.to_owned(),
+                file: file.clone(),
+                source: source.clone(),
+                template,
+            });
         }
     }
 }
@@ -140,7 +211,7 @@ impl Manifests {
 fn fill_metadata(pod: &mut Pod) {
     let meta = &mut pod.metadata;
     let uid = uuid::Uuid::new_v4().to_string();
-    if let (None, Some(prefix)) = (&meta.name, &meta.generate_name) {
+    if let (None | Some(""), Some(prefix)) = (meta.name.as_deref(), &meta.generate_name) {
         meta.name = Some(format!("{prefix}{}", &uid[..5]));
     }
     if meta.namespace.as_deref().unwrap_or_default().is_empty() {

@@ -6,7 +6,8 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use husk_api::{Gates, Problem};
+use husk_api::Problem;
+use husk_api::manifest::Audience;
 use husk_engine::{Metering, Target};
 use husk_images::ImageTable;
 use husk_images::bundle::{self, BundleError, Plan, PodFile, Trust};
@@ -19,7 +20,7 @@ use crate::{BAD_INPUT, check, manifest};
 /// Arguments of `husk bundle build`.
 #[derive(Args)]
 pub(crate) struct Build {
-    /// Pod manifests in YAML or JSON; a file may contain several pods
+    /// Manifests in YAML or JSON with pods, workloads and any other served kinds
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Output path: a tar archive if the name ends in .tar, otherwise a directory
@@ -68,10 +69,15 @@ impl Build {
         let targets: BTreeSet<Target> =
             self.target.iter().map(|target| target.parse()).collect::<Result<_, _>>().context("--target")?;
         let targets = Vec::from_iter(targets);
-        let warnings = pods.iter().zip(&self.files).flat_map(|((file, _), path)| {
-            husk_api::check_for_agent(&file.text, &path.display().to_string(), &Gates::default()).warnings
-        });
-        let warnings: Vec<Problem> = warnings.collect();
+        let (mut warnings, mut errors) = (Vec::new(), Vec::new());
+        for ((file, _), path) in pods.iter().zip(&self.files) {
+            let read = manifest::reader(Audience::Agent).read(&file.text, &path.display().to_string());
+            warnings.extend(read.all_warnings());
+            errors.extend(read.errors);
+        }
+        if !errors.is_empty() {
+            return Ok(report_problems(&errors));
+        }
         let (images, metering) = (ImageTable::new(self.images.clone()), Metering::from(self.metering));
         let plan = Plan { name: &name, pods, images: &images, targets: &targets, metering, compile: &compile };
         let bundle = match bundle::build(plan, &self.output) {

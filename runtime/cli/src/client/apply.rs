@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::connection::{Agent, ApiRequest, Connection};
 use super::failure::{Failure, for_each_reporting};
-use super::files::{Files, ResolvedObject};
+use super::files::{Files, ResolvedObject, served};
 use super::output::{OutputFormat, Printer, line};
 use super::query::Query;
 use super::resources::Resources;
@@ -56,8 +56,8 @@ impl Apply {
         let agent = self.connection.agent().with_known_warnings(warnings);
         let resources = Resources::discover(&agent).await?;
         let mut printer = self.output.clone().map(Printer::new);
-        for_each_reporting(objects, async |manifest_object| {
-            let resolved = manifest_object.resolve(&resources, &self.namespace)?;
+        for_each_reporting(served(objects, &resources), async |manifest_object| {
+            let resolved = manifest_object.with_generated_name().resolve(&resources, &self.namespace)?;
             let Outcome { object, action } = self.apply(&agent, &resolved).await?;
             match &mut printer {
                 Some(printer) => printer.object(&object, &resolved.target.resource),
@@ -72,12 +72,7 @@ impl Apply {
 
     async fn apply(&self, agent: &Agent, resolved: &ResolvedObject) -> Result<Outcome, Failure> {
         if resolved.target.name.is_none() {
-            let metadata = &resolved.source.written.json["metadata"];
-            return Err(Failure::other(if metadata["generateName"].is_string() {
-                "cannot use generate name with apply: use `husk create`"
-            } else {
-                "resource name may not be empty: set metadata.name"
-            }));
+            return Err(Failure::other("resource name may not be empty: set metadata.name"));
         }
         let path = resolved.target.path(resolved.namespace.as_deref());
         let before = agent.find(ApiRequest::get(&path)).await?;

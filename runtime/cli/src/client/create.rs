@@ -4,7 +4,7 @@ use clap::Args;
 
 use super::connection::{Agent, ApiRequest, Connection};
 use super::failure::{Failure, for_each_reporting};
-use super::files::{Files, ManifestObject};
+use super::files::{Files, ManifestObject, served};
 use super::output::{OutputFormat, Printer, line};
 use super::query::Query;
 use super::resources::Resources;
@@ -37,7 +37,7 @@ impl Create {
         let agent = self.connection.agent().with_known_warnings(warnings);
         let resources = Resources::discover(&agent).await?;
         let mut printer = self.output.clone().map(Printer::new);
-        for_each_reporting(objects, async |manifest_object| {
+        for_each_reporting(served(objects, &resources), async |manifest_object| {
             self.create(&agent, &resources, manifest_object, &mut printer).await
         })
         .await

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use husk_api::manifest::Audience;
 use husk_api::{Problem, Written};
 
 use super::failure::{Cause, Failure};
@@ -32,6 +33,10 @@ pub(crate) struct ManifestObject {
     file: String,
     /// The object as written in the manifest, with the line numbers of its fields.
     pub(crate) written: Written,
+    /// The name that `apply` uses if the object has only a `generateName`. It is derived from the content.
+    generated_name: Option<String>,
+    /// The warning to print if the agent does not serve the kind. `None` for a kind that this client expects it to serve.
+    skip_warning: Option<Problem>,
 }
 
 /// An object read from a manifest, with its resource and namespace on the server.
@@ -72,22 +77,46 @@ impl Files {
                 }
             };
             match husk_api::written(&text, &file) {
-                Ok(written) if validate => {
-                    // An empty file is not an error, since other files may contain objects.
-                    if !written.is_empty() {
-                        let checked = husk_api::check_with_others(&text, &file);
-                        warnings.extend(checked.warnings);
-                        errors.extend(checked.errors);
-                    }
-                    for mut written in written {
-                        errors.extend(images::make_absolute(&mut written, &path, &file));
-                        objects.push(ManifestObject { file: file.clone(), written });
-                    }
+                // An empty file is not an error, since other files may contain objects.
+                Ok(written) if written.is_empty() => continue,
+                Ok(_) => {}
+                Err(found) => {
+                    errors.extend(found);
+                    continue;
                 }
-                Ok(written) => {
-                    objects.extend(written.into_iter().map(|written| ManifestObject { file: file.clone(), written }))
+            }
+            let read = manifest::reader(Audience::Client).read(&text, &file);
+            let first = objects.len();
+            for entry in read.entries {
+                let generated_name = entry.has_generated_name().then(|| entry.name.clone());
+                let mut written = entry.written;
+                if validate {
+                    errors.extend(images::make_absolute(&mut written, &path, &file));
                 }
-                Err(found) => errors.extend(found),
+                objects.push(ManifestObject { file: file.clone(), written, generated_name, skip_warning: None });
+            }
+            for (written, warning) in read.skipped {
+                objects.push(ManifestObject {
+                    file: file.clone(),
+                    written,
+                    generated_name: None,
+                    skip_warning: Some(warning),
+                });
+            }
+            objects[first..].sort_by_key(|object| (object.written.index, object.written.line));
+            if validate {
+                warnings.extend(read.warnings);
+                errors.extend(read.errors);
+            } else {
+                // An object of a mistyped kind cannot be identified.
+                let is_type = |path: &str| {
+                    matches!(path.rsplit_once("].").map_or(path, |(_, field)| field), "kind" | "apiVersion")
+                };
+                errors.extend(
+                    read.errors
+                        .into_iter()
+                        .filter(|error| is_type(&error.path) && error.message.contains("not supported")),
+                );
             }
         }
         check::problems(&warnings, &errors);
@@ -142,13 +171,33 @@ impl Files {
         resources: &Resources,
         namespace: &Namespace,
     ) -> Result<Vec<(Target, Option<String>)>, Failure> {
-        let resolve = |found: ManifestObject| found.resolve(resources, namespace);
-        let placed = self.objects()?.into_iter().map(resolve).collect::<Result<Vec<_>, _>>()?;
+        let resolve = |found: ManifestObject| found.with_generated_name().resolve(resources, namespace);
+        let placed = served(self.objects()?, resources).into_iter().map(resolve).collect::<Result<Vec<_>, _>>()?;
         Ok(placed.into_iter().map(|placed| (placed.target, placed.namespace)).collect())
     }
 }
 
+/// Returns the objects without those of kinds that Husk does not serve, and prints a warning for each of them.
+pub(crate) fn served(mut objects: Vec<ManifestObject>, resources: &Resources) -> Vec<ManifestObject> {
+    objects.retain(|object| {
+        let json = &object.written.json;
+        let is_unknown = resources.by_kind(text(&json["apiVersion"]), text(&json["kind"])).is_none();
+        let warning = object.skip_warning.as_ref().filter(|_| is_unknown);
+        check::problems(warning.map(std::slice::from_ref).unwrap_or_default(), &[]);
+        warning.is_none()
+    });
+    objects
+}
+
 impl ManifestObject {
+    /// Names an object that has only a `generateName`, so that the same manifest always refers to the same object.
+    pub(crate) fn with_generated_name(mut self) -> Self {
+        if let Some(name) = self.generated_name.take() {
+            self.written.json["metadata"]["name"] = name.into();
+        }
+        self
+    }
+
     /// Resolves the object's resource and namespace on the server.
     pub(crate) fn resolve(self, resources: &Resources, namespace: &Namespace) -> Result<ResolvedObject, Failure> {
         let json = &self.written.json;

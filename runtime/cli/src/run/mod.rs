@@ -43,8 +43,8 @@ const SLOW_PREFLIGHT: Duration = Duration::from_millis(500);
 /// Arguments of `husk run`.
 #[derive(Args)]
 pub(crate) struct Run {
-    /// Manifests with Pods or workloads (Job, Deployment, …: one replica is run), and their ConfigMaps, Secrets,
-    /// Services and NetworkPolicies; `-` reads standard input
+    /// Manifests with Pods or workloads (Job, Deployment, …), and their ConfigMaps, Secrets, claims, Services and
+    /// NetworkPolicies; `-` reads standard input
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Map an image name to a .wasm file or to a directory that contains one; may override a well-known name
@@ -84,9 +84,14 @@ enum Output {
 impl Run {
     /// Runs the pods. The exit code reflects their outcome.
     pub(crate) fn run(self) -> Result<ExitCode> {
-        let mut manifests = manifest::read(&self.files);
+        let mut manifests = manifest::read_for_run(&self.files);
         if !manifests.errors.is_empty() {
             return Ok(report_errors(&manifests));
+        }
+        if manifests.pods.is_empty() {
+            check::report(&manifests);
+            err("the manifests define no pod, so there is nothing to run");
+            return Ok(ExitCode::SUCCESS);
         }
         let file = self.config.as_deref().map(AgentConfiguration::read).transpose()?.unwrap_or_default();
         if let Err(error) = manifests.network.allocate(file.network().service_range) {
