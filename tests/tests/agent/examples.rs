@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use crate::husk::{container, example, share_code_cache};
 use crate::world::{World, is_ready};
 
-/// The only example that is not a pod.
-const JOB: &str = "log-shipper.yaml";
+/// The name of the only example that is not a pod.
+const JOB: &str = "log-shipper";
 /// Names of the pods in the other examples.
 const PODS: [&str; 15] = [
     "blinky",
@@ -45,9 +45,7 @@ fn examples_run_as_static_pods() {
     }
     world.start();
     assert_documented_behavior(&mut world, "-edge-7");
-    let is_job_error =
-        |line: &str| line.contains(JOB) && line.contains("a Job needs a controller: write its Pod into the file");
-    assert!(world.log().lines().any(is_job_error), "{}", world.log());
+    wait_for_job(&mut world);
     // Removing a manifest terminates its pod like a deletion.
     let listener = follow(&world, "graceful-stop-edge-7");
     std::fs::remove_file(world.path("manifests/graceful-stop.yaml")).expect("removed");
@@ -58,7 +56,7 @@ fn examples_run_as_static_pods() {
 #[test]
 fn examples_run_when_applied() {
     let mut world = World::new(&[]);
-    for path in manifests().iter().filter(|path| !path.ends_with(JOB)) {
+    for path in manifests() {
         let applied = world.husk(&["apply", "-f", &path.to_string_lossy()]).output().expect("husk starts");
         assert!(applied.status.success() && applied.stderr.is_empty(), "{}: {applied:?}", path.display());
     }
@@ -67,9 +65,12 @@ fn examples_run_when_applied() {
     let deleted = world.husk(&["delete", "pod", "graceful-stop"]).output().expect("husk starts");
     assert!(deleted.status.success(), "{deleted:?}");
     listener.assert_graceful_exit();
-    let job = world.husk(&["apply", "-f", &example(JOB).to_string_lossy()]).output().expect("husk starts");
-    let stderr = String::from_utf8_lossy(&job.stderr);
-    assert!(!job.status.success() && stderr.contains("Job"), "{stderr}");
+    wait_for_job(&mut world);
+}
+
+fn wait_for_job(world: &mut World) {
+    let path = format!("/apis/batch/v1/namespaces/default/jobs/{JOB}");
+    world.until("the Job is complete", |world| (world.get(&path)?.ok()["status"]["succeeded"] == 1).then_some(()));
 }
 
 /// Checks that each example behaves as its comments describe. For those that run forever, it checks the feature they
@@ -81,6 +82,7 @@ fn assert_documented_behavior(world: &mut World, suffix: &str) {
         let list = world.get(crate::world::PODS)?.ok()["items"].as_array().cloned()?;
         let mut names: Vec<_> =
             list.iter().map(|pod| pod["metadata"]["name"].as_str().expect("a name").to_owned()).collect();
+        names.retain(|name| !name.starts_with(JOB));
         names.sort();
         (names.len() >= PODS.len()).then_some(names)
     });

@@ -169,7 +169,7 @@ fn files(directory: &Path) -> Vec<PathBuf> {
 fn errors_name_the_file_and_field() {
     let workspace = Workspace::new();
     workspace.write("path.yaml", &POD.replace("'registry.example/app:1'", "./app.wat"));
-    workspace.write("job.yaml", "apiVersion: batch/v1\nkind: Job\nmetadata: {name: j}\nspec: {template: {spec: {restartPolicy: Never, containers: [{name: a, image: app}]}}}\n");
+    workspace.write("job.yaml", "apiVersion: batch/v1\nkind: Job\nmetadata: {name: j}\nspec: {template: {spec: {restartPolicy: Never, containers: [{name: a, image: other}]}}}\n");
     workspace.write("wrong.yaml", &POD.replace("name: web", "name: Web"));
     workspace.write("text.txt", "no module");
     for (command_line, expected) in [
@@ -178,7 +178,7 @@ fn errors_name_the_file_and_field() {
             "web.yaml:6: error: spec.containers[0].image: no image `registry.example/app:1`: map it to a file with --image app=PATH",
         ),
         ("path.yaml -o x.tar", "path.yaml:6: error: spec.containers[0].image: a path cannot be resolved"),
-        ("job.yaml --image app=app.wat -o x.tar", "job.yaml:2: error: kind: a Job needs a controller"),
+        ("job.yaml -o x.tar", "job.yaml:4: error: spec.template.spec.containers[0].image: no image `other`"),
         ("wrong.yaml --image app=app.wat -o x.tar", "wrong.yaml:3: error: metadata.name: Invalid value"),
         ("gone.yaml -o x.tar", "gone.yaml: error: no such file"),
         ("web.yaml --image app=gone.wasm -o x.tar", "gone.wasm does not exist"),

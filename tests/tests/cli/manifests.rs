@@ -86,3 +86,132 @@ fn image_path_is_relative_to_its_manifest() {
         "{err}"
     );
 }
+
+const JOB: &str = "apiVersion: batch/v1\nkind: Job\nmetadata: {generateName: report-}\nspec:\n  template:\n    spec:\n      restartPolicy: Never\n      containers: [{name: app, image: busybox, command: [echo, done]}]\n";
+
+fn workload(kind: &str, spec: &str, container: &str) -> String {
+    format!(
+        "apiVersion: apps/v1\nkind: {kind}\nmetadata: {{name: web}}\nspec:\n  selector: {{matchLabels: {{a: b}}}}\n  {spec}\n  template:\n    metadata: {{labels: {{a: b}}}}\n    spec:\n      terminationGracePeriodSeconds: 1\n      containers: [{{name: app, image: busybox, {container}}}]\n"
+    )
+}
+
+/// Starts `husk run`, and returns the names of the first `count` pods that log a line, with that line.
+fn first_lines(manifest: &str, count: usize) -> Vec<String> {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("a.yaml");
+    std::fs::write(&path, manifest).expect("written");
+    let mut run = crate::husk::start(&path, &[]);
+    run.wait_until(|seen| seen.iter().filter(|line| line["type"] == "log").count() >= count);
+    run.interrupt();
+    let seen = run.finish().seen;
+    let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
+    let logs = seen.iter().filter(|line| line["type"] == "log");
+    let mut lines: Vec<_> = logs.map(|line| format!("{} {}", text(&line["pod"]), text(&line["text"]))).collect();
+    lines.sort();
+    lines
+}
+
+#[test]
+fn check_run_apply_and_create_accept_the_same_file() {
+    let once = pod("once, namespace: plant", "busybox")
+        .replace("sleep 1000]", "echo ran]\n    securityContext: {privileged: true}");
+    let once = once.replace("spec:\n", "spec:\n  restartPolicy: Never\n");
+    let list = format!("apiVersion: v1\nkind: PodList\nitems:\n- {}\n", once.replace('\n', "\n  "));
+    let file = [
+        "{apiVersion: v1, kind: Namespace, metadata: {name: plant}}\n",
+        "{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: web}}\n",
+        &list,
+        JOB,
+        "{apiVersion: policy/v1, kind: PodDisruptionBudget, metadata: {name: b}, spec: {minAvailable: 1}}\n",
+    ]
+    .join("---\n");
+    for arguments in [&["check", "-"][..], &["run", "-"], &["apply", "-f", "-"], &["create", "-f", "-"]] {
+        let agent = TestAgent::start();
+        let result = agent.with_input(arguments, &file);
+        assert_eq!(result.code, 0, "{arguments:?}: {result:?}");
+        assert!(result.out.contains("/report-") && result.out.contains("/once"), "{arguments:?}: {result:?}");
+        assert!(result.err.contains("-:3: warning: kind: Ingress \"web\" is skipped"), "{arguments:?}: {result:?}");
+        assert_eq!(result.err.matches("privileged: it has no effect").count(), 1, "{arguments:?}: {result:?}");
+        assert_eq!(result.err.contains("\"b\" has no effect without an agent"), arguments[0] == "run", "{result:?}");
+        let outdated = file.replace("policy/v1", "policy/v1beta1");
+        let err = agent.with_input(arguments, &outdated).failed();
+        assert!(err.contains("error: apiVersion: PodDisruptionBudget of policy/v1beta1 is not supported"), "{err}");
+    }
+}
+
+#[test]
+fn apply_derives_a_generated_name_from_the_content() {
+    let agent = TestAgent::start();
+    let created = agent.with_input(&["apply", "-f", "-"], JOB).ok();
+    assert!(created.starts_with("job.batch/report-"), "{created}");
+    assert_eq!(agent.with_input(&["apply", "-f", "-"], JOB).ok(), created.replace("created", "unchanged"));
+    assert_ne!(agent.with_input(&["create", "-f", "-"], JOB).ok(), created);
+    assert!(agent.with_input(&["delete", "-f", "-"], JOB).ok().ends_with(" deleted\n"));
+}
+
+#[test]
+fn saved_objects_can_be_created_and_applied() {
+    let agent = TestAgent::start();
+    let service = "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {ports: [{port: 80}]}}\n";
+    let deployment = workload("Deployment", "replicas: 0", "command: [sleep, '1000']");
+    agent.apply(
+        &[&pod("web", "busybox"), service, &deployment, &JOB.replace("generateName: report-", "name: web")]
+            .join("---\n"),
+    );
+    let names = ["pod/web", "service/web", "deployment/web", "job/web"];
+    let saved = names.map(|name| agent.husk(&["get", name, "-o", "yaml"]).ok()).join("---\n");
+    assert!(saved.contains("resourceVersion") && saved.contains("status"), "{saved}");
+    for verb in ["create", "apply"] {
+        agent.with_input(&["delete", "-f", "-"], &saved).ok();
+        let created = agent.with_input(&[verb, "-f", "-"], &saved).ok();
+        assert_eq!(created.matches("/web created\n").count(), names.len(), "{created}");
+    }
+}
+
+#[test]
+fn client_handles_a_deployment() {
+    let agent = TestAgent::start();
+    let manifest = workload("Deployment", "replicas: 2\n  strategy: {type: Recreate}", "command: [sleep, '1000']");
+    let checked = agent.with_input(&["check", "-"], &manifest);
+    assert_eq!((checked.code, &*checked.out, &*checked.err), (0, "default/web is valid\n", ""));
+    agent.apply(&manifest);
+    agent.husk(&["wait", "--for=condition=Available", "deploy/web", "--timeout=60s"]).ok();
+    assert!(agent.husk(&["get", "deploy"]).ok().contains("2/2"));
+    assert!(agent.husk(&["describe", "deploy", "web"]).ok().contains("Recreate"));
+    agent.husk(&["delete", "deploy", "web"]).ok();
+    crate::agent::until("the pods are gone", || {
+        agent.husk(&["get", "pods,rs", "-o", "name"]).ok().is_empty().then_some(())
+    });
+}
+
+#[test]
+fn run_starts_every_replica() {
+    let command = "command: [sh, -c, hostname && sleep 1000]";
+    assert_eq!(first_lines(&workload("Deployment", "replicas: 1", command), 1), ["default/web web"]);
+    let two = workload("Deployment", "replicas: 2", command);
+    let controller = two.replace("apps/v1", "v1").replace("Deployment", "ReplicationController");
+    for manifest in [two, controller.replace("{matchLabels: {a: b}}", "{a: b}")] {
+        assert_eq!(first_lines(&manifest, 2), ["default/web-0 web-0", "default/web-1 web-1"]);
+    }
+}
+
+#[test]
+fn run_gives_each_replica_its_own_claim() {
+    let claim = "{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}";
+    let spec = format!("replicas: 2\n  ordinals: {{start: 3}}\n  volumeClaimTemplates: [{claim}]");
+    let container = "command: [sh, -c, 'touch /d/$(hostname) && sleep 1 && ls /d && sleep 1000'], volumeMounts: [{name: data, mountPath: /d}]";
+    assert_eq!(
+        first_lines(&workload("StatefulSet", &spec, container), 2),
+        ["default/web-3 web-3", "default/web-4 web-4"]
+    );
+}
+
+#[test]
+fn run_reports_that_a_cron_job_needs_an_agent() {
+    let pod = "{restartPolicy: Never, containers: [{name: app, image: busybox}]}";
+    let spec = format!("{{schedule: '@daily', jobTemplate: {{spec: {{template: {{spec: {pod}}}}}}}}}");
+    let manifest = format!("{{apiVersion: batch/v1, kind: CronJob, metadata: {{name: night}}, spec: {spec}}}");
+    let ended = crate::husk::run_text(&manifest, &[]);
+    assert_eq!((ended.code, ended.seen.len()), (Some(0), 0), "{}", ended.stderr);
+    assert!(ended.stderr.contains("CronJob \"night\" is not run without an agent"), "{}", ended.stderr);
+}

@@ -188,7 +188,8 @@ fn errors_include_the_manifest_line() {
     let field = agent.with_input(&["apply", "-f", "-"], &SETTINGS.replace("\ndata", "\ndate")).failed();
     assert!(field.contains("-:5: error: date: unknown field"), "{field}");
     let kind = SETTINGS.replace("ConfigMap", "Gadget");
-    assert!(agent.with_input(&["apply", "-f", "-"], &kind).failed().contains("no matches for kind \"Gadget\""));
+    let skipped = agent.with_input(&["apply", "-f", "-"], &kind);
+    assert!(skipped.code == 0 && skipped.err.contains("Gadget \"settings\" is skipped"), "{skipped:?}");
     assert!(agent.husk(&["get", "gadgets"]).failed().contains("doesn't have a resource type \"gadgets\""));
     assert_eq!(agent.husk(&["get", "pods", "-o", "bogus"]).code, BAD_INPUT);
     agent.apply(SETTINGS);
