@@ -24,7 +24,7 @@ pub(crate) struct Manifests {
     pub(crate) secrets: Vec<Secret>,
     /// The Services, endpoints and NetworkPolicies, without allocated addresses.
     pub(crate) network: NetworkObjects,
-    /// The PersistentVolumeClaims, including those made from claim templates. Each has a name and a namespace.
+    /// The PersistentVolumes and the claims, including those made from claim templates.
     pub(crate) claims: Vec<Value>,
     /// Number of objects of any kind.
     objects: usize,
@@ -165,7 +165,7 @@ impl Manifests {
         match (entry.object(), entry.kind) {
             (Some(Object::ConfigMap(object)), _) => self.config_maps.push((**object).clone()),
             (Some(Object::Secret(object)), _) => self.secrets.push((**object).clone()),
-            (_, "PersistentVolumeClaim") => self.claims.push(entry.named_json()),
+            (_, "PersistentVolume" | "PersistentVolumeClaim") => self.claims.push(entry.named_json()),
             (_, "Service" | "Endpoints" | "EndpointSlice" | "NetworkPolicy") => {}
             // Without an API server every namespace exists, but has no labels.
             (_, "Namespace") if entry.written.json["metadata"]["labels"].is_null() => {}

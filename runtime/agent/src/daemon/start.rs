@@ -274,7 +274,7 @@ fn start_static_pods(
     }
     let default = StaticPodsConfig { gates: config.gates, ..StaticPodsConfig::default() };
     let source = StaticPodsConfig { bundles, ..config.static_pods.clone().unwrap_or(default) };
-    let (sender, snapshots) = watch::channel(Arc::default());
+    let (sender, snapshots) = crate::sources::objects::channel();
     let static_pods =
         StaticPods::restore_with(source, node.clone(), recovery.static_pods, recovery.leftovers, Some(sender));
     let name = node.node_name().to_owned();

@@ -100,10 +100,10 @@ pub(super) fn pointer(path: &str) -> String {
     format!("/{}", path.replace('.', "/"))
 }
 
-/// Returns the object's `generateName` followed by five characters that depend on its content and on `salt`.
-pub(super) fn generated_name(object: &Json, salt: &str) -> String {
+/// Returns the object's `generateName` followed by five characters that depend on its content and on `attempt`.
+pub(super) fn generated_name(object: &Json, attempt: u64) -> String {
     let prefix = object["metadata"]["generateName"].as_str().unwrap_or_default();
-    let digest = Sha256::new().chain_update(object.to_string()).chain_update(salt).finalize();
+    let digest = Sha256::new().chain_update(object.to_string()).chain_update(attempt.to_le_bytes()).finalize();
     let suffix = digest[..5].iter().map(|byte| char::from(b"bcdfghjklmnpqrstvwxz2456789"[usize::from(*byte) % 27]));
     prefix.chars().take(MAX_PREFIX).chain(suffix).collect()
 }

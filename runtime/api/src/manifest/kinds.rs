@@ -83,7 +83,7 @@ pub(super) fn classify<'a>(object: &Json, served: &'a [ServedKind]) -> Verdict<'
         return Verdict::Mistyped("kind", message);
     }
     let name = name.map(|name| format!(" {name:?}")).unwrap_or_default();
-    Verdict::Skipped(format!("{shown_kind}{name} is skipped: Husk does not serve this kind of {shown_version}"))
+    Verdict::Skipped(format!("{shown_kind}{name} is skipped: Husk does not serve this kind ({shown_version})"))
 }
 
 /// Returns the group of an `apiVersion`, which is empty for the core group.

@@ -88,7 +88,7 @@ impl<'a> Reader<'a> {
             manifest.errors.push(Problem { file: file.into(), document: 1, line: None, path: String::new(), message });
         }
         let served = kinds::served(self.catalog);
-        let mut lines = BTreeMap::new();
+        let (mut lines, mut renamed) = (BTreeMap::new(), BTreeMap::new());
         for written in objects {
             let kind = match kinds::classify(&written.json, &served) {
                 Verdict::Served(kind) => kind,
@@ -105,8 +105,11 @@ impl<'a> Reader<'a> {
             let mut entry = self.entry(written, kind, file, &mut manifest);
             let key = |entry: &Entry| (kind.kind, entry.namespace.clone(), entry.name.clone());
             // Identical objects with `generateName` get different names.
+            let first_name = entry.name.clone();
             while entry.has_generated_name() && lines.contains_key(&key(&entry)) {
-                entry.name = entry::generated_name(&entry.written.json, &entry.name);
+                let attempt: &mut u64 = renamed.entry(first_name.clone()).or_default();
+                *attempt += 1;
+                entry.name = entry::generated_name(&entry.written.json, *attempt);
             }
             if let Some(line) = lines.insert(key(&entry), entry.written.line).filter(|_| !entry.name.is_empty()) {
                 let message =
@@ -127,7 +130,7 @@ impl<'a> Reader<'a> {
         let mut entry = Entry { written, kind: kind.kind, namespace, name, pod: None, document: None };
         saved::remove_server_fields(&mut entry.written.json, kind.is_namespaced);
         if entry.has_generated_name() {
-            entry.name = entry::generated_name(&entry.written.json, "");
+            entry.name = entry::generated_name(&entry.written.json, 0);
         }
 
         let runner = if self.audience == Audience::Standalone { Runner::Standalone } else { Runner::Agent };

@@ -8,10 +8,12 @@ mod prune;
 pub(crate) mod reconcile;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use husk_api::Problem;
 use husk_apiserver::{Key, ManifestKinds, Resource};
 use serde_json::Value;
+use tokio::sync::watch;
 
 /// The field manager of the objects that come from files.
 const MANAGER: &str = "husk-manifests";
@@ -19,6 +21,8 @@ const MANAGER: &str = "husk-manifests";
 const FILE_ANNOTATION: &str = "husk.dev/manifest";
 /// The annotation that holds a digest of the version that was last applied.
 const DIGEST_ANNOTATION: &str = "husk.dev/manifest-digest";
+/// Maximum time for which static pods wait for the objects of a scan to be applied.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An object that a file defines.
 #[derive(Debug, PartialEq, Eq)]
@@ -46,6 +50,42 @@ pub(crate) struct Snapshot {
     pub(crate) mentioned: Vec<String>,
     /// Whether no file was being written, renamed or removed.
     pub(crate) is_settled: bool,
+}
+
+/// The end of a [`channel`] that the scan uses.
+#[derive(Debug)]
+pub(crate) struct Publisher {
+    current: watch::Sender<Arc<Snapshot>>,
+    applied: watch::Receiver<Arc<Snapshot>>,
+}
+
+/// The end of a [`channel`] that the reconciler uses.
+#[derive(Debug)]
+pub(crate) struct Subscriber {
+    current: watch::Receiver<Arc<Snapshot>>,
+    applied: watch::Sender<Arc<Snapshot>>,
+}
+
+/// Creates the channel that carries snapshots from the scan to the reconciler.
+pub(crate) fn channel() -> (Publisher, Subscriber) {
+    let (current, applied) = (watch::channel(Arc::default()), watch::channel(Arc::default()));
+    (Publisher { current: current.0, applied: applied.1 }, Subscriber { current: current.1, applied: applied.0 })
+}
+
+impl Publisher {
+    /// Publishes a snapshot if it differs from the last one. Waits until its objects have been applied, so that a
+    /// static pod does not start with the previous version of a ConfigMap.
+    pub(crate) async fn publish(&mut self, snapshot: Snapshot) {
+        if **self.current.borrow() == snapshot {
+            return;
+        }
+        let snapshot = Arc::new(snapshot);
+        if self.current.send_replace(snapshot.clone()).objects != snapshot.objects {
+            // Static pods must run even if the store does not respond.
+            let applied = self.applied.wait_for(|applied| Arc::ptr_eq(applied, &snapshot));
+            let _ = tokio::time::timeout(APPLY_TIMEOUT, applied).await;
+        }
+    }
 }
 
 impl FileObject {

@@ -8,12 +8,11 @@ use husk_api::manifest::template_path;
 use husk_apiserver::{Key, NAMESPACES, ObjectRef, Objects, Registry, Resource, Scope, WriteOptions};
 use husk_core::event::EventKind;
 use serde_json::Value;
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::prune::{delete, prune};
-use super::{DIGEST_ANNOTATION, FILE_ANNOTATION, FileObject, MANAGER, Snapshot, describe, file_of};
+use super::{DIGEST_ANNOTATION, FILE_ANNOTATION, FileObject, MANAGER, Subscriber, describe, file_of};
 use crate::node_events;
 
 /// Delay before a deleted object is recreated, and before the first retry. It limits the rate of writes if a client
@@ -30,13 +29,13 @@ const MAX_LOGGED: usize = 20;
 type Desired<'a> = BTreeMap<&'a Key, Vec<&'a FileObject>>;
 
 /// Applies and prunes objects for as long as the agent runs. It sets a timer only while there is an error.
-pub(crate) async fn run(mut snapshots: watch::Receiver<Arc<Snapshot>>, registry: Registry, node: String) {
+pub(crate) async fn run(mut snapshots: Subscriber, registry: Registry, node: String) {
     // The API server does this too, but may not have started yet. An error shows when the objects are applied.
     let _ = registry.create_default_namespaces().await;
     let mut reporter = Reporter { reported: BTreeSet::new(), since: Instant::now() };
     let (mut delay, mut needs_pruning) = (MIN_DELAY, true);
     loop {
-        let snapshot = snapshots.borrow_and_update().clone();
+        let snapshot = snapshots.current.borrow_and_update().clone();
         let mut desired = Desired::new();
         for object in &snapshot.objects {
             desired.entry(&object.key).or_default().push(object);
@@ -49,9 +48,10 @@ pub(crate) async fn run(mut snapshots: watch::Receiver<Arc<Snapshot>>, registry:
             needs_pruning = !errors.is_empty();
         }
         apply_all(&registry, &desired, &mut errors).await;
+        snapshots.applied.send_replace(snapshot.clone());
         reporter.report(registry.objects(), &node, &errors).await;
         tokio::select! {
-            changed = snapshots.changed() => match changed {
+            changed = snapshots.current.changed() => match changed {
                 Ok(()) => (delay, needs_pruning) = (MIN_DELAY, true),
                 // The scan has stopped, because the agent is shutting down.
                 Err(_) => std::future::pending().await,

@@ -34,7 +34,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use self::scan::ManifestDirs;
 use crate::node::LocalNode;
 use crate::sources::dir_watcher::DirWatcher;
-use crate::sources::objects::Snapshot;
+use crate::sources::objects::Publisher;
 
 pub use self::problem::ManifestProblem;
 
@@ -115,13 +115,13 @@ impl StaticPods {
         Self::restore_with(config, node, pods, leftovers, None)
     }
 
-    /// Like `restore`. If there is a sender for `objects`, the files may also define objects of other kinds.
+    /// Like `restore`. If there is a publisher for `objects`, the files may also define objects of other kinds.
     pub(crate) fn restore_with(
         config: StaticPodsConfig,
         node: Arc<LocalNode>,
         pods: Vec<Pod>,
         leftovers: Vec<PathBuf>,
-        objects: Option<watch::Sender<Arc<Snapshot>>>,
+        objects: Option<Publisher>,
     ) -> Self {
         let rescan = Arc::new(Notify::new());
         let (report, problems) = watch::channel(Vec::new());
@@ -176,7 +176,7 @@ struct StaticPodReconciler {
     rescan: Arc<Notify>,
     report: watch::Sender<Vec<ManifestProblem>>,
     /// Receives the objects other than Pods.
-    objects: Option<watch::Sender<Arc<Snapshot>>>,
+    objects: Option<Publisher>,
     /// The scan state. It is `None` while a scan is running.
     dirs: Option<ManifestDirs>,
     running: BTreeMap<Identity, StaticPod>,
@@ -234,9 +234,8 @@ impl StaticPodReconciler {
         });
         // Only a bug can make the scan panic. The scan state is then lost, and no further scans run.
         let Ok((folder, settled, problems)) = scanned.await else { return Instant::now() + self.config.check };
-        if let Some(objects) = &self.objects {
-            let snapshot = Arc::new(folder.snapshot(settled));
-            objects.send_if_modified(|known| *std::mem::replace(known, snapshot.clone()) != *snapshot);
+        if let Some(objects) = &mut self.objects {
+            objects.publish(folder.snapshot(settled)).await;
         }
         (self.dirs, self.has_scanned) = (Some(folder), true);
         self.report_problems(problems);
