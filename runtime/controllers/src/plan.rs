@@ -138,3 +138,11 @@ impl Plan {
         self.events.push(Event { is_warning: true, reason, message });
     }
 }
+
+impl Target {
+    /// Returns the target for an object in JSON form.
+    pub fn from_json(kind: Kind, object: &Value) -> Self {
+        let text = |field: &str| crate::json::text(&object["metadata"][field]).to_owned();
+        Self { kind, namespace: text("namespace"), name: text("name"), uid: text("uid") }
+    }
+}

@@ -37,8 +37,22 @@ pub fn pod_from_template(template: &PodTemplateSpec, kind: Kind, owner: &ObjectM
 
 /// Returns the value of `pod-template-hash` or `controller-revision-hash` for a template.
 pub fn template_hash(template: &PodTemplateSpec, collision_count: Option<i32>) -> String {
+    json_hash(&json!(template), collision_count)
+}
+
+/// Like [`controller_reference`], for an owner in JSON form.
+pub(crate) fn json_reference(kind: Kind, owner: &Value) -> Value {
+    let mut reference = controller_reference(kind, &ObjectMeta::default());
+    for field in ["name", "uid"] {
+        reference[field] = owner["metadata"][field].clone();
+    }
+    reference
+}
+
+/// Like [`template_hash`], for a template in JSON form.
+pub(crate) fn json_hash(template: &Value, collision_count: Option<i32>) -> String {
     let mut hasher = fnv::FnvHasher::default();
-    hasher.write(json!(template).to_string().as_bytes());
+    hasher.write(template.to_string().as_bytes());
     hasher.write(&collision_count.unwrap_or(0).to_le_bytes());
     let hash = hasher.finish();
     let folded = (hash >> 32) ^ (hash & u64::from(u32::MAX));

@@ -1,0 +1,67 @@
+//! Access to objects in JSON form. Unlike typed objects, they add no serialization code to the binary.
+
+use jiff::Timestamp;
+use serde_json::{Map, Value};
+
+/// Applies a JSON merge patch (RFC 7386).
+pub fn merge_patch(object: &mut Value, patch: &Value) {
+    let Value::Object(fields) = patch else { return object.clone_from(patch) };
+    if !object.is_object() {
+        *object = Map::new().into();
+    }
+    for (key, value) in fields {
+        match object.as_object_mut() {
+            Some(object) if value.is_null() => drop(object.remove(key)),
+            _ => merge_patch(&mut object[key], value),
+        }
+    }
+}
+
+pub(crate) fn items(list: &Value) -> &[Value] {
+    list.as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
+pub(crate) fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+pub(crate) fn number(value: &Value) -> i64 {
+    value.as_i64().unwrap_or_default()
+}
+
+pub(crate) fn time(value: &Value) -> Option<Timestamp> {
+    value.as_str()?.parse().ok()
+}
+
+/// Returns the entries of a map of strings, such as labels.
+pub(crate) fn pairs(map: &Value) -> impl Iterator<Item = (&str, &str)> {
+    map.as_object().into_iter().flatten().map(|(key, value)| (key.as_str(), text(value)))
+}
+
+pub(crate) fn name(object: &Value) -> &str {
+    text(&object["metadata"]["name"])
+}
+
+pub(crate) fn uid(object: &Value) -> &str {
+    text(&object["metadata"]["uid"])
+}
+
+pub(crate) fn is_deleted(object: &Value) -> bool {
+    !object["metadata"]["deletionTimestamp"].is_null()
+}
+
+pub(crate) fn has_finalizer(object: &Value, finalizer: &str) -> bool {
+    items(&object["metadata"]["finalizers"]).iter().any(|item| item == finalizer)
+}
+
+/// Returns a time in the API's format, which has whole seconds.
+pub(crate) fn timestamp(time: Timestamp) -> Value {
+    Timestamp::from_second(time.as_second()).unwrap_or(time).to_string().into()
+}
+
+/// Sets the counters that are not zero. Upstream omits the others.
+pub(crate) fn set_counters(status: &mut Value, counters: &[(&str, i64)]) {
+    for (field, count) in counters.iter().filter(|(_, count)| *count != 0) {
+        status[*field] = (*count).into();
+    }
+}

@@ -1,0 +1,195 @@
+//! A summary of every object, with the lookups that keep the cost of a change independent of unrelated objects.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use super::tags::{self, Tag};
+use crate::json::{self, items, number, text};
+use crate::kinds::POD;
+use crate::{Kind, PodInfo, Target};
+
+pub(super) const ORPHAN: &str = "orphan";
+pub(super) const FOREGROUND: &str = "foregroundDeletion";
+/// The finalizer that keeps a pod until its Job has counted it.
+pub(super) const JOB_TRACKING: &str = "batch.kubernetes.io/job-tracking";
+
+pub(super) type Uid = Arc<str>;
+
+/// The progress of an object's deletion.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Deletion {
+    NotRequested,
+    /// The object waits for a grace period or for finalizers of other controllers.
+    Requested,
+    /// The object waits until its dependents no longer refer to it.
+    Orphaning,
+    /// The object waits until its blocking dependents are gone.
+    Foreground,
+}
+
+/// An entry of `metadata.ownerReferences`.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Owner {
+    pub(super) uid: Uid,
+    /// The owner's kind, or `None` if its absence must not cause a deletion.
+    pub(super) kind: Option<Kind>,
+    pub(super) name: Box<str>,
+    pub(super) is_controller: bool,
+    pub(super) is_blocked: bool,
+}
+
+/// The summary of an object.
+#[derive(Debug)]
+pub(super) struct Entry {
+    pub(super) kind: Kind,
+    pub(super) namespace: Box<str>,
+    pub(super) name: Box<str>,
+    pub(super) version: Box<str>,
+    pub(super) generation: i64,
+    /// Position in the order in which the objects were first observed.
+    pub(super) sequence: u64,
+    pub(super) deletion: Deletion,
+    pub(super) owners: Box<[Owner]>,
+    /// Whether the object is a pod with the finalizer [`JOB_TRACKING`].
+    pub(super) is_tracked: bool,
+    /// Tags under which controllers that do not own the object find it.
+    pub(super) offers: Box<[Tag]>,
+    /// Tags of the objects that the controller of this object needs in addition to its own.
+    pub(super) wants: Box<[Tag]>,
+    /// The summary of a pod, unless it is a mirror pod.
+    pub(super) pod: Option<Box<PodInfo>>,
+}
+
+impl Entry {
+    /// Summarises an object. `owner_kind` resolves the `apiVersion` and `kind` of an owner.
+    pub(super) fn new(kind: Kind, object: &Value, owner_kind: &dyn Fn(&str, &str) -> Option<Kind>) -> Self {
+        let metadata = &object["metadata"];
+        // A mirror pod belongs to a manifest file, whatever its labels and owners are.
+        let is_mirror = kind == POD && metadata["annotations"].get("kubernetes.io/config.mirror").is_some();
+        let owner = |reference: &Value| Owner {
+            uid: text(&reference["uid"]).into(),
+            kind: owner_kind(text(&reference["apiVersion"]), text(&reference["kind"])),
+            name: text(&reference["name"]).into(),
+            is_controller: reference["controller"] == true,
+            is_blocked: reference["blockOwnerDeletion"] == true,
+        };
+        let deletion = match json::is_deleted(object) {
+            false => Deletion::NotRequested,
+            true if json::has_finalizer(object, ORPHAN) => Deletion::Orphaning,
+            true if json::has_finalizer(object, FOREGROUND) => Deletion::Foreground,
+            true => Deletion::Requested,
+        };
+        Self {
+            kind,
+            namespace: text(&metadata["namespace"]).into(),
+            name: json::name(object).into(),
+            version: text(&metadata["resourceVersion"]).into(),
+            generation: number(&metadata["generation"]),
+            sequence: 0,
+            deletion,
+            owners: items(&metadata["ownerReferences"]).iter().filter(|_| !is_mirror).map(owner).collect(),
+            is_tracked: kind == POD && json::has_finalizer(object, JOB_TRACKING),
+            offers: if is_mirror { Box::default() } else { tags::offers(kind, object).into() },
+            wants: tags::wants(kind, object).into(),
+            pod: (kind == POD && !is_mirror).then(|| Box::new(PodInfo::from_json(object))),
+        }
+    }
+
+    pub(super) fn controller(&self) -> Option<&Owner> {
+        self.owners.iter().find(|owner| owner.is_controller)
+    }
+
+    /// Returns whether this object's namespace allows it to own `dependent`.
+    pub(super) fn can_own(&self, dependent: &Self) -> bool {
+        self.namespace.is_empty() || self.namespace == dependent.namespace
+    }
+
+    pub(super) fn target(&self, uid: &str) -> Target {
+        Target { kind: self.kind, namespace: (*self.namespace).into(), name: (*self.name).into(), uid: uid.into() }
+    }
+}
+
+/// The relation of an object to a tag.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Link {
+    /// The tag is that of one of the object's owners.
+    OwnedBy,
+    Offers,
+    Wants,
+}
+
+/// The summaries of all objects.
+#[derive(Debug, Default)]
+pub(super) struct Index {
+    entries: BTreeMap<Uid, Box<Entry>>,
+    links: BTreeSet<(Link, Tag, Uid)>,
+}
+
+impl Index {
+    pub(super) fn get(&self, uid: &str) -> Option<&Entry> {
+        self.entries.get(uid).map(Box::as_ref)
+    }
+
+    pub(super) fn pod_mut(&mut self, uid: &str) -> Option<&mut PodInfo> {
+        self.entries.get_mut(uid)?.pod.as_deref_mut()
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = (&Uid, &Entry)> {
+        self.entries.iter().map(|(uid, entry)| (uid, &**entry))
+    }
+
+    /// Adds the entry of an object that is not in the index.
+    pub(super) fn insert(&mut self, uid: &Uid, entry: Entry) {
+        self.links.extend(links(&entry).map(|(link, tag)| (link, tag, uid.clone())));
+        self.entries.insert(uid.clone(), Box::new(entry));
+    }
+
+    pub(super) fn remove(&mut self, uid: &Uid) -> Option<Box<Entry>> {
+        let entry = self.entries.remove(uid)?;
+        for (link, tag) in links(&entry) {
+            self.links.remove(&(link, tag, uid.clone()));
+        }
+        Some(entry)
+    }
+
+    /// Returns the objects with a link to a tag. Tags can collide, so the caller must check the objects.
+    pub(super) fn linked(&self, link: Link, tag: Tag) -> impl Iterator<Item = (&Uid, &Entry)> {
+        let range = self.links.range((link, tag, Uid::default())..);
+        let range = range.take_while(move |found| (found.0, found.1) == (link, tag));
+        range.filter_map(|(.., uid)| Some((uid, self.get(uid)?)))
+    }
+
+    /// Returns the objects that refer to an owner, each with its reference.
+    pub(super) fn dependents<'a>(&'a self, owner: &'a str) -> impl Iterator<Item = (&'a Uid, &'a Entry, &'a Owner)> {
+        self.linked(Link::OwnedBy, tags::hash(&[owner])).filter_map(move |(uid, entry)| {
+            Some((uid, entry, entry.owners.iter().find(|reference| *reference.uid == *owner)?))
+        })
+    }
+
+    /// Returns the objects of which `owner` is the controller.
+    pub(super) fn children<'a>(&'a self, owner: &'a str) -> impl Iterator<Item = (&'a Uid, &'a Entry)> {
+        let parent = self.get(owner);
+        let is_child = move |entry: &Entry| parent.is_some_and(|parent| parent.can_own(entry));
+        let children =
+            self.dependents(owner).filter(move |(_, entry, reference)| reference.is_controller && is_child(entry));
+        children.map(|(uid, entry, _)| (uid, entry))
+    }
+
+    /// Returns the pods of which `owner` is the controller.
+    pub(super) fn pods<'a>(&'a self, owner: &'a str) -> Vec<&'a PodInfo> {
+        self.children(owner).filter_map(|(_, entry)| entry.pod.as_deref()).collect()
+    }
+
+    /// Returns the objects that offer a tag which `entry` wants.
+    pub(super) fn wanted<'a>(&'a self, entry: &'a Entry) -> impl Iterator<Item = (&'a Uid, &'a Entry)> {
+        entry.wants.iter().flat_map(|tag| self.linked(Link::Offers, *tag)).filter(|(_, found)| found.can_own(entry))
+    }
+}
+
+fn links(entry: &Entry) -> impl Iterator<Item = (Link, Tag)> {
+    let owners = entry.owners.iter().map(|owner| (Link::OwnedBy, tags::hash(&[&owner.uid])));
+    let offers = entry.offers.iter().map(|tag| (Link::Offers, *tag));
+    owners.chain(offers).chain(entry.wants.iter().map(|tag| (Link::Wants, *tag)))
+}

@@ -1,0 +1,118 @@
+//! Updates the index, and queues the objects that a change affects.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use super::Manager;
+use super::index::{Deletion, Entry, Link, Uid};
+use super::queue::Role;
+use crate::kinds::{self, CLAIM, DEPLOYMENT, JOB};
+use crate::{Kind, PodInfo, json};
+
+impl Manager {
+    /// Records that an object was created or changed.
+    pub fn observe(&mut self, kind: Kind, object: &Value) {
+        let uid = Uid::from(json::uid(object));
+        let owner_kind = |api_version: &str, name: &str| {
+            let mut durable = self.served.iter().filter(|served| served.is_durable).map(|served| served.kind);
+            durable.find(|kind| kind.name == name && kind.api_version == api_version)
+        };
+        let mut entry = Entry::new(kind, object, &owner_kind);
+        let mut before = self.index.remove(&uid);
+        entry.sequence = before.as_ref().map_or(self.next_sequence, |before| before.sequence);
+        self.next_sequence += 1;
+        if let Some(before) = &mut before {
+            // A pod's version changes with many fields that no controller reads.
+            if let (Some(old), Some(new)) = (&mut before.pod, &entry.pod) {
+                old.metadata.resource_version.clone_from(&new.metadata.resource_version);
+            }
+            if before.generation != entry.generation {
+                self.backoffs.remove(&(Role::Reconcile, uid.clone()));
+            }
+        }
+        self.changed(&uid, before.as_deref(), Some(&entry));
+        self.index.insert(&uid, entry);
+    }
+
+    /// Records that an object was removed.
+    pub fn forget(&mut self, uid: &str) {
+        let uid = Uid::from(uid);
+        let Some(before) = self.index.remove(&uid) else { return };
+        for item in [(Role::Reconcile, uid.clone()), (Role::Collect, uid.clone())] {
+            self.deadlines.set(&item, None);
+            self.retries.set(&item, None);
+            self.backoffs.remove(&item);
+        }
+        self.clock_set.remove(&uid);
+        self.changed(&uid, Some(&before), None);
+    }
+
+    /// Forgets the objects of a kind that are missing in a new listing, because their removal was not observed.
+    pub fn retain(&mut self, kind: Kind, listed: &BTreeSet<String>) {
+        let gone = self.index.all().filter(|(uid, entry)| entry.kind == kind && !listed.contains(&***uid));
+        for uid in gone.map(|(uid, _)| uid.clone()).collect::<Vec<_>>() {
+            self.forget(&uid);
+        }
+    }
+
+    /// Queues the work for a change. The object itself is not in the index during this call.
+    fn changed(&mut self, uid: &Uid, before: Option<&Entry>, after: Option<&Entry>) {
+        let differs = |compare: fn(&Entry, &Entry) -> bool| before.zip(after).is_none_or(|(a, b)| compare(a, b));
+        if let Some(entry) = after {
+            if !kinds::children(entry.kind).is_empty() {
+                self.queue.push(Role::Reconcile, uid);
+            }
+            // Any change repeats a collection, because the collector skips an object that has changed meanwhile.
+            if !entry.owners.is_empty() || entry.is_tracked || entry.deletion != Deletion::NotRequested {
+                self.queue.push(Role::Collect, uid);
+            }
+            if before.is_none_or(|before| !before.pod.as_deref().is_some_and(PodInfo::is_finished)) {
+                self.record_pod_failure(entry);
+            }
+        }
+        if differs(|a, b| a.deletion != b.deletion) {
+            for (dependent, ..) in self.index.dependents(uid) {
+                self.queue.push(Role::Collect, dependent);
+            }
+        }
+        let is_relevant = differs(|a, b| a.pod.is_none() || a.pod != b.pod);
+        let has_new_offers = differs(|a, b| a.kind == CLAIM || a.offers != b.offers);
+        for entry in before.into_iter().chain(after).filter(|_| is_relevant) {
+            self.notify_owners(entry);
+            for tag in entry.offers.iter().filter(|_| has_new_offers) {
+                for (interested, _) in self.index.linked(Link::Wants, *tag) {
+                    self.queue.push(Role::Reconcile, interested);
+                }
+            }
+        }
+    }
+
+    fn notify_owners(&mut self, entry: &Entry) {
+        for reference in &entry.owners {
+            let Some(owner) = self.index.get(&reference.uid) else { continue };
+            if owner.deletion != Deletion::NotRequested {
+                self.queue.push(Role::Collect, &reference.uid);
+            }
+            if reference.is_controller && kinds::children(owner.kind).contains(&entry.kind) {
+                self.queue.push(Role::Reconcile, &reference.uid);
+                // A Deployment counts the pods of its ReplicaSets.
+                if let Some(deployment) = owner.controller().filter(|owner| owner.kind == Some(DEPLOYMENT)) {
+                    self.queue.push(Role::Reconcile, &deployment.uid);
+                }
+            }
+        }
+    }
+
+    /// Counts a pod that has finished although it should run forever. A Job has a back-off of its own.
+    fn record_pod_failure(&mut self, entry: &Entry) {
+        if let Some(pod) = entry.pod.as_ref().filter(|pod| pod.is_finished() && !pod.is_deleted())
+            && let Some(owner) = entry.controller()
+            && self.index.get(&owner.uid).is_some_and(|owner| owner.kind != JOB)
+        {
+            let cause =
+                format!("pod {} ({})", entry.name, if pod.reason.is_empty() { &pod.phase } else { &pod.reason });
+            self.failed_pods.push((owner.uid.clone(), entry.sequence, cause));
+        }
+    }
+}
