@@ -5,6 +5,15 @@ use serde_json::{Map, Value};
 
 /// Resources whose status is volatile.
 const WITH_VOLATILE_STATUS: [&str; 3] = ["nodes", "poddisruptionbudgets.policy", "pods"];
+/// Resources of which a part of the status is volatile.
+const WITH_SPLIT_STATUS: [(&str, Durable); 6] = [
+    ("daemonsets.apps", Durable::Only(&["collisionCount"])),
+    ("deployments.apps", Durable::Only(&["collisionCount"])),
+    ("jobs.batch", Durable::AllBut(&["active", "ready", "terminating"])),
+    ("replicasets.apps", Durable::Only(&[])),
+    ("replicationcontrollers", Durable::Only(&[])),
+    ("statefulsets.apps", Durable::Only(&["collisionCount", "currentRevision", "updateRevision"])),
+];
 /// Resources whose [`ENDPOINT_FIELDS`] are volatile in the objects that a controller derives.
 const ENDPOINT_RESOURCES: [&str; 2] = ["endpoints", "endpointslices.discovery.k8s.io"];
 /// The fields that change with the readiness of pods.
@@ -16,6 +25,26 @@ const DERIVED: [(&str, &str); 3] = [
     ("endpointslice.kubernetes.io/managed-by", "endpointslice-controller.k8s.io"),
     ("endpointslice.kubernetes.io/managed-by", "endpointslicemirroring-controller.k8s.io"),
 ];
+
+/// The fields of a status that a controller cannot compute again, and that are therefore written to disk.
+#[derive(Clone, Copy)]
+enum Durable {
+    Only(&'static [&'static str]),
+    AllBut(&'static [&'static str]),
+}
+
+impl Durable {
+    fn for_resource(resource: &str) -> Option<Self> {
+        WITH_SPLIT_STATUS.iter().find(|(name, _)| *name == resource).map(|(_, durable)| *durable)
+    }
+
+    fn contains(self, field: &str) -> bool {
+        match self {
+            Self::Only(fields) => fields.contains(&field),
+            Self::AllBut(fields) => !fields.contains(&field),
+        }
+    }
+}
 
 /// Returns whether an object is an Endpoints or EndpointSlice that a controller has derived.
 pub(super) fn is_derived(resource: &str, object: &Value) -> bool {
@@ -29,6 +58,18 @@ pub(super) fn split_off(resource: &str, object: &mut Value) -> Option<Value> {
         return object.as_object_mut()?.remove("status");
     }
     let mut part = Map::new();
+    if let Some(durable) = Durable::for_resource(resource) {
+        if let Some(Value::Object(status)) = object.as_object_mut()?.remove("status") {
+            for (field, value) in status {
+                if durable.contains(&field) {
+                    object["status"][field] = value;
+                } else {
+                    part.insert(field, value);
+                }
+            }
+        }
+        return Some(part.into());
+    }
     if is_derived(resource, object) {
         if let Some(generation) = object["metadata"].get_mut("generation") {
             part.insert("generation".into(), std::mem::replace(generation, 1.into()));
@@ -48,6 +89,12 @@ pub(super) fn merge(resource: &str, object: &mut Value, part: Value) {
                 let parent = if name == "generation" { &mut object["metadata"] } else { &mut *object };
                 parent[name] = value;
             }
+        }
+        Value::Object(mut part) if Durable::for_resource(resource).is_some() => {
+            if let Value::Object(durable) = &mut object["status"] {
+                part.append(durable);
+            }
+            object["status"] = part.into();
         }
         status => object["status"] = status,
     }
