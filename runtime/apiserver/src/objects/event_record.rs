@@ -86,6 +86,20 @@ impl Objects {
         self.record_now(("Service", service.clone()), node, EventKind::Warning, reason, message).await
     }
 
+    /// Records one occurrence of an event about an object of any kind, given as at least its `apiVersion` and its
+    /// identifying metadata.
+    pub async fn record_about(
+        &self,
+        object_kind: &'static str,
+        object: &Value,
+        node: &str,
+        kind: EventKind,
+        reason: &'static str,
+        message: &str,
+    ) -> Result<(), StorageError> {
+        self.record_now((object_kind, object.clone()), node, kind, reason, message).await
+    }
+
     async fn record_now(
         &self,
         about: (&'static str, Value),
@@ -120,7 +134,8 @@ impl Objects {
     ) -> Result<(), StorageError> {
         let text = |field: &str| involved["metadata"][field].as_str().unwrap_or_default();
         let (uid, type_and_reason) = (text("uid"), [event.kind.as_str(), &*event.reason]);
-        let compared = EventFields { object: &[component(event), kind, uid], type_and_reason, message: &event.message };
+        let compared =
+            EventFields { object: &[component(kind, event), kind, uid], type_and_reason, message: &event.message };
         let verdict =
             self.correlator.lock().unwrap_or_else(PoisonError::into_inner).correlate(time::Instant::now(), compared);
         let (series, event, count) = match verdict {
@@ -218,7 +233,7 @@ impl Objects {
 }
 
 fn object(kind: &str, about: &Value, event: &Event, times: EventTimes, node: &str, name: &str) -> Value {
-    let component = component(event);
+    let (component, api_version) = (component(kind, event), about["apiVersion"].as_str().unwrap_or("v1"));
     let about = &about["metadata"];
     let namespace = about["namespace"].as_str().unwrap_or(husk_api::DEFAULT_NAMESPACE);
     let mut object = json!({
@@ -234,7 +249,7 @@ fn object(kind: &str, about: &Value, event: &Event, times: EventTimes, node: &st
             "kind": kind,
             "name": about["name"],
             "uid": about["uid"],
-            "apiVersion": "v1",
+            "apiVersion": api_version,
         },
         "reason": event.reason,
         "message": event.message,
@@ -258,9 +273,17 @@ fn object(kind: &str, about: &Value, event: &Event, times: EventTimes, node: &st
 }
 
 /// Returns the component that the event is attributed to.
-fn component(event: &Event) -> &'static str {
-    match &*event.reason {
-        "Scheduled" | "FailedScheduling" | "Preempted" => "default-scheduler",
+fn component(kind: &str, event: &Event) -> &'static str {
+    match (kind, &*event.reason) {
+        (_, "Scheduled" | "FailedScheduling" | "Preempted") => "default-scheduler",
+        (_, "OwnerRefInvalidNamespace") => "garbage-collector-controller",
+        ("CronJob", _) => "cronjob-controller",
+        ("DaemonSet", _) => "daemonset-controller",
+        ("Deployment", _) => "deployment-controller",
+        ("Job", _) => "job-controller",
+        ("ReplicaSet", _) => "replicaset-controller",
+        ("ReplicationController", _) => "replication-controller",
+        ("StatefulSet", _) => "statefulset-controller",
         _ => "kubelet",
     }
 }
