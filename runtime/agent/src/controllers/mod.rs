@@ -1,0 +1,90 @@
+//! The loop that runs the workload controllers and the garbage collector of `husk_controllers`.
+
+mod watches;
+mod writes;
+
+use std::sync::Arc;
+
+use husk_apiserver::{Registry, StorageError};
+use husk_controllers::{Failure, Manager, Now, Plan, Task};
+use husk_store::Store;
+use jiff::Timestamp;
+use serde_json::Value;
+use tokio::time::Instant;
+
+use self::watches::{Watches, resource};
+
+/// The state of the loop.
+struct Controllers {
+    registry: Registry,
+    node_name: String,
+    manager: Manager,
+    watches: Watches,
+    started: Instant,
+}
+
+/// Runs the controllers until the future is dropped. The statuses of restored pods must have been published, because a
+/// finished pod without a status would count as active.
+pub(crate) async fn run(registry: Registry, store: Arc<Store>, node_name: String) {
+    let watches = Watches::new(registry.objects().clone(), store);
+    let manager = Manager::new(watches.served());
+    let mut controllers = Controllers { registry, node_name, manager, watches, started: Instant::now() };
+    loop {
+        controllers.watches.catch_up(&mut controllers.manager).await;
+        match controllers.manager.next_task(controllers.now()) {
+            Some(task) => controllers.perform(&task).await,
+            None => {
+                let timeout = controllers.manager.next_wake(controllers.now());
+                controllers.watches.wait(&mut controllers.manager, timeout).await;
+            }
+        }
+    }
+}
+
+impl Controllers {
+    fn now(&self) -> Now {
+        Now { wall: Timestamp::now(), uptime: self.started.elapsed() }
+    }
+
+    /// Plans a task and performs its writes.
+    async fn perform(&mut self, task: &Task) {
+        tokio::task::yield_now().await;
+        let plan = match self.plan(task).await {
+            Ok(plan) => plan,
+            Err(error) => {
+                // Without all its inputs, a controller could duplicate or delete objects.
+                tracing::error!(%error, object = task.target.name, "cannot read the inputs of a controller");
+                let failure = Failure { is_conflict: false, message: error.to_string() };
+                return self.manager.finish(task, &Plan::default(), Some((None, &failure)), self.now());
+            }
+        };
+        for write in &plan.writes {
+            let result = writes::perform(&self.registry, write).await;
+            if let Some(event) = task.event(write, result.as_deref()) {
+                writes::record(&self.registry, &self.node_name, &task.target, &event).await;
+            }
+            if let Err(failure) = result {
+                tracing::debug!(error = failure.message, object = task.target.name, "a controller's write failed");
+                return self.manager.finish(task, &plan, Some((Some(write), &failure)), self.now());
+            }
+            // The store keeps only a short history, which a long plan would exceed.
+            self.watches.catch_up(&mut self.manager).await;
+            tokio::task::yield_now().await;
+        }
+        for event in &plan.events {
+            writes::record(&self.registry, &self.node_name, &task.target, event).await;
+        }
+        self.manager.finish(task, &plan, None, self.now());
+    }
+
+    async fn plan(&mut self, task: &Task) -> Result<Plan, StorageError> {
+        let mut loaded = Vec::new();
+        for target in &task.reads {
+            if let Some(resource) = resource(target.kind) {
+                loaded.extend(self.registry.objects().get(&resource.key(&target.namespace, &target.name)).await?);
+            }
+        }
+        let loaded: Vec<&Value> = loaded.iter().map(Arc::as_ref).collect();
+        Ok(self.manager.plan(task, &loaded, self.now()))
+    }
+}
