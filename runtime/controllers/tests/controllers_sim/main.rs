@@ -1,0 +1,16 @@
+//! Runs the manager and the controllers in virtual time, with a model of the API server and with the lifecycle core as
+//! the kubelet. Every test checks the [`invariants`] after each write.
+
+mod api;
+mod deployments;
+mod garbage;
+mod invariants;
+mod kubelet;
+mod manager;
+mod manifests;
+mod random;
+mod replica_sets;
+/// The agent's own rules for the fields that a power cut loses.
+#[path = "../../../agent/src/state/volatile.rs"]
+mod volatile;
+mod world;
