@@ -12,6 +12,8 @@
 mod backend;
 mod compat;
 mod config;
+#[cfg(feature = "controllers")]
+mod controllers;
 mod daemon;
 mod health;
 mod node;

@@ -98,6 +98,11 @@ impl Daemon {
         let mut tasks = Tasks::new();
         tasks.spawn(named("the API", serve_api(api.clone(), listeners.all)));
         tasks.spawn(named("the controllers", controllers::run(api.registry().clone())));
+        #[cfg(feature = "controllers")]
+        tasks.spawn(named(
+            "the workload controllers",
+            crate::controllers::run(api.registry().clone(), state.store.clone(), name.into()),
+        ));
         tasks.spawn(named("the pods", pod_sync.run()));
         tasks.spawn(named("the node's state", node_status.run()));
         tasks.spawn(named("the devices", node.peripherals().clone().monitor()));
