@@ -161,7 +161,7 @@ pub fn from_manifest(
     };
     let documents: Vec<Document> =
         manifest.entries.iter().filter(|entry| entry.kind == "Pod").filter_map(pod).collect();
-    convert(&documents, manifest.errors.clone(), source, node_name, gates, &["ephemeralContainers"])
+    convert(&documents, manifest.errors.clone(), source, node_name, gates, &["ephemeral", "ephemeralContainers"])
 }
 
 /// Logs the first warnings about a manifest.
@@ -274,8 +274,11 @@ fn from_document(
     let json = serde_json::to_value(&pod).map_err(|error| failed("", error.to_string()))?;
     let references = references(&json["spec"], "spec", forbidden);
     if !references.is_empty() {
-        let message = "a static pod may not refer to other objects: there may be no API server to get them from";
-        return Err(references.into_iter().map(|field| (field, message.to_owned())).collect());
+        let message = |field: &str| match field.ends_with(".ephemeral") {
+            true => "a static pod cannot own a claim; use an emptyDir or a PersistentVolumeClaim".to_owned(),
+            false => "a static pod may not refer to other objects: there may be no API server to get them from".into(),
+        };
+        return Err(references.into_iter().map(|field| (field.clone(), message(&field))).collect());
     }
     let content = digest(node_name, &namespace, &name, &json);
     let uid = explicit_uid.unwrap_or_else(|| content.clone());
