@@ -17,6 +17,7 @@ mod backend;
 mod compat;
 pub mod controllers;
 mod http;
+mod manifests;
 mod metadata;
 mod objects;
 mod registry;
@@ -33,6 +34,7 @@ pub use http::api::{Api, Check};
 pub use http::credentials::Credentials;
 pub use http::respond::{Payload, Response};
 pub use http::serve::{Listener, serve_connections, serve_one};
+pub use manifests::ManifestKinds;
 pub use objects::Objects;
 pub use objects::event_record::{EventTimes, Involved};
 pub use objects::node_object::NodeReport;
@@ -41,6 +43,10 @@ pub use registry::{
     DeleteOptions, Deleted, FieldValidation, ObjectRef, Preconditions, Registry, WriteOptions, Written,
 };
 pub use resource::{Column, DecodedObject, Endpoint, ListMerge, NodeInfo, Removal, Resource, Strategy, Subresource};
+pub use resources::workloads::{
+    CONTROLLER_REVISIONS, CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, JOBS, POD_TEMPLATES, REPLICA_SETS,
+    REPLICATION_CONTROLLERS, STATEFUL_SETS,
+};
 pub use resources::{CONFIG_MAPS, NAMESPACES, NODE_METRICS, NODES, POD_METRICS, PODS, RESOURCES, SECRETS};
 pub use resources::{ENDPOINT_SLICES, ENDPOINTS, NETWORK_POLICIES, SERVICES};
 pub use resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES};
