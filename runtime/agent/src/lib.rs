@@ -22,6 +22,7 @@ mod pod_sync;
 mod sources;
 mod state;
 mod status;
+#[cfg(feature = "controllers")]
 mod volumes;
 
 pub use backend::Containers;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
+use crate::static_pods::write_manifest;
 use crate::world::{World, shell};
 
 const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
@@ -78,11 +79,11 @@ fn size_is_shared_recounted_and_expandable() {
     create_claim(&world, &claim_spec("64Ki", "ReadWriteMany"));
     let (_, directory) = wait_until_bound(&mut world);
     fs::write(directory.join("seed"), vec![b'x'; 24 << 10]).expect("written");
-    let copy = |name: &str| format!("cp /data/seed /data/{name} && echo fits");
+    let copy = |name: &str| format!("cp /data/seed /data/{name} 2>/tmp/error && echo fits || echo full");
     world.create("a", &user(&copy("a")));
     assert_eq!(output(&mut world, "a"), "fits\n");
     world.create("b", &user(&format!("{}; rm /data/b", copy("b"))));
-    assert!(output(&mut world, "b").contains("No space left on device"));
+    assert_eq!(output(&mut world, "b"), "full\n");
     world.delete("b");
     world.wait_until_gone("b");
 
@@ -90,8 +91,7 @@ fn size_is_shared_recounted_and_expandable() {
     world.start();
     assert_eq!(output(&mut world, "a"), "fits\n");
     world.create("c", &user(&format!("{}; rm /data/c /data/a; {}", copy("c"), copy("c"))));
-    let log = output(&mut world, "c");
-    assert!(log.contains("No space left on device") && log.ends_with("fits\n"), "{log}");
+    assert_eq!(output(&mut world, "c"), "full\nfits\n");
     let metrics = world.get("/metrics").expect("a response").body;
     let capacity = "kubelet_volume_stats_capacity_bytes{namespace=\"default\",persistentvolumeclaim=\"data\"} 65536";
     assert!(metrics.contains(capacity), "{metrics}");
@@ -154,7 +154,7 @@ fn host_path_volume_is_bound_and_retained() {
 }
 
 #[test]
-fn ephemeral_volume_gets_its_own_claim() {
+fn ephemeral_claim_is_deleted_with_its_pod() {
     let mut world = World::new(&[]);
     let mut spec = user("echo x > /data/log; cat /data/log");
     let template = json!({"spec": claim_spec("1Mi", "ReadWriteOnce")});
@@ -163,6 +163,8 @@ fn ephemeral_volume_gets_its_own_claim() {
     assert_eq!(output(&mut world, "web"), "x\n");
     let claim = world.get(&format!("{CLAIMS}/web-v")).expect("a response").ok();
     assert_eq!(claim["metadata"]["ownerReferences"][0]["uid"], pod["metadata"]["uid"]);
+    world.delete("web");
+    wait_until_removed(&mut world, &format!("{VOLUMES}/{}", claim["spec"]["volumeName"].as_str().expect("a name")));
 }
 
 #[test]
@@ -179,4 +181,36 @@ fn namespace_deletion_removes_claims_in_use() {
     world.send("DELETE", shop, &json!({})).ok();
     wait_until_removed(&mut world, shop);
     world.until("no volumes", |world| (world.get(VOLUMES)?.ok()["items"] == json!([])).then_some(()));
+}
+
+/// Returns a manifest with the claim and a pod.
+fn manifest(pod: &Value) -> String {
+    let object = |kind: &str, name: &str, spec: &Value| json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": name}, "spec": spec});
+    let claim = object("PersistentVolumeClaim", "data", &claim_spec("8Ki", "ReadWriteOnce"));
+    format!("{claim}\n---\n{}\n", object("Pod", "web", pod))
+}
+
+#[test]
+fn static_pod_uses_the_claim_of_its_manifest() {
+    let mut world = World::new(&[]);
+    write_manifest(&world, "web.yaml", &manifest(&user("echo x >> /data/log; cat /data/log")));
+    assert_eq!(output(&mut world, "web-edge-7"), "x\n");
+    world.kill();
+    fs::remove_file(world.data.join("state.redb")).expect("removed");
+    world.start();
+    assert_eq!(output(&mut world, "web-edge-7"), "x\nx\n");
+}
+
+#[test]
+fn claim_of_husk_run_is_limited_and_kept() {
+    let world = World::without_agent(&[]);
+    let mut pod = user("echo x >> /data/log; touch /data/a; touch /data/b; exit 0");
+    pod["restartPolicy"] = "Never".into();
+    let [file, data] = ["web.yaml", "run"].map(|name| world.path(name).display().to_string());
+    fs::write(&file, manifest(&pod)).expect("written");
+    for expected in ["x\n", "x\nx\n"] {
+        let output = world.husk_stdout(&["run", "--data-dir", &data, &file]);
+        assert!(output.contains("No space left on device"), "{output}");
+        assert_eq!(fs::read_to_string(world.path("run/claims/default/data/log")).expect("a file"), expected);
+    }
 }

@@ -37,7 +37,6 @@ use crate::status::metrics_storage::MetricsStorage;
 use crate::status::node_status::NodeStatusUpdater;
 use crate::status::wall_clock::WallClock;
 use crate::status::{manifests, service_events};
-use crate::volumes::VolumeController;
 
 /// Number of lease changes that are retained for watches.
 const LEASE_HISTORY: usize = 16;
@@ -96,8 +95,10 @@ impl Daemon {
         let pod_sync = start_pod_sync(&config, &state, &node, &mut recovery).await;
         node.set_evictions(config.node.limits.evictions.clone());
 
-        let volumes = VolumeController::new(api.registry().clone(), &config.node.data_dir, name).await;
+        #[cfg(feature = "controllers")]
+        let volumes = crate::volumes::VolumeController::new(api.registry().clone(), &config.node.data_dir, name).await;
         let mut tasks = Tasks::new();
+        #[cfg(feature = "controllers")]
         tasks.spawn(named("the volumes", volumes.run()));
         tasks.spawn(named("the API", serve_api(api.clone(), listeners.all)));
         tasks.spawn(named("the controllers", controllers::run(api.registry().clone())));

@@ -1,6 +1,7 @@
 //! Durable state: API objects and pod records in the store, and their recovery at start-up.
 
 pub(crate) mod boot;
+mod claims;
 pub(crate) mod records;
 pub(crate) mod recovery;
 pub(crate) mod references;

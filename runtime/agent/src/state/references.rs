@@ -135,11 +135,11 @@ impl References for StoredReferences {
     }
 
     fn claim(&self, namespace: &str, name: &str) -> Result<BoundClaim, ClaimError> {
-        crate::volumes::bound_claim(&self.store, &self.data_dir, namespace, name)
+        super::claims::bound_claim(&self.store, &self.data_dir, namespace, name)
     }
 
     fn creates_ephemeral_claims(&self) -> bool {
-        true
+        cfg!(feature = "controllers")
     }
 
     fn namespace_labels(&self) -> BTreeMap<String, Labels> {

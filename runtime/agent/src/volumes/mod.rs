@@ -2,7 +2,6 @@
 //! plans.
 
 mod directories;
-mod lookup;
 mod watches;
 
 use std::collections::BTreeSet;
@@ -22,7 +21,6 @@ use husk_core::event::EventKind;
 use husk_node::volumes::is_claim_mounted;
 use serde_json::Value;
 
-pub(crate) use self::lookup::bound_claim;
 use self::watches::Watches;
 
 /// Delay before the first retry after a failure. It doubles with each further failure.
@@ -226,8 +224,7 @@ impl VolumeController {
             tracing::warn!(kind, name = about["metadata"]["name"].as_str(), "{message}");
         }
         let level = if *is_warning { EventKind::Warning } else { EventKind::Normal };
-        let recorded =
-            self.registry.objects().record_about(kind, about, &self.node_name, level, reason, message);
+        let recorded = self.registry.objects().record_about(kind, about, &self.node_name, level, reason, message);
         if let Err(error) = recorded.await {
             tracing::warn!(%error, reason, "cannot record an event of a volume");
         }

@@ -281,6 +281,7 @@ fn component(kind: &str, event: &Event) -> &'static str {
         ("DaemonSet", _) => "daemonset-controller",
         ("Deployment", _) => "deployment-controller",
         ("Job", _) => "job-controller",
+        ("PersistentVolume" | "PersistentVolumeClaim", _) => "persistentvolume-controller",
         ("ReplicaSet", _) => "replicaset-controller",
         ("ReplicationController", _) => "replication-controller",
         ("StatefulSet", _) => "statefulset-controller",

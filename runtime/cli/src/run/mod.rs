@@ -62,7 +62,7 @@ pub(crate) struct Run {
     /// Maximum delay before a container is restarted, from 1s to 300s
     #[arg(long, value_name = "TIME", value_parser = restart_period)]
     max_container_restart_period: Option<HumanDuration>,
-    /// Directory for emptyDir volumes (default: a temporary directory)
+    /// Directory for emptyDir volumes and claims (default: a temporary directory)
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// Directory for compiled modules (default: husk's directory in the user's cache)
@@ -105,6 +105,7 @@ impl Run {
             let references = MemoryReferences::default();
             manifests.config_maps.drain(..).for_each(|object| references.put_config_map(object));
             manifests.secrets.drain(..).for_each(|object| references.put_secret(object));
+            references.set_claims(&manifests.claims, data.path());
             references.set_network_objects(std::mem::take(&mut manifests.network));
             let node = self.node(data.path(), references, &file)?;
             for found in &manifests.pods {

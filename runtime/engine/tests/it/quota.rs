@@ -62,7 +62,9 @@ async fn additions_beyond_the_limit_fail() {
             "exec 3>> /data/a; rm /data/a; cp /free/three /data/b",
         ] {
             let (outcome, output) = shell(toolbox, &format!("cp /free/three /data/a && echo fits; {script}")).await;
-            let has_failed = outcome != Outcome::Code(0) && output.contains(NO_SPACE);
+            // In a component, wasi-libc reports every failed write to a stream as `EIO`.
+            let is_stream_error = toolbox == "toolbox" && script.contains("three") && output.contains("I/O error");
+            let has_failed = outcome != Outcome::Code(0) && (output.contains(NO_SPACE) || is_stream_error);
             assert!(output.starts_with("fits") && has_failed, "{toolbox}: {script}: {output}");
         }
     }

@@ -9,7 +9,7 @@ use husk_store::{Object, ObjectKey, Scope, Store};
 use serde_json::Value;
 
 /// Returns a stored claim with its volume, if the two are bound to each other and the volume is on this node.
-pub(crate) fn bound_claim(
+pub(super) fn bound_claim(
     store: &Store,
     data_dir: &Path,
     namespace: &str,
