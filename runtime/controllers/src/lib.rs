@@ -9,8 +9,11 @@ pub mod daemon_set;
 pub mod job;
 mod plan;
 mod pod_info;
+mod sets;
 pub mod stateful_set;
+mod status_draft;
 pub mod template;
+mod timing;
 
 pub use plan::{Context, Event, Kind, Plan, Propagation, Target, Write};
 pub use pod_info::{ContainerExit, PodCondition, PodInfo};
