@@ -48,6 +48,23 @@ fn resumed_job_is_removed_after_its_ttl() {
 }
 
 #[test]
+fn job_replaces_its_pod_after_graceful_shutdown() {
+    let Some(mut cluster) = Cluster::configured("shutdownGracePeriod: 30s\n") else { return };
+    let mut job = job("work", "sleep 100000", json!({}));
+    job["spec"]["template"]["spec"]["restartPolicy"] = "OnFailure".into();
+    job["spec"]["template"]["spec"]["terminationGracePeriodSeconds"] = 1.into();
+    cluster.apply(job);
+    let old = cluster.list_until("pods", |pods| pods.iter().any(crate::world::is_ready)).remove(0);
+    cluster.terminate();
+    cluster.start();
+    cluster.list_until("jobs", |jobs| jobs[0]["status"]["failed"] == 1 && jobs[0]["status"]["ready"] == 1);
+    let kept = cluster.object(&format!("pod/{}", name(&old)));
+    assert_eq!((&kept["metadata"]["uid"], &kept["status"]["phase"]), (&old["metadata"]["uid"], &json!("Failed")));
+    cluster.kubectl("delete job work");
+    cluster.list_until("pods", <[_]>::is_empty);
+}
+
+#[test]
 fn cron_job_creates_jobs() {
     let Some(mut cluster) = Cluster::start() else { return };
     let template = json!({"spec": job("", "echo tick", json!({}))["spec"]});

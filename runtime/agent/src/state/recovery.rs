@@ -94,7 +94,7 @@ pub(crate) async fn gather(
             continue;
         };
         let is_deleted = is_terminating(&object) && !is_mirror_pod(&object);
-        if record.awaits_recreation() && !is_deleted {
+        if record.awaits_recreation() && !is_deleted && !belongs_to_job(&object) {
             recovery.recreate(object).await;
         } else if is_admitted_again(&record) {
             recovery.discard(record.uid());
@@ -118,6 +118,13 @@ pub(crate) async fn gather(
 fn is_admitted_again(record: &PodRecord) -> bool {
     let may_run = record.spec().restart_policy != RestartPolicy::Never || record.status().container_statuses.is_empty();
     record.meta().is_static && !record.is_deleting() && record.ended_by_node().is_some() && may_run
+}
+
+/// Returns true for a pod that a Job controls. The Job counts such a pod as failed and replaces it, so a recreated copy
+/// would run without being counted.
+fn belongs_to_job(pod: &Value) -> bool {
+    let mut owners = pod["metadata"]["ownerReferences"].as_array().into_iter().flatten();
+    owners.any(|owner| owner["controller"] == true && owner["apiVersion"] == "batch/v1" && owner["kind"] == "Job")
 }
 
 /// The state of [`gather`].
