@@ -14,8 +14,11 @@ mod manager;
 mod plan;
 mod pod_info;
 mod replica_set;
+mod sets;
 pub mod stateful_set;
+mod status_draft;
 pub mod template;
+mod timing;
 pub mod volumes;
 
 pub use json::merge_patch;

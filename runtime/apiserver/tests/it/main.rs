@@ -18,3 +18,4 @@ mod storage;
 mod streams;
 mod until;
 mod watches;
+mod workloads;
