@@ -109,14 +109,11 @@ impl Files {
                 errors.extend(read.errors);
             } else {
                 // An object of a mistyped kind cannot be identified.
-                let is_type = |path: &str| {
-                    matches!(path.rsplit_once("].").map_or(path, |(_, field)| field), "kind" | "apiVersion")
+                let is_type = |error: &Problem| {
+                    let field = error.path.split('.').find(|part| !part.starts_with("items["));
+                    matches!(field, Some("kind" | "apiVersion"))
                 };
-                errors.extend(
-                    read.errors
-                        .into_iter()
-                        .filter(|error| is_type(&error.path) && error.message.contains("not supported")),
-                );
+                errors.extend(read.errors.into_iter().filter(is_type));
             }
         }
         check::problems(&warnings, &errors);
