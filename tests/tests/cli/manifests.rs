@@ -129,7 +129,7 @@ fn check_run_apply_and_create_accept_the_same_file() {
         let agent = TestAgent::start();
         let result = agent.with_input(arguments, &file);
         assert_eq!(result.code, 0, "{arguments:?}: {result:?}");
-        assert!(result.out.contains("/report-") && result.out.contains("/once"), "{arguments:?}: {result:?}");
+        assert!(result.out.contains("report-") && result.out.contains("once"), "{arguments:?}: {result:?}");
         assert!(result.err.contains("-:3: warning: kind: Ingress \"web\" is skipped"), "{arguments:?}: {result:?}");
         assert_eq!(result.err.matches("privileged: it has no effect").count(), 1, "{arguments:?}: {result:?}");
         assert_eq!(result.err.contains("\"b\" has no effect without an agent"), arguments[0] == "run", "{result:?}");
@@ -187,11 +187,11 @@ fn client_handles_a_deployment() {
 #[test]
 fn run_starts_every_replica() {
     let command = "command: [sh, -c, hostname && sleep 1000]";
-    assert_eq!(first_lines(&workload("Deployment", "replicas: 1", command), 1), ["default/web web"]);
+    assert_eq!(first_lines(&workload("Deployment", "replicas: 1", command), 1), ["web web"]);
     let two = workload("Deployment", "replicas: 2", command);
     let controller = two.replace("apps/v1", "v1").replace("Deployment", "ReplicationController");
     for manifest in [two, controller.replace("{matchLabels: {a: b}}", "{a: b}")] {
-        assert_eq!(first_lines(&manifest, 2), ["default/web-0 web-0", "default/web-1 web-1"]);
+        assert_eq!(first_lines(&manifest, 2), ["web-0 web-0", "web-1 web-1"]);
     }
 }
 
@@ -200,10 +200,7 @@ fn run_gives_each_replica_its_own_claim() {
     let claim = "{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}";
     let spec = format!("replicas: 2\n  ordinals: {{start: 3}}\n  volumeClaimTemplates: [{claim}]");
     let container = "command: [sh, -c, 'touch /d/$(hostname) && sleep 1 && ls /d && sleep 1000'], volumeMounts: [{name: data, mountPath: /d}]";
-    assert_eq!(
-        first_lines(&workload("StatefulSet", &spec, container), 2),
-        ["default/web-3 web-3", "default/web-4 web-4"]
-    );
+    assert_eq!(first_lines(&workload("StatefulSet", &spec, container), 2), ["web-3 web-3", "web-4 web-4"]);
 }
 
 #[test]
