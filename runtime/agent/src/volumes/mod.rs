@@ -7,6 +7,7 @@ mod watches;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use husk_api::RawObject;
@@ -16,7 +17,7 @@ use husk_apiserver::{
     Shared, StorageError, WriteOptions, revision_of,
 };
 use husk_controllers::Event;
-use husk_controllers::volumes::{Action, Snapshot, Step, default_class, reconcile};
+use husk_controllers::volumes::{Action, Consumer, Snapshot, Step, default_class, reconcile};
 use husk_core::event::EventKind;
 use husk_node::volumes::is_claim_mounted;
 use serde_json::Value;
@@ -74,7 +75,8 @@ impl VolumeController {
         loop {
             watches.drain().await?;
             self.ensure_class().await;
-            let plan = reconcile(&self.snapshot(&watches).await?, jiff::Timestamp::now());
+            let consumers = watches.consumers();
+            let plan = reconcile(&self.snapshot(consumers).await?, jiff::Timestamp::now());
             let mut completed = 0;
             for step in &plan.steps {
                 completed += usize::from(self.perform(step).await);
@@ -119,12 +121,12 @@ impl VolumeController {
         Ok(self.registry.objects().list(&resource.scope(None)).await?.items)
     }
 
-    async fn snapshot(&self, watches: &Watches) -> Result<Snapshot, StorageError> {
+    async fn snapshot(&self, consumers: Vec<Arc<Consumer>>) -> Result<Snapshot, StorageError> {
         let mut snapshot = Snapshot {
             claims: self.list(&PERSISTENT_VOLUME_CLAIMS).await?,
             volumes: self.list(&PERSISTENT_VOLUMES).await?,
             classes: self.list(&STORAGE_CLASSES).await?,
-            consumers: watches.consumers(),
+            consumers,
             node: self.registry.objects().get(&NODES.key("", &self.node_name)).await?.unwrap_or_default(),
             ..Snapshot::default()
         };
