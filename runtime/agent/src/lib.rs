@@ -12,6 +12,8 @@
 mod backend;
 mod compat;
 mod config;
+#[cfg(feature = "controllers")]
+mod controllers;
 mod daemon;
 mod health;
 mod node;
@@ -20,6 +22,8 @@ mod pod_sync;
 mod sources;
 mod state;
 mod status;
+#[cfg(feature = "controllers")]
+mod volumes;
 
 pub use backend::Containers;
 #[allow(deprecated)]

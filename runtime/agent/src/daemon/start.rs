@@ -97,9 +97,18 @@ impl Daemon {
         let pod_sync = start_pod_sync(&config, &state, &node, &mut recovery).await;
         node.set_evictions(config.node.limits.evictions.clone());
 
+        #[cfg(feature = "controllers")]
+        let volumes = crate::volumes::VolumeController::new(api.registry().clone(), &config.node.data_dir, name).await;
         let mut tasks = Tasks::new();
+        #[cfg(feature = "controllers")]
+        tasks.spawn(named("the volumes", volumes.run()));
         tasks.spawn(named("the API", serve_api(api.clone(), listeners.all)));
         tasks.spawn(named("the controllers", controllers::run(api.registry().clone())));
+        #[cfg(feature = "controllers")]
+        tasks.spawn(named(
+            "the workload controllers",
+            crate::controllers::run(api.registry().clone(), state.store.clone(), name.into()),
+        ));
         tasks.spawn(named("the pods", pod_sync.run()));
         tasks.spawn(named("the pod groups", scheduling.run()));
         tasks.spawn(named("the node's state", node_status.run()));
@@ -110,7 +119,7 @@ impl Daemon {
             service_events::report(node.network().service_problems(), state.objects.clone(), name.into());
         tasks.spawn(named("the Services", service_events));
         let inbox = start_bundles(&config, &state.objects, &node, &mut tasks).await;
-        let static_pods = start_static_pods(&config, &state.objects, &node, recovery, &mut tasks);
+        let static_pods = start_static_pods(&config, api.registry(), &node, recovery, &mut tasks);
 
         let State { store, records, clock, health, .. } = state;
         let grace = grace(config.shutdown_grace, config.shutdown_grace_critical);
@@ -150,7 +159,7 @@ async fn recover(
     version: watch::Receiver<u64>,
 ) -> (State, RestoredState, RecoveredPods) {
     let Opened { store, now, interruption, records, unreadable, degraded, .. } = opened;
-    let state = State::new(store, Clock::starting_at(now), version);
+    let state = State::new(store, Clock::starting_at(now), version, &config.node.data_dir);
     if let Some(error) = &degraded {
         state.health.store.record_failure(error);
     }
@@ -173,7 +182,7 @@ async fn recover(
 }
 
 impl State {
-    fn new(store: Store, clock: Clock, version: watch::Receiver<u64>) -> Self {
+    fn new(store: Store, clock: Clock, version: watch::Receiver<u64>, data_dir: &Path) -> Self {
         let (store, health) = (Arc::new(store), Arc::new(Health::default()));
         let storage = StoreStorage::new(store.clone(), clock, version.clone(), health.clone());
         // Events are numerous and short-lived, and the node's lease is renewed every ten seconds, so both stay in
@@ -182,7 +191,7 @@ impl State {
             .with("events", Arc::new(Memory::default()))
             .with("leases.coordination.k8s.io", Arc::new(Memory::new(LEASE_HISTORY)));
         let records = Arc::new(RecordWriter::new(store.clone(), clock, health.clone()));
-        let references = Arc::new(StoredReferences::new(store.clone()));
+        let references = Arc::new(StoredReferences::new(store.clone(), data_dir));
         Self { store, version, objects, records, references, clock, wall: Arc::new(WallClock::new(clock)), health }
     }
 }
@@ -261,7 +270,7 @@ async fn start_bundles(
 /// previous run.
 fn start_static_pods(
     config: &DaemonConfig,
-    objects: &Objects,
+    registry: &Registry,
     node: &Arc<LocalNode>,
     recovery: RecoveredPods,
     tasks: &mut Tasks,
@@ -277,8 +286,13 @@ fn start_static_pods(
     }
     let default = StaticPodsConfig { gates: config.gates, ..StaticPodsConfig::default() };
     let source = StaticPodsConfig { bundles, ..config.static_pods.clone().unwrap_or(default) };
-    let static_pods = StaticPods::restore(source, node.clone(), recovery.static_pods, recovery.leftovers);
-    let reporter = manifests::report_errors(static_pods.problems(), objects.clone(), node.node_name().to_owned());
+    let (sender, snapshots) = crate::sources::objects::channel();
+    let static_pods =
+        StaticPods::restore_with(source, node.clone(), recovery.static_pods, recovery.leftovers, Some(sender));
+    let name = node.node_name().to_owned();
+    let reconciler = crate::sources::objects::reconcile::run(snapshots, registry.clone(), name.clone());
+    tasks.spawn(named("the objects of manifests", reconciler));
+    let reporter = manifests::report_errors(static_pods.problems(), registry.objects().clone(), name);
     tasks.spawn(named("the manifests", reporter));
     Some(static_pods)
 }

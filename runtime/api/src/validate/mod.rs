@@ -36,6 +36,7 @@ pub(crate) mod scheduling;
 mod security;
 mod service;
 mod sources;
+mod storage;
 mod update;
 mod volumes;
 mod workloads;

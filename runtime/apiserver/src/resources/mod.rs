@@ -13,6 +13,7 @@ mod nodes;
 mod pods;
 mod scheduling;
 mod services;
+mod storage;
 mod typed;
 pub(crate) mod workloads;
 
@@ -28,6 +29,9 @@ pub static RESOURCES: &[&Resource] = &[
     &pods::PODS,
     &workloads::POD_TEMPLATES,
     &workloads::REPLICATION_CONTROLLERS,
+    // A namespace is emptied in this order, and a claim cannot be removed before the pods that use it.
+    &storage::PERSISTENT_VOLUME_CLAIMS,
+    &storage::PERSISTENT_VOLUMES,
     &config::SECRETS,
     &services::SERVICES,
     &workloads::CONTROLLER_REVISIONS,
@@ -46,6 +50,7 @@ pub static RESOURCES: &[&Resource] = &[
     &scheduling::ALPHA_POD_GROUPS,
     &scheduling::COMPOSITE_POD_GROUPS,
     &scheduling::RUNTIME_CLASSES,
+    &storage::STORAGE_CLASSES,
     &metrics::NODE_METRICS,
     &metrics::POD_METRICS,
 ];
@@ -65,6 +70,7 @@ pub use pods::mirrors::{STATIC_POD_UID, node_pod_uid};
 pub(crate) use scheduling::ALPHA_POD_GROUPS;
 pub use scheduling::{COMPOSITE_POD_GROUPS, POD_GROUPS, PRIORITY_CLASSES, RUNTIME_CLASSES};
 pub use services::SERVICES;
+pub use storage::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES};
 pub(crate) use typed::put;
 
 /// Returns the rules by which server-side apply merges the lists of a resource and tracks their owners.

@@ -15,6 +15,7 @@ mod processes;
 mod registry;
 mod server;
 mod services;
+mod storage;
 mod streams;
 mod until;
 mod watches;

@@ -43,8 +43,8 @@ const SLOW_PREFLIGHT: Duration = Duration::from_millis(500);
 /// Arguments of `husk run`.
 #[derive(Args)]
 pub(crate) struct Run {
-    /// Manifests with Pods or workloads (Job, Deployment, …: one replica is run), and their ConfigMaps, Secrets,
-    /// Services and NetworkPolicies; `-` reads standard input
+    /// Manifests with Pods or workloads (Job, Deployment, …), and their ConfigMaps, Secrets, claims, Services and
+    /// NetworkPolicies; `-` reads standard input
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Map an image name to a .wasm file or to a directory that contains one; may override a well-known name
@@ -62,7 +62,7 @@ pub(crate) struct Run {
     /// Maximum delay before a container is restarted, from 1s to 300s
     #[arg(long, value_name = "TIME", value_parser = restart_period)]
     max_container_restart_period: Option<HumanDuration>,
-    /// Directory for emptyDir volumes (default: a temporary directory)
+    /// Directory for emptyDir volumes and claims (default: a temporary directory)
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// Directory for compiled modules (default: husk's directory in the user's cache)
@@ -84,9 +84,14 @@ enum Output {
 impl Run {
     /// Runs the pods. The exit code reflects their outcome.
     pub(crate) fn run(self) -> Result<ExitCode> {
-        let mut manifests = manifest::read(&self.files);
+        let mut manifests = manifest::read_for_run(&self.files);
         if !manifests.errors.is_empty() {
             return Ok(report_errors(&manifests));
+        }
+        if manifests.pods.is_empty() {
+            check::report(&manifests);
+            err("the manifests define no pod, so there is nothing to run");
+            return Ok(ExitCode::SUCCESS);
         }
         let file = self.config.as_deref().map(AgentConfiguration::read).transpose()?.unwrap_or_default();
         if let Err(error) = manifests.network.allocate(file.network().service_range) {
@@ -100,6 +105,7 @@ impl Run {
             let references = MemoryReferences::default();
             manifests.config_maps.drain(..).for_each(|object| references.put_config_map(object));
             manifests.secrets.drain(..).for_each(|object| references.put_secret(object));
+            references.set_claims(&manifests.claims, data.path());
             references.set_network_objects(std::mem::take(&mut manifests.network));
             let node = self.node(data.path(), references, &file)?;
             for found in &manifests.pods {
