@@ -4,7 +4,10 @@ use std::sync::{Arc, OnceLock};
 
 use tokio::sync::watch;
 
+use crate::access::authority::Authority;
+use crate::access::controller;
 use crate::backend::{Backend, BoxFuture};
+use crate::http::credentials::Credentials;
 use crate::objects::Objects;
 use crate::registry::Registry;
 use crate::registry::services::ServiceConfig;
@@ -19,13 +22,17 @@ struct Inner {
     backend: Arc<dyn Backend>,
     shutdown: watch::Sender<bool>,
     checks: OnceLock<Vec<Check>>,
+    authority: OnceLock<Arc<Authority>>,
+    /// The credentials of the TLS listeners, for token reviews.
+    credentials: OnceLock<Vec<Arc<Credentials>>>,
 }
 
 impl Api {
     /// Creates the API over an object store and the backend that runs the pods.
     pub fn new(objects: Objects, backend: Arc<dyn Backend>, node_info: NodeInfo) -> Self {
         let registry = Registry::new(objects, node_info);
-        Self(Arc::new(Inner { registry, backend, shutdown: watch::Sender::new(false), checks: OnceLock::new() }))
+        let (checks, authority, credentials) = Default::default();
+        Self(Arc::new(Inner { registry, backend, shutdown: watch::Sender::new(false), checks, authority, credentials }))
     }
 
     /// Adds checks to the health endpoints. Only the first call has an effect.
@@ -41,6 +48,33 @@ impl Api {
     pub fn with_services(self, config: ServiceConfig) -> Self {
         self.0.registry.set_service_config(config);
         self
+    }
+
+    /// Sets the authority that issues and verifies service account tokens. Only the first call has an effect.
+    #[must_use]
+    pub fn with_authority(self, authority: Arc<Authority>) -> Self {
+        let _ = self.0.authority.set(authority);
+        self
+    }
+
+    /// Maintains the built-in and the aggregated ClusterRoles, and in each namespace the ServiceAccount `default` and
+    /// the ConfigMap `kube-root-ca.crt`, until the future is dropped. Returns at once if there is no authority.
+    pub async fn run_access_controller(self) {
+        if let Some(authority) = self.authority() {
+            controller::run(self.objects(), authority.certificate()).await;
+        }
+    }
+
+    pub(crate) fn authority(&self) -> Option<&Authority> {
+        self.0.authority.get().map(|authority| &**authority)
+    }
+
+    pub(crate) fn set_credentials(&self, credentials: Vec<Arc<Credentials>>) {
+        let _ = self.0.credentials.set(credentials);
+    }
+
+    pub(crate) fn credentials(&self) -> &[Arc<Credentials>] {
+        self.0.credentials.get().map(Vec::as_slice).unwrap_or_default()
     }
 
     pub(crate) fn checks(&self) -> &[Check] {

@@ -3,23 +3,47 @@
 //! Clients use tokens because client certificates have validity periods, and a node that has lost its clock would
 //! reject them all.
 
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, fs, io};
 
-use hyper::HeaderMap;
-use hyper::header::AUTHORIZATION;
 use sha2::{Digest as _, Sha256};
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::server::{ClientHello, ResolvesServerCert};
+use tokio_rustls::rustls::sign::CertifiedKey;
+use tokio_rustls::rustls::{self, ServerConfig};
+
+use crate::access::authority::{Authority, SERVICE_NAMES};
+use crate::access::user::ADMIN;
 
 /// The contents of a credentials directory.
 pub struct Credentials {
     pub(crate) tls: TlsAcceptor,
-    digests: Vec<String>,
+    /// Whether these are the credentials of the listener behind the Service `kubernetes`.
+    pub(crate) is_for_pods: bool,
+    certificate: Arc<CertifiedKey>,
+    /// The digest and the owner of each administrator's token.
+    tokens: Vec<(String, String)>,
+}
+
+/// Selects a listener's certificate by the server name that the client requests.
+#[derive(Debug)]
+struct Certificates {
+    own: Arc<CertifiedKey>,
+    /// The certificate for names other than those of the Service `kubernetes`.
+    for_other_names: Option<Arc<CertifiedKey>>,
+}
+
+impl ResolvesServerCert for Certificates {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let is_other_name =
+            hello.server_name().is_some_and(|name| !SERVICE_NAMES.contains(&name.trim_end_matches('.')));
+        Some(self.for_other_names.as_ref().filter(|_| is_other_name).unwrap_or(&self.own).clone())
+    }
 }
 
 impl Credentials {
@@ -44,13 +68,41 @@ impl Credentials {
         let chain = chain.ok_or_else(|| file_error(Self::CERTIFICATE, &"no certificate in PEM"))?;
         let key = PrivateKeyDer::from_pem_slice(read(Self::KEY)?.as_bytes())
             .map_err(|_| file_error(Self::KEY, &"no key in PEM"))?;
-        let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))
-            .map_err(|error| file_error(Self::KEY, &error))?;
-        let digests =
-            read(Self::TOKENS)?.lines().filter_map(|line| line.split_whitespace().next().map(str::to_owned)).collect();
-        Ok(Self { tls: Arc::new(config).into(), digests })
+        let token = |line: &str| {
+            let (digest, owner) = line.trim().split_once(char::is_whitespace).unwrap_or((line.trim(), ADMIN));
+            (digest.to_owned(), owner.trim().to_owned())
+        };
+        let credentials = Self::new(chain, key, None).map_err(|error| file_error(Self::KEY, &error))?;
+        Ok(Self { tokens: read(Self::TOKENS)?.lines().map(token).collect(), ..credentials })
+    }
+
+    /// Creates the credentials for the Service `kubernetes` at the given cluster IPs.
+    ///
+    /// The tokens of `remote` are accepted too, and its certificate is presented under other server names, so that a
+    /// kubeconfig for remote access also works in a pod.
+    pub(crate) fn for_pods(authority: &Authority, addresses: &[IpAddr], remote: Option<&Self>) -> io::Result<Self> {
+        let (certificate, key) = authority.serving_certificate(addresses).map_err(io::Error::other)?;
+        let for_other_names = remote.map(|remote| remote.certificate.clone());
+        let credentials = Self::new(vec![certificate], key, for_other_names).map_err(io::Error::other)?;
+        Ok(Self {
+            is_for_pods: true,
+            tokens: remote.map(|remote| remote.tokens.clone()).unwrap_or_default(),
+            ..credentials
+        })
+    }
+
+    fn new(
+        chain: Vec<CertificateDer<'static>>,
+        key: PrivateKeyDer<'static>,
+        for_other_names: Option<Arc<CertifiedKey>>,
+    ) -> Result<Self, rustls::Error> {
+        let provider = Arc::new(ring::default_provider());
+        let certificate = Arc::new(CertifiedKey::from_der(chain, key, &provider)?);
+        let config = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()?
+            .with_no_client_auth()
+            .with_cert_resolver(Arc::new(Certificates { own: certificate.clone(), for_other_names }));
+        Ok(Self { tls: Arc::new(config).into(), is_for_pods: false, certificate, tokens: Vec::new() })
     }
 
     /// Returns the stored form of a token: its SHA-256 digest in hexadecimal.
@@ -58,11 +110,11 @@ impl Credentials {
         format!("{:x}", Sha256::digest(token))
     }
 
-    /// Returns whether a request has a valid bearer token. Only digests are compared, so timing reveals nothing about
-    /// the tokens.
-    pub(crate) fn is_authorized(&self, headers: &HeaderMap) -> bool {
-        let token = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
-        token.is_some_and(|token| self.digests.contains(&Self::digest(token)))
+    /// Returns the owner of an administrator's token. Only digests are compared, so timing reveals nothing about the
+    /// tokens.
+    pub(crate) fn owner(&self, token: &str) -> Option<&str> {
+        let digest = Self::digest(token);
+        self.tokens.iter().find(|(known, _)| *known == digest).map(|(_, owner)| owner.as_str())
     }
 }
 

@@ -7,6 +7,7 @@ use serde_json::json;
 
 use crate::backend::Metrics;
 use crate::http::api::Api;
+use crate::http::auth::reviews;
 use crate::http::body::Body;
 use crate::http::negotiate::form;
 use crate::http::query::Query;
@@ -88,6 +89,7 @@ impl Api {
         let body =
             async |request: &mut Request<Incoming>| Body::read(content_type.as_deref(), request.body_mut()).await;
         match verb {
+            "create" if reviews::is_target(&req.location) => reviews::create(self, &req, body(request).await?).await,
             "get" => read::get(self, &req).await,
             "list" => read::list(self, &req).await,
             "watch" => stream::watch(self, &req).await,

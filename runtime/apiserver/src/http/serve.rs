@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::pin::pin;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::body::Incoming;
-use hyper::header::{CONNECTION, HOST, HeaderValue, ORIGIN};
+use hyper::header::{HOST, ORIGIN};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
@@ -22,6 +22,7 @@ use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
+use crate::access::authority::Authority;
 use crate::http::api::Api;
 use crate::http::body::Body;
 use crate::http::credentials::Credentials;
@@ -35,6 +36,8 @@ const MAX_LOCAL_CONNECTIONS: usize = 1024;
 const MAX_REMOTE_CONNECTIONS: usize = 64;
 /// Maximum number of TLS connections per IP address, so that one peer cannot lock out the others.
 const MAX_CONNECTIONS_PER_ADDRESS: usize = 16;
+/// Maximum number of connections from pods, which all come from a loopback address. Further ones wait.
+const MAX_POD_CONNECTIONS: usize = 256;
 /// Timeout for the TLS handshake. It allows for a poor network and a slow CPU.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Idle timeout of a connection.
@@ -93,6 +96,23 @@ impl Listener {
         Ok(Self::Tls(TcpListener::bind(address).await?, credentials))
     }
 
+    /// Binds the TLS listener behind the Service `kubernetes` to a free loopback port. Its certificate is valid for the
+    /// names of that Service and for `cluster_ips`.
+    ///
+    /// It accepts service account tokens, and the tokens of a TLS listener among `others`.
+    pub async fn for_pods(authority: &Authority, cluster_ips: &[IpAddr], others: &[Self]) -> io::Result<Self> {
+        let remote = others.iter().find_map(Self::credentials).map(|credentials| &**credentials);
+        let credentials = Arc::new(Credentials::for_pods(authority, cluster_ips, remote)?);
+        Ok(Self::Tls(TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await?, credentials))
+    }
+
+    fn credentials(&self) -> Option<&Arc<Credentials>> {
+        match self {
+            Self::Unix(_) | Self::Tcp(_) => None,
+            Self::Tls(_, credentials) => Some(credentials),
+        }
+    }
+
     /// Returns the local address of a TCP or TLS listener.
     pub fn address(&self) -> Option<SocketAddr> {
         match self {
@@ -109,9 +129,11 @@ impl Listener {
 pub async fn serve_connections(api: Api, listeners: Vec<Listener>) {
     let mut tasks = JoinSet::new();
     let permits = Arc::new(Semaphore::new(MAX_LOCAL_CONNECTIONS));
+    api.set_credentials(listeners.iter().filter_map(Listener::credentials).cloned().collect());
     for listener in listeners {
-        let permits = match listener {
+        let permits = match &listener {
             Listener::Unix(_) | Listener::Tcp(_) => permits.clone(),
+            Listener::Tls(_, credentials) if credentials.is_for_pods => Arc::new(Semaphore::new(MAX_POD_CONNECTIONS)),
             Listener::Tls(..) => Arc::new(Semaphore::new(MAX_REMOTE_CONNECTIONS)),
         };
         tasks.spawn(accept(api.clone(), listener, permits));
@@ -145,6 +167,7 @@ async fn accept(api: Api, listener: Listener, permits: Arc<Semaphore>) {
             Ok((stream, peer)) => {
                 addresses.retain(|_, address_slot| Arc::strong_count(address_slot) > 1);
                 let address_slot = match &peer {
+                    Peer::Remote(_, credentials) if credentials.is_for_pods => Arc::default(),
                     Peer::Remote(address, _) => addresses.entry(*address).or_default().clone(),
                     Peer::ThisUser | Peer::ThisMachine => Arc::default(),
                 };
@@ -197,13 +220,6 @@ async fn accept_one(listener: &Listener) -> io::Result<(Box<dyn Stream>, Peer)> 
     Ok((Box::new(stream), credentials.map_or(Peer::ThisMachine, |credentials| Peer::Remote(from.ip(), credentials))))
 }
 
-/// Returns the 401 response, which also closes the connection.
-fn unauthorized() -> Response<Payload> {
-    let mut response = respond::error(&ApiError::new(401, "Unauthorized", "Unauthorized"));
-    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-    response
-}
-
 async fn connection(api: Api, mut stream: Box<dyn Stream>, peer: Peer) {
     if let Peer::Remote(_, credentials) = &peer {
         let Ok(Ok(secured)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, credentials.tls.accept(stream)).await else {
@@ -213,15 +229,15 @@ async fn connection(api: Api, mut stream: Box<dyn Stream>, peer: Peer) {
     }
     let service = service_fn(|mut request: Request<Incoming>| {
         let api = api.clone();
-        let refused = match &peer {
-            Peer::ThisUser => None,
-            Peer::ThisMachine => reject_foreign_origin(&request).as_ref().map(respond::error),
-            Peer::Remote(_, credentials) => (!credentials.is_authorized(request.headers())).then(unauthorized),
+        let (refused, credentials) = match &peer {
+            Peer::ThisUser => (None, None),
+            Peer::ThisMachine => (reject_foreign_origin(&request), None),
+            Peer::Remote(_, credentials) => (None, Some(credentials.clone())),
         };
         async move {
             let response: Response<Payload> = match refused {
-                Some(refusal) => refusal,
-                None => api.handle(&mut request).await,
+                Some(refusal) => respond::error(&refusal),
+                None => api.handle_guarded(credentials.as_deref(), &mut request).await,
             };
             Body::drain(request.body_mut()).await;
             Ok::<_, std::convert::Infallible>(response)

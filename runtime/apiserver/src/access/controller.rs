@@ -1,0 +1,79 @@
+//! The controller that maintains the built-in roles, aggregated ClusterRoles and the default objects of namespaces.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use crate::access::namespace_defaults::{DEFAULT_ACCOUNT, ROOT_CA, ensure_account, ensure_root_ca};
+use crate::access::{roles, text};
+use crate::objects::Objects;
+use crate::resource::Resource;
+use crate::resources::access::{CLUSTER_ROLES, SERVICE_ACCOUNTS};
+use crate::resources::{CONFIG_MAPS, NAMESPACES};
+use crate::storage::StorageError;
+
+/// Delay before the controller restarts after a storage error, such as a full disk.
+const RESTART_DELAY: Duration = Duration::from_millis(500);
+/// Maximum delay after repeated errors.
+const MAX_RESTART_DELAY: Duration = Duration::from_secs(30);
+
+/// Runs the controller until the future is dropped. `certificate` is published in each namespace.
+pub(crate) async fn run(objects: &Objects, certificate: &str) {
+    let (mut delay, mut is_installed) = (RESTART_DELAY, false);
+    loop {
+        let started = tokio::time::Instant::now();
+        let Err(error) = reconcile(objects, certificate, &mut is_installed).await;
+        if started.elapsed() > MAX_RESTART_DELAY {
+            delay = RESTART_DELAY;
+        }
+        // A watch expires when the controller falls behind, which the restart repairs.
+        if delay == RESTART_DELAY && !matches!(error, StorageError::Expired { .. }) {
+            tracing::warn!(%error, "cannot write the built-in roles or the default objects of a namespace; retrying");
+        }
+        tokio::time::sleep(delay).await;
+        delay = (delay * 2).min(MAX_RESTART_DELAY);
+    }
+}
+
+async fn reconcile(objects: &Objects, certificate: &str, is_installed: &mut bool) -> Result<Infallible, StorageError> {
+    let watch = |resource: &Resource| {
+        let scope = resource.scope(None);
+        objects.watch(scope.clone(), objects.storage(&scope.resource).revision())
+    };
+    let (mut namespaces, mut accounts) = (watch(&NAMESPACES)?, watch(&SERVICE_ACCOUNTS)?);
+    let mut config_maps = watch(&CONFIG_MAPS)?;
+    for namespace in objects.list(&NAMESPACES.scope(None)).await?.items {
+        ensure_defaults(objects, text(&namespace["metadata"]["name"]), certificate).await?;
+    }
+    if !*is_installed {
+        roles::install(objects).await?;
+        *is_installed = true;
+    }
+    let mut cluster_roles = watch(&CLUSTER_ROLES)?;
+    roles::aggregate(objects).await?;
+    loop {
+        let namespace = tokio::select! {
+            change = namespaces.next() => Some(change?.key.name.clone()),
+            change = accounts.next() => {
+                Some(change?).filter(|change| change.key.name == DEFAULT_ACCOUNT).map(|change| change.key.namespace.clone())
+            }
+            change = config_maps.next() => {
+                Some(change?).filter(|change| change.key.name == ROOT_CA).map(|change| change.key.namespace.clone())
+            }
+            change = cluster_roles.next() => {
+                change?;
+                // One pass covers all changes so far.
+                cluster_roles = watch(&CLUSTER_ROLES)?;
+                roles::aggregate(objects).await?;
+                None
+            }
+        };
+        if let Some(namespace) = namespace {
+            ensure_defaults(objects, &namespace, certificate).await?;
+        }
+    }
+}
+
+async fn ensure_defaults(objects: &Objects, namespace: &str, certificate: &str) -> Result<(), StorageError> {
+    ensure_account(objects, namespace).await?;
+    ensure_root_ca(objects, namespace, certificate).await
+}

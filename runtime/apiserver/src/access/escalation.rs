@@ -1,0 +1,124 @@
+//! Prevents privilege escalation: users can grant only the permissions that they hold.
+
+use serde_json::{Value, json};
+
+use crate::access::attributes::Attributes;
+use crate::access::rbac::{Grants, decide, referenced_role};
+use crate::access::user::User;
+use crate::access::{list, text, texts};
+use crate::objects::Objects;
+use crate::resource::Resource;
+use crate::resources::access::RBAC_GROUP;
+use crate::status::{ApiError, api_error};
+
+/// Maximum number of combinations of verb, group, resource and name that are checked for one role.
+const MAX_PERMISSIONS: usize = 20_000;
+
+/// Checks that a user may write a role or a binding. Objects of other kinds pass.
+pub(crate) async fn check(
+    objects: &Objects,
+    user: &User,
+    resource: &'static Resource,
+    object: &Value,
+    old: Option<&Value>,
+) -> Result<(), ApiError> {
+    if resource.group != RBAC_GROUP {
+        return Ok(());
+    }
+    let (namespace, name) = (text(&object["metadata"]["namespace"]), text(&object["metadata"]["name"]));
+    let is_binding = resource.kind.ends_with("Binding");
+    let (verb, (roles, role_name)) =
+        if is_binding { ("bind", referenced_role(object)) } else { ("escalate", (resource, name)) };
+    let exemption =
+        Attributes { verb, path: None, group: RBAC_GROUP, resource: roles.plural, namespace, name: role_name };
+    if decide(objects, user, &exemption).await?.is_allowed {
+        return Ok(());
+    }
+    let grants = Grants::load(objects, user, namespace).await?;
+    let forbidden = |why: String| ApiError::forbidden(resource, name, &why);
+    if is_binding {
+        let role = objects.get(&roles.key(namespace, role_name)).await;
+        let role = role.map_err(|error| api_error(error, roles, role_name))?;
+        let role = role.ok_or_else(|| ApiError::not_found(roles, role_name))?;
+        return confirm_held(&grants, user, &role["rules"]).map_err(forbidden);
+    }
+    confirm_held(&grants, user, &object["rules"]).map_err(forbidden)?;
+    // A selector can collect any rule, including those of roles that are created later.
+    if old.into_iter().chain([object]).any(|role| !role["aggregationRule"].is_null()) {
+        let everything = json!([
+            {"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]},
+            {"verbs": ["*"], "nonResourceURLs": ["*"]},
+        ]);
+        confirm_held(&grants, user, &everything)
+            .map_err(|_| forbidden("must have cluster-admin privileges to use the aggregationRule".into()))?;
+    }
+    Ok(())
+}
+
+/// Checks that the grants cover all rules. The error is upstream's message, which lists the missing permissions.
+fn confirm_held(grants: &Grants, user: &User, rules: &Value) -> Result<(), String> {
+    if list(rules).iter().map(permission_count).fold(0, usize::saturating_add) > MAX_PERMISSIONS {
+        return Err(format!(
+            "the role has more than {MAX_PERMISSIONS} permissions to check; split it, or ask for the verb \
+             \"escalate\" or \"bind\""
+        ));
+    }
+    let mut missing = Vec::new();
+    for rule in list(rules) {
+        let verbs = texts(&rule["verbs"]);
+        if verbs.is_empty() {
+            continue;
+        }
+        let mut check = |target: Attributes<'_>| {
+            let is_missing = |verb: &&str| grants.allowing(&Attributes { verb, ..target }).is_none();
+            let lacking: Vec<&str> = verbs.iter().copied().filter(is_missing).collect();
+            if !lacking.is_empty() {
+                missing.push(describe(&target, &lacking));
+            }
+        };
+        let names = Some(texts(&rule["resourceNames"])).filter(|names| !names.is_empty()).unwrap_or(vec![""]);
+        let resources = texts(&rule["resources"]);
+        for group in texts(&rule["apiGroups"]) {
+            for resource in &resources {
+                names.iter().for_each(|name| check(Attributes { group, resource, name, ..Attributes::default() }));
+            }
+        }
+        for url in texts(&rule["nonResourceURLs"]) {
+            check(Attributes { path: Some(url), ..Attributes::default() });
+        }
+    }
+    if missing.is_empty() {
+        return Ok(());
+    }
+    missing.sort();
+    missing.dedup();
+    let groups: Vec<&str> = user.groups.iter().map(String::as_str).collect();
+    Err(format!(
+        "user {:?} (groups={}) is attempting to grant RBAC permissions not currently held:\n{}",
+        user.name,
+        go_list(&groups),
+        missing.join("\n")
+    ))
+}
+
+fn permission_count(rule: &Value) -> usize {
+    let count = |field: &str| list(&rule[field]).len();
+    let on_objects =
+        count("apiGroups").saturating_mul(count("resources")).saturating_mul(count("resourceNames").max(1));
+    on_objects.saturating_add(count("nonResourceURLs")).saturating_mul(count("verbs"))
+}
+
+fn describe(target: &Attributes<'_>, verbs: &[&str]) -> String {
+    let Attributes { path, group, resource, name, .. } = *target;
+    let target = match path {
+        Some(path) => format!("NonResourceURLs:[{path:?}]"),
+        None if name.is_empty() => format!("APIGroups:[{group:?}], Resources:[{resource:?}]"),
+        None => format!("APIGroups:[{group:?}], Resources:[{resource:?}], ResourceNames:[{name:?}]"),
+    };
+    format!("{{{target}, Verbs:{}}}", go_list(verbs))
+}
+
+/// Formats strings as Go's `%q` does.
+fn go_list(items: &[&str]) -> String {
+    format!("[{}]", items.iter().map(|item| format!("{item:?}")).collect::<Vec<_>>().join(" "))
+}

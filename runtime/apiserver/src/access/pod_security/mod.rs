@@ -1,0 +1,110 @@
+//! Pod Security admission: applies the level in a namespace's labels to its pods and pod templates.
+
+mod baseline;
+mod policy;
+mod restricted;
+mod subject;
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use self::policy::{Level, Policy, Standard};
+use self::subject::{Subject, Violation};
+use crate::access::text;
+use crate::objects::Objects;
+use crate::resource::Resource;
+use crate::resources::{NAMESPACES, PODS};
+use crate::status::{ApiError, api_error};
+
+/// Checks an object that is being written, and returns warnings for the client.
+pub(crate) async fn admit(
+    objects: &Objects,
+    resource: &Resource,
+    object: &Value,
+    old: Option<&Value>,
+) -> Result<Vec<String>, ApiError> {
+    let is_pod = resource.kind == PODS.kind;
+    let pod = match resource.kind {
+        "Namespace" => return admit_namespace(objects, object, old).await,
+        // Other changes must stay possible for a pod that is older than the label.
+        "Pod" if old.is_some_and(|old| Subject::new(old, 0).images() == Subject::new(object, 0).images()) => {
+            return Ok(Vec::new());
+        }
+        "Pod" => object,
+        "PodTemplate" => &object["template"],
+        "CronJob" => &object["spec"]["jobTemplate"]["spec"]["template"],
+        _ => &object["spec"]["template"],
+    };
+    if pod.is_null() {
+        return Ok(Vec::new());
+    }
+    let name = text(&object["metadata"]["namespace"]);
+    let namespace = objects.get(&NAMESPACES.key("", name)).await;
+    let Some(namespace) = namespace.map_err(|error| api_error(error, &NAMESPACES, name))? else {
+        return Ok(Vec::new());
+    };
+    let Policy { enforce, warn, .. } = Policy::from_namespace(&namespace);
+    if let Some(found) = is_pod.then(|| describe(enforce, pod)).flatten() {
+        return Err(ApiError::forbidden(resource, text(&object["metadata"]["name"]), &format!("violates {found}")));
+    }
+    Ok(describe(warn, pod).map(|found| format!("would violate {found}")).into_iter().collect())
+}
+
+/// Validates the labels of a namespace, and warns about the pods that violate a new enforced level.
+async fn admit_namespace(objects: &Objects, namespace: &Value, old: Option<&Value>) -> Result<Vec<String>, ApiError> {
+    let name = text(&namespace["metadata"]["name"]);
+    let (new, old) = (Policy::from_namespace(namespace), old.map(Policy::from_namespace));
+    if !new.errors.is_empty() && old.as_ref().is_none_or(|old| old.errors != new.errors) {
+        return Err(ApiError::invalid(&NAMESPACES, name, &new.errors));
+    }
+    let standard = new.enforce;
+    let is_tightened = |old: Policy| old.enforce.level < standard.level || old.enforce.minor != standard.minor;
+    if standard.level == Level::Privileged || !old.is_some_and(is_tightened) {
+        return Ok(Vec::new());
+    }
+    let pods = objects.list(&PODS.scope(Some(name))).await.map_err(|error| api_error(error, &PODS, ""))?.items;
+    // For each list of reasons, the first pod and the number of further ones.
+    let mut by_reasons = BTreeMap::<String, (&str, usize)>::new();
+    for pod in &pods {
+        let reasons: Vec<&str> = violations(standard, pod).iter().map(|(reason, _)| *reason).collect();
+        if !reasons.is_empty() {
+            let first = (text(&pod["metadata"]["name"]), 0);
+            by_reasons.entry(reasons.join(", ")).and_modify(|(_, others)| *others += 1).or_insert(first);
+        }
+    }
+    let line = |(reasons, (pod, others))| match others {
+        0 => format!("{pod}: {reasons}"),
+        1 => format!("{pod} (and 1 other pod): {reasons}"),
+        _ => format!("{pod} (and {others} other pods): {reasons}"),
+    };
+    let mut warnings: Vec<String> = by_reasons.into_iter().map(line).collect();
+    warnings.sort();
+    if !warnings.is_empty() {
+        let summary =
+            format!("existing pods in namespace {name:?} violate the new PodSecurity enforce level \"{standard}\"");
+        warnings.insert(0, summary);
+    }
+    Ok(warnings)
+}
+
+/// Returns the violations of a pod or a pod template, in upstream's order.
+fn violations(standard: Standard, pod: &Value) -> Vec<Violation> {
+    if standard.level == Level::Privileged {
+        return Vec::new();
+    }
+    let pod = Subject::new(pod, standard.minor.unwrap_or(u32::MAX));
+    let is_restricted = standard.level == Level::Restricted;
+    let mut found = baseline::check(&pod, is_restricted);
+    if is_restricted {
+        found.extend(restricted::check(&pod));
+    }
+    found
+}
+
+/// Describes the standard and its violations, or returns `None` if the pod complies.
+fn describe(standard: Standard, pod: &Value) -> Option<String> {
+    let found: Vec<String> =
+        violations(standard, pod).iter().map(|(reason, detail)| format!("{reason} ({detail})")).collect();
+    (!found.is_empty()).then(|| format!("PodSecurity \"{standard}\": {}", found.join(", ")))
+}

@@ -1,0 +1,113 @@
+//! Maintains ClusterRoles: installs the built-in ones, and fills in the rules of those with an `aggregationRule`.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use serde_json::Value;
+
+use crate::access::builtin::{self, AUTOUPDATE};
+use crate::access::{list, text};
+use crate::metadata::{labels, set_identity};
+use crate::objects::Objects;
+use crate::resource::Resource;
+use crate::resources::access::{CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES};
+use crate::resources::put;
+use crate::storage::StorageError;
+
+/// Creates the built-in roles and bindings that are missing, and restores missing rules and subjects. Nothing is
+/// written if they are complete.
+pub(super) async fn install(objects: &Objects) -> Result<(), StorageError> {
+    let roles = builtin::roles();
+    let all: Vec<&Value> = roles.iter().collect();
+    for role in &roles {
+        let mut role = role.clone();
+        // An aggregate is created with its rules, which saves a second write.
+        if let Some(rules) = aggregated_rules(&role, &all) {
+            role["rules"] = rules;
+        }
+        install_one(objects, &CLUSTER_ROLES, role, "rules").await?;
+    }
+    for binding in builtin::bindings() {
+        install_one(objects, &CLUSTER_ROLE_BINDINGS, binding, "subjects").await?;
+    }
+    Ok(())
+}
+
+/// Creates an object, or adds the missing items of its list `field`.
+async fn install_one(
+    objects: &Objects,
+    resource: &Resource,
+    mut desired: Value,
+    field: &str,
+) -> Result<(), StorageError> {
+    let key = resource.key("", text(&desired["metadata"]["name"]));
+    let complete = |stored: &mut Value| {
+        // Subjects must not be added to a binding that a user has created for another role.
+        let is_exempt = stored["metadata"]["annotations"][AUTOUPDATE] == "false"
+            || !stored["aggregationRule"].is_null()
+            || stored["roleRef"] != desired["roleRef"];
+        let present = list(&stored[field]);
+        let missing: Vec<Value> =
+            list(&desired[field]).iter().filter(|item| !present.contains(item)).cloned().collect();
+        let needs_update = !is_exempt && !missing.is_empty();
+        if needs_update {
+            stored[field] = [present, &missing].concat().into();
+        }
+        needs_update
+    };
+    if objects.update(&key, complete).await?.is_none() {
+        set_identity(&mut desired);
+        objects.create(&key, desired).await?;
+    }
+    Ok(())
+}
+
+/// Updates the rules of all ClusterRoles that aggregate others.
+pub(super) async fn aggregate(objects: &Objects) -> Result<(), StorageError> {
+    let roles = objects.list(&CLUSTER_ROLES.scope(None)).await?.items;
+    let all: Vec<&Value> = roles.iter().map(|role| &**role).collect();
+    for role in &all {
+        let Some(rules) = aggregated_rules(role, &all).filter(|rules| list(rules) != list(&role["rules"])) else {
+            continue;
+        };
+        let set_rules = |stored: &mut Value| {
+            let is_current = stored["aggregationRule"] == role["aggregationRule"];
+            put(stored, "rules", if list(&rules).is_empty() { Value::Null } else { rules.clone() });
+            is_current
+        };
+        objects.update(&CLUSTER_ROLES.key("", name(role)), set_rules).await?;
+    }
+    Ok(())
+}
+
+/// Returns the rules that a role aggregates, or `None` if it has no `aggregationRule`.
+///
+/// Selectors are followed through other aggregates to the roles with rules of their own, so that a cycle cannot keep a
+/// removed rule alive.
+fn aggregated_rules(role: &Value, all: &[&Value]) -> Option<Value> {
+    role.get("aggregationRule")?;
+    let (mut reached, mut next) = (vec![role], 0);
+    while let Some(&aggregate) = reached.get(next) {
+        next += 1;
+        for selector in list(&aggregate["aggregationRule"]["clusterRoleSelectors"]) {
+            let selector = husk_api::from_json::<LabelSelector>(selector).ok();
+            let Ok(selector) = husk_api::label_selector(selector.as_ref()) else { continue };
+            for other in all.iter().filter(|other| selector.matches(&labels(other))) {
+                if !reached.iter().any(|known| name(known) == name(other)) {
+                    reached.push(other);
+                }
+            }
+        }
+    }
+    reached.retain(|role| role["aggregationRule"].is_null());
+    reached.sort_unstable_by_key(|role| name(role));
+    let mut rules = Vec::new();
+    for rule in reached.iter().flat_map(|role| list(&role["rules"])) {
+        if !rules.contains(rule) {
+            rules.push(rule.clone());
+        }
+    }
+    Some(rules.into())
+}
+
+fn name(role: &Value) -> &str {
+    text(&role["metadata"]["name"])
+}

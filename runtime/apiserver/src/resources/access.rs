@@ -1,0 +1,163 @@
+//! Definitions of ServiceAccounts, the RBAC resources and the reviews for the generic request handlers.
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::ServiceAccount;
+use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, Role, RoleBinding};
+use serde_json::{Value, json};
+
+use super::typed::{self, CREATED, age, text};
+use crate::access::list;
+use crate::resource::{ALL_VERBS, Column, Endpoint, ListMerge, Removal, Resource, Strategy, Subresource};
+
+/// The API group of roles and bindings.
+pub(crate) const RBAC_GROUP: &str = "rbac.authorization.k8s.io";
+/// The API group of token requests and of the reviews of identities.
+pub(crate) const AUTHENTICATION_GROUP: &str = "authentication.k8s.io";
+/// The API group of the reviews of permissions.
+pub(crate) const AUTHORIZATION_GROUP: &str = "authorization.k8s.io";
+
+const NAME: Column = Column::text("Name", "Name of the object");
+const AGE: Column = Column::text("Age", "Time since creation");
+
+/// ServiceAccounts.
+pub static SERVICE_ACCOUNTS: Resource = Resource {
+    group: "",
+    version: "v1",
+    kind: "ServiceAccount",
+    plural: "serviceaccounts",
+    singular: "serviceaccount",
+    short_names: &["sa"],
+    namespaced: true,
+    categories: &[],
+    verbs: ALL_VERBS,
+    subresources: &[Subresource {
+        name: "token",
+        door: Endpoint::Main,
+        kind: Some((AUTHENTICATION_GROUP, "v1", "TokenRequest")),
+        verbs: &["create"],
+    }],
+    strategy: typed::plain::<ServiceAccount>(),
+    lists: &[("secrets", ListMerge::ByKey("name"))],
+    columns: &[NAME, AGE],
+    row: |account, now| vec![json!(text(account, "/metadata/name", "")), json!(age(account, CREATED, now))],
+    selectable: &[],
+};
+
+pub(crate) static ROLES: Resource =
+    Resource { kind: "Role", plural: "roles", singular: "role", strategy: typed::plain::<Role>(), ..ROLE };
+
+pub(crate) static CLUSTER_ROLES: Resource = Resource {
+    kind: "ClusterRole",
+    plural: "clusterroles",
+    singular: "clusterrole",
+    namespaced: false,
+    strategy: typed::plain::<ClusterRole>(),
+    ..ROLE
+};
+
+pub(crate) static ROLE_BINDINGS: Resource = Resource {
+    kind: "RoleBinding",
+    plural: "rolebindings",
+    singular: "rolebinding",
+    strategy: Strategy { default: default_binding, ..typed::plain::<RoleBinding>() },
+    ..BINDING
+};
+
+pub(crate) static CLUSTER_ROLE_BINDINGS: Resource = Resource {
+    kind: "ClusterRoleBinding",
+    plural: "clusterrolebindings",
+    singular: "clusterrolebinding",
+    namespaced: false,
+    strategy: Strategy { default: default_binding, ..typed::plain::<ClusterRoleBinding>() },
+    ..BINDING
+};
+
+pub(crate) static SELF_SUBJECT_REVIEWS: Resource =
+    review(AUTHENTICATION_GROUP, "SelfSubjectReview", "selfsubjectreviews");
+pub(crate) static TOKEN_REVIEWS: Resource = review(AUTHENTICATION_GROUP, "TokenReview", "tokenreviews");
+pub(crate) static LOCAL_ACCESS_REVIEWS: Resource = Resource {
+    namespaced: true,
+    ..review(AUTHORIZATION_GROUP, "LocalSubjectAccessReview", "localsubjectaccessreviews")
+};
+pub(crate) static SELF_ACCESS_REVIEWS: Resource =
+    review(AUTHORIZATION_GROUP, "SelfSubjectAccessReview", "selfsubjectaccessreviews");
+pub(crate) static SELF_RULES_REVIEWS: Resource =
+    review(AUTHORIZATION_GROUP, "SelfSubjectRulesReview", "selfsubjectrulesreviews");
+pub(crate) static ACCESS_REVIEWS: Resource = review(AUTHORIZATION_GROUP, "SubjectAccessReview", "subjectaccessreviews");
+
+const ROLE: Resource = Resource {
+    namespaced: true,
+    verbs: ALL_VERBS,
+    columns: &[NAME, Column { kind: "date", ..Column::text("Created At", "Time of creation") }],
+    row: |role, _| vec![json!(text(role, "/metadata/name", "")), json!(text(role, CREATED, ""))],
+    ..review(RBAC_GROUP, "", "s")
+};
+
+const BINDING: Resource = Resource {
+    columns: &[
+        NAME,
+        Column::text("Role", "The role that is granted"),
+        AGE,
+        Column::wide("Users", "Users in the binding"),
+        Column::wide("Groups", "Groups in the binding"),
+        Column::wide("ServiceAccounts", "ServiceAccounts in the binding"),
+    ],
+    row: binding_row,
+    ..ROLE
+};
+
+/// Returns a resource whose objects are computed for each `create` request and never stored.
+const fn review(group: &'static str, kind: &'static str, plural: &'static str) -> Resource {
+    Resource {
+        group,
+        version: "v1",
+        kind,
+        plural,
+        singular: plural.split_at(plural.len() - 1).0,
+        short_names: &[],
+        namespaced: false,
+        categories: &[],
+        verbs: &["create"],
+        subresources: &[],
+        strategy: Strategy {
+            read: |_| Err("reviews are not stored".into()),
+            default: typed::noop_mutation,
+            prepare_create: typed::noop_mutation,
+            prepare_update: typed::noop_prepare_update,
+            drop_disabled: typed::noop_drop_disabled,
+            settle: typed::noop_settle,
+            validate: |_, _| Vec::new(),
+            validate_update: |_, _, _, _| Vec::new(),
+            removal: Removal::AtOnce,
+        },
+        lists: &[],
+        columns: &[],
+        row: |_, _| Vec::new(),
+        selectable: &[],
+    }
+}
+
+/// Sets the API group of the role and of the subjects. That of a ServiceAccount is the core group.
+fn default_binding(binding: &mut Value) {
+    let default_group = |reference: &mut Value| {
+        if reference["kind"] != SERVICE_ACCOUNTS.kind && text(reference, "/apiGroup", "").is_empty() {
+            reference["apiGroup"] = RBAC_GROUP.into();
+        }
+    };
+    default_group(&mut binding["roleRef"]);
+    binding.get_mut("subjects").and_then(Value::as_array_mut).into_iter().flatten().for_each(default_group);
+}
+
+fn binding_row(binding: &Value, now: Timestamp) -> Vec<Value> {
+    let subjects = |kind: &str| {
+        let name = |subject: &Value| match kind {
+            "ServiceAccount" => format!("{}/{}", text(subject, "/namespace", ""), text(subject, "/name", "")),
+            _ => text(subject, "/name", "").to_owned(),
+        };
+        let of_kind = list(&binding["subjects"]).iter().filter(|subject| subject["kind"] == kind);
+        of_kind.map(name).collect::<Vec<_>>().join(", ")
+    };
+    let role = format!("{}/{}", text(binding, "/roleRef/kind", ""), text(binding, "/roleRef/name", ""));
+    let cells = [text(binding, "/metadata/name", "").to_owned(), role, age(binding, CREATED, now)];
+    cells.into_iter().chain(["User", "Group", "ServiceAccount"].map(subjects)).map(Value::String).collect()
+}
