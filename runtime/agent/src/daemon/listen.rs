@@ -1,11 +1,19 @@
 //! Opens the sockets of the API server.
 
-use std::net::SocketAddr;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+use std::sync::Arc;
 
-use husk_apiserver::Listener;
+use husk_api::{DEFAULT_NAMESPACE, KUBERNETES_SERVICE};
+use husk_apiserver::{Authority, Listener, Objects, SERVICES};
+use husk_node::net::NetworkConfig;
 
 use super::{DaemonConfig, DaemonError};
+
+/// Name of the file, in the data directory, with the key and the certificate of the node's authority.
+const AUTHORITY_FILE: &str = "authority.pem";
 
 /// The open sockets of the API.
 pub(super) struct Listeners {
@@ -45,4 +53,55 @@ pub(super) async fn listen(config: &DaemonConfig) -> Result<Listeners, DaemonErr
         }
     }
     Ok(Listeners { all: listeners, unauthenticated, secure })
+}
+
+impl Listeners {
+    /// Adds the listener behind the Service `kubernetes`, and lets pods reach and trust it. Returns its authority.
+    pub(super) async fn add_for_pods(
+        &mut self,
+        data_dir: &Path,
+        objects: &Objects,
+        network: &mut NetworkConfig,
+    ) -> Result<Arc<Authority>, DaemonError> {
+        let path = data_dir.join(AUTHORITY_FILE);
+        let (authority, is_stored) =
+            open_authority(&path).map_err(|error| DaemonError::Data { path: path.clone(), error })?;
+        // The node performs TLS for `wasi:http`, so it has to trust the certificate on behalf of its pods.
+        network.http.ca_files.extend(is_stored.then_some(path));
+        // The Service may not be stored yet, and it has another address if the first one was taken.
+        let service = objects.get(&SERVICES.key(DEFAULT_NAMESPACE, KUBERNETES_SERVICE)).await.ok().flatten();
+        let stored = service.and_then(|service| service["spec"]["clusterIP"].as_str()?.parse().ok());
+        let mut cluster_ips: Vec<IpAddr> =
+            network.service_range.hosts().take(1).map(IpAddr::V4).chain(stored).collect();
+        cluster_ips.dedup();
+        match Listener::for_pods(&authority, &cluster_ips, &self.all).await {
+            Ok(listener) => {
+                network.pod_api = listener.address();
+                self.all.push(listener);
+            }
+            Err(error) => tracing::warn!(%error, "pods cannot reach the API; check the loopback interface"),
+        }
+        Ok(Arc::new(authority))
+    }
+}
+
+/// Reads or creates the authority, and returns whether it is stored. If it is not, it lasts until the agent stops.
+fn open_authority(path: &Path) -> io::Result<(Authority, bool)> {
+    let unreadable = match Authority::read(path) {
+        Ok(authority) => return Ok((authority, true)),
+        Err(error) => error,
+    };
+    let (authority, file) = (Authority::generate()?, path.display());
+    let saved = match unreadable.kind() {
+        io::ErrorKind::NotFound => authority.save(path),
+        io::ErrorKind::InvalidData => {
+            tracing::warn!("{file}: {unreadable}; replacing it, which invalidates all service account tokens");
+            authority.save(path)
+        }
+        _ => Err(unreadable),
+    };
+    if let Err(error) = &saved {
+        tracing::warn!("{file}: {error}; service account tokens are valid only until the agent stops");
+    }
+    Ok((authority, saved.is_ok()))
 }

@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{
 };
 
 use super::VolumeContext;
+use crate::service_accounts::accounts_for;
 
 /// Default mode of the files.
 const DEFAULT_MODE: i32 = 0o644;
@@ -84,7 +85,14 @@ impl Files {
                 let bytes = downward(item, context)?.into_bytes();
                 files.insert(item.path.clone(), self.file(bytes, item.mode, item.user));
             }
-            // Tokens, trust bundles and certificates come from a cluster, so a standalone node has none.
+            // Without its account, a pod runs without the file.
+            if let Some(source) = &source.service_account_token
+                && let Some(accounts) = accounts_for(context.pod, context.references)
+                && let Some(token) = accounts.token(context.pod, Some(source))
+            {
+                files.insert(source.path.clone(), self.file(token.into_bytes(), None, source.user));
+            }
+            // Trust bundles and certificates come from a cluster, so a standalone node has none.
         }
         Ok(files)
     }
