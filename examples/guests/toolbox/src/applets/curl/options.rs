@@ -160,6 +160,8 @@ impl<'a> Options<'a> {
                 }
                 data.append(&mut bytes);
             }
+            // The agent already trusts the authority of its own API.
+            "cacert" if value()? == "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt" => {}
             "insecure" | "cacert" | "capath" => return Err(invalid(&format!("is not supported: {TRUST_REMEDY}"))),
             "cert" | "key" => {
                 return Err(invalid(
