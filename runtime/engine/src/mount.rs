@@ -22,6 +22,10 @@ pub struct Mount {
 }
 
 impl Mount {
+    /// Path of the directory with a pod's service account token. It gets the last file descriptor, so that it does not
+    /// renumber the other mounts: some guests take descriptor 3 for their working directory.
+    pub const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+
     /// Creates a mount from a host path.
     pub fn new(host: impl Into<PathBuf>, guest: impl Into<String>, read_only: bool) -> Self {
         Self { host: host.into(), guest: guest.into(), read_only, held: None }

@@ -142,8 +142,9 @@ impl LocalPod {
 
     /// Returns the pod and its sandbox if it has volumes that must be kept up to date.
     pub(crate) fn refresh_target(&self) -> Option<RefreshTarget> {
-        let sandbox = self.sandbox.as_ref().filter(|sandbox| sandbox.volumes.need_updates())?;
-        Some((self.pod.clone(), sandbox.clone()))
+        let sandbox = self.sandbox.as_ref()?;
+        let has_stale_token = sandbox.account.as_ref().is_some_and(|account| account.is_stale());
+        (has_stale_token || sandbox.volumes.need_updates()).then(|| (self.pod.clone(), sandbox.clone()))
     }
 
     /// Returns the container with the given name.

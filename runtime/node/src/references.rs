@@ -10,6 +10,8 @@ use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use tokio::sync::watch;
 
+use crate::service_accounts::ServiceAccounts;
+
 /// A source of the objects that pods refer to. Its methods are called on the kubelet's main task and must not block.
 pub trait References: Send + Sync + 'static {
     /// Returns the named ConfigMap.
@@ -27,6 +29,11 @@ pub trait References: Send + Sync + 'static {
         let mut objects = NetworkObjects::default();
         objects.services = self.services().to_vec();
         objects
+    }
+
+    /// Returns the source of ServiceAccounts, or `None` if there is no API that pods could call.
+    fn service_accounts(&self) -> Option<Arc<dyn ServiceAccounts>> {
+        None
     }
 
     /// Returns the labels of the namespaces, by name.

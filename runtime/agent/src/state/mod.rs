@@ -1,5 +1,6 @@
 //! Durable state: API objects and pod records in the store, and their recovery at start-up.
 
+mod accounts;
 pub(crate) mod boot;
 pub(crate) mod records;
 pub(crate) mod recovery;

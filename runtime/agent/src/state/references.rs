@@ -1,14 +1,15 @@
 //! Provides the API's ConfigMaps, Secrets, Services and NetworkPolicies to the kubelet.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use husk_api::{NetworkObjects, from_json};
 use husk_apiserver::{
-    CONFIG_MAPS, Change, ENDPOINT_SLICES, ENDPOINTS, NAMESPACES, NETWORK_POLICIES, Objects, Resource, SECRETS, SERVICES,
+    Authority, CONFIG_MAPS, Change, ENDPOINT_SLICES, ENDPOINTS, NAMESPACES, NETWORK_POLICIES, Objects, Resource,
+    SECRETS, SERVICES,
 };
 use husk_core::selector::Labels;
-use husk_node::References;
+use husk_node::{References, ServiceAccounts};
 use husk_store::{Object, ObjectKey, Scope, Store};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service};
 use serde::de::DeserializeOwned;
@@ -16,6 +17,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use super::accounts::StoredAccounts;
 use super::volatile::is_derived;
 
 /// Resolves references from the store.
@@ -26,12 +28,19 @@ pub(crate) struct StoredReferences {
     /// The decoded Services, and the versions of the objects that they were decoded from. Each container start needs
     /// them.
     services: Mutex<(Vec<u64>, Arc<[Service]>)>,
+    accounts: OnceLock<Arc<StoredAccounts>>,
 }
 
 impl StoredReferences {
     pub(crate) fn new(store: Arc<Store>) -> Self {
         let (changes, network_changes) = (watch::Sender::new(0), watch::Sender::new(0));
-        Self { store, changes, network_changes, services: Mutex::default() }
+        Self { store, changes, network_changes, services: Mutex::default(), accounts: OnceLock::new() }
+    }
+
+    /// Gives pods the tokens of their ServiceAccounts. It must be called before the kubelet starts.
+    pub(crate) fn set_authority(&self, authority: Arc<Authority>) {
+        self.accounts
+            .get_or_init(|| Arc::new(StoredAccounts::new(self.store.clone(), authority, self.changes.clone())));
     }
 
     /// Notifies subscribers of changes, for the lifetime of the agent.
@@ -43,6 +52,9 @@ impl StoredReferences {
             files.into_iter().chain(network.map(|resource| (resource, &self.network_changes)))
         {
             watches.spawn(notify_of_changes(objects.clone(), resource, subscribers.clone()));
+        }
+        if let Some(accounts) = self.accounts.get() {
+            watches.spawn(accounts.clone().follow(objects));
         }
         watches.join_next().await;
     }
@@ -127,6 +139,10 @@ impl References for StoredReferences {
         objects.endpoint_slices = self.list(&ENDPOINT_SLICES);
         objects.policies = self.list(&NETWORK_POLICIES);
         objects
+    }
+
+    fn service_accounts(&self) -> Option<Arc<dyn ServiceAccounts>> {
+        Some(self.accounts.get()?.clone())
     }
 
     fn namespace_labels(&self) -> BTreeMap<String, Labels> {

@@ -26,6 +26,9 @@ pub struct NetworkConfig {
     pub unauthenticated_api: Option<SocketAddr>,
     /// The address at which the API is served with TLS. It is the endpoint of the Service `kubernetes`.
     pub secure_api: Option<SocketAddr>,
+    /// The address at which the API is served to pods. If it is set, connections to the Service `kubernetes` lead here.
+    /// NetworkPolicies still apply to the port of `secure_api`, or to port 443 without one.
+    pub pod_api: Option<SocketAddr>,
 }
 
 impl Default for NetworkConfig {
@@ -39,6 +42,7 @@ impl Default for NetworkConfig {
             http: HttpClientConfig::default(),
             unauthenticated_api: None,
             secure_api: None,
+            pod_api: None,
         }
     }
 }

@@ -68,8 +68,14 @@ pub(super) fn host_entries(text: &str) -> Vec<(String, IpAddr)> {
 }
 
 impl NodeFiles {
-    /// Writes the files into a directory of the pod.
-    pub(crate) fn write(dir: PathBuf, pod: &Pod, ip: Ipv4Addr, resolv_conf: &str) -> io::Result<Self> {
+    /// Writes the files into a directory of the pod. The namespace file is for pods that get no token.
+    pub(crate) fn write(
+        dir: PathBuf,
+        pod: &Pod,
+        ip: Ipv4Addr,
+        resolv_conf: &str,
+        has_namespace_file: bool,
+    ) -> io::Result<Self> {
         fs::create_dir_all(&dir)?;
         let mut names = Vec::new();
         // Lookups do not read this file, so a pod from before a change of name servers can be restored on a full disk.
@@ -82,7 +88,7 @@ impl NodeFiles {
             write_if_changed(&dir.join("hostname"), &format!("{nodename}\n"))?;
             names.extend(["hosts", "hostname"]);
         }
-        if spec_flag(pod, |spec| spec.automount_service_account_token) != Some(false) {
+        if has_namespace_file {
             write_if_changed(&dir.join("namespace"), pod.metadata.namespace.as_deref().unwrap_or_default())?;
             names.push("namespace");
         }

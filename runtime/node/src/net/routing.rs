@@ -95,7 +95,9 @@ impl Table {
             Endpoint::Listed(address) => self.route_to_address(source, protocol, address),
             Endpoint::Api(mut address) => {
                 let peer = Peer { ip: self.node.primary(), pod: None };
-                self.check_egress(source, peer, protocol, address.port())?;
+                // Policies refer to the Service's target port, not to the free port that the listener for pods has.
+                let target_port = self.config.secure_api.map_or(port.port, |api| api.port());
+                self.check_egress(source, peer, protocol, target_port)?;
                 match address.ip() {
                     IpAddr::V4(ip) if ip.is_unspecified() => address.set_ip(Ipv4Addr::LOCALHOST.into()),
                     IpAddr::V6(ip) if ip.is_unspecified() => address.set_ip(Ipv6Addr::LOCALHOST.into()),

@@ -114,7 +114,7 @@ impl Table {
     /// Returns all endpoints that may get new connections for a port of a Service.
     pub(super) fn endpoints(&self, service: &Service, port: &ServicePort) -> Vec<Endpoint> {
         if service.key.0 == DEFAULT_NAMESPACE && service.key.1 == "kubernetes" {
-            return self.config.secure_api.map(Endpoint::Api).into_iter().collect();
+            return self.config.pod_api.or(self.config.secure_api).map(Endpoint::Api).into_iter().collect();
         }
         let listed = service.listed.iter().filter_map(|listed| {
             let (_, number) = listed.ports.iter().find(|(name, _)| *name == port.name)?;

@@ -14,6 +14,7 @@ use crate::net::addresses::Address;
 use crate::net::node_files::NodeFiles;
 use crate::references::References;
 use crate::security::users::{UserRange, Users, VolumeOwner};
+use crate::service_accounts::{AccountDir, accounts_for, is_automounted};
 use crate::volumes::{MemoryVolumes, MountedImages, VolumeContext, Volumes};
 
 /// A pod's address and volumes.
@@ -29,6 +30,8 @@ pub(crate) struct Sandbox {
     pub(crate) users: Option<UserRange>,
     /// The node-provided files, such as `/etc/hosts`.
     pub(crate) files: NodeFiles,
+    /// The directory with the token of the pod's ServiceAccount.
+    pub(crate) account: Option<AccountDir>,
 }
 
 /// The node-wide dependencies that are needed to create pods and start their containers.
@@ -54,14 +57,20 @@ impl NodeDeps {
         VolumeContext { pod, images, references: &*self.references, machine: &self.machine, memory: &self.memory }
     }
 
-    /// Returns the registry credentials from a pod's `imagePullSecrets`, and the names of the missing Secrets.
+    /// Returns the registry credentials from the `imagePullSecrets` of a pod or, if it has none, of its ServiceAccount.
+    /// Also returns the names of the missing Secrets.
     pub(crate) fn pull_secrets(&self, pod: &Pod) -> (Keyring, Vec<String>) {
         let (mut pull_secrets, mut missing) = (Keyring::default(), Vec::new());
         let namespace = pod.metadata.namespace.as_deref().unwrap_or(husk_api::DEFAULT_NAMESPACE);
-        for reference in pod.spec.iter().flat_map(|spec| spec.image_pull_secrets.iter().flatten()) {
-            match self.references.secret(namespace, &reference.name) {
-                Some(secret) => pull_secrets.add_secret(&reference.name, &secret),
-                None => missing.push(reference.name.clone()),
+        let own = pod.spec.iter().flat_map(|spec| spec.image_pull_secrets.iter().flatten());
+        let mut names: Vec<String> = own.map(|reference| reference.name.clone()).collect();
+        if let Some(accounts) = accounts_for(pod, &*self.references).filter(|_| names.is_empty()) {
+            names = accounts.pull_secrets(pod);
+        }
+        for name in names {
+            match self.references.secret(namespace, &name) {
+                Some(secret) => pull_secrets.add_secret(&name, &secret),
+                None => missing.push(name),
             }
         }
         (pull_secrets, missing)
@@ -90,8 +99,20 @@ impl Sandbox {
         let volumes = Volumes::make(volume_context, &dir.join("volumes"), owner)
             .map_err(|error| ("FailedMount", error.event_message()))?;
         let address = address().map_err(|error| failed(format!("cannot allocate an address for the pod: {error}")))?;
-        let files = NodeFiles::write(dir.join("node"), pod, address.ip(), resolv_conf)
-            .map_err(|error| failed(format!("can't write the node-provided files into {}: {error}", dir.display())))?;
-        Ok(Self { address, volumes, _images: images, users, files })
+        let accounts = accounts_for(pod, &*deps.references);
+        let is_automounted = is_automounted(pod, accounts.as_deref());
+        // A full disk must not keep a pod from being restored, so it then runs without a token.
+        let account = accounts.filter(|_| is_automounted).and_then(|accounts| {
+            let created = AccountDir::create(pod, accounts, &deps.memory, dir);
+            created
+                .inspect_err(|error| tracing::warn!(pod = pod.metadata.name, %error, "cannot write the pod's token"))
+                .ok()
+        });
+        let files =
+            NodeFiles::write(dir.join("node"), pod, address.ip(), resolv_conf, is_automounted && account.is_none())
+                .map_err(|error| {
+                    failed(format!("can't write the node-provided files into {}: {error}", dir.display()))
+                })?;
+        Ok(Self { address, volumes, _images: images, users, files, account })
     }
 }

@@ -70,6 +70,10 @@ impl Start {
         let sources = Sources::new(&pod, deps, Some(&sandbox.volumes));
         let process = Process::new(&pod, &container, &sources).map_err(|error| error.to_string())?;
         let mut mounts = sandbox.volumes.mounts(&container, &process.env)?;
+        if let Some(account) = &sandbox.account {
+            account.update(&pod);
+            mounts.extend(account.mounts(&mounts));
+        }
         mounts.extend(sandbox.files.mounts(&mounts));
         let view = target.map(|Target { container, output, dir }| {
             // A target whose environment cannot be resolved is not running, so it has no process to show.

@@ -37,6 +37,7 @@ pub(crate) fn update(deps: &NodeDeps, pods: &[RefreshTarget]) {
     let images = MountedImages::default();
     for (pod, sandbox) in pods {
         sandbox.volumes.update(deps.volume_context(pod, &images));
+        sandbox.account.iter().for_each(|account| account.update(pod));
     }
 }
 

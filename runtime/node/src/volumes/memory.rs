@@ -70,7 +70,7 @@ impl MemoryVolumes {
     }
 
     /// Creates and returns the directory for a pod's volumes.
-    pub(super) fn create(&self, pod: &str) -> io::Result<PathBuf> {
+    pub(crate) fn create(&self, pod: &str) -> io::Result<PathBuf> {
         let own = self.0.as_ref().map_err(|why| io::Error::other(&**why))?;
         open_private_dir(&own.dir, pod)?;
         Ok(own.path.join(pod))
