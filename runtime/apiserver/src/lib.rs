@@ -13,6 +13,7 @@
 //! The agent watches [`Objects`] for pods, as a kubelet watches its API server. It writes statuses with
 //! [`Objects::update`] and completes a graceful deletion with [`Objects::end`].
 
+mod access;
 mod backend;
 mod compat;
 pub mod controllers;
@@ -26,6 +27,8 @@ mod status;
 mod storage;
 pub mod websocket;
 
+pub use access::authority::Authority;
+pub use access::tokens::TokenClaims;
 pub use backend::{Attached, Backend, BoxFuture, Exit, LogLine, LogSource, Metrics, Streams, Target, TerminalSize};
 #[allow(deprecated)]
 pub use compat::*;
@@ -41,6 +44,7 @@ pub use registry::{
     DeleteOptions, Deleted, FieldValidation, ObjectRef, Preconditions, Registry, WriteOptions, Written,
 };
 pub use resource::{Column, DecodedObject, Endpoint, ListMerge, NodeInfo, Removal, Resource, Strategy, Subresource};
+pub use resources::access::SERVICE_ACCOUNTS;
 pub use resources::{CONFIG_MAPS, NAMESPACES, NODE_METRICS, NODES, POD_METRICS, PODS, RESOURCES, SECRETS};
 pub use resources::{ENDPOINT_SLICES, ENDPOINTS, NETWORK_POLICIES, SERVICES};
 pub use resources::{STATIC_POD_UID, node_pod_uid};

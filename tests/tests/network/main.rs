@@ -10,6 +10,7 @@ mod husk;
 #[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod world;
 
+mod access;
 mod dns;
 mod forward;
 mod http_client;

@@ -73,16 +73,18 @@ impl Daemon {
         let (mut state, restored, mut recovery) = recover(&config, opened, version).await;
 
         // Guests must never reach the unauthenticated port, so it must be known before any of them starts.
-        let listeners = listen(&config).await?;
+        let mut listeners = listen(&config).await?;
         (network.unauthenticated_api, network.secure_api) = (listeners.unauthenticated, listeners.secure);
         let services =
             ServiceConfig { range: network.service_range, secure_port: listeners.secure.map(|at| at.port()) };
         create_kubernetes_service(&state.objects, &services).await;
+        let authority = listeners.add_for_pods(&config.node.data_dir, &state.objects, &mut network).await?;
+        state.references.set_authority(authority.clone());
 
         let node_config = KubeletConfig { references: state.references.clone(), ..config.node.clone() };
         let node = Arc::new(LocalNode::start_with(node_config, network, Some(restored))?);
         state.objects = with_resource_metrics(state.objects, &node);
-        let api = new_api(&config, &state, &node, services);
+        let api = new_api(&config, &state, &node, services).with_authority(authority);
 
         let max_pods = watch::Sender::new(config.max_pods);
         let disk = DiskMonitor::new(config.node.data_dir.clone(), state.health.clone(), &state.store, state.clock);
@@ -98,6 +100,7 @@ impl Daemon {
         let mut tasks = Tasks::new();
         tasks.spawn(named("the API", serve_api(api.clone(), listeners.all)));
         tasks.spawn(named("the controllers", controllers::run(api.registry().clone())));
+        tasks.spawn(named("the access controller", api.clone().run_access_controller()));
         tasks.spawn(named("the pods", pod_sync.run()));
         tasks.spawn(named("the node's state", node_status.run()));
         tasks.spawn(named("the devices", node.peripherals().clone().monitor()));

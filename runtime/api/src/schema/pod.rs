@@ -26,7 +26,7 @@ pub(super) static POD_SPEC: Object = object(
         field("activeDeadlineSeconds", Int64),
         field("affinity", Object(&AFFINITY)).warned_standalone("placement is not evaluated: the pod runs on this node"),
         field("automountServiceAccountToken", Bool)
-            .warned("there are no service accounts: the `namespace` file is mounted, but no token")
+            .warned_standalone("there are no service accounts: the `namespace` file is mounted, but no token")
             .except(&["false"]),
         field("containers", List(&Object(&CONTAINER))),
         field("dnsConfig", Object(&POD_DNS_CONFIG)),
@@ -61,8 +61,8 @@ pub(super) static POD_SPEC: Object = object(
         field("schedulingGates", List(&Object(&POD_SCHEDULING_GATE))).warned_standalone("the pod starts immediately"),
         field("schedulingGroup", Object(&POD_SCHEDULING_GROUP)).warned("the pod starts independently of its group"),
         field("securityContext", Object(&POD_SECURITY_CONTEXT)),
-        field("serviceAccount", Str).warned("there are no service accounts"),
-        field("serviceAccountName", Str).warned("there are no service accounts"),
+        field("serviceAccount", Str).warned_standalone("there are no service accounts"),
+        field("serviceAccountName", Str).warned_standalone("there are no service accounts"),
         field("setHostnameAsFQDN", Bool),
         field("shareProcessNamespace", Bool).warned("WebAssembly modules have no process namespace"),
         field("subdomain", Str),

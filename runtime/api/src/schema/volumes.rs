@@ -249,7 +249,7 @@ pub(super) static VOLUME_PROJECTION: Object = object(
             .warned("there is no cluster to sign the certificate; the file is not created"),
         field("secret", Object(&SECRET_PROJECTION)),
         field("serviceAccountToken", Object(&SERVICE_ACCOUNT_TOKEN_PROJECTION))
-            .warned("there are no service accounts; the file is not created"),
+            .warned_standalone("there are no service accounts; the file is not created"),
     ],
 );
 pub(super) static CLUSTER_TRUST_BUNDLE_PROJECTION: Object = object(

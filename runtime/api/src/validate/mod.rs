@@ -3,6 +3,7 @@
 //! Every violation is reported, not only the first. The rules expect a pod that has been defaulted
 //! ([`crate::default_pod`]).
 
+mod access;
 mod addresses;
 mod affinity;
 mod annotations;

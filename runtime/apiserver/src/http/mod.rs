@@ -1,6 +1,7 @@
 //! The HTTP layer: connections, routing, content negotiation, and one handler for each verb.
 
 pub(crate) mod api;
+mod auth;
 mod body;
 mod container;
 pub(crate) mod credentials;

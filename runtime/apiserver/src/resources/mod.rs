@@ -1,5 +1,6 @@
 //! The table of served resources.
 
+pub(crate) mod access;
 mod budgets;
 mod config;
 mod endpoints;
@@ -25,11 +26,22 @@ pub static RESOURCES: &[&Resource] = &[
     &nodes::NODES,
     &pods::PODS,
     &config::SECRETS,
+    &access::SERVICE_ACCOUNTS,
     &services::SERVICES,
     &budgets::BUDGETS,
     &leases::LEASES,
     &endpoints::ENDPOINT_SLICES,
     &network_policies::NETWORK_POLICIES,
+    &access::SELF_SUBJECT_REVIEWS,
+    &access::TOKEN_REVIEWS,
+    &access::LOCAL_ACCESS_REVIEWS,
+    &access::SELF_ACCESS_REVIEWS,
+    &access::SELF_RULES_REVIEWS,
+    &access::ACCESS_REVIEWS,
+    &access::CLUSTER_ROLE_BINDINGS,
+    &access::CLUSTER_ROLES,
+    &access::ROLE_BINDINGS,
+    &access::ROLES,
     &metrics::NODE_METRICS,
     &metrics::POD_METRICS,
 ];

@@ -1,5 +1,6 @@
 //! The API over real sockets: with a plain HTTP client, and with the real `kubectl`.
 
+mod access;
 mod bad_input;
 mod changes;
 mod client;
