@@ -65,9 +65,8 @@ impl Body {
                     protobuf::Error::UnknownKind(kind) => {
                         ApiError::unsupported_media_type(&format!("application/json, application/yaml for {kind}"))
                     }
-                    protobuf::Error::Malformed => {
-                        ApiError::bad_request("the body is not a valid Kubernetes protobuf object")
-                    }
+                    protobuf::Error::Malformed => ApiError::bad_request(error.to_string()),
+                    protobuf::Error::TooLarge => ApiError::new(413, "RequestEntityTooLarge", error.to_string()),
                 })?;
                 Ok(RawObject { value, repeated: Vec::new() })
             }
