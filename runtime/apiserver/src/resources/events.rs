@@ -1,9 +1,14 @@
 //! Definition of the `events` resource for the generic request handlers.
 
+mod v1;
+mod view;
+
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
 use serde_json::{Value, json};
 
+pub(crate) use self::v1::EVENTS_V1;
+pub(crate) use self::view::EventsView;
 use super::typed::{self, CREATED, age, text};
 use crate::resource::{ALL_VERBS, Column, Resource};
 
@@ -20,18 +25,7 @@ pub(crate) static EVENTS: Resource = Resource {
     subresources: &[],
     strategy: typed::plain::<Event>(),
     lists: &[],
-    columns: &[
-        Column::text("Last Seen", "Time since the latest occurrence"),
-        Column::text("Type", "Normal or Warning"),
-        Column::text("Reason", "Machine-readable reason"),
-        Column::text("Object", "The involved object"),
-        Column::wide("Subobject", "The involved part of the object"),
-        Column::wide("Source", "The reporting component"),
-        Column::text("Message", "Human-readable description"),
-        Column::wide("First Seen", "Time since the first occurrence"),
-        Column { wide: true, ..Column::number("Count", "Number of occurrences") },
-        Column::wide("Name", "Name of the event"),
-    ],
+    columns: COLUMNS,
     row,
     selectable: &[
         "involvedObject.kind",
@@ -48,6 +42,19 @@ pub(crate) static EVENTS: Resource = Resource {
     ],
 };
 
+const COLUMNS: &[Column] = &[
+    Column::text("Last Seen", "Time since the latest occurrence"),
+    Column::text("Type", "Normal or Warning"),
+    Column::text("Reason", "Machine-readable reason"),
+    Column::text("Object", "The involved object"),
+    Column::wide("Subobject", "The involved part of the object"),
+    Column::wide("Source", "The reporting component"),
+    Column::text("Message", "Human-readable description"),
+    Column::wide("First Seen", "Time since the first occurrence"),
+    Column { wide: true, ..Column::number("Count", "Number of occurrences") },
+    Column::wide("Name", "Name of the event"),
+];
+
 fn row(event: &Value, now: Timestamp) -> Vec<Value> {
     let since = |pointers: &[&str]| {
         let known = pointers.iter().find(|pointer| !text(event, pointer, "").is_empty());
@@ -58,7 +65,7 @@ fn row(event: &Value, now: Timestamp) -> Vec<Value> {
     let host = text(event, "/source/host", "");
     let source = text(event, "/source/component", text(event, "/reportingComponent", ""));
     vec![
-        json!(since(&["/lastTimestamp", "/series/lastObservedTime", "/eventTime"])),
+        json!(since(&["/series/lastObservedTime", "/lastTimestamp", "/eventTime"])),
         json!(text(event, "/type", "")),
         json!(text(event, "/reason", "")),
         json!(object),
@@ -66,7 +73,7 @@ fn row(event: &Value, now: Timestamp) -> Vec<Value> {
         json!(if host.is_empty() { source.to_owned() } else { format!("{source}, {host}") }),
         json!(text(event, "/message", "").trim()),
         json!(since(&["/firstTimestamp", "/eventTime"])),
-        json!(event["count"].as_i64().unwrap_or(1)),
+        json!(event["series"]["count"].as_i64().or(event["count"].as_i64()).unwrap_or(1)),
         json!(text(event, "/metadata/name", "")),
     ]
 }
