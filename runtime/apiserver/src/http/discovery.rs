@@ -58,20 +58,37 @@ pub(crate) fn resources(group: &str, version: &str) -> Response {
     respond::json(200, &list)
 }
 
-/// Returns the named groups, excluding the core group.
+/// Returns the named groups, in the order of their first resources. Clients resolve an ambiguous name in this order.
 fn group_names() -> Vec<&'static str> {
-    let mut names: Vec<&str> =
-        RESOURCES.iter().map(|resource| resource.group).filter(|name| !name.is_empty()).collect();
-    names.dedup();
+    let mut names = Vec::new();
+    for resource in RESOURCES {
+        if !resource.group.is_empty() && !names.contains(&resource.group) {
+            names.push(resource.group);
+        }
+    }
     names
 }
 
-/// Returns the versions of a group.
+/// Returns the versions of a group, the preferred one first.
 fn versions(group: &str) -> Vec<&'static str> {
-    let mut versions: Vec<&str> =
-        RESOURCES.iter().filter(|resource| resource.group == group).map(|resource| resource.version).collect();
-    versions.dedup();
+    let mut versions = Vec::new();
+    for resource in RESOURCES {
+        if resource.group == group && !versions.contains(&resource.version) {
+            let index = versions.partition_point(|other| priority(other) > priority(resource.version));
+            versions.insert(index, resource.version);
+        }
+    }
     versions
+}
+
+/// Returns the key by which Kubernetes orders versions: stable before beta before alpha, then by their numbers.
+fn priority(version: &str) -> (u8, u32, u32) {
+    let number = |text: &str| text.trim_start_matches('v').parse().unwrap_or(0);
+    match (version.split_once("alpha"), version.split_once("beta")) {
+        (Some((major, minor)), _) => (0, number(major), number(minor)),
+        (_, Some((major, minor))) => (1, number(major), number(minor)),
+        _ => (2, number(version), 0),
+    }
 }
 
 fn api_group(name: &str) -> Value {

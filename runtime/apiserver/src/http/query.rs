@@ -33,10 +33,10 @@ impl Query {
         self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
-    /// Reads a boolean parameter. As in Kubernetes, any value other than `false` and `0` is true, including an empty
-    /// one.
+    /// Reads a boolean parameter. As in Kubernetes, `0` and `false` in any case are false, and every other value is true,
+    /// including an empty one.
     pub(crate) fn flag(&self, name: &str) -> bool {
-        self.all(name).next().is_some_and(|value| !matches!(value, "false" | "0"))
+        self.all(name).next().is_some_and(|value| value != "0" && !value.eq_ignore_ascii_case("false"))
     }
 
     /// Reads an integer parameter.

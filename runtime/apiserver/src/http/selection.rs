@@ -1,20 +1,23 @@
 //! Label and field selectors of a request.
 
+mod fields;
+
 use husk_core::field_selector::FieldSelector;
 use husk_core::selector::Selector;
 use serde_json::Value;
 
+use self::fields::FieldLabel;
 use crate::http::query::Query;
 use crate::metadata::labels;
 use crate::resource::Resource;
 use crate::status::ApiError;
 
 /// The selectors that an object must match.
-#[derive(Debug)]
 pub(crate) struct Selection {
-    resource: &'static Resource,
     labels: Option<Selector>,
     fields: Option<FieldSelector>,
+    /// The distinct labels in `fields`.
+    field_labels: Vec<FieldLabel>,
 }
 
 impl Selection {
@@ -24,11 +27,13 @@ impl Selection {
         let labels = labels.map_err(|error| ApiError::bad_request(format!("unable to parse requirement: {error}")))?;
         let fields = query.get("fieldSelector").map(FieldSelector::parse).transpose();
         let fields = fields.map_err(|error| ApiError::bad_request(format!("invalid field selector: {error}")))?;
-        let asked = || fields.iter().flat_map(FieldSelector::fields);
-        if let Some(unknown) = asked().find(|field| !resource.can_select(field)) {
-            return Err(ApiError::bad_request(format!("field label not supported: {unknown}")));
+        let mut field_labels: Vec<FieldLabel> = Vec::new();
+        for name in fields.iter().flat_map(FieldSelector::fields) {
+            if field_labels.iter().all(|label| label.name != name) {
+                field_labels.push(FieldLabel::new(resource, name)?);
+            }
         }
-        Ok(Self { resource, labels, fields })
+        Ok(Self { labels, fields, field_labels })
     }
 
     /// Returns whether the request has no selectors.
@@ -38,7 +43,8 @@ impl Selection {
 
     /// Returns whether an object matches the selectors.
     pub(crate) fn matches(&self, object: &Value) -> bool {
-        let by_field = |name: &str| self.resource.field(object, name).unwrap_or_default();
+        let values: Vec<_> = self.field_labels.iter().map(|label| (&label.name, label.value(object))).collect();
+        let by_field = |name: &str| values.iter().find(|(label, _)| *label == name).map_or("", |(_, value)| &**value);
         self.fields.as_ref().is_none_or(|selector| selector.matches(by_field))
             && self.labels.as_ref().is_none_or(|selector| selector.matches(&labels(object)))
     }

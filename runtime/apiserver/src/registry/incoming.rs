@@ -1,6 +1,8 @@
 //! Decoding of incoming objects: checks their kind, reports unknown fields, and sets their name and namespace from the
 //! request path.
 
+use std::borrow::Cow;
+
 use husk_api::RawObject;
 use serde_json::Value;
 
@@ -25,7 +27,7 @@ pub(crate) fn read(
     decoded: &RawObject,
     validation: FieldValidation,
 ) -> Result<(DecodedObject, Vec<String>), ApiError> {
-    let object = &decoded.value;
+    let object = &*with_default_kind(resource, &decoded.value);
     check_kind(resource, object)?;
     let version = resource.api_version();
     let decode_error = |why: &str| {
@@ -45,6 +47,17 @@ pub(crate) fn read(
             Ok((reading, warnings))
         }
     }
+}
+
+/// Sets `apiVersion` and `kind` from the request path if the object lacks them, as the Python client's objects do.
+fn with_default_kind<'a>(resource: &Resource, object: &'a Value) -> Cow<'a, Value> {
+    let mut object = Cow::Borrowed(object);
+    for (field, default) in [("apiVersion", resource.api_version()), ("kind", resource.kind.into())] {
+        if object.is_object() && (object[field].is_null() || object[field] == "") {
+            object.to_mut()[field] = default.into();
+        }
+    }
+    object
 }
 
 fn check_kind(resource: &Resource, object: &Value) -> Result<(), ApiError> {

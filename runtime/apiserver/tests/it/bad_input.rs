@@ -100,7 +100,7 @@ async fn malformed_bodies_are_rejected() {
         ("{", "application/json", 400),
         ("[]", "application/json", 400),
         ("null", "application/json", 400),
-        ("{}", "application/json", 400),
+        ("{}", "application/json", 422),
         ("{\"apiVersion\": \"v1\", \"kind\": \"Node\"}", "application/json", 400),
         ("{\"apiVersion\": \"v2\", \"kind\": \"Pod\"}", "application/json", 400),
         ("{\"apiVersion\": \"v1\", \"kind\": \"Pod\", \"metadata\": 5}", "application/json", 400),
