@@ -116,6 +116,11 @@ impl<'a> Writer<'a> {
         self.send(protocol::Message::Binary(data)).await
     }
 
+    /// Sends a text message.
+    pub(crate) async fn text(&mut self, text: String) -> Result<(), Error> {
+        self.send(protocol::Message::text(text)).await
+    }
+
     /// Answers a ping.
     pub async fn pong(&mut self, data: &[u8]) -> Result<(), Error> {
         self.send(protocol::Message::Pong(Bytes::copy_from_slice(data))).await

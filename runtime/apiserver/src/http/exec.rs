@@ -1,15 +1,17 @@
 //! The `exec` and `attach` subresources, over WebSocket.
 
+mod protocol;
+
 use std::time::Duration;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::header::{HeaderName, HeaderValue};
-use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 
+use self::protocol::Protocol;
 use crate::backend::{Attached, BoxFuture, Exit, Streams, Target, TerminalSize};
 use crate::http::api::Api;
 use crate::http::container;
@@ -20,9 +22,6 @@ use crate::http::upgrade::{self, Handshake};
 use crate::resource::Endpoint;
 use crate::status::ApiError;
 use crate::websocket::{self, Message, NORMAL_CLOSURE, Reader, Role, Writer};
-
-/// Supported subprotocols, newest first.
-const PROTOCOLS: [&str; 2] = ["v5.channel.k8s.io", "v4.channel.k8s.io"];
 
 /// Response header with the ID of the attached container instance. It is a Husk extension that other clients ignore.
 const CONTAINER_ID: HeaderName = HeaderName::from_static("husk-container-id");
@@ -63,7 +62,8 @@ pub(crate) async fn respond(
     if upgrade::is_spdy(request) {
         return Err(ApiError::bad_request("SPDY is not supported: use kubectl 1.30 or newer"));
     }
-    let handshake = Handshake::websocket(request, &PROTOCOLS)?;
+    let handshake = Handshake::websocket(request, &protocol::NAMES)?;
+    let protocol = Protocol::new(handshake.protocol);
     let tty = query.flag("tty");
     let (streams, ends) = pipes(requested, tty);
     let target = Target { pod: &pod, container: &name };
@@ -73,7 +73,7 @@ pub(crate) async fn respond(
         let Attached { container_id, exit } = api.backend().attach(target, tty, streams).await?;
         (Some(container_id), exit)
     };
-    upgrade::spawn(api, request, move |connection| serve(connection, ends, exit));
+    upgrade::spawn(api, request, move |connection| serve(connection, protocol, ends, exit));
     let mut response = handshake.response();
     if let Some(Ok(id)) = container_id.as_deref().map(HeaderValue::from_str) {
         response.headers_mut().insert(CONTAINER_ID, id);
@@ -108,21 +108,31 @@ fn pipes([stdin, stdout, stderr]: [bool; 3], tty: bool) -> (Streams, ClientStrea
 }
 
 /// Relays data between a client and a process until either ends.
-async fn serve<C: AsyncRead + AsyncWrite + Send>(connection: C, ends: ClientStreams, exit: BoxFuture<Exit>) {
+async fn serve<C: AsyncRead + AsyncWrite + Send>(
+    connection: C,
+    protocol: Protocol,
+    ends: ClientStreams,
+    exit: BoxFuture<Exit>,
+) {
     let (reader, writer) = tokio::io::split(connection);
     let (reader, writer) = (Reader::new(reader, Role::Server).await, Writer::new(writer, Role::Server).await);
     let (pings, pongs) = mpsc::channel(QUEUE_LENGTH);
     let ClientStreams { input, stdout, stderr } = ends;
     tokio::select! {
         // Reading ends when the client disconnects, which drops the process's future.
-        error = receive(reader, input, pings) => tracing::debug!(%error, "a client is gone"),
-        result = send(writer, stdout, stderr, pongs, exit) => if let Err(error) = result {
+        error = receive(reader, protocol, input, pings) => tracing::debug!(%error, "a client is gone"),
+        result = send(writer, protocol, stdout, stderr, pongs, exit) => if let Err(error) = result {
             tracing::debug!(%error, "a client is gone");
         },
     }
 }
 
-async fn receive(mut reader: Reader<'_>, mut input: Input, pings: mpsc::Sender<Bytes>) -> websocket::Error {
+async fn receive(
+    mut reader: Reader<'_>,
+    protocol: Protocol,
+    mut input: Input,
+    pings: mpsc::Sender<Bytes>,
+) -> websocket::Error {
     loop {
         let data = match reader.next().await {
             Ok(Message::Data(data)) => data,
@@ -134,22 +144,22 @@ async fn receive(mut reader: Reader<'_>, mut input: Input, pings: mpsc::Sender<B
             Ok(Message::Close) => return websocket::Error::Closed,
             Err(error) => return error,
         };
-        match data.split_first() {
-            Some((&STDIN, bytes)) if !bytes.is_empty() => {
+        match protocol.decode(&data) {
+            Some((STDIN, bytes)) if !bytes.is_empty() => {
                 if let Some(stdin) = &input.stdin
-                    && stdin.send(data.slice(1..)).await.is_err()
+                    && stdin.send(bytes).await.is_err()
                 {
                     // The process has closed its stdin.
                     input.stdin = None;
                 }
             }
-            Some((&RESIZE, size)) => {
-                if let (Some(resize), Ok(size)) = (&input.resize, serde_json::from_slice(size)) {
+            Some((RESIZE, size)) => {
+                if let (Some(resize), Ok(size)) = (&input.resize, serde_json::from_slice(&size)) {
                     // Drop the size if the queue is full. The next change sends a current one.
                     let _ = resize.try_send(size);
                 }
             }
-            Some((&CLOSE, [STDIN])) => input.stdin = None,
+            Some((CLOSE, channel)) if *channel == [STDIN] => input.stdin = None,
             _ => {}
         }
     }
@@ -157,6 +167,7 @@ async fn receive(mut reader: Reader<'_>, mut input: Input, pings: mpsc::Sender<B
 
 async fn send(
     mut writer: Writer<'_>,
+    protocol: Protocol,
     mut stdout: Option<mpsc::Receiver<Bytes>>,
     mut stderr: Option<mpsc::Receiver<Bytes>>,
     mut pongs: mpsc::Receiver<Bytes>,
@@ -171,11 +182,11 @@ async fn send(
         }
         tokio::select! {
             piece = next_chunk(&mut stdout) => match piece {
-                Some(bytes) => writer.channel(STDOUT, &bytes).await?,
+                Some(bytes) => protocol.send(&mut writer, STDOUT, &bytes).await?,
                 None => stdout = None,
             },
             piece = next_chunk(&mut stderr) => match piece {
-                Some(bytes) => writer.channel(STDERR, &bytes).await?,
+                Some(bytes) => protocol.send(&mut writer, STDERR, &bytes).await?,
                 None => stderr = None,
             },
             Some(data) = pongs.recv() => {
@@ -188,11 +199,9 @@ async fn send(
         }
         drain_timeout.as_mut().reset(tokio::time::Instant::now() + DRAIN_TIMEOUT);
     }
-    let outcome = outcome.unwrap_or(Exit::Code(0));
-    let mut status = BytesMut::new().writer();
-    // Writing to memory can't fail.
-    let _ = serde_json::to_writer(&mut status, &exit_status(&outcome));
-    writer.channel(ERROR, &status.into_inner()).await?;
+    if let Some(message) = protocol.exit_message(&outcome.unwrap_or(Exit::Code(0))) {
+        protocol.send(&mut writer, ERROR, message.as_bytes()).await?;
+    }
     writer.close(NORMAL_CLOSURE).await
 }
 
@@ -201,27 +210,6 @@ async fn next_chunk(stream: &mut Option<mpsc::Receiver<Bytes>>) -> Option<Bytes>
     match stream {
         Some(stream) => stream.recv().await,
         None => std::future::pending().await,
-    }
-}
-
-fn exit_status(exit: &Exit) -> Value {
-    match exit {
-        Exit::Code(0) => json!({"metadata": {}, "status": "Success"}),
-        Exit::Code(code) => json!({
-            "metadata": {},
-            "status": "Failure",
-            "message": format!("command terminated with non-zero exit code: exit status {code}"),
-            "reason": "NonZeroExitCode",
-            "details": {"causes": [{"reason": "ExitCode", "message": code.to_string()}]},
-        }),
-        Exit::Failed(why) => json!({
-            "metadata": {},
-            "status": "Failure",
-            "message": why,
-            "reason": "InternalError",
-            "details": {"causes": [{"message": why}]},
-            "code": 500,
-        }),
     }
 }
 
@@ -243,7 +231,16 @@ mod tests {
             std::future::pending::<()>().await;
         });
         let exit: BoxFuture<Exit> = Box::pin(std::future::ready(Exit::Code(0)));
-        send(Writer::new(connection, Role::Server).await, Some(pieces), None, pongs, exit).await.expect("a client");
+        send(
+            Writer::new(connection, Role::Server).await,
+            Protocol::new("v5.channel.k8s.io"),
+            Some(pieces),
+            None,
+            pongs,
+            exit,
+        )
+        .await
+        .expect("a client");
         let mut received = Vec::new();
         tokio::io::AsyncReadExt::read_to_end(&mut client, &mut received).await.expect("an end");
         assert_eq!(received.windows(4).filter(|frame| *frame == [0x82, 2, STDOUT, b'x']).count(), 4);

@@ -1,6 +1,10 @@
 //! The `log` subresource.
 
+mod websocket;
+
 use bytes::{BufMut, Bytes, BytesMut};
+use hyper::Request;
+use hyper::body::Incoming;
 use jiff::{SignedDuration, Timestamp};
 use tokio::sync::mpsc;
 
@@ -10,6 +14,7 @@ use crate::http::container;
 use crate::http::query::Query;
 use crate::http::respond::{self, Response};
 use crate::http::route::Location;
+use crate::http::upgrade::{self, Handshake};
 use crate::status::ApiError;
 
 /// Number of chunks buffered for a client. The container's log does not wait for a slower client.
@@ -69,25 +74,35 @@ impl LogOptions {
     }
 }
 
-/// Handles a log request.
-pub(crate) async fn serve(api: &Api, location: &Location, query: &Query) -> Result<Response, ApiError> {
+/// Handles a log request, with a chunked response or over WebSocket.
+pub(crate) async fn serve(
+    api: &Api,
+    location: &Location,
+    query: &Query,
+    request: &mut Request<Incoming>,
+) -> Result<Response, ApiError> {
     let pod = container::pod(api, location).await?;
     let name = container::resolve_name(&pod, query.get("container"))?;
     let options = LogOptions::from_query(query)?;
     let previous = query.flag("previous");
     container::check_has_log(&pod, &name, previous)?;
+    let handshake = upgrade::is_websocket(request).then(|| Handshake::websocket(request, &websocket::PROTOCOLS));
+    let handshake = handshake.transpose()?;
     let target = Target { pod: &pod, container: &name };
     let source = api.backend().logs(target, previous, query.flag("follow")).await?;
     let (chunks, receiver) = mpsc::channel(QUEUE_LENGTH);
-    let api = api.clone();
+    let server = api.clone();
     tokio::spawn(async move {
         tokio::select! {
             // An error means only that the client disconnected or the byte limit was reached.
             _ = send(source, &options, Sink { chunks, remaining_bytes: options.limit }) => {}
-            () = api.ended() => {}
+            () = server.ended() => {}
         }
     });
-    Ok(respond::stream("text/plain", receiver))
+    let Some(handshake) = handshake else { return Ok(respond::stream("text/plain", receiver)) };
+    let protocol = handshake.protocol;
+    upgrade::spawn(api, request, move |connection| websocket::serve(connection, protocol, receiver));
+    Ok(handshake.response())
 }
 
 /// Signals that the client disconnected or the byte limit was reached.

@@ -30,16 +30,22 @@ pub(crate) struct Handshake {
 }
 
 impl Handshake {
-    /// Validates a WebSocket upgrade and selects the first of `protocols` that the client offers.
+    /// Validates a WebSocket upgrade and selects the client's first subprotocol that is in `protocols`. The empty name
+    /// in `protocols` accepts a client that requests no subprotocol.
     pub(crate) fn websocket(request: &Request<Incoming>, protocols: &[&'static str]) -> Result<Self, ApiError> {
         check_upgrade(request, "websocket")?;
         let key = values(request, SEC_WEBSOCKET_KEY).next().unwrap_or_default();
         if !contains(request, SEC_WEBSOCKET_VERSION, "13") || key.is_empty() {
             return Err(ApiError::bad_request("only WebSocket version 13 is supported"));
         }
-        let offered = protocols.iter().find(|protocol| contains(request, SEC_WEBSOCKET_PROTOCOL, protocol));
-        let protocol = offered.ok_or_else(|| {
-            ApiError::bad_request(format!("no requested subprotocol is supported; use one of {}", protocols.join(", ")))
+        let mut offered: Vec<&str> = values(request, SEC_WEBSOCKET_PROTOCOL).filter(|name| !name.is_empty()).collect();
+        if offered.is_empty() {
+            offered.push("");
+        }
+        let protocol = offered.iter().find_map(|name| protocols.iter().find(|protocol| *protocol == name));
+        let protocol = protocol.ok_or_else(|| {
+            let named: Vec<&str> = protocols.iter().copied().filter(|name| !name.is_empty()).collect();
+            ApiError::bad_request(format!("no requested subprotocol is supported; use one of {}", named.join(", ")))
         })?;
         Ok(Self { protocol, accept: Some(websocket::accept(key)) })
     }
@@ -71,7 +77,9 @@ impl Handshake {
             if self.accept.is_some() { ("websocket", SEC_WEBSOCKET_PROTOCOL) } else { (SPDY, STREAM_PROTOCOL) };
         headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
         headers.insert(UPGRADE, HeaderValue::from_static(upgrade));
-        headers.insert(protocol_header, HeaderValue::from_static(self.protocol));
+        if !self.protocol.is_empty() {
+            headers.insert(protocol_header, HeaderValue::from_static(self.protocol));
+        }
         if let Some(Ok(accept)) = self.accept.as_deref().map(HeaderValue::from_str) {
             headers.insert(SEC_WEBSOCKET_ACCEPT, accept);
         }
@@ -82,6 +90,11 @@ impl Handshake {
 /// Returns whether the request is for an upgrade to SPDY.
 pub(crate) fn is_spdy(request: &Request<Incoming>) -> bool {
     contains(request, UPGRADE, SPDY)
+}
+
+/// Returns whether the request is for an upgrade to WebSocket.
+pub(crate) fn is_websocket(request: &Request<Incoming>) -> bool {
+    check_upgrade(request, "websocket").is_ok()
 }
 
 /// Spawns a task that runs `session` on the upgraded connection, until it returns or the server shuts down.

@@ -52,8 +52,8 @@ impl Session {
             .header("connection", "keep-alive, Upgrade")
             .header("upgrade", "WebSocket")
             .header("sec-websocket-version", "13")
-            .header("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ==")
-            .header("sec-websocket-protocol", protocol);
+            .header("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ==");
+        let request = if protocol.is_empty() { request } else { request.header("sec-websocket-protocol", protocol) };
         let mut response = client.open(request.body(Full::default()).expect("a request")).await;
         if response.status() != 101 {
             let code = response.status().as_u16();
@@ -61,7 +61,8 @@ impl Session {
             return Err((code, serde_json::from_slice(&bytes).expect("a status")));
         }
         assert_eq!(response.headers()["sec-websocket-accept"], "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
-        assert_eq!(response.headers()["sec-websocket-protocol"], protocol);
+        let selected = response.headers().get("sec-websocket-protocol").map(|name| name.to_str().expect("text"));
+        assert_eq!(selected, Some(protocol).filter(|name| !name.is_empty()));
         Ok(Self(TokioIo::new(hyper::upgrade::on(&mut response).await.expect("a connection"))))
     }
 
@@ -251,5 +252,54 @@ async fn attach_streams_new_output() {
     let (stdout, _, status) = session.end().await;
     assert_eq!(stdout, "8\n9\n");
     assert_eq!(status["status"], "Success");
+    server.shut_down().await;
+}
+
+#[tokio::test]
+async fn exec_supports_old_subprotocols() {
+    let server = Server::start().await;
+    let client = server.client();
+    client.post(PODS, &shell_pod("web", "while :; do sleep 0.05; done")).await.ok();
+    wait_for_phase(&client, WEB, "Running").await;
+    let path = |script: &str| format!("{WEB}/exec?command=sh&command=-c&command={script}&stdin=1&stdout=1");
+    for protocol in ["", "channel.k8s.io", "v2.channel.k8s.io", "v3.channel.k8s.io"] {
+        // Success is not reported, and a failure is reported as text.
+        let mut session = Session::open(&client, &path("echo+hi"), protocol).await.expect("a session");
+        assert_eq!(session.end().await, ("hi\n".into(), String::new(), Value::Null));
+        let mut session = Session::open(&client, &path("exit+3"), protocol).await.expect("a session");
+        assert_eq!(session.next().await, (2, "\x03command terminated with non-zero exit code: exit status 3".into()));
+    }
+    for (protocol, last_opcode) in [("base64.channel.k8s.io", 8), ("v4.base64.channel.k8s.io", 1)] {
+        let mut session = Session::open(&client, &path("head+-n1"), protocol).await.expect("a session");
+        session.send(1, b"0aGkK").await;
+        assert_eq!(session.next().await, (1, "1aGkK".into()));
+        assert_eq!(session.next().await.0, last_opcode);
+    }
+    server.shut_down().await;
+}
+
+#[tokio::test]
+async fn logs_are_served_over_websocket() {
+    let server = Server::start().await;
+    let client = server.client();
+    let gate = Gate::new(&server);
+    client.post(PODS, &shell_pod("web", &format!("{}; echo hi", gate.wait()))).await.ok();
+    wait_for_phase(&client, WEB, "Running").await;
+    let path = format!("{WEB}/log?follow=true");
+    assert_eq!(Session::open(&client, &path, "other").await.err().map(|(code, _)| code), Some(400));
+    let mut sessions = Vec::new();
+    for (protocol, opcode, line) in [("", 2, "hi\n"), ("binary.k8s.io", 2, "hi\n"), ("base64.binary.k8s.io", 1, "aGkK")]
+    {
+        let mut session = Session::open(&client, &path, protocol).await.expect("a session");
+        assert_eq!(session.next().await, (opcode, Bytes::new()));
+        session.send(9, b"ping").await;
+        assert_eq!(session.next().await, (10, "ping".into()));
+        sessions.push((session, opcode, line));
+    }
+    gate.open();
+    for (mut session, opcode, line) in sessions {
+        assert_eq!(session.next().await, (opcode, line.into()));
+        assert_eq!(session.next().await.0, 8);
+    }
     server.shut_down().await;
 }
