@@ -201,7 +201,9 @@ fn metrics_parse_strictly_and_match_the_kubelet() {
         {"name": "A", "valueFrom": {"configMapKeyRef": {"name": "missing", "key": "a"}}}]}]});
     world.create("lost", &lost);
     let text = world.until("all metrics exist", |world| {
-        let text = world.get("/metrics")?.body;
+        let stream = std::os::unix::net::UnixStream::connect(world.path("husk.sock")).ok()?;
+        let accept = "Accept: application/openmetrics-text\r\n";
+        let text = crate::client::send_request_over(stream, accept, "GET", "/metrics", None)?.body;
         let is_measured = text.contains("container_cpu_usage_seconds_total{");
         (text.contains("CreateContainerConfigError") && is_measured).then_some(text)
     });
@@ -228,9 +230,9 @@ fn metrics_parse_strictly_and_match_the_kubelet() {
         |suffix: &str| samples.iter().filter(|(s, _)| s == suffix).map(|(_, (_, value))| *value).collect::<Vec<_>>();
     let buckets = values("_bucket");
     assert!(buckets.is_sorted() && buckets.last() == values("_count").last(), "{samples:?}");
-    // Every other metric has the prefix `process_` or `husk_`.
+    // Every other metric has the prefix `process_`, `husk_` or `kube_pod_`.
     for name in families.keys() {
         let is_known = KUBELET_METRICS.iter().chain([&PROBE_TIMES]).any(|(known, ..)| known == name);
-        assert!(is_known || name.starts_with("process_") || name.starts_with("husk_"), "{name}");
+        assert!(is_known || ["process_", "husk_", "kube_pod_"].iter().any(|prefix| name.starts_with(prefix)), "{name}");
     }
 }

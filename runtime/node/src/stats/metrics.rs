@@ -3,6 +3,7 @@
 mod machine;
 mod network;
 mod pods;
+mod restarts;
 mod usage;
 
 use std::fmt;

@@ -17,6 +17,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Metric, Registry};
 
+use super::restarts::Restarts;
 use crate::updates::NodeUpdate;
 
 /// Buckets for pod start durations, in seconds: upstream's, plus smaller ones for Wasm modules.
@@ -109,6 +110,7 @@ pub(super) struct Pods {
     started_containers_errors: Family<ErrorLabels, Counter>,
     start_durations: Histogram,
     start_times: Family<ContainerLabels, Gauge<f64, AtomicU64>>,
+    restarts: Restarts,
     http_fallbacks: Counter,
     /// A counter that is registered as a gauge, because upstream's name has no `_total` suffix.
     evictions: Family<SignalLabels, Gauge>,
@@ -209,6 +211,7 @@ impl Pods {
                 "Start time of the container since unix epoch in seconds",
                 Family::default(),
             ),
+            restarts: Restarts::new(registry),
             http_fallbacks: add(
                 registry,
                 "kubelet_lifecycle_handler_http_fallbacks",
@@ -298,6 +301,7 @@ impl Pods {
 
     fn observe_status(&mut self, at: Instant, uid: &PodUid, status: &PodStatus) {
         let Some(known) = self.known.get_mut(uid) else { return };
+        self.restarts.observe(uid, &known.namespace, &known.name, status);
         let before = known.counts;
         let has_sandbox = !status.pod_ips.is_empty() && !status.phase.is_terminal();
         let mut counts = Counts { sandboxes: i64::from(has_sandbox), ..Counts::default() };
@@ -349,6 +353,7 @@ impl Pods {
 
     fn forget(&mut self, pod: &PodUid) {
         let Some(known) = self.known.remove(pod) else { return };
+        self.restarts.forget(pod);
         // Series without a UID label may now belong to a new pod with the same name.
         let has_successor =
             self.known.values().any(|other| other.name == known.name && other.namespace == known.namespace);
