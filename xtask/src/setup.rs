@@ -1,5 +1,7 @@
 //! `cargo xtask setup`: installs the prerequisites of the other tasks.
 
+mod conda;
+
 use std::env;
 use std::fs;
 use std::path::PathBuf;
@@ -35,10 +37,11 @@ Debian's g++.
 
 Tests: cargo-nextest, kubectl 1.30 or newer and docker-registry are used from the PATH
 or else placed in ~/.cache/husk; Debian's iproute2, e2fsprogs, mount, util-linux, bsdutils,
-procps, systemd, curl, dnsmasq-base, mosquitto and mosquitto-clients are installed if a
+procps, systemd, curl, dnsmasq-base, mosquitto, mosquitto-clients and tmux are installed if a
 program of theirs is missing. pip installs the Kubernetes client for Python into a virtual
-environment in ~/.cache/husk. Tests that need a program which cannot be obtained are
-skipped; under CI=true that is an error.",
+environment in ~/.cache/husk. Helm and k9s are used from the PATH, or else installed there
+from conda-forge with micromamba, mamba or conda. Tests that need a program which cannot be
+obtained are skipped; under CI=true that is an error.",
     run: |arguments| {
         reject_extra_args(arguments)?;
         install_all()
@@ -67,6 +70,7 @@ const TEST_PROGRAMS: &[(&str, &str)] = &[
     ("mount", "mount"),
     ("script", "bsdutils"),
     ("systemd-analyze", "systemd"),
+    ("tmux", "tmux"),
     ("unshare", "util-linux"),
 ];
 
@@ -82,6 +86,7 @@ pub(crate) fn install_all() -> Result<()> {
     optional("kubectl", kubectl())?;
     optional(PYTHON_CLIENT.name, python_client())?;
     optional(REGISTRY, registry())?;
+    conda::PROGRAMS.iter().try_for_each(|(program, package)| optional(program, conda::install(program, package)))?;
     TEST_PROGRAMS
         .iter()
         .try_for_each(|(program, package)| optional(program, debian::program(program, package).map(drop)))

@@ -31,6 +31,12 @@ const RUN_SETUP: &str = "run `cargo xtask setup`";
 pub const KUBECTL: Prerequisite = Prerequisite { name: "kubectl 1.30 or newer", remedy: RUN_SETUP };
 /// The Kubernetes client for Python, in the virtual environment that `cargo xtask setup` creates.
 pub const PYTHON_CLIENT: Prerequisite = Prerequisite { name: "the Kubernetes client for Python", remedy: RUN_SETUP };
+/// The package manager for Kubernetes.
+pub const HELM: Prerequisite = Prerequisite { name: "helm", remedy: RUN_SETUP };
+/// The terminal user interface for Kubernetes.
+pub const K9S: Prerequisite = Prerequisite { name: "k9s", remedy: RUN_SETUP };
+/// The terminal multiplexer.
+pub const TMUX: Prerequisite = Prerequisite { name: "tmux", remedy: RUN_SETUP };
 /// The registry of the Distribution project.
 pub const REGISTRY: Prerequisite = Prerequisite { name: "docker-registry", remedy: RUN_SETUP };
 /// The HTTP client.

@@ -1,0 +1,27 @@
+//! Installs the test programs that Debian does not package, from conda-forge.
+
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use husk_prerequisites::find_program;
+
+use crate::run::{cache_dir, run, which};
+
+/// Each program with its package and the version that the tests were written for.
+pub(super) const PROGRAMS: &[(&str, &str)] = &[("helm", "kubernetes-helm=4.2.0"), ("k9s", "k9s=0.50.18")];
+
+/// Installs a package into the cache, unless its program is available.
+pub(super) fn install(program: &str, package: &str) -> Result<()> {
+    if find_program(program).is_some() {
+        return Ok(());
+    }
+    let installer = ["micromamba", "mamba", "conda"].into_iter().find_map(which);
+    let installer = installer.with_context(|| format!("put {program}, micromamba, mamba or conda on the PATH"))?;
+    // `find_program` searches the layout of an unpacked Debian package.
+    let prefix = cache_dir()?.join(program).join("usr");
+    eprintln!("setup: installing {package} into {}", prefix.display());
+    let mut create = Command::new(installer);
+    create.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge", "--prefix"]);
+    run(create.arg(prefix).arg(package))?;
+    find_program(program).map(drop).with_context(|| format!("{package} was installed but does not contain {program}"))
+}
