@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::metadata::{is_removable, now};
 use crate::objects::event_correlator::Correlator;
-use crate::resources::EVENTS;
+use crate::resources::{EVENTS, EventsView};
 use crate::storage::changes::Watch;
 use crate::storage::{Expected, Key, Page, Scope, Shared, Storage, StorageError, revision_of};
 
@@ -25,6 +25,8 @@ pub struct Objects {
     storage: Arc<dyn Storage>,
     /// Resources that have their own storage.
     others: Vec<(Arc<str>, Arc<dyn Storage>)>,
+    /// The storage of `events.k8s.io`, which has no objects of its own.
+    events_view: Arc<EventsView>,
     /// Number of events created.
     pub(crate) events: Arc<AtomicUsize>,
     /// Aggregation and rate-limiting state for events.
@@ -37,6 +39,7 @@ impl Objects {
     /// Creates an object store on top of a storage.
     pub fn new(storage: Arc<dyn Storage>) -> Self {
         Self {
+            events_view: Arc::new(EventsView(storage.clone())),
             storage,
             others: Vec::new(),
             events: Arc::default(),
@@ -49,12 +52,18 @@ impl Objects {
     /// out the flash.
     #[must_use]
     pub fn with(mut self, resource: &str, storage: Arc<dyn Storage>) -> Self {
+        if resource == EVENTS.plural {
+            self.events_view = Arc::new(EventsView(storage.clone()));
+        }
         self.others.push((resource.into(), storage));
         self
     }
 
     /// Returns the storage of a resource.
     pub fn storage(&self, resource: &str) -> &dyn Storage {
+        if resource == EventsView::RESOURCE {
+            return &*self.events_view;
+        }
         let other = self.others.iter().find(|(name, _)| **name == *resource);
         other.map_or(&*self.storage, |(_, storage)| &**storage)
     }
@@ -76,7 +85,7 @@ impl Objects {
 
     /// Creates an object. Fails with a conflict if it already exists.
     pub async fn create(&self, key: &Key, object: Value) -> Result<Shared, StorageError> {
-        if &*key.resource == EVENTS.plural {
+        if [EVENTS.plural, EventsView::RESOURCE].contains(&&*key.resource) {
             self.collect_old_events().await?;
         }
         self.storage(&key.resource).put(key, Expected::Absent, object).await

@@ -5,7 +5,6 @@ use hyper::header::{ACCEPT, CONTENT_TYPE};
 use hyper::{Method, Request};
 use serde_json::json;
 
-use crate::backend::Metrics;
 use crate::http::api::Api;
 use crate::http::body::Body;
 use crate::http::negotiate::form;
@@ -13,7 +12,7 @@ use crate::http::query::Query;
 use crate::http::request::ObjectRequest;
 use crate::http::respond::{self, Response};
 use crate::http::route::{Location, Route, route};
-use crate::http::{discovery, exec, health, logs, openapi, port_forward, read, stream, timeline, write};
+use crate::http::{discovery, exec, health, logs, metrics, openapi, port_forward, read, stream, timeline, write};
 use crate::resource::Endpoint;
 use crate::status::ApiError;
 
@@ -40,7 +39,7 @@ impl Api {
         match route {
             Route::Version => respond::json(200, &self.version()),
             Route::Metrics => match self.backend().metrics() {
-                Some(Metrics { content_type, text }) => respond::bytes(200, content_type, text.into()),
+                Some(found) => metrics::serve(found, accept),
                 None => respond::error(&ApiError::no_such_path()),
             },
             Route::CoreVersions => discovery::core(accept),
@@ -48,7 +47,7 @@ impl Api {
             Route::Group(group) => discovery::group(group),
             Route::Resources { group, version } => discovery::resources(group, version),
             Route::OpenApiIndex => openapi::index(),
-            Route::OpenApi { group, version } => openapi::document(group, version),
+            Route::OpenApi { group, version } => openapi::document(group, version, request.uri().query()),
             Route::OpenApiV2 => openapi::v2(),
             Route::Objects(_) | Route::Health { .. } => respond::error(&ApiError::no_such_path()),
         }
@@ -75,7 +74,7 @@ impl Api {
         // Streaming subresources do not use content negotiation.
         match endpoint {
             Endpoint::Timeline => return timeline::serve(self, &location, &query),
-            Endpoint::Log => return logs::serve(self, &location, &query).await,
+            Endpoint::Log => return logs::serve(self, &location, &query, request).await,
             Endpoint::Attach if port_forward::is_target(&location) => {
                 return port_forward::respond(self, &location, &query, request).await;
             }

@@ -9,6 +9,7 @@ mod dispatch;
 mod exec;
 mod health;
 mod logs;
+mod metrics;
 mod negotiate;
 mod openapi;
 mod port_forward;

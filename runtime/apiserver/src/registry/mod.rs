@@ -29,7 +29,7 @@ pub use self::incoming::FieldValidation;
 pub(crate) use self::patch::Patch;
 
 /// Namespaces that always exist and cannot be deleted.
-const SYSTEM_NAMESPACES: [&str; 3] = ["default", "kube-node-lease", "kube-system"];
+const SYSTEM_NAMESPACES: [&str; 4] = ["default", "kube-node-lease", "kube-public", "kube-system"];
 
 /// Creates, updates and deletes objects in this process, with the same results as a request to the API server.
 ///
@@ -161,7 +161,7 @@ impl Registry {
         eviction::evict(self, PODS.key(namespace, name), options).await
     }
 
-    /// Creates `default`, `kube-node-lease` and `kube-system` unless they exist.
+    /// Creates `default`, `kube-node-lease`, `kube-public` and `kube-system` unless they exist.
     pub async fn create_default_namespaces(&self) -> Result<(), StorageError> {
         for name in SYSTEM_NAMESPACES {
             let mut namespace = serde_json::json!({

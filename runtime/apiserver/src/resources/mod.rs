@@ -26,6 +26,7 @@ pub static RESOURCES: &[&Resource] = &[
     &pods::PODS,
     &config::SECRETS,
     &services::SERVICES,
+    &events::EVENTS_V1,
     &budgets::BUDGETS,
     &leases::LEASES,
     &endpoints::ENDPOINT_SLICES,
@@ -37,7 +38,7 @@ pub static RESOURCES: &[&Resource] = &[
 pub(crate) use budgets::BUDGETS;
 pub use config::{CONFIG_MAPS, SECRETS};
 pub use endpoints::{ENDPOINT_SLICES, ENDPOINTS};
-pub(crate) use events::EVENTS;
+pub(crate) use events::{EVENTS, EventsView};
 pub(crate) use leases::LEASES;
 pub use metrics::{NODE_METRICS, POD_METRICS};
 pub use namespaces::NAMESPACES;

@@ -3,8 +3,10 @@
 mod bad_input;
 mod changes;
 mod client;
+mod conventions;
 mod deletion;
 mod endpoints;
+mod events;
 mod kubectl;
 mod kubectl_pods;
 mod kubectl_services;
@@ -12,6 +14,7 @@ mod objects;
 mod port_forward;
 mod processes;
 mod registry;
+mod schemas;
 mod server;
 mod services;
 mod streams;
