@@ -16,6 +16,7 @@ HERE = Path(__file__).resolve().parent
 #: Directory of the Kubernetes version in the crate k8s-openapi.
 CRATE_MODULE = "v1_37"
 REFERENCE = "#/components/schemas/"
+LOCAL_REFERENCE = "io.k8s.api.core.v1.LocalObjectReference"
 
 #: The letter in protobuf.txt and the schema of each type that is not an ordinary struct.
 SCALARS: dict[str, tuple[str, Json]] = {
@@ -64,9 +65,12 @@ class Types:
     def struct(self, name: str) -> Struct:
         if name not in self.structs:
             struct = self.go.struct(name) or Struct(name)
-            known = {field.name for field in struct.fields}
-            added = [self.added_field(name, text) for text in self.additions.get(name, [])]
-            struct.fields += [field for field in added if field.name not in known]
+            known = {field.name: field for field in struct.fields}
+            for added in (self.added_field(name, text) for text in self.additions.get(name, [])):
+                if added.name in known:
+                    known[added.name].extensions = added.extensions | known[added.name].extensions
+                else:
+                    struct.fields.append(added)
             self.structs[name] = struct
         return self.structs[name]
 
@@ -159,8 +163,10 @@ def struct_schema(types: Types, name: str, kind: str | None) -> Json:
     schema: Json = {"type": "object", "description": known.get("description", types.struct(name).description)}
     if properties:
         schema["properties"] = properties
-    # The crate marks `metadata` as required, but upstream does not.
-    if required := [field for field in known.get("required", []) if field != "metadata"]:
+    # The crate marks `metadata` and the name of a local reference as required, but upstream does not.
+    reference = types.struct(LOCAL_REFERENCE).fields[0]
+    optional = {field.name for field in fields if field.name == "metadata" or field is reference}
+    if required := [field for field in known.get("required", []) if field not in optional]:
         schema["required"] = required
     if kind:
         group, version, short = ["", *kind.split("/")][-3:]
