@@ -203,7 +203,7 @@ async fn invalid_patches_are_rejected() {
         (JSON_PATCH, json!([{"op": "remove", "path": "/bogus"}]), 422),
         (JSON_PATCH, json!([{"op": "replace", "path": "", "value": 5}]), 400),
         (JSON_PATCH, json!([{"op": "replace", "path": "/metadata", "value": 5}]), 400),
-        (JSON_PATCH, json!([{"op": "remove", "path": "/kind"}]), 400),
+        (JSON_PATCH, json!([{"op": "replace", "path": "/kind", "value": "Node"}]), 400),
         (STRATEGIC, json!([]), 400),
         (STRATEGIC, json!({"spec": {"containers": [{"image": "nameless"}]}}), 400),
         (STRATEGIC, json!({"kind": "Node"}), 400),

@@ -201,7 +201,7 @@ async fn legacy_and_aggregated_discovery_agree() {
     assert_eq!(new, old);
     assert!(old.contains(&"pods/ephemeralcontainers") && old.contains(&"pods/eviction"));
     let groups = client.get("/apis").await.ok();
-    assert_eq!(groups["groups"][0]["preferredVersion"]["groupVersion"], "policy/v1");
+    assert!(list(&groups["groups"]).iter().any(|group| group["preferredVersion"]["groupVersion"] == "policy/v1"));
     assert_eq!(client.get("/apis/policy").await.ok()["name"], "policy");
     assert_eq!(client.get("/apis/policy/v1").await.ok()["resources"][0]["shortNames"], json!(["pdb"]));
     assert_eq!(client.get("/apis/policy/v2").await.error().0, 404);

@@ -133,7 +133,54 @@ async fn apply_merges_lists_by_key() {
         let mut names: Vec<&str> = merged.split(' ').collect();
         names.sort_unstable();
         assert_eq!(names, ["a", "c", "example.com/b", "example.com/other"]);
-        assert_eq!(kubectl.with_input(&["apply", "-f", "-"], &second).await.ok(), "service/web unchanged\n");
+        let before = kubectl.json(&["get", "service", "web"]).await;
+        kubectl.with_input(&["apply", "-f", "-"], &second).await.ok();
+        assert_eq!(kubectl.json(&["get", "service", "web"]).await, before);
+        server.shut_down().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn apply_follows_nested_patch_strategies() {
+    let deployment = |strategy: &str, volume: Value, env: Value| {
+        let container = json!({"name": "main", "image": "shell", "env": env, "resources": {"limits": {"cpu": "1"}}});
+        let labels = json!({"app": "web"});
+        let template =
+            json!({"metadata": {"labels": labels}, "spec": {"containers": [container], "volumes": [volume]}});
+        let spec = json!({"selector": {"matchLabels": labels}, "strategy": {"type": strategy}, "template": template});
+        json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"}, "spec": spec}).to_string()
+    };
+    for program in kubectl::oldest_and_newest() {
+        let server = Server::start().await;
+        let kubectl = Kubectl::new(&program, server.address);
+        let first = deployment("RollingUpdate", json!({"name": "data"}), json!([{"name": "OLD"}]));
+        kubectl.with_input(&["apply", "-f", "-"], &first).await.ok();
+        assert_eq!(kubectl.with_input(&["apply", "-f", "-"], &first).await.ok(), "deployment.apps/web unchanged\n");
+        kubectl.run(&["set", "env", "deployment/web", "FOREIGN=1"]).await.ok();
+        // Only `retainKeys` removes the defaulted `rollingUpdate` and `emptyDir`, which would be invalid now.
+        let second =
+            deployment("Recreate", json!({"name": "data", "secret": {"secretName": "s"}}), json!([{"name": "NEW"}]));
+        let applied = kubectl.with_input(&["apply", "-f", "-"], &second).await;
+        assert_eq!((applied.code, applied.err.as_str()), (0, ""));
+        let spec = kubectl.json(&["get", "deployment", "web"]).await["spec"].take();
+        assert_eq!(spec["strategy"], json!({"type": "Recreate"}));
+        let env = &spec["template"]["spec"]["containers"][0]["env"];
+        assert_eq!(*env, json!([{"name": "NEW"}, {"name": "FOREIGN", "value": "1"}]));
+        server.shut_down().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn kubectl_creates_workloads() {
+    for program in kubectl::oldest_and_newest() {
+        let server = Server::start().await;
+        let kubectl = Kubectl::new(&program, server.address);
+        kubectl.run(&["create", "deployment", "web", "--image=shell", "--replicas=0", "--port=80"]).await.ok();
+        assert_eq!(kubectl.json(&["get", "deployment", "web"]).await["spec"]["replicas"], 0);
+        kubectl.run(&["create", "cronjob", "daily", "--image=shell", "--schedule=0 0 * * *", "--", "date"]).await.ok();
+        kubectl.run(&["create", "job", "now", "--from=cronjob/daily"]).await.ok();
+        let jobs = kubectl.json(&["get", "jobs", "--field-selector=status.successful=0"]).await;
+        assert_eq!(jobs["items"][0]["spec"]["template"]["spec"]["containers"][0]["command"], json!(["date"]));
         server.shut_down().await;
     }
 }
