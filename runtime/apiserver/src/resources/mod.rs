@@ -14,6 +14,7 @@ mod nodes;
 mod pods;
 mod services;
 mod typed;
+pub(crate) mod workloads;
 
 use crate::resource::{ListMerge, Resource};
 
@@ -25,9 +26,19 @@ pub static RESOURCES: &[&Resource] = &[
     &namespaces::NAMESPACES,
     &nodes::NODES,
     &pods::PODS,
+    &workloads::POD_TEMPLATES,
+    &workloads::REPLICATION_CONTROLLERS,
     &config::SECRETS,
     &access::SERVICE_ACCOUNTS,
     &services::SERVICES,
+    &workloads::CONTROLLER_REVISIONS,
+    &workloads::DAEMON_SETS,
+    &workloads::DEPLOYMENTS,
+    &workloads::REPLICA_SETS,
+    &workloads::STATEFUL_SETS,
+    &workloads::CRON_JOBS,
+    &workloads::JOBS,
+    &events::EVENTS_V1,
     &budgets::BUDGETS,
     &leases::LEASES,
     &endpoints::ENDPOINT_SLICES,
@@ -49,7 +60,7 @@ pub static RESOURCES: &[&Resource] = &[
 pub(crate) use budgets::BUDGETS;
 pub use config::{CONFIG_MAPS, SECRETS};
 pub use endpoints::{ENDPOINT_SLICES, ENDPOINTS};
-pub(crate) use events::EVENTS;
+pub(crate) use events::{EVENTS, EventsView};
 pub(crate) use leases::LEASES;
 pub use metrics::{NODE_METRICS, POD_METRICS};
 pub use namespaces::NAMESPACES;
@@ -63,7 +74,11 @@ pub(crate) use typed::put;
 
 /// Returns the rules by which server-side apply merges the lists of a resource and tracks their owners.
 pub(crate) fn apply_lists(resource: &Resource) -> &'static [(&'static str, ListMerge)] {
-    if resource.kind == SERVICES.kind { services::APPLY_LISTS } else { resource.lists }
+    if resource.kind == SERVICES.kind {
+        services::APPLY_LISTS
+    } else {
+        workloads::apply_lists(resource).unwrap_or(resource.lists)
+    }
 }
 
 /// Returns the resource with the given group, version and plural name.
