@@ -97,3 +97,21 @@ async fn invalid_labels_are_rejected() {
     assert_eq!(label(&server.client(), "audit-version", "1.30").await.code, 422);
     server.shut_down().await;
 }
+
+#[tokio::test]
+async fn violating_templates_are_accepted_with_a_warning() {
+    let server = Server::start().await;
+    let client = server.client();
+    label(&client, "enforce", "baseline").await.ok();
+    let spec =
+        json!({"hostNetwork": true, "restartPolicy": "Never", "containers": [{"name": "main", "image": "shell"}]});
+    let job = json!({"template": {"spec": spec}});
+    let cron_job = json!({"schedule": "@daily", "jobTemplate": {"spec": job}});
+    for (kind, plural, spec) in [("Job", "jobs", job), ("CronJob", "cronjobs", cron_job)] {
+        let object = json!({"apiVersion": "batch/v1", "kind": kind, "metadata": {"name": "a"}, "spec": spec});
+        let created = client.post(&format!("/apis/batch/v1/namespaces/default/{plural}"), &object).await;
+        let expected = r#"would violate PodSecurity \"baseline:latest\": host namespaces (hostNetwork=true)"#;
+        assert!(created.code == 201 && created.warnings().concat().contains(expected), "{created:?}");
+    }
+    server.shut_down().await;
+}
