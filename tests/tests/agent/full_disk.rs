@@ -123,6 +123,7 @@ fn assert_all_stored(world: &World, accepted: &[String]) {
     let list = world.get(CONFIG_MAPS).expect("a response").ok();
     let mut names: Vec<_> =
         list["items"].as_array().expect("items").iter().map(|item| &item["metadata"]["name"]).collect();
+    names.retain(|name| *name != "kube-root-ca.crt");
     let mut expected: Vec<Value> = accepted.iter().map(|name| json!(name)).collect();
     names.sort_by_key(|name| name.to_string());
     expected.sort_by_key(Value::to_string);

@@ -262,7 +262,8 @@ fn is_deleting(pod: &Value) -> bool {
 fn list(socket: &Path, kind: Kind) -> Option<Vec<Value>> {
     let response = send_request(socket, "GET", &kind.path(""), None)?;
     let list: Value = serde_json::from_str(&response.body).ok()?;
-    Some(list["items"].as_array().unwrap_or_else(|| panic!("{response:?}")).clone())
+    let items = list["items"].as_array().unwrap_or_else(|| panic!("{response:?}"));
+    Some(items.iter().filter(|item| item["metadata"]["name"] != "kube-root-ca.crt").cloned().collect())
 }
 
 fn all_objects(socket: &Path) -> BTreeMap<(Kind, String), Value> {

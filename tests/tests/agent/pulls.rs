@@ -244,6 +244,18 @@ fn credentials_come_from_the_pod_and_from_the_node() {
     world.wait_until_running("right");
     assert!(!world.log().contains("hunter2") && !world.log().contains(PASSWORD), "{}", world.log());
 
+    // A pod without pull secrets uses those of its ServiceAccount.
+    let account = json!({
+        "apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "puller"},
+        "imagePullSecrets": [{"name": "right"}],
+    });
+    world.send("POST", "/api/v1/namespaces/default/serviceaccounts", &account).ok();
+    registry.push("team/account", "1", &Image::sleeper("account"));
+    let mut spec = pod_with_image(&registry.name("team/account:1"), "");
+    spec["serviceAccountName"] = "puller".into();
+    world.create("account", &spec);
+    world.wait_until_running("account");
+
     // The node's credentials apply to all pods and to `husk image pull`.
     registry.push("team/own", "1", &Image::sleeper("own"));
     let file = world.path("docker.json");

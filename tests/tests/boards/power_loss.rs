@@ -90,7 +90,8 @@ fn pods_and_data_survive_twenty_power_cuts() {
                 "cut {cuts}: {before:?}, then {after:?}"
             );
         }
-        assert_eq!(board.request("GET", CONFIG_MAPS, None).ok()["items"].as_array().map(Vec::len), Some(written));
+        let own = format!("{CONFIG_MAPS}?fieldSelector=metadata.name!=kube-root-ca.crt");
+        assert_eq!(board.request("GET", &own, None).ok()["items"].as_array().map(Vec::len), Some(written));
         before = after;
     }
     board.power_off();

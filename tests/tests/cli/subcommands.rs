@@ -165,12 +165,13 @@ fn delete_reports_and_removes_only_named_objects() {
     assert_eq!(dry, "configmap \"others\" deleted (server dry run)\n");
     let result = agent.with_input(&["delete", "-f", "-"], SETTINGS);
     assert_eq!(result.ok(), "configmap \"settings\" deleted\n");
-    assert_eq!(agent.husk(&["get", "cm", "-o", "name"]).ok(), "configmap/others\n");
+    let own = "--field-selector=metadata.name!=kube-root-ca.crt";
+    assert_eq!(agent.husk(&["get", "cm", own, "-o", "name"]).ok(), "configmap/others\n");
     let both = agent.husk(&["delete", "cm", "settings", "others"]);
     assert_eq!((both.code, both.out.as_str()), (1, "configmap \"others\" deleted\n"));
     assert_eq!(both.err, "Error from server (NotFound): configmaps \"settings\" not found\n");
     agent.husk(&["delete", "cm", "settings", "--ignore-not-found"]).ok();
-    let none = agent.husk(&["get", "cm"]);
+    let none = agent.husk(&["get", "cm", own]);
     assert_eq!((none.code, none.err.as_str()), (0, "No resources found in default namespace.\n"));
 }
 
