@@ -116,7 +116,7 @@ impl Kubelet {
         let exit = |instance, outcome| Input::Exited { instance, outcome, message: String::new() };
         match action {
             Action::SetUp { pod, attempt } => {
-                self.schedule(now, 10, Input::SandboxReady { pod, attempt, ips: Vec::new() })
+                self.schedule(now, 10, Input::SandboxReady { pod, attempt, ips: vec!["10.0.0.2".into()] })
             }
             Action::PullImage { instance } if self.image(&instance) == "missing" && !self.is_repaired => {
                 self.schedule(
