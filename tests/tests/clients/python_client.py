@@ -1,7 +1,6 @@
 """Uses an agent as programs use the Python client. The argument is the address without authentication."""
 
 import datetime
-import ssl
 import sys
 
 import websocket
@@ -67,7 +66,7 @@ log = websocket.create_connection(
     origin=origin,
     header={"Authorization": token},
     subprotocols=["binary.k8s.io"],
-    sslopt={"context": ssl.create_default_context(cafile=settings.ssl_ca_cert)},
+    sslopt={"ca_certs": settings.ssl_ca_cert, "server_hostname": settings.tls_server_name},
     timeout=TIMEOUT,
 )
 assert [log.recv(), log.recv()] == [b"", b"hello\n"]
