@@ -15,8 +15,8 @@ fn curl(host: &str, token: &str, path: &str) -> String {
 #[test]
 fn pod_calls_the_api_as_its_account() {
     let Some(mut site) = Site::start("") else { return };
-    let volume = "volumes: [{name: t, projected: {sources: [{serviceAccountToken: {path: api}}, \
-                  {serviceAccountToken: {path: vault, audience: vault}}]}}]";
+    let volume = "serviceAccountName: default, volumes: [{name: t, projected: {sources: [\
+                  {serviceAccountToken: {path: api}}, {serviceAccountToken: {path: vault, audience: vault}}]}}]";
     let container = "image: busybox, command: [sleep, '100000'], volumeMounts: [{name: t, mountPath: /var/run}]";
     site.run("client", &pod("client", "client", volume, container));
     let token = format!("{DIR}/token");
@@ -55,7 +55,12 @@ fn token_follows_the_account() {
         let spec = json!({"serviceAccountName": name, "containers": [container]});
         json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec})
     };
-    let account = |name: &str, automount: bool| json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": name}, "automountServiceAccountToken": automount});
+    let account = |name: &str, automount: bool| {
+        json!({
+            "apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": name},
+            "automountServiceAccountToken": automount,
+        })
+    };
     site.send("POST", ACCOUNTS, &account("quiet", false)).ok();
     for name in ["late", "quiet"] {
         site.send("POST", crate::world::PODS, &sleeper(name)).ok();
