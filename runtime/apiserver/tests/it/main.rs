@@ -21,3 +21,4 @@ mod services;
 mod streams;
 mod until;
 mod watches;
+mod workloads;
