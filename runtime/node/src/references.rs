@@ -11,6 +11,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use tokio::sync::watch;
 
+use crate::service_accounts::ServiceAccounts;
 use crate::volumes::{BoundClaim, ClaimError, Claims, bind_standalone};
 
 /// A source of the objects that pods refer to. Its methods are called on the kubelet's main task and must not block.
@@ -41,6 +42,11 @@ pub trait References: Send + Sync + 'static {
     /// of its pod.
     fn creates_ephemeral_claims(&self) -> bool {
         false
+    }
+
+    /// Returns the source of ServiceAccounts, or `None` if there is no API that pods could call.
+    fn service_accounts(&self) -> Option<Arc<dyn ServiceAccounts>> {
+        None
     }
 
     /// Returns the labels of the namespaces, by name.

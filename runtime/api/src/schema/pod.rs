@@ -31,7 +31,7 @@ pub(super) static POD_SPEC: Object = object(
         field("activeDeadlineSeconds", Int64),
         field("affinity", Object(&AFFINITY)).warned_standalone(PENDING_UNLESS_MATCHED),
         field("automountServiceAccountToken", Bool)
-            .warned("there are no service accounts: the `namespace` file is mounted, but no token")
+            .warned_standalone("there are no service accounts: the `namespace` file is mounted, but no token")
             .except(&["false"]),
         field("containers", List(&Object(&CONTAINER))),
         field("dnsConfig", Object(&POD_DNS_CONFIG)),
@@ -71,8 +71,8 @@ pub(super) static POD_SPEC: Object = object(
         field("schedulingGroup", Object(&POD_SCHEDULING_GROUP))
             .warned_standalone("`husk run` ignores the group, but an agent with the gate GenericWorkload waits for it"),
         field("securityContext", Object(&POD_SECURITY_CONTEXT)),
-        field("serviceAccount", Str).warned("there are no service accounts"),
-        field("serviceAccountName", Str).warned("there are no service accounts"),
+        field("serviceAccount", Str).warned_standalone("there are no service accounts"),
+        field("serviceAccountName", Str).warned_standalone("there are no service accounts"),
         field("setHostnameAsFQDN", Bool),
         field("shareProcessNamespace", Bool).warned("WebAssembly modules have no process namespace"),
         field("subdomain", Str),

@@ -31,7 +31,7 @@ pub use self::incoming::FieldValidation;
 pub(crate) use self::patch::Patch;
 
 /// Namespaces that always exist and cannot be deleted.
-const SYSTEM_NAMESPACES: [&str; 3] = ["default", "kube-node-lease", "kube-system"];
+const SYSTEM_NAMESPACES: [&str; 4] = ["default", "kube-node-lease", "kube-public", "kube-system"];
 
 /// Creates, updates and deletes objects in this process, with the same results as a request to the API server.
 ///
@@ -164,7 +164,7 @@ impl Registry {
         eviction::evict(self, PODS.key(namespace, name), options).await
     }
 
-    /// Creates `default`, `kube-node-lease` and `kube-system`, and the system PriorityClasses, unless they exist.
+    /// Creates the system namespaces, such as `default`, and the system PriorityClasses, unless they exist.
     pub async fn create_default_namespaces(&self) -> Result<(), StorageError> {
         priority_classes::create_system_classes(&self.objects).await;
         for name in SYSTEM_NAMESPACES {

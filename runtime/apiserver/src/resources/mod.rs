@@ -1,5 +1,6 @@
 //! The table of served resources.
 
+pub(crate) mod access;
 mod budgets;
 mod config;
 mod endpoints;
@@ -33,6 +34,7 @@ pub static RESOURCES: &[&Resource] = &[
     &storage::PERSISTENT_VOLUME_CLAIMS,
     &storage::PERSISTENT_VOLUMES,
     &config::SECRETS,
+    &access::SERVICE_ACCOUNTS,
     &services::SERVICES,
     &workloads::CONTROLLER_REVISIONS,
     &workloads::DAEMON_SETS,
@@ -41,6 +43,7 @@ pub static RESOURCES: &[&Resource] = &[
     &workloads::STATEFUL_SETS,
     &workloads::CRON_JOBS,
     &workloads::JOBS,
+    &events::EVENTS_V1,
     &budgets::BUDGETS,
     &leases::LEASES,
     &endpoints::ENDPOINT_SLICES,
@@ -51,6 +54,16 @@ pub static RESOURCES: &[&Resource] = &[
     &scheduling::COMPOSITE_POD_GROUPS,
     &scheduling::RUNTIME_CLASSES,
     &storage::STORAGE_CLASSES,
+    &access::SELF_SUBJECT_REVIEWS,
+    &access::TOKEN_REVIEWS,
+    &access::LOCAL_ACCESS_REVIEWS,
+    &access::SELF_ACCESS_REVIEWS,
+    &access::SELF_RULES_REVIEWS,
+    &access::ACCESS_REVIEWS,
+    &access::CLUSTER_ROLE_BINDINGS,
+    &access::CLUSTER_ROLES,
+    &access::ROLE_BINDINGS,
+    &access::ROLES,
     &metrics::NODE_METRICS,
     &metrics::POD_METRICS,
 ];
@@ -58,7 +71,7 @@ pub static RESOURCES: &[&Resource] = &[
 pub use budgets::BUDGETS;
 pub use config::{CONFIG_MAPS, SECRETS};
 pub use endpoints::{ENDPOINT_SLICES, ENDPOINTS};
-pub(crate) use events::EVENTS;
+pub(crate) use events::{EVENTS, EventsView};
 pub(crate) use leases::LEASES;
 pub use metrics::{NODE_METRICS, POD_METRICS};
 pub use namespaces::NAMESPACES;

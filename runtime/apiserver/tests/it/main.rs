@@ -1,10 +1,13 @@
 //! The API over real sockets: with a plain HTTP client, and with the real `kubectl`.
 
+mod access;
 mod bad_input;
 mod changes;
 mod client;
+mod conventions;
 mod deletion;
 mod endpoints;
+mod events;
 mod kubectl;
 mod kubectl_pods;
 mod kubectl_services;
@@ -13,6 +16,7 @@ mod placement;
 mod port_forward;
 mod processes;
 mod registry;
+mod schemas;
 mod server;
 mod services;
 mod storage;

@@ -4,6 +4,7 @@ mod claims;
 mod machine;
 mod network;
 mod pods;
+mod restarts;
 mod usage;
 
 use std::fmt;
