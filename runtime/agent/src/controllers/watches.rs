@@ -58,7 +58,12 @@ impl Watches {
             scope: resource.scope(None),
             watch: None,
         };
-        Self { objects, store, sources: WATCHED.iter().map(source).collect() }
+        let mut sources: Vec<Source> = WATCHED.iter().map(source).collect();
+        // Pods are listed last, because the manager keeps less of a pod if it knows that its Job is finished.
+        if let Some(pods) = sources.iter().position(|source| source.resource.kind == PODS.kind) {
+            sources[pods..].rotate_left(1);
+        }
+        Self { objects, store, sources }
     }
 
     pub(super) fn served(&self) -> Vec<ServedKind> {
@@ -90,8 +95,7 @@ impl Watches {
                 let polled = watch.next().as_mut().poll(&mut Context::from_waker(Waker::noop()));
                 match polled {
                     Poll::Ready(change) => source.deliver(change, manager),
-                    Poll::Pending if watch.revision() >= end => break,
-                    Poll::Pending => tokio::task::yield_now().await,
+                    Poll::Pending => break,
                 }
                 delivered += 1;
                 if delivered.is_multiple_of(OBJECTS_PER_TURN) {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::find;
 use super::garbage::list;
 use super::index::{Entry, Index, JOB_TRACKING};
-use crate::json::{self, items, pairs};
+use crate::json::{self, pairs};
 use crate::kinds::{self, CRON_JOB, JOB, POD, REPLICATION_CONTROLLER, STATEFUL_SET};
 use crate::template::json_reference;
 use crate::{Kind, Write};
@@ -17,11 +17,7 @@ const MAX_BURST: usize = 32;
 
 /// Returns the writes that adopt and release objects for `owner`. They precede any other work of its controller.
 pub(super) fn claim(index: &Index, entry: &Entry, owner: &Value, loaded: &[&Value]) -> Vec<Write> {
-    let is_finished = |condition: &Value| {
-        condition["status"] == "True" && (condition["type"] == "Complete" || condition["type"] == "Failed")
-    };
-    let is_finished_job = entry.kind == JOB && items(&owner["status"]["conditions"]).iter().any(is_finished);
-    if entry.kind == CRON_JOB || is_finished_job || json::is_deleted(owner) {
+    if entry.kind == CRON_JOB || entry.is_finished_job || json::is_deleted(owner) {
         return Vec::new();
     }
     let Some(selector) = selector(entry.kind, owner) else { return Vec::new() };

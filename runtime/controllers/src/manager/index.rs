@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::tags::{self, Tag};
 use crate::json::{self, items, number, text};
-use crate::kinds::POD;
+use crate::kinds::{JOB, POD};
 use crate::{Kind, PodInfo, Target};
 
 pub(super) const ORPHAN: &str = "orphan";
@@ -58,7 +58,9 @@ pub(super) struct Entry {
     pub(super) offers: Box<[Tag]>,
     /// Tags of the objects that the controller of this object needs in addition to its own.
     pub(super) wants: Box<[Tag]>,
-    /// The summary of a pod, unless it is a mirror pod.
+    /// Whether the object is a Job with a terminal condition.
+    pub(super) is_finished_job: bool,
+    /// The summary of a pod, unless it is a mirror pod or its Job no longer needs it.
     pub(super) pod: Option<Box<PodInfo>>,
 }
 
@@ -81,8 +83,13 @@ impl Entry {
             true if json::has_finalizer(object, FOREGROUND) => Deletion::Foreground,
             true => Deletion::Requested,
         };
+        let is_terminal = |condition: &Value| {
+            condition["status"] == "True" && (condition["type"] == "Complete" || condition["type"] == "Failed")
+        };
+        let is_finished_job = kind == JOB && items(&object["status"]["conditions"]).iter().any(is_terminal);
         Self {
             kind,
+            is_finished_job,
             namespace: text(&metadata["namespace"]).into(),
             name: json::name(object).into(),
             version: text(&metadata["resourceVersion"]).into(),
@@ -92,7 +99,7 @@ impl Entry {
             owners: items(&metadata["ownerReferences"]).iter().filter(|_| !is_mirror).map(owner).collect(),
             is_tracked: kind == POD && json::has_finalizer(object, JOB_TRACKING),
             offers: if is_mirror { Box::default() } else { tags::offers(kind, object).into() },
-            wants: tags::wants(kind, object).into(),
+            wants: if is_finished_job { Box::default() } else { tags::wants(kind, object).into() },
             pod: (kind == POD && !is_mirror).then(|| Box::new(PodInfo::from_json(object))),
         }
     }
@@ -152,6 +159,16 @@ impl Index {
             self.links.remove(&(link, tag, uid.clone()));
         }
         Some(entry)
+    }
+
+    /// Drops the summary of a pod that a finished Job has released. It is most of the memory for such a Job.
+    pub(super) fn compact(&mut self, uid: &str) {
+        let job = self.get(uid).filter(|entry| !entry.is_tracked).and_then(|entry| self.get(&entry.controller()?.uid));
+        if job.is_some_and(|job| job.is_finished_job)
+            && let Some(entry) = self.entries.get_mut(uid)
+        {
+            entry.pod = None;
+        }
     }
 
     /// Returns the objects with a link to a tag. Tags can collide, so the caller must check the objects.

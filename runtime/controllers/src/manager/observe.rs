@@ -32,7 +32,14 @@ impl Manager {
             }
         }
         self.changed(&uid, before.as_deref(), Some(&entry));
+        let has_finished = entry.is_finished_job && before.is_none_or(|before| !before.is_finished_job);
         self.index.insert(&uid, entry);
+        self.index.compact(&uid);
+        if has_finished {
+            for pod in self.index.children(&uid).map(|(pod, _)| pod.clone()).collect::<Vec<_>>() {
+                self.index.compact(&pod);
+            }
+        }
     }
 
     /// Records that an object was removed.
@@ -67,7 +74,7 @@ impl Manager {
             if !entry.owners.is_empty() || entry.is_tracked || entry.deletion != Deletion::NotRequested {
                 self.queue.push(Role::Collect, uid);
             }
-            if before.is_none_or(|before| !before.pod.as_deref().is_some_and(PodInfo::is_finished)) {
+            if before.is_none_or(|before| !before.pod.as_deref().is_some_and(|pod| failure(pod).is_some())) {
                 self.record_pod_failure(entry);
             }
         }
@@ -104,15 +111,23 @@ impl Manager {
         }
     }
 
-    /// Counts a pod that has finished although it should run forever. A Job has a back-off of its own.
+    /// Counts a pod that has ended although it should run forever. A Job has a back-off of its own.
     fn record_pod_failure(&mut self, entry: &Entry) {
-        if let Some(pod) = entry.pod.as_ref().filter(|pod| pod.is_finished() && !pod.is_deleted())
+        if let Some(reason) = entry.pod.as_deref().and_then(failure)
             && let Some(owner) = entry.controller()
             && self.index.get(&owner.uid).is_some_and(|owner| owner.kind != JOB)
         {
-            let cause =
-                format!("pod {} ({})", entry.name, if pod.reason.is_empty() { &pod.phase } else { &pod.reason });
+            let cause = format!("pod {} ({reason})", entry.name);
             self.failed_pods.push((owner.uid.clone(), entry.sequence, cause));
         }
     }
+}
+
+/// Returns the reason why the node has ended a pod, if it has.
+fn failure(pod: &PodInfo) -> Option<&str> {
+    // A pod that tolerates a `NoExecute` taint for zero seconds is admitted and then deleted at once.
+    let tainted = pod.condition("DisruptionTarget").filter(|condition| condition.reason == "DeletionByTaintManager");
+    let reason = if pod.reason.is_empty() { &pod.phase } else { &pod.reason };
+    let finished = (pod.is_finished() && !pod.is_deleted()).then_some(reason);
+    tainted.map(|condition| &condition.reason).or(finished).map(String::as_str)
 }
