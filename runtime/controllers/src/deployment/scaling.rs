@@ -47,12 +47,16 @@ impl Rollout<'_> {
         let min_available = self.replicas - self.max_unavailable;
         // Old pods that are not available go first, as long as enough old pods remain to reach the minimum again.
         let mut removable = self.old_replicas() + self.sets[new].available() - min_available;
-        let mut sizes: Vec<(usize, i64)> = Vec::new();
-        for index in self.old_indexes() {
-            let set = &self.sets[index];
-            let removed = (set.replicas - set.available()).min(removable).max(0);
-            removable -= removed;
-            sizes.push((index, set.replicas - removed));
+        let mut sizes: Vec<(usize, i64)> = self.old_indexes().map(|index| (index, self.sets[index].replicas)).collect();
+        // Pods that are not even ready precede those that only wait for `minReadySeconds`.
+        for keeps_ready in [true, false] {
+            for (index, size) in &mut sizes {
+                let counts = self.sets[*index].counts;
+                let kept = if keeps_ready { counts.ready } else { counts.available };
+                let removed = (*size - kept).min(removable).max(0);
+                removable -= removed;
+                *size -= removed;
+            }
         }
         let mut spare = self.total(Set::available) - min_available;
         for (index, size) in sizes {

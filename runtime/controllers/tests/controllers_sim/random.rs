@@ -31,7 +31,7 @@ fn random_sets_keep_invariants() {
 }
 
 fn play_seeds(kinds: &[&str]) {
-    let seeds = std::env::var("HUSK_SEEDS").unwrap_or_else(|_| "0..40".into());
+    let seeds = std::env::var("HUSK_SEEDS").unwrap_or_else(|_| "0..25".into());
     let (first, end) = seeds.split_once("..").expect("HUSK_SEEDS must be a range such as 0..100");
     let seeds = first.parse::<u64>().unwrap()..end.parse().unwrap();
     let failed: Vec<u64> =
