@@ -74,7 +74,7 @@ impl Manager {
             if !entry.owners.is_empty() || entry.is_tracked || entry.deletion != Deletion::NotRequested {
                 self.queue.push(Role::Collect, uid);
             }
-            if before.is_none_or(|before| !before.pod.as_deref().is_some_and(|pod| failure(pod).is_some())) {
+            if before.is_none_or(|before| before.pod.as_deref().is_none_or(|pod| failure(pod).is_none())) {
                 self.record_pod_failure(entry);
             }
         }
