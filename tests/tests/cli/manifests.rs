@@ -134,7 +134,8 @@ fn check_run_apply_and_create_accept_the_same_file() {
         assert_eq!(result.err.matches("privileged: it has no effect").count(), 1, "{arguments:?}: {result:?}");
         assert_eq!(result.err.contains("\"b\" has no effect without an agent"), arguments[0] == "run", "{result:?}");
         let outdated = file.replace("policy/v1", "policy/v1beta1");
-        let err = agent.with_input(arguments, &outdated).failed();
+        let crate::agent::CommandOutput { code, err, .. } = agent.with_input(arguments, &outdated);
+        assert_ne!(code, 0, "{arguments:?}");
         assert!(err.contains("error: apiVersion: PodDisruptionBudget of policy/v1beta1 is not supported"), "{err}");
     }
 }
