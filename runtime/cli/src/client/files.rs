@@ -109,10 +109,7 @@ impl Files {
                 errors.extend(read.errors);
             } else {
                 // An object of a mistyped kind cannot be identified.
-                let is_type = |error: &Problem| {
-                    let field = error.path.split('.').find(|part| !part.starts_with("items["));
-                    matches!(field, Some("kind" | "apiVersion"))
-                };
+                let is_type = |error: &Problem| matches!(path_in_object(&error.path), "kind" | "apiVersion");
                 errors.extend(read.errors.into_iter().filter(is_type));
             }
         }
@@ -123,9 +120,8 @@ impl Files {
         if objects.is_empty() {
             return Err(Failure::other("no objects passed: the files given with -f contain none"));
         }
-        let server_warnings =
-            warnings.into_iter().map(|warning| format!("{}: {}", warning.path, warning.message)).collect();
-        Ok((objects, server_warnings))
+        let as_server = |warning: &Problem| format!("{}: {}", path_in_object(&warning.path), warning.message);
+        Ok((objects, warnings.iter().map(as_server).collect()))
     }
 
     fn paths(&self) -> Result<Vec<PathBuf>, Failure> {
@@ -172,6 +168,14 @@ impl Files {
         let placed = served(self.objects()?, resources).into_iter().map(resolve).collect::<Result<Vec<_>, _>>()?;
         Ok(placed.into_iter().map(|placed| (placed.target, placed.namespace)).collect())
     }
+}
+
+/// Returns a field path without the leading `items[N]` of the lists that contain the object.
+fn path_in_object(mut path: &str) -> &str {
+    while let Some((_, rest)) = path.strip_prefix("items[").and_then(|rest| rest.split_once("].")) {
+        path = rest;
+    }
+    path
 }
 
 /// Returns the objects without those of kinds that Husk does not serve, and prints a warning for each of them.
