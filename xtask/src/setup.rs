@@ -39,9 +39,8 @@ Tests: cargo-nextest, kubectl 1.30 or newer and docker-registry are used from th
 or else placed in ~/.cache/husk; Debian's iproute2, e2fsprogs, mount, util-linux, bsdutils,
 procps, systemd, curl, dnsmasq-base, mosquitto, mosquitto-clients and tmux are installed if a
 program of theirs is missing. pip installs the Kubernetes client for Python into a virtual
-environment in ~/.cache/husk. Helm and k9s are used from the PATH, or else installed there
-from conda-forge with micromamba, mamba or conda. Tests that need a program which cannot be
-obtained are skipped; under CI=true that is an error.",
+environment in ~/.cache/husk. Tests that need a program which cannot be obtained are
+skipped; under CI=true that is an error.",
     run: |arguments| {
         reject_extra_args(arguments)?;
         install_all()
@@ -86,10 +85,14 @@ pub(crate) fn install_all() -> Result<()> {
     optional("kubectl", kubectl())?;
     optional(PYTHON_CLIENT.name, python_client())?;
     optional(REGISTRY, registry())?;
-    conda::PROGRAMS.iter().try_for_each(|(program, package)| optional(program, conda::install(program, package)))?;
     TEST_PROGRAMS
         .iter()
         .try_for_each(|(program, package)| optional(program, debian::program(program, package).map(drop)))
+}
+
+/// Installs Helm and k9s, which only the step `clients` needs.
+pub(crate) fn clients() -> Result<()> {
+    conda::PROGRAMS.iter().try_for_each(|(program, package)| optional(program, conda::install(program, package)))
 }
 
 /// Turns the failure to install a prerequisite of some tests into a warning, except under CI.

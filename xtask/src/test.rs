@@ -41,6 +41,8 @@ Without a STEP, runs the default tier, or with --all every step. The steps, in o
   sim          two million steps of random pods in virtual time (--all: ten million)
   guest-tests  the guests' own tests, compiled for this machine
   install      (--all) install husk outside the checkout and run pods with it
+  clients      (--all) test the agent with Helm and k9s, which micromamba, mamba or conda
+               installs unless they are on the PATH, and with the Python client
   compat       (--all) compile the released examples, guests and board crates
   boards       test one emulated Linux board and one microcontroller (--all: every board)
   conformance  check that each claimed row has a test that passed, and docs/conformance.md
@@ -51,7 +53,7 @@ prerequisite is missing is skipped, or fails under CI=true.",
     run: test,
 };
 
-/// The test target that only `--all` runs.
+/// The test target of the installation tests, which only `--all` runs.
 pub(crate) const INSTALL: &str = "install";
 
 /// How much is tested.
@@ -100,6 +102,7 @@ const STEPS: &[Step] = &[
     Step::new("sim", Tier::Default, |run| simulate(run.tier)),
     Step::new("guest-tests", Tier::Default, Run::guest_tests),
     Step::new(INSTALL, Tier::All, |run| run.suite(&Suite::target(INSTALL))),
+    Step::new("clients", Tier::All, |run| setup::clients().and_then(|()| run.suite(&Suite::target("clients")))),
     Step::new("compat", Tier::All, |_| compat::check()),
     Step::new(BOARDS, Tier::Default, Run::board_tests),
     Step::new("conformance", Tier::Default, |_| conformance(true)),
