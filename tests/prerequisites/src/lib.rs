@@ -32,9 +32,9 @@ pub const KUBECTL: Prerequisite = Prerequisite { name: "kubectl 1.30 or newer", 
 /// The Kubernetes client for Python, in the virtual environment that `cargo xtask setup` creates.
 pub const PYTHON_CLIENT: Prerequisite = Prerequisite { name: "the Kubernetes client for Python", remedy: RUN_SETUP };
 /// The package manager for Kubernetes.
-pub const HELM: Prerequisite = Prerequisite { name: "helm", remedy: RUN_SETUP };
+pub const HELM: Prerequisite = Prerequisite { name: "helm", remedy: "run `cargo xtask test clients`" };
 /// The terminal user interface for Kubernetes.
-pub const K9S: Prerequisite = Prerequisite { name: "k9s", remedy: RUN_SETUP };
+pub const K9S: Prerequisite = Prerequisite { name: "k9s", remedy: "run `cargo xtask test clients`" };
 /// The terminal multiplexer.
 pub const TMUX: Prerequisite = Prerequisite { name: "tmux", remedy: RUN_SETUP };
 /// The registry of the Distribution project.
