@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::namespace::{NODE, NODE_V6};
 use crate::peers::{STUCK, connect, curl, has_curl};
-use crate::site::{Site, pod};
+use crate::site::{Site, named_server, pod, service};
 use crate::world::restarts;
 
 /// Returns a web server with a host port, given by its fields.
@@ -171,4 +171,45 @@ fn flood_is_charged_to_its_target() {
     drop(flood);
     site.until("it serves again", |_| status("http://127.0.0.1:8002/").ok());
     assert_eq!(restarts(&site.pod("small").expect("it exists")), 0);
+}
+
+// spec: NET-02
+#[test]
+fn host_port_may_equal_the_container_port() {
+    let Some(mut site) = Site::start("").filter(|_| has_curl()) else { return };
+    site.run("before", &named_server("before", "before", "", 8080));
+    let published = named_server("web", "web", "", 8080);
+    site.run("web", &published.replace("containerPort: 8080", "containerPort: 8080, hostPort: 8080"));
+    site.run("after", &named_server("after", "after", "", 8080));
+    assert_eq!(curl(&[&format!("http://{NODE}:8080/")]).as_deref(), Ok("web"));
+    // The port is still exclusive on the node.
+    site.apply(&service("late", "type: LoadBalancer, selector: {app: after}, ports: [{port: 8080}]"));
+    site.event("late", "FailedToListen", "the port is in use");
+    site.apply(&service("early", "selector: {app: before}, ports: [{port: 8080}]"));
+    let script = "until wget -qO- early:8080 && wget -qO- late:8080; do sleep 1; done; echo; sleep 1000";
+    site.apply(&pod("client", "client", "", &format!("image: busybox, command: [sh, -c, '{script}']")));
+    site.until_logged("client", "beforeafter");
+}
+
+// spec: NET-03
+#[test]
+fn load_balancer_port_may_equal_the_target_port() {
+    let Some(mut site) = Site::start("").filter(|_| has_curl()) else { return };
+    site.run("web", &named_server("web", "web", "", 8080));
+    site.apply(&service("web", "type: LoadBalancer, selector: {app: web}, ports: [{port: 8080}]"));
+    assert_eq!(site.until("the load balancer listens", |_| curl(&[&format!("http://{NODE}:8080/")]).ok()), "web");
+}
+
+// spec: NET-02
+#[test]
+fn udp_host_port_may_equal_the_container_port() {
+    let Some(mut site) = Site::start("") else { return };
+    let listen = "image: busybox, command: [sh, -c, 'echo reply | nc -lv -u -p 7007']";
+    site.apply(&pod("before", "before", "", listen));
+    site.until_logged("before", "listening");
+    let ports = "ports: [{containerPort: 7007, hostPort: 7007, protocol: UDP}]";
+    site.apply(&pod("udp", "udp", "", &format!("{listen}, {ports}")));
+    site.until_logged("udp", "listening");
+    UdpSocket::bind("192.0.2.9:0").and_then(|socket| socket.send_to(b"request\n", "192.0.2.1:7007")).expect("sent");
+    site.until_logged("udp", "request");
 }

@@ -93,6 +93,10 @@ impl Interface {
             ip if ip == self.ip || ip.is_unspecified() || is_localhost => pod_address.into(),
             _ => return Err(Errno::ADDRNOTAVAIL.into()),
         };
+        // The kernel cannot detect a conflict with a substituted port.
+        if !is_host && address.port() != 0 && self.ports.locate(protocol, pod_address).is_some() {
+            return Err(Errno::ADDRINUSE.into());
+        }
         let socket = options.socket(protocol, address.is_ipv6())?;
         if protocol == Protocol::Tcp && address.port() != 0 {
             sockopt::set_socket_reuseaddr(&socket, true)?;
@@ -107,13 +111,6 @@ impl Interface {
                 self.network.warn("FailedToBind", message);
                 return Err(Errno::ACCESS.into());
             }
-            Err(Errno::ACCESS) if (1..FIRST_UNPRIVILEGED).contains(&address.port()) => {
-                // The kernel cannot detect conflicts on a substituted port.
-                if self.ports.locate(protocol, pod_address).is_some() {
-                    return Err(Errno::ADDRINUSE.into());
-                }
-                rustix::net::bind(&socket, &SocketAddrV4::new(self.ip, 0))?;
-            }
             Err(Errno::ADDRINUSE) if is_host => {
                 let message = format_args!(
                     "cannot bind {address}/{protocol} on the node: the port is in use; stop the process that holds it, \
@@ -122,6 +119,10 @@ impl Interface {
                 self.network.warn("FailedToBind", message);
                 return Err(Errno::ADDRINUSE.into());
             }
+            // A published port or another process holds the port on all addresses, or the agent may not bind it.
+            Err(Errno::ACCESS | Errno::ADDRINUSE) if address.port() != 0 && !is_host => {
+                rustix::net::bind(&socket, &SocketAddrV4::new(self.ip, 0))?;
+            }
             result => result?,
         }
         let real = local_address(&socket)?;
@@ -129,8 +130,12 @@ impl Interface {
         Ok(Bound { socket, local, real, is_localhost })
     }
 
-    /// Enters a bound socket into the port table.
+    /// Enters a bound socket into the port table. A TCP socket must be listening.
     pub(crate) fn open(&self, protocol: Protocol, bound: &Bound, inbox: Inbox) -> OpenPort {
+        if !self.network.is_host_network() {
+            // This lets the node publish the same port number later. If it fails, that reports the port as in use.
+            let _ = sockopt::set_socket_reuseport(&bound.socket, true);
+        }
         let ip = if bound.real.ip().is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { bound.real.ip() };
         let inbox = Some(inbox).filter(|_| !bound.is_localhost);
         let port = Port { bound: SocketAddr::new(ip, bound.real.port()), inbox };

@@ -79,7 +79,7 @@ impl Engine {
         port: u16,
         dispatch: Arc<dyn Dispatch>,
     ) -> io::Result<Published> {
-        let socket = bind(protocol, ip, port, &Options::new(self.0.bounds.socket_buffer))?;
+        let socket = bind_beside_guests(protocol, ip, port, &Options::new(self.0.bounds.socket_buffer))?;
         let socket = {
             let _runtime = self.threads().enter();
             // SAFETY: an `OwnedFd` keeps the same open descriptor until it is dropped.
@@ -107,7 +107,22 @@ impl Drop for Published {
     }
 }
 
-fn bind(protocol: Protocol, ip: Option<IpAddr>, port: u16, options: &Options) -> io::Result<OwnedFd> {
+/// Binds a port exclusively, except that guests may hold the same number on their pods' addresses.
+fn bind_beside_guests(protocol: Protocol, ip: Option<IpAddr>, port: u16, options: &Options) -> io::Result<OwnedFd> {
+    match bind(protocol, ip, port, options, false) {
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse && ip.is_none_or(|ip| ip.is_unspecified()) => {
+            // No pod has this address, so a conflict on it is one with another published port or another process.
+            bind(protocol, Some(Ipv4Addr::LOCALHOST.into()), port, options, false)?;
+            let socket = bind(protocol, ip, port, options, true)?;
+            sockopt::set_socket_reuseport(&socket, false)?;
+            Ok(socket)
+        }
+        result => result,
+    }
+}
+
+/// Binds a port. With `is_shared`, it does not conflict with sockets that have `SO_REUSEPORT`, as those of guests do.
+fn bind(protocol: Protocol, ip: Option<IpAddr>, port: u16, options: &Options, is_shared: bool) -> io::Result<OwnedFd> {
     let (socket, ip) = match ip {
         Some(ip) => {
             let socket = options.socket(protocol, ip.is_ipv6())?;
@@ -130,6 +145,7 @@ fn bind(protocol: Protocol, ip: Option<IpAddr>, port: u16, options: &Options) ->
             nix_socket::setsockopt(&socket, nix_socket::sockopt::Ipv6RecvPacketInfo, &true)?;
         }
     }
+    sockopt::set_socket_reuseport(&socket, is_shared)?;
     rustix::net::bind(&socket, &SocketAddr::new(ip, port))?;
     if protocol == Protocol::Tcp {
         rustix::net::listen(&socket, BACKLOG)?;
