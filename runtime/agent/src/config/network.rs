@@ -64,7 +64,7 @@ pub enum EgressDefault {
 }
 
 impl AgentConfiguration {
-    /// Returns the node's network settings. The addresses of the API are left to the caller.
+    /// Returns the node's network settings. The address of the secure API is left to the caller.
     pub fn network(&self) -> NetworkConfig {
         // Validated when the configuration was parsed.
         self.checked_network().unwrap_or_default()
@@ -72,6 +72,8 @@ impl AgentConfiguration {
 
     pub(super) fn checked_network(&self) -> Result<NetworkConfig, String> {
         let (settings, mut config) = (&self.husk.network, NetworkConfig::default());
+        // `husk run` must also keep its guests from the port of an agent that uses the same file.
+        config.unauthenticated_api = self.husk.listen;
         if settings.egress == Some(EgressDefault::Deny) {
             config.egress = Egress::Deny;
         }

@@ -124,11 +124,11 @@ impl Instances {
     }
 
     /// Handles a request. Dropping the future, as happens when the client disconnects, terminates its instance.
-    /// `is_direct` specifies that the request did not come through a published port.
+    /// `is_from_node` specifies that the request can be a probe.
     pub(super) async fn respond(
         self: Arc<Self>,
         mut request: Request<Incoming>,
-        is_direct: bool,
+        is_from_node: bool,
     ) -> Response<WasiBody> {
         if request.uri().authority().is_none() {
             match request.headers().get(HOST).map(HeaderValue::to_str) {
@@ -141,7 +141,7 @@ impl Instances {
             }
         }
         let agent = request.headers().get(USER_AGENT).map(HeaderValue::as_bytes);
-        let is_probe = is_direct && agent.is_some_and(|agent| agent.starts_with(b"kube-"));
+        let is_probe = is_from_node && agent.is_some_and(|agent| agent.starts_with(b"kube-"));
         let slot = tokio::select! {
             biased;
             slot = self.acquire_slot() => slot,

@@ -28,8 +28,7 @@ use crate::stdio::Sink as _;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// Memory for a connection's read buffer and task, in bytes.
 const CONNECTION_BUFFER: u64 = 16 << 10;
-/// Number of connections beyond the limits that are accepted from the node and its pods, so that probes pass during a
-/// flood on a published port.
+/// Number of connections beyond the limits that are accepted from the node, so that probes pass during a flood.
 const RESERVED_CONNECTIONS: usize = 8;
 /// Delay after an error from `accept`, which typically means that the node is out of file descriptors.
 const ERROR_DELAY: Duration = Duration::from_millis(100);
@@ -107,7 +106,7 @@ async fn accept(instances: &Arc<Instances>, mut listeners: Vec<Listener>, draini
             tokio::time::sleep(ERROR_DELAY).await;
             continue;
         };
-        let reserve = if accepted.is_published { 0 } else { RESERVED_CONNECTIONS };
+        let reserve = if accepted.is_from_node() { RESERVED_CONNECTIONS } else { 0 };
         match admit(context, &mut handles, (draining.receiver_count() + 1).saturating_sub(reserve)) {
             Ok(charge) => {
                 instances.spawn(Box::pin(serve_connection(instances.clone(), accepted, draining.subscribe(), charge)));
@@ -132,15 +131,17 @@ fn admit(context: &ExecContext, handles: &mut Lease, connections: usize) -> Resu
 
 async fn serve_connection(
     instances: Arc<Instances>,
-    Accepted { stream, peer, is_published }: Accepted,
+    accepted: Accepted,
     mut draining: watch::Receiver<bool>,
     _charge: Charge,
 ) {
+    let is_from_node = accepted.is_from_node();
+    let Accepted { stream, peer, .. } = accepted;
     // Without it, the longer timeout of ordinary sockets applies.
     let _ = set_peer_timeout(&stream, STALL_TIMEOUT);
     let interface = instances.context.interface.clone();
     let service = service_fn(move |request| {
-        let response = instances.clone().respond(request, !is_published);
+        let response = instances.clone().respond(request, is_from_node);
         async { Ok::<_, Infallible>(response.await) }
     });
     let mut builder = hyper::server::conn::http1::Builder::new();

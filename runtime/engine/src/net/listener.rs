@@ -1,7 +1,7 @@
 //! A guest's listening TCP socket, which also receives the connections of published ports.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::fd::AsFd;
 use std::task::{Context, Poll};
 
@@ -74,6 +74,13 @@ impl Listener {
 }
 
 impl Accepted {
+    /// Returns whether the connection can be a probe: it came neither through a published port nor from a pod's address.
+    #[cfg_attr(not(feature = "network"), expect(dead_code, reason = "only the HTTP server reserves capacity"))]
+    pub(crate) fn is_from_node(&self) -> bool {
+        let is_from_pod = matches!(self.peer.ip(), IpAddr::V4(ip) if ip.is_loopback() && ip != Ipv4Addr::LOCALHOST);
+        !self.is_published && !is_from_pod
+    }
+
     /// Resets the connection because the container has no capacity for it. `cause` ends with the remedy.
     pub(crate) fn reject(self, interface: &Interface, port: u16, cause: &str) {
         report_drop(&*interface.network, Protocol::Tcp, port, cause);

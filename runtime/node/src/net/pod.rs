@@ -28,6 +28,8 @@ pub(crate) struct PodNetwork {
     /// The pod's key in the routing table.
     pub(crate) ip: Ipv4Addr,
     is_host_network: bool,
+    /// Whether the pod has a `dnsConfig`, with which it can make any name resolve to any address.
+    has_dns_config: bool,
     names: Arc<Names>,
     traffic: Traffic,
     /// Number of incoming connections and datagrams that a policy denied.
@@ -47,6 +49,7 @@ impl PodNetwork {
             name: pod.metadata.name.clone().unwrap_or_default(),
             ip,
             is_host_network: is_host_network(pod),
+            has_dns_config: pod.spec.as_ref().is_some_and(|spec| spec.dns_config.is_some()),
             traffic: Traffic::default(),
             denied_ingress: AtomicU64::new(0),
             denied_egress: AtomicU64::new(0),
@@ -108,7 +111,12 @@ impl Network for PodNetwork {
         // Proxies accept forms of IP addresses such as `127.1` and `0x7f000001`.
         let last_label = host.trim_end_matches('.').rsplit('.').next().unwrap_or_default();
         let is_name = last_label.starts_with(|first: char| first.is_ascii_alphabetic());
-        if is_open && is_name { ProxyUse::Always } else { ProxyUse::IfRoutable }
+        match (is_name, is_open) {
+            (true, true) => ProxyUse::Always,
+            // The proxy would connect to another address than the one that the policies have allowed.
+            (true, false) if self.has_dns_config => ProxyUse::Never,
+            _ => ProxyUse::IfRoutable,
+        }
     }
 
     fn traffic(&self) -> &Traffic {
