@@ -18,6 +18,24 @@ pub(super) const ALIASES: &[(&str, &str)] =
 /// Environment variable that lists directories of guests.
 const IMAGES_VARIABLE: &str = "HUSK_IMAGES";
 
+/// The entries of the data directory that hold the agent's own state.
+const AGENT_STATE: &[&str] = &[
+    "authority.new",
+    "authority.pem",
+    "bundle-pods",
+    "bundles",
+    "claims",
+    "containers",
+    "credentials",
+    "images",
+    "memory-id",
+    "modules",
+    "pods",
+    "state.redb",
+    "trust.d",
+    "volumes",
+];
+
 /// Resolves image names to files on the node.
 #[derive(Clone, Debug)]
 pub struct ImageTable {
@@ -177,6 +195,18 @@ fn beside(image: &str, base: &Path) -> Option<PathBuf> {
     Some(base.join(image)).filter(|path| is_valid && path.exists())
 }
 
+/// Returns whether the file of this name in `base` is, contains, or is reached through the agent's own state.
+///
+/// The data directory is the `base` of API pods, so a name such as `volumes` would otherwise expose other pods' files.
+pub(crate) fn is_agent_state(image: &str, base: &Path, data_dir: &Path) -> bool {
+    let overlaps_state = |path: PathBuf| {
+        let mut entries = AGENT_STATE.iter().filter_map(|name| data_dir.join(name).canonicalize().ok());
+        entries.any(|entry| path.starts_with(&entry) || entry.starts_with(&path))
+    };
+    let path = base.join(image);
+    path.ancestors().take_while(|step| *step != base).filter_map(|step| step.canonicalize().ok()).any(overlaps_state)
+}
+
 fn guest_in(dir: &Path, guest: &str) -> Option<PathBuf> {
     [format!("{guest}.wasm"), guest.to_owned()].into_iter().map(|name| dir.join(name)).find(|path| path.exists())
 }
@@ -282,6 +312,20 @@ mod tests {
         assert!(matches!(place("./web.wasm"), Resolution::File(_)));
         assert!(matches!(place("web.wasm"), Resolution::File(_)));
         assert!(matches!(place("./gone.wasm"), Resolution::MissingFile(m) if m.contains("gone.wasm")));
+    }
+
+    #[test]
+    fn agent_state_is_distinguished_from_user_files() {
+        let dir = tempfile::tempdir().expect("temp dir");
+        let data = dir.path();
+        for name in ["volumes/claim", "app/volumes"] {
+            std::fs::create_dir_all(data.join(name)).expect("created");
+        }
+        for image in ["volumes", "volumes/claim", "app/..", "app/../volumes"] {
+            assert!(is_agent_state(image, data, data), "{image}");
+        }
+        assert!(!is_agent_state("app", data, data));
+        assert!(!is_agent_state("volumes", &data.join("app"), data));
     }
 
     #[test]

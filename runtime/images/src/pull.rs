@@ -24,7 +24,7 @@ use crate::error::StoreError;
 use crate::gc::Collected;
 use crate::lease::Lease;
 use crate::limiter::{ImageLocks, PullLimiter, RegistryBackoff};
-use crate::names::{ImageTable, Resolution};
+use crate::names::{ImageTable, Resolution, is_agent_state};
 use crate::reference::Reference;
 use crate::registry::{Keyring, Pull, PullErrorKind, PullFailure, Registries};
 use crate::signed_only;
@@ -42,6 +42,7 @@ pub struct Images(Arc<Inner>);
 struct Inner {
     settings: sync::RwLock<Arc<Settings>>,
     store: ImageStore,
+    data_dir: PathBuf,
     /// `requireSignedBundles`, as configured when the agent started.
     signed_only: bool,
     image_locks: ImageLocks,
@@ -112,7 +113,8 @@ impl Images {
         let settings = sync::RwLock::new(Arc::new(Settings { table, config, limiter }));
         let (store, reserved) = (ImageStore::of(data_dir).for_metering(metering), sync::Mutex::default());
         let (image_locks, backoff) = (ImageLocks::default(), RegistryBackoff::default());
-        Self(Arc::new(Inner { settings, store, signed_only, image_locks, backoff, reserved }))
+        let data_dir = data_dir.to_owned();
+        Self(Arc::new(Inner { settings, store, data_dir, signed_only, image_locks, backoff, reserved }))
     }
 
     /// Replaces the name table and the configuration. Pulls in progress keep the previous ones.
@@ -184,10 +186,11 @@ impl Images {
             Resolution::Name(reference) => reference,
             Resolution::InvalidReference { invalid, beside } => {
                 let invalid = ImageUnavailable { reason: reasons::INVALID_IMAGE_NAME, message: invalid };
+                let beside = beside.filter(|_| !is_agent_state(name, base, &self.0.data_dir));
                 return beside.ok_or(invalid).and_then(open).and_then(here);
             }
         };
-        let guest = settings.table.guest(name, base);
+        let guest = self.guest(request, &settings.table);
         let can_pull = *policy != PullPolicy::Never
             && (!settings.config.sources.is_empty() || settings.registries(&reference, guest.is_ok()).is_some());
         if can_pull && *policy == PullPolicy::Always {
@@ -202,6 +205,12 @@ impl Images {
         }
     }
 
+    /// Like [`ImageTable::guest`], but never returns the agent's own state.
+    fn guest(&self, request: &PullRequest, table: &ImageTable) -> Result<PathBuf, String> {
+        let PullRequest { name, base, .. } = request;
+        if is_agent_state(name, base, &self.0.data_dir) { table.guest_of_node(name) } else { table.guest(name, base) }
+    }
+
     /// Tries to pull from the local sources, and otherwise collects the available fallbacks.
     fn pull_from_sources(
         &self,
@@ -212,7 +221,7 @@ impl Images {
         let hold = || {
             self.0.store.open_leased(reference).map(|held| held.map(|held| (present(reference, held.clone()), held)))
         };
-        let guest = settings.table.guest(&request.name, &request.base);
+        let guest = self.guest(request, &settings.table);
         let lookup = SourceLookup {
             policy: request.policy,
             fetched: None,

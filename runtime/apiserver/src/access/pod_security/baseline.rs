@@ -42,6 +42,7 @@ pub(super) fn check(pod: &Subject<'_>, is_restricted: bool) -> Vec<Violation> {
         unless_replaced_since(19, seccomp),
         sysctls(pod),
         host_process(pod),
+        image_paths(pod),
     ];
     found.into_iter().flatten().collect()
 }
@@ -153,4 +154,17 @@ fn sysctls(pod: &Subject<'_>) -> Option<Violation> {
 fn host_process(pod: &Subject<'_>) -> Option<Violation> {
     let names = pod.contexts_where(&|context| context["windowsOptions"]["hostProcess"] == true).names()?;
     Some(("hostProcess", format!("{names} must not set securityContext.windowsOptions.hostProcess=true")))
+}
+
+/// Finds image names that can refer to any file on the node. Upstream has no such names, and so no such check.
+fn image_paths(pod: &Subject<'_>) -> Option<Violation> {
+    // This must cover every name that `ImageTable::is_path` in `husk-images` accepts.
+    let is_path = |name: &str| {
+        let names_module = [".wasm", ".wat"].iter().any(|suffix| name.ends_with(suffix));
+        name.starts_with(['.', '/']) || name.contains("..") || names_module
+    };
+    let volumes = list(&pod.spec["volumes"]).iter().map(|volume| &volume["image"]["reference"]);
+    let names = pod.images().into_iter().chain(volumes).map(text);
+    let paths: Vec<String> = names.filter(|name| is_path(name)).map(str::to_owned).collect();
+    (!paths.is_empty()).then(|| ("image paths", counted("image", &paths)))
 }

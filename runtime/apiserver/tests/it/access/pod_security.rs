@@ -47,6 +47,23 @@ async fn baseline_rejects_access_to_the_host() {
 }
 
 #[tokio::test]
+async fn baseline_rejects_image_paths() {
+    let server = Server::start().await;
+    let client = server.client();
+    label(&client, "enforce", "baseline").await.ok();
+    for name in [".", "/var/lib/husk", "app/../volumes", "pods/app.wasm"] {
+        let (mut in_container, mut in_volume) = (pod("web"), pod("web"));
+        in_container["spec"]["containers"][0]["image"] = name.into();
+        in_volume["spec"]["volumes"] = json!([{"name": "data", "image": {"reference": name}}]);
+        for web in [in_container, in_volume] {
+            let message = try_pod(&client, &web).await.error().2;
+            assert!(message.ends_with(&format!("image paths (image {name:?})")), "{message}");
+        }
+    }
+    server.shut_down().await;
+}
+
+#[tokio::test]
 async fn restricted_warns_or_rejects() {
     let server = Server::start().await;
     let client = server.client();
