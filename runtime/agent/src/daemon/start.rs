@@ -3,6 +3,7 @@
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use husk_apiserver::{
     Api, Listener, Memory, NODE_METRICS, Objects, POD_METRICS, Registry, ServiceConfig, controllers, serve_connections,
@@ -43,6 +44,8 @@ use crate::status::{manifests, service_events};
 const LEASE_HISTORY: usize = 16;
 /// Name of the store's file in the data directory.
 const STATE_FILE: &str = "state.redb";
+/// Maximum delay between attempts to create the default namespaces.
+const MAX_NAMESPACE_BACKOFF: Duration = Duration::from_secs(60);
 
 /// The open store, and the interfaces through which the rest of the agent uses it.
 struct State {
@@ -247,11 +250,29 @@ async fn start_pod_sync(
     pod_sync
 }
 
+/// Serves the API, even if the default namespaces cannot be created yet, as after an upgrade on a full disk.
 async fn serve_api(api: Api, listeners: Vec<Listener>) {
-    match api.registry().create_default_namespaces().await {
-        Ok(()) => serve_connections(api, listeners).await,
-        Err(error) => tracing::error!(%error, "cannot create the default namespaces"),
+    let registry = api.registry().clone();
+    let mut has_namespaces = try_create_namespaces(&registry).await;
+    let retry = async move {
+        let mut delay = Duration::from_secs(1);
+        while !has_namespaces {
+            tokio::time::sleep(delay).await;
+            delay = (delay * 2).min(MAX_NAMESPACE_BACKOFF);
+            has_namespaces = try_create_namespaces(&registry).await;
+        }
+        std::future::pending::<()>().await;
+    };
+    tokio::select! {
+        () = serve_connections(api, listeners) => {}
+        () = retry => {}
     }
+}
+
+/// Creates the default namespaces and returns whether they all exist.
+async fn try_create_namespaces(registry: &Registry) -> bool {
+    let created = registry.create_default_namespaces().await;
+    created.inspect_err(|error| tracing::warn!(%error, "cannot create the default namespaces yet")).is_ok()
 }
 
 /// Starts importing bundles, if a directory is configured for them.
