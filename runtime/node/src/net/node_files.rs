@@ -88,8 +88,9 @@ impl NodeFiles {
             write_if_changed(&dir.join("hostname"), &format!("{nodename}\n"))?;
             names.extend(["hosts", "hostname"]);
         }
-        if has_namespace_file {
-            write_if_changed(&dir.join("namespace"), pod.metadata.namespace.as_deref().unwrap_or_default())?;
+        // This file is also requested when the token could not be written, as on a full disk.
+        let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+        if has_namespace_file && write_if_changed(&dir.join("namespace"), namespace).is_ok() {
             names.push("namespace");
         }
         Ok(Self { dir, names })

@@ -37,12 +37,24 @@ pub(super) fn write(dir: &Path, files: &FilesByPath, owner: VolumeOwner) -> io::
         return Ok(());
     }
     let name = create_timestamped_dir(dir)?;
-    write_files(&dir.join(&name), &files, owner)?;
-    let _ = fs::remove_file(dir.join(NEW_DATA));
-    symlink(&name, dir.join(NEW_DATA))?;
-    fs::rename(dir.join(NEW_DATA), dir.join(DATA))?;
+    let replaced = write_files(&dir.join(&name), &files, owner).and_then(|()| {
+        let _ = fs::remove_file(dir.join(NEW_DATA));
+        symlink(&name, dir.join(NEW_DATA))?;
+        fs::rename(dir.join(NEW_DATA), dir.join(DATA))
+    });
+    if let Err(error) = replaced {
+        // Each retry on a full disk would otherwise leave a directory behind.
+        let _ = fs::remove_dir_all(dir.join(&name));
+        return Err(error);
+    }
     link_visible_names(dir, &files)?;
     sweep(dir, &name)
+}
+
+/// Returns whether the directory holds the complete result of an earlier [`write()`].
+pub(super) fn is_populated(dir: &Path) -> bool {
+    let Ok(mut entries) = fs::read_dir(dir.join(DATA)) else { return false };
+    entries.all(|entry| entry.is_ok_and(|entry| dir.join(entry.file_name()).exists()))
 }
 
 /// Returns a file's mode, with read permission added if the pod has an `fsGroup`.
@@ -202,6 +214,18 @@ mod tests {
         assert_eq!(own.count(), 1);
         assert!(write(&volume, &files(&[("../out", "5")]), VolumeOwner::default()).is_err());
         assert!(!dir.path().join("out").exists());
+    }
+
+    #[test]
+    fn failed_write_keeps_the_previous_files() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let volume = dir.path();
+        assert!(!is_populated(volume));
+        write(volume, &files(&[("a", "1")]), VolumeOwner::default()).expect("written");
+        assert!(write(volume, &files(&[("a", "2"), ("b/../c", "3")]), VolumeOwner::default()).is_err());
+        assert!(is_populated(volume));
+        assert_eq!(fs::read_to_string(volume.join("a")).expect("a file"), "1");
+        assert_eq!(fs::read_dir(volume).expect("there").count(), 3, "`a`, `..data` and its target");
     }
 
     #[test]

@@ -308,8 +308,15 @@ fn make(
             Ok(CreatedVolume { path: context.images.dir(volume)?, disk: None, read_only: true, tracks_objects: false })
         }
         Kind::Files(files) => {
-            let made = files.collect(context).and_then(|files| write(&own_dir, &files, owner));
-            made.map_err(|why| ("", why))?;
+            let files = files.collect(context).map_err(|why| ("", why))?;
+            if let Err(why) = write(&own_dir, &files, owner) {
+                if !atomic::is_populated(&own_dir) {
+                    return Err(("", why));
+                }
+                // A full disk must not keep a pod from being restored. `Volumes::update` retries the write.
+                let pod = context.pod.metadata.name.as_deref().unwrap_or_default();
+                tracing::warn!(pod, volume = volume.name, why, "volume keeps its previous files");
+            }
             Ok(CreatedVolume { path: own_dir, disk: None, read_only: true, tracks_objects: true })
         }
     }
