@@ -16,6 +16,7 @@ mod views;
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time;
 
@@ -125,6 +126,8 @@ pub(crate) struct DriverDeps {
     pub(crate) engine: Engine,
     pub(crate) addresses: Addresses,
     pub(crate) network: NodeNetwork,
+    /// The agent's unauthenticated port, which probes and hooks must not reach.
+    pub(crate) unauthenticated_api: Option<SocketAddr>,
     /// The pods' warnings about the network.
     pub(crate) network_events: mpsc::UnboundedReceiver<Event>,
     pub(crate) clock: Clock,
@@ -153,6 +156,7 @@ pub(crate) struct Driver {
     engine: Engine,
     addresses: Arc<Addresses>,
     network: NodeNetwork,
+    unauthenticated_api: Option<SocketAddr>,
     network_events: mpsc::UnboundedReceiver<Event>,
     /// Notified when a Service or a policy may have changed.
     network_changes: watch::Receiver<u64>,
@@ -190,6 +194,7 @@ impl Driver {
             engine,
             addresses,
             network,
+            unauthenticated_api,
             network_events,
             clock,
             logs,
@@ -211,6 +216,7 @@ impl Driver {
             network_changes: deps.references.network_changes(),
             publisher: Publisher::new(network.clone()),
             network,
+            unauthenticated_api,
             network_events,
             deps,
             node: Node::new(node),

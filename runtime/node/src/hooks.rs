@@ -99,7 +99,7 @@ mod tests {
             }
             std::future::pending::<()>().await;
         };
-        let (action, map_address) = (HTTPGetAction::default(), |address: SocketAddr| address);
+        let (action, map_address) = (HTTPGetAction::default(), std::io::Result::<SocketAddr>::Ok);
         tokio::select! {
             result = get(&action, &endpoint, &map_address) => assert_eq!(result, Ok(None)),
             () = server => unreachable!("the server never returns"),

@@ -141,6 +141,7 @@ impl Kubelet {
         let (logs, weak_sender) = (Logs::new(config.limits.log), updates.downgrade());
         let (measures, histories) = (UsageSampler::new(clock.now()), Histories::new(clock));
         let (event_sender, network_events) = mpsc::unbounded_channel();
+        let unauthenticated_api = network.unauthenticated_api;
         let network = NodeNetwork::new(network, engine.clone(), clock, event_sender);
         let metrics = Metrics::new(&node_name, epoch, measures.clone(), network.clone(), deps.claims.clone());
         let pressure_conditions = watch::Sender::new(BTreeSet::new());
@@ -149,6 +150,7 @@ impl Kubelet {
             engine: engine.clone(),
             addresses,
             network: network.clone(),
+            unauthenticated_api,
             network_events,
             clock,
             logs: logs.clone(),

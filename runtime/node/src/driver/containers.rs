@@ -193,8 +193,9 @@ impl Driver {
             return self.handle_input(Input::ProbeResult { instance, kind, run, result, message });
         };
         let (running, limiter, metrics) = (running.clone(), self.probe_limiter.clone(), self.metrics.clone());
+        let unauthenticated_api = self.unauthenticated_api;
         self.spawn_while_running(running.clone(), async move {
-            let target = Target { container: &container, running: &running, ip };
+            let target = Target { container: &container, running: &running, ip, unauthenticated_api };
             let ((result, message), took) = limiter.run(probes::run(&probe, target, timeout)).await;
             metrics.probed(&instance, kind, result, took);
             TaskResult::Input(Input::ProbeResult { instance, kind, run, result, message })
@@ -213,9 +214,10 @@ impl Driver {
             return self.handle_input(Input::HookDone { instance, hook, result });
         };
         let (running, key) = (running.clone(), (instance.clone(), hook));
+        let unauthenticated_api = self.unauthenticated_api;
         let task = self.spawn_while_running(running.clone(), async move {
             running.started().await;
-            let target = Target { container: &container, running: &running, ip };
+            let target = Target { container: &container, running: &running, ip, unauthenticated_api };
             TaskResult::Hook { instance, hook, result: hooks::run(&handler, target).await }
         });
         self.hooks.insert(key, task);

@@ -12,9 +12,10 @@ use tokio::sync::Semaphore;
 static LOOKUPS: Semaphore = Semaphore::const_new(8);
 
 /// Maps a pod's address to the one that the node connects to. They can differ for ports that the node cannot bind.
-pub(crate) trait AddressMap: Fn(SocketAddr) -> SocketAddr + Send + Sync {}
+/// Returns an error for an address that probes and hooks must not reach.
+pub(crate) trait AddressMap: Fn(SocketAddr) -> io::Result<SocketAddr> + Send + Sync {}
 
-impl<F: Fn(SocketAddr) -> SocketAddr + Send + Sync> AddressMap for F {}
+impl<F: Fn(SocketAddr) -> io::Result<SocketAddr> + Send + Sync> AddressMap for F {}
 
 /// A host name or address, and a port.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,7 +83,7 @@ pub(crate) async fn dial(endpoint: &Endpoint, map_address: &impl AddressMap) -> 
         ConnectionError::Lookup { host: endpoint.host.clone(), error: io::Error::other("no such host") };
     for address in addresses {
         let connected = async {
-            let stream = TcpStream::connect(map_address(address)).await?;
+            let stream = TcpStream::connect(map_address(address)?).await?;
             stream.set_nodelay(true)?;
             Ok(stream)
         };
@@ -92,6 +93,20 @@ pub(crate) async fn dial(endpoint: &Endpoint, map_address: &impl AddressMap) -> 
         }
     }
     Err(last_error)
+}
+
+/// Rejects an address that leads to `api`, the agent's unauthenticated port.
+pub(super) fn deny_api(address: SocketAddr, api: Option<SocketAddr>) -> io::Result<SocketAddr> {
+    // Pods also have loopback addresses, and may use the same port number on them.
+    let is_api = |api: SocketAddr| {
+        let (ip, api_ip) = (address.ip().to_canonical(), api.ip().to_canonical());
+        api.port() == address.port() && (ip == api_ip || ip.is_unspecified() || api_ip.is_unspecified())
+    };
+    if api.is_some_and(is_api) {
+        let message = "this is the agent's unauthenticated port, which probes and hooks cannot use";
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, message));
+    }
+    Ok(address)
 }
 
 async fn lookup(endpoint: &Endpoint) -> Result<Vec<SocketAddr>, ConnectionError> {
@@ -130,4 +145,21 @@ fn causes(error: &hyper::Error) -> String {
         cause = error.source();
     }
     message
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_unauthenticated_port_is_denied() {
+        let api = Some(SocketAddr::from(([127, 0, 0, 1], 8001)));
+        let is_denied = |address: &str| deny_api(address.parse().expect("an address"), api).is_err();
+        for address in ["127.0.0.1:8001", "0.0.0.0:8001", "[::ffff:127.0.0.1]:8001"] {
+            assert!(is_denied(address), "{address}");
+        }
+        for address in ["127.0.0.1:8002", "127.1.0.2:8001"] {
+            assert!(!is_denied(address), "{address}");
+        }
+    }
 }

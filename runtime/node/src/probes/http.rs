@@ -233,7 +233,8 @@ mod tests {
     /// Returns the status of the response, and its body if it could be read.
     async fn fetch(action: &HTTPGetAction, address: SocketAddr) -> (u16, Option<String>) {
         let endpoint = Endpoint { host: address.ip().to_string(), port: address.port() };
-        let answer = get(action, &endpoint, Caller::Probe, &|address| address).await.expect("an answer");
+        let answer =
+            get(action, &endpoint, Caller::Probe, &std::io::Result::<SocketAddr>::Ok).await.expect("an answer");
         (answer.status(), answer.body().await.ok())
     }
 

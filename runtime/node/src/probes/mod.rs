@@ -39,12 +39,14 @@ pub(crate) struct Target<'a> {
     pub(crate) running: &'a Running,
     /// The pod's address.
     pub(crate) ip: IpAddr,
+    /// The agent's unauthenticated port, to which connections are denied.
+    pub(crate) unauthenticated_api: Option<SocketAddr>,
 }
 
 impl Target<'_> {
     /// Returns the mapping from the pod's addresses to those that the node connects to.
     pub(crate) fn address_map(&self) -> impl AddressMap {
-        |address: SocketAddr| self.running.locate(Protocol::Tcp, address)
+        |address: SocketAddr| dial::deny_api(self.running.locate(Protocol::Tcp, address), self.unauthenticated_api)
     }
 
     /// Returns the endpoint that a handler connects to.
