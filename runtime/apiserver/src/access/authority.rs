@@ -11,6 +11,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
 };
 use ring::hmac;
+use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
@@ -39,7 +40,9 @@ impl Authority {
     pub fn read(path: &Path) -> io::Result<Self> {
         let bytes = fs::read(path)?;
         let key = PrivatePkcs8KeyDer::from_pem_slice(&bytes).ok().and_then(|der| KeyPair::try_from(&der).ok());
-        let found = key.zip(CertificateDer::from_pem_slice(&bytes).ok());
+        // The pods' HTTPS client trusts this certificate, and fails for every server if it cannot parse it.
+        let certificate = CertificateDer::from_pem_slice(&bytes).ok();
+        let found = key.zip(certificate.filter(|der| RootCertStore::empty().add(der.clone()).is_ok()));
         let invalid = || io::Error::new(io::ErrorKind::InvalidData, "expected a key and a certificate in PEM");
         found.map(|(key, certificate)| Self::new(key, &certificate)).ok_or_else(invalid)
     }

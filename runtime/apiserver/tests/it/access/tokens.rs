@@ -106,6 +106,10 @@ fn saved_authority_keeps_its_keys() {
     let read = Authority::read(&path).expect("read");
     let token = |authority: &Authority| authority.issue(TokenClaims::new("a", "b", "c"), None);
     assert_eq!((read.certificate(), token(&read)), (authority.certificate(), token(&authority)));
+    let damaged = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+    let saved = std::fs::read_to_string(&path).expect("read");
+    std::fs::write(&path, saved.replace(authority.certificate(), damaged)).expect("written");
+    assert_eq!(Authority::read(&path).expect_err("not X.509").kind(), std::io::ErrorKind::InvalidData);
     std::fs::write(&path, authority.certificate()).expect("written");
     assert_eq!(Authority::read(&path).expect_err("no key").kind(), std::io::ErrorKind::InvalidData);
 }
