@@ -41,7 +41,7 @@ const VIEW: &[Rule] = &[
     (READ, "batch", "cronjobs cronjobs/status jobs jobs/status"),
     (READ, "policy", "poddisruptionbudgets poddisruptionbudgets/status"),
     (READ, "networking.k8s.io", "ingresses ingresses/status networkpolicies"),
-    (READ, "scheduling.k8s.io", "podgroups podgroups/status workloads"),
+    (READ, "scheduling.k8s.io", "compositepodgroups compositepodgroups/status podgroups podgroups/status workloads"),
     (READ, "metrics.k8s.io", "nodes pods"),
 ];
 
@@ -66,7 +66,7 @@ const EDIT: &[Rule] = &[
     (WRITE, "batch", "cronjobs jobs"),
     (WRITE, "policy", "poddisruptionbudgets"),
     (WRITE, "networking.k8s.io", "ingresses networkpolicies"),
-    (WRITE, "scheduling.k8s.io", "podgroups workloads"),
+    (WRITE, "scheduling.k8s.io", "compositepodgroups podgroups workloads"),
     ("create delete deletecollection get list patch update watch", "coordination.k8s.io", "leases"),
 ];
 
