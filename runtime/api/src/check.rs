@@ -98,6 +98,12 @@ fn object_errors(object: &Object, gates: &Gates) -> Vec<FieldError> {
         pod.metadata.name = Some(format!("{prefix}xxxxx"));
     }
     default_pod(&mut pod);
+    if let Some(spec) = &mut pod.spec
+        && spec.service_account_name.as_deref().is_none_or(str::is_empty)
+    {
+        // The API's admission sets this before validation, and a `serviceAccountToken` projection requires it.
+        spec.service_account_name = Some("default".into());
+    }
     let mut errors = validate_pod_with(&pod, gates);
     if object.template().is_none() {
         return errors;

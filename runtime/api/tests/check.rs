@@ -132,3 +132,9 @@ fn defaulting_is_idempotent_and_valid() {
     assert_eq!(pod, once, "defaulting twice changes nothing");
     assert_eq!(validate_pod(&pod), []);
 }
+
+#[test]
+fn token_projection_needs_no_service_account_name() {
+    let volumes = "  volumes:\n  - {name: t, projected: {sources: [{serviceAccountToken: {path: token}}]}}\n";
+    assert_eq!(errors(&pod("", volumes)), Vec::<String>::new());
+}
