@@ -36,6 +36,7 @@ mod memory;
 mod memory_qos;
 mod observing;
 mod offline;
+mod owners;
 mod placement;
 mod probes;
 mod pulls;

@@ -1,5 +1,6 @@
 //! The loop that runs the workload controllers and the garbage collector of `husk_controllers`.
 
+mod migration;
 mod watches;
 mod writes;
 
@@ -26,7 +27,8 @@ struct Controllers {
 /// Runs the controllers until the future is dropped. The statuses of restored pods must have been published, because a
 /// finished pod without a status would count as active.
 pub(crate) async fn run(registry: Registry, store: Arc<Store>, node_name: String) {
-    let watches = Watches::new(registry.objects().clone(), store);
+    let watches = Watches::new(registry.objects().clone(), store.clone());
+    migration::complete(registry.objects(), &store, &watches.served()).await;
     let manager = Manager::new(watches.served());
     let mut controllers = Controllers { registry, node_name, manager, watches, started: Instant::now() };
     loop {

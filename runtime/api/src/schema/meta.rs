@@ -18,7 +18,8 @@ pub(super) static OBJECT_META: Object = object(
         field("managedFields", List(&Any)).warned("it is ignored"),
         field("name", Str),
         field("namespace", Str),
-        field("ownerReferences", List(&Object(&OWNER_REFERENCE))).warned_standalone("owners are not tracked"),
+        field("ownerReferences", List(&Object(&OWNER_REFERENCE)))
+            .warned_standalone("only an agent runs the garbage collector"),
         field("resourceVersion", Str).warned("it is ignored"),
         field("selfLink", Str).warned("it is ignored"),
         field("uid", Str),
