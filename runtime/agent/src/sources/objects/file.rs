@@ -6,7 +6,7 @@ use std::sync::Arc;
 use husk_api::manifest::{Audience, Entry, Reader, content_digest};
 use husk_api::static_pod::{self, Source, StaticPod};
 use husk_api::{Gates, Problem};
-use husk_apiserver::ManifestKinds;
+use husk_apiserver::{ManifestKinds, POD_GROUPS};
 use husk_images::ImageTable;
 use k8s_openapi::ByteString;
 use serde_json::{Value, json};
@@ -30,6 +30,10 @@ pub(crate) fn read(source: &Source<'_>, node_name: &str, gates: &Gates) -> Resul
     let mut objects = Vec::new();
     for entry in manifest.entries.iter().filter(|entry| entry.kind != "Pod") {
         let mut object = entry.named_json();
+        // Both versions have the same fields, and an object must have only one key.
+        if object["kind"] == POD_GROUPS.kind && object["apiVersion"] == "scheduling.k8s.io/v1alpha3" {
+            object["apiVersion"] = POD_GROUPS.api_version().into();
+        }
         let Some(resource) = ManifestKinds::resource_of(&object) else {
             warnings.push(entry.written.problem(&path, "kind", "it is skipped: this agent does not serve it".into()));
             continue;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_api::Problem;
-use husk_apiserver::{Key, ManifestKinds, Resource};
+use husk_apiserver::{Key, ManifestKinds, POD_GROUPS, Resource};
 use serde_json::Value;
 use tokio::sync::watch;
 
@@ -90,12 +90,18 @@ impl Publisher {
 
 impl FileObject {
     fn resource(&self) -> Option<&'static Resource> {
-        ManifestKinds::resources().find(|resource| resource.qualified() == *self.key.resource)
+        stored_resources().find(|resource| resource.qualified() == *self.key.resource)
     }
 
     fn problem(&self, message: String) -> String {
         Problem { message, ..self.location.clone() }.to_string()
     }
+}
+
+/// Returns the resources that files may define, without the alpha version of PodGroups, which shows the same objects.
+fn stored_resources() -> impl Iterator<Item = &'static Resource> {
+    ManifestKinds::resources()
+        .filter(|resource| resource.kind != POD_GROUPS.kind || resource.version == POD_GROUPS.version)
 }
 
 /// Returns the file that a stored object is annotated with.

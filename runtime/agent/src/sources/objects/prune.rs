@@ -1,10 +1,10 @@
 //! Deletes the objects whose documents have been removed.
 
 use husk_api::static_pod::BUNDLE_PREFIX;
-use husk_apiserver::{ApiError, DeleteOptions, Key, ManifestKinds, ObjectRef, Preconditions, Registry, Resource};
+use husk_apiserver::{ApiError, DeleteOptions, Key, ObjectRef, Preconditions, Registry, Resource};
 use serde_json::Value;
 
-use super::{MANAGER, Snapshot, describe, file_of};
+use super::{MANAGER, Snapshot, describe, file_of, stored_resources};
 
 /// Kinds that are never pruned, because deleting them destroys data or objects that no file defines.
 const KEPT_KINDS: [&str; 3] = ["Namespace", "PersistentVolume", "PersistentVolumeClaim"];
@@ -16,7 +16,7 @@ pub(super) async fn prune(
     is_desired: &(dyn Fn(&Key) -> bool + Sync),
 ) -> Vec<String> {
     let mut errors = Vec::new();
-    for resource in ManifestKinds::resources().filter(|resource| resource.kind != "Pod") {
+    for resource in stored_resources().filter(|resource| resource.kind != "Pod") {
         let stored = match registry.objects().list(&resource.scope(None)).await {
             Ok(page) => page.items,
             Err(error) => {
