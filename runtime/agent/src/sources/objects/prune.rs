@@ -32,7 +32,7 @@ pub(super) async fn prune(
                 continue;
             }
             let name = describe(resource, &key);
-            if KEPT_KINDS.contains(&resource.kind) {
+            if KEPT_KINDS.contains(&resource.kind) || deletes_claims(object) {
                 tracing::info!(
                     "{name} is no longer in {file}, but is kept because it may hold data; delete it to free the space"
                 );
@@ -55,6 +55,11 @@ impl Snapshot {
             && !self.broken.iter().any(|broken| broken == file)
             && !self.mentioned.iter().any(|mentioned| mentioned == name)
     }
+}
+
+/// Returns whether the object is a StatefulSet whose claims are deleted with it.
+fn deletes_claims(object: &Value) -> bool {
+    object["spec"]["persistentVolumeClaimRetentionPolicy"]["whenDeleted"] == "Delete"
 }
 
 /// Returns whether the object was applied from a file. The annotation does not prove this, because clients and

@@ -37,6 +37,8 @@ pub(super) struct ManifestDirs {
     unreadable: Vec<Problem>,
     /// The prefixes of the directories that were listed.
     listed: Vec<&'static str>,
+    /// The symlinks whose targets are missing. Their pods are removed, but their other objects are not pruned.
+    dangling: Vec<String>,
     /// Whether the files may define objects other than Pods.
     pub(super) allows_objects: bool,
 }
@@ -102,6 +104,7 @@ impl ManifestDirs {
             desired_pods: BTreeMap::new(),
             unreadable: Vec::new(),
             listed: Vec::new(),
+            dangling: Vec::new(),
             allows_objects: false,
         }
     }
@@ -130,6 +133,7 @@ impl ManifestDirs {
     /// Returns the objects other than Pods. `is_settled` is the result of the last scan.
     pub(super) fn snapshot(&self, is_settled: bool) -> Snapshot {
         let mut snapshot = Snapshot { listed: self.listed.clone(), is_settled, ..Snapshot::default() };
+        snapshot.broken.extend_from_slice(&self.dangling);
         for (name, file) in self.files.iter().filter(|(_, file)| file.gone_since.is_none()) {
             snapshot.objects.extend_from_slice(&file.objects);
             if file.stamp.is_none() || !file.problems.is_empty() {
@@ -152,6 +156,7 @@ impl ManifestDirs {
         let mut seen = HashSet::new();
         self.unreadable.clear();
         self.listed.clear();
+        self.dangling.clear();
         for source in self.sources.clone() {
             match fs::read_dir(&source.path).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
                 Ok(entries) => {
@@ -196,7 +201,12 @@ impl ManifestDirs {
             // Follows symlinks.
             let metadata = match fs::metadata(&path) {
                 Ok(metadata) => metadata,
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                    if path.is_symlink() {
+                        self.dangling.push(name.to_string_lossy().into_owned());
+                    }
+                    continue;
+                }
                 Err(error) => {
                     // The file's pods keep running, whatever the error.
                     let known = self.files.entry(name.clone()).or_default();
@@ -366,6 +376,20 @@ mod tests {
         let problems = dirs.choose(&HashSet::new());
         assert_eq!(problems.len(), MAX_PROBLEMS + 1);
         assert!(problems[MAX_PROBLEMS].problem.message.contains("more problems"), "{:?}", problems[MAX_PROBLEMS]);
+    }
+
+    #[test]
+    fn dangling_symlink_is_broken_only_for_pruning() {
+        let place = tempfile::tempdir().expect("a directory");
+        let link = place.path().join("a.yaml");
+        std::os::unix::fs::symlink(place.path().join("missing"), &link).expect("linked");
+        let mut dirs = dirs_for(place.path());
+        dirs.scan(Instant::now(), SystemTime::now());
+        assert_eq!(dirs.snapshot(true).broken, ["a.yaml"]);
+        assert!(dirs.is_complete());
+        fs::remove_file(&link).expect("removed");
+        dirs.scan(Instant::now(), SystemTime::now());
+        assert!(dirs.snapshot(true).broken.is_empty());
     }
 
     #[test]
