@@ -53,7 +53,12 @@ impl Consumer {
     /// not, because the kubelet does not start it.
     pub(super) fn protects(&self, claim: &Value) -> bool {
         let deleted = text(&claim["metadata"]["deletionTimestamp"]).parse::<Timestamp>().ok();
-        self.refers_to(claim) && (!self.is_pending || self.created < deleted)
+        let is_controller = |owner: &Value| owner["controller"] == true && owner["uid"] == uid(&self.pod);
+        let is_owned = items(&claim["metadata"]["ownerReferences"]).iter().any(is_controller);
+        // As in upstream's `VolumeIsForPod`, an `ephemeral` volume uses only a claim that its pod controls.
+        let is_used =
+            self.claims.iter().any(|(known, template)| known == name(claim) && (template.is_none() || is_owned));
+        is_used && self.refers_to(claim) && (!self.is_pending || self.created < deleted)
     }
 }
 

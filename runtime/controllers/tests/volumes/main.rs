@@ -181,3 +181,15 @@ fn ephemeral_volume_gets_a_claim_that_its_pod_owns() {
     assert_eq!((&metadata["ownerReferences"][0]["uid"], &metadata["labels"]["a"]), (&json!("pod"), &json!("b")));
     assert_eq!(world.phase("web-scratch"), "Bound");
 }
+
+#[test]
+fn ephemeral_volume_does_not_protect_a_foreign_claim() {
+    let mut world = World::new();
+    world.create(claim("web-scratch", json!({})));
+    let template = json!({"spec": claim("", json!({}))["spec"]});
+    world.add_pod(json!({"name": "scratch", "ephemeral": {"volumeClaimTemplate": template}}), "Pending", true);
+    world.settle();
+    world.delete("web-scratch");
+    world.settle();
+    assert_eq!(world.get("web-scratch").expect("a claim")["metadata"]["ownerReferences"][0]["uid"], "pod");
+}
