@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use husk_apiserver::{
-    Key, Objects, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, Resource, STORAGE_CLASSES, StorageError, Watch,
+    Key, NODES, Objects, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, Resource, STORAGE_CLASSES, StorageError,
+    Watch,
 };
 use husk_controllers::volumes::Consumer;
 use serde_json::Value;
@@ -15,6 +16,7 @@ pub(super) struct Watches {
     claims: Watch,
     volumes: Watch,
     classes: Watch,
+    nodes: Watch,
     consumers: BTreeMap<Key, Arc<Consumer>>,
 }
 
@@ -30,6 +32,7 @@ impl Watches {
             claims: watch(&PERSISTENT_VOLUME_CLAIMS)?,
             volumes: watch(&PERSISTENT_VOLUMES)?,
             classes: watch(&STORAGE_CLASSES)?,
+            nodes: watch(&NODES)?,
             consumers: BTreeMap::new(),
         };
         for pod in &pods.items {
@@ -55,6 +58,12 @@ impl Watches {
                 change = self.claims.next() => return change.map(drop),
                 change = self.volumes.next() => return change.map(drop),
                 change = self.classes.next() => return change.map(drop),
+                change = self.nodes.next() => {
+                    let change = change?;
+                    if labels(change.before.as_deref()) != labels(change.after.as_deref()) {
+                        return Ok(());
+                    }
+                }
             }
         }
     }
@@ -77,4 +86,9 @@ impl Watches {
             None => self.consumers.remove(key).is_some(),
         }
     }
+}
+
+/// Returns the labels of a node, which decide whether a volume's node affinity matches.
+fn labels(node: Option<&Value>) -> Option<&Value> {
+    node.map(|node| &node["metadata"]["labels"])
 }
