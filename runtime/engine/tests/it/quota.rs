@@ -12,6 +12,7 @@ use crate::support::{engine, guest, image, start, text};
 
 const TOOLBOXES: [&str; 2] = ["toolbox", "toolbox.p1"];
 const NO_SPACE: &str = "No space left on device";
+const ENOSPC: i32 = 51;
 
 /// Measures a directory without subdirectories.
 fn measure(dir: &Path) -> io::Result<u64> {
@@ -58,7 +59,6 @@ async fn additions_beyond_the_limit_fail() {
             "mv /free/three /data/b",
             "touch /data/b; touch /data/c",
             "touch /data/b; mkdir /data/c",
-            "touch /data/b; ln -s a /data/c",
             "exec 3>> /data/a; rm /data/a; cp /free/three /data/b",
         ] {
             let (outcome, output) = shell(toolbox, &format!("cp /free/three /data/a && echo fits; {script}")).await;
@@ -88,9 +88,10 @@ fn module(call: &str) -> String {
         (import "wasi_snapshot_preview1" "fd_prestat_dir_name" (func $name (param i32 i32 i32) (result i32)))
         (import "wasi_snapshot_preview1" "fd_pwrite" (func $pwrite (param i32 i32 i32 i64 i32) (result i32)))
         (import "wasi_snapshot_preview1" "fd_filestat_set_size" (func $resize (param i32 i64) (result i32)))
+        (import "wasi_snapshot_preview1" "path_symlink" (func $symlink (param i32 i32 i32 i32 i32) (result i32)))
         (import "wasi_snapshot_preview1" "proc_exit" (func $exit (param i32)))
         (memory (export "memory") 1)
-        (data (i32.const 0) "f")
+        (data (i32.const 0) "fl")
         ;; One buffer: 1 byte at address 0.
         (data (i32.const 32) "\00\00\00\00\01\00\00\00")
         (func (export "_start") (local $dir i32)
@@ -108,8 +109,19 @@ fn module(call: &str) -> String {
 }
 
 #[tokio::test]
+async fn symlinks_count_towards_the_limit() {
+    for (size, errno) in [(1, 0), (16384, ENOSPC)] {
+        let call = format!(
+            "(block (result i32) (drop (call $resize (i32.const 1) (i64.const {size})))
+                (call $symlink (i32.const 0) (i32.const 1) (local.get $dir) (i32.const 1) (i32.const 1)))"
+        );
+        let (outcome, _) = Dirs::new().run(ContainerConfig::new(image(&module(&call)).await)).await;
+        assert_eq!(outcome, Outcome::Code(errno), "{size}");
+    }
+}
+
+#[tokio::test]
 async fn holes_count_towards_the_limit() {
-    const ENOSPC: i32 = 51;
     let write_at =
         |at: u64| format!("(call $pwrite (i32.const 1) (i32.const 32) (i32.const 1) (i64.const {at}) (i32.const 68))");
     let resize = |size: u64| format!("(call $resize (i32.const 1) (i64.const {size}))");
