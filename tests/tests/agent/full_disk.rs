@@ -312,7 +312,7 @@ fn agent_runs_when_its_log_is_unwritable() {
     std::os::unix::fs::symlink("/dev/full", world.path("log")).expect("linked");
     world.start();
     let mut broken = shell("true");
-    broken["containers"][0]["image"] = "no/such:image".into();
+    broken["containers"][0]["image"] = "no-such:image".into();
     world.create("broken", &broken);
     std::fs::write(world.path("manifests/junk.yaml"), "junk").expect("written");
     world.create("web", &shell("sleep 100000"));
