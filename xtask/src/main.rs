@@ -11,6 +11,7 @@ mod fuzz;
 mod guests;
 mod mutants;
 mod nextest;
+mod python;
 mod run;
 mod setup;
 mod sim;

@@ -4,7 +4,7 @@ mod conda;
 
 use std::env;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -216,17 +216,21 @@ fn python_client() -> Result<()> {
         return Ok(());
     }
     let environment = python_client::environment().context("there is no cache directory; set HOME")?;
-    let requirement = format!("kubernetes=={}", python_client::VERSION);
-    eprintln!("setup: installing {requirement} into {}", environment.display());
-    let create = || run(debian::program("python3", "python3")?.args(["-m", "venv", "--clear"]).arg(&environment));
+    python_environment(&environment, &[&format!("kubernetes=={}", python_client::VERSION)])?;
+    python_client::installed().map(drop).context("the client was installed but cannot be imported")
+}
+
+/// Creates a virtual environment with the given packages.
+pub(crate) fn python_environment(environment: &Path, requirements: &[&str]) -> Result<()> {
+    eprintln!("setup: installing {} into {}", requirements.join(" and "), environment.display());
+    let create = || run(debian::program("python3", "python3")?.args(["-m", "venv", "--clear"]).arg(environment));
     if let Err(error) = create() {
         // Debian packages the `venv` module separately.
         ensure!(debian::is_debian(), error);
         debian::install(&["python3-venv"])?;
         create()?;
     }
-    run(Command::new(environment.join("bin/python")).args(["-m", "pip", "install", "--quiet", &requirement]))?;
-    python_client::installed().map(drop).context("the client was installed but cannot be imported")
+    run(Command::new(environment.join("bin/python")).args(["-m", "pip", "install", "--quiet"]).args(requirements))
 }
 
 /// Returns the path of cargo-nextest, which is built into the cache unless a recent enough version is installed.

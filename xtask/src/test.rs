@@ -17,7 +17,7 @@ use crate::run::{build, cargo, line, run};
 use crate::sim::sim;
 use crate::tests_run::TestsRun;
 use crate::vectors::vectors;
-use crate::{Task, boards, compat, fuzz, guests, setup};
+use crate::{Task, boards, compat, fuzz, guests, python, setup};
 
 pub(crate) const TASK: Task = Task {
     name: "test",
@@ -29,6 +29,7 @@ Without a STEP, runs the default tier, or with --all every step. The steps, in o
 
   setup        install the toolchains and the programs that tests need
   format       rustfmt
+  python       ruff and mypy
   no-std       clippy for the firmware of one microcontroller (--all: each emulated one)
   guests       compile the example guests to WebAssembly
   images       start building the images for `boards` in the background
@@ -90,6 +91,7 @@ const BOARDS: &str = "boards";
 const STEPS: &[Step] = &[
     Step::new("setup", Tier::Default, |_| setup::install_all()).required(),
     Step::new("format", Tier::Default, |_| format()),
+    Step::new("python", Tier::Default, |_| python::check()),
     Step::new("no-std", Tier::Default, |run| boards::mcu::clippy(run.tier)),
     Step::new("guests", Tier::Default, |_| guests::build_all()).required(),
     Step::new(IMAGES, Tier::Default, Run::start_images),
@@ -283,7 +285,8 @@ mod tests {
 
     #[test]
     fn only_all_runs_the_slow_steps() {
-        let default = "setup format no-std guests images clippy husk tests vectors sim guest-tests boards conformance";
+        let default =
+            "setup format python no-std guests images clippy husk tests vectors sim guest-tests boards conformance";
         assert_eq!(selected(Tier::Default, &[]), default);
         assert_eq!(selected(Tier::All, &[]).split(' ').count(), STEPS.len());
     }

@@ -8,7 +8,7 @@ from model import Json
 
 STRING = r'"(?:[^"\\]|\\.)*"'
 REFERENCE = r"__gen\.subschema_for::<crate::([\w:]+)>\(\)"
-DESCRIBED_REFERENCE = re.compile(rf"\(\{{\s*let mut schema_obj = {REFERENCE};(.*?)\n\s*schema_obj\n\s*\}}\)", re.S)
+DESCRIBED_REFERENCE = re.compile(rf"\(\{{\s*let mut schema_obj = {REFERENCE};(.*?)\n\s*schema_obj\n\s*\}}\)", re.DOTALL)
 
 
 def read(directory: Path) -> dict[str, Json]:
@@ -17,7 +17,7 @@ def read(directory: Path) -> dict[str, Json]:
     for file in sorted([*directory.glob("api/**/*.rs"), *directory.glob("apimachinery/**/*.rs")]):
         text = file.read_text()
         name = re.match(r"// Generated from definition (\S+)", text)
-        body = re.search(r"json_schema!\((\{\n.*?\n        \})\)", text, re.S)
+        body = re.search(r"json_schema!\((\{\n.*?\n        \})\)", text, re.DOTALL)
         if name and body:
             schemas[name[1]] = parse(body[1])
     return schemas

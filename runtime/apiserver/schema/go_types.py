@@ -7,8 +7,8 @@ from model import Field, Json, Struct
 
 SCALARS = {"string", "bool", "int32", "int64"}
 COMMENT = r"((?:^[ \t]*//.*\n|^\n)*)"
-STRUCT = re.compile(COMMENT + r"^type (\w+) struct ?\{(?:\s*\}|(.*\n(?:.*\n)*?)\})", re.M)
-FIELD = re.compile(COMMENT + r"^\t(?:\w+ +)?([\w.*\[\]]+) +`(.*)`", re.M)
+STRUCT = re.compile(COMMENT + r"^type (\w+) struct ?\{(?:\s*\}|(.*\n(?:.*\n)*?)\})", re.MULTILINE)
+FIELD = re.compile(COMMENT + r"^\t(?:\w+ +)?([\w.*\[\]]+) +`(.*)`", re.MULTILINE)
 
 
 class Package:
@@ -23,11 +23,11 @@ class Package:
             if file.name.endswith(("_test.go", ".pb.go")):
                 continue
             text = file.read_text()
-            found = re.findall(r'^(?:import |\t)(?:(\w+) )?"k8s\.io/(.*)"$', text, re.M)
+            found = re.findall(r'^(?:import |\t)(?:(\w+) )?"k8s\.io/(.*)"$', text, re.MULTILINE)
             imports = {alias or path.rpartition("/")[2]: path for alias, path in found}
             for comment, name, body in STRUCT.findall(text):
                 self.structs[name] = (comment, body, imports)
-            for name, underlying in re.findall(r"^type (\w+) (?:= )?([\w.*\[\]]+)\s*(?://.*)?$", text, re.M):
+            for name, underlying in re.findall(r"^type (\w+) (?:= )?([\w.*\[\]]+)\s*(?://.*)?$", text, re.MULTILINE):
                 self.named[name] = (underlying, imports)
 
 
