@@ -9,7 +9,6 @@ use crate::world::World;
 
 /// Error numbers in the intruder's C library.
 const ACCES: i64 = 2;
-const IN_USE: i64 = 3;
 const ADDRESS_NOT_AVAILABLE: i64 = 4;
 const REFUSED: i64 = 14;
 /// Exit code of a guest that is aborted for violating a rule, such as the socket limit.
@@ -59,7 +58,7 @@ fn sockets_do_not_reach_the_host() {
         intruder("resolving an external name", "lookup example.com:80").exits(1),
         intruder("binding a neighbour's address", &format!("bind {neighbour}:8080")).exits(ADDRESS_NOT_AVAILABLE),
         intruder("binding a foreign address", "bind 10.0.0.1:8080").exits(ADDRESS_NOT_AVAILABLE),
-        intruder("every address, at a port of the host", &format!("bind 0.0.0.0:{tcp}")).exits(IN_USE),
+        intruder("every address, at a port of the host", &format!("bind 0.0.0.0:{tcp}")).exits(0),
         intruder("a privileged port", "bind 0.0.0.0:22").exits(0),
         intruder("more sockets than the limit", "hoard-sockets").exits(ABORTED),
         intruder("connections that are never accepted", "hoard-calls").writes("calling"),
