@@ -3,6 +3,8 @@
 #[path = "../e2e/husk.rs"]
 #[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod husk;
+#[path = "../network/namespace.rs"]
+mod namespace;
 #[path = "../../../runtime/node/tests/probes/servers.rs"]
 #[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod servers;

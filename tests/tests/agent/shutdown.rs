@@ -92,6 +92,10 @@ fn interrupted_shutdown_completes_after_restart() {
 // spec: TERM-10
 #[test]
 fn clean_restart_keeps_uid_restart_count_and_volumes() {
+    // The agent of another test could claim the pod's address while this one is stopped.
+    if !crate::namespace::is_isolated() {
+        return;
+    }
     let mut world = World::new(&[]);
     let mount = json!([{"name": "data", "mountPath": "/data"}]);
     let script = "trap 'echo stop >> /data/log; exit 0' TERM; echo start >> /data/log; cat /data/log; \
