@@ -3,35 +3,17 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
+pub(super) use crate::json::{is_deleted as is_terminating, items, name, text, uid};
+
 /// Annotation that marks a binding which the controller has chosen.
 pub(super) const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
-
-pub(super) fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
-pub(super) fn items(list: &Value) -> &[Value] {
-    list.as_array().map(Vec::as_slice).unwrap_or_default()
-}
-
-pub(super) fn name(object: &Value) -> &str {
-    text(&object["metadata"]["name"])
-}
 
 pub(super) fn namespace(object: &Value) -> &str {
     text(&object["metadata"]["namespace"])
 }
 
-pub(super) fn uid(object: &Value) -> &str {
-    text(&object["metadata"]["uid"])
-}
-
 pub(super) fn phase(object: &Value) -> &str {
     text(&object["status"]["phase"])
-}
-
-pub(super) fn is_terminating(object: &Value) -> bool {
-    !object["metadata"]["deletionTimestamp"].is_null()
 }
 
 /// Returns the name of the volume that a claim requests or is bound to.
