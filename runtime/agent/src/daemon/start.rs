@@ -89,6 +89,9 @@ impl Daemon {
         let node = Arc::new(LocalNode::start_with(node_config, network, Some(restored))?);
         state.objects = with_resource_metrics(state.objects, &node);
         let api = new_api(&config, &state, &node, services).with_authority(authority);
+        if cfg!(feature = "controllers") {
+            api.registry().expect_garbage_collector();
+        }
 
         let max_pods = watch::Sender::new(config.max_pods);
         let disk = DiskMonitor::new(config.node.data_dir.clone(), state.health.clone(), &state.store, state.clock);

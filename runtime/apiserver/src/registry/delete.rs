@@ -109,7 +109,7 @@ pub(super) async fn remove(
         let current = storage.get(key).await.map_err(failed)?;
         let current = current.ok_or_else(|| ApiError::not_found(resource, &key.name))?;
         preconditions(resource, &key.name, &current, options)?;
-        let Some(object) = marked(resource, &current, options) else {
+        let Some(object) = marked(registry, resource, &current, options) else {
             return Ok(Deleted { object: current, is_gone: false });
         };
         let is_gone = is_removable(&object);
@@ -134,9 +134,11 @@ pub(super) async fn remove(
 }
 
 /// Returns the object marked for deletion, or `None` if the request changes nothing.
-fn marked(resource: &Resource, current: &Value, options: &DeleteOptions) -> Option<Value> {
+fn marked(registry: &Registry, resource: &Resource, current: &Value, options: &DeleteOptions) -> Option<Value> {
     let mut object = current.clone();
-    set_propagation(resource, &mut object, options.propagation_policy.as_deref().unwrap_or_default());
+    if registry.has_garbage_collector() {
+        set_propagation(resource, &mut object, options.propagation_policy.as_deref().unwrap_or_default());
+    }
     let is_marked = !current["metadata"]["deletionTimestamp"].is_null();
     match resource.strategy.removal {
         Removal::Graceful => object = graceful(object, options.grace_period_seconds)?,

@@ -14,6 +14,7 @@ mod scale;
 pub(crate) mod services;
 mod update;
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use husk_api::RawObject;
@@ -41,6 +42,7 @@ pub struct Registry {
     objects: Objects,
     node_info: Arc<NodeInfo>,
     service_config: Arc<OnceLock<ServiceConfig>>,
+    has_garbage_collector: Arc<AtomicBool>,
 }
 
 /// Identifies an object, or one of its subresources.
@@ -94,7 +96,22 @@ pub struct Written {
 impl Registry {
     /// Creates a registry for the objects of one node.
     pub fn new(objects: Objects, node_info: NodeInfo) -> Self {
-        Self { objects, node_info: Arc::new(node_info), service_config: Arc::default() }
+        Self {
+            objects,
+            node_info: Arc::new(node_info),
+            service_config: Arc::default(),
+            has_garbage_collector: Arc::default(),
+        }
+    }
+
+    /// Declares, for this registry and its clones, that a garbage collector runs. Until then propagation policies have no
+    /// effect, because nothing would remove their finalizers.
+    pub fn expect_garbage_collector(&self) {
+        self.has_garbage_collector.store(true, Ordering::Relaxed);
+    }
+
+    fn has_garbage_collector(&self) -> bool {
+        self.has_garbage_collector.load(Ordering::Relaxed)
     }
 
     /// Returns the stored objects, for reading and watching.

@@ -67,3 +67,17 @@ async fn delete_honours_the_grace_period() {
     assert!(registry.delete(web, &now).await.expect("removed").is_gone);
     assert_eq!(registry.delete(web, &now).await.expect_err("gone").reason, "NotFound");
 }
+
+#[tokio::test]
+async fn propagation_has_no_effect_without_a_collector() {
+    let registry = Registry::new(Objects::new(Arc::new(Memory::default())), NodeInfo::default());
+    registry.create_default_namespaces().await.expect("created");
+    let target = ObjectRef::new(&husk_apiserver::CONFIG_MAPS, "default", "settings");
+    for policy in ["Foreground", "Orphan"] {
+        let value = serde_json::json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "settings"}});
+        let object = husk_api::RawObject { value, repeated: Vec::new() };
+        registry.create(target, object, &Default::default()).await.expect("created");
+        let options = husk_apiserver::DeleteOptions { propagation_policy: Some(policy.into()), ..Default::default() };
+        assert!(registry.delete(target, &options).await.expect("deleted").is_gone, "{policy}");
+    }
+}

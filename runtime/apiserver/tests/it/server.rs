@@ -36,6 +36,7 @@ impl Server {
         let processes = Arc::new(Processes::new(objects.clone()));
         let node_info = NodeInfo { node_name: NODE.into(), agent_version: "0.1.0".into(), ..NodeInfo::default() };
         let api = Api::new(objects.clone(), processes.clone(), node_info);
+        api.registry().expect_garbage_collector();
         let tcp = Listener::tcp("127.0.0.1:0".parse().expect("an address")).await.expect("a port");
         let unix = Listener::unix(&dir.path().join("api.sock")).expect("a socket");
         let address = tcp.address().expect("an address");
