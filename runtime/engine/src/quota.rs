@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use tokio::runtime::Handle;
+use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -36,6 +37,9 @@ pub struct Quota {
     state: Mutex<State>,
     /// Earliest time of the next measurement for a guest. The lock serializes these measurements.
     next_measurement: tokio::sync::Mutex<Instant>,
+    /// Held shared while an entry is renamed or linked, and exclusively during a measurement, which could otherwise
+    /// miss the entry.
+    layout: Arc<RwLock<()>>,
 }
 
 #[derive(Debug, Default)]
@@ -58,7 +62,7 @@ impl Quota {
     /// [`cost`](Self::cost) over the entries below a directory. It is first called when a guest adds data.
     pub fn new(root: PathBuf, limit: u64, measure: fn(&Path) -> io::Result<u64>) -> Self {
         let next_measurement = tokio::sync::Mutex::new(Instant::now());
-        Self { root, limit: limit.into(), measure, state: Mutex::default(), next_measurement }
+        Self { root, limit: limit.into(), measure, state: Mutex::default(), next_measurement, layout: Arc::default() }
     }
 
     /// Returns the bytes that count for a file of the given length: whole blocks, and at least one. Holes count too.
@@ -91,8 +95,16 @@ impl Quota {
         self.state().linked.insert((metadata.dev(), metadata.ino()));
     }
 
-    /// Measures the directory. This blocks for a time that is proportional to the number of files.
+    /// Measures the directory. This blocks for a time that is proportional to the number of files. It keeps the
+    /// previous estimate if a guest is renaming a file at that moment.
     pub fn remeasure(&self) {
+        if let Ok(_layout) = self.layout.try_write() {
+            self.measure_now();
+        }
+    }
+
+    /// Measures the directory. The caller holds `layout` exclusively.
+    fn measure_now(&self) {
         let charged = self.state().charged;
         let Ok(measured) = (self.measure)(&self.root) else { return };
         let open: Vec<Arc<File>> = self.state().open.iter().filter_map(Weak::upgrade).collect();
@@ -134,8 +146,10 @@ impl Quota {
                 return true;
             }
             tokio::time::sleep_until(*next_measurement).await;
+            let layout = quota.layout.write().await;
             let (started, measured) = (Instant::now(), quota.clone());
-            let _ = tokio::task::spawn_blocking(move || measured.remeasure()).await;
+            let _ = tokio::task::spawn_blocking(move || measured.measure_now()).await;
+            drop(layout);
             *next_measurement = Instant::now() + started.elapsed() * PAUSE_FACTOR;
             quota.try_charge(bytes)
         })
@@ -157,6 +171,11 @@ fn growth(file: &File, offset: Option<u64>, length: u64) -> u64 {
 /// directories, as between file systems.
 fn crosses(from: Option<&Arc<Quota>>, to: Option<&Arc<Quota>>) -> bool {
     from.map(Arc::as_ptr) != to.map(Arc::as_ptr)
+}
+
+/// Waits until a directory is not being measured, and prevents measurements until the guard is dropped.
+async fn lock_for_move(quota: Option<Arc<Quota>>) -> Option<OwnedRwLockReadGuard<()>> {
+    Some(quota?.layout.clone().read_owned().await)
 }
 
 /// The quotas that apply to one instance.

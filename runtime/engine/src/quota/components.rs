@@ -12,7 +12,7 @@ use wasmtime_wasi::p2::bindings::filesystem::types::{
 use wasmtime_wasi::p2::{DynOutputStream, FsResult};
 
 use super::stream::{ChargedStream, State};
-use super::{Quota, crosses, growth};
+use super::{Quota, crosses, growth, lock_for_move};
 use crate::guest::Guest;
 
 type Store<'a> = StoreContextMut<'a, Guest>;
@@ -69,6 +69,7 @@ pub(crate) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
                 let guest = store.data_mut();
                 check_same_quota(guest, &from, &to)?;
                 charge_entry(guest, &to, PathFlags::empty(), &new).await?;
+                let _layout = lock_for_move(find(guest, &to).map(|(quota, _)| quota)).await;
                 guest.wasi.filesystem().link_at(from, lookup, old, to, new).await
             })
         },
@@ -79,6 +80,7 @@ pub(crate) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
             call(async move {
                 let guest = store.data_mut();
                 check_same_quota(guest, &from, &to)?;
+                let _layout = lock_for_move(find(guest, &to).map(|(quota, _)| quota)).await;
                 guest.wasi.filesystem().rename_at(from, old, to, new).await
             })
         },

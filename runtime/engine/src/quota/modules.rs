@@ -13,7 +13,7 @@ use wasmtime_wasi::p1::types::{Ciovec, Errno, Fdflags, Lookupflags, Oflags};
 use wasmtime_wasi::p1::wasi_snapshot_preview1::{self as p1, WasiSnapshotPreview1 as _};
 use wiggle::{GuestMemory, GuestPtr};
 
-use super::{Limited, Quota, crosses, growth};
+use super::{Limited, Quota, crosses, growth, lock_for_move};
 use crate::guest::Guest;
 use crate::proc_fd::{PathOpen, enter};
 
@@ -125,6 +125,7 @@ fn add_path_calls(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
                 if !charge_entry(guest, &mut memory, to, 0, (new, new_length)).await {
                     return NO_SPACE;
                 }
+                let _layout = lock_for_move(quota_of(guest, to).cloned()).await;
                 p1::path_link(&mut guest.wasi, &mut memory, from, lookup, old, old_length, to, new, new_length).await
             })
         },
@@ -139,6 +140,7 @@ fn add_path_calls(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
                 if crosses(quota_of(guest, from), quota_of(guest, to)) {
                     return CROSS_DEVICE;
                 }
+                let _layout = lock_for_move(quota_of(guest, to).cloned()).await;
                 p1::path_rename(&mut guest.wasi, &mut memory, from, old, old_length, to, new, new_length).await
             })
         },

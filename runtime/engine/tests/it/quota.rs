@@ -131,3 +131,32 @@ async fn holes_count_towards_the_limit() {
         assert_eq!(outcome, Outcome::Code(errno), "{call}");
     }
 }
+
+#[tokio::test]
+async fn entries_do_not_move_during_a_measurement() {
+    /// Measures so slowly that a concurrent rename would hide the file.
+    fn measure_slowly(dir: &Path) -> io::Result<u64> {
+        let paths = fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+        std::thread::sleep(std::time::Duration::from_millis(20));
+        Ok(paths.iter().flat_map(fs::metadata).map(|metadata| Quota::cost(metadata.len())).sum())
+    }
+    for toolbox in TOOLBOXES {
+        let dirs = Dirs::new();
+        fs::copy(dirs.free.path().join("three"), dirs.limited.path().join("0")).expect("copied");
+        let quota = Quota::new(dirs.limited.path().canonicalize().expect("a path"), 4 * Quota::BLOCK, measure_slowly);
+        let pod = Some(engine().pod(Default::default(), None).with_quotas(vec![Arc::new(quota)]));
+        let config = |script: &str| ContainerConfig {
+            command: ["sh", "-c", script].map(String::from).into(),
+            mounts: vec![Mount::new(dirs.limited.path(), "/data", false)],
+            pod: pod.clone(),
+            ..ContainerConfig::new(guest(toolbox))
+        };
+        let renames = "i=0; while [ $i -lt 100000 ]; do mv /data/$i /data/$((i + 1)); i=$((i + 1)); done";
+        let (mover, _) = start(config(renames)).await;
+        let (writer, log) = start(config("for name in a b c d e f g h; do touch /data/$name; done")).await;
+        writer.wait().await;
+        mover.kill();
+        mover.wait().await;
+        assert_eq!(text(&log).iter().filter(|line| line.contains(NO_SPACE)).count(), 7, "{:?}", text(&log));
+    }
+}
