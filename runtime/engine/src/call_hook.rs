@@ -1,10 +1,12 @@
 //! Call hook that checks at every host call whether the guest must yield or stop. Fuel alone is not enough, because a
 //! host call can take far longer than its fuel cost suggests.
 
+use std::future::{poll_fn, ready};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::Poll;
 
-use async_trait::async_trait;
 use tokio::sync::watch;
 use wasmtime::{CallHook, CallHookHandler, StoreContextMut};
 use wasmtime_wasi::WasiView as _;
@@ -32,13 +34,38 @@ pub(crate) struct HostCallHook {
     pub(crate) fuel_consumed: Arc<AtomicU64>,
 }
 
-#[async_trait]
+// This is the expansion of `async_trait`, written out so that the usual case allocates nothing.
 impl CallHookHandler<Guest> for HostCallHook {
-    async fn handle_call_event(&self, mut store: StoreContextMut<'_, Guest>, hook: CallHook) -> wasmtime::Result<()> {
-        if !matches!(hook, CallHook::CallingHost) {
-            return Ok(());
+    fn handle_call_event<'hook, 'store, 'future>(
+        &'hook self,
+        store: StoreContextMut<'store, Guest>,
+        hook: CallHook,
+    ) -> Pin<Box<dyn Future<Output = wasmtime::Result<()>> + Send + 'future>>
+    where
+        'hook: 'future,
+        'store: 'future,
+    {
+        let result = match hook {
+            CallHook::CallingHost if scheduler::is_quantum_expired() => {
+                return Box::pin(async move {
+                    scheduler::yield_if_quantum_expired().await;
+                    self.check(store)
+                });
+            }
+            CallHook::CallingHost => self.check(store),
+            _ => Ok(()),
+        };
+        match result {
+            // This future has no size.
+            Ok(()) => Box::pin(poll_fn(|_| Poll::Ready(Ok(())))),
+            error => Box::pin(ready(error)),
         }
-        scheduler::yield_if_quantum_expired().await;
+    }
+}
+
+impl HostCallHook {
+    /// Updates the instance's charges, and fails if it has exceeded a limit or must stop.
+    fn check(&self, mut store: StoreContextMut<'_, Guest>) -> wasmtime::Result<()> {
         if store.engine().get_consume_fuel() {
             let left = store.get_fuel()?;
             let consumed = self.fuel_left.swap(left, Ordering::Relaxed).saturating_sub(left);

@@ -397,10 +397,15 @@ thread_local! {
     static POLL: Cell<Option<std::time::Instant>> = const { Cell::new(None) };
 }
 
+/// Returns whether the calling instance has run for a full quantum.
+pub(crate) fn is_quantum_expired() -> bool {
+    POLL.get().is_some_and(|started| started.elapsed() >= QUANTUM)
+}
+
 /// Yields if the calling instance has run for a full quantum. Slices are measured in fuel, which host calls do not
 /// consume.
 pub(crate) async fn yield_if_quantum_expired() {
-    let mut must_yield = POLL.get().is_some_and(|started| started.elapsed() >= QUANTUM);
+    let mut must_yield = is_quantum_expired();
     poll_fn(|context| {
         if !std::mem::take(&mut must_yield) {
             return Poll::Ready(());
