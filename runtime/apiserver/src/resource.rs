@@ -69,6 +69,12 @@ pub struct Subresource {
     pub verbs: &'static [&'static str],
 }
 
+impl Subresource {
+    /// The `status` subresource.
+    pub(crate) const STATUS: Self =
+        Self { name: "status", door: Endpoint::Status, kind: None, verbs: &["get", "patch", "update"] };
+}
+
 /// The endpoint through which a request accesses an object. It determines which fields the request may change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Endpoint {

@@ -5,7 +5,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde_json::{Value, json};
 
 use super::typed::{self, CREATED, age, text};
-use crate::resource::{ALL_VERBS, Column, Endpoint, ListMerge, Resource, Strategy, Subresource};
+use crate::resource::{ALL_VERBS, Column, ListMerge, Resource, Strategy, Subresource};
 
 /// PodDisruptionBudgets.
 pub static BUDGETS: Resource = Resource {
@@ -18,12 +18,7 @@ pub static BUDGETS: Resource = Resource {
     namespaced: true,
     categories: &[],
     verbs: ALL_VERBS,
-    subresources: &[Subresource {
-        name: "status",
-        door: Endpoint::Status,
-        kind: None,
-        verbs: &["get", "patch", "update"],
-    }],
+    subresources: &[Subresource::STATUS],
     strategy: Strategy {
         prepare_create: |budget| {
             budget["metadata"]["generation"] = 1.into();

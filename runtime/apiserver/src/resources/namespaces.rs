@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::Namespace;
 use serde_json::{Value, json};
 
 use super::typed::{self, CREATED, age, text};
-use crate::resource::{Column, Endpoint, ListMerge, Removal, Resource, Strategy, Subresource};
+use crate::resource::{Column, ListMerge, Removal, Resource, Strategy, Subresource};
 
 /// Label with the namespace's name. It is set on every namespace, so that selectors can match by name.
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
@@ -20,12 +20,7 @@ pub static NAMESPACES: Resource = Resource {
     namespaced: false,
     categories: &[],
     verbs: &["create", "delete", "get", "list", "patch", "update", "watch"],
-    subresources: &[Subresource {
-        name: "status",
-        door: Endpoint::Status,
-        kind: None,
-        verbs: &["get", "patch", "update"],
-    }],
+    subresources: &[Subresource::STATUS],
     strategy: Strategy {
         read: typed::read::<Namespace>,
         default: |namespace| {

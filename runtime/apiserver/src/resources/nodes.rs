@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
 
 use super::typed::{self, CREATED, age, text};
-use crate::resource::{ALL_VERBS, Column, Endpoint, ListMerge, Resource, Strategy, Subresource};
+use crate::resource::{ALL_VERBS, Column, ListMerge, Resource, Strategy, Subresource};
 
 const NONE: &str = "<none>";
 const UNKNOWN: &str = "<unknown>";
@@ -22,12 +22,7 @@ pub static NODES: Resource = Resource {
     namespaced: false,
     categories: &[],
     verbs: ALL_VERBS,
-    subresources: &[Subresource {
-        name: "status",
-        door: Endpoint::Status,
-        kind: None,
-        verbs: &["get", "patch", "update"],
-    }],
+    subresources: &[Subresource::STATUS],
     strategy: Strategy { prepare_update: typed::keep_status, ..typed::plain::<Node>() },
     lists: &[
         ("spec.podCIDRs", ListMerge::Set),

@@ -5,9 +5,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::typed::{self, CREATED, age, text};
-use crate::resource::{
-    ALL_VERBS, Column, DecodedObject, Endpoint, ListMerge, Removal, Resource, Strategy, Subresource,
-};
+use crate::resource::{ALL_VERBS, Column, DecodedObject, ListMerge, Removal, Resource, Strategy, Subresource};
 
 const STRATEGY: Strategy = Strategy {
     read,
@@ -101,12 +99,7 @@ const fn group(version: &'static str, kind: &'static str, plural: &'static str, 
         namespaced: true,
         categories: &[],
         verbs: ALL_VERBS,
-        subresources: &[Subresource {
-            name: "status",
-            door: Endpoint::Status,
-            kind: None,
-            verbs: &["get", "patch", "update"],
-        }],
+        subresources: &[Subresource::STATUS],
         strategy: Strategy {
             prepare_create: |group| {
                 group["metadata"]["generation"] = 1.into();

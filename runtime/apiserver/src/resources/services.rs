@@ -26,12 +26,7 @@ pub static SERVICES: Resource = Resource {
     namespaced: true,
     categories: &["all"],
     verbs: ALL_VERBS,
-    subresources: &[Subresource {
-        name: "status",
-        door: Endpoint::Status,
-        kind: None,
-        verbs: &["get", "patch", "update"],
-    }],
+    subresources: &[Subresource::STATUS],
     strategy: Strategy {
         read: network::read::<Service>,
         prepare_create: |service| {

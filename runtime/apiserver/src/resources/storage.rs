@@ -10,12 +10,7 @@ use serde_json::{Value, json};
 use super::network::items;
 use super::typed::{self, CREATED, age, text};
 use crate::metadata::now;
-use crate::resource::{
-    ALL_VERBS, Column, DecodedObject, Endpoint, ListMerge, Removal, Resource, Strategy, Subresource,
-};
-
-const STATUS: &[Subresource] =
-    &[Subresource { name: "status", door: Endpoint::Status, kind: None, verbs: &["get", "patch", "update"] }];
+use crate::resource::{ALL_VERBS, Column, DecodedObject, ListMerge, Removal, Resource, Strategy, Subresource};
 
 /// PersistentVolumeClaims.
 pub static PERSISTENT_VOLUME_CLAIMS: Resource = Resource {
@@ -28,7 +23,7 @@ pub static PERSISTENT_VOLUME_CLAIMS: Resource = Resource {
     namespaced: true,
     categories: &[],
     verbs: ALL_VERBS,
-    subresources: STATUS,
+    subresources: &[Subresource::STATUS],
     strategy: Strategy {
         default: default_claim,
         prepare_create: |claim| claim["status"] = json!({"phase": "Pending"}),
@@ -62,7 +57,7 @@ pub static PERSISTENT_VOLUMES: Resource = Resource {
     namespaced: false,
     categories: &[],
     verbs: ALL_VERBS,
-    subresources: STATUS,
+    subresources: &[Subresource::STATUS],
     strategy: Strategy {
         read: read_volume,
         default: |json| {

@@ -19,8 +19,7 @@ pub use batch::{CRON_JOBS, JOBS};
 pub use core_group::{POD_TEMPLATES, REPLICATION_CONTROLLERS};
 pub(crate) use scale::{SCALES, scale_of};
 
-const STATUS: Subresource =
-    Subresource { name: "status", door: Endpoint::Status, kind: None, verbs: &["get", "patch", "update"] };
+const STATUS: Subresource = Subresource::STATUS;
 
 /// The scale handler translates each write to an update of the workload's `spec.replicas`.
 const SCALE: Subresource = Subresource {
