@@ -9,7 +9,7 @@ use crate::peers::{self, Process, program};
 use crate::site::{Site, service};
 
 /// Starts dnsmasq as the authority for `plant.example`. It logs its queries to the file `ADDRESS.log`.
-fn dnsmasq(site: &mut Site, address: &str, records: &[&str]) -> Option<Process> {
+pub(crate) fn dnsmasq(site: &mut Site, address: &str, records: &[&str]) -> Option<Process> {
     let (mut command, log) = (program(DNSMASQ, "dnsmasq")?, site.path(&format!("{address}.log")));
     command.args(["--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts", "--bind-interfaces"]);
     command.args(["--local=/#/", "--local-ttl=300", "--log-queries", &format!("--listen-address={address}")]);
@@ -127,4 +127,20 @@ fn init_containers_wait_for_their_services() {
     site.until("the app", |world| {
         world.container_log("myapp-pod", "myapp-container").filter(|log| log == "The app is running!\n")
     });
+}
+
+#[test]
+fn link_local_server_is_reached_in_its_zone() {
+    let Some(mut site) = Site::start("") else { return };
+    peers::ip("link add wan type veth peer name other");
+    for command in ["link set wan up", "link set other up", "address add fe80::53/64 dev wan nodad"] {
+        peers::ip(command);
+    }
+    let Some(_server) = dnsmasq(&mut site, "fe80::53", &["broker.plant.example,192.0.2.7"]) else { return };
+    set_resolv_conf(&site, "nameserver fe80::53%wan\n");
+    site.client("client", "");
+    site.until_output("client", "nslookup broker.plant.example", "192.0.2.7");
+    // The same address in another zone is another machine.
+    set_resolv_conf(&site, "nameserver fe80::53%other\noptions timeout:1 attempts:1\n");
+    site.until_output("client", "nslookup broker.plant.example", "can't resolve");
 }

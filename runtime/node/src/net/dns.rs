@@ -61,7 +61,7 @@ impl DnsSettings {
             resolv_conf::Config::parse_with_errors(text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text));
         let address = |server: &ScopedIp| match server {
             ScopedIp::V4(ip) => SocketAddr::new((*ip).into(), DNS_PORT),
-            ScopedIp::V6(ip, _) => SocketAddrV6::new(*ip, DNS_PORT, 0, 0).into(),
+            ScopedIp::V6(ip, zone) => SocketAddrV6::new(*ip, DNS_PORT, 0, zone.as_deref().map_or(0, zone_index)).into(),
         };
         let mut settings = Self { node_servers: config.nameservers.iter().map(address).collect(), ..Self::default() };
         settings.node_servers.truncate(MAX_SERVERS);
@@ -118,6 +118,11 @@ impl DnsSettings {
         let _ = writeln!(text, "options ndots:{ndots} timeout:{} attempts:{attempts}", timeout.as_secs());
         text
     }
+}
+
+/// Returns the interface index for the zone of a link-local address (RFC 4007), or 0 if there is no such interface.
+fn zone_index(zone: &str) -> u32 {
+    nix::net::if_::if_nametoindex(zone).ok().or_else(|| zone.parse().ok()).unwrap_or(0)
 }
 
 /// The DNS fields of a pod.

@@ -1,13 +1,15 @@
 //! The DNS client. Each name server has its own resolver, because Hickory's timeout covers a whole list of servers: a
 //! server that hangs would leave no time for the next.
 
+use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use hickory_resolver::TokioResolver;
+use hickory_resolver::Resolver;
 use hickory_resolver::config::{LookupIpStrategy, NameServerConfig, ResolveHosts, ResolverConfig};
-use hickory_resolver::net::runtime::TokioRuntimeProvider;
+use hickory_resolver::net::runtime::{RuntimeProvider, TokioRuntimeProvider};
 use hickory_resolver::proto::rr::Name;
 
 use super::{Answer, Upstream};
@@ -32,7 +34,7 @@ pub(in crate::net) struct Resolvers(Mutex<Vec<Arc<Server>>>);
 struct Server {
     address: SocketAddr,
     timeout: Duration,
-    resolver: TokioResolver,
+    resolver: Resolver<Connector>,
     failed_at: Mutex<Option<Instant>>,
 }
 
@@ -71,7 +73,7 @@ impl Server {
         let mut server = NameServerConfig::udp_and_tcp(address.ip());
         server.connections.iter_mut().for_each(|connection| connection.port = address.port());
         let config = ResolverConfig::from_name_servers(vec![server]);
-        let mut builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
+        let mut builder = Resolver::builder_with_config(config, Connector { address, tokio: Default::default() });
         let options = builder.options_mut();
         (options.timeout, options.attempts) = (timeout, 0);
         options.ip_strategy = LookupIpStrategy::Ipv4AndIpv6;
@@ -99,5 +101,41 @@ impl Server {
 
     fn has_failed_recently(&self) -> bool {
         self.failed_at.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() < PENALTY)
+    }
+}
+
+/// Opens the sockets for one server. Hickory's configuration has no field for the zone of a link-local address.
+#[derive(Clone)]
+struct Connector {
+    address: SocketAddr,
+    tokio: TokioRuntimeProvider,
+}
+
+type Opening<T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send>>;
+
+impl RuntimeProvider for Connector {
+    type Handle = <TokioRuntimeProvider as RuntimeProvider>::Handle;
+    type Timer = <TokioRuntimeProvider as RuntimeProvider>::Timer;
+    type Udp = <TokioRuntimeProvider as RuntimeProvider>::Udp;
+    type Tcp = <TokioRuntimeProvider as RuntimeProvider>::Tcp;
+
+    fn create_handle(&self) -> Self::Handle {
+        self.tokio.create_handle()
+    }
+
+    fn connect_tcp(&self, _: SocketAddr, local: Option<SocketAddr>, timeout: Option<Duration>) -> Opening<Self::Tcp> {
+        self.tokio.connect_tcp(self.address, local, timeout)
+    }
+
+    fn bind_udp(&self, local: SocketAddr, _: SocketAddr) -> Opening<Self::Udp> {
+        let (binding, address) = (self.tokio.bind_udp(local, self.address), self.address);
+        Box::pin(async move {
+            let socket = binding.await?;
+            // Connecting binds the socket to the zone's interface, which then applies to every datagram.
+            if matches!(address, SocketAddr::V6(address) if address.scope_id() != 0) {
+                socket.connect(address).await?;
+            }
+            Ok(socket)
+        })
     }
 }
