@@ -71,3 +71,13 @@ fn token_follows_the_account() {
     site.send("POST", ACCOUNTS, &account("late", true)).ok();
     site.until_output("late", &curl("kubernetes", &format!("{DIR}/token"), "/version"), "gitVersion");
 }
+
+#[test]
+fn one_pod_cannot_exhaust_the_api_listener() {
+    let Some(mut site) = Site::start("guestOpenFiles: 4096") else { return };
+    site.client("client", "");
+    site.run("hog", &pod("hog", "hog", "", "image: intruder, args: [hold, 'kubernetes:443']"));
+    let log = site.until_logged("hog", "holding");
+    let script = curl("kubernetes", &format!("{DIR}/token"), "/version").replace("-sS", "-sS --max-time 20");
+    assert!(site.sh("client", &script).is_ok_and(|version| version.contains("gitVersion")), "{log}");
+}

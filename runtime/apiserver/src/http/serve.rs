@@ -36,8 +36,10 @@ const MAX_LOCAL_CONNECTIONS: usize = 1024;
 const MAX_REMOTE_CONNECTIONS: usize = 64;
 /// Maximum number of TLS connections per IP address, so that one peer cannot lock out the others.
 const MAX_CONNECTIONS_PER_ADDRESS: usize = 16;
-/// Maximum number of connections from pods, which all come from a loopback address. Further ones wait.
+/// Maximum number of connections from all pods. Further ones wait.
 const MAX_POD_CONNECTIONS: usize = 256;
+/// Maximum number of connections from one pod, or from all pods with `hostNetwork` together.
+const MAX_CONNECTIONS_PER_POD: usize = 64;
 /// Timeout for the TLS handshake. It allows for a poor network and a slow CPU.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Idle timeout of a connection.
@@ -167,11 +169,12 @@ async fn accept(api: Api, listener: Listener, permits: Arc<Semaphore>) {
             Ok((stream, peer)) => {
                 addresses.retain(|_, address_slot| Arc::strong_count(address_slot) > 1);
                 let address_slot = match &peer {
-                    Peer::Remote(_, credentials) if credentials.is_for_pods => Arc::default(),
                     Peer::Remote(address, _) => addresses.entry(*address).or_default().clone(),
                     Peer::ThisUser | Peer::ThisMachine => Arc::default(),
                 };
-                if Arc::strong_count(&address_slot) - 1 > MAX_CONNECTIONS_PER_ADDRESS {
+                let is_pod = matches!(&peer, Peer::Remote(_, credentials) if credentials.is_for_pods);
+                let limit = if is_pod { MAX_CONNECTIONS_PER_POD } else { MAX_CONNECTIONS_PER_ADDRESS };
+                if Arc::strong_count(&address_slot) - 1 > limit {
                     continue;
                 }
                 connections.spawn(async move {

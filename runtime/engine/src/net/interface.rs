@@ -172,6 +172,9 @@ impl Interface {
     /// Starts a TCP connection, which is established when the stream becomes writable without an error.
     pub(crate) fn connect(&self, remote: SocketAddr, bound: Option<Bound>, options: &Options) -> io::Result<TcpStream> {
         let Destination { real, is_from_pod_address } = self.route(Protocol::Tcp, 0, remote)?;
+        // Servers on the node's loopback interface, such as the API, distinguish pods by their addresses.
+        let is_to_node = real.is_ipv4() && real.ip().is_loopback() && !self.network.is_host_network();
+        let is_from_pod_address = is_from_pod_address || is_to_node;
         let (socket, real) = match bound {
             Some(bound) if is_from_pod_address => (bound.socket, real),
             Some(bound) if self.network.is_host_network() && (bound.real.is_ipv6() || real.is_ipv4()) => {

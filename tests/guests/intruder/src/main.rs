@@ -43,6 +43,16 @@ fn attempt(words: &[&str]) -> io::Result<()> {
             hoard.map(drop)
         }
         ["hoard-sockets"] => (0..TOO_MANY).try_for_each(|_| UdpSocket::bind("0.0.0.0:0").map(std::mem::forget)),
+        ["udp-sockets", count] => {
+            let count = count.parse().map_err(io::Error::other)?;
+            (0..count).try_for_each(|_: u32| UdpSocket::bind("0.0.0.0:0").map(std::mem::forget))
+        }
+        ["hold", address] => {
+            let held: Vec<_> = (0..300).flat_map(|_| std::net::TcpStream::connect(address)).collect();
+            println!("holding {}", held.len());
+            std::thread::sleep(std::time::Duration::from_secs(100_000));
+            Ok(())
+        }
         ["unasked"] => wasip2::cli::stdout::get_stdout().write(b"without check-write").map_err(io::Error::other),
         ["too-much"] => oversized_write(),
         ["hoard-calls"] => hoard_connections(),
