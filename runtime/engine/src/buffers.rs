@@ -122,13 +122,13 @@ impl Buffers {
             match socket_use(resource) {
                 Some(SocketUse::Tcp) => tcp += 1,
                 Some(SocketUse::Listener) => listeners += 1,
-                Some(SocketUse::Udp(kernel_sockets)) => udp += kernel_sockets as u64,
+                Some(SocketUse::Udp(bytes)) => udp += bytes.unwrap_or(2 * self.socket),
                 None => http += crate::http::held_bytes(resource),
             }
         }
         // A connection's input stream reads from the kernel buffer and has no buffer of its own.
         let streams = (outputs + inputs.saturating_sub(tcp)) * STREAM_BUFFER;
-        let bytes = streams + (tcp + listeners + udp) * 2 * self.socket + http;
+        let bytes = streams + (tcp + listeners) * 2 * self.socket + udp + http;
         let backlogs = listeners.saturating_sub(1) * u64::from(BACKLOG) * self.socket;
         Held { bytes: bytes.saturating_sub(FREE_ALLOWANCE) + backlogs, entries, connections: tcp as usize }
     }

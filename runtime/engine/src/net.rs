@@ -15,6 +15,7 @@ mod listener;
 mod options;
 mod ports;
 mod published;
+mod recent;
 mod standalone;
 
 use std::fmt;

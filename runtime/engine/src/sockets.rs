@@ -69,15 +69,15 @@ pub(crate) enum SocketUse {
     Tcp,
     /// A listening TCP socket.
     Listener,
-    /// A UDP socket with this number of kernel sockets.
-    Udp(usize),
+    /// A UDP socket, with the bytes that it occupies if it is bound.
+    Udp(Option<u64>),
 }
 
 /// Returns the kernel resources of a table entry, or `None` if it is not a socket.
 pub(crate) fn socket_use(resource: &dyn Any) -> Option<SocketUse> {
     match resource.downcast_ref::<tcp::Socket>() {
         Some(socket) => Some(if socket.is_listening() { SocketUse::Listener } else { SocketUse::Tcp }),
-        None => resource.downcast_ref::<udp::Socket>().map(|socket| SocketUse::Udp(socket.kernel_sockets())),
+        None => resource.downcast_ref::<udp::Socket>().map(|socket| SocketUse::Udp(socket.held_bytes())),
     }
 }
 

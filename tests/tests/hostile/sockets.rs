@@ -61,6 +61,8 @@ fn sockets_do_not_reach_the_host() {
         intruder("every address, at a port of the host", &format!("bind 0.0.0.0:{tcp}")).exits(0),
         intruder("a privileged port", "bind 0.0.0.0:22").exits(0),
         intruder("more sockets than the limit", "hoard-sockets").exits(ABORTED),
+        intruder("UDP sockets within the memory limit", "udp-sockets 60").memory(8).exits(0),
+        intruder("UDP queues beyond the memory limit", "udp-sockets 95").memory(8).oom_killed(),
         intruder("connections that are never accepted", "hoard-calls").writes("calling"),
         intruder("connections that are never read", "deaf").writes("full"),
         intruder("endless datagrams", "flood").writes("flooding"),

@@ -4,13 +4,11 @@
 //! addresses for traffic to other machines, and the queue of published ports. Like a NAT, it remembers recent peers so
 //! that replies take the same path as their requests and appear to come from the address that the guest used.
 
-use std::collections::HashMap;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::{Duration, Instant};
 
 use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
@@ -22,14 +20,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use super::interface::local_address;
 use super::ports::{Inbox, OpenPort};
 use super::published::ReplyPath;
+use super::recent::Recent;
 use super::{Interface, Options, Protocol, Refused, canonical, in_family};
 
 /// Maximum size of a UDP payload, rounded up.
 pub(crate) const MAX_DATAGRAM: usize = 1 << 16;
-/// Number of recent peers that a socket remembers at least, in each direction.
-const RECENT_PEERS: usize = 256;
-/// Time without traffic after which a peer is forgotten. It is the default of Linux's connection tracking.
-const PEER_TIMEOUT: Duration = Duration::from_secs(120);
 /// Bytes that a queued datagram is assumed to occupy in addition to its payload.
 const QUEUE_OVERHEAD: usize = 256;
 /// Maximum number of unwanted datagrams that one poll discards before it yields.
@@ -138,9 +133,10 @@ impl DatagramSocket {
         self.remote
     }
 
-    /// Returns the number of kernel sockets.
-    pub(crate) fn kernel_sockets(&self) -> usize {
-        self.outlets().count()
+    /// Returns the memory that the socket occupies, in bytes. Its kernel buffers and its queue count as full.
+    pub(crate) fn held_bytes(&self) -> u64 {
+        let buffers = 2 * self.outlets().count() as u64 + 1;
+        buffers * self.interface.socket_buffer + self.servers.held_bytes() + self.clients.held_bytes()
     }
 
     pub(crate) fn set_options(&mut self, options: Options) -> io::Result<()> {
@@ -334,35 +330,4 @@ impl Outlet {
 async fn wait_for_error(socket: Arc<UdpSocket>) -> io::Error {
     let take = || socket.take_error()?.ok_or_else(|| io::ErrorKind::WouldBlock.into());
     socket.async_io(Interest::ERROR, take).await.unwrap_or_else(|error| error)
-}
-
-/// A map that keeps at least the [`RECENT_PEERS`] keys that were inserted last, and at most twice as many. An entry
-/// expires when it has not been used for [`PEER_TIMEOUT`].
-#[derive(Debug)]
-struct Recent<V> {
-    current: HashMap<SocketAddr, (V, Instant)>,
-    previous: HashMap<SocketAddr, (V, Instant)>,
-}
-
-impl<V> Default for Recent<V> {
-    fn default() -> Self {
-        Self { current: HashMap::new(), previous: HashMap::new() }
-    }
-}
-
-impl<V> Recent<V> {
-    fn get(&mut self, peer: &SocketAddr) -> Option<&V> {
-        let (value, used) = self.current.get_mut(peer).or_else(|| self.previous.get_mut(peer))?;
-        (used.elapsed() < PEER_TIMEOUT).then(|| {
-            *used = Instant::now();
-            &*value
-        })
-    }
-
-    fn insert(&mut self, peer: SocketAddr, value: V) {
-        if self.current.len() >= RECENT_PEERS && !self.current.contains_key(&peer) {
-            self.previous = std::mem::take(&mut self.current);
-        }
-        self.current.insert(peer, (value, Instant::now()));
-    }
 }

@@ -62,8 +62,9 @@ struct Incoming {
 struct Outgoing(Shared);
 
 impl Socket {
-    pub(super) fn kernel_sockets(&self) -> usize {
-        self.bound.as_ref().map_or(1, |socket| socket.lock().kernel_sockets())
+    /// Returns the memory that the socket occupies, in bytes, if it is bound.
+    pub(super) fn held_bytes(&self) -> Option<u64> {
+        self.bound.as_ref().map(|socket| socket.lock().held_bytes())
     }
 
     fn bound(&self) -> SocketResult<&Shared> {
