@@ -129,7 +129,7 @@ impl ExecContext {
     ) -> Ended {
         let stopped = stop.clone();
         let running = async {
-            match self.store(guest, stopped) {
+            match self.store(&self.engine.0.wasm, guest, stopped) {
                 Ok(mut store) => program.run(&mut store).await,
                 Err(error) => Ended::from_error(&error),
             }
@@ -162,10 +162,11 @@ impl ExecContext {
     /// Creates the store of an instance, with the container's limits.
     pub(crate) fn store(
         &self,
+        engine: &wasmtime::Engine,
         guest: Guest,
         stop: watch::Receiver<Option<i32>>,
     ) -> wasmtime::Result<wasmtime::Store<Guest>> {
-        let mut store = wasmtime::Store::new(&self.engine.0.wasm, guest);
+        let mut store = wasmtime::Store::new(engine, guest);
         store.limiter_async(|guest| &mut guest.meter);
         let fuel = self.config.fuel_budget.unwrap_or(u64::MAX);
         let (ended, fuel_consumed) = (self.ended.subscribe(), self.fuel.clone());

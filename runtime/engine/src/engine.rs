@@ -132,6 +132,8 @@ pub(crate) struct Inner {
     pub(crate) bounds: Bounds,
     ports: Ports,
     linkers: Linkers,
+    #[cfg_attr(not(feature = "network"), expect(dead_code))]
+    pub(crate) pools: http::Pools,
     cache: Option<Arc<Cache>>,
     compiler: Option<(Compiler, CodeConfig)>,
     /// Cancels the running compiler processes. Each compilation subscribes to it.
@@ -182,6 +184,7 @@ impl Engine {
         let failed = |error: wasmtime::Error| EngineError::Wasmtime(format!("{error:#}"));
         let wasm = wasmtime::Engine::new(&wasmtime_config(&config)).map_err(failed)?;
         let linkers = linkers(&wasm).map_err(failed)?;
+        let pools = http::Pools::new(&config);
         let cache = match &config.cache_dir {
             Some(directory) => {
                 #[cfg(feature = "compile")]
@@ -211,6 +214,7 @@ impl Engine {
             bounds: config.bounds,
             ports: Ports::default(),
             linkers,
+            pools,
             cache,
             compiler: config.compiler.map(|compiler| (compiler, code)),
             cancel_compilation: watch::Sender::new(()),
@@ -411,7 +415,7 @@ impl Engine {
         self.0.failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+    pub(crate) async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         let working = self.threads().spawn_blocking(work).await;
         working.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
     }
@@ -460,7 +464,7 @@ pub(crate) fn wasmtime_config(config: &EngineConfig) -> wasmtime::Config {
     wasm
 }
 
-fn linkers(engine: &wasmtime::Engine) -> wasmtime::Result<Linkers> {
+pub(crate) fn component_linker(engine: &wasmtime::Engine) -> wasmtime::Result<wasmtime::component::Linker<Guest>> {
     let mut component = wasmtime::component::Linker::<Guest>::new(engine);
     p2::add_to_linker_async(&mut component)?;
     component.allow_shadowing(true);
@@ -472,7 +476,10 @@ fn linkers(engine: &wasmtime::Engine) -> wasmtime::Result<Linkers> {
     crate::quota::components::add_to_linker(&mut component)?;
     lifecycle::add_to_components(&mut component)?;
     devices::add_to_components(&mut component)?;
+    Ok(component)
+}
 
+fn linkers(engine: &wasmtime::Engine) -> wasmtime::Result<Linkers> {
     let mut core = wasmtime::Linker::<Guest>::new(engine);
     p1::add_to_linker_async(&mut core, |guest: &mut Guest| &mut guest.wasi)?;
     core.allow_shadowing(true);
@@ -486,5 +493,5 @@ fn linkers(engine: &wasmtime::Engine) -> wasmtime::Result<Linkers> {
     random::add_to_modules(&mut core)?;
     lifecycle::add_to_modules(&mut core)?;
     devices::add_to_modules(&mut core)?;
-    Ok(Linkers { core, component })
+    Ok(Linkers { core, component: component_linker(engine)? })
 }

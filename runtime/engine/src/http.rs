@@ -2,8 +2,10 @@
 
 mod client;
 mod connect;
+mod export;
 mod handler;
 mod io;
+mod pool;
 mod server;
 
 use std::any::Any;
@@ -22,7 +24,8 @@ use wasmtime_wasi_http::{FieldMap, WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
 
 pub(crate) use self::client::Outbound;
 pub use self::connect::HttpClient;
-pub(crate) use self::handler::Handler;
+pub(crate) use self::export::Handler;
+pub(crate) use self::pool::Pools;
 pub(crate) use self::server::serve;
 use crate::guest::Guest;
 

@@ -20,11 +20,11 @@ const MAX_MEMORIES: usize = 16;
 
 /// Maximum number of elements in a table. Toolchains emit at most one per function. A table grows in a single
 /// instruction, which cannot be interrupted.
-const MAX_ELEMENTS: usize = 1 << 20;
+pub(crate) const MAX_ELEMENTS: usize = 1 << 20;
 
 /// Maximum number of instances, and of tables, per guest: more than toolchains emit, and few enough to protect the
 /// node.
-const MAX_PARTS: usize = 256;
+pub(crate) const MAX_PARTS: usize = 256;
 
 /// Charges one instance's memories and tables to its container's account, and releases them on drop.
 #[derive(Debug)]

@@ -153,9 +153,19 @@ fn trim_heap() {
     }
 }
 
+/// Maps a component again, for another engine. `mapped` must be the path that [`Handler::new`] has received.
+#[cfg(feature = "network")]
+pub(crate) fn open_component(engine: &wasmtime::Engine, mapped: &Path) -> wasmtime::Result<Component> {
+    match Code::open(engine, mapped)? {
+        Code::Component(component, _) => Ok(component),
+        Code::Core(_) => Err(wasmtime::Error::msg("not a component")),
+    }
+}
+
 enum Code {
     Core(Module),
-    Component(Component),
+    /// A component, with the file from which it is mapped.
+    Component(Component, Option<PathBuf>),
 }
 
 impl Code {
@@ -197,7 +207,9 @@ impl Code {
         unsafe {
             match kind {
                 Some(Precompiled::Module) => Module::deserialize_file(engine, cached).map(Self::Core),
-                Some(Precompiled::Component) => Component::deserialize_file(engine, cached).map(Self::Component),
+                Some(Precompiled::Component) => {
+                    Component::deserialize_file(engine, cached).map(|code| Self::Component(code, Some(cached.into())))
+                }
                 None => Err(wasmtime::Error::msg("not compiled code")),
             }
         }
@@ -209,7 +221,9 @@ impl Code {
         unsafe {
             match wasmtime::Engine::detect_precompiled(code) {
                 Some(Precompiled::Module) => Module::deserialize(engine, code).map(Self::Core),
-                Some(Precompiled::Component) => Component::deserialize(engine, code).map(Self::Component),
+                Some(Precompiled::Component) => {
+                    Component::deserialize(engine, code).map(|code| Self::Component(code, None))
+                }
                 None => Err(wasmtime::Error::msg("not compiled code")),
             }
         }
@@ -227,7 +241,7 @@ impl Code {
                 }
                 Ok(Program { entry: Some(Entry::Core(pre)), handler: None, handles_signals })
             }
-            Self::Component(component) => {
+            Self::Component(component, mapped) => {
                 let handles_signals = lifecycle::component_handles_signals(&component, engine);
                 let names: Vec<String> =
                     component.component_type().imports(engine).map(|(name, _)| name.to_string()).collect();
@@ -235,7 +249,7 @@ impl Code {
                     .component
                     .instantiate_pre(&component)
                     .map_err(|error| component_import_error(&error, &names, file))?;
-                let (handler, entry) = (Handler::new(&pre), CommandPre::new(pre).ok().map(Entry::Component));
+                let (handler, entry) = (Handler::new(&pre, mapped), CommandPre::new(pre).ok().map(Entry::Component));
                 if handler.is_none() && entry.is_none() {
                     let wanted = "it exports no `wasi:cli/run` and no `wasi:http/incoming-handler`";
                     return Err(ImageError::NoEntry { path: file.path.clone(), wanted });

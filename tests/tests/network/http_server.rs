@@ -109,10 +109,33 @@ fn burst_waits_instead_of_exceeding_the_memory_limit() {
 #[test]
 fn probes_pass_during_a_connection_flood() {
     let Some(mut site) = serve("", "8Mi") else { return };
+    site.client("client", "");
     let _flood: Vec<_> = (0..200).flat_map(|_| TcpStream::connect("127.0.0.1:8001")).collect();
     site.event("web", "NetworkOverloaded", "dropping connections to TCP port 80");
     let ip = site.pod("web").expect("it exists")["status"]["podIP"].as_str().map(str::to_owned).expect("an address");
     assert_eq!(curl(&[&format!("http://{ip}/")]).as_deref(), Ok("hello"));
+    let from_pod = site.sh("client", &format!("curl -sS -A kube-probe/1.37 http://{ip}/"));
+    assert!(from_pod.is_err(), "the reserve is only for the node: {from_pod:?}");
+}
+
+#[test]
+fn requests_beyond_the_instance_pool_are_served() {
+    let Some(_site) = serve("husk.dev/http-concurrency: '100'", "512Mi") else { return };
+    // Each handler waits for its body, so all instances exist at the same time.
+    let head = "POST /length HTTP/1.1\r\nHost: web\r\nExpect: 100-continue\r\nContent-Length: 4\r\n\r\n";
+    let mut clients: Vec<_> = (0..80).map(|_| connect("127.0.0.1:8001")).collect();
+    for client in &mut clients {
+        client.write_all(head.as_bytes()).expect("sent");
+        assert!(read_head(client).starts_with("HTTP/1.1 100"));
+    }
+    for mut client in clients {
+        client.write_all(b"body").expect("sent");
+        assert!(read_head(&mut client).starts_with("HTTP/1.1 200"));
+    }
+    for path in ["/count", "/grow?mib=8", "/count", "/trap", "/count"] {
+        let response = get(path).expect(path);
+        assert!(path != "/count" || response == "1\n200", "a reused slot has no earlier state: {response}");
+    }
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The stand-in for `wasi:http` in a build without the feature `network`. Components that import it do not link.
 
 use std::any::Any;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use wasmtime::component::{InstancePre, Linker};
@@ -39,6 +40,14 @@ impl Outbound {
     }
 }
 
+pub(crate) struct Pools;
+
+impl Pools {
+    pub(crate) fn new(_: &crate::EngineConfig) -> Self {
+        Self
+    }
+}
+
 pub(crate) struct State;
 
 impl State {
@@ -51,7 +60,7 @@ impl State {
 pub(crate) enum Handler {}
 
 impl Handler {
-    pub(crate) fn new(_: &InstancePre<Guest>) -> Option<Self> {
+    pub(crate) fn new(_: &InstancePre<Guest>, _: Option<PathBuf>) -> Option<Self> {
         None
     }
 }

@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -14,13 +14,14 @@ use hyper::header::{CONTENT_TYPE, HOST, HeaderValue, RETRY_AFTER, USER_AGENT};
 use hyper::{Request, Response, StatusCode};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use wasmtime::Store;
-use wasmtime::component::InstancePre;
+use wasmtime_wasi_http::p2::bindings::Proxy;
 use wasmtime_wasi_http::p2::bindings::http::types::ErrorCode;
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
-use wasmtime_wasi_http::p2::bindings::{Proxy, ProxyPre};
 use wasmtime_wasi_http::{Error, WasiBody, WasiHttpView as _};
 
+use super::export::Handler;
 use super::io::IdleTimeout;
+use super::pool::PooledHandler;
 use crate::context::{ExecContext, GuestParts, ServerParts};
 use crate::guest::Guest;
 use crate::outcome::Ended;
@@ -35,21 +36,11 @@ const LINGER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of characters of a request's path in a log line or an event.
 const MAX_SHOWN_PATH: usize = 128;
 
-/// The `wasi:http/incoming-handler` export of a component.
-#[derive(Clone)]
-pub(crate) struct Handler(ProxyPre<Guest>);
-
-impl Handler {
-    /// Returns the component's handler, if it exports one.
-    pub(crate) fn new(component: &InstancePre<Guest>) -> Option<Self> {
-        ProxyPre::new(component.clone()).ok().map(Self)
-    }
-}
-
 /// The instances of one server container.
 pub(super) struct Instances {
     pub(super) context: Arc<ExecContext>,
     handler: Handler,
+    pooled: OnceLock<Arc<PooledHandler>>,
     parts: ServerParts,
     /// One permit per request that may run concurrently.
     slots: Arc<Semaphore>,
@@ -70,6 +61,8 @@ struct Instance {
     exports: Proxy,
     /// Number of requests that the instance has handled.
     requests: u32,
+    /// The instance's slot in the pool. Must be dropped after `store`.
+    _slot: Option<OwnedSemaphorePermit>,
 }
 
 type ResponseSender = oneshot::Sender<Result<Response<WasiBody>, ErrorCode>>;
@@ -86,6 +79,7 @@ impl Instances {
         Self {
             context,
             handler,
+            pooled: OnceLock::new(),
             parts,
             slots,
             probe_slot: Arc::new(Semaphore::new(1)),
@@ -101,6 +95,13 @@ impl Instances {
         let instance = self.instantiate().await?;
         self.record_footprint(&instance);
         self.idle().push(instance);
+        // Instances that are reused would occupy their slots while they are idle.
+        if self.context.server.requests_per_instance.get() == 1 {
+            let (handler, engine) = (self.handler.clone(), self.context.engine.clone());
+            if let Some(pooled) = self.context.engine.blocking(move || handler.pooled(&engine.0.pools)).await {
+                self.pooled.get_or_init(|| pooled);
+            }
+        }
         Ok(())
     }
 
@@ -259,9 +260,13 @@ impl Instances {
         let stdio = Stdio { stdin: None, stdout, stderr, is_terminal: self.context.config.tty };
         let guest = self.context.guest(GuestParts { argv, stdio, signals: Arc::default(), ready: ready.clone() });
         let instantiate = async {
-            let mut store = self.context.store(guest?, stop.clone())?;
-            let exports = self.handler.0.instantiate_async(&mut store).await?;
-            Ok(Instance { store, exports, requests: 0 })
+            let (handler, slot) = match self.pooled.get().map(|pooled| (pooled, pooled.reserve())) {
+                Some((pooled, Some(slot))) => (&pooled.exports, Some(slot)),
+                _ => (&self.handler.exports, None),
+            };
+            let mut store = self.context.store(handler.engine(), guest?, stop.clone())?;
+            let exports = handler.instantiate_async(&mut store).await?;
+            Ok(Instance { store, exports, requests: 0, _slot: slot })
         };
         self.context.with_credentials(instantiate).await.map_err(|error: wasmtime::Error| Ended::from_error(&error))
     }

@@ -14,7 +14,8 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::sync::{mpsc, watch};
 
 use super::MAX_HEAD;
-use super::handler::{Handler, Instances, STALL_TIMEOUT};
+use super::export::Handler;
+use super::handler::{Instances, STALL_TIMEOUT};
 use super::io::Metered;
 use crate::account::Charge;
 use crate::context::{ExecContext, ServerParts};

@@ -1,0 +1,107 @@
+//! A pool of memories, tables and stacks for the short-lived instances of server containers.
+//!
+//! Mapping and unmapping them for every request costs more than a small handler does. wasmtime selects the allocator
+//! per engine, so the pool has its own engine, which maps the same code file again. It exists only while a server
+//! container uses it. An instance that finds no free slot is allocated on demand, like any other.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use wasmtime::component::Linker;
+use wasmtime::{Enabled, PoolingAllocationConfig, ensure};
+use wasmtime_wasi_http::p2::bindings::ProxyPre;
+
+use crate::engine::{EngineConfig, Metering, component_linker, wasmtime_config};
+use crate::guest::Guest;
+use crate::limits::{MAX_ELEMENTS, MAX_PARTS};
+
+/// Maximum number of pooled instances on the node.
+const MAX_SLOTS: u64 = 64;
+/// Address space that one slot reserves, rounded up, in bytes.
+const SLOT_SIZE: u64 = 5 << 30;
+/// Maximum number of tables of a pooled instance. Toolchains emit two or three.
+const TABLES_PER_SLOT: u32 = 4;
+/// Bytes of a free slot's linear memory that are reset in place instead of being returned to the kernel.
+const RESIDENT_MEMORY: usize = 256 << 10;
+/// Bytes of a free slot's stack that are reset in place.
+const RESIDENT_STACK: usize = 32 << 10;
+/// Bytes of each of a free slot's tables that are reset in place.
+const RESIDENT_TABLE: usize = 4 << 10;
+
+/// Creates the node's pool on first use.
+pub(crate) struct Pools {
+    /// `None` if instances cannot be pooled on this node.
+    config: Option<wasmtime::Config>,
+    current: Mutex<Weak<Pool>>,
+}
+
+struct Pool {
+    linker: Linker<Guest>,
+    slots: Arc<Semaphore>,
+}
+
+/// A handler whose instances are allocated from the pool.
+pub(super) struct PooledHandler {
+    pub(super) exports: ProxyPre<Guest>,
+    pool: Arc<Pool>,
+}
+
+impl Pools {
+    pub(crate) fn new(config: &EngineConfig) -> Self {
+        // A pooled memory cannot outgrow its reservation, and the epoch timer serves one engine.
+        let is_possible = config.memory_reservation.is_none() && config.metering == Metering::Fuel && slots() > 0;
+        Self { config: is_possible.then(|| wasmtime_config(config)), current: Mutex::default() }
+    }
+
+    /// Loads the handler in a file of trusted code. Blocks on disk I/O.
+    pub(super) fn load(&self, code: &Path) -> wasmtime::Result<PooledHandler> {
+        let pool = self.pool()?;
+        let component = crate::program::open_component(pool.linker.engine(), code)?;
+        let needs = component.resources_required();
+        let fits = needs.is_some_and(|needs| needs.num_memories <= 1 && needs.num_tables <= TABLES_PER_SLOT);
+        ensure!(fits, "the component has too many memories or tables");
+        Ok(PooledHandler { exports: ProxyPre::new(pool.linker.instantiate_pre(&component)?)?, pool })
+    }
+
+    fn pool(&self) -> wasmtime::Result<Arc<Pool>> {
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(pool) = current.upgrade() {
+            return Ok(pool);
+        }
+        let mut config = self.config.clone().ok_or_else(|| wasmtime::Error::msg("the node's settings rule it out"))?;
+        config.async_stack_zeroing(true).allocation_strategy(pooling(slots()));
+        let linker = component_linker(&wasmtime::Engine::new(&config)?)?;
+        let pool = Arc::new(Pool { linker, slots: Arc::new(Semaphore::new(slots() as usize)) });
+        *current = Arc::downgrade(&pool);
+        Ok(pool)
+    }
+}
+
+impl PooledHandler {
+    /// Reserves a slot, if one is free. The permit must outlive the instance's store.
+    pub(super) fn reserve(&self) -> Option<OwnedSemaphorePermit> {
+        self.pool.slots.clone().try_acquire_owned().ok()
+    }
+}
+
+fn pooling(slots: u32) -> PoolingAllocationConfig {
+    let mut config = PoolingAllocationConfig::new();
+    config.total_component_instances(slots).total_core_instances(slots * MAX_PARTS as u32);
+    config.total_memories(slots).total_stacks(slots).total_tables(slots * TABLES_PER_SLOT);
+    config.max_tables_per_module(TABLES_PER_SLOT).table_elements(MAX_ELEMENTS);
+    config.async_stack_keep_resident(RESIDENT_STACK).table_keep_resident(RESIDENT_TABLE);
+    // Otherwise, wasmtime would overwrite the lowest pages, whether or not the guest has used them.
+    if PoolingAllocationConfig::is_pagemap_scan_available() {
+        config.pagemap_scan(Enabled::Auto).linear_memory_keep_resident(RESIDENT_MEMORY);
+    }
+    config
+}
+
+/// Returns the number of slots that fit into a sixteenth of the address space, whose size depends on the kernel.
+fn slots() -> u32 {
+    // Linux puts stacks near the top of the address space.
+    let on_stack = 0_u8;
+    let address_space = (&raw const on_stack).addr() as u64;
+    (address_space / 16 / SLOT_SIZE).min(MAX_SLOTS) as u32
+}
