@@ -95,6 +95,24 @@ fn node_proxy_carries_only_permitted_external_requests() {
 }
 
 #[test]
+fn restricted_pod_with_own_resolver_bypasses_the_node_proxy() {
+    let Some((mut site, _directory)) = site_with_tls("httpProxy: 'http://127.0.0.1:3128'") else { return };
+    let heads = proxy("127.0.0.1:3128");
+    peers::serve("192.0.2.8:80", peers::reflect);
+    peers::ip("address add 192.0.2.53/32 dev lo");
+    let Some(_server) = crate::dns::dnsmasq(&mut site, "192.0.2.53", &["secret.plant.example,192.0.2.8"]) else {
+        return;
+    };
+    let allowed = "[{ipBlock: {cidr: 192.0.2.8/32}}, {ipBlock: {cidr: 192.0.2.53/32}}]";
+    site.apply(&policy("narrow", &format!("podSelector: {{}}, policyTypes: [Egress], egress: [{{to: {allowed}}}]")));
+    site.client("client", "dnsPolicy: None, dnsConfig: {nameservers: [192.0.2.53]}");
+    site.until_output("client", "nc -zv 192.0.2.7 443", "denied");
+    // The proxy would resolve the name to an address that the policy has not allowed.
+    site.until_output("client", "curl -sS http://secret.plant.example/", "GET / HTTP/1.1");
+    assert_eq!(heads.try_recv().ok(), None);
+}
+
+#[test]
 fn proxy_in_the_container_environment_is_used() {
     let Some((mut site, _directory)) = site_with_tls("") else { return };
     let heads = proxy("192.0.2.9:3128");

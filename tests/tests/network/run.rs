@@ -76,3 +76,21 @@ fn component_that_imports_http_runs() {
         run(&pod("http", "http", "restartPolicy: Never", &format!("image: {}", component.path().display())), &[]);
     assert_eq!(code, Some(SUCCEEDED), "{text}");
 }
+
+#[test]
+fn unauthenticated_port_of_an_agent_is_blocked() {
+    if !is_isolated() {
+        return;
+    }
+    for address in ["127.0.0.1:8001", "127.0.0.1:8002"] {
+        peers::echo(address);
+    }
+    let config = tempfile::NamedTempFile::new().expect("a file");
+    let text =
+        "{apiVersion: kubelet.config.k8s.io/v1beta1, kind: KubeletConfiguration, husk: {listen: '127.0.0.1:8001'}}";
+    fs::write(&config, text).expect("written");
+    let container = "image: busybox, command: [sh, -c, 'nc -z 127.0.0.1 8002 && ! nc -z 127.0.0.1 8001']";
+    let manifest = pod("client", "client", "restartPolicy: Never, hostNetwork: true", container);
+    let (code, text) = run(&manifest, &["--config", &config.path().display().to_string()]);
+    assert_eq!(code, Some(SUCCEEDED), "{text}");
+}
