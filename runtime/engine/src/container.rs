@@ -31,7 +31,10 @@ use crate::root;
 use crate::signal::{self, Control, Delivery, UnknownSignal};
 use crate::stdio::Stdio;
 use crate::termination_message::TerminationMessageFile;
+use crate::toolbox::ToolboxSource;
+use crate::vfs::Namespace;
 use crate::wasi;
+use crate::working_dir::{self, Support};
 
 /// Maximum number of stdin chunks queued for the guest.
 const STDIN_CHUNKS: usize = 4;
@@ -44,17 +47,16 @@ pub struct ContainerConfig {
     /// Overrides the image's command. If the first element names a module in the image, that module runs. Otherwise the
     /// entry module runs with the whole command, including the first element, as its arguments.
     pub command: Vec<String>,
-    /// Arguments for `command`, or for the entry module if `command` is empty.
+    /// Arguments for `command`, or the replacement of the image's `Cmd` if `command` is empty.
     pub args: Vec<String>,
     /// Environment variables. The image's variables, `PATH`, `HOSTNAME` and, with a working directory, `PWD` are added
     /// unless set here.
     pub env: Vec<(String, String)>,
-    /// Working directory, which defaults to the image's. It is passed as the initial directory of `wasi:cli` and as
-    /// `PWD`. It is created if missing, except in a read-only mount or a directory image, where it must exist.
+    /// Working directory, which defaults to the image's. Relative paths start there. It is created if missing, except in
+    /// a read-only volume, where it must exist.
     pub working_dir: Option<String>,
-    /// Mounted directories and files. Unless one is mounted at `/`, the container gets its own root directory. For a
-    /// single-file image the root is empty. For a directory image it is the image itself, read-only, with a writable
-    /// `/tmp`. Anything written there is deleted when the container exits.
+    /// Mounted directories and files. Unless one is mounted at `/`, the container gets its own root directory, which
+    /// starts with the files of a directory image. Anything written there is deleted when the container exits.
     pub mounts: Vec<Mount>,
     /// User and groups for file ownership and permission checks. Defaults to the agent's user.
     pub owner: Option<Owner>,
@@ -184,6 +186,8 @@ pub(crate) struct Inner {
     lines_before: u64,
     /// The container's own scratch directories on disk.
     scratch_dirs: Vec<PathBuf>,
+    /// The way in which the main program learns its working directory.
+    support: Support,
 }
 
 impl Drop for Inner {
@@ -206,10 +210,12 @@ impl Container {
         }
         let acts_as = config.owner.as_ref().map(|owner| engine.owners().threads_for(owner)).transpose()?;
         let mut scratch = root::add(&mut config, engine.scratch())?;
+        let has_private_root = !scratch.is_empty();
         let message_file = TerminationMessageFile::prepare(&mut config, engine.scratch(), &mut scratch)?;
         if let Some(owner) = &config.owner {
             root::chown_all(&scratch, owner)?;
         }
+        let namespace = Arc::new(Namespace::new(&config, has_private_root)?);
         let Attachment { network, client, server } = attachment;
         let interface = Arc::new(Interface {
             lingering: Interface::linger_permits(),
@@ -245,6 +251,8 @@ impl Container {
             ),
             engine,
             config,
+            namespace,
+            toolbox: OnceLock::new(),
             interface,
             server,
             memory,
@@ -255,8 +263,9 @@ impl Container {
             ended: watch::Sender::new(None),
             termination_message: OnceLock::new(),
         });
-        let (module, argv) = context.module(&context.config.command, &context.config.args);
+        let (module, argv) = context.module(&context.config.command, &context.config.args)?;
         let program = context.engine.program(module).await?;
+        let support = program.working_dir;
 
         let (stdin, guest_stdin) = match context.config.stdin {
             true => Some(mpsc::channel(STDIN_CHUNKS)).unzip(),
@@ -269,7 +278,7 @@ impl Container {
             let (context, stdout, stderr, ready) = (context.clone(), stdout.clone(), stderr.clone(), ready.clone());
             match program.handler.clone() {
                 Some(handler) => {
-                    let parts = ServerParts { argv, stdout, stderr, signals, ready, start, stop };
+                    let parts = ServerParts { argv, stdout, stderr, signals, ready, support, start, stop };
                     Box::pin(async move {
                         // The reference marks the program as in use.
                         let _program = program;
@@ -278,7 +287,7 @@ impl Container {
                 }
                 None => {
                     let stdio = Stdio { stdin: guest_stdin, stdout, stderr, is_terminal: tty };
-                    let guest = context.guest(GuestParts { argv: &argv, stdio, signals, ready })?;
+                    let guest = context.guest(GuestParts { argv: &argv, stdio, signals, ready, support })?;
                     Box::pin(async move { context.run(program, guest, start, stop).await })
                 }
             }
@@ -287,6 +296,7 @@ impl Container {
         let inner = Inner {
             scratch_dirs: scratch.iter().map(|scratch| scratch.path().to_path_buf()).collect(),
             id: new_id(),
+            support,
             control,
             ready,
             is_started,
@@ -340,6 +350,23 @@ impl Container {
             Some(_) => Delivery::Gone,
             None => self.0.control.deliver(number),
         })
+    }
+
+    /// Returns the `StopSignal` of the container's image.
+    pub fn image_stop_signal(&self) -> Option<&str> {
+        self.0.context.config.image.stop_signal()
+    }
+
+    /// Returns a warning if the container has a working directory that its program cannot fully use.
+    pub fn working_dir_warning(&self) -> Option<String> {
+        let directory = self.0.context.config.working_dir.as_deref().filter(|dir| !dir.trim_matches('/').is_empty())?;
+        (self.0.support.for_directory(Some(directory)) == Support::Missing).then(|| working_dir::warning(directory))
+    }
+
+    /// Sets the source of the well-known commands, such as `sh` and `cat`, that an [exec](Self::exec) runs if the image
+    /// lacks them. Only the first call has an effect.
+    pub fn set_toolbox(&self, source: Arc<dyn ToolboxSource>) {
+        let _ = self.0.context.toolbox.set(source);
     }
 
     /// Kills the guest immediately, along with the processes started by [`exec`](Self::exec).
@@ -451,8 +478,9 @@ impl Container {
 
     /// Starts another instance that shares the container's mounts, environment, address and memory account.
     ///
-    /// `command[0]` is looked up in the image along `PATH`. If no module matches, the container's own module runs with
-    /// the command as its arguments. The instance is killed when the container exits or the returned handle is dropped.
+    /// `command[0]` is looked up in the image along `PATH`, and then in the [toolbox](Self::set_toolbox). If neither has
+    /// it, the image's entry module runs with the command as its arguments. The instance is killed when the container
+    /// exits or the returned handle is dropped.
     pub async fn exec(&self, command: &[String]) -> Result<Exec, StartError> {
         Exec::start(self.0.context.clone(), command).await
     }
@@ -499,7 +527,8 @@ impl Drop for ExitGuard {
 /// Fills in defaults from the image, and the environment variables that every container has.
 fn apply_defaults(config: &mut ContainerConfig) {
     let image = config.image.clone();
-    config.working_dir = config.working_dir.take().or_else(|| image.working_dir().map(String::from));
+    let working_dir = config.working_dir.take().or_else(|| image.working_dir().map(String::from));
+    config.working_dir = working_dir.map(|dir| if dir.starts_with('/') { dir } else { format!("/{dir}") });
     let mut add = |name: &str, value: &str| {
         if !config.env.iter().any(|(existing, _)| existing == name) {
             config.env.push((name.to_string(), value.to_string()));

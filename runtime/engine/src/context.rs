@@ -15,24 +15,29 @@ use crate::engine::{Engine, Metering};
 use crate::guest::Guest;
 use crate::handles::Lease;
 use crate::http::{self, Outbound};
-use crate::image::{DEFAULT_PATH, ModuleFile};
+use crate::image::{ModuleFile, Search};
 use crate::limits::MemoryLimiter;
 use crate::net::{Interface, ServerConfig};
 use crate::outcome::Ended;
 use crate::owner::OwnerThreads;
-use crate::proc_fd::ProcFds;
 use crate::program::Program;
 use crate::quota::{Quota, Quotas};
 use crate::scheduler::SchedEntity;
 use crate::signal::{self, Pending};
 use crate::stdio::Stdio;
+use crate::toolbox::ToolboxSource;
+use crate::vfs::{Files, Namespace, Streams};
 use crate::wasi::{self, WasiConfig};
+use crate::working_dir::Support;
 
 /// State shared by all instances of a container: the main process and exec processes.
 #[derive(Debug)]
 pub(crate) struct ExecContext {
     pub(crate) engine: Engine,
     pub(crate) config: ContainerConfig,
+    pub(crate) namespace: Arc<Namespace>,
+    /// The source of the commands that the image lacks.
+    pub(crate) toolbox: OnceLock<Arc<dyn ToolboxSource>>,
     pub(crate) interface: Arc<Interface>,
     pub(crate) outbound: Outbound,
     #[cfg_attr(not(feature = "network"), expect(dead_code))]
@@ -59,6 +64,8 @@ pub(crate) struct GuestParts<'a> {
     pub(crate) stdio: Stdio,
     pub(crate) signals: Arc<Pending>,
     pub(crate) ready: watch::Sender<Option<bool>>,
+    /// The way in which the program learns its working directory.
+    pub(crate) support: Support,
 }
 
 /// Settings of a server container, whose instances are created per request.
@@ -70,15 +77,25 @@ pub(crate) struct ServerParts {
     /// The container's signals, which the server handles.
     pub(crate) signals: Arc<Pending>,
     pub(crate) ready: watch::Sender<Option<bool>>,
+    pub(crate) support: Support,
     pub(crate) start: watch::Receiver<bool>,
     pub(crate) stop: watch::Receiver<Option<i32>>,
 }
 
 impl ExecContext {
     /// Resolves a command to a module and its `argv`.
-    pub(crate) fn module(&self, command: &[String], args: &[String]) -> (&ModuleFile, Vec<String>) {
-        let path = self.config.env.iter().find(|(name, _)| name == "PATH").map_or(DEFAULT_PATH, |(_, path)| path);
-        self.config.image.resolve(command, args, path)
+    pub(crate) fn module(&self, command: &[String], args: &[String]) -> Result<(&ModuleFile, Vec<String>), StartError> {
+        let image = &self.config.image;
+        if let Some(name) = command.first().filter(|name| image.lacks_module(name, self.search())) {
+            let message = format!("exec: `{name}` is not a module of the image; check the path and workingDir");
+            return Err(StartError { reason: "CreateContainerError", message });
+        }
+        Ok(image.resolve(command, args, self.search()))
+    }
+
+    /// Returns the settings with which commands are looked up.
+    pub(crate) fn search(&self) -> Search<'_> {
+        Search::new(&self.config.env, self.config.working_dir.as_deref())
     }
 
     /// Creates the store data for an instance.
@@ -95,13 +112,17 @@ impl ExecContext {
             return Err(StartError { reason: "CreateContainerError", message });
         }
         let buffers = Buffers::new(self.memory.clone(), bounds.socket_buffer, &parts.stdio);
-        let wasi = wasi::context(WasiConfig {
+        let streams = Streams::new(&parts.stdio, self.outputs.clone());
+        let support = parts.support.for_directory(self.config.working_dir.as_deref());
+        let mut wasi = wasi::context(WasiConfig {
             argv: parts.argv,
             env: &self.config.env,
             working_dir: self.config.working_dir.as_deref(),
-            mounts: &self.config.mounts,
+            mounts: &self.namespace.preopens(support),
             stdio: parts.stdio,
         })?;
+        let files = Files::new(self.namespace.clone(), support, &mut wasi, streams)
+            .map_err(|error| StartError { reason: "CreateContainerError", message: format!("{error:#}") })?;
         Ok(Guest {
             wasi,
             buffers,
@@ -113,8 +134,8 @@ impl ExecContext {
             interface: self.interface.clone(),
             http: http::State::new(self.outbound.clone()),
             threads: self.engine.threads().clone(),
-            proc_fds: ProcFds::new(self.outputs.clone()),
-            quotas: Quotas::new(&self.quotas, &self.config.mounts),
+            files,
+            quotas: Quotas::new(&self.quotas),
         })
     }
 

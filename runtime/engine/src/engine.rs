@@ -29,7 +29,7 @@ use crate::remove::Scratch;
 use crate::scheduler::CpuScheduler;
 use crate::threads::Threads;
 use crate::ticker::Ticker;
-use crate::{buffers, devices, http, lifecycle, listing, proc_fd, random, root, sockets};
+use crate::{buffers, devices, http, lifecycle, random, root, sockets, vfs};
 
 /// Number of compiled modules in memory above which unused ones are evicted.
 const MAX_IDLE_PROGRAMS: usize = 64;
@@ -471,8 +471,7 @@ pub(crate) fn component_linker(engine: &wasmtime::Engine) -> wasmtime::Result<wa
     sockets::add_to_linker(&mut component)?;
     http::add_to_linker(&mut component)?;
     buffers::add_to_components(&mut component)?;
-    listing::add_to_components(&mut component)?;
-    proc_fd::add_to_components(&mut component)?;
+    vfs::add_to_components(&mut component)?;
     crate::quota::components::add_to_linker(&mut component)?;
     lifecycle::add_to_components(&mut component)?;
     devices::add_to_components(&mut component)?;
@@ -487,8 +486,7 @@ fn linkers(engine: &wasmtime::Engine) -> wasmtime::Result<Linkers> {
     core.func_wrap("wasi_snapshot_preview1", "proc_exit", |code: i32| -> wasmtime::Result<()> {
         Err(I32Exit(code).into())
     })?;
-    listing::add_to_modules(&mut core)?;
-    proc_fd::add_to_modules(&mut core)?;
+    vfs::add_to_modules(&mut core)?;
     crate::quota::modules::add_to_linker(&mut core)?;
     random::add_to_modules(&mut core)?;
     lifecycle::add_to_modules(&mut core)?;

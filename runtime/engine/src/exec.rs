@@ -90,8 +90,7 @@ impl Process {
         if command.is_empty() {
             return Err(StartError { reason: "ExecError", message: "exec: the command is empty".into() });
         }
-        let (module, argv) = context.module(command, &[]);
-        let program = context.engine.program(module).await?;
+        let (program, argv) = context.exec_program(command).await?;
         if !program.is_command() {
             let message = format!(
                 "exec: the image has no program `{}`, only an HTTP handler; use an httpGet probe or hook, or `kubectl debug`",
@@ -105,6 +104,7 @@ impl Process {
             stdio,
             signals: control.pending.clone(),
             ready: watch::Sender::new(None),
+            support: program.working_dir,
         })?;
         let (ended, receiver) = watch::channel(None);
         let (stopped, started) = (control.stop.subscribe(), watch::Sender::new(true).subscribe());

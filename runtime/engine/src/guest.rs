@@ -13,9 +13,9 @@ use crate::handles::Lease;
 use crate::http;
 use crate::limits::MemoryLimiter;
 use crate::net::Interface;
-use crate::proc_fd::ProcFds;
 use crate::quota::Quotas;
 use crate::signal::Pending;
+use crate::vfs::Files;
 
 /// The store data of one instance.
 pub(crate) struct Guest {
@@ -40,8 +40,8 @@ pub(crate) struct Guest {
     pub(crate) http: http::State,
     /// The engine's threads, which run with the agent's credentials.
     pub(crate) threads: tokio::runtime::Handle,
-    /// The container's stdout and stderr, as `/proc/1/fd/1` and `/proc/1/fd/2`.
-    pub(crate) proc_fds: ProcFds,
+    /// The instance's view of the container's file system.
+    pub(crate) files: Files,
     /// The size limits of the directories that the instance can write to.
     pub(crate) quotas: Quotas,
 }

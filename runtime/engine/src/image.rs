@@ -4,6 +4,7 @@
 //! arguments, separated by spaces. Without that file the directory must contain exactly one module. Other modules can
 //! be run by name, and are looked up along `PATH`.
 
+mod command;
 mod file;
 
 use std::collections::BTreeMap;
@@ -14,7 +15,9 @@ use std::sync::Arc;
 
 use sha2::{Digest as _, Sha256};
 
-use self::file::{is_module, read, read_bounded};
+use self::command::program_name;
+pub(crate) use self::command::{Search, follow_symlinks};
+use self::file::{declared_commands, is_module, read, read_bounded};
 use crate::target::Target;
 
 /// Search path for commands when the container has no `PATH`.
@@ -245,7 +248,7 @@ pub struct PrecompiledCode {
 #[derive(Clone, Debug)]
 pub struct Image(Arc<Inner>);
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Inner {
     /// Canonical path of the directory, for a directory image.
     root: Option<PathBuf>,
@@ -253,6 +256,7 @@ struct Inner {
     env: Vec<(String, String)>,
     working_dir: Option<String>,
     user: Option<String>,
+    stop_signal: Option<String>,
     /// Modules of a directory image by their path in the image, `/bin/tool.wasm`.
     modules: BTreeMap<String, ModuleFile>,
     id: String,
@@ -262,10 +266,27 @@ struct Inner {
 #[derive(Clone, Debug)]
 struct Entry {
     module: ModuleFile,
-    /// Fixed arguments.
-    args: Vec<String>,
+    /// `argv[0]` and the fixed arguments.
+    command: Vec<String>,
     /// Arguments used if the container specifies none.
     default_args: Vec<String>,
+    /// Whether `Cmd` is the whole command line, so that a container's `args` can name another program.
+    cmd_is_command: bool,
+}
+
+impl Entry {
+    /// Returns the entry of a module that the configuration does not name.
+    fn unnamed(module: ModuleFile, default_args: Vec<String>) -> Self {
+        Self { command: vec![module.name.clone()], module, default_args, cmd_is_command: false }
+    }
+
+    /// Returns the entry of the module that `Entrypoint` names or, if that is empty, the first word of `Cmd`.
+    fn named(module: ModuleFile, config: &ImageConfig) -> Self {
+        let (mut command, mut default_args) = (config.entrypoint.clone(), config.cmd.clone());
+        let cmd_is_command = command.is_empty();
+        command.extend(default_args.drain(..usize::from(cmd_is_command)));
+        Self { module, command, default_args, cmd_is_command }
+    }
 }
 
 /// A module of an image.
@@ -276,6 +297,8 @@ pub(crate) struct ModuleFile {
     pub(crate) name: String,
     /// SHA-256 of the file.
     pub(crate) digest: [u8; 32],
+    /// The commands that a multi-call module declares, one per line.
+    commands: Arc<str>,
     /// Precompiled code, if the image includes it.
     pub(crate) code: Option<PrecompiledCode>,
 }
@@ -305,24 +328,37 @@ impl Image {
     fn open_file(path: &Path, config: ImageConfig) -> Result<Self, ImageError> {
         let mut module = ModuleFile::open(path, &config.code)?;
         if !config.name.is_empty() {
-            module.name = config.name;
+            module.name.clone_from(&config.name);
         }
         let id = format!("sha256:{}", hex(&module.digest));
-        let entry = Entry { module, args: Vec::new(), default_args: config.cmd };
+        let names_module = |word: &String| program_name(word) == module.name || word.ends_with(".wasm");
+        let entry = match !config.entrypoint.is_empty() || config.cmd.first().is_some_and(names_module) {
+            true => Entry::named(module, &config),
+            false => Entry::unnamed(module, config.cmd),
+        };
         let (env, working_dir, user) = (config.env, config.working_dir, config.user);
-        Ok(Self(Arc::new(Inner { root: None, entry, env, working_dir, user, modules: BTreeMap::new(), id })))
+        Ok(Self(Arc::new(Inner {
+            root: None,
+            entry,
+            env,
+            working_dir,
+            user,
+            stop_signal: None,
+            modules: BTreeMap::new(),
+            id,
+        })))
     }
 
     fn open_directory(path: &Path, config: ImageConfig) -> Result<Self, ImageError> {
         let root = path.canonicalize().map_err(|error| unreadable(path, error))?;
         let mut modules = BTreeMap::new();
         collect(&root, &root, MAX_DEPTH, &config.code, &mut modules)?;
-        let entry = match configured_entry(path, &config, &modules)? {
+        let entry = match configured_entry(path, &root, &config, &modules)? {
             Some(entry) => entry,
             None => {
                 let (module, default_args) = default_entry(path, &root, &modules)?;
                 let default_args = if config.cmd.is_empty() { default_args } else { config.cmd };
-                Entry { module, args: Vec::new(), default_args }
+                Entry::unnamed(module, default_args)
             }
         };
         let mut hash = Sha256::new();
@@ -333,12 +369,24 @@ impl Image {
         }
         let id = format!("sha256:{}", hex(&hash.finalize()));
         let (env, working_dir, user) = (config.env, config.working_dir, config.user);
-        Ok(Self(Arc::new(Inner { root: Some(root), entry, env, working_dir, user, modules, id })))
+        Ok(Self(Arc::new(Inner { root: Some(root), entry, env, working_dir, user, stop_signal: None, modules, id })))
     }
 
     /// Returns the default user for the image's containers, unparsed: `USER[:GROUP]`.
     pub fn user(&self) -> Option<&str> {
         self.0.user.as_deref()
+    }
+
+    /// Returns the image with this `StopSignal`, a name such as `SIGQUIT` or a number.
+    #[must_use]
+    pub fn with_stop_signal(mut self, signal: Option<String>) -> Self {
+        Arc::make_mut(&mut self.0).stop_signal = signal;
+        self
+    }
+
+    /// Returns the signal that stops the image's containers unless they specify one.
+    pub fn stop_signal(&self) -> Option<&str> {
+        self.0.stop_signal.as_deref()
     }
 
     /// Returns the digest of the image's modules (`imageID`): `sha256:` followed by 64 hexadecimal digits.
@@ -376,7 +424,7 @@ impl Image {
     /// # Errors
     /// Fails if the module's file cannot be read or has changed.
     pub fn program(&self, command: &[String], args: &[String]) -> Result<(Vec<u8>, Vec<String>), ImageError> {
-        let (module, argv) = self.resolve(command, args, DEFAULT_PATH);
+        let (module, argv) = self.resolve(command, args, self.search());
         Ok((module.read()?, argv))
     }
 
@@ -385,44 +433,15 @@ impl Image {
         let entry = &self.0.entry.module;
         std::iter::once(entry).chain(self.0.modules.values().filter(move |module| module.digest != entry.digest))
     }
-
-    /// Returns the module and `argv` for a container's `command` and `args`. A command that names a module of the image
-    /// runs that module. Any other runs the entry module with the command as `argv[0]`, which multi-call programs
-    /// dispatch on.
-    pub(crate) fn resolve(&self, command: &[String], args: &[String], path: &str) -> (&ModuleFile, Vec<String>) {
-        let entry = &self.0.entry;
-        match command.first() {
-            Some(name) => {
-                let argv = command.iter().chain(args).cloned().collect();
-                (find(&self.0.modules, name, path).unwrap_or(&entry.module), argv)
-            }
-            None => {
-                let args = if args.is_empty() { &entry.default_args } else { args };
-                let argv = std::iter::once(&entry.module.name).chain(&entry.args).chain(args).cloned().collect();
-                (&entry.module, argv)
-            }
-        }
-    }
-}
-
-/// Looks up a module of the image by command name.
-fn find<'a>(modules: &'a BTreeMap<String, ModuleFile>, name: &str, path: &str) -> Option<&'a ModuleFile> {
-    let lookup = |place: String| {
-        let place = place.replace("//", "/");
-        modules.get(&place).or_else(|| modules.get(&format!("{place}.wasm")))
-    };
-    if name.contains('/') {
-        return lookup(format!("/{}", name.trim_start_matches("./").trim_start_matches('/')));
-    }
-    path.split(':').chain(["/"]).find_map(|dir| lookup(format!("{dir}/{name}")))
 }
 
 impl ModuleFile {
     fn open(path: &Path, code: &[PrecompiledCode]) -> Result<Self, ImageError> {
-        let digest = Sha256::digest(read(path)?).into();
+        let bytes = read(path)?;
+        let (digest, commands) = (Sha256::digest(&bytes).into(), declared_commands(&bytes).unwrap_or_default().into());
         let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         let code = code.iter().find(|code| code.module == digest).cloned();
-        Ok(Self { path: path.to_path_buf(), name, digest, code })
+        Ok(Self { path: path.to_path_buf(), name, digest, commands, code })
     }
 
     /// Reads the module in binary format, and verifies that it has not changed since the image was opened.
@@ -468,23 +487,15 @@ fn collect(
 /// module.
 fn configured_entry(
     path: &Path,
+    root: &Path,
     config: &ImageConfig,
     modules: &BTreeMap<String, ModuleFile>,
 ) -> Result<Option<Entry>, ImageError> {
-    let search = config.env.iter().find(|(name, _)| name == "PATH").map_or(DEFAULT_PATH, |(_, path)| path);
-    match (config.entrypoint.split_first(), config.cmd.split_first()) {
-        (Some((name, args)), _) => match find(modules, name, search) {
-            Some(module) => {
-                let (module, args, default_args) = (module.clone(), args.to_vec(), config.cmd.clone());
-                Ok(Some(Entry { module, args, default_args }))
-            }
-            None => Err(ImageError::BadEntrypoint { path: path.join("Entrypoint"), entry: name.clone() }),
-        },
-        (None, Some((name, args))) => Ok(find(modules, name, search).map(|module| {
-            let (module, default_args) = (module.clone(), args.to_vec());
-            Entry { module, args: Vec::new(), default_args }
-        })),
-        (None, None) => Ok(None),
+    let Some(name) = config.entrypoint.first().or(config.cmd.first()) else { return Ok(None) };
+    match Search::new(&config.env, config.working_dir.as_deref()).find(root, modules, name) {
+        Some(module) => Ok(Some(Entry::named(module.clone(), config))),
+        None if config.entrypoint.is_empty() => Ok(None),
+        None => Err(ImageError::BadEntrypoint { path: path.join("Entrypoint"), entry: name.clone() }),
     }
 }
 

@@ -37,7 +37,6 @@ mod context;
 mod devices;
 mod engine;
 mod exec;
-mod files;
 mod guest;
 mod handles;
 #[cfg_attr(not(feature = "network"), path = "http/absent.rs")]
@@ -45,7 +44,6 @@ mod http;
 mod image;
 mod lifecycle;
 mod limits;
-mod listing;
 mod log;
 mod mount;
 pub mod net;
@@ -54,7 +52,6 @@ mod owner;
 mod pod;
 #[cfg(feature = "compile")]
 mod precompile;
-mod proc_fd;
 mod program;
 mod quota;
 mod random;
@@ -72,7 +69,10 @@ mod terminal;
 mod termination_message;
 mod threads;
 mod ticker;
+mod toolbox;
+mod vfs;
 mod wasi;
+mod working_dir;
 
 pub use account::{InUse, MemoryUse};
 pub use attach::{Attached, Detached};
@@ -98,6 +98,7 @@ pub use quota::Quota;
 pub use remove::{remove_tree, remove_tree_in};
 pub use signal::{Delivery, UnknownSignal};
 pub use target::{ENGINE_VERSION, Target, UnknownTarget};
+pub use toolbox::ToolboxSource;
 
 #[allow(deprecated)]
 pub use compat::*;

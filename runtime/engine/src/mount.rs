@@ -6,9 +6,7 @@ use std::sync::Arc;
 
 /// A host directory or file that is mounted into a container.
 ///
-/// WASI can only mount directories. A file is therefore placed in the container's own root directory, or in a new
-/// directory that overlays the image's. It is hard-linked, so that each side sees the other's writes, or copied if it
-/// is read-only and its directory is not. A file cannot be mounted inside a volume.
+/// As with a bind mount, each side sees the other's writes. Mounts can be nested in any order.
 #[derive(Clone, Debug)]
 pub struct Mount {
     /// Path on the host.
@@ -23,7 +21,7 @@ pub struct Mount {
 
 impl Mount {
     /// Path of the directory with a pod's service account token. It gets the last file descriptor, so that it does not
-    /// renumber the other mounts: some guests take descriptor 3 for their working directory.
+    /// renumber the other mounts.
     pub const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
     /// Creates a mount from a host path.

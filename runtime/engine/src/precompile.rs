@@ -16,6 +16,7 @@ use crate::image::hex;
 use crate::split;
 use crate::target::Target;
 use crate::threads::NICE;
+use crate::working_dir::patch;
 
 /// Entry point of a [`Compiler`](crate::Compiler) worker process. Compiles the module on stdin with the settings and
 /// limits encoded in the argument.
@@ -62,7 +63,8 @@ pub(crate) fn precompiled(engine: &wasmtime::Engine, target: Target, binary: &[u
     };
     // Report errors against the original binary, not the rewritten one.
     let prefer_original_error = |error| precompile(binary).err().unwrap_or(error);
-    match split::split(binary, target) {
+    let patched = patch::apply(binary);
+    match split::split(patched.as_deref().unwrap_or(binary), target).map(|split| split.or(patched)) {
         Ok(None) => precompile(binary),
         Ok(Some(rewritten)) => precompile(&rewritten).map_err(prefer_original_error),
         Err(error) => Err(prefer_original_error(error.into())),
@@ -98,7 +100,7 @@ pub fn cross_compile(target: Target, metering: Metering, module: &[u8]) -> Resul
 pub(crate) fn compatibility(engine: &wasmtime::Engine) -> String {
     let mut hasher = Sha256Hasher(Sha256::new());
     engine.precompile_compatibility_hash().hash(&mut hasher);
-    split::VERSION.hash(&mut hasher);
+    (split::VERSION, patch::VERSION).hash(&mut hasher);
     hex(&hasher.0.finalize()[..16])
 }
 

@@ -18,6 +18,7 @@ use crate::lifecycle;
 use crate::outcome::Ended;
 #[cfg(feature = "compile")]
 use crate::precompile::precompiled;
+use crate::working_dir::Support;
 
 /// The linkers that provide imports to all guests.
 pub(crate) struct Linkers {
@@ -33,6 +34,8 @@ pub(crate) struct Program {
     pub(crate) handler: Option<Handler>,
     /// Whether it imports the signal functions of the lifecycle interface.
     pub(crate) handles_signals: bool,
+    /// The way in which it learns its working directory.
+    pub(crate) working_dir: Support,
 }
 
 enum Entry {
@@ -239,7 +242,8 @@ impl Code {
                     let wanted = "it exports no function `_start` without parameters and results";
                     return Err(ImageError::NoEntry { path: file.path.clone(), wanted });
                 }
-                Ok(Program { entry: Some(Entry::Core(pre)), handler: None, handles_signals })
+                let working_dir = Support::from_module(&module);
+                Ok(Program { entry: Some(Entry::Core(pre)), handler: None, handles_signals, working_dir })
             }
             Self::Component(component, mapped) => {
                 let handles_signals = lifecycle::component_handles_signals(&component, engine);
@@ -254,7 +258,12 @@ impl Code {
                     let wanted = "it exports no `wasi:cli/run` and no `wasi:http/incoming-handler`";
                     return Err(ImageError::NoEntry { path: file.path.clone(), wanted });
                 }
-                Ok(Program { entry, handler, handles_signals })
+                Ok(Program {
+                    entry,
+                    handler,
+                    handles_signals,
+                    working_dir: Support::from_component(&component, engine),
+                })
             }
         }
     }

@@ -21,12 +21,8 @@ use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::mount::Mount;
-
 /// Spend at most 1/5 of the time on measuring a full directory, however often guests retry.
 const PAUSE_FACTOR: u32 = 4;
-/// Number of the first preopened directory in preview 1.
-const FIRST_PREOPEN: u32 = 3;
 
 /// The size limit of a directory tree, shared by all containers that write to it.
 #[derive(Debug)]
@@ -50,7 +46,7 @@ struct State {
     charged: u64,
     /// The files that guests have open. They occupy space even after they are unlinked.
     open: Vec<Weak<File>>,
-    /// Device and inode numbers of the files that are mounted on their own, through a link outside the directory.
+    /// Device and inode numbers of the files that are mounted on their own.
     linked: BTreeSet<(u64, u64)>,
 }
 
@@ -156,7 +152,7 @@ impl Quota {
     }
 
     /// Charges `bytes`, and returns whether they fit.
-    async fn charge(self: &Arc<Self>, bytes: u64, threads: &Handle) -> bool {
+    pub(crate) async fn charge(self: &Arc<Self>, bytes: u64, threads: &Handle) -> bool {
         self.try_charge(bytes) || self.charge_after_measuring(bytes, threads).await.unwrap_or(false)
     }
 }
@@ -169,12 +165,12 @@ fn growth(file: &File, offset: Option<u64>, length: u64) -> u64 {
 
 /// Returns whether two directories are on different sides of a quota. Files cannot be renamed or linked between such
 /// directories, as between file systems.
-fn crosses(from: Option<&Arc<Quota>>, to: Option<&Arc<Quota>>) -> bool {
+pub(crate) fn crosses(from: Option<&Arc<Quota>>, to: Option<&Arc<Quota>>) -> bool {
     from.map(Arc::as_ptr) != to.map(Arc::as_ptr)
 }
 
 /// Waits until a directory is not being measured, and prevents measurements until the guard is dropped.
-async fn lock_for_move(quota: Option<Arc<Quota>>) -> Option<OwnedRwLockReadGuard<()>> {
+pub(crate) async fn lock_for_move(quota: Option<Arc<Quota>>) -> Option<OwnedRwLockReadGuard<()>> {
     Some(quota?.layout.clone().read_owned().await)
 }
 
@@ -182,32 +178,33 @@ async fn lock_for_move(quota: Option<Arc<Quota>>) -> Option<OwnedRwLockReadGuard
 #[derive(Default)]
 pub(crate) struct Quotas {
     all: Vec<Arc<Quota>>,
-    /// The preview 1 descriptors that are subject to a quota.
-    descriptors: BTreeMap<u32, Limited>,
+    /// The preview 1 descriptors of files that are subject to a quota.
+    pub(crate) descriptors: BTreeMap<u32, Limited>,
 }
 
 /// A preview 1 descriptor that is subject to a quota.
-struct Limited {
+pub(crate) struct Limited {
     quota: Arc<Quota>,
-    /// The host's file. It is absent for a directory and after the descriptor is closed.
+    /// The host's file.
     file: Weak<File>,
     appends: bool,
 }
 
 impl Quotas {
-    /// Creates the state of an instance with these preopened directories.
-    pub(crate) fn new(all: &[Arc<Quota>], mounts: &[Mount]) -> Self {
-        let mut quotas = Self { all: all.to_vec(), descriptors: BTreeMap::new() };
-        for (fd, mount) in (FIRST_PREOPEN..).zip(mounts).filter(|_| !all.is_empty()) {
-            if let Some(quota) = quotas.containing(fs::canonicalize(&mount.host)) {
-                quotas.descriptors.insert(fd, Limited { quota, file: Weak::new(), appends: false });
-            }
+    /// Creates the state of an instance.
+    pub(crate) fn new(all: &[Arc<Quota>]) -> Self {
+        Self { all: all.to_vec(), descriptors: BTreeMap::new() }
+    }
+
+    /// Records that the instance has opened a file.
+    pub(crate) fn track(&self, file: &Arc<File>) {
+        if let Some(quota) = self.find(file) {
+            quota.track(file);
         }
-        quotas
     }
 
     /// Returns the quota that applies to an open file or directory.
-    fn find(&self, file: &File) -> Option<Arc<Quota>> {
+    pub(crate) fn find(&self, file: &File) -> Option<Arc<Quota>> {
         self.all.first()?;
         self.containing(fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()))).or_else(|| {
             let id = file.metadata().map(|metadata| (metadata.dev(), metadata.ino())).ok()?;

@@ -1,9 +1,7 @@
 //! A container's root directory.
 //!
-//! A Linux container sees its image at `/`, with a writable layer that lasts until it exits. In Husk, a container with
-//! a single-file image gets an empty, writable `/`. One with a directory image gets that directory at `/`, read-only
-//! because containers share it, and a writable `/tmp`. Anything written is deleted when the container exits. A missing
-//! working directory is created, as in runc.
+//! The root is a scratch directory that is deleted when the container exits. The files of a directory image are its
+//! [lower layer](crate::vfs). It has a `/tmp`, and a missing working directory is created, as in runc.
 
 use std::fs;
 use std::io;
@@ -17,7 +15,7 @@ use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 
 use crate::container::ContainerConfig;
-use crate::files::{self, FileError};
+use crate::image::follow_symlinks;
 use crate::mount::Mount;
 use crate::owner::Owner;
 use crate::remove::{Scratch, remove_tree};
@@ -30,8 +28,10 @@ const DIR_FLAGS: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CL
 /// Error returned when a container's root or working directory cannot be set up.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RootError {
-    #[error(transparent)]
-    File(#[from] FileError),
+    #[error("mount {guest}: {}: only directories and regular files can be mounted", host.display())]
+    Special { host: PathBuf, guest: String },
+    #[error("mount {guest}: {}: {source}", host.display())]
+    Mount { host: PathBuf, guest: String, source: io::Error },
     #[error("{}: root directory of the container: {source}", dir.display())]
     Root { dir: PathBuf, source: io::Error },
     #[error("{}: cannot change owner to user {}: {source}", path.display(), owner.user)]
@@ -87,36 +87,42 @@ fn boot_id() -> String {
 }
 
 /// Adds a root directory to a container's mounts unless one is mounted at `/`, and creates the working directory.
-/// Returns the container's scratch directories, which are removed on drop.
+/// Returns the scratch directory of the root, if there is one, which is removed on drop.
 pub(crate) fn add(config: &mut ContainerConfig, dir: &Path) -> Result<Vec<Scratch>, RootError> {
-    let files = files::take_file_mounts(config)?;
-    let root = add_root(config, dir).map_err(|source| RootError::Root { dir: dir.to_path_buf(), source })?;
-    let mut scratch_dirs: Vec<_> = root.into_iter().collect();
-    files::mount_files(files, config, dir, &mut scratch_dirs)?;
+    let has_root = find_mount("/", &config.mounts).is_some();
+    let image = config.image.root().filter(|_| !has_root).map(Path::to_path_buf);
+    for n in 0..config.mounts.len() {
+        if let Some(target) = image.as_ref().and_then(|image| target_in_image(image, &config.mounts[n].guest, config)) {
+            config.mounts[n].guest = target;
+        }
+    }
+    let root = (!has_root).then(|| add_root(config, dir)).transpose();
+    let scratch_dirs = Vec::from_iter(root.map_err(|source| RootError::Root { dir: dir.to_path_buf(), source })?);
     if let Some(path) = &config.working_dir {
-        add_working_dir(path, &config.mounts, &scratch_dirs)?;
+        let target = image.as_ref().and_then(|image| target_in_image(image, path, config));
+        let path = target.as_ref().unwrap_or(path);
+        let is_in_root = find_mount(path, &config.mounts).is_some_and(|(_, mount)| mount.guest == "/");
+        if !(is_in_root && image.is_some_and(|image| image.join(relative_path(path)).is_dir())) {
+            add_working_dir(path, &config.mounts, &scratch_dirs)?;
+        }
     }
     Ok(scratch_dirs)
 }
 
-fn add_root(config: &mut ContainerConfig, dir: &Path) -> io::Result<Option<Scratch>> {
-    let has_mount = |config: &ContainerConfig, guest: &str| config.mounts.iter().any(|mount| mount.guest == guest);
-    if has_mount(config, "/") {
-        return Ok(None);
-    }
-    if let Some(root) = config.image.root() {
-        config.mounts.push(Mount::new(root, "/", true));
-        if config.read_only_root || has_mount(config, "/tmp") {
-            return Ok(None);
-        }
-        return mount_scratch_dir(config, dir, "/tmp").map(Some);
-    }
-    let scratch_dir = mount_scratch_dir(config, dir, "/")?;
-    // Create mount points so that they appear in a listing of the root.
-    for guest in config.mounts.iter().map(|mount| mount.guest.as_str()).chain(["/tmp"]) {
-        fs::create_dir_all(scratch_dir.path().join(relative_path(guest)))?;
-    }
-    Ok(Some(scratch_dir))
+/// Returns the path to which the image's symlinks lead, if they change `path` and no volume hides them.
+fn target_in_image(image: &Path, path: &str, config: &ContainerConfig) -> Option<String> {
+    let path = Path::new("/").join(relative_path(path));
+    let is_hidden = find_mount(path.parent()?.to_str()?, &config.mounts).is_some_and(|(_, mount)| mount.guest != "/");
+    let target =
+        follow_symlinks(image, &path).filter(|target| !is_hidden && *target != path && target.parent().is_some());
+    target?.to_str().map(String::from)
+}
+
+fn add_root(config: &mut ContainerConfig, dir: &Path) -> io::Result<Scratch> {
+    let root = Scratch::new("container-", dir)?;
+    fs::create_dir(root.path().join("tmp"))?;
+    config.mounts.push(Mount::new(root.path(), "/", config.read_only_root));
+    Ok(root)
 }
 
 fn add_working_dir(path: &str, mounts: &[Mount], scratch_dirs: &[Scratch]) -> Result<(), RootError> {
@@ -166,8 +172,7 @@ pub(crate) fn open_dir_nofollow(base: &Path, rest: &Path) -> io::Result<OwnedFd>
     Ok(dir)
 }
 
-/// Changes the owner of a container's scratch directories. Files in them are mounted from elsewhere and keep their
-/// owners.
+/// Changes the owner of a container's scratch directories.
 pub(crate) fn chown_all(scratch_dirs: &[Scratch], owner: &Owner) -> Result<(), RootError> {
     scratch_dirs.iter().try_for_each(|scratch_dir| chown_tree(scratch_dir.path(), owner))
 }
@@ -181,12 +186,6 @@ fn chown_tree(path: &Path, owner: &Owner) -> Result<(), RootError> {
         }
     }
     lchown(path, Some(owner.user), Some(owner.group)).map_err(failed)
-}
-
-fn mount_scratch_dir(config: &mut ContainerConfig, dir: &Path, guest: &str) -> io::Result<Scratch> {
-    let scratch_dir = Scratch::new("container-", dir)?;
-    config.mounts.push(Mount::new(scratch_dir.path(), guest, config.read_only_root));
-    Ok(scratch_dir)
 }
 
 /// Converts a path to a relative one by dropping the root and all `.` and `..` components.

@@ -1,13 +1,12 @@
 //! The termination message file (`terminationMessagePath`).
 //!
-//! The kubelet bind-mounts this file over whatever is at its path. WASI can only mount directories, so the file is
-//! placed in the first of these that applies:
+//! The kubelet bind-mounts this file over whatever is at its path. Husk places it in the first of these that applies:
 //!
 //! * the container's own root directory, if the path is in it;
-//! * a new directory mounted over the file's parent, if the parent is empty or missing;
+//! * a new directory mounted over the file's parent in a volume, if the parent is empty or missing;
 //! * the volume that contains the path.
 //!
-//! If the path is in a non-empty read-only directory or an unwritable volume, the container has no termination message
+//! If the path is in an unwritable volume and its directory has other files, the container has no termination message
 //! file.
 
 use std::fs::{self, File, Metadata};
@@ -73,15 +72,12 @@ impl TerminationMessageFile {
         let (dir, name) = (dir.to_path_buf(), PathBuf::from(name));
         let is_in_scratch = scratch_dirs.iter().any(|scratch_dir| scratch_dir.path() == mount.host);
         let owner = config.owner.as_ref().map(|owner| (owner.user, owner.group));
-        let (mut file, is_volume) = if is_in_scratch && !mount.read_only {
+        let is_read_only = mount.read_only;
+        let (mut file, is_volume) = if is_in_scratch {
             create_dir_all_nofollow(&mount.host, &dir).map_err(failed)?;
             (Self { host: mount.host.clone(), dir, name, owner, initial_version: None }, false)
         } else if !dir.as_os_str().is_empty() && is_empty_or_missing(&mount.host, &dir) {
             let new_dir = Scratch::new("last-words-", scratch).map_err(failed)?;
-            if is_in_scratch {
-                // Create the mount point so that it appears in a listing of the root.
-                create_dir_all_nofollow(&mount.host, &dir).map_err(failed)?;
-            }
             let host = new_dir.path().to_path_buf();
             let guest = Path::new("/").join(relative_path(&path)).parent().map(|dir| dir.display().to_string());
             config.mounts.push(Mount::new(&host, guest.unwrap_or_default(), false));
@@ -97,7 +93,12 @@ impl TerminationMessageFile {
             return Ok(file.create_if_missing().is_ok().then_some(file));
         }
         match file.clear() {
-            Ok(()) => Ok(Some(file)),
+            Ok(()) => {
+                if is_in_scratch && is_read_only {
+                    config.mounts.push(Mount::new(file.host.join(&rest), &path, false));
+                }
+                Ok(Some(file))
+            }
             // The path is a directory or passes through a symlink, so there is no termination message file.
             Err(Errno::ISDIR | Errno::NOTDIR | Errno::LOOP | Errno::PERM) => Ok(None),
             Err(error) => Err(failed(error.into())),

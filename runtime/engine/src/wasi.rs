@@ -33,8 +33,7 @@ pub(crate) fn context(config: WasiConfig<'_>) -> Result<WasiP1Ctx, MountError> {
     if let Some(directory) = config.working_dir {
         builder.initial_cwd(directory);
     }
-    let is_last = |mount: &&Mount| mount.guest == Mount::SERVICE_ACCOUNT_DIR;
-    for mount in config.mounts.iter().filter(|mount| !is_last(mount)).chain(config.mounts.iter().filter(is_last)) {
+    for mount in config.mounts {
         let permissions = if mount.read_only { FsPerms::ReadOnly } else { FsPerms::ReadWrite };
         builder.preopened_dir(&mount.host, &mount.guest, permissions).map_err(|source| MountError {
             guest: mount.guest.clone(),

@@ -189,6 +189,14 @@ fn built(name: &str) -> String {
     module.display().to_string()
 }
 
+/// Adds the volume `data` to a pod and mounts it at `/` in every container, which makes it descriptor 3.
+pub(crate) fn with_data_as_root(spec: &mut Value) {
+    with_data(spec);
+    for container in spec["containers"].as_array_mut().into_iter().flatten() {
+        container["volumeMounts"][0]["mountPath"] = "/".into();
+    }
+}
+
 /// Adds the volume `data` to a pod and mounts it at `/data` in every container.
 pub(crate) fn with_data(spec: &mut Value) {
     spec["volumes"] = json!([{"name": "data", "emptyDir": {}}]);

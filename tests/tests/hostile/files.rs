@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::arena::{Arena, assert_contained};
-use crate::attack::{Attack, with_data};
+use crate::attack::{Attack, with_data_as_root};
 use crate::husk::share_code_cache;
 use crate::wat::{forever, guest, guest_with, times};
 use crate::world::World;
@@ -45,7 +45,7 @@ fn file_system_abuse_harms_only_the_guest() {
     ];
     let with_volume = |attack: Attack| match attack.expected_outcome {
         crate::attack::Outcome::Evicted(_) => attack,
-        _ => attack.with(with_data),
+        _ => attack.with(with_data_as_root),
     };
     assert_contained(attacks.into_iter().map(with_volume));
 }
@@ -70,13 +70,13 @@ fn descriptor_exhaustion_spares_the_agent() {
             beside_holder.exits(ABORTED),
             Attack::new("a guest that opens few", moderate).exits(0),
         ]
-        .map(|attack| attack.with(with_data)),
+        .map(|attack| attack.with(with_data_as_root)),
     );
 }
 
 /// Adds a volume with a size limit of 1 MiB.
 fn with_limited_volume(spec: &mut Value) {
-    with_data(spec);
+    with_data_as_root(spec);
     spec["volumes"][0]["emptyDir"]["sizeLimit"] = "1Mi".into();
 }
 

@@ -1,7 +1,7 @@
 //! Attacks through paths and links that try to escape a guest's directories.
 
 use crate::arena::assert_contained;
-use crate::attack::{Attack, with_data};
+use crate::attack::{Attack, with_data_as_root};
 use crate::wat::{guest, times};
 
 /// WASI error numbers.
@@ -32,7 +32,7 @@ fn guests_cannot_escape_their_directories() {
     let names = [
         Attack::new("up to the host's root", opens("../../../../../../../../../../etc/passwd")).exits(PERM),
         Attack::new("up through a directory", opens("a/../../../../../etc/passwd")).exits(NOENT),
-        Attack::new("a path from the host's root", opens("/etc/passwd")).exits(PERM),
+        Attack::new("a path from the host's root", opens("/etc/passwd")).exits(NOENT),
         Attack::new("the agent's socket", opens(&format!("{TO_AGENT}/husk.sock"))).exits(PERM),
         Attack::new("the agent's state", opens(&format!("{TO_AGENT}/data/state.redb"))).exits(PERM),
         Attack::new("a file beside the agent's", creates(&format!("{TO_AGENT}/mine"))).exits(PERM),
@@ -75,7 +75,7 @@ fn guests_cannot_escape_their_directories() {
         Attack::new("a link over an existing file", guest(TWICE)).exits(EXIST),
         Attack::new("a directory-symlink swap during open", guest(OPENS)).beside(guest(&swaps())).exits(0),
     ];
-    assert_contained(names.into_iter().chain(links).map(|attack| attack.with(with_data)));
+    assert_contained(names.into_iter().chain(links).map(|attack| attack.with(with_data_as_root)));
 }
 
 const FILE_AS_DIRECTORY: &str = "(call $must (call $open {file} (i32.const 1)))

@@ -37,8 +37,7 @@ fn guest_output_is_limited() {
             .exits_with_message(7, |message| message.len() <= MAX_MESSAGE_LEN && message.ends_with('x')),
         Attack::new("a termination log that is a symlink", guest(BY_LINK))
             .exits_with_message(7, |message| message.is_empty()),
-        Attack::new("a termination log below a symlink", guest(BY_LONG_LINK))
-            .exits_with_message(7, |message| message.is_empty()),
+        Attack::new("a termination log whose directory is renamed", guest(RENAMES_DEV)).exits(EBUSY),
         Attack::new("a termination log that is a directory", guest(DIRECTORY))
             .exits_with_message(7, |message| message.is_empty()),
         Attack::new("a non-UTF-8 termination message", guest(INVALID_UTF8))
@@ -51,9 +50,8 @@ const NOISE: &str = "(drop (call $random_get (i32.const 65536) (i32.const 65536)
 const BY_LINK: &str = "(call $must (call $path_unlink_file (i32.const 3) {dev/termination-log}))
     (call $must (call $path_symlink {../../../../../../../../../../etc/passwd} (i32.const 3) {dev/termination-log}))
     (call $exit (i32.const 7))";
-const BY_LONG_LINK: &str = "(call $must (call $path_rename (i32.const 3) {dev} (i32.const 3) {gone}))
-    (call $must (call $path_symlink {../../../../../../../../../../proc/self} (i32.const 3) {dev}))
-    (call $exit (i32.const 7))";
+const EBUSY: i64 = 10;
+const RENAMES_DEV: &str = "(call $exit (call $path_rename (i32.const 3) {dev} (i32.const 3) {gone}))";
 const DIRECTORY: &str = "(call $must (call $path_unlink_file (i32.const 3) {dev/termination-log}))
     (call $must (call $path_create_directory (i32.const 3) {dev/termination-log}))
     (call $exit (i32.const 7))";

@@ -255,10 +255,16 @@ impl Instances {
     }
 
     async fn instantiate(&self) -> Result<Instance, Ended> {
-        let ServerParts { argv, stdout, stderr, ready, stop, .. } = &self.parts;
+        let ServerParts { argv, stdout, stderr, ready, stop, support, .. } = &self.parts;
         let (stdout, stderr) = (stdout.clone(), stderr.clone());
         let stdio = Stdio { stdin: None, stdout, stderr, is_terminal: self.context.config.tty };
-        let guest = self.context.guest(GuestParts { argv, stdio, signals: Arc::default(), ready: ready.clone() });
+        let guest = self.context.guest(GuestParts {
+            argv,
+            stdio,
+            signals: Arc::default(),
+            ready: ready.clone(),
+            support: *support,
+        });
         let instantiate = async {
             let (handler, slot) = match self.pooled.get().map(|pooled| (pooled, pooled.reserve())) {
                 Some((pooled, Some(slot))) => (&pooled.exports, Some(slot)),

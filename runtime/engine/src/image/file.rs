@@ -138,6 +138,29 @@ fn check_truncation(path: &Path, bytes: &[u8]) -> Result<(), ImageError> {
     Ok(())
 }
 
+/// Returns the content of the custom section `husk-commands` of a module, or of a core module of a component.
+pub(super) fn declared_commands(binary: &[u8]) -> Option<&str> {
+    const CUSTOM: u8 = 0;
+    const CORE_MODULE: u8 = 1;
+    let is_component = binary.get(6) == Some(&1);
+    let nested = sections(binary).filter(|(id, _)| is_component && *id == CORE_MODULE).map(|(_, module)| module);
+    let mut custom = nested.chain([binary]).flat_map(sections).filter(|(id, _)| *id == CUSTOM);
+    custom.find_map(|(_, content)| str::from_utf8(content.strip_prefix(b"\x0dhusk-commands")?).ok())
+}
+
+/// Returns the ID and the content of each section, up to the first that is incomplete.
+fn sections(binary: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
+    let mut offset = 8;
+    std::iter::from_fn(move || {
+        let id = *binary.get(offset)?;
+        offset += 1;
+        let size = leb128(binary, &mut offset)?;
+        let content = binary.get(offset..)?.get(..size)?;
+        offset += size;
+        Some((id, content))
+    })
+}
+
 /// Reads an unsigned LEB128 number of at most 32 bits, or returns `None` at the end of the file. Malformed numbers are
 /// left to the validator.
 fn leb128(bytes: &[u8], offset: &mut usize) -> Option<usize> {

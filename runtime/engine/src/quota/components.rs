@@ -6,21 +6,18 @@ use std::sync::Arc;
 use wasmtime::StoreContextMut;
 use wasmtime::component::{Linker, Resource};
 use wasmtime_wasi::filesystem::{Descriptor, WasiFilesystemView as _};
-use wasmtime_wasi::p2::bindings::filesystem::types::{
-    DescriptorFlags, ErrorCode, HostDescriptor as _, OpenFlags, PathFlags,
-};
+use wasmtime_wasi::p2::bindings::filesystem::types::{ErrorCode, HostDescriptor as _};
 use wasmtime_wasi::p2::{DynOutputStream, FsResult};
 
 use super::stream::{ChargedStream, State};
-use super::{Quota, crosses, growth, lock_for_move};
+use super::{Quota, growth};
 use crate::guest::Guest;
 
 type Store<'a> = StoreContextMut<'a, Guest>;
 type Fd = Resource<Descriptor>;
 type Call<'a, T> = Box<dyn Future<Output = wasmtime::Result<(Result<T, ErrorCode>,)>> + Send + 'a>;
 
-/// Wraps the functions of `wasi:filesystem` that add data, except for [`open_at`] and [`write_stream`], which the
-/// wrappers for `/proc/1/fd` call.
+/// Wraps the functions of `wasi:filesystem` that extend an open file without a stream.
 pub(crate) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
     let mut types = linker.instance(&crate::wasi::interface("filesystem/types"))?;
     types.func_wrap_async(
@@ -41,79 +38,20 @@ pub(crate) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
             charge_length(guest, &file, size).await?;
             guest.wasi.filesystem().set_size(file, size).await
         })
-    })?;
-    types.func_wrap_async(
-        "[method]descriptor.create-directory-at",
-        |mut store: Store<'_>, (dir, path): (Fd, String)| {
-            call(async move {
-                let guest = store.data_mut();
-                charge_entry(guest, &dir, PathFlags::empty(), &path).await?;
-                guest.wasi.filesystem().create_directory_at(dir, path).await
-            })
-        },
-    )?;
-    types.func_wrap_async(
-        "[method]descriptor.symlink-at",
-        |mut store: Store<'_>, (dir, target, path): (Fd, String, String)| {
-            call(async move {
-                let guest = store.data_mut();
-                charge_entry(guest, &dir, PathFlags::empty(), &path).await?;
-                guest.wasi.filesystem().symlink_at(dir, target, path).await
-            })
-        },
-    )?;
-    types.func_wrap_async(
-        "[method]descriptor.link-at",
-        |mut store: Store<'_>, (from, lookup, old, to, new): (Fd, PathFlags, String, Fd, String)| {
-            call(async move {
-                let guest = store.data_mut();
-                check_same_quota(guest, &from, &to)?;
-                charge_entry(guest, &to, PathFlags::empty(), &new).await?;
-                let _layout = lock_for_move(find(guest, &to).map(|(quota, _)| quota)).await;
-                guest.wasi.filesystem().link_at(from, lookup, old, to, new).await
-            })
-        },
-    )?;
-    types.func_wrap_async(
-        "[method]descriptor.rename-at",
-        |mut store: Store<'_>, (from, old, to, new): (Fd, String, Fd, String)| {
-            call(async move {
-                let guest = store.data_mut();
-                check_same_quota(guest, &from, &to)?;
-                let _layout = lock_for_move(find(guest, &to).map(|(quota, _)| quota)).await;
-                guest.wasi.filesystem().rename_at(from, old, to, new).await
-            })
-        },
-    )
-}
-
-/// Boxes a host call, and separates the error codes that the guest receives from traps.
-fn call<'a, T>(work: impl Future<Output = FsResult<T>> + Send + 'a) -> Call<'a, T> {
-    Box::new(async move {
-        Ok((match work.await {
-            Ok(value) => Ok(value),
-            Err(error) => Err(error.downcast()?),
-        },))
     })
 }
 
-/// Performs `open-at`, and charges a file that it creates.
-pub(crate) async fn open_at(
-    guest: &mut Guest,
-    dir: Fd,
-    lookup: PathFlags,
-    path: String,
-    how: OpenFlags,
-    flags: DescriptorFlags,
-) -> FsResult<Fd> {
-    if how.contains(OpenFlags::CREATE) {
-        charge_entry(guest, &dir, lookup, &path).await?;
-    }
-    let opened = guest.wasi.filesystem().open_at(dir, lookup, path, how, flags).await?;
-    if let Some((quota, file)) = find(guest, &opened) {
-        quota.track(&file);
-    }
-    Ok(opened)
+/// Boxes a host call, and converts its result with [`to_guest`].
+pub(crate) fn call<'a, T>(work: impl Future<Output = FsResult<T>> + Send + 'a) -> Call<'a, T> {
+    Box::new(async move { to_guest(work.await) })
+}
+
+/// Separates the error codes that the guest receives from traps.
+pub(crate) fn to_guest<T>(result: FsResult<T>) -> wasmtime::Result<(Result<T, ErrorCode>,)> {
+    Ok((match result {
+        Ok(value) => Ok(value),
+        Err(error) => Err(error.downcast()?),
+    },))
 }
 
 /// Performs `write-via-stream` or, without an offset, `append-via-stream`.
@@ -139,22 +77,9 @@ fn find(guest: &mut Guest, fd: &Fd) -> Option<(Arc<Quota>, Arc<File>)> {
     Some((guest.quotas.find(file)?, file.clone()))
 }
 
-fn check_same_quota(guest: &mut Guest, from: &Fd, to: &Fd) -> FsResult<()> {
-    let [from, to] = [from, to].map(|dir| find(guest, dir).map(|(quota, _)| quota));
-    if crosses(from.as_ref(), to.as_ref()) { Err(ErrorCode::CrossDevice.into()) } else { Ok(()) }
-}
-
 /// Charges the extension of a file to a length.
 async fn charge_length(guest: &mut Guest, fd: &Fd, length: u64) -> FsResult<()> {
     let Some((quota, file)) = find(guest, fd) else { return Ok(()) };
     let fits = quota.charge(growth(&file, Some(0), length), &guest.threads).await;
-    if fits { Ok(()) } else { Err(ErrorCode::InsufficientSpace.into()) }
-}
-
-/// Charges a new entry of a directory, unless the path exists.
-async fn charge_entry(guest: &mut Guest, dir: &Fd, lookup: PathFlags, path: &str) -> FsResult<()> {
-    let Some((quota, _)) = find(guest, dir) else { return Ok(()) };
-    let exists = guest.wasi.filesystem().stat_at(Resource::new_borrow(dir.rep()), lookup, path.into()).await.is_ok();
-    let fits = exists || quota.charge(Quota::BLOCK, &guest.threads).await;
     if fits { Ok(()) } else { Err(ErrorCode::InsufficientSpace.into()) }
 }

@@ -8,7 +8,7 @@ use husk_engine::{ContainerConfig, Engine, EngineConfig, Mount};
 
 use crate::support::{engine, image, start};
 
-/// Creates the file `new` in the first preopened directory, and exits with the resulting errno.
+/// Creates the file `new` in the working directory, and exits with the resulting errno.
 const CREATES: &str = r#"(module
     (import "wasi_snapshot_preview1" "path_open"
         (func $open (param i32 i32 i32 i32 i32 i64 i64 i32 i32) (result i32)))
@@ -22,6 +22,7 @@ const CREATES: &str = r#"(module
 async fn create(host: &Path, read_only: bool) -> Outcome {
     let mut config = ContainerConfig::new(image(CREATES).await);
     config.mounts = vec![Mount::new(host, "/data", read_only)];
+    config.working_dir = Some("/data".into());
     start(config).await.0.wait().await
 }
 
@@ -81,10 +82,7 @@ async fn root_is_writable_and_removed_afterwards() {
 
 #[tokio::test]
 async fn working_directory_is_created() {
-    let creates = CREATES
-        .replace("\"new\"", "\"made/dir/new\"")
-        .replace("(i32.const 3) (i32.const 1)", "(i32.const 12) (i32.const 1)");
-    let mut config = ContainerConfig::new(image(&creates).await);
+    let mut config = ContainerConfig::new(image(CREATES).await);
     config.working_dir = Some("/made/dir".into());
     assert_eq!(start(config.clone()).await.0.wait().await, Outcome::Code(0), "in the container's own root");
 
@@ -109,15 +107,14 @@ async fn working_directory_is_created() {
 }
 
 #[tokio::test]
-async fn directory_image_working_dir_is_in_image_or_tmp() {
+async fn working_directory_is_not_created_in_the_image() {
     let directory = tempfile::tempdir().expect("directory");
     fs::write(directory.path().join("main.wat"), crate::support::module("")).expect("written");
     fs::create_dir(directory.path().join("srv")).expect("made");
     let mut config = ContainerConfig::new(husk_engine::Image::open(directory.path()).expect("image"));
-    for (path, is_there) in [("/srv", true), ("/tmp/work", true), ("/", true), ("/work", false)] {
+    for path in ["/srv", "/tmp/work", "/", "/work"] {
         config.working_dir = Some(path.into());
-        let started = engine().start(config.clone(), husk_engine::Log::default()).await;
-        assert_eq!(started.is_ok(), is_there, "{path}: {started:?}");
+        start(config.clone()).await;
     }
     assert!(!directory.path().join("work").exists() && !directory.path().join("tmp").exists());
 }

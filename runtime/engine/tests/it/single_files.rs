@@ -9,7 +9,6 @@ use tempfile::TempDir;
 
 use crate::support::{engine, guest, start, text};
 
-/// Creates a directory on the same file system as the engine's scratch directory, so that its files can be hard-linked.
 fn temp_dir() -> TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("temp dir")
 }
@@ -88,24 +87,10 @@ async fn file_mount_keeps_image_files_visible() {
 }
 
 #[tokio::test]
-async fn unsupported_mount_is_reported() {
-    let dir = temp_dir();
-    let file = dir.path().join("settings");
-    fs::write(&file, "").expect("written");
-    let volume = dir.path().join("volume");
-    fs::create_dir(&volume).expect("made");
-    for (mounts, expected) in [
-        (
-            vec![Mount::new(&volume, "/data", false), Mount::new(&file, "/data/settings", true)],
-            "/data, which is a volume",
-        ),
-        (vec![Mount::new("/dev/null", "/null", true)], "only directories and regular files"),
-    ] {
-        let mut config = ContainerConfig::new(guest("toolbox"));
-        config.mounts = mounts;
-        let error = engine().start(config, Log::default()).await.expect_err("mount is rejected");
-        assert_eq!(error.reason, "CreateContainerError");
-        assert!(error.message.contains(expected), "{}", error.message);
-    }
-    assert_eq!(fs::read_dir(&volume).expect("there").count(), 0);
+async fn device_mount_is_rejected() {
+    let mut config = ContainerConfig::new(guest("toolbox"));
+    config.mounts = vec![Mount::new("/dev/null", "/null", true)];
+    let error = engine().start(config, Log::default()).await.expect_err("mount is rejected");
+    assert_eq!(error.reason, "CreateContainerError");
+    assert!(error.message.contains("only directories and regular files"), "{}", error.message);
 }

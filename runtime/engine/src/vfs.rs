@@ -1,0 +1,112 @@
+//! The file system of a container.
+//!
+//! WASI has only preopened directories. This module adds the rest of a mount namespace: a writable layer over the
+//! image, nested mounts, single files, devices and the standard streams. It wraps every call that takes a path.
+//!
+//! A directory descriptor is either *routed* or *plain*. It is routed if the host's directory is not the whole truth:
+//! mounts lie below it, or the image contributes entries to it. A path below a routed descriptor is resolved by
+//! [`walk`], which yields a host directory and one name. A path below a plain descriptor is passed on unchanged. In
+//! both cases wasmtime-wasi performs the operation, and confines it to the directory that it receives.
+
+mod components;
+mod listing;
+mod modules;
+mod namespace;
+mod operations;
+mod overlay;
+mod script;
+mod streams;
+mod walk;
+
+use std::collections::{BTreeMap, HashMap};
+use std::fs::File;
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+
+use wasmtime_wasi::filesystem::{Descriptor, Dir, WasiFilesystemView as _};
+use wasmtime_wasi::p1::WasiP1Ctx;
+use wasmtime_wasi::p2::bindings::filesystem::preopens::Host as _;
+
+pub(crate) use self::components::add_to_components;
+pub(crate) use self::modules::{add_to_modules, enter};
+pub(crate) use self::namespace::Namespace;
+use self::streams::Stream;
+pub(crate) use self::streams::Streams;
+use self::walk::{Origin, Route, View};
+use crate::working_dir::Support;
+
+/// Number of the first preopened directory in preview 1.
+const FIRST_PREOPEN: u32 = 3;
+
+/// The file system state of one instance.
+pub(crate) struct Files {
+    view: Arc<View>,
+    /// The routed directories that are open.
+    routes: Vec<(Weak<File>, Route)>,
+    /// The preview 1 descriptors of directories and streams. The complete table is private to wasmtime-wasi.
+    descriptors: BTreeMap<u32, Opened>,
+    /// The remaining entries of each open listing of a routed directory, by handle.
+    listings: HashMap<u32, std::vec::IntoIter<listing::Listed>>,
+    streams: Streams,
+}
+
+/// The object behind a preview 1 descriptor that is not an ordinary file.
+#[derive(Clone)]
+enum Opened {
+    Dir(Dir),
+    Stream(Stream),
+}
+
+impl Files {
+    /// Creates the state of an instance. `wasi` must have the directories of [`Namespace::preopens`].
+    pub(crate) fn new(
+        namespace: Arc<Namespace>,
+        support: Support,
+        wasi: &mut WasiP1Ctx,
+        streams: Streams,
+    ) -> wasmtime::Result<Self> {
+        let mut filesystem = wasi.filesystem();
+        let mut dirs = Vec::new();
+        for (handle, _) in filesystem.get_directories()? {
+            if let Descriptor::Dir(dir) = filesystem.table.delete(handle)? {
+                dirs.push(dir);
+            }
+        }
+        let routes = dirs.iter().enumerate();
+        let routes = routes.filter_map(|(n, dir)| Some((Arc::downgrade(&dir.dir), route(&namespace, n, support)?)));
+        Ok(Self {
+            routes: routes.collect(),
+            descriptors: (FIRST_PREOPEN..).zip(dirs.iter().cloned().map(Opened::Dir)).collect(),
+            view: Arc::new(View { namespace, dirs }),
+            listings: HashMap::new(),
+            streams,
+        })
+    }
+
+    /// Returns the route of a directory, or `None` if it is plain.
+    fn route(&self, dir: &Dir) -> Option<Route> {
+        self.routes.iter().find(|(known, _)| known.as_ptr() == Arc::as_ptr(&dir.dir)).map(|(_, route)| route.clone())
+    }
+
+    /// Records that a directory is routed, and forgets those that have been closed.
+    fn add_route(&mut self, dir: &Dir, route: Route) {
+        self.routes.retain(|(known, _)| known.strong_count() > 0);
+        self.routes.push((Arc::downgrade(&dir.dir), route));
+    }
+}
+
+/// Returns the route of the preopened directory with this index, or `None` if it is plain.
+fn route(namespace: &Namespace, index: usize, support: Support) -> Option<Route> {
+    let unconfined = |start: &PathBuf, origin| Route { start: start.clone(), floor: PathBuf::new(), origin };
+    let working_dir = &namespace.working_dir;
+    let Some((path, _)) = namespace.directories.get(index) else {
+        return Some(unconfined(working_dir, Origin::Directory));
+    };
+    match support {
+        Support::FirstPreopen if index == 0 => Some(unconfined(working_dir, Origin::WorkingDir)),
+        Support::Missing if index == 0 => Some(unconfined(path, Origin::RootOrWorkingDir)),
+        // A relative path may leave the volume that contains the working directory. WASI confines all others.
+        _ if working_dir.starts_with(path) => Some(unconfined(path, Origin::Directory)),
+        _ => namespace.has_mounts_below(path).then(|| Route::confined(path.clone())),
+    }
+}

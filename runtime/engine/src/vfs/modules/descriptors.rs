@@ -1,0 +1,180 @@
+//! The preview 1 functions on descriptors of directories and streams.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use wasmtime::Linker;
+use wasmtime_wasi::filesystem::{Descriptor, Dir};
+use wasmtime_wasi::p1::WasiP1Ctx;
+use wasmtime_wasi::p1::types::{Ciovec, Errno, Error, Fd, Fdflags, Lookupflags, Oflags, Rights};
+use wasmtime_wasi::p1::wasi_snapshot_preview1::WasiSnapshotPreview1 as _;
+use wasmtime_wasi::p2::bindings::filesystem::types::DescriptorType;
+use wasmtime_wasi::p2::{DynOutputStream, FsError};
+use wasmtime_wasi::{FsPerms, OpenMode, WasiView as _};
+use wiggle::{GuestMemory, GuestPtr};
+
+use super::{directory, file_type, function};
+use crate::guest::Guest;
+use crate::vfs::Opened;
+use crate::vfs::listing::{self, Listed};
+use crate::vfs::streams::Stream;
+use crate::{quota, scheduler};
+
+/// Maximum number of buffers in one write, as on Linux.
+const IOV_MAX: u32 = 1024;
+/// Number of bytes that are written between two checks of the log's rate limit.
+const CHUNK: usize = 4096;
+
+pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
+    function!(linker, "fd_close", |guest, memory, fd: u32| {
+        guest.files.descriptors.remove(&fd);
+        guest.quotas.descriptors.remove(&fd);
+        guest.wasi.fd_close(memory, fd.into()).await
+    });
+    function!(linker, "fd_renumber", |guest, memory, from: u32, to: u32| {
+        guest.wasi.fd_renumber(memory, from.into(), to.into()).await?;
+        renumber(&mut guest.files.descriptors, from, to);
+        renumber(&mut guest.quotas.descriptors, from, to);
+        Ok(())
+    });
+    function!(linker, "fd_read", |guest, memory, fd: u32, buffers: u32, count: u32, result: u32| {
+        let fd = if stream(guest, fd) == Some(Stream::Stdin) { 0 } else { fd };
+        let read = guest.wasi.fd_read(memory, fd.into(), GuestPtr::new((buffers, count))).await?;
+        Ok(memory.write(GuestPtr::new(result), read)?)
+    });
+    function!(linker, "fd_write", |guest, memory, fd: u32, buffers: u32, count: u32, result: u32| {
+        let buffers = GuestPtr::new((buffers, count));
+        let written = match stream(guest, fd).and_then(|stream| guest.files.streams.writer(stream)) {
+            Some(writer) => write(writer, memory, buffers).await?,
+            None => quota::modules::fd_write(guest, memory, fd, buffers).await?,
+        };
+        Ok(memory.write(GuestPtr::new(result), written)?)
+    });
+    function!(linker, "fd_readdir", |guest, memory, fd: u32, buffer: u32, room: u32, cookie: u64, result: u32| {
+        let dir = directory(guest, fd)?;
+        let (_charge, entries) = listing::prepare(guest, &dir).await?;
+        let Some(entries) = entries else {
+            let used = guest.wasi.fd_readdir(memory, fd.into(), GuestPtr::new(buffer), room, cookie).await?;
+            return Ok(memory.write(GuestPtr::new(result), used)?);
+        };
+        let inode = guest.wasi.fd_filestat_get(memory, fd.into()).await?.ino;
+        write_truncated(memory, &encode(inode, entries, cookie, room), (buffer, room), result)
+    });
+    Ok(())
+}
+
+fn renumber<T>(descriptors: &mut BTreeMap<u32, T>, from: u32, to: u32) {
+    match descriptors.remove(&from) {
+        Some(moved) => descriptors.insert(to, moved),
+        None => descriptors.remove(&to),
+    };
+}
+
+fn stream(guest: &Guest, fd: u32) -> Option<Stream> {
+    match guest.files.descriptors.get(&fd)? {
+        Opened::Stream(stream) => Some(*stream),
+        Opened::Dir(_) => None,
+    }
+}
+
+/// Writes the first buffer that is not empty, as wasmtime-wasi does for stdout, and returns its length.
+async fn write(
+    mut writer: DynOutputStream,
+    memory: &GuestMemory<'_>,
+    buffers: GuestPtr<[Ciovec]>,
+) -> Result<u32, Error> {
+    if buffers.len() > IOV_MAX {
+        return Err(Errno::Inval.into());
+    }
+    for buffer in buffers.iter() {
+        let Ciovec { buf, buf_len } = memory.read(buffer?)?;
+        if buf_len == 0 {
+            continue;
+        }
+        for chunk in memory.as_cow(buf.as_array(buf_len))?.chunks(CHUNK) {
+            writer.blocking_write_and_flush(Bytes::copy_from_slice(chunk)).await?;
+            scheduler::yield_if_quantum_expired().await;
+        }
+        return Ok(buf_len);
+    }
+    Ok(0)
+}
+
+/// Encodes a listing as `dirent` records, from the position `cookie` until at least `room` bytes are filled.
+fn encode(inode: u64, entries: Vec<Listed>, cookie: u64, room: u32) -> Vec<u8> {
+    let dots = [".", ".."].map(|name| Listed { name: name.into(), kind: DescriptorType::Directory, inode });
+    let mut bytes = Vec::new();
+    for (entry, next) in dots.into_iter().chain(entries).zip(1_u64..).skip_while(|(_, next)| *next <= cookie) {
+        if bytes.len() >= room as usize {
+            break;
+        }
+        bytes.extend(next.to_le_bytes());
+        bytes.extend(entry.inode.to_le_bytes());
+        bytes.extend((entry.name.len() as u32).to_le_bytes());
+        bytes.extend([file_type(entry.kind) as u8, 0, 0, 0]);
+        bytes.extend(entry.name.as_bytes());
+    }
+    bytes
+}
+
+/// Copies as many bytes as fit into a buffer of the guest, and stores their number at `result`.
+pub(super) fn write_truncated(
+    memory: &mut GuestMemory<'_>,
+    bytes: &[u8],
+    (buffer, room): (u32, u32),
+    result: u32,
+) -> Result<(), Error> {
+    let bytes = &bytes[..bytes.len().min(room as usize)];
+    memory.copy_from_slice(bytes, GuestPtr::new((buffer, bytes.len() as u32)))?;
+    Ok(memory.write(GuestPtr::new(result), bytes.len() as u32)?)
+}
+
+/// Adds an open file or directory to the guest's descriptors. `dir` is any descriptor of a directory.
+///
+/// The table of descriptors is private to wasmtime-wasi, and only its `path_open` adds to it. This function therefore
+/// opens the host's `/dev` or `/dev/null` read-only, and replaces the result. The guest does not run in between.
+pub(super) async fn adopt(guest: &mut Guest, dir: u32, opened: Descriptor, flags: Fdflags) -> Result<Fd, Error> {
+    let dev = Dir::new(std::fs::File::open("/dev").map_err(FsError::from)?, FsPerms::ReadOnly, OpenMode::READ, true);
+    let (original, dev) = (Descriptor::Dir(directory(guest, dir)?), Descriptor::Dir(dev));
+    let wasi = &mut guest.wasi;
+    let mut known: Vec<usize> = table(wasi).map(|descriptor| address(descriptor)).collect();
+    known.sort_unstable();
+    let mut name = if matches!(opened, Descriptor::Dir(_)) { b".".to_vec() } else { b"null".to_vec() };
+    let path = GuestPtr::new((0, name.len() as u32));
+    let (lookup, how, rights) = (Lookupflags::empty(), Oflags::empty(), Rights::FD_READ);
+    let flags = flags & (Fdflags::APPEND | Fdflags::NONBLOCK);
+    replace(wasi, |known| known == address(&original), dev.clone());
+    let memory = &mut GuestMemory::Unshared(&mut name);
+    let fd = wasi.path_open(memory, dir.into(), lookup, path, how, rights, rights, flags).await;
+    replace(wasi, |known| known == address(&dev), original);
+    let fd = fd?;
+    replace(wasi, |new| known.binary_search(&new).is_err(), opened.clone());
+    match opened {
+        Descriptor::Dir(dir) => drop(guest.files.descriptors.insert(fd.into(), Opened::Dir(dir))),
+        Descriptor::File(file) => match guest.files.streams.find(&file) {
+            Some(stream) => drop(guest.files.descriptors.insert(fd.into(), Opened::Stream(stream))),
+            None => quota::modules::opened(guest, fd.into(), &file.file, flags),
+        },
+    }
+    Ok(fd)
+}
+
+fn table(wasi: &mut WasiP1Ctx) -> impl Iterator<Item = &mut Descriptor> {
+    wasi.ctx().table.iter_mut().filter_map(|entry| entry.downcast_mut())
+}
+
+/// Replaces the first descriptor whose [`address`] matches.
+fn replace(wasi: &mut WasiP1Ctx, matches: impl Fn(usize) -> bool, new: Descriptor) {
+    if let Some(descriptor) = table(wasi).find(|descriptor| matches(address(descriptor))) {
+        *descriptor = new;
+    }
+}
+
+/// Returns a number that identifies an open file or directory.
+fn address(descriptor: &Descriptor) -> usize {
+    match descriptor {
+        Descriptor::File(file) => Arc::as_ptr(&file.file).addr(),
+        Descriptor::Dir(dir) => Arc::as_ptr(&dir.dir).addr(),
+    }
+}

@@ -1,0 +1,160 @@
+//! The mount table of a container, which all its instances share.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io;
+use std::ops::Bound;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use rustix::fs::{Mode, OFlags};
+
+use super::streams::Stream;
+use crate::container::ContainerConfig;
+use crate::mount::Mount;
+use crate::root::{RootError, relative_path};
+use crate::working_dir::{self, Support};
+
+/// The devices of every container, each with the host's device that implements it.
+const DEVICES: [(&str, &str); 4] =
+    [("null", "/dev/null"), ("zero", "/dev/zero"), ("random", "/dev/urandom"), ("urandom", "/dev/urandom")];
+
+/// An object that is mounted at a path.
+#[derive(Clone, Debug)]
+pub(super) enum Mounted {
+    /// A directory, by its index in [`Namespace::directories`].
+    Directory(usize),
+    Leaf(Leaf),
+}
+
+/// A mounted object that is not a directory.
+#[derive(Clone, Debug)]
+pub(super) enum Leaf {
+    /// A regular file, opened with `O_PATH`.
+    File {
+        file: Arc<File>,
+        read_only: bool,
+    },
+    /// A device, by its path on the host.
+    Device(&'static str),
+    Stream(Stream),
+}
+
+/// The mounts of a container and the state of its root. All paths in it are relative to the root.
+#[derive(Debug)]
+pub(crate) struct Namespace {
+    mounts: BTreeMap<PathBuf, Mounted>,
+    /// The mounted directories in the order of their descriptors, starting with the root.
+    pub(super) directories: Vec<(PathBuf, Mount)>,
+    /// Whether the root is a scratch directory, and not a volume.
+    pub(super) has_private_root: bool,
+    /// The files of the image, which are the lower layer of a private root.
+    pub(super) image: Option<Arc<File>>,
+    pub(super) working_dir: PathBuf,
+    /// The paths of the image that the container has removed. They need no whiteouts on disk, because the root does
+    /// not outlive the agent.
+    hidden: Mutex<BTreeSet<PathBuf>>,
+    /// Serializes copying files out of the image.
+    pub(super) copying: Mutex<()>,
+}
+
+impl Namespace {
+    /// Creates the namespace of a container that has a directory mounted at `/`.
+    pub(crate) fn new(config: &ContainerConfig, has_private_root: bool) -> Result<Self, RootError> {
+        let mut mounts: BTreeMap<_, _> = built_in().map(|(path, leaf)| (path.into(), Mounted::Leaf(leaf))).collect();
+        let mut ordered: Vec<_> = config.mounts.iter().map(|mount| (relative_path(&mount.guest), mount)).collect();
+        ordered.sort_by_key(|(path, mount)| (!path.as_os_str().is_empty(), mount.guest == Mount::SERVICE_ACCOUNT_DIR));
+        let mut directories = Vec::new();
+        for (path, mount) in ordered {
+            let (host, guest) = (mount.host.clone(), mount.guest.clone());
+            let failed = |source| RootError::Mount { host: host.clone(), guest: guest.clone(), source };
+            let file = open_path(&mount.host).map_err(failed)?;
+            let metadata = file.metadata().map_err(failed)?;
+            let mounted = if metadata.is_dir() {
+                directories.push((path.clone(), mount.clone()));
+                Mounted::Directory(directories.len() - 1)
+            } else if path.as_os_str().is_empty() {
+                return Err(failed(io::ErrorKind::NotADirectory.into()));
+            } else if metadata.is_file() {
+                Mounted::Leaf(Leaf::File { file, read_only: mount.read_only })
+            } else {
+                return Err(RootError::Special { host, guest });
+            };
+            mounts.insert(path, mounted);
+        }
+        let image = config.image.root().filter(|_| has_private_root);
+        let image = image.map(|dir| open_path(dir).map_err(|source| RootError::Root { dir: dir.into(), source }));
+        Ok(Self {
+            mounts,
+            directories,
+            has_private_root,
+            image: image.transpose()?,
+            working_dir: relative_path(config.working_dir.as_deref().unwrap_or_default()),
+            hidden: Mutex::default(),
+            copying: Mutex::default(),
+        })
+    }
+
+    /// Returns the directories to preopen for a program, each under the name that the program needs.
+    pub(crate) fn preopens(&self, support: Support) -> Vec<Mount> {
+        let rename = |(path, mount): &(PathBuf, Mount)| {
+            let guest = match support {
+                _ if path.as_os_str().is_empty() => "/".into(),
+                // Go compares bytes, and would take `/database` for a path in `/data`.
+                Support::Pwd => format!("/{}/", path.display()),
+                _ => mount.guest.clone(),
+            };
+            Mount { guest, ..mount.clone() }
+        };
+        let mut preopens: Vec<Mount> = self.directories.iter().map(rename).collect();
+        if support == Support::Patched && !self.working_dir.as_os_str().is_empty() {
+            preopens.push(Mount { guest: working_dir::preopen_name(&self.working_dir), ..preopens[0].clone() });
+        }
+        preopens
+    }
+
+    /// Returns the object that is mounted exactly at `path`.
+    pub(super) fn mounted_at(&self, path: &Path) -> Option<&Mounted> {
+        self.mounts.get(path)
+    }
+
+    /// Returns the mounts below `path`, each with its path relative to `path`.
+    pub(super) fn mounts_below<'a>(&'a self, path: &'a Path) -> impl Iterator<Item = (&'a Path, &'a Mounted)> {
+        let later = self.mounts.range::<Path, _>((Bound::Excluded(path), Bound::Unbounded));
+        later.map_while(move |(mount, mounted)| Some((mount.strip_prefix(path).ok()?, mounted)))
+    }
+
+    /// Returns whether `path` is a proper ancestor of a mount point.
+    pub(super) fn has_mounts_below(&self, path: &Path) -> bool {
+        self.mounts_below(path).next().is_some()
+    }
+
+    /// Returns the path and the index of the innermost mounted directory that contains `path`.
+    pub(super) fn innermost_directory<'a>(&self, path: &'a Path) -> (&'a Path, usize) {
+        let directory = |ancestor| match self.mounts.get::<Path>(ancestor) {
+            Some(Mounted::Directory(index)) => Some((ancestor, *index)),
+            _ => None,
+        };
+        path.ancestors().find_map(directory).unwrap_or((Path::new(""), 0))
+    }
+
+    /// Returns the paths of the image that the container has removed.
+    pub(super) fn hidden(&self) -> MutexGuard<'_, BTreeSet<PathBuf>> {
+        self.hidden.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn open_path(path: &Path) -> io::Result<Arc<File>> {
+    Ok(Arc::new(rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?.into()))
+}
+
+/// Returns the devices and streams that every container has, unless it mounts something else at the same path.
+fn built_in() -> impl Iterator<Item = (String, Leaf)> {
+    let devices = DEVICES.map(|(name, host)| (format!("dev/{name}"), Leaf::Device(host)));
+    let own = [("stdin", Stream::Stdin), ("stdout", Stream::Stdout), ("stderr", Stream::Stderr)];
+    let own = own.into_iter().enumerate().flat_map(|(fd, (name, stream))| {
+        [format!("dev/{name}"), format!("dev/fd/{fd}"), format!("proc/self/fd/{fd}")].map(|path| (path, stream))
+    });
+    let main = [("proc/1/fd/1".into(), Stream::MainStdout), ("proc/1/fd/2".into(), Stream::MainStderr)];
+    devices.into_iter().chain(own.chain(main).map(|(path, stream)| (path, Leaf::Stream(stream))))
+}

@@ -1,0 +1,263 @@
+//! The operations on paths, for modules and components alike. They charge new entries to the directory's quota.
+
+use std::fs::OpenOptions;
+use std::io;
+use std::os::fd::AsRawFd as _;
+use std::path::PathBuf;
+
+use rustix::io::Errno;
+use wasmtime::component::{Resource, ResourceTable};
+use wasmtime_wasi::filesystem::{Descriptor, Dir, File, WasiFilesystemCtx, WasiFilesystemCtxView};
+use wasmtime_wasi::p2::bindings::filesystem::types::{
+    DescriptorFlags, DescriptorStat, ErrorCode, HostDescriptor as _, MetadataHashValue, NewTimestamp, OpenFlags,
+    PathFlags,
+};
+use wasmtime_wasi::p2::{FsError, FsResult};
+use wasmtime_wasi::runtime::spawn_blocking;
+use wasmtime_wasi::{FsPerms, OpenMode};
+
+use super::namespace::Leaf;
+use super::overlay::{Intent, Target};
+use super::streams::Stream;
+use super::walk::Route;
+use crate::guest::Guest;
+use crate::quota::{self, Quota};
+
+const MODIFY: Intent = Intent::Write { create: false, truncate: false };
+
+/// A path as the guest specifies it.
+pub(super) struct At {
+    pub(super) dir: Dir,
+    pub(super) path: String,
+    pub(super) lookup: PathFlags,
+}
+
+/// Calls a method of wasmtime-wasi on a descriptor that is not in the guest's table.
+macro_rules! call {
+    ($descriptor:expr, $method:ident($($argument:expr),*)) => {{
+        let mut host = Host::default();
+        let handle = host.table.push($descriptor)?;
+        host.view().$method(handle, $($argument),*).await
+    }};
+}
+
+/// A temporary table of descriptors.
+#[derive(Default)]
+struct Host {
+    context: WasiFilesystemCtx,
+    table: ResourceTable,
+}
+
+impl Host {
+    fn view(&mut self) -> WasiFilesystemCtxView<'_> {
+        WasiFilesystemCtxView { ctx: &mut self.context, table: &mut self.table }
+    }
+
+    fn add(&mut self, dir: Dir) -> FsResult<Resource<Descriptor>> {
+        Ok(self.table.push(Descriptor::Dir(dir))?)
+    }
+}
+
+/// Converts an error number. wasmtime-wasi would report two of them as `EIO`.
+pub(super) fn to_error(errno: Errno) -> FsError {
+    match errno {
+        Errno::ROFS => ErrorCode::ReadOnly.into(),
+        Errno::XDEV => ErrorCode::CrossDevice.into(),
+        _ => io::Error::from(errno).into(),
+    }
+}
+
+/// Resolves a path for an operation.
+pub(super) async fn resolve(guest: &mut Guest, at: At, intent: Intent) -> FsResult<Target> {
+    let At { dir, path, lookup } = at;
+    if let Some(route) = guest.files.route(&dir) {
+        let (view, follow) = (guest.files.view.clone(), lookup.contains(PathFlags::SYMLINK_FOLLOW));
+        return spawn_blocking(move || view.prepare(&route, &path, follow, intent)).await.map_err(to_error);
+    }
+    if intent == Intent::Read || !dir.perms.write_not_permitted() {
+        return Ok(Target::At { dir, path, routed: None });
+    }
+    match (call!(Descriptor::Dir(dir), stat_at(lookup, path)), intent) {
+        (Ok(_), Intent::Create) => Err(ErrorCode::Exist.into()),
+        (Err(error), Intent::Write { create: false, .. } | Intent::RemoveFile | Intent::RemoveDirectory) => Err(error),
+        _ => Err(ErrorCode::ReadOnly.into()),
+    }
+}
+
+/// Resolves a path for an operation that changes a directory entry.
+async fn resolve_entry(guest: &mut Guest, at: At, intent: Intent) -> FsResult<(Dir, String)> {
+    match resolve(guest, at, intent).await? {
+        Target::At { dir, path, .. } => Ok((dir, path)),
+        Target::Leaf(_) | Target::Removed => Err(ErrorCode::CrossDevice.into()),
+    }
+}
+
+pub(super) async fn open(
+    guest: &mut Guest,
+    mut at: At,
+    how: OpenFlags,
+    flags: DescriptorFlags,
+) -> FsResult<Descriptor> {
+    let (create, truncate) = (how.contains(OpenFlags::CREATE), how.contains(OpenFlags::TRUNCATE));
+    let intent = match create && how.contains(OpenFlags::EXCLUSIVE) {
+        _ if how.contains(OpenFlags::DIRECTORY) && (create || truncate) => return Err(ErrorCode::Invalid.into()),
+        true => Intent::Create,
+        false if create || truncate || flags.contains(DescriptorFlags::WRITE) => Intent::Write { create, truncate },
+        false => Intent::Read,
+    };
+    if intent == Intent::Create {
+        at.lookup = PathFlags::empty();
+    }
+    let lookup = at.lookup;
+    let opened = match resolve(guest, at, intent).await? {
+        Target::At { dir, path, routed } => {
+            if create {
+                charge_entry(guest, &dir, lookup, &path).await?;
+            }
+            let mut host = Host::default();
+            let dir = host.add(dir)?;
+            let handle = host.view().open_at(dir, lookup, path, how, flags).await?;
+            let opened = host.table.delete(handle)?;
+            if let (Descriptor::Dir(dir), Some(path)) = (&opened, routed) {
+                guest.files.add_route(dir, Route::confined(path));
+            }
+            opened
+        }
+        Target::Leaf(_) if how.contains(OpenFlags::DIRECTORY) => return Err(ErrorCode::NotDirectory.into()),
+        Target::Leaf(leaf) => open_leaf(guest, leaf, intent, flags.contains(DescriptorFlags::READ)).await?,
+        Target::Removed => return Err(ErrorCode::NoEntry.into()),
+    };
+    if let Descriptor::File(file) = &opened {
+        guest.quotas.track(&file.file);
+    }
+    Ok(opened)
+}
+
+async fn open_leaf(guest: &mut Guest, leaf: Leaf, intent: Intent, reads: bool) -> FsResult<Descriptor> {
+    let (writes, truncate) = (intent != Intent::Read, matches!(intent, Intent::Write { truncate: true, .. }));
+    let (path, is_writable, held) = match leaf {
+        Leaf::Stream(stream) if writes == (stream == Stream::Stdin) => return Err(ErrorCode::Access.into()),
+        Leaf::Stream(stream) => return Ok(Descriptor::File(guest.files.streams.placeholder(stream)?)),
+        Leaf::Device(path) => (PathBuf::from(path), writes, None),
+        Leaf::File { file, read_only } => {
+            (format!("/proc/self/fd/{}", file.as_raw_fd()).into(), !read_only, Some(file))
+        }
+    };
+    let reads = reads || !writes;
+    let open = move || {
+        let _held = held;
+        OpenOptions::new().read(reads).write(writes).truncate(truncate).open(path)
+    };
+    let mut mode = OpenMode::empty();
+    mode.set(OpenMode::READ, reads);
+    mode.set(OpenMode::WRITE, writes);
+    let perms = if is_writable { FsPerms::ReadWrite } else { FsPerms::ReadOnly };
+    Ok(Descriptor::File(File::new(spawn_blocking(open).await?, perms, mode, false)))
+}
+
+/// Returns a descriptor from which the metadata of a leaf can be read.
+fn describe(guest: &mut Guest, leaf: &Leaf) -> FsResult<Descriptor> {
+    let file = match leaf {
+        Leaf::Stream(stream) => return Ok(Descriptor::File(guest.files.streams.placeholder(*stream)?)),
+        Leaf::Device(path) => std::fs::File::open(path)?,
+        Leaf::File { file, .. } => file.try_clone()?,
+    };
+    Ok(Descriptor::File(File::new(file, FsPerms::ReadOnly, OpenMode::READ, false)))
+}
+
+pub(super) async fn stat(guest: &mut Guest, target: &Target, lookup: PathFlags) -> FsResult<DescriptorStat> {
+    match target {
+        Target::At { dir, path, .. } => call!(Descriptor::Dir(dir.clone()), stat_at(lookup, path.clone())),
+        Target::Leaf(leaf) => call!(describe(guest, leaf)?, stat()),
+        Target::Removed => Err(ErrorCode::NoEntry.into()),
+    }
+}
+
+/// Returns the hash from which C libraries take the inode number.
+pub(super) async fn hash(guest: &mut Guest, target: &Target, lookup: PathFlags) -> FsResult<MetadataHashValue> {
+    match target {
+        Target::At { dir, path, .. } => call!(Descriptor::Dir(dir.clone()), metadata_hash_at(lookup, path.clone())),
+        Target::Leaf(leaf) => call!(describe(guest, leaf)?, metadata_hash()),
+        Target::Removed => Err(ErrorCode::NoEntry.into()),
+    }
+}
+
+pub(super) async fn set_times(
+    guest: &mut Guest,
+    at: At,
+    accessed: NewTimestamp,
+    modified: NewTimestamp,
+) -> FsResult<()> {
+    let lookup = at.lookup;
+    match resolve(guest, at, MODIFY).await? {
+        Target::At { dir, path, .. } => call!(Descriptor::Dir(dir), set_times_at(lookup, path, accessed, modified)),
+        Target::Leaf(leaf @ Leaf::File { .. }) => {
+            call!(open_leaf(guest, leaf, Intent::Read, true).await?, set_times(accessed, modified))
+        }
+        // The times of a device belong to the host.
+        Target::Leaf(_) | Target::Removed => Ok(()),
+    }
+}
+
+pub(super) async fn read_link(guest: &mut Guest, at: At) -> FsResult<String> {
+    match resolve(guest, at, Intent::Read).await? {
+        Target::At { dir, path, .. } => call!(Descriptor::Dir(dir), readlink_at(path)),
+        Target::Leaf(_) | Target::Removed => Err(ErrorCode::Invalid.into()),
+    }
+}
+
+pub(super) async fn create_directory(guest: &mut Guest, at: At) -> FsResult<()> {
+    let (dir, path) = resolve_entry(guest, at, Intent::Create).await?;
+    charge_entry(guest, &dir, PathFlags::empty(), &path).await?;
+    call!(Descriptor::Dir(dir), create_directory_at(path))
+}
+
+pub(super) async fn symlink(guest: &mut Guest, target: String, at: At) -> FsResult<()> {
+    let (dir, path) = resolve_entry(guest, at, Intent::Create).await?;
+    charge_entry(guest, &dir, PathFlags::empty(), &path).await?;
+    call!(Descriptor::Dir(dir), symlink_at(target, path))
+}
+
+/// Removes a file or a directory, as `intent` specifies.
+pub(super) async fn remove(guest: &mut Guest, at: At, intent: Intent) -> FsResult<()> {
+    let Target::At { dir, path, .. } = resolve(guest, at, intent).await? else { return Ok(()) };
+    match intent {
+        Intent::RemoveDirectory => call!(Descriptor::Dir(dir), remove_directory_at(path)),
+        _ => call!(Descriptor::Dir(dir), unlink_file_at(path)),
+    }
+}
+
+pub(super) async fn link(guest: &mut Guest, from: At, to: At) -> FsResult<()> {
+    let lookup = from.lookup;
+    let (from, old) = resolve_entry(guest, from, MODIFY).await?;
+    let (to, new) = resolve_entry(guest, to, Intent::Create).await?;
+    check_same_quota(guest, &from, &to)?;
+    charge_entry(guest, &to, PathFlags::empty(), &new).await?;
+    let _layout = quota::lock_for_move(guest.quotas.find(&to.dir)).await;
+    let mut host = Host::default();
+    let (from, to) = (host.add(from)?, host.add(to)?);
+    host.view().link_at(from, lookup, old, to, new).await
+}
+
+pub(super) async fn rename(guest: &mut Guest, from: At, to: At) -> FsResult<()> {
+    let (from, old) = resolve_entry(guest, from, Intent::RenameFrom).await?;
+    let (to, new) = resolve_entry(guest, to, Intent::RenameTo).await?;
+    check_same_quota(guest, &from, &to)?;
+    let _layout = quota::lock_for_move(guest.quotas.find(&to.dir)).await;
+    let mut host = Host::default();
+    let (from, to) = (host.add(from)?, host.add(to)?);
+    host.view().rename_at(from, old, to, new).await
+}
+
+fn check_same_quota(guest: &Guest, from: &Dir, to: &Dir) -> FsResult<()> {
+    let [from, to] = [from, to].map(|dir| guest.quotas.find(&dir.dir));
+    if quota::crosses(from.as_ref(), to.as_ref()) { Err(ErrorCode::CrossDevice.into()) } else { Ok(()) }
+}
+
+/// Charges a new entry of a directory, unless the path exists.
+async fn charge_entry(guest: &mut Guest, dir: &Dir, lookup: PathFlags, path: &str) -> FsResult<()> {
+    let Some(quota) = guest.quotas.find(&dir.dir) else { return Ok(()) };
+    let exists = call!(Descriptor::Dir(dir.clone()), stat_at(lookup, path.into())).is_ok();
+    let fits = exists || quota.charge(Quota::BLOCK, &guest.threads).await;
+    if fits { Ok(()) } else { Err(ErrorCode::InsufficientSpace.into()) }
+}

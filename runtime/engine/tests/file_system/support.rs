@@ -1,0 +1,84 @@
+//! Images and containers made from the test guests.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+
+use husk_core::io::Outcome;
+use husk_engine::{Container, ContainerConfig, Engine, EngineConfig, Image, Log};
+use tempfile::TempDir;
+
+/// The guest that performs the operations in its arguments, as a component and as a core module.
+pub(crate) const PATH_TOOLS: [&str; 2] = ["path-tool", "path-tool.p1"];
+
+pub(crate) static ENGINE: LazyLock<Engine> = LazyLock::new(|| {
+    let scratch_dir = Some(env!("CARGO_TARGET_TMPDIR").into());
+    Engine::new(EngineConfig { scratch_dir, ..EngineConfig::default() }).expect("an engine")
+});
+
+/// Returns the path of a guest that `cargo xtask guests` has built.
+pub(crate) fn guest_path(name: &str) -> PathBuf {
+    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("guests").join(format!("{name}.wasm"));
+    assert!(file.exists(), "{} is missing: run `cargo xtask guests` first", file.display());
+    file
+}
+
+pub(crate) fn config(guest: &str) -> ContainerConfig {
+    ContainerConfig::new(Image::open(guest_path(guest)).expect("an image"))
+}
+
+/// Creates a directory from entries of the forms `PATH=CONTENT`, `PATH->TARGET` and `PATH/`.
+pub(crate) fn tree(entries: &[&str]) -> TempDir {
+    let dir = tempfile::tempdir().expect("a directory");
+    for entry in entries {
+        let path = |name: &str| {
+            let path = dir.path().join(name);
+            fs::create_dir_all(path.parent().expect("a parent")).expect("created");
+            path
+        };
+        match (entry.split_once('='), entry.split_once("->")) {
+            (Some((name, content)), _) => fs::write(path(name), content).expect("written"),
+            (_, Some((name, target))) => std::os::unix::fs::symlink(target, path(name)).expect("linked"),
+            _ => fs::create_dir(path(entry)).expect("created"),
+        }
+    }
+    dir
+}
+
+/// Creates a directory image from a guest, which becomes `/app.wasm`, and the entries of a [`tree`].
+pub(crate) fn layered(guest: &str, entries: &[&str]) -> (ContainerConfig, TempDir) {
+    let dir = tree(entries);
+    fs::copy(guest_path(guest), dir.path().join("app.wasm")).expect("copied");
+    (ContainerConfig::new(Image::open(dir.path()).expect("an image")), dir)
+}
+
+pub(crate) fn read(dir: &TempDir, name: &str) -> String {
+    fs::read_to_string(dir.path().join(name)).unwrap_or_else(|error| format!("{:?}", error.kind()))
+}
+
+pub(crate) fn words(words: &[&str]) -> Vec<String> {
+    words.iter().map(ToString::to_string).collect()
+}
+
+pub(crate) async fn start(config: ContainerConfig) -> Container {
+    ENGINE.start(config, Log::default()).await.expect("started")
+}
+
+/// Runs a container with these arguments, and returns its output if it succeeds.
+pub(crate) async fn output(config: &ContainerConfig, args: &[&str]) -> Vec<String> {
+    let container = start(ContainerConfig { args: words(args), ..config.clone() }).await;
+    let outcome = container.wait().await;
+    let lines: Vec<_> = container.lines().iter().map(|line| line.text.to_string()).collect();
+    assert_eq!(outcome, Outcome::Code(0), "{args:?}: {lines:?} {:?}", container.detail());
+    lines
+}
+
+/// Runs the operations of `path-tool` in one container, and compares the result of each.
+pub(crate) async fn check(config: &ContainerConfig, steps: &[(&str, &str)]) {
+    let operations: Vec<&str> = steps.iter().map(|(operation, _)| *operation).collect();
+    let lines = output(config, &operations).await;
+    assert_eq!(lines.len(), steps.len(), "{lines:?}");
+    for ((operation, expected), line) in steps.iter().zip(&lines) {
+        assert_eq!(line, expected, "{operation} in {}", config.image.id());
+    }
+}
