@@ -1,4 +1,4 @@
-//! `hostname`, `uname`, `id`, `whoami`.
+//! `hostname`, `uname`.
 
 use std::io::Write;
 
@@ -27,25 +27,6 @@ pub(super) fn uname(context: &mut Context<'_>) -> Status {
         .map(|(_, value)| *value)
         .collect();
     writeln!(context.output, "{}", shown.join(" "))?;
-    Ok(0)
-}
-
-/// `id [-u] [-g] [-n]`. Always reports root, because WASI has no users.
-pub(super) fn id(context: &mut Context<'_>) -> Status {
-    let options = cmdline::parse(context.operands(), "ugGn", &[])?;
-    let has_choice = ["u", "g", "G"].iter().any(|flag| options.has(flag));
-    let text = match (has_choice, options.has("n")) {
-        (true, true) => "root",
-        (true, false) => "0",
-        (false, _) => "uid=0(root) gid=0(root)",
-    };
-    writeln!(context.output, "{text}")?;
-    Ok(0)
-}
-
-/// `whoami`.
-pub(super) fn whoami(context: &mut Context<'_>) -> Status {
-    writeln!(context.output, "root")?;
     Ok(0)
 }
 

@@ -3,6 +3,8 @@
 mod curl;
 mod cut;
 mod date;
+#[cfg(target_family = "wasm")]
+mod declaration;
 mod echo;
 mod env;
 mod files;
@@ -21,6 +23,7 @@ mod tail;
 mod test;
 mod text;
 mod tr;
+mod user;
 mod wget;
 
 use std::io::{self, Read, Write};
@@ -155,7 +158,7 @@ static APPLETS: &[(&str, Applet)] = &[
     ("grep", grep::run),
     ("head", head::run),
     ("hostname", identity::hostname),
-    ("id", identity::id),
+    ("id", user::id),
     ("kill", builtin),
     ("ls", listing::run),
     ("mkdir", files::mkdir),
@@ -182,7 +185,7 @@ static APPLETS: &[(&str, Applet)] = &[
     ("wc", text::wc),
     ("wget", wget::run),
     ("which", env::which),
-    ("whoami", identity::whoami),
+    ("whoami", user::whoami),
 ];
 
 /// Returns the applet with the given name.
