@@ -23,7 +23,9 @@ mod registry;
 mod signed_only;
 mod source;
 mod staging;
+mod stop_signal;
 mod store;
+mod toolbox;
 mod tree;
 mod unpack;
 
@@ -42,3 +44,4 @@ pub use registry::{
 };
 pub use source::ImageSource;
 pub use store::{ImageStore, StoredImage};
+pub use toolbox::{TOOLBOX, exec_programs};

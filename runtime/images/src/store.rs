@@ -238,14 +238,19 @@ impl ImageStore {
     fn open_image(&self, digest: Digest, record: &Record) -> Result<Option<Image>, StoreError> {
         let (_, manifest) = self.manifest(digest)?;
         let config = self.document(manifest.config.digest)?;
+        let stop_signal = crate::stop_signal::parse(&config);
         let config = manifest.image_config(&config).map_err(|detail| StoreError::damaged(digest, detail))?;
         let config = ImageConfig { code: self.code(record), ..config };
         if let Some(module) = manifest.only_module() {
-            return Ok(Some(Image::open_with(self.checked_blob(module.digest)?, config)?));
+            return Ok(Some(
+                Image::open_with(self.checked_blob(module.digest)?, config)?.with_stop_signal(stop_signal),
+            ));
         }
         let root = self.root(digest);
         match tree::digest(&root) {
-            Ok(found) if Some(found) == record.files => Ok(Some(Image::open_with(root, config)?)),
+            Ok(found) if Some(found) == record.files => {
+                Ok(Some(Image::open_with(root, config)?.with_stop_signal(stop_signal)))
+            }
             _ => Ok(None),
         }
     }

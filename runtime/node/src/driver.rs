@@ -434,6 +434,13 @@ impl Driver {
             local.users.insert(instance.container.to_string(), user);
         }
         self.handle_input(Input::Started { instance: instance.clone(), id });
+        if let Some(message) = container.working_dir_warning() {
+            self.handle_input(Input::Remark {
+                instance: instance.clone(),
+                reason: "WorkingDirUnsupported".into(),
+                message,
+            });
+        }
         let checkpoint = self.checkpoint_before_start(&instance);
         let definition = self.pods.get(&instance.pod).and_then(|local| local.container(&instance.container));
         let policy = definition.map(MessagePolicy::from_container).unwrap_or_default();
@@ -494,7 +501,12 @@ impl Driver {
             Action::Start { instance } => self.start(instance),
             Action::Signal { instance, signal } => {
                 if let Some(Slot::Running(container)) = self.instances.get(&instance) {
-                    instance::signal(container, &signal);
+                    let spec = self.node.spec(&instance.pod).and_then(|spec| spec.container(&instance.container));
+                    let is_default = spec.is_some_and(|(_, container)| container.stop_signal.is_none());
+                    instance::signal(
+                        container,
+                        container.image_stop_signal().filter(|_| is_default).unwrap_or(&signal),
+                    );
                 }
             }
             Action::Kill { instance } => match self.instances.get_mut(&instance) {

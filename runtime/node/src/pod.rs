@@ -7,6 +7,7 @@ pub(crate) mod sandbox;
 pub(crate) mod start;
 pub(crate) mod target_view;
 pub(crate) mod upkeep;
+mod user_file;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -101,7 +101,7 @@ impl AccountDir {
         if !volumes.iter().any(|volume| Path::new(&volume.guest).starts_with(MOUNT_PATH)) {
             return vec![Mount::new(&self.path, MOUNT_PATH, true)];
         }
-        // A file cannot be mounted inside a directory mount, so the files that no volume covers are mounted singly.
+        // The files that no volume covers are mounted singly, so that they do not hide a volume's files.
         let is_covered = |guest: &str| volumes.iter().any(|volume| Path::new(guest).starts_with(&volume.guest));
         let files = FILES.iter().map(|name| Mount::new(self.path.join(name), format!("{MOUNT_PATH}/{name}"), true));
         files.filter(|file| !is_covered(&file.guest) && file.host.exists()).collect()

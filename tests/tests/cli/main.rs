@@ -13,6 +13,7 @@ mod builtin;
 mod bundles;
 mod compile;
 mod consoles;
+mod copy;
 mod describe;
 mod drain;
 mod kubectl;

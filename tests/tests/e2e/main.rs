@@ -1,6 +1,7 @@
 //! End-to-end tests with the `husk` binary, the guests and real manifests.
 
 mod bad_input;
+mod containers;
 mod examples;
 mod exec_probes;
 mod guests;

@@ -58,7 +58,7 @@ fn failure_of_a_handler_fails_one_request() {
     assert_eq!(get("/log?text=visible").as_deref(), Ok("logged\n200"));
     site.until_logged("web", "visible");
     assert_eq!(restarts(&site.pod("web").expect("it exists")), 0);
-    site.fails("web", "true", "only an HTTP handler");
+    site.sh("web", "true").expect("the toolbox provides a shell");
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! Builds a bundle from pod manifests, the images they reference, and precompiled code for each target. The output is
 //! reproducible.
 
+mod toolbox;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::Read as _;
@@ -59,11 +61,14 @@ pub fn build(mut plan: Plan<'_>, to: &Path) -> Result<Bundle, BundleError> {
     let mut contents = Contents::new();
     contents.insert("oci-layout".into(), Content::Bytes(br#"{"imageLayoutVersion":"1.0.0"}"#.to_vec()));
     let mut manifests = vec![plan.pods_manifest(&mut contents)?];
-    for (name, image) in &images {
+    let mut add = |image: &ResolvedImage| -> Result<(), BundleError> {
         let mut descriptor = staging.image(&plan, image, &mut contents)?;
-        descriptor.annotations.insert(REF_NAME.into(), name.clone());
+        descriptor.annotations.insert(REF_NAME.into(), image.reference.tagged());
         manifests.push(descriptor);
-    }
+        Ok(())
+    };
+    images.values().try_for_each(&mut add)?;
+    plan.needed_toolbox(&images, &staging).iter().try_for_each(add)?;
     let annotations = [(NAME.to_owned(), plan.name.to_owned())].into();
     let index = Index { schema_version: 2, media_type: INDEX.into(), manifests, annotations };
     contents.insert("index.json".into(), Content::Bytes(json(&index)?));

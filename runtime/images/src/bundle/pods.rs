@@ -116,7 +116,7 @@ pub(crate) fn check(files: &[PodFile], node: &ForNode) -> Result<Pods, Vec<Probl
 }
 
 /// Returns the objects of a file, or its errors.
-fn read(name: &str, text: &str, node: &ForNode) -> Result<Manifest, Vec<Problem>> {
+pub(super) fn read(name: &str, text: &str, node: &ForNode) -> Result<Manifest, Vec<Problem>> {
     let manifest = Reader::new(None, Audience::Agent, node.gates).read(text, name);
     let source = Source { text, path: Path::new(name), file: "" };
     static_pod::from_manifest(&manifest, &source, &node.name, &node.gates)?;

@@ -4,3 +4,4 @@ mod build;
 mod hostile;
 mod import;
 mod support;
+mod toolbox;

@@ -12,7 +12,7 @@ const MAX_OUTPUT: usize = 10 * 1024;
 /// Delivers a stop signal.
 pub(crate) fn signal(container: &Container, name: &str) {
     if let Err(error) = container.signal(name) {
-        // Validation rejects unknown signal names. If one gets here anyway, the pod must still terminate.
+        // An image may specify an unknown signal, and the pod must still terminate.
         tracing::warn!(%error, "cannot send the stop signal; sending SIGTERM instead");
         let _ = container.signal("SIGTERM");
     }

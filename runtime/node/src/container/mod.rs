@@ -3,3 +3,4 @@
 pub(crate) mod ephemeral;
 pub mod instance;
 pub mod logs;
+pub(crate) mod toolbox;

@@ -1,6 +1,7 @@
 //! Executes the actions that the core (the pod lifecycle state machine) requests for a container: image pulls, starts,
 //! resizes, probes and hooks.
 
+use std::sync::Arc;
 use std::time;
 
 use husk_core::Input;
@@ -8,10 +9,11 @@ use husk_core::io::{Hook, InstanceRef, PodUid, ProbeOutcome};
 use husk_core::memory::Throttle;
 use husk_core::spec::{ProbeKind, PullPolicy, Resources};
 use husk_engine::{Container, StartError};
-use husk_images::{ImageUnavailable, PullContext, PullEvent};
+use husk_images::{ImageUnavailable, PullContext, PullEvent, exec_programs};
 use tokio::task::AbortHandle;
 
 use super::{Driver, Slot, TaskResult};
+use crate::container::toolbox::Toolbox;
 use crate::pod::LocalPod;
 use crate::pod::directory::pod_dir;
 use crate::pod::start::{self, Prepared};
@@ -26,11 +28,15 @@ impl Driver {
         let (images, engine, base) = (self.deps.images.clone(), self.engine.clone(), local.base.clone());
         let policy = self.pull_policy(&instance).unwrap_or_default();
         let pull_context = self.pull_context(&instance, &image, local);
-        let key = instance.clone();
+        let programs = local.container(&instance.container).map(exec_programs).unwrap_or_default();
+        let (key, toolbox) = (instance.clone(), self.toolbox());
         let task = self.spawn_task(async move {
             let found = match images.ensure(&image, &base, policy, &pull_context).await {
                 Ok(found) => match engine.prepare(&found.image).await {
-                    Ok(()) => Ok(found),
+                    Ok(()) => {
+                        toolbox.prepare(&engine, &found.image, &programs).await;
+                        Ok(found)
+                    }
                     // The image is present. A compile error is reported when the container is created.
                     Err(error) if error.is_compile_error() => Ok(found),
                     Err(error) => Err(error.into()),
@@ -45,6 +51,10 @@ impl Driver {
             }
         });
         self.pulls.insert(key, task);
+    }
+
+    fn toolbox(&self) -> Arc<Toolbox> {
+        Toolbox::new(self.deps.images.clone(), self.config.data_dir.clone())
     }
 
     /// Returns the credentials for a pull, and a callback that turns its progress into events.
@@ -118,7 +128,7 @@ impl Driver {
             }
         };
         let log = local.logs.get(&*instance.container).cloned().unwrap_or_default();
-        let (engine, deps) = (self.engine.clone(), self.deps.clone());
+        let (engine, deps, toolbox) = (self.engine.clone(), self.deps.clone(), self.toolbox());
         self.instances.insert(instance.clone(), Slot::Starting { kill: false });
         self.spawn_task(async move {
             let version = deps.references_version();
@@ -128,6 +138,7 @@ impl Driver {
             let result = match config {
                 Ok(Prepared { config, attachment, view, user }) => {
                     engine.create_attached(config, attachment, log).await.map(|container| {
+                        container.set_toolbox(toolbox);
                         if let Some(view) = view {
                             husk_engine::task::spawn(update_view_while_running(container.clone(), view));
                         }

@@ -4,9 +4,9 @@ use rustix::process::{Resource, getrlimit};
 
 /// File descriptors for the store, the API and its clients.
 const AGENT_FILES: u64 = 256;
-/// File descriptors per pod: for its address, its images, its containers' open files, and the threads that act as its
+/// File descriptors per pod: for its address, its images, its containers' mounts and open files, and the threads that act as its
 /// users.
-const FILES_PER_POD: u64 = 12;
+const FILES_PER_POD: u64 = 16;
 
 /// Logs a warning if the hard limit may be too low for `max_pods`.
 pub fn check_open_files(max_pods: u32) {

@@ -11,6 +11,7 @@ pub(crate) mod host_addresses;
 mod names;
 mod node;
 pub(crate) mod node_files;
+pub(crate) mod own_hosts;
 mod pod;
 pub(crate) mod pod_info;
 mod policy;

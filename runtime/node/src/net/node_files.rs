@@ -17,10 +17,13 @@ use super::pod_info::is_host_network;
 /// The kernel's maximum host name length.
 const MAX_HOSTNAME: usize = 64;
 
+/// Path of the hosts file in a container.
+pub(super) const HOSTS_PATH: &str = "/etc/hosts";
+
 /// The name of each file in the pod's directory, and its path in the containers.
 const FILES: [(&str, &str); 4] = [
     ("resolv.conf", "/etc/resolv.conf"),
-    ("hosts", "/etc/hosts"),
+    ("hosts", HOSTS_PATH),
     ("hostname", "/etc/hostname"),
     ("namespace", "/var/run/secrets/kubernetes.io/serviceaccount/namespace"),
 ];
@@ -96,11 +99,18 @@ impl NodeFiles {
         Ok(Self { dir, names })
     }
 
-    /// Returns mounts for the files that no volume covers.
-    pub(crate) fn mounts(&self, volumes: &[Mount]) -> Vec<Mount> {
-        let is_covered = |guest: &str| volumes.iter().any(|volume| Path::new(guest).starts_with(&volume.guest));
-        let files = FILES.iter().filter(|(name, guest)| self.names.contains(name) && !is_covered(guest));
-        files.map(|(name, guest)| Mount::new(self.dir.join(name), *guest, true)).collect()
+    /// Returns mounts for the files that no volume provides. As in Kubernetes, those in `/etc` are writable unless the
+    /// root is read-only.
+    pub(crate) fn mounts(&self, volumes: &[Mount], has_read_only_root: bool) -> Vec<Mount> {
+        let is_provided = |guest: &str| {
+            volumes.iter().any(|volume| match Path::new(guest).strip_prefix(&volume.guest) {
+                Ok(rest) if guest.starts_with("/etc/") && rest != Path::new("") => volume.host.join(rest).exists(),
+                rest => rest.is_ok(),
+            })
+        };
+        let files = FILES.iter().filter(|(name, guest)| self.names.contains(name) && !is_provided(guest));
+        let is_read_only = |guest: &str| has_read_only_root || !guest.starts_with("/etc/");
+        files.map(|(name, guest)| Mount::new(self.dir.join(name), *guest, is_read_only(guest))).collect()
     }
 }
 

@@ -10,10 +10,11 @@ use husk_engine::{ContainerConfig, Image, StartError};
 use k8s_openapi::api::core::v1::{Container, LinuxContainerUser, Pod};
 
 use crate::container::logs::Output;
-use crate::net::{PodNetwork, node_files, server};
+use crate::net::{PodNetwork, node_files, own_hosts, server};
 use crate::pod::process::{Process, Sources};
 use crate::pod::sandbox::{NodeDeps, Sandbox};
 use crate::pod::target_view::TargetView;
+use crate::pod::user_file;
 use crate::{security, shares};
 
 /// The inputs for starting an instance.
@@ -66,15 +67,17 @@ impl Start {
         let Self { pod, container, image, sandbox, network, allocated, throttle, share, target } = self;
         let run_as = deps.users.run_as(&pod, &container, image.user(), sandbox.users)?;
         let (nodename, _) = node_files::identity(&pod)?;
-        let attachment = network.attachment(server::config(&pod, &container)?);
+        let mut attachment = network.attachment(server::config(&pod, &container)?);
         let sources = Sources::new(&pod, deps, Some(&sandbox.volumes));
         let process = Process::new(&pod, &container, &sources).map_err(|error| error.to_string())?;
         let mut mounts = sandbox.volumes.mounts(&container, &process.env)?;
+        attachment.network = own_hosts::apply(attachment.network, &mounts);
         if let Some(account) = &sandbox.account {
             account.update(&pod);
             mounts.extend(account.mounts(&mounts));
         }
-        mounts.extend(sandbox.files.mounts(&mounts));
+        mounts.extend(sandbox.files.mounts(&mounts, security::has_read_only_root(&container)));
+        mounts.extend(user_file::mount(&run_as.requested).map_err(|error| format!("can't expose the user: {error}"))?);
         let view = target.map(|Target { container, output, dir }| {
             // A target whose environment cannot be resolved is not running, so it has no process to show.
             let process = Process::new(&pod, &container, &sources).unwrap_or_default();

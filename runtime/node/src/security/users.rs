@@ -53,6 +53,8 @@ pub(crate) struct RunAs {
     pub(crate) owner: Option<Owner>,
     /// The user as shown in the status, in the pod's own IDs.
     pub(crate) shown: LinuxContainerUser,
+    /// The user that the container has requested, even if the agent cannot switch to it.
+    pub(crate) requested: LinuxContainerUser,
 }
 
 /// The owner of a pod's volumes.
@@ -145,14 +147,15 @@ impl Users {
             (None, None) if must_not_be_root => (NOBODY, group.unwrap_or(NOBODY)),
             (None, _) => (0, group.unwrap_or(0)),
         };
-        if !self.can_chown {
-            return Ok(RunAs { owner: None, shown: node_user() });
-        }
         // As in container runtimes, the primary group is listed among the supplementary groups.
         let more = security::supplementary_groups(pod).map(|(_, id)| id);
         let shown = user_and_groups(user, group, more);
+        let requested = shown.clone();
+        if !self.can_chown {
+            return Ok(RunAs { owner: None, shown: node_user(), requested });
+        }
         if (user, group, range) == (0, 0, None) {
-            return Ok(RunAs { owner: None, shown });
+            return Ok(RunAs { owner: None, shown, requested });
         }
         let to_host_id = |field: &str, id: i64| {
             let id = u32::try_from(id).map_err(|_| format!("{field}: {id} is not a valid ID"))?;
@@ -169,7 +172,7 @@ impl Users {
             group: to_host_id("runAsGroup", group)?,
             groups: groups.collect::<Result<_, _>>()?,
         };
-        Ok(RunAs { owner: Some(owner), shown })
+        Ok(RunAs { owner: Some(owner), shown, requested })
     }
 }
 

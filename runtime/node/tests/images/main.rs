@@ -2,5 +2,6 @@
 
 mod layout;
 mod pods;
+mod stop_signal;
 mod store;
 mod support;

@@ -1,0 +1,35 @@
+//! Adds the toolbox to a bundle whose probes or hooks need it. A node without a compiler cannot run its built-in one.
+
+use std::collections::BTreeMap;
+
+use husk_engine::Image;
+
+use super::{Plan, ResolvedImage, StagingStore};
+use crate::bundle::pods::{ForNode, read};
+use crate::{Reference, TOOLBOX, exec_programs};
+
+impl Plan<'_> {
+    /// Returns the toolbox if a container needs it and `images` lack it. `images` must be in the staging store.
+    pub(super) fn needed_toolbox(
+        &self,
+        images: &BTreeMap<String, ResolvedImage>,
+        staging: &StagingStore,
+    ) -> Option<ResolvedImage> {
+        let find = |name: &str| images.get(&name.parse::<Reference>().ok()?.tagged());
+        if find(TOOLBOX).is_some() {
+            return None;
+        }
+        let (reference, path) = (TOOLBOX.parse().ok()?, self.images.resolve(TOOLBOX, staging.dir.path()).ok()?);
+        let toolbox = Image::open(&path).ok()?;
+        let manifests = self.pods.iter().filter_map(|(file, _)| read(&file.name, &file.text, &ForNode::default()).ok());
+        let specs = manifests.flat_map(|manifest| manifest.entries).filter_map(|entry| entry.pod?.spec);
+        let mut containers = specs.flat_map(|spec| spec.init_containers.into_iter().flatten().chain(spec.containers));
+        let image_use = containers.find_map(|container| {
+            let programs = Some(exec_programs(&container)).filter(|programs| !programs.is_empty())?;
+            let resolved = find(container.image.as_deref()?)?;
+            let image = staging.store.open_leased(&resolved.reference).ok()??.image;
+            programs.iter().any(|program| image.needs_toolbox(program, &toolbox)).then(|| resolved.image_use.clone())
+        })?;
+        Some(ResolvedImage { reference, path, image_use })
+    }
+}

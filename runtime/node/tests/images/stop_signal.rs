@@ -1,0 +1,25 @@
+//! The `StopSignal` of an image.
+
+use husk_images::ImagesConfig;
+
+use crate::layout::{Layer, Layout};
+use crate::support::{Observed, TestNode, module};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn image_selects_the_stop_signal() {
+    for (signal, exit_code) in [("SIGQUIT", 131), ("2", 130), ("", 143), ("SIGNONSENSE", 143)] {
+        let test_node = TestNode::new();
+        let config = format!(r#"{{"config": {{"StopSignal": "{signal}"}}}}"#);
+        let layers = [Layer::Module("app.wasm", &module("(loop (br 0))"))];
+        Layout::new(&test_node.path("drive/app")).add("1.0", &layers, &config);
+        let node = test_node.start_kubelet(ImagesConfig::default().with_source(test_node.path("drive")));
+        let updates = node.watch();
+        let pod = test_node.apply(&node, "app:1.0", "");
+        let mut seen = Observed::new(updates, pod.clone());
+        seen.until(Observed::is_running).await;
+        node.delete(&pod.uid, None);
+        seen.until(|seen| seen.exit_code().is_some()).await;
+        assert_eq!(seen.exit_code(), Some(exit_code), "{signal}");
+        node.shutdown().await.expect("clean shutdown");
+    }
+}

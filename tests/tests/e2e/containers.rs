@@ -1,0 +1,85 @@
+//! A container has the files, the user and the commands that it would have on Linux.
+
+use std::path::PathBuf;
+
+use serde_json::{Value, json};
+
+use crate::husk::{Ended, SUCCEEDED, container, root, run, run_text, start};
+
+fn fault_manifest(name: &str) -> PathBuf {
+    root().join("tests/faults").join(name)
+}
+
+/// Runs a pod to successful completion. It can mount the ConfigMap `files`, which has the key `hosts`.
+fn succeed(mut spec: Value) -> Ended {
+    spec["restartPolicy"] = "Never".into();
+    spec["volumes"] = json!([{"name": "w", "emptyDir": {}}, {"name": "files", "configMap": {"name": "files"}}]);
+    let files = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "files"}, "data": {"hosts": "10.9.8.7 plc\n"}});
+    let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "test"}, "spec": spec});
+    let ended = run_text(&format!("{files}\n---\n{pod}"), &[]);
+    assert_eq!(ended.code, Some(SUCCEEDED), "{} {:?}", ended.stderr, ended.log("app"));
+    ended
+}
+
+fn shell(script: &str, mounts: Value) -> Value {
+    json!({"name": "app", "image": "busybox", "command": ["sh", "-c", script], "volumeMounts": mounts})
+}
+
+#[test]
+fn relative_paths_start_at_working_dir() {
+    let mounts = json!([{"name": "w", "mountPath": "/w"}]);
+    let seed = json!({"name": "seed", "image": "busybox", "command": ["touch", "/w/in.txt"], "volumeMounts": mounts});
+    let app = json!({"name": "app", "image": "path-tool", "args": ["size:in.txt"], "workingDir": "/w", "volumeMounts": mounts});
+    let ended = succeed(json!({"initContainers": [seed], "containers": [app]}));
+    assert_eq!(ended.log("app"), ["0"]);
+    assert!(!ended.reasons("app").contains(&"WorkingDirUnsupported"));
+}
+
+// spec: PROBE-13
+#[test]
+fn probe_runs_the_program_that_it_names() {
+    let mut run = start(&fault_manifest("probe-without-its-program.yaml"), &[]);
+    let is_missing = |event: &Value| event["message"].as_str().is_some_and(|message| message.contains("No such file"));
+    run.wait_for(|object| object["reason"] == "Unhealthy" && is_missing(object));
+    run.interrupt();
+    assert!(!run.finish().statuses().any(|status| container(status, "app")["ready"] == true));
+}
+
+// spec: HOOK-01
+#[test]
+fn shell_hook_runs_in_an_image_without_a_shell() {
+    let mut run = start(&fault_manifest("nginx-shell-hook.yaml"), &[]);
+    run.wait_for(|object| container(&object["status"], "web")["ready"] == true);
+    run.interrupt();
+    let ended = run.finish();
+    assert!(!ended.reasons("web").contains(&"FailedPostStartHook"));
+    assert_eq!(ended.container("web")["restartCount"], 0);
+}
+
+#[test]
+fn file_is_mounted_into_a_volume() {
+    assert_eq!(run(&fault_manifest("file-into-volume.yaml"), &[]).log("app"), ["x=1"]);
+}
+
+#[test]
+fn own_hosts_file_wins() {
+    let mounts = json!([{"name": "files", "mountPath": "/etc/hosts", "subPath": "hosts"}]);
+    let ended = succeed(json!({"containers": [shell("cat /etc/hosts; nslookup plc | grep -c 10.9.8.7", mounts)]}));
+    assert_eq!(ended.log("app"), ["10.9.8.7 plc", "1"]);
+}
+
+#[test]
+fn volume_at_etc_keeps_the_node_files_that_it_lacks() {
+    let mounts = json!([{"name": "files", "mountPath": "/etc"}]);
+    let ended = succeed(json!({"containers": [shell("cat /etc/hosts /etc/hostname", mounts)]}));
+    assert_eq!(ended.log("app"), ["10.9.8.7 plc", "test"]);
+}
+
+// spec: META-06
+#[test]
+fn id_reports_the_security_context() {
+    let context = json!({"runAsUser": 1000, "runAsGroup": 3000, "supplementalGroups": [4000]});
+    let app = shell("id; id -u; id -G; echo x > /own && cat /own", json!([]));
+    let ended = succeed(json!({"securityContext": context, "containers": [app]}));
+    assert_eq!(ended.log("app"), ["uid=1000 gid=3000 groups=3000,4000", "1000", "3000 4000", "x"]);
+}
