@@ -13,6 +13,7 @@ use k8s_openapi::api::batch::v1::{CronJob, Job};
 use serde_json::json;
 
 use self::clock::Resets;
+pub(crate) use self::history::awaits;
 use crate::job::terminal_condition;
 use crate::status_draft::StatusDraft;
 use crate::template::controller_reference;
@@ -36,6 +37,7 @@ pub fn reconcile(context: Context<'_>, cron_job: &CronJob, jobs: &[Job]) -> Plan
     let resets = Resets::new(cron_job);
     let mut start = resets.period_start(cron_job, now, &mut plan);
     let unrecorded = jobs.iter().filter_map(scheduled_time).filter(|time| *time > start);
+    let unrecorded = unrecorded.filter(|time| !resets.is_superseded(*time, start, now));
     if let Some(time) = unrecorded.filter(|time| !clock::is_far_ahead(*time, now)).max() {
         start = time;
         status.set("lastScheduleTime", stamp(time));
@@ -50,7 +52,12 @@ pub fn reconcile(context: Context<'_>, cron_job: &CronJob, jobs: &[Job]) -> Plan
             Some(next) => plan.wake(next),
             None => plan.warning("InvalidSchedule", never_fires(&cron_job.spec.schedule)),
         }
-        if let Some(time) = due.filter(|time| !resets.has_run(*time)) {
+        if schedule.next(now, &zone).is_some_and(|next| next < start) {
+            plan.warning("SkippedRun", clock::waiting_message(start));
+        }
+        if let Some(time) = due.filter(|time| resets.has_run(*time, start, schedule.next(start, &zone))) {
+            plan.warning("SkippedRun", clock::skipped_message(time));
+        } else if let Some(time) = due {
             let name = job_name(cron_job, time);
             if jobs.iter().any(|job| job.metadata.name.as_ref() == Some(&name)) {
                 status.set("lastScheduleTime", stamp(time));

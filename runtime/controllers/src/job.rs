@@ -12,16 +12,29 @@ use k8s_openapi::api::batch::v1::{Job, JobCondition, JobSpec};
 use serde_json::{Value, json};
 
 use self::accounting::{Tally, release};
+pub(crate) use self::scaling::delay as failure_delay;
 use self::verdict::Verdict;
 use crate::status_draft::{REPLICA_FAILURE, StatusDraft};
 use crate::timing::{plus, stamp};
-use crate::{Context, Kind, Plan, PodInfo, Propagation, Target, Write};
+use crate::{Context, Kind, Plan, PodInfo, Propagation, Target, Write, unscheduled};
 
 /// The finalizer that keeps a pod until its Job has counted it.
 pub const TRACKING_FINALIZER: &str = "batch.kubernetes.io/job-tracking";
 
 /// The value of `spec.managedBy` that selects this controller.
 const CONTROLLER_NAME: &str = "kubernetes.io/job-controller";
+
+/// Maximum number of seconds beyond its time to live for which a Job waits until its CronJob has recorded it.
+const MAX_EXPIRY_DELAY: i64 = 600;
+
+/// The reasons to wait that cannot be derived from a Job and its pods.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Holds {
+    /// The end of the back-off after the failures that the manager has observed, if it is in the future.
+    pub(crate) backoff_end: Option<Timestamp>,
+    /// Whether the controlling CronJob has yet to record the Job's result.
+    pub(crate) is_awaited: bool,
+}
 
 /// The input of one reconciliation.
 #[derive(Clone, Copy)]
@@ -30,14 +43,20 @@ struct Input<'a> {
     job: &'a Job,
     spec: &'a JobSpec,
     pods: &'a [&'a PodInfo],
+    holds: Holds,
 }
 
 /// Reconciles a Job.
 pub fn reconcile(context: Context<'_>, job: &Job, pods: &[&PodInfo]) -> Plan {
+    reconcile_with(context, job, pods, Holds::default())
+}
+
+/// Reconciles a Job for which the manager may have reasons to wait.
+pub(crate) fn reconcile_with(context: Context<'_>, job: &Job, pods: &[&PodInfo], holds: Holds) -> Plan {
     let mut plan = Plan::default();
     let Some(spec) = &job.spec else { return plan };
-    let input = Input { context, job, spec, pods };
-    let is_managed = spec.managed_by.as_deref().is_none_or(|name| name == CONTROLLER_NAME);
+    let input = Input { context, job, spec, pods, holds };
+    let is_managed = is_managed(spec.managed_by.as_deref());
     let (finish, is_deleted) = (terminal_condition(job), job.metadata.deletion_timestamp.is_some());
     if is_managed && (is_deleted || finish.is_some()) {
         plan.writes.extend(pods.iter().filter_map(|pod| release(pod)));
@@ -50,6 +69,11 @@ pub fn reconcile(context: Context<'_>, job: &Job, pods: &[&PodInfo]) -> Plan {
         expire(input, finished_at.0, &mut plan);
     }
     plan
+}
+
+/// Returns whether a value of `spec.managedBy` selects this controller.
+pub(crate) fn is_managed(managed_by: Option<&str>) -> bool {
+    managed_by.is_none_or(|name| name == CONTROLLER_NAME)
 }
 
 /// Returns the condition `Complete` or `Failed` of a finished Job.
@@ -65,7 +89,7 @@ fn true_condition<'a>(job: &'a Job, kind: &str) -> Option<&'a JobCondition> {
 /// Deletes a finished Job when its time to live has passed.
 fn expire(input: Input<'_>, finished_at: Timestamp, plan: &mut Plan) {
     let Some(seconds) = input.spec.ttl_seconds_after_finished else { return };
-    let end = plus(finished_at, seconds.into());
+    let end = plus(finished_at, i64::from(seconds) + if input.holds.is_awaited { MAX_EXPIRY_DELAY } else { 0 });
     if input.context.now < end {
         plan.wake(end);
     } else {
@@ -83,7 +107,7 @@ fn run(input: Input<'_>, plan: &mut Plan) {
         None => {
             let change = scaling::scale(input, &tally, plan);
             report_suspension(input, &mut status, plan);
-            status.report_create_error(input.context);
+            report_missing_pods(input, change.is_limited, &mut status, plan);
             report_pods(input, change.created, &change.deleted, &mut status);
             let releases = tally.record(None, false, &mut status);
             status.write(plan);
@@ -119,6 +143,17 @@ fn finish(input: Input<'_>, tally: &Tally<'_>, verdict: &Verdict, mut status: St
     status.write(plan);
     plan.writes.extend(releases);
     plan.writes.extend(active.iter().map(|pod| pod.delete()));
+}
+
+/// Reports the reason why pods cannot be created. `kubectl describe job` shows events but no conditions.
+fn report_missing_pods(input: Input<'_>, is_limited: bool, status: &mut StatusDraft, plan: &mut Plan) {
+    if !is_limited || input.context.create_error.is_some() {
+        return status.report_create_error(input.context);
+    }
+    let message = unscheduled::message("parallelism");
+    if status.set_condition(REPLICA_FAILURE, true, "FailedCreate", &message) {
+        plan.warning("FailedCreate", message);
+    }
 }
 
 fn report_suspension(input: Input<'_>, status: &mut StatusDraft, plan: &mut Plan) {

@@ -19,6 +19,7 @@ pub mod stateful_set;
 mod status_draft;
 pub mod template;
 mod timing;
+mod unscheduled;
 pub mod volumes;
 
 pub use json::merge_patch;

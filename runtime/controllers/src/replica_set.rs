@@ -8,14 +8,13 @@ use serde_json::{Value, json};
 use crate::json::{self, items, number, pairs};
 use crate::kinds::{POD, REPLICA_SET};
 use crate::template::json_reference;
+use crate::unscheduled::{self, is_scheduled};
 use crate::{Context, Kind, Plan, PodInfo, Target, Write};
 
 /// Maximum number of pods that one plan creates or deletes, so that a large set does not delay other objects.
 const MAX_BURST: usize = 32;
 /// Maximum number of finished pods that a set keeps for inspection.
 const MAX_FINISHED_PODS: usize = 5;
-/// Maximum number of unscheduled pods in a set, so that a mistyped replica count does not fill the disk.
-const MAX_UNSCHEDULED_PODS: usize = 500;
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
 /// The numbers of a set's pods, by state.
@@ -73,10 +72,6 @@ fn min_ready_seconds(set: &Value) -> i32 {
     i32::try_from(number(&set["spec"]["minReadySeconds"])).unwrap_or(i32::MAX)
 }
 
-fn is_scheduled(pod: &PodInfo) -> bool {
-    pod.condition("PodScheduled").is_some_and(|condition| condition.status == "True")
-}
-
 /// Plans the creation of missing pods, or returns the reason why none can be created now.
 fn create_pods(
     context: Context<'_>,
@@ -89,11 +84,9 @@ fn create_pods(
     if let Some(error) = context.create_error {
         return Err(error.into());
     }
-    let unscheduled = active.iter().filter(|pod| !is_scheduled(pod)).count();
-    if unscheduled >= MAX_UNSCHEDULED_PODS {
-        return Err(format!(
-            "{MAX_UNSCHEDULED_PODS} pods do not fit on the node, so no more are created; lower replicas"
-        ));
+    let allowance = unscheduled::allowance(active.iter().copied());
+    if allowance == 0 {
+        return Err(unscheduled::message("replicas"));
     }
     let template = &set["spec"]["template"];
     let mut pod = json!({"apiVersion": "v1", "kind": "Pod", "spec": template["spec"], "metadata": {
@@ -106,7 +99,7 @@ fn create_pods(
             pod["metadata"][field] = value.clone();
         }
     }
-    let count = (desired - active.len()).min(MAX_BURST).min(MAX_UNSCHEDULED_PODS - unscheduled);
+    let count = (desired - active.len()).min(MAX_BURST).min(allowance);
     plan.writes.extend(std::iter::repeat_n(Write::Create { kind: POD, object: pod }, count));
     Ok(())
 }

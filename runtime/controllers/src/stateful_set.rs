@@ -14,7 +14,7 @@ use serde_json::json;
 use crate::sets::revisions::{History, REVISION_LABEL};
 use crate::status_draft::StatusDraft;
 use crate::timing::is_available;
-use crate::{Context, Kind, Plan, PodInfo, Target};
+use crate::{Context, Kind, Plan, PodInfo, Target, unscheduled};
 
 /// The input of one reconciliation.
 struct Input<'a> {
@@ -67,12 +67,14 @@ pub fn reconcile(
         current,
         update: &latest.name,
     };
-    status.report_create_error(context);
+    let mut is_limited = false;
     if latest.is_usable {
         // A claim must name its pod as the owner before the pod is deleted.
         claims::update_owners(&input, &mut plan);
-        replicas::manage(&input, &mut plan);
+        is_limited = replicas::manage(&input, &mut plan);
     }
+    let limit = is_limited.then(|| unscheduled::message("replicas"));
+    status.report_create_error(Context { create_error: context.create_error.or(limit.as_deref()), ..context });
     let current = input.report(&mut status, &mut plan);
     status.write(&mut plan);
     if latest.is_usable {

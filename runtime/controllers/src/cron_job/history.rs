@@ -5,7 +5,7 @@ use k8s_openapi::api::batch::v1::{CronJob, Job};
 use serde_json::{Value, json};
 
 use super::clock::is_far_ahead;
-use super::{active, delete, is_deleted};
+use super::{active, delete, is_deleted, scheduled_time};
 use crate::Plan;
 use crate::job::terminal_condition;
 use crate::status_draft::StatusDraft;
@@ -37,6 +37,20 @@ pub(super) fn report(cron_job: &CronJob, jobs: &[Job], now: Timestamp, status: &
     if let Some(last) = successes.map(|time| time.0).max_by_key(|time| recency(*time, now)) {
         status.set("lastSuccessfulTime", stamp(last));
     }
+}
+
+/// Returns whether the status of a CronJob has yet to record the run or the result of a finished Job.
+pub(crate) fn awaits(cron_job: &CronJob, job: &Job) -> bool {
+    let is_owner =
+        job.metadata.owner_references.iter().flatten().any(|it| Some(&it.uid) == cron_job.metadata.uid.as_ref());
+    if !is_owner || cron_job.metadata.deletion_timestamp.is_some() {
+        return false;
+    }
+    let Some(status) = &cron_job.status else { return true };
+    let completion = job.status.as_ref().and_then(|status| status.completion_time.as_ref());
+    status.active.iter().flatten().any(|reference| reference.uid == job.metadata.uid)
+        || scheduled_time(job) > status.last_schedule_time.as_ref().map(|time| time.0)
+        || completion > status.last_successful_time.as_ref()
 }
 
 /// Deletes the oldest finished Jobs that exceed the history limits.

@@ -186,7 +186,7 @@ fn uid(pod: &PodInfo) -> &str {
     pod.metadata.uid.as_deref().unwrap_or_default()
 }
 
-fn is_tracked(pod: &PodInfo) -> bool {
+pub(super) fn is_tracked(pod: &PodInfo) -> bool {
     pod.metadata.finalizers.iter().flatten().any(|finalizer| finalizer == TRACKING_FINALIZER)
 }
 

@@ -2,11 +2,11 @@
 
 use std::cmp::Reverse;
 
-use super::accounting::{Tally, release};
+use super::accounting::{Tally, is_tracked, release};
 use super::indexes::Indexes;
 use super::{Input, count, new_pod};
 use crate::timing::{created_at, finished_at, has_elapsed, is_future};
-use crate::{Plan, PodInfo};
+use crate::{Plan, PodInfo, unscheduled};
 
 /// Maximum number of pods that one plan creates. It limits the plan's memory and the delay of other objects.
 const MAX_CREATIONS: usize = 32;
@@ -19,6 +19,8 @@ const MAX_DELAY: i64 = 600;
 pub(super) struct Change<'a> {
     pub(super) created: usize,
     pub(super) deleted: Vec<&'a PodInfo>,
+    /// Whether the limit on unscheduled pods leaves the Job with fewer pods than it needs.
+    pub(super) is_limited: bool,
 }
 
 pub(super) fn scale<'a>(input: Input<'a>, tally: &Tally<'a>, plan: &mut Plan) -> Change<'a> {
@@ -53,21 +55,26 @@ pub(super) fn scale<'a>(input: Input<'a>, tally: &Tally<'a>, plan: &mut Plan) ->
         input.index_of(pod).into_iter().for_each(|index| taken.insert(index));
     }
     let before = plan.writes.len();
-    if kept < wanted && deleted.is_empty() && input.context.create_error.is_none() {
-        create(input, tally, wanted - kept, &taken, plan);
+    let missing = if deleted.is_empty() { wanted.saturating_sub(kept) } else { 0 };
+    let allowance = unscheduled::allowance(input.active());
+    if missing.min(allowance) > 0 && input.context.create_error.is_none() {
+        create(input, tally, missing, missing.min(allowance).min(MAX_CREATIONS), &taken, plan);
     }
-    Change { created: plan.writes.len() - before, deleted }
+    // The last burst below the limit counts as limited, so the condition is stable while pods are replaced.
+    let is_limited = missing > allowance && allowance <= MAX_CREATIONS;
+    Change { created: plan.writes.len() - before, deleted, is_limited }
 }
 
-fn create(input: Input<'_>, tally: &Tally<'_>, missing: usize, taken: &Indexes, plan: &mut Plan) {
+/// Creates at most `burst` of the `missing` pods.
+fn create(input: Input<'_>, tally: &Tally<'_>, missing: usize, burst: usize, taken: &Indexes, plan: &mut Plan) {
     if input.spec.backoff_limit_per_index.is_none() && !is_backoff_over(input, tally, plan) {
         return;
     }
     if !input.is_indexed() {
-        plan.writes.extend((0..missing.min(MAX_CREATIONS)).map(|_| new_pod::create(input, None, None)));
+        plan.writes.extend((0..burst).map(|_| new_pod::create(input, None, None)));
         return;
     }
-    let limit = plan.writes.len() + MAX_CREATIONS;
+    let limit = plan.writes.len() + burst;
     for index in taken.missing(input.completions().unwrap_or(0)).take(missing) {
         let predecessor = tally.retries.get(&index).copied();
         let is_due = predecessor.is_none_or(|pod| {
@@ -84,17 +91,25 @@ fn create(input: Input<'_>, tally: &Tally<'_>, missing: usize, taken: &Indexes, 
 
 /// Returns whether the delay for the failures since the last success has passed.
 ///
-/// Upstream remembers the failures in memory. Here they are derived from the pods, so the delay survives a restart.
+/// The manager remembers the failures, as upstream does. They are also derived from the existing pods, so that the
+/// delay survives a restart. The later of the two delays applies.
 fn is_backoff_over(input: Input<'_>, tally: &Tally<'_>, plan: &mut Plan) -> bool {
+    if let Some(end) = input.holds.backoff_end {
+        plan.wake(end);
+        return false;
+    }
     let now = input.context.now;
     let ends = || input.pods.iter().map(|pod| (*pod, finished_at(pod))).filter(|(_, end)| !is_future(*end, now));
     let last_success = ends().filter(|(pod, _)| pod.phase == "Succeeded").map(|(_, end)| end).max();
-    // In a Job without failures, a deleted pod is one that the controller stopped.
-    let is_failure = |pod: &PodInfo| input.has_failed(pod) && (!pod.is_deleted() || tally.failed > 0);
+    // In a Job without failures, a released pod that nothing disrupted is one that the controller stopped.
+    let is_disrupted = |pod: &PodInfo| pod.condition("DisruptionTarget").is_some_and(|it| it.status == "True");
+    let is_surplus = |pod: &PodInfo| pod.is_deleted() && tally.failed == 0 && !is_tracked(pod) && !is_disrupted(pod);
+    let is_failure = |pod: &PodInfo| input.has_failed(pod) && !is_surplus(pod);
     let failures = || ends().filter(|(pod, end)| is_failure(pod) && Some(*end) >= last_success).map(|(_, end)| end);
     failures().max().is_none_or(|last| has_elapsed(last, delay(failures().count()), now, plan))
 }
 
-fn delay(failures: usize) -> i64 {
+/// Returns the delay in seconds after a number of consecutive failures.
+pub(crate) fn delay(failures: usize) -> i64 {
     (FIRST_DELAY << failures.saturating_sub(1).min(16)).min(MAX_DELAY)
 }

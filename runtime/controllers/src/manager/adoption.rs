@@ -10,7 +10,7 @@ use super::index::{Entry, Index, JOB_TRACKING};
 use crate::json::{self, pairs};
 use crate::kinds::{self, CRON_JOB, JOB, POD, REPLICATION_CONTROLLER, STATEFUL_SET};
 use crate::template::json_reference;
-use crate::{Kind, Write};
+use crate::{Kind, Write, job};
 
 /// Maximum number of objects that one plan adopts or releases.
 const MAX_BURST: usize = 32;
@@ -18,6 +18,9 @@ const MAX_BURST: usize = 32;
 /// Returns the writes that adopt and release objects for `owner`. They precede any other work of its controller.
 pub(super) fn claim(index: &Index, entry: &Entry, owner: &Value, loaded: &[&Value]) -> Vec<Write> {
     if entry.kind == CRON_JOB || entry.is_finished_job || json::is_deleted(owner) {
+        return Vec::new();
+    }
+    if entry.kind == JOB && !job::is_managed(owner["spec"]["managedBy"].as_str()) {
         return Vec::new();
     }
     let Some(selector) = selector(entry.kind, owner) else { return Vec::new() };

@@ -1,6 +1,7 @@
 //! Collects the inputs of a controller and calls it.
 
 use husk_api::{DecodeError, from_json};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
@@ -16,16 +17,21 @@ use crate::{Context, Kind, Plan, Target, cron_job, daemon_set, deployment, job, 
 pub(super) fn reads(index: &Index, uid: &str, entry: &Entry) -> Vec<Target> {
     let children = index.children(uid).filter(|(_, child)| kinds::children(entry.kind).contains(&child.kind));
     let others = children.chain(index.wanted(entry)).filter(|(_, other)| other.kind != POD);
+    // A Job expires after its CronJob has recorded it.
+    let owner = entry.controller().filter(|owner| entry.is_expiring_job && owner.kind == Some(CRON_JOB));
+    let owner = owner.and_then(|owner| Some((&owner.uid, index.get(&owner.uid)?)));
+    let others = others.chain(owner.filter(|(_, owner)| owner.can_own(entry)));
     others.map(|(uid, other)| other.target(uid)).chain([entry.target(uid)]).collect()
 }
 
-/// Calls the controller of an object.
+/// Calls the controller of an object. `backoff_end` is the time until which a Job must not replace failed pods.
 pub(super) fn reconcile(
     index: &Index,
     context: Context<'_>,
     (kind, object): (Kind, &Value),
     loaded: &[&Value],
     is_clock_set: bool,
+    backoff_end: Option<Timestamp>,
 ) -> Result<Plan, DecodeError> {
     let uid = json::uid(object);
     let pods = index.pods(uid);
@@ -38,7 +44,11 @@ pub(super) fn reconcile(
             let sets = owned(REPLICA_SET).map(|set| deployment::Set::new(context, set, index.pods(json::uid(set))));
             deployment::reconcile(context, object, sets.collect(), is_clock_set)
         }
-        JOB => job::reconcile(context, &from_json(object)?, &pods),
+        JOB => {
+            let job = from_json(object)?;
+            let is_awaited = all(CRON_JOB).filter_map(|it| from_json(it).ok()).any(|it| cron_job::awaits(&it, &job));
+            job::reconcile_with(context, &job, &pods, job::Holds { backoff_end, is_awaited })
+        }
         CRON_JOB => {
             let jobs: Vec<_> = owned(JOB).map(from_json).collect::<Result<_, _>>()?;
             cron_job::reconcile(context, &from_json(object)?, &jobs)

@@ -60,6 +60,8 @@ pub(super) struct Entry {
     pub(super) wants: Box<[Tag]>,
     /// Whether the object is a Job with a terminal condition.
     pub(super) is_finished_job: bool,
+    /// Whether the object is a finished Job with `ttlSecondsAfterFinished`.
+    pub(super) is_expiring_job: bool,
     /// The summary of a pod, unless it is a mirror pod or its Job no longer needs it.
     pub(super) pod: Option<Box<PodInfo>>,
 }
@@ -90,6 +92,7 @@ impl Entry {
         Self {
             kind,
             is_finished_job,
+            is_expiring_job: is_finished_job && !object["spec"]["ttlSecondsAfterFinished"].is_null(),
             namespace: text(&metadata["namespace"]).into(),
             name: json::name(object).into(),
             version: text(&metadata["resourceVersion"]).into(),

@@ -5,6 +5,7 @@ mod backoff;
 mod dispatch;
 mod garbage;
 mod index;
+mod job_failures;
 mod observe;
 mod queue;
 mod tags;
@@ -19,6 +20,7 @@ use serde_json::Value;
 use self::backoff::Backoff;
 use self::garbage::Collector;
 use self::index::{Deletion, Entry, Index, Uid};
+use self::job_failures::JobFailures;
 use self::queue::{Item, Queue, Role, Timers};
 pub use self::task::{Failure, Task};
 use crate::kinds;
@@ -74,6 +76,7 @@ pub struct Manager {
     backoffs: BTreeMap<Item, Backoff>,
     /// Owner, sequence number and description of the failed pods that `backoffs` does not include yet.
     failed_pods: Vec<(Uid, u64, String)>,
+    job_failures: JobFailures,
     /// Wall-clock time at which the monotonic clock was zero.
     epoch: Option<Timestamp>,
     /// Objects that were waiting for a deadline when the wall clock jumped.
@@ -135,7 +138,9 @@ impl Manager {
         }
         let blocked = self.backoffs.get(&task.item).and_then(|backoff| backoff.blocked(now.uptime));
         let context = Context { now: now.wall, create_error: blocked.map(|(_, reason)| reason) };
-        let result = dispatch::reconcile(&self.index, context, (entry.kind, object), &loaded, is_clock_set);
+        let backoff_end = self.job_failures.backoff_end(uid, now);
+        let result =
+            dispatch::reconcile(&self.index, context, (entry.kind, object), &loaded, is_clock_set, backoff_end);
         let mut plan = result.unwrap_or_else(|error| {
             let mut plan = Plan::default();
             plan.warning("FailedSync", format!("a stored object cannot be read: {error}; correct or delete it"));

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::Manager;
 use super::index::{Deletion, Entry, Link, Uid};
 use super::queue::Role;
-use crate::kinds::{self, CLAIM, DEPLOYMENT, JOB};
+use crate::kinds::{self, CLAIM, CRON_JOB, DEPLOYMENT, JOB};
 use crate::{Kind, PodInfo, json};
 
 impl Manager {
@@ -36,6 +36,7 @@ impl Manager {
         self.index.insert(&uid, entry);
         self.index.compact(&uid);
         if has_finished {
+            self.job_failures.remove(&uid);
             for pod in self.index.children(&uid).map(|(pod, _)| pod.clone()).collect::<Vec<_>>() {
                 self.index.compact(&pod);
             }
@@ -52,6 +53,7 @@ impl Manager {
             self.backoffs.remove(&item);
         }
         self.clock_set.remove(&uid);
+        self.job_failures.remove(&uid);
         self.changed(&uid, Some(&before), None);
     }
 
@@ -67,6 +69,10 @@ impl Manager {
     fn changed(&mut self, uid: &Uid, before: Option<&Entry>, after: Option<&Entry>) {
         let differs = |compare: fn(&Entry, &Entry) -> bool| before.zip(after).is_none_or(|(a, b)| compare(a, b));
         if let Some(entry) = after {
+            // A CronJob records the result of its Job before the Job expires.
+            if entry.is_expiring_job {
+                self.notify_owners(entry);
+            }
             if !kinds::children(entry.kind).is_empty() {
                 self.queue.push(Role::Reconcile, uid);
             }
@@ -76,6 +82,12 @@ impl Manager {
             }
             if before.is_none_or(|before| before.pod.as_deref().is_none_or(|pod| failure(pod).is_none())) {
                 self.record_pod_failure(entry);
+            }
+            self.record_job_pod(before, entry);
+        }
+        if before.is_some_and(|before| before.kind == CRON_JOB) {
+            for (job, ..) in self.index.dependents(uid).filter(|(_, job, _)| job.is_expiring_job) {
+                self.queue.push(Role::Reconcile, job);
             }
         }
         if differs(|a, b| a.deletion != b.deletion) {
@@ -108,6 +120,19 @@ impl Manager {
                     self.queue.push(Role::Reconcile, &deployment.uid);
                 }
             }
+        }
+    }
+
+    /// Updates the back-off of an unfinished Job with the change of a pod that the Job has not released.
+    fn record_job_pod(&mut self, before: Option<&Entry>, entry: &Entry) {
+        if let Some(pod) = entry.pod.as_deref().filter(|_| entry.is_tracked)
+            && let Some(owner) = entry.controller()
+            && self
+                .index
+                .get(&owner.uid)
+                .is_some_and(|job| job.kind == JOB && !job.is_finished_job && job.can_own(entry))
+        {
+            self.job_failures.observe(&owner.uid, before.and_then(|before| before.pod.as_deref()), pod);
         }
     }
 

@@ -2,12 +2,14 @@
 
 use super::{Input, claims, identity, revision};
 use crate::sets::amount;
-use crate::{Plan, PodInfo};
+use crate::{Plan, PodInfo, unscheduled};
 
 /// Maximum number of missing pods that one plan handles. It limits the plan's memory and the delay of other objects.
 const MAX_CREATIONS: usize = 32;
 
-pub(super) fn manage(input: &Input<'_>, plan: &mut Plan) {
+/// Plans the changes of pods. Returns whether the limit on unscheduled pods prevents a creation.
+pub(super) fn manage(input: &Input<'_>, plan: &mut Plan) -> bool {
+    let allowance = unscheduled::allowance(input.pods.values().copied());
     let is_ordered = input.set.spec.pod_management_policy.as_deref() != Some("Parallel");
     let mut missing = 0;
     for ordinal in input.ordinals.clone() {
@@ -15,12 +17,14 @@ pub(super) fn manage(input: &Input<'_>, plan: &mut Plan) {
             Some(pod) => maintain(input, ordinal, pod, plan),
             None => {
                 missing += 1;
-                create(input, ordinal, plan);
+                if missing <= allowance {
+                    create(input, ordinal, plan);
+                }
                 false
             }
         };
         if is_ordered && !is_available {
-            return;
+            return missing > allowance;
         }
         if missing == MAX_CREATIONS {
             break;
@@ -35,13 +39,14 @@ pub(super) fn manage(input: &Input<'_>, plan: &mut Plan) {
             if (may_stop || last.is_finished()) && !last.is_deleted() {
                 plan.writes.push(last.delete());
             }
-            return;
+            return false;
         }
         _ => plan.writes.extend(surplus.iter().filter(|pod| !pod.is_deleted()).map(|pod| pod.delete())),
     }
     if input.is_rolling() {
         update(input, plan);
     }
+    missing > allowance
 }
 
 fn create(input: &Input<'_>, ordinal: usize, plan: &mut Plan) {

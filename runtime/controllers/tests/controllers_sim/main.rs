@@ -5,6 +5,7 @@ mod api;
 mod deployments;
 mod garbage;
 mod invariants;
+mod jobs;
 mod kubelet;
 mod manager;
 mod manifests;

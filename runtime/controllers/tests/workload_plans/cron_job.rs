@@ -161,6 +161,62 @@ fn far_future_does_not_stall() {
     });
 }
 
+/// Completes the runs of the next `hours` hours, and returns their number.
+fn run_hours(model: &mut Model, hours: usize) -> usize {
+    let before = runs(model).len();
+    for _ in 0..hours {
+        model.advance(3600);
+        finish(model, "Complete");
+    }
+    runs(model).len() - before
+}
+
+#[test]
+fn corrected_clock_skips_no_later_run() {
+    for (schedule, wrong, expected) in
+        [("@hourly", "2026-01-04T12:00", 120), ("@daily", "2026-01-04T12:00", 5), ("@daily", "2026-01-03T12:00", 5)]
+    {
+        // The Job from the wrong date fails. If the history keeps it, only its own time is not repeated.
+        for kept in [0, 1] {
+            let mut model = Model::new(&hourly(json!({"schedule": schedule, "failedJobsHistoryLimit": kept})));
+            model.set_clock(wrong);
+            finish(&mut model, "Failed");
+            model.set_clock("2026-01-01T12:00");
+            assert_eq!(run_hours(&mut model, 120), expected - kept, "{schedule} after {wrong}");
+            assert_eq!(model.get("w")["metadata"]["annotations"], json!({}));
+            assert!(!model.events.contains(&"SkippedRun"));
+        }
+    }
+}
+
+#[test]
+fn creation_in_the_future_skips_no_run() {
+    for created in ["2026-01-01T20:00:00Z", "2026-01-04T00:00:00Z"] {
+        let mut cron_job = hourly(json!({}));
+        cron_job["metadata"]["creationTimestamp"] = created.into();
+        let mut model = Model::new(&cron_job);
+        model.settle();
+        assert_eq!(run_hours(&mut model, 2), 2);
+        visit(&mut model, &["2026-01-03T12:00"]);
+        assert_eq!(runs(&model)[2..], ["2026-01-03T12:00"]);
+    }
+}
+
+#[test]
+fn skipped_run_gives_an_event() {
+    for (schedule, times) in [
+        ("@hourly", &["2026-01-01T01:30"][..]),
+        ("@hourly", &["1970-01-01T00:00", "2026-01-01T02:10"]),
+        ("0 3 1 * *", &["2025-12-01T02:00", "2025-12-01T03:00", "2026-01-01T03:00"]),
+    ] {
+        let mut model = Model::new(&hourly(json!({"schedule": schedule})));
+        visit(&mut model, &["2026-01-01T03:00"]);
+        visit(&mut model, times);
+        assert_eq!(runs(&model).iter().filter(|time| time.starts_with("2026")).count(), 1);
+        assert!(model.events.contains(&"SkippedRun"), "{times:?}");
+    }
+}
+
 #[test]
 fn rejected_job_is_retried() {
     let mut model = Model::new(&hourly(json!({})));
