@@ -267,6 +267,14 @@ fn from_document(
         tracing::warn!(pod = name, field, gate, "static pod: ignoring a field whose feature gate is off");
     }
     crate::default_pod(&mut pod);
+    if let Some(field) = token_projection(&pod).filter(|_| !forbidden.contains(&"serviceAccountToken")) {
+        tracing::warn!(pod = name, field, "{NO_TOKEN}");
+        // The API's admission also names the default account, without which the projection is invalid.
+        let spec = pod.spec.get_or_insert_default();
+        if spec.service_account_name.as_deref().is_none_or(str::is_empty) {
+            (spec.service_account_name, spec.service_account) = (Some("default".into()), Some("default".into()));
+        }
+    }
     let errors = crate::validate_pod_with(&pod, gates);
     if !errors.is_empty() {
         return Err(errors.into_iter().map(|error| (error.field.clone(), error.message())).collect());
@@ -284,6 +292,18 @@ fn from_document(
     let uid = explicit_uid.unwrap_or_else(|| content.clone());
     mark_as_static(&mut pod, &uid, &content);
     Ok(StaticPod { identity: Identity { namespace, name }, uid: PodUid::from(uid.as_str()), content, pod })
+}
+
+/// The warning about a static pod that has a [`token_projection`].
+pub const NO_TOKEN: &str = "a static pod gets no token, so the file is not created; use a Deployment or `husk apply`";
+
+/// Returns the field path of a pod's first `serviceAccountToken` projection.
+pub fn token_projection(pod: &Pod) -> Option<String> {
+    pod.spec.as_ref()?.volumes.iter().flatten().enumerate().find_map(|(index, volume)| {
+        let mut sources = volume.projected.as_ref()?.sources.iter().flatten();
+        let source = sources.position(|source| source.service_account_token.is_some())?;
+        Some(format!("spec.volumes[{index}].projected.sources[{source}].serviceAccountToken"))
+    })
 }
 
 /// Returns whether a UID is safe to use as a directory name.

@@ -1,11 +1,13 @@
 //! `husk check`: reports all problems in manifests without running anything.
 
+mod forecast;
+
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
 use husk_api::Problem;
-use husk_api::manifest::Audience;
+use husk_api::manifest::{Audience, Classes};
 
 use crate::manifest;
 use crate::out::{err, out};
@@ -26,9 +28,12 @@ impl Check {
     /// Prints all problems that an agent would report. The exit code indicates whether any of them is an error.
     pub(crate) fn run(&self) -> ExitCode {
         let (mut warnings, mut errors, mut names) = (Vec::new(), Vec::new(), Vec::new());
+        let mut classes = Classes::default();
         for path in &self.files {
             let read = manifest::read_file(path, Audience::Agent);
             warnings.extend(read.all_warnings());
+            warnings.extend(forecast::warnings(&read, path));
+            classes.add(&read, &path.display().to_string());
             errors.extend(read.errors);
             names.extend(read.entries.iter().map(|entry| match (&entry.pod, &*entry.namespace) {
                 (Some(_), namespace) => format!("{namespace}/{}", entry.name),
@@ -36,6 +41,7 @@ impl Check {
                 (None, namespace) => format!("{} {namespace}/{}", entry.kind, entry.name),
             }));
         }
+        classes.remove_warnings(&mut warnings);
         if let ([first, ..], true) = (&*self.files, names.is_empty() && warnings.is_empty() && errors.is_empty()) {
             errors.push(manifest::file_problem(first, "contains no object: pass a manifest that has one".into()));
         }

@@ -65,6 +65,7 @@ pub fn reconcile(
         let hashes = pods.iter().filter_map(|pod| pod.label(REVISION_LABEL));
         history.prune(set.spec.revision_history_limit, &hashes.chain([input.hash]).collect::<Vec<_>>(), &mut plan);
     }
+    input.report_mismatch(&mut plan);
     input.report(&mut status, &mut plan);
     status.write(&mut plan);
     plan
@@ -136,6 +137,21 @@ impl Input<'_> {
             plan.warning("FailedDaemonPod", format!("Found failed daemon pod {place}, will try to kill it"));
         } else {
             plan.normal("SucceededDaemonPod", format!("Found succeeded daemon pod {place}, will try to delete it"));
+        }
+    }
+
+    /// Records an event if the template does not select the node, unless the stored status already reflects that.
+    fn report_mismatch(&self, plan: &mut Plan) {
+        let is_known = self.set.status.as_ref().is_some_and(|status| {
+            status.observed_generation == self.set.metadata.generation && status.desired_number_scheduled == 0
+        });
+        if !is_known && self.fit == Fit::Remove && !placement::selects(self.set, self.node) {
+            let message = format!(
+                "No pod runs, because node {} does not match the template's nodeName, nodeSelector or node affinity; \
+                 label the node, or change the template",
+                self.node.metadata.name.as_deref().unwrap_or_default()
+            );
+            plan.normal("NoMatchingNode", message);
         }
     }
 

@@ -4,6 +4,7 @@
 //! Slow work runs in separate tasks that report back through a channel. Only this task accesses the core.
 
 mod checkpoint;
+mod claims;
 mod containers;
 mod disk_usage;
 mod disks;
@@ -259,6 +260,7 @@ impl Driver {
         let mut address_change = Box::pin(monitor.changed());
         self.refresh_addresses();
         self.load_network_objects();
+        self.recheck_claims();
         loop {
             while self.execute_pending() {}
             self.cancel_unneeded_pulls();
@@ -329,6 +331,7 @@ impl Driver {
                     Entry::Vacant(unknown) => {
                         unknown.insert(*local);
                         self.declare_host_ports(&PodUid::from(meta.uid.as_str()));
+                        self.declare_claims(&PodUid::from(meta.uid.as_str()));
                         self.restore_deferred(&PodUid::from(meta.uid.as_str()));
                     }
                 }
@@ -342,7 +345,14 @@ impl Driver {
             },
             Command::SetBudgets(budgets) => self.node.set_disruption_budgets(budgets),
             Command::Delete { pod, grace_seconds } => self.handle_input(Input::DeleteRequested { pod, grace_seconds }),
-            Command::Send(input) => self.handle_input(*input),
+            Command::Send(input) => {
+                // The node affinity of a volume depends on the node's labels.
+                let affects_claims = matches!(*input, Input::NodeChanged { .. });
+                self.handle_input(*input);
+                if affects_claims {
+                    self.recheck_claims();
+                }
+            }
             Command::CollectImages => self.collect_images(),
             Command::SetEvictions(config) => self.set_evictions(config),
             Command::ForgetUnclaimed => self.forget_unclaimed(),
@@ -368,6 +378,10 @@ impl Driver {
                     && let Some(local) = self.pods.get_mut(pod)
                 {
                     local.operation = SandboxOperation::None;
+                    // The pod may have held a `ReadWriteOncePod` claim.
+                    if crate::volumes::has_claims(&local.pod) {
+                        self.recheck_claims();
+                    }
                 }
                 self.handle_input(input);
             }
@@ -522,6 +536,7 @@ impl Driver {
                 self.detach(&pod);
                 self.pods.remove(&pod);
                 self.declare_host_ports(&pod);
+                self.declare_claims(&pod);
                 self.deps.images.release(&pod);
                 self.logs.forget(&pod);
                 self.notify(NodeUpdate::Forgotten { at: self.now(), pod });

@@ -214,3 +214,53 @@ fn claim_of_husk_run_is_limited_and_kept() {
         assert_eq!(fs::read_to_string(world.path("run/claims/default/data/log")).expect("a file"), expected);
     }
 }
+
+/// Waits until a pod is unschedulable with a message that contains `cause`.
+fn wait_until_unschedulable(world: &mut World, name: &str, cause: &str) {
+    let names_cause = |condition: &Value| {
+        condition["type"] == "PodScheduled"
+            && condition["status"] == "False"
+            && condition["reason"] == "Unschedulable"
+            && condition["message"].as_str().is_some_and(|message| message.contains(cause))
+    };
+    world.pod_until(name, |pod| pod["status"]["conditions"].as_array().into_iter().flatten().any(names_cause));
+}
+
+#[test]
+fn pod_is_unschedulable_until_its_claim_is_usable() {
+    let mut world = World::new(&[]);
+    world.create("first", &user("true"));
+    wait_until_unschedulable(&mut world, "first", "0/1 nodes are available: persistentvolumeclaim \"data\" not found.");
+    create_claim(&world, &claim_spec("1Ei", "ReadWriteOnce"));
+    wait_until_unschedulable(&mut world, "first", "pod has unbound immediate PersistentVolumeClaims");
+    world.kill();
+    world.start();
+    world.send("DELETE", DATA, &json!({})).ok();
+    world.delete("first");
+    wait_until_removed(&mut world, DATA);
+
+    world.create("second", &user("true"));
+    wait_until_unschedulable(&mut world, "second", "not found");
+    world.kill();
+    world.start();
+    let class = json!({
+        "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "late"},
+        "provisioner": husk_api::storage::PROVISIONER, "volumeBindingMode": "WaitForFirstConsumer",
+    });
+    world.send("POST", "/apis/storage.k8s.io/v1/storageclasses", &class).ok();
+    let mut spec = claim_spec("1Mi", "ReadWriteOncePod");
+    spec["storageClassName"] = "late".into();
+    create_claim(&world, &spec);
+    world.wait_until_running("second");
+    world.create("third", &user("true"));
+    wait_until_unschedulable(&mut world, "third", "ReadWriteOncePod");
+    world.delete("second");
+    world.wait_until_running("third");
+}
+
+#[test]
+fn husk_run_rejects_claim_larger_than_disk() {
+    let ended = crate::husk::run_text(&manifest(&user("true")).replace("8Ki", "1Ei"), &[]);
+    assert_eq!(ended.code, Some(2), "{}", ended.stderr);
+    assert!(ended.stderr.contains("requests 1Ei, but the disk"), "{}", ended.stderr);
+}

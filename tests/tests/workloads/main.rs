@@ -9,6 +9,9 @@ mod client;
 mod husk;
 #[path = "../network/namespace.rs"]
 mod namespace;
+#[path = "../../../runtime/node/tests/probes/servers.rs"]
+#[expect(dead_code, reason = "this test binary uses only part of the module")]
+mod servers;
 #[path = "../agent/world.rs"]
 #[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod world;

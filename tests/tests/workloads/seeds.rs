@@ -1,9 +1,13 @@
 //! The example manifests from the project's requirements (`tests/manifests`), applied with `kubectl`.
 
+use std::net::Ipv4Addr;
+
 use serde_json::{Value, json};
+use tonic_health::ServingStatus;
 
 use crate::cluster::{Cluster, all_ready, name};
 use crate::husk::seed;
+use crate::servers::{HealthService, Protocol};
 use crate::world::restarts;
 
 /// Images of the examples that Husk has no alias for, and the built-in images that stand in for them.
@@ -104,6 +108,34 @@ fn failing_readiness_probe_keeps_the_pod_running() {
     cluster.event("probe-example", "Unhealthy", "Readiness probe failed: HTTP probe failed with statuscode: 404");
     let status = &wait_for_phase(&mut cluster, "probe-example", "Running")["status"]["containerStatuses"][0];
     assert_eq!((&status["started"], &status["ready"]), (&json!(true), &json!(false)));
+}
+
+#[test]
+fn grpc_liveness_probe_restarts_only_an_unhealthy_container() {
+    let Some(mut cluster) = Cluster::start() else { return };
+    // No guest serves gRPC, so a sleeping container stands in for etcd and the test serves the pod's address.
+    let text = std::fs::read_to_string(seed("grpc-liveness.yaml")).expect("the example exists");
+    let text = text.replace("registry.k8s.io/etcd:3.5.1-0", "busybox");
+    cluster.apply(text.replace(r#""/usr/local/bin/etcd""#, r#""sh", "-c", "sleep 100000""#));
+    let pod = cluster.pod_until("etcd-with-grpc", |pod| pod["status"]["podIP"].is_string());
+    let ip: Ipv4Addr = pod["status"]["podIP"].as_str().and_then(|ip| ip.parse().ok()).expect("an address");
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let (_server, reporter) = runtime.block_on(HealthService::start((ip, 2379).into(), Protocol::Http2));
+
+    // As many probes must succeed as would have to fail for a restart.
+    for count in 1..=3 {
+        cluster.until("a successful probe", |world| {
+            let metrics = world.get("/metrics")?.body;
+            let is_success = |line: &&str| line.starts_with("prober_probe_total") && line.contains("successful");
+            let successes: u32 = metrics.lines().find(is_success)?.rsplit(' ').next()?.parse().ok()?;
+            (successes >= count).then_some(())
+        });
+    }
+    assert_eq!(restarts(&cluster.wait_until_running("etcd-with-grpc")), 0);
+    runtime.block_on(reporter.set_service_status("", ServingStatus::NotServing));
+    cluster.event("etcd-with-grpc", "Unhealthy", "Liveness probe failed: service unhealthy");
+    cluster.event("etcd-with-grpc", "Killing", "failed liveness probe");
+    cluster.pod_until("etcd-with-grpc", |pod| restarts(pod) > 0);
 }
 
 #[test]

@@ -97,12 +97,11 @@ impl Daemon {
         let disk = DiskMonitor::new(config.node.data_dir.clone(), state.health.clone(), &state.store, state.clock);
         let node_status = NodeStatusUpdater::new(node.clone(), state.objects.clone(), max_pods.subscribe(), disk);
         let scheduling = SchedulingSync::start(node.clone(), state.objects.clone()).await;
-        node_status.report().await;
         let name = node.node_name();
         events.push((EventKind::Normal, "NodeReady", format!("Node {name} status is now: NodeReady")));
         node_events::record(&state.objects, name, events).await;
 
-        let pod_sync = start_pod_sync(&config, &state, &node, &mut recovery).await;
+        let pod_sync = start_pod_sync(&config, &state, &node, &node_status, &mut recovery).await;
         node.set_evictions(config.node.limits.evictions.clone());
 
         #[cfg(feature = "controllers")]
@@ -235,6 +234,7 @@ async fn start_pod_sync(
     config: &DaemonConfig,
     state: &State,
     node: &Arc<LocalNode>,
+    node_status: &NodeStatusUpdater,
     recovery: &mut RecoveredPods,
 ) -> PodSync {
     let mut pod_sync = PodSync::new(
@@ -246,6 +246,8 @@ async fn start_pod_sync(
         &recovery.objects,
         state.health.clone(),
     );
+    // The node's state starts the admission of pending pods, so the subscription to their events must precede it.
+    node_status.report().await;
     for (pod, base) in std::mem::take(&mut recovery.recreated) {
         node.apply(pod, base);
     }

@@ -3,6 +3,7 @@
 //! It unfolds lists, skips the kinds that are not served, and validates all other objects. Kinds that have a schema in
 //! this crate are checked against it. A [`Catalog`] adds the kinds and the rules of an API server.
 
+mod classes;
 mod entry;
 mod kinds;
 mod saved;
@@ -19,6 +20,7 @@ use crate::strict::{self, Finding, Findings};
 use crate::written::collect;
 use crate::{DEFAULT_NAMESPACE, ErrorKind, Gates, NetworkObjects, Problem, Written};
 
+pub use self::classes::Classes;
 pub use self::entry::{Entry, content_digest, template_path};
 use self::kinds::Verdict;
 pub use self::kinds::{Catalog, Review, ServedKind};

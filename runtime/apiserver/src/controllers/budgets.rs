@@ -1,5 +1,6 @@
 //! The disruption controller: keeps the status of every PodDisruptionBudget up to date (DISR-02).
 
+use husk_core::event::EventKind;
 use husk_core::selector::Labels;
 use serde_json::Value;
 
@@ -8,10 +9,10 @@ use crate::objects::Objects;
 use crate::registry::budgets::{SCALABLE, controller, has_ended, is_ready, key_of, refresh, selector};
 use crate::resources::{BUDGETS, PODS};
 use crate::storage::changes::Watch;
-use crate::storage::{Shared, StorageError};
+use crate::storage::{Key, Shared, StorageError};
 
 /// Keeps the statuses of all budgets up to date until the future is dropped.
-pub(crate) async fn run_controller(objects: &Objects) -> Result<(), StorageError> {
+pub(crate) async fn run_controller(objects: &Objects, node: &str) -> Result<(), StorageError> {
     let (pods, budgets) = (PODS.scope(None), BUDGETS.scope(None));
     let mut pods = objects.watch(pods.clone(), objects.storage(&pods.resource).revision())?;
     let mut changes = objects.watch(budgets.clone(), objects.storage(&budgets.resource).revision())?;
@@ -22,19 +23,19 @@ pub(crate) async fn run_controller(objects: &Objects) -> Result<(), StorageError
     });
     let mut workloads = [deployments?, replica_sets?, stateful_sets?, replication_controllers?];
     for budget in objects.list(&budgets).await?.items {
-        refresh(objects, &key_of(&budget)).await?;
+        update(objects, node, &key_of(&budget)).await?;
     }
     loop {
         tokio::select! {
             change = changes.next() => {
                 let change = change?;
                 if change.after.is_some() {
-                    refresh(objects, &change.key).await?;
+                    update(objects, node, &change.key).await?;
                 }
             }
             namespace = next_scale_change(&mut workloads) => {
                 for budget in objects.list(&BUDGETS.scope(Some(&namespace?))).await?.items {
-                    refresh(objects, &key_of(&budget)).await?;
+                    update(objects, node, &key_of(&budget)).await?;
                 }
             }
             change = pods.next() => {
@@ -50,12 +51,18 @@ pub(crate) async fn run_controller(objects: &Objects) -> Result<(), StorageError
                 for budget in objects.list(&scope).await?.items {
                     let selector = selector(&budget);
                     if touched.iter().any(|labels| selector.matches(labels)) {
-                        refresh(objects, &key_of(&budget)).await?;
+                        update(objects, node, &key_of(&budget)).await?;
                     }
                 }
             }
         }
     }
+}
+
+/// Updates the status of a budget, and records upstream's event if the new status is that of a budget without pods.
+async fn update(objects: &Objects, node: &str, key: &Key) -> Result<(), StorageError> {
+    let Some(budget) = refresh(objects, key).await? else { return Ok(()) };
+    objects.record_about(BUDGETS.kind, &budget, node, EventKind::Normal, "NoPods", "No matching pods found").await
 }
 
 /// Waits until a workload is created, deleted, scaled or given another controller, and returns its namespace.

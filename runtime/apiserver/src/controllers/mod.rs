@@ -35,10 +35,11 @@ async fn run_services(registry: &Registry) {
 }
 
 async fn run_namespaces_and_budgets(registry: &Registry) {
+    let node = registry.node_info().node_name.clone();
     loop {
         let result = tokio::select! {
             result = namespaces::run_controller(registry) => result,
-            result = budgets::run_controller(registry.objects()) => result,
+            result = budgets::run_controller(registry.objects(), &node) => result,
         };
         // Each controller lists its objects when it starts, so a restart misses no change.
         if let Err(error) = result {

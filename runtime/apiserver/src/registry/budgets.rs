@@ -41,24 +41,26 @@ pub(crate) fn is_ready(pod: &Value) -> bool {
     conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
 }
 
-/// Recomputes and stores a budget's status.
-pub(crate) async fn refresh(objects: &Objects, key: &Key) -> Result<(), StorageError> {
+/// Recomputes and stores a budget's status. Returns the budget if its status changed and it selects no pod.
+pub(crate) async fn refresh(objects: &Objects, key: &Key) -> Result<Option<Shared>, StorageError> {
     let storage = objects.storage(&key.resource);
     for _ in 0..ATTEMPTS {
-        let Some(current) = storage.get(key).await? else { return Ok(()) };
+        let Some(current) = storage.get(key).await? else { return Ok(None) };
         // Read the pods after the budget, so that a concurrent eviction causes a conflict instead of being overwritten.
         let mut pods = objects.list(&PODS.scope(Some(&key.namespace))).await?.items;
         let selector = selector(&current);
-        pods.retain(|pod| !has_ended(pod) && selector.matches(&labels(pod)));
+        pods.retain(|pod| selector.matches(&labels(pod)));
+        let selects_nothing = pods.is_empty();
+        pods.retain(|pod| !has_ended(pod));
         let workloads = workloads(objects, &key.namespace, &pods).await?;
         let mut budget = (*current).clone();
         budget["status"] = compute_status(&current, &pods, &workloads);
         if budget["status"] == current["status"] {
-            return Ok(());
+            return Ok(None);
         }
         match storage.put(key, Expected::Revision(revision_of(&current)), budget).await {
             Err(StorageError::Conflict) => tokio::task::yield_now().await,
-            other => return other.map(drop),
+            other => return other.map(|budget| selects_nothing.then_some(budget)),
         }
     }
     Err(StorageError::Failed(format!("too many conflicting updates of {}", key.name)))

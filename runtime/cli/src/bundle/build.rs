@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use husk_api::Problem;
-use husk_api::manifest::Audience;
+use husk_api::manifest::{Audience, Classes};
 use husk_engine::{Metering, Target};
 use husk_images::ImageTable;
 use husk_images::bundle::{self, BundleError, Plan, PodFile, Trust};
@@ -70,11 +70,14 @@ impl Build {
             self.target.iter().map(|target| target.parse()).collect::<Result<_, _>>().context("--target")?;
         let targets = Vec::from_iter(targets);
         let (mut warnings, mut errors) = (Vec::new(), Vec::new());
+        let mut classes = Classes::with_static_pods();
         for ((file, _), path) in pods.iter().zip(&self.files) {
             let read = manifest::reader(Audience::Agent).read(&file.text, &path.display().to_string());
             warnings.extend(read.all_warnings());
+            classes.add(&read, &path.display().to_string());
             errors.extend(read.errors);
         }
+        classes.remove_warnings(&mut warnings);
         if !errors.is_empty() {
             return Ok(report_problems(&errors));
         }

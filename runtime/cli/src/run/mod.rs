@@ -19,6 +19,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
 use husk_agent::{AgentConfiguration, LocalNode};
+use husk_api::k8s::PodSpec;
 use husk_core::backoff::BackoffConfig;
 use husk_core::duration::HumanDuration;
 use husk_engine::EngineError;
@@ -93,6 +94,7 @@ impl Run {
             err("the manifests define no pod, so there is nothing to run");
             return Ok(ExitCode::SUCCESS);
         }
+        manifests.pods.iter_mut().filter_map(|found| found.pod.spec.as_mut()).for_each(remove_placement);
         let file = self.config.as_deref().map(AgentConfiguration::read).transpose()?.unwrap_or_default();
         if let Err(error) = manifests.network.allocate(file.network().service_range) {
             err(format_args!("{}: {error}", style::red("error")));
@@ -204,6 +206,16 @@ impl Run {
             Output::Json => Box::new(json::Json::new(node.epoch())?),
         })
     }
+}
+
+/// Removes the constraints that would keep a pod pending forever: a run has no node labels and no pod groups, and no
+/// client can remove a scheduling gate. The manifest reader warns about each of these fields.
+fn remove_placement(spec: &mut PodSpec) {
+    spec.affinity = None;
+    spec.node_selector = None;
+    spec.scheduling_gates = None;
+    spec.scheduling_group = None;
+    spec.topology_spread_constraints = None;
 }
 
 fn report_errors(manifests: &Manifests) -> ExitCode {

@@ -33,12 +33,17 @@ pub(super) enum Fit {
     Remove,
 }
 
-pub(super) fn fit(set: &DaemonSet, node: &Node) -> Fit {
-    let Some(spec) = &set.spec.template.spec else { return Fit::Remove };
+/// Returns whether the template's `nodeName`, `nodeSelector` and required node affinity match the node.
+pub(super) fn selects(set: &DaemonSet, node: &Node) -> bool {
+    let Some(spec) = &set.spec.template.spec else { return false };
     let name = node.metadata.name.as_deref().unwrap_or_default();
     let labels = node.metadata.labels.clone().unwrap_or_default();
     let is_named = spec.node_name.as_deref().is_none_or(|wanted| wanted.is_empty() || wanted == name);
-    if !is_named || !husk_api::node_demand(spec).matches(name, &labels).unwrap_or(false) {
+    is_named && husk_api::node_demand(spec).matches(name, &labels).unwrap_or(false)
+}
+
+pub(super) fn fit(set: &DaemonSet, node: &Node) -> Fit {
+    if !selects(set, node) {
         return Fit::Remove;
     }
     let tolerations: Vec<_> = tolerations(set).iter().map(husk_api::toleration).collect();

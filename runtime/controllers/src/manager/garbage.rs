@@ -128,6 +128,17 @@ impl Collector<'_> {
         plan
     }
 
+    /// Reports that the object is its own direct or indirect owner.
+    pub(super) fn warn_about_cycle(&self, plan: &mut Plan) {
+        let name = |owner: &Owner| Some(format!("{} {:?}", self.owner(owner)?.kind.name, owner.name));
+        let owners = self.entry.owners.iter().filter_map(name).collect::<Vec<_>>().join(", ");
+        let message = format!(
+            "ownerReferences ({owners}) lead back to this object, so the objects of the cycle keep each other from \
+             being garbage collected; remove a reference, or delete one of the objects"
+        );
+        plan.warning("OwnerRefCycle", message);
+    }
+
     fn warn_about_namespaces(&self, plan: &mut Plan) {
         for owner in &self.entry.owners {
             if let Some(found) = self.index.get(&owner.uid).filter(|found| !found.can_own(self.entry)) {

@@ -188,6 +188,19 @@ impl Index {
         })
     }
 
+    /// Returns whether an object is its own direct or indirect owner.
+    pub(super) fn owns_itself(&self, uid: &str) -> bool {
+        let mut visited = BTreeSet::new();
+        let mut unvisited = Vec::from_iter(self.get(uid).filter(|_| self.dependents(uid).next().is_some()));
+        while let Some(entry) = unvisited.pop() {
+            for reference in &entry.owners {
+                let owner = self.get(&reference.uid).filter(|owner| owner.can_own(entry));
+                unvisited.extend(owner.filter(|_| visited.insert(&*reference.uid)));
+            }
+        }
+        visited.contains(uid)
+    }
+
     /// Returns the objects of which `owner` is the controller.
     pub(super) fn children<'a>(&'a self, owner: &'a str) -> impl Iterator<Item = (&'a Uid, &'a Entry)> {
         let parent = self.get(owner);

@@ -81,6 +81,8 @@ pub struct Manager {
     epoch: Option<Timestamp>,
     /// Objects that were waiting for a deadline when the wall clock jumped.
     clock_set: BTreeSet<Uid>,
+    /// Objects whose references have closed a cycle of owners that is not reported yet.
+    closed_cycles: BTreeSet<Uid>,
 }
 
 impl Manager {
@@ -96,7 +98,10 @@ impl Manager {
             let (role, uid) = &item;
             let Some(entry) = self.index.get(uid) else { continue };
             let reads = match role {
-                Role::Collect => self.collector(uid, entry).reads(),
+                Role::Collect => {
+                    let reads = self.collector(uid, entry).reads();
+                    reads.or_else(|| self.closed_cycles.contains(uid).then(|| vec![entry.target(uid)]))
+                }
                 Role::Reconcile if kinds::children(entry.kind).is_empty() => None,
                 Role::Reconcile => Some(dispatch::reads(&self.index, uid, entry)),
             };
@@ -130,7 +135,13 @@ impl Manager {
             return Plan::default();
         }
         if *role == Role::Collect {
-            return self.collector(uid, entry).plan(object, &loaded);
+            let has_cycle = self.closed_cycles.remove(uid) && self.index.owns_itself(uid);
+            let collector = self.collector(uid, entry);
+            let mut plan = collector.plan(object, &loaded);
+            if has_cycle {
+                collector.warn_about_cycle(&mut plan);
+            }
+            return plan;
         }
         let writes = adoption::claim(&self.index, entry, object, &loaded);
         if !writes.is_empty() {

@@ -32,9 +32,13 @@ impl Manager {
             }
         }
         self.changed(&uid, before.as_deref(), Some(&entry));
+        let has_new_owners = !entry.owners.is_empty() && before.as_ref().is_none_or(|old| old.owners != entry.owners);
         let has_finished = entry.is_finished_job && before.is_none_or(|before| !before.is_finished_job);
         self.index.insert(&uid, entry);
         self.index.compact(&uid);
+        if has_new_owners && self.index.owns_itself(&uid) {
+            self.closed_cycles.insert(uid.clone());
+        }
         if has_finished {
             self.job_failures.remove(&uid);
             for pod in self.index.children(&uid).map(|(pod, _)| pod.clone()).collect::<Vec<_>>() {
@@ -54,6 +58,7 @@ impl Manager {
         }
         self.clock_set.remove(&uid);
         self.job_failures.remove(&uid);
+        self.closed_cycles.remove(&uid);
         self.changed(&uid, Some(&before), None);
     }
 

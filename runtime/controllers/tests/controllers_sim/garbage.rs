@@ -71,6 +71,9 @@ fn cycle_stays_until_one_member_is_deleted() {
         world.patch(&first, json!({"metadata": {"ownerReferences": [reference(&last)]}}));
         world.run(10);
         assert_eq!(world.api.list("ConfigMap").len(), length);
+        world.patch(&first, json!({"metadata": {"labels": {"changed": "yes"}}}));
+        world.run(10);
+        assert_eq!(world.events.iter().filter(|event| event.reason == "OwnerRefCycle").count(), 1);
         world.delete(&first, propagation);
         world.run(0);
         assert!(world.api.list("ConfigMap").is_empty(), "{length} objects, {propagation:?}");

@@ -173,3 +173,13 @@ fn failed_pod_is_kept_during_backoff() {
     assert_eq!(model.condition("ReplicaFailure")["message"], "back-off 10s");
     assert!(matches!(model.plan(None).writes[0], Write::Delete { .. }));
 }
+
+#[test]
+fn unmatched_selector_is_reported_once() {
+    let mut elsewhere = template("a");
+    elsewhere["spec"]["nodeSelector"] = json!({"disk": "none"});
+    let mut model = Model::new(&daemon_set(json!({"template": elsewhere})));
+    model.settle();
+    assert_eq!(model.events, ["NoMatchingNode"]);
+    model.assert_idle();
+}

@@ -41,10 +41,22 @@ pub(super) struct Allocations {
     nominated: BTreeMap<PodUid, (i32, ResourceList)>,
     /// The host ports of the pods that have any. A list is smaller in firmware than another kind of map.
     host_ports: Vec<(PodUid, Vec<HostPort>)>,
+    /// The pods that cannot use one of their claims.
+    claim_problems: Vec<ClaimProblem>,
     /// Whether pending pods and deferred resizes should be retried.
     needs_retry: bool,
     /// Whether queued pods stay pending until the node's state is reported.
     pub(super) awaits_node_state: bool,
+}
+
+/// A claim that keeps a pod from being admitted.
+#[derive(Debug)]
+struct ClaimProblem {
+    pod: PodUid,
+    /// The message of `PodScheduled`.
+    message: String,
+    /// Whether an event has reported the problem since the node started.
+    is_reported: bool,
 }
 
 /// The reason why a pod cannot be admitted now.
@@ -56,6 +68,8 @@ pub(super) enum UnschedulableReason {
     Gated,
     /// The node or the pods on it do not satisfy the pod's constraints.
     Unsuitable(String),
+    /// A claim of the pod is not usable. The text is the complete message.
+    Claim(String),
     /// Some resources are insufficient.
     InsufficientResources(Vec<Insufficient>),
 }
@@ -218,6 +232,21 @@ impl Node {
         }
     }
 
+    /// Sets or clears the message with which a pod stays pending because of a claim. It has no effect on an admitted
+    /// pod. The driver sets it before it applies or restores the pod, and clears it when the pod is forgotten.
+    ///
+    /// Returns whether the message changed. The pod is then evaluated again with the next input.
+    pub fn set_claim_problem(&mut self, pod: &PodUid, message: Option<String>) -> bool {
+        let problems = &mut self.allocations.claim_problems;
+        if problems.iter().find(|problem| problem.pod == *pod).map(|problem| &problem.message) == message.as_ref() {
+            return false;
+        }
+        problems.retain(|problem| problem.pod != *pod);
+        problems.extend(message.map(|message| ClaimProblem { pod: pod.clone(), message, is_reported: false }));
+        self.allocations.needs_retry |= self.pods.get(pod).is_some();
+        true
+    }
+
     /// Returns whether an admitted or planned pod holds one of the pod's host ports.
     fn has_port_conflict(&self, pod: &Pod, planned: &[PodUid]) -> bool {
         let all = &self.allocations.host_ports;
@@ -282,6 +311,17 @@ impl Node {
             UnschedulableReason::Unsuitable(reason) => {
                 self.mark_pending(now, uid, reasons::UNSCHEDULABLE, admission::unschedulable(vec![reason]));
             }
+            UnschedulableReason::Claim(message) => {
+                let problem = self.allocations.claim_problems.iter_mut().find(|problem| problem.pod == *uid);
+                let is_reported = problem.is_none_or(|problem| core::mem::replace(&mut problem.is_reported, true));
+                self.with_pod(now, uid, |pod, context| {
+                    // A restored pod has the same message as before, but its event is lost.
+                    if !is_reported {
+                        pod.clear_pending_message();
+                    }
+                    pod.mark_pending(reasons::UNSCHEDULABLE, message, context);
+                });
+            }
             UnschedulableReason::InsufficientResources(lacking) => {
                 let is_preempting = (!is_static || critical) && self.preempt_for(now, uid);
                 match lacking.first() {
@@ -322,7 +362,11 @@ impl Node {
         let unsuitable =
             if pod.meta.is_static { self.unsuitable_for_static(pod) } else { self.unsuitable(pod, planned) };
         unsuitable.or_else(|| {
-            // Unlike the kubelet, this also leaves a static pod pending, so that it starts when the port is free.
+            // Unlike the kubelet, this also leaves a static pod pending, so that it starts when the claim is bound or
+            // the port is free.
+            if let Some(problem) = self.allocations.claim_problems.iter().find(|problem| problem.pod == pod.uid) {
+                return Some(UnschedulableReason::Claim(problem.message.clone()));
+            }
             if self.has_port_conflict(pod, planned) {
                 return Some(UnschedulableReason::Unsuitable(host_ports::CONFLICT.into()));
             }

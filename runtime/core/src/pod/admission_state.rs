@@ -50,6 +50,13 @@ impl Pod {
         self.seat = state;
     }
 
+    /// Clears the message of a pending pod, so that the next [`mark_pending`](Self::mark_pending) records an event.
+    pub(crate) fn clear_pending_message(&mut self) {
+        if let AdmissionState::Waiting { message, .. } = &mut self.seat {
+            message.clear();
+        }
+    }
+
     /// Rejects the pod: it enters phase Failed and never runs.
     pub(crate) fn reject(&mut self, reason: impl Into<CowStr>, message: String, context: &mut SyncContext<'_>) {
         let reason = reason.into();

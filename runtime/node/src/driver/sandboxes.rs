@@ -153,9 +153,10 @@ impl Driver {
         limit.into_iter().chain(memory(&self.deps.machine.allocatable())).min()
     }
 
-    /// Handles a change of ConfigMaps, Secrets or Services: updates the volumes and retries the pods that may be
-    /// waiting for one.
+    /// Handles a change of ConfigMaps, Secrets, claims or Services: updates the volumes and retries the pods that may
+    /// be waiting for one.
     pub(super) fn references_changed(&mut self) {
+        self.recheck_claims();
         let waiting: Vec<PodUid> =
             self.pods.iter().filter(|(_, local)| local.retry_on_reference_change).map(|(pod, _)| pod.clone()).collect();
         for pod in waiting {

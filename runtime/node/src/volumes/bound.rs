@@ -125,5 +125,16 @@ fn standalone(claim: &Value, parent: &Path, namespace: &str, name: &str) -> Resu
         if path.exists() { Ok(()) } else { super::empty_dir::create(&path, &Default::default(), Default::default()) }
     });
     created.map_err(|error| ClaimError::Unmountable(format!("cannot create {}: {error}", path.display())))?;
+    let disk = rustix::fs::statvfs(&path).map_or(u64::MAX, |stats| stats.f_blocks.saturating_mul(stats.f_frsize));
+    // A file system without a size limit reports no blocks.
+    if disk > 0 && storage::requested_bytes(claim) > disk {
+        let request = &claim["spec"]["resources"]["requests"]["storage"];
+        let request = request.as_str().map_or_else(|| request.to_string(), str::to_owned);
+        return Err(ClaimError::Unmountable(format!(
+            "the claim {name:?} requests {request}, but the disk that holds {} has only {}Mi; request less",
+            parent.display(),
+            disk >> 20
+        )));
+    }
     Ok(BoundClaim::at(claim, path.display().to_string(), "Directory", storage::requested_bytes(claim)))
 }

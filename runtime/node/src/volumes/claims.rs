@@ -16,6 +16,7 @@ use k8s_openapi::api::core::v1::{Pod, Volume};
 
 use super::bound::{BoundClaim, ClaimError};
 use super::{FieldError, VolumeContext, create_private_dir, empty_dir, host_path, usage};
+use crate::references::References;
 use crate::security::users::{PODS_DIR, VolumeOwner};
 
 /// Subdirectory of a pod's directory that holds the markers of its claims.
@@ -75,17 +76,17 @@ fn claim_of(volume: &Volume, pod: &Pod) -> (String, String) {
 }
 
 /// Returns whether an `ephemeral` volume is a directory of its pod, because no controller creates claims.
-fn is_pod_owned(volume: &Volume, context: VolumeContext<'_>) -> bool {
-    volume.ephemeral.is_some() && !context.references.creates_ephemeral_claims()
+fn is_pod_owned(volume: &Volume, references: &dyn References) -> bool {
+    volume.ephemeral.is_some() && !references.creates_ephemeral_claims()
 }
 
 fn unschedulable(why: &str) -> FieldError {
     ("", format!("{UNSCHEDULABLE}{why}."))
 }
 
-fn resolve(volume: &Volume, context: VolumeContext<'_>) -> Result<BoundClaim, FieldError> {
-    let (namespace, name) = claim_of(volume, context.pod);
-    let claim = context.references.claim(&namespace, &name).map_err(|error| match error {
+fn resolve(volume: &Volume, pod: &Pod, references: &dyn References) -> Result<BoundClaim, FieldError> {
+    let (namespace, name) = claim_of(volume, pod);
+    let claim = references.claim(&namespace, &name).map_err(|error| match error {
         ClaimError::NotFound if volume.ephemeral.is_some() => unschedulable(&format!(
             "waiting for ephemeral volume controller to create the persistentvolumeclaim {name:?}"
         )),
@@ -94,20 +95,39 @@ fn resolve(volume: &Volume, context: VolumeContext<'_>) -> Result<BoundClaim, Fi
         ClaimError::Unschedulable(why) => unschedulable(&why),
         ClaimError::Unmountable(why) => ("", why),
     })?;
-    if volume.ephemeral.is_some() && claim.controller_uid != context.pod.metadata.uid {
-        let pod = context.pod.metadata.name.as_deref().unwrap_or_default();
+    if volume.ephemeral.is_some() && claim.controller_uid != pod.metadata.uid {
+        let pod = pod.metadata.name.as_deref().unwrap_or_default();
         let why = format!("PVC {namespace}/{name} was not created for pod {namespace}/{pod} (pod is not owner)");
         return Err(unschedulable(&why));
     }
     Ok(claim)
 }
 
+/// Returns whether a pod has a volume that refers to a claim.
+pub(crate) fn has_claims(pod: &Pod) -> bool {
+    super::volumes(pod.spec.as_ref()).any(is_claim)
+}
+
+/// Returns the message of upstream's scheduler if a claim keeps the pod from being admitted. [`mount`] repeats these
+/// checks, because a claim can change after the admission.
+pub(crate) fn claim_problem(pod: &Pod, references: &dyn References, pod_dir: &Path) -> Option<String> {
+    let check = |volume: &Volume| {
+        let claim = resolve(volume, pod, references)?;
+        let is_acquired = pod_dir.join(MARKERS_DIR).join(&claim.uid).exists();
+        if is_acquired { Ok(()) } else { check_available(&claim, volume, pod, pod_dir) }
+    };
+    super::volumes(pod.spec.as_ref())
+        .filter(|volume| is_claim(volume) && !is_pod_owned(volume, references))
+        .filter_map(|volume| Some(check(volume).err()?.1))
+        .find(|message| message.starts_with(UNSCHEDULABLE))
+}
+
 /// Returns the error that [`mount`] would report for a missing claim or directory.
 pub(super) fn check(volume: &Volume, context: VolumeContext<'_>) -> Result<(), FieldError> {
-    if is_pod_owned(volume, context) {
+    if is_pod_owned(volume, context.references) {
         return Ok(());
     }
-    let claim = resolve(volume, context).map_err(|(_, why)| {
+    let claim = resolve(volume, context.pod, context.references).map_err(|(_, why)| {
         (
             "persistentVolumeClaim.claimName",
             why.strip_prefix(UNSCHEDULABLE).unwrap_or(&why).trim_end_matches('.').into(),
@@ -124,14 +144,14 @@ pub(super) fn mount(
     owner: VolumeOwner,
 ) -> Result<MountedClaim, FieldError> {
     let failed = |path: &Path, error: io::Error| ("", format!("cannot prepare {}: {error}", path.display()));
-    let (path, size) = if is_pod_owned(volume, context) {
+    let (path, size) = if is_pod_owned(volume, context.references) {
         let path = volumes_dir.join(&volume.name);
         let created =
             create_private_dir(volumes_dir).and_then(|()| empty_dir::create(&path, &Default::default(), owner));
         created.map_err(|error| failed(&path, error))?;
         (path, template_bytes(volume))
     } else {
-        let claim = resolve(volume, context)?;
+        let claim = resolve(volume, context.pod, context.references)?;
         acquire(&claim, volume, context, volumes_dir.parent().unwrap_or(volumes_dir))?;
         let path = host_path::create(&claim.source).map_err(|(_, why)| ("", why))?;
         let is_read_only = volume.persistent_volume_claim.as_ref().is_some_and(|source| source.read_only == Some(true));
@@ -147,7 +167,7 @@ pub(super) fn mount(
 
 /// Applies the current capacity of a volume's claim.
 pub(super) fn update(volume: &Volume, context: VolumeContext<'_>, quota: &Quota) {
-    if let Ok(claim) = resolve(volume, context) {
+    if let Ok(claim) = resolve(volume, context.pod, context.references) {
         quota.set_limit(claim.capacity);
     }
 }
@@ -168,21 +188,27 @@ fn acquire(claim: &BoundClaim, volume: &Volume, context: VolumeContext<'_>, pod_
         if marker.exists() {
             return Ok(());
         }
-        let created = context.pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
-        if claim.deleted_at.is_some_and(|deleted| created.is_none_or(|created| created >= deleted)) {
-            let (_, name) = claim_of(volume, context.pod);
-            return Err(unschedulable(&format!("persistentvolumeclaim {name:?} is being deleted")));
-        }
-        if claim.is_exclusive && is_marked_in(pod_dir.parent().unwrap_or(pod_dir), &claim.uid) {
-            return Err(unschedulable(
-                "1 node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use \
-                 by another pod",
-            ));
-        }
+        check_available(claim, volume, context.pod, pod_dir)?;
         fs::create_dir_all(&markers).and_then(|()| File::create(&marker))
     }
     .and_then(|file| file.sync_all())
     .map_err(|error| ("", format!("cannot create {}: {error}", marker.display())))
+}
+
+/// Checks that a pod which has no marker for the claim may start to use it.
+fn check_available(claim: &BoundClaim, volume: &Volume, pod: &Pod, pod_dir: &Path) -> Result<(), FieldError> {
+    let created = pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
+    if claim.deleted_at.is_some_and(|deleted| created.is_none_or(|created| created >= deleted)) {
+        let (_, name) = claim_of(volume, pod);
+        return Err(unschedulable(&format!("persistentvolumeclaim {name:?} is being deleted")));
+    }
+    if claim.is_exclusive && is_marked_in(pod_dir.parent().unwrap_or(pod_dir), &claim.uid) {
+        return Err(unschedulable(
+            "1 node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use \
+                 by another pod",
+        ));
+    }
+    Ok(())
 }
 
 /// Gives the pod's `fsGroup` access to the top of a volume. New files inherit the group.

@@ -42,8 +42,8 @@ use crate::security::users::VolumeOwner;
 
 pub use self::bound::{BoundClaim, ClaimError};
 pub(crate) use self::bound::{Claims, bind_standalone};
-pub(crate) use self::claims::MountedClaims;
 pub use self::claims::is_claim_mounted;
+pub(crate) use self::claims::{MountedClaims, claim_problem, has_claims};
 pub(crate) use self::disk::DiskNumber;
 pub use self::disk::is_read_only;
 pub(crate) use self::empty_dir::Limits;

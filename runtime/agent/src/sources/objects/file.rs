@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use husk_api::manifest::{Audience, Entry, Reader, content_digest};
+use husk_api::manifest::{Audience, Classes, Entry, Reader, content_digest};
 use husk_api::static_pod::{self, Source, StaticPod};
 use husk_api::{Gates, Problem};
 use husk_apiserver::{ManifestKinds, POD_GROUPS};
@@ -27,6 +27,9 @@ pub(crate) fn read(source: &Source<'_>, node_name: &str, gates: &Gates) -> Resul
     let manifest = Reader::new(Some(&ManifestKinds), Audience::Agent, *gates).read(source.text, &path);
     let pods = static_pod::from_manifest(&manifest, source, node_name, gates)?;
     let mut warnings = manifest.all_warnings();
+    let mut classes = Classes::with_static_pods();
+    classes.add(&manifest, &path);
+    classes.remove_warnings(&mut warnings);
     let mut objects = Vec::new();
     for entry in manifest.entries.iter().filter(|entry| entry.kind != "Pod") {
         let mut object = entry.named_json();
