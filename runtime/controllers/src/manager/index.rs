@@ -60,6 +60,8 @@ pub(super) struct Entry {
     pub(super) wants: Box<[Tag]>,
     /// Whether the object is a Job with a terminal condition.
     pub(super) is_finished_job: bool,
+    /// Whether the object is a finished Job with `ttlSecondsAfterFinished`.
+    pub(super) is_expiring_job: bool,
     /// The summary of a pod, unless it is a mirror pod or its Job no longer needs it.
     pub(super) pod: Option<Box<PodInfo>>,
 }
@@ -90,6 +92,7 @@ impl Entry {
         Self {
             kind,
             is_finished_job,
+            is_expiring_job: is_finished_job && !object["spec"]["ttlSecondsAfterFinished"].is_null(),
             namespace: text(&metadata["namespace"]).into(),
             name: json::name(object).into(),
             version: text(&metadata["resourceVersion"]).into(),
@@ -183,6 +186,19 @@ impl Index {
         self.linked(Link::OwnedBy, tags::hash(&[owner])).filter_map(move |(uid, entry)| {
             Some((uid, entry, entry.owners.iter().find(|reference| *reference.uid == *owner)?))
         })
+    }
+
+    /// Returns whether an object is its own direct or indirect owner.
+    pub(super) fn owns_itself(&self, uid: &str) -> bool {
+        let mut visited = BTreeSet::new();
+        let mut unvisited = Vec::from_iter(self.get(uid).filter(|_| self.dependents(uid).next().is_some()));
+        while let Some(entry) = unvisited.pop() {
+            for reference in &entry.owners {
+                let owner = self.get(&reference.uid).filter(|owner| owner.can_own(entry));
+                unvisited.extend(owner.filter(|_| visited.insert(&*reference.uid)));
+            }
+        }
+        visited.contains(uid)
     }
 
     /// Returns the objects of which `owner` is the controller.
