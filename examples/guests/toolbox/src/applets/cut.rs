@@ -1,36 +1,42 @@
-//! The `cut` applet.
+//! `cut`.
 
-use std::io::Write;
 use std::ops::RangeInclusive;
 
-use super::{Context, Failure, Status};
-use crate::cmdline;
+use super::context::{chomp, write_line};
+use super::{Context, Status};
+use crate::cmdline::{self, FLAG};
 
-/// `cut (-f LIST [-d LETTER] [-s] | -c LIST | -b LIST) [FILE…]`.
+/// `cut {-f LIST [-d CHAR] [-O TEXT] [-s] | -c LIST | -b LIST} [--complement] [FILE…]`. As in busybox, `-c` counts bytes.
 pub(super) fn run(context: &mut Context<'_>) -> Status {
-    let options = cmdline::parse(context.operands(), "f:d:c:b:s", &[])?;
-    let delimiter = options.value("d").unwrap_or("\t");
-    let (list, by_field) = match (options.value("f"), options.value("c").or(options.value("b"))) {
-        (Some(list), None) => (ranges(list)?, true),
-        (None, Some(list)) => (ranges(list)?, false),
-        _ => return Err(Failure::from("usage: cut (-f LIST [-d LETTER] | -c LIST) [FILE…]".to_owned())),
+    let long = [("delimiter", 'd'), ("fields", 'f'), ("output-delimiter", 'O'), ("complement", FLAG)];
+    let options = cmdline::parse(context.operands(), "f:d:c:b:O:s", &long)?;
+    let list = match (options.value("f"), options.value("c").or(options.value("b"))) {
+        (Some(list), None) => ranges(list)?,
+        (None, Some(list)) if !options.has_any("dsO") => ranges(list)?,
+        _ => return Err("usage: cut {-f LIST [-d CHAR] | -c LIST} [FILE…]".into()),
     };
-    let is_chosen = |index: usize| list.iter().any(|range| range.contains(&(index + 1)));
-    context.for_each_file(&options.operands, |context, _, bytes| {
-        for line in String::from_utf8_lossy(&bytes).lines() {
-            let cut = if !by_field {
-                line.chars().enumerate().filter(|(index, _)| is_chosen(*index)).map(|(_, letter)| letter).collect()
-            } else if line.contains(delimiter) {
-                let fields = line.split(delimiter).enumerate().filter(|(index, _)| is_chosen(*index));
-                fields.map(|(_, field)| field).collect::<Vec<_>>().join(delimiter)
-            } else if options.has("s") {
-                continue;
-            } else {
-                line.to_owned()
-            };
-            writeln!(context.output, "{cut}")?;
-        }
-        Ok(())
+    let &[delimiter] = options.value("d").unwrap_or("\t").as_bytes() else {
+        return Err("-d: the delimiter must be one character".into());
+    };
+    let separator = options.value("O").map_or(vec![delimiter], |text| text.as_bytes().to_vec());
+    let inverts = options.has("complement");
+    let is_chosen = |index: usize| list.iter().any(|range| range.contains(&(index + 1))) != inverts;
+    if delimiter == b'\n' {
+        return Err("-d: a newline cannot separate fields; use sed -n to select lines".into());
+    }
+    context.for_each_line(options.inputs(), b'\n', &mut |context, line| {
+        let line = chomp(line, b'\n');
+        let cut = if !options.has("f") {
+            line.iter().enumerate().filter(|(index, _)| is_chosen(*index)).map(|(_, byte)| *byte).collect()
+        } else if line.contains(&delimiter) {
+            let fields = line.split(|byte| *byte == delimiter).enumerate().filter(|(index, _)| is_chosen(*index));
+            fields.map(|(_, field)| field).collect::<Vec<_>>().join(&separator[..])
+        } else if options.has("s") {
+            return Ok(());
+        } else {
+            line.to_vec()
+        };
+        Ok(write_line(&mut context.output, &cut, b'\n')?)
     })
 }
 
@@ -46,7 +52,10 @@ fn ranges(list: &str) -> Result<Vec<RangeInclusive<usize>>, String> {
                 Some((first, last)) => (number(first, 1), number(last, usize::MAX)),
                 None => (number(part, 0), number(part, 0)),
             };
-            first.zip(last).filter(|_| !matches!(part, "" | "-")).map(|(first, last)| first..=last)
+            first
+                .zip(last)
+                .filter(|(first, last)| first <= last && !matches!(part, "" | "-"))
+                .map(|(first, last)| first..=last)
         })
         .map(|range| range.ok_or_else(|| format!("invalid list '{list}'")))
         .collect()

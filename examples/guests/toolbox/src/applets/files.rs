@@ -1,133 +1,184 @@
-//! `touch`, `mkdir`, `rm`, `rmdir`, `cp`, `mv`.
+//! `touch`, `mkdir`, `rm`, `rmdir`, `unlink`, `mktemp`, `truncate`, `sync`.
 
-use std::fs::{self, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io;
-use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::path::Path;
 
-use super::{Context, Failure, Status, strerror};
-use crate::cmdline::{self, Parsed};
+use super::context::about;
+use super::date::{self, Time};
+use super::walk::{Follow, Walk};
+use super::{Context, Status, fs, modes};
+use crate::cmdline::{self, FLAG, OPTIONAL};
 
-/// `touch [-c] FILE…`.
+/// `touch [-cham] [-d DATE | -t DATE | -r FILE] FILE…`.
 pub(super) fn touch(context: &mut Context<'_>) -> Status {
-    let options = cmdline::parse(context.operands(), "cam", &[("no-create", 'c')])?;
-    each(context, &options, |options, path| {
-        if options.has("c") && !path.exists() {
-            return Ok(());
+    let long = [("no-create", 'c'), ("date", 'd'), ("reference", 'r'), ("no-dereference", 'h')];
+    let options = cmdline::parse(context.operands(), "chamfd:t:r:", &long)?;
+    let mut times = match (options.value("d").or(options.value("t")), options.value("r")) {
+        (Some(date), _) => [Some(date::parse(date, &date::Zone::from_environment(context)?)?); 2],
+        (None, Some(name)) => {
+            let info = context.path(name).and_then(|path| fs::info(&path, true)).map_err(about(name))?;
+            [Some(info.accessed), Some(info.modified)]
         }
-        if path.is_dir() {
-            return Ok(());
+        (None, None) => [Some(Time::now()); 2],
+    };
+    if options.has("a") != options.has("m") {
+        times[usize::from(options.has("a"))] = None;
+    }
+    each(context, options.required()?, &|_, path| {
+        if fs::info(path, !options.has("h")).is_err() {
+            if options.has("c") {
+                return Ok(());
+            }
+            OpenOptions::new().append(true).create(true).open(path)?;
         }
-        let file = OpenOptions::new().append(true).create(true).open(path)?;
-        match file.set_modified(SystemTime::now()) {
-            // Some hosts do not let a guest set file times. Most callers only need the file to exist.
-            Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(()),
-            done => done,
-        }
+        fs::set_times(path, times, !options.has("h"))
     })
 }
 
-/// `mkdir [-p] DIR…`.
+/// `mkdir [-pv] [-m MODE] DIR…`. The mode is validated and has no effect, as in `chmod`.
 pub(super) fn mkdir(context: &mut Context<'_>) -> Status {
-    let options = cmdline::parse(context.operands(), "pm:", &[("parents", 'p')])?;
-    each(context, &options, |options, path| match options.has("p") {
-        true => fs::create_dir_all(path),
-        false => fs::create_dir(path),
+    let options = cmdline::parse(context.operands(), "pvm:", &[("parents", 'p'), ("mode", 'm'), ("verbose", 'v')])?;
+    options.value("m").map(modes::validate).transpose()?;
+    each(context, options.required()?, &|name, path| {
+        match options.has("p") {
+            true if path.is_dir() => return Ok(()),
+            true => std::fs::create_dir_all(path.components().as_path())?,
+            false => std::fs::create_dir(path)?,
+        }
+        if options.has("v") { context.print(&format!("created directory: '{name}'")) } else { Ok(()) }
     })
 }
 
-/// `rm [-rf] FILE…`.
+/// `rm [-rfiv] FILE…`.
 pub(super) fn rm(context: &mut Context<'_>) -> Status {
-    let options = cmdline::parse(context.operands(), "rRf", &[("recursive", 'r'), ("force", 'f')])?;
-    if options.operands.is_empty() && options.has("f") {
-        return Ok(0);
-    }
-    each(context, &options, |options, path| {
-        let removed = match path.symlink_metadata() {
-            Ok(meta) if meta.is_dir() && (options.has("r") || options.has("R")) => fs::remove_dir_all(path),
-            Ok(meta) if meta.is_dir() => Err(io::ErrorKind::IsADirectory.into()),
-            Ok(_) => fs::remove_file(path),
-            Err(error) => Err(error),
+    let long = [("recursive", 'r'), ("force", 'f'), ("verbose", 'v')];
+    let options = cmdline::parse(context.operands(), "rRfiv", &long)?;
+    let names = if options.has("f") { &options.operands } else { options.required()? };
+    for name in names {
+        let error = match context.path(name).and_then(|path| fs::info(&path, false)) {
+            Err(error) if options.has("f") && is_missing(&error) => continue,
+            Err(error) => error,
+            Ok(_) if matches!(fs::base_name(name), "." | ".." | "/") => {
+                io::Error::other("can't remove '.', '..' or '/'")
+            }
+            Ok(info) if info.is_dir() && !options.has_any("rR") => io::ErrorKind::IsADirectory.into(),
+            Ok(_) => {
+                remove_tree(context, name, options.last_of("fi") == Some('i'), options.has("v"))?;
+                continue;
+            }
         };
-        match removed {
-            Err(error) if options.has("f") && error.kind() == io::ErrorKind::NotFound => Ok(()),
-            done => done,
-        }
-    })
+        context.report(name, &error);
+    }
+    Ok(0)
 }
 
-/// `rmdir DIR…`.
+fn is_missing(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
+}
+
+/// Removes a file, or a directory and its contents, and reports the files that remain.
+pub(super) fn remove_tree(context: &Context<'_>, name: &str, asks: bool, is_verbose: bool) -> io::Result<()> {
+    let mut walk = Walk::new(name, Follow::Never);
+    while let Some(entry) = walk.next(context) {
+        if entry.info.is_dir() != entry.is_leaving || (asks && !context.confirm(&format!("remove '{}'", entry.name))) {
+            continue;
+        }
+        let removed =
+            if entry.is_leaving { std::fs::remove_dir(&entry.path) } else { std::fs::remove_file(&entry.path) };
+        if context.check(&entry.name, removed).is_some() && is_verbose {
+            context.print(&format!("removed {}'{}'", if entry.is_leaving { "directory: " } else { "" }, entry.name))?;
+        }
+    }
+    Ok(())
+}
+
+/// `rmdir [-p] [--ignore-fail-on-non-empty] DIR…`.
 pub(super) fn rmdir(context: &mut Context<'_>) -> Status {
-    let options = cmdline::parse(context.operands(), "", &[])?;
-    each(context, &options, |_, path| fs::remove_dir(path))
-}
-
-/// `cp [-r] FROM… TO`.
-pub(super) fn cp(context: &mut Context<'_>) -> Status {
-    let options = cmdline::parse(context.operands(), "rRafpv", &[("recursive", 'r')])?;
-    let recurses = ["r", "R", "a"].iter().any(|flag| options.has(flag));
-    each_pair(context, &options, |from, to| copy(from, to, recurses))
-}
-
-/// `mv FROM… TO`.
-pub(super) fn mv(context: &mut Context<'_>) -> Status {
-    let options = cmdline::parse(context.operands(), "fv", &[])?;
-    each_pair(context, &options, |from, to| match fs::rename(from, to) {
-        // The target is on another volume: copy, then remove.
-        Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
-            copy(from, to, true)?;
-            if from.is_dir() { fs::remove_dir_all(from) } else { fs::remove_file(from) }
+    const TOLERANT: &str = "ignore-fail-on-non-empty";
+    let options = cmdline::parse(context.operands(), "p", &[("parents", 'p'), (TOLERANT, FLAG)])?;
+    each(context, options.required()?, &|name, path| {
+        let count = if options.has("p") {
+            Path::new(name).iter().filter(|part| *part != "/" && *part != ".").count()
+        } else {
+            1
+        };
+        match path.ancestors().take(count.max(1)).try_for_each(std::fs::remove_dir) {
+            Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty && options.has(TOLERANT) => Ok(()),
+            removed => removed,
         }
-        done => done,
     })
 }
 
-fn copy(from: &Path, to: &Path, recurses: bool) -> io::Result<()> {
-    if !from.is_dir() {
-        return fs::copy(from, to).map(|_| ());
-    }
-    if !recurses {
-        return Err(io::ErrorKind::IsADirectory.into());
-    }
-    // List the entries before copying, because a directory can be copied into itself.
-    let entries: Vec<_> = fs::read_dir(from)?.collect::<io::Result<_>>()?;
-    fs::create_dir_all(to)?;
-    entries.iter().try_for_each(|entry| copy(&entry.path(), &to.join(entry.file_name()), true))
+/// `unlink FILE`.
+pub(super) fn unlink(context: &mut Context<'_>) -> Status {
+    let options = cmdline::parse(context.operands(), "", &[])?.at_most(1)?;
+    each(context, options.required()?, &|_, path| std::fs::remove_file(path))
 }
 
-/// Applies `act` to each operand and reports those that fail.
-fn each(context: &mut Context<'_>, options: &Parsed<'_>, act: impl Fn(&Parsed<'_>, &Path) -> io::Result<()>) -> Status {
-    if options.operands.is_empty() {
-        return Err(Failure::from("missing operand".to_owned()));
+/// `mktemp [-dqtu] [-p DIR] [TEMPLATE]`.
+pub(super) fn mktemp(context: &mut Context<'_>) -> Status {
+    const LETTERS: &[u8] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789";
+    let long = [("directory", 'd'), ("quiet", 'q'), ("dry-run", 'u'), ("tmpdir", OPTIONAL)];
+    let options = cmdline::parse(context.operands(), "dqtup:", &long)?.at_most(1)?;
+    let template = options.operands.first().unwrap_or(&"tmp.XXXXXX");
+    let stem = template.strip_suffix("XXXXXX").ok_or_else(|| format!("{template}: a template must end with XXXXXX"))?;
+    let mut name = stem.to_owned();
+    if options.operands.is_empty() || options.has_any("tp") || options.has("tmpdir") {
+        let directory = options.value("p").or(options.value("tmpdir")).or(context.shell.vars.value("TMPDIR"));
+        name = fs::join(directory.filter(|directory| !directory.is_empty()).unwrap_or("/tmp"), stem);
     }
-    let mut status = 0;
-    for name in &options.operands {
-        if let Err(error) = act(options, &context.shell.path(name)) {
-            context.print_error(format_args!("{name}: {}", strerror(&error)));
-            status = 1;
-        }
+    name.extend((0..6).map(|_| char::from(LETTERS[(fs::random() % LETTERS.len() as u64) as usize])));
+    let path = context.path(&name)?;
+    let created = match (options.has("u"), options.has("d")) {
+        (true, _) => Ok(()),
+        (false, true) => std::fs::create_dir(path),
+        (false, false) => File::create_new(path).map(drop),
+    };
+    if created.is_err() && options.has("q") {
+        return Ok(1);
     }
-    Ok(status)
+    created.map_err(about(&name))?;
+    context.print(&name)?;
+    Ok(0)
 }
 
-/// Applies `act` to each source and its destination path.
-fn each_pair(context: &mut Context<'_>, options: &Parsed<'_>, act: impl Fn(&Path, &Path) -> io::Result<()>) -> Status {
-    let [sources @ .., target] = &options.operands[..] else { return Err(Failure::from("missing operand".to_owned())) };
-    let target_path = context.shell.path(target);
-    if sources.is_empty() || (sources.len() > 1 && !target_path.is_dir()) {
-        return Err(Failure::from(format!("{target}: not a directory")));
-    }
-    let mut status = 0;
-    for source in sources {
-        let from = context.shell.path(source);
-        let to = match from.file_name() {
-            Some(name) if target_path.is_dir() => target_path.join(name),
-            _ => PathBuf::from(&target_path),
-        };
-        if let Err(error) = act(&from, &to) {
-            context.print_error(format_args!("{source}: {}", strerror(&error)));
-            status = 1;
+/// `truncate [-c] -s SIZE FILE…`.
+pub(super) fn truncate(context: &mut Context<'_>) -> Status {
+    let options = cmdline::parse(context.operands(), "cs:", &[("size", 's'), ("no-create", 'c')])?;
+    let size = cmdline::size(options.value("s").ok_or("usage: truncate [-c] -s SIZE FILE…")?)?;
+    each(context, options.required()?, &|_, path| match OpenOptions::new()
+        .write(true)
+        .create(!options.has("c"))
+        .truncate(false)
+        .open(path)
+    {
+        Err(error) if options.has("c") && is_missing(&error) => Ok(()),
+        file => file?.set_len(size),
+    })
+}
+
+/// `sync [-d] [FILE…]`. WASI cannot flush a file system, so without operands each file of the container is flushed.
+pub(super) fn sync(context: &mut Context<'_>) -> Status {
+    let options = cmdline::parse(context.operands(), "d", &[])?;
+    if cfg!(target_os = "wasi") && options.operands.is_empty() {
+        let mut walk = Walk::new("/", Follow::Never);
+        while let Some(entry) = walk.next(context) {
+            if matches!(entry.name.as_str(), "/dev" | "/proc" | "/sys") {
+                walk.prune();
+            } else if entry.info.kind == fs::Kind::File || entry.is_leaving {
+                // Like sync(2), this reports no errors. A read-only file has nothing to flush.
+                let _ = File::open(&entry.path).and_then(|file| file.sync_all());
+            }
         }
     }
-    Ok(status)
+    each(context, &options.operands, &|_, path| File::open(path)?.sync_all())
+}
+
+/// Applies `act` to the name and the path of each operand, and reports those that fail.
+pub(super) fn each(context: &Context<'_>, names: &[&str], act: &dyn Fn(&str, &Path) -> io::Result<()>) -> Status {
+    for name in names {
+        context.check(name, context.path(name).and_then(|path| act(name, &path)));
+    }
+    Ok(0)
 }

@@ -1,119 +1,166 @@
 //! `ls`.
 
-use std::fs::Metadata;
-use std::io::{self, Write};
-use std::path::Path;
+use std::cmp::Ordering;
+use std::io;
 
-use super::{Context, Status, date, strerror};
-use crate::cmdline::{self, Parsed};
+use super::date::{Time, Zone};
+use super::format::human_size;
+use super::fs::{self, Info, Kind};
+use super::sort::{compare_versions, sorted};
+use super::{Context, Failure, Status};
+use crate::cmdline::{self, FLAG, OPTIONAL, Parsed};
+
+/// Age in seconds from which a long listing shows the year instead of the time.
+const HALF_YEAR: i64 = 182 * 86_400;
 
 /// A line of the listing.
 struct Entry {
+    /// The name that is printed.
+    label: String,
+    /// The name relative to the working directory.
     name: String,
-    meta: io::Result<Metadata>,
+    info: Info,
 }
 
-/// `ls [-1aAdlhrtFR] [FILE…]`.
+/// `ls [-1AaCxdLHRFplinshrSXvctuk] [-w WIDTH] [FILE…]`.
 pub(super) fn run(context: &mut Context<'_>) -> Status {
-    let options = cmdline::parse(context.operands(), "1aAdlhrtFRpSn", &[("all", 'a')])?;
-    let names = if options.operands.is_empty() { vec!["."] } else { options.operands.clone() };
-    let mut status = 0;
-    let (mut files, mut dirs) = (Vec::new(), Vec::new());
-    for name in &names {
-        let meta = context.shell.path(name).symlink_metadata();
-        match &meta {
-            Ok(found) if found.is_dir() && !options.has("d") => dirs.push((*name).to_owned()),
-            Ok(_) => files.push(Entry { name: (*name).to_owned(), meta }),
-            Err(error) => {
-                context.print_error(format_args!("{name}: {}", strerror(error)));
-                status = 1;
-            }
-        }
+    let long = [("all", 'a'), ("color", OPTIONAL), ("full-time", FLAG), ("group-directories-first", FLAG)];
+    let options = cmdline::parse(context.operands(), "1AaCxdLHRFplinshrSXvctukw:", &long)?;
+    if let Some(when) = options.value("color").filter(|when| !matches!(*when, "never" | "auto")) {
+        return Err(format!("--color={when}: colours are not supported; use never or auto").into());
     }
-    let has_headings = names.len() > 1 || options.has("R");
+    let names = if options.operands.is_empty() { &["."] } else { &options.operands[..] };
+    let follows = options.has_any("HL") || !(is_long(&options) || options.has_any("dFs"));
+    let operands = names.iter().filter_map(|name| entry(context, name, (*name).to_owned(), follows)).collect();
+    let (mut directories, files): (Vec<Entry>, Vec<Entry>) =
+        in_order(&options, operands).into_iter().partition(|entry| entry.info.is_dir() && !options.has("d"));
+    print(context, &options, &files)?;
     let mut is_first = files.is_empty();
-    print(context, &options, files)?;
     // Use a stack so that subdirectories are listed next, as in a recursive traversal.
-    dirs.reverse();
-    while let Some(dir) = dirs.pop() {
-        if has_headings {
-            let gap = if is_first { "" } else { "\n" };
-            writeln!(context.output, "{gap}{dir}:")?;
+    directories.reverse();
+    while let Some(Entry { name, .. }) = directories.pop() {
+        if names.len() > 1 || options.has("R") {
+            context.print(&format!("{}{name}:", if is_first { "" } else { "\n" }))?;
         }
         is_first = false;
-        let path = context.shell.path(&dir);
-        let entries = match entries(&path, &options) {
-            Ok(entries) => entries,
-            Err(error) => {
-                context.print_error(format_args!("{dir}: {}", strerror(&error)));
-                status = 1;
-                continue;
+        let Some(mut labels) = context.check(&name, fs::list(&context.path(&name)?)) else { continue };
+        labels.retain(|label| !label.starts_with('.') || options.has_any("aA"));
+        if options.has("a") {
+            labels.extend([".", ".."].map(String::from));
+        }
+        let child = |label: &String| {
+            // WASI denies access to the parent of a mount point through `..`.
+            let is_hidden = label == ".." && !context.shell.path(&name).join("..").exists();
+            entry(context, label, fs::join(&name, if is_hidden { "." } else { label }), options.has("L"))
+        };
+        let entries = in_order(&options, labels.iter().filter_map(child).collect());
+        if is_long(&options) || options.has("s") {
+            let total = entries.iter().map(|entry| entry.info.usage()).sum();
+            let total = if options.has("h") { human_size(total) } else { (total / 1024).to_string() };
+            context.print(&format!("total {total}"))?;
+        }
+        print(context, &options, &entries)?;
+        let recurses = |entry: &Entry| options.has("R") && entry.info.is_dir() && !matches!(&*entry.label, "." | "..");
+        directories.extend(entries.into_iter().filter(recurses).rev());
+    }
+    Ok(0)
+}
+
+fn is_long(options: &Parsed<'_>) -> bool {
+    options.has_any("ln") || options.has("full-time")
+}
+
+fn entry(context: &Context<'_>, label: &str, name: String, follows: bool) -> Option<Entry> {
+    let info = context.path(&name).and_then(|path| fs::info(&path, follows).or_else(|_| fs::info(&path, false)));
+    Some(Entry { label: label.to_owned(), info: context.check(&name, info)?, name })
+}
+
+fn time(options: &Parsed<'_>, info: &Info) -> Time {
+    match options.last_of("cu") {
+        Some('c') => info.changed,
+        Some(_) => info.accessed,
+        None => info.modified,
+    }
+}
+
+fn in_order(options: &Parsed<'_>, entries: Vec<Entry>) -> Vec<Entry> {
+    let key = options.last_of("tSXv").or((options.has_any("cu") && !is_long(options)).then_some('t'));
+    let extension = |entry: &Entry| entry.label.find('.').map(|at| entry.label[at..].to_owned());
+    sorted(entries, &|a, b| {
+        let order = match key {
+            Some('t') => time(options, &b.info).cmp(&time(options, &a.info)),
+            Some('S') => b.info.size.cmp(&a.info.size),
+            Some('X') => extension(a).cmp(&extension(b)),
+            Some(_) => compare_versions(a.label.as_bytes(), b.label.as_bytes()),
+            None => Ordering::Equal,
+        };
+        let order = order.then_with(|| a.label.cmp(&b.label));
+        let group = |entry: &Entry| options.has("group-directories-first") && !entry.info.is_dir();
+        group(a).cmp(&group(b)).then(if options.has("r") { order.reverse() } else { order })
+    })
+}
+
+fn print(context: &Context<'_>, options: &Parsed<'_>, entries: &[Entry]) -> Result<(), Failure> {
+    let mut lines = Vec::new();
+    for entry in entries {
+        let mut line = String::new();
+        if options.has("i") {
+            line += &format!("{:7} ", entry.info.id.1);
+        }
+        if options.has("s") {
+            line += &format!("{:6} ", entry.info.usage() / 1024);
+        }
+        if is_long(options) {
+            line += &details(context, options, &entry.info)?;
+        }
+        line += &entry.label;
+        match entry.info.kind {
+            Kind::Symlink if is_long(options) => {
+                line += &format!(" -> {}", fs::link_target(&context.path(&entry.name)?)?)
             }
-        };
-        if options.has("R") {
-            let subdirs = entries.iter().filter(|entry| !matches!(entry.name.as_str(), "." | ".."));
-            let subdirs = subdirs.filter(|entry| entry.meta.as_ref().is_ok_and(Metadata::is_dir));
-            dirs.extend(subdirs.map(|entry| format!("{}/{}", dir.trim_end_matches('/'), entry.name)).rev());
+            Kind::Symlink if options.has("F") => line.push('@'),
+            Kind::Directory if options.has_any("Fp") => line.push('/'),
+            _ => {}
         }
-        print(context, &options, entries)?;
+        lines.push(line);
     }
-    Ok(status)
-}
-
-fn entries(path: &Path, options: &Parsed<'_>) -> io::Result<Vec<Entry>> {
-    let mut entries = Vec::new();
-    if options.has("a") {
-        entries.extend([".", ".."].map(|name| Entry { name: name.to_owned(), meta: path.join(name).metadata() }));
-    }
-    for entry in std::fs::read_dir(path)? {
-        let entry = entry?;
-        let name = entry.file_name().to_string_lossy().into_owned();
-        if !name.starts_with('.') || options.has("a") || options.has("A") {
-            entries.push(Entry { name, meta: entry.metadata() });
+    match options.last_of("1lnCx") {
+        Some(layout @ ('C' | 'x')) => {
+            print_columns(context, &lines, options.number("w")?.unwrap_or(80), layout == 'x')?
         }
-    }
-    Ok(entries)
-}
-
-fn print(context: &mut Context<'_>, options: &Parsed<'_>, mut entries: Vec<Entry>) -> io::Result<()> {
-    entries.sort_by(|a, b| a.name.cmp(&b.name));
-    if options.has("t") {
-        entries.sort_by_key(|entry| std::cmp::Reverse(entry.meta.as_ref().ok().and_then(|meta| meta.modified().ok())));
-    } else if options.has("S") {
-        entries.sort_by_key(|entry| std::cmp::Reverse(entry.meta.as_ref().map_or(0, Metadata::len)));
-    }
-    if options.has("r") {
-        entries.reverse();
-    }
-    for Entry { name, meta } in entries {
-        let meta = meta.ok();
-        let is_dir = meta.as_ref().is_some_and(Metadata::is_dir);
-        let mark = if is_dir && (options.has("F") || options.has("p")) { "/" } else { "" };
-        if !options.has("l") && !options.has("n") {
-            writeln!(context.output, "{name}{mark}")?;
-            continue;
-        }
-        let kind = match &meta {
-            Some(meta) if meta.is_symlink() => "l",
-            _ if is_dir => "d",
-            _ => "-",
-        };
-        let size = meta.as_ref().map_or(0, Metadata::len);
-        let size = if options.has("h") { human_readable_size(size) } else { size.to_string() };
-        let time = meta.and_then(|meta| meta.modified().ok()).map_or_else(|| "?".to_owned(), date::short);
-        // WASI has neither owners nor modes.
-        writeln!(context.output, "{kind}rw-rw-rw- 1 root root {size:>9} {time} {name}{mark}")?;
+        _ => lines.iter().try_for_each(|line| context.print(line))?,
     }
     Ok(())
 }
 
-fn human_readable_size(size: u64) -> String {
-    let mut value = size as f64;
-    for unit in ["", "K", "M", "G"] {
-        if value < 1024.0 {
-            return if unit.is_empty() { size.to_string() } else { format!("{value:.1}{unit}") };
-        }
-        value /= 1024.0;
+/// Returns the columns before the name in a long listing. WASI has neither owners nor modes, so these are placeholders.
+fn details(context: &Context<'_>, options: &Parsed<'_>, info: &Info) -> Result<String, String> {
+    let mode = match info.kind {
+        Kind::File => "-rw-rw-rw-".to_owned(),
+        Kind::Directory => "drwxrwxrwx".to_owned(),
+        Kind::Symlink => "lrwxrwxrwx".to_owned(),
+        Kind::Special(letter) => format!("{letter}rw-rw-rw-"),
+    };
+    let owner = if options.has("n") { "0" } else { "root" };
+    let size = if options.has("h") { format!("{:>7}", human_size(info.size)) } else { format!("{:9}", info.size) };
+    let time = time(options, info);
+    let format = match Time::now().seconds.saturating_sub(time.seconds) {
+        _ if options.has("full-time") => "%F %T %z",
+        -900..HALF_YEAR => "%b %e %H:%M",
+        _ => "%b %e  %Y",
+    };
+    let date = Zone::from_environment(context).unwrap_or_default().format(format, time)?;
+    Ok(format!("{mode} {:4} {owner:8} {owner:8} {size} {date} ", info.links))
+}
+
+fn print_columns(context: &Context<'_>, cells: &[String], width: usize, is_by_row: bool) -> io::Result<()> {
+    let cell_width = cells.iter().map(|cell| cell.chars().count() + 2).max().unwrap_or(1);
+    let columns = (width / cell_width).clamp(1, cells.len().max(1));
+    let rows = cells.len().div_ceil(columns);
+    for row in 0..rows {
+        let index = |column| if is_by_row { row * columns + column } else { column * rows + row };
+        let cells = (0..columns).filter_map(|column| cells.get(index(column)));
+        context.print(cells.map(|cell| format!("{cell:cell_width$}")).collect::<String>().trim_end())?;
     }
-    format!("{value:.1}T")
+    Ok(())
 }

@@ -1,107 +1,57 @@
 //! The applets, which are the commands other than the shell. Each is a function of its arguments and three streams.
 
+mod awk;
+mod base64;
+mod checksum;
+mod compare;
+mod context;
+mod copy;
 mod curl;
 mod cut;
 mod date;
+mod dd;
+mod du;
+mod dump;
 mod echo;
 mod env;
+mod envsubst;
+mod expr;
 mod files;
+mod find;
+mod format;
+mod fs;
 mod grep;
+mod gzip;
 mod head;
 mod identity;
+mod lines;
+mod links;
 mod listing;
+mod modes;
 mod names;
 mod nc;
 mod net;
-mod pattern;
+pub(crate) mod regex;
 mod sed;
+mod seq;
 pub(crate) mod sleep;
 mod sort;
+mod stat;
 mod tail;
+mod tar;
 mod test;
 mod text;
 mod tr;
+mod uniq;
+mod walk;
 mod wget;
+mod xargs;
 
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
+
+pub(crate) use context::Context;
 
 use crate::shell::Shell;
-use crate::stream::Stream;
-
-/// The arguments, streams and shell of a running applet.
-pub(crate) struct Context<'a> {
-    /// The arguments, starting with the applet's name.
-    pub(crate) args: &'a [String],
-    pub(crate) input: Stream,
-    pub(crate) output: Stream,
-    pub(crate) shell: &'a mut Shell,
-}
-
-impl<'a> Context<'a> {
-    /// Returns the arguments without the applet's name.
-    fn operands(&self) -> &'a [String] {
-        &self.args[1..]
-    }
-
-    /// Prints an error message prefixed with the applet's name.
-    fn print_error(&self, message: impl std::fmt::Display) {
-        // Flush first to keep the order for a reader of both stdout and stderr.
-        let _ = self.output.clone().flush();
-        let _ = writeln!(self.shell.fds.stream(2), "{}: {message}", self.args[0]);
-    }
-
-    /// Reads a whole file, or standard input if the name is `-`.
-    fn read(&mut self, name: &str) -> io::Result<Vec<u8>> {
-        let mut bytes = Vec::new();
-        self.open(name)?.read_to_end(&mut bytes)?;
-        Ok(bytes)
-    }
-
-    fn open(&self, name: &str) -> io::Result<Stream> {
-        if matches!(name, "-" | "/dev/stdin") {
-            return Ok(self.input.clone());
-        }
-        if name == "/dev/null" {
-            return Ok(Stream::Null);
-        }
-        let path = self.shell.path(name);
-        if path.is_dir() {
-            return Err(io::ErrorKind::IsADirectory.into());
-        }
-        let file = std::fs::File::open(path)?;
-        Ok(Stream::Input(std::rc::Rc::new(std::cell::RefCell::new(io::BufReader::new(file)))))
-    }
-
-    /// Creates or truncates a file, or returns standard output if the name is `-`.
-    fn create(&self, name: &str) -> io::Result<Stream> {
-        Ok(match name {
-            "-" | "/dev/stdout" => self.output.clone(),
-            "/dev/stderr" => self.shell.fds.stream(2),
-            "/dev/null" => Stream::Null,
-            _ => Stream::Output(std::rc::Rc::new(std::fs::File::create(self.shell.path(name))?)),
-        })
-    }
-
-    /// Calls `each` with the contents of every named file, or of standard input if none is named. Returns status 1 if a
-    /// file cannot be read.
-    fn for_each_file(
-        &mut self,
-        names: &[&str],
-        mut each: impl FnMut(&mut Context<'_>, &str, Vec<u8>) -> io::Result<()>,
-    ) -> Result<i32, Failure> {
-        let mut status = 0;
-        for name in if names.is_empty() { &["-"] } else { names } {
-            match self.read(name) {
-                Ok(bytes) => each(self, name, bytes)?,
-                Err(error) => {
-                    self.print_error(format_args!("{name}: {}", strerror(&error)));
-                    status = 1;
-                }
-            }
-        }
-        Ok(status)
-    }
-}
 
 /// The reason that an applet failed.
 #[derive(Debug)]
@@ -112,6 +62,28 @@ pub(crate) enum Failure {
     Interrupted(i32),
     /// The reader closed the applet's output.
     Closed,
+}
+
+impl Failure {
+    /// Replaces the exit status of an error message.
+    fn with_status(self, status: i32) -> Failure {
+        if let Failure::Message(_, message) = self { Failure::Message(status, message) } else { self }
+    }
+
+    /// Prefixes an error message with the name of a file.
+    fn about(self, name: &str) -> Failure {
+        if let Failure::Message(status, message) = self {
+            Failure::Message(status, format!("{name}: {message}"))
+        } else {
+            self
+        }
+    }
+}
+
+impl From<&str> for Failure {
+    fn from(message: &str) -> Failure {
+        Failure::Message(1, message.to_owned())
+    }
 }
 
 impl From<io::Error> for Failure {
@@ -140,49 +112,93 @@ pub(crate) type Applet = fn(&mut Context<'_>) -> Status;
 /// All applets, sorted by name. `sh` is the shell itself.
 static APPLETS: &[(&str, Applet)] = &[
     ("[", test::run),
+    ("arch", identity::arch),
+    ("awk", awk::run),
+    ("base64", base64::run),
     ("basename", names::basename),
     ("cat", text::cat),
-    ("cp", files::cp),
+    ("chgrp", modes::chown),
+    ("chmod", modes::chmod),
+    ("chown", modes::chown),
+    ("cmp", compare::cmp),
+    ("cp", copy::cp),
     ("curl", curl::run),
     ("cut", cut::run),
     ("date", date::run),
+    ("dd", dd::run),
+    ("diff", compare::diff),
     ("dirname", names::dirname),
+    ("dos2unix", lines::dos2unix),
+    ("du", du::run),
     ("echo", echo::echo),
     ("egrep", grep::run),
     ("env", env::env),
+    ("envsubst", envsubst::run),
+    ("expr", expr::run),
     ("false", |_| Ok(1)),
     ("fgrep", grep::run),
+    ("find", find::run),
+    ("fold", lines::fold),
     ("grep", grep::run),
+    ("gunzip", gzip::run),
+    ("gzip", gzip::run),
     ("head", head::run),
+    ("hexdump", dump::hexdump),
     ("hostname", identity::hostname),
     ("id", identity::id),
+    ("install", copy::install),
     ("kill", builtin),
+    ("ln", links::ln),
     ("ls", listing::run),
+    ("md5sum", checksum::run),
     ("mkdir", files::mkdir),
-    ("mv", files::mv),
+    ("mktemp", files::mktemp),
+    ("mv", copy::mv),
     ("nc", nc::run),
+    ("nl", lines::nl),
+    ("nproc", identity::nproc),
     ("nslookup", net::nslookup),
+    ("od", dump::od),
+    ("paste", lines::paste),
     ("printenv", env::printenv),
     ("printf", echo::printf),
     ("pwd", builtin),
+    ("readlink", links::readlink),
+    ("realpath", links::realpath),
+    ("rev", lines::rev),
     ("rm", files::rm),
     ("rmdir", files::rmdir),
     ("sed", sed::run),
-    ("seq", text::seq),
+    ("seq", seq::run),
+    ("sha1sum", checksum::run),
+    ("sha256sum", checksum::run),
+    ("sha512sum", checksum::run),
+    ("shuf", lines::shuf),
     ("sleep", sleep::run),
-    ("sort", sort::sort),
+    ("sort", sort::run),
+    ("stat", stat::run),
+    ("sync", files::sync),
+    ("tac", lines::tac),
     ("tail", tail::run),
+    ("tar", tar::run),
     ("tee", text::tee),
     ("test", test::run),
     ("touch", files::touch),
     ("tr", tr::run),
     ("true", |_| Ok(0)),
+    ("truncate", files::truncate),
     ("uname", identity::uname),
-    ("uniq", sort::uniq),
+    ("uniq", uniq::run),
+    ("unlink", files::unlink),
+    ("usleep", sleep::usleep),
     ("wc", text::wc),
     ("wget", wget::run),
     ("which", env::which),
     ("whoami", identity::whoami),
+    ("xargs", xargs::run),
+    ("xxd", dump::xxd),
+    ("yes", lines::yes),
+    ("zcat", gzip::run),
 ];
 
 /// Returns the applet with the given name.
@@ -201,11 +217,11 @@ pub(crate) const CLOSED: i32 = 141;
 /// Runs an applet in the shell and returns its exit status.
 pub(crate) fn run(applet: Applet, shell: &mut Shell, args: &[String]) -> i32 {
     let (input, output) = (shell.fds.stream(0), shell.fds.stream(1));
-    let mut context = Context { args, input, output, shell };
+    let mut context = Context { args, input, output, shell, has_failed: false.into() };
     let outcome = applet(&mut context);
     let flushed = context.output.flush();
     match outcome {
-        Ok(status) if flushed.is_ok() => status,
+        Ok(status) if flushed.is_ok() && !context.has_failed.get() => status,
         Ok(status) => status.max(1),
         Err(Failure::Interrupted(status)) => status,
         Err(Failure::Closed) => CLOSED,

@@ -17,6 +17,10 @@ pub(super) fn nslookup(context: &mut Context<'_>) -> Status {
         context
             .print_error(format_args!("ignoring the server {server}: lookups use the pod's resolver; set dnsConfig"));
     }
+    let is_type = |arg: &str| ["-type=", "-query=", "-q="].iter().any(|option| arg.starts_with(option));
+    if let Some(option) = context.operands().iter().find(|arg| arg.starts_with('-') && !is_type(arg)) {
+        return Err(format!("unrecognized option: {option}").into());
+    }
     let mut options = context.operands().iter().filter_map(|arg| arg.split_once('='));
     let kind = options.rfind(|(option, _)| matches!(*option, "-type" | "-query" | "-q"));
     let wants_ipv6 = match kind.map(|(_, kind)| kind) {

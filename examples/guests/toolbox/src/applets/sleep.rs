@@ -12,6 +12,13 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
     Ok(0)
 }
 
+/// `usleep MICROSECONDS`.
+pub(super) fn usleep(context: &mut Context<'_>) -> Status {
+    let [time] = context.operands() else { return Err("usage: usleep MICROSECONDS".into()) };
+    context.shell.pause(Some(Duration::from_micros(crate::cmdline::size(time)?))).map_err(Failure::Interrupted)?;
+    Ok(0)
+}
+
 /// Returns the sum of times such as `5`, `0.5`, `1m`, `2h` and `1d`, or `None` for `infinity`.
 pub(crate) fn duration(times: &[&str]) -> Result<Option<Duration>, String> {
     if times.is_empty() {

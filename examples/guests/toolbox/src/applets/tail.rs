@@ -1,145 +1,172 @@
-//! The `tail` applet, including following files as they grow.
+//! `tail`, including following files as they grow.
 
+use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::path::PathBuf;
 use std::time::Duration;
 
-use super::head::with_option_letter;
-use super::{Context, Failure, Status, strerror};
+use super::context::{CHUNK, read_line, read_up_to};
+use super::head::{LONG, heading, with_option_letter};
+use super::{Context, Failure, Status, fs};
 use crate::cmdline;
+use crate::stream::Stream;
 
 /// Default interval at which a followed file is polled.
 const PERIOD: Duration = Duration::from_millis(250);
 
-/// The position at which the output starts.
+/// The part of an input that is printed.
 #[derive(Clone, Copy)]
-enum Start {
-    LastLines(usize),
-    FromLine(usize),
-    LastBytes(usize),
-    FromByte(usize),
+struct Part {
+    count: u64,
+    counts_bytes: bool,
+    /// Whether the count is the position of the first line or byte, instead of the number of the last ones.
+    is_from_start: bool,
 }
 
 /// A file that is being followed.
 struct Followed<'a> {
     name: &'a str,
-    path: PathBuf,
-    /// The read position, or `None` while the file does not exist.
-    position: Option<u64>,
+    /// The open file and its identity, or `None` while it does not exist.
+    file: Option<(File, (u64, u64))>,
 }
 
-/// `tail [-n [+]LINES | -c [+]BYTES] [-f | -F] [-s SECONDS] [-q] [FILE…]`.
+/// `tail [-qv] [-n [+]LINES | -c [+]BYTES] [-f | -F] [-s SECONDS] [FILE…]`.
 pub(super) fn run(context: &mut Context<'_>) -> Status {
-    let args: Vec<String> = context.operands().iter().map(|arg| with_option_letter(arg)).collect();
-    let options = cmdline::parse(&args, "n:c:fFqvs:", &[("follow", 'f'), ("lines", 'n')])?;
-    let start = start(options.value("n"), options.value("c"))?;
-    let period = match options.value("s").map(str::parse::<f64>) {
-        None => PERIOD,
-        Some(Ok(seconds)) => Duration::try_from_secs_f64(seconds).map_err(|error| format!("-s: {error}"))?,
-        Some(Err(_)) => return Err(Failure::from("-s: needs a number of seconds".to_owned())),
-    };
-    let follows = options.has("f") || options.has("F");
-    let names = if options.operands.is_empty() { vec!["-"] } else { options.operands.clone() };
-    let has_headings = names.len() > 1 && !options.has("q");
-    let mut status = 0;
-    let mut followed = Vec::new();
-    let mut shown = None;
-    for name in &names {
-        let bytes = context.read(name);
-        if let Err(error) = &bytes {
-            context.print_error(format_args!("{name}: {}", strerror(error)));
-            status = 1;
-        }
-        let position = bytes.as_ref().ok().map(|bytes| bytes.len() as u64);
-        if let Ok(bytes) = &bytes {
-            heading(context, name, has_headings, &mut shown)?;
-            context.output.write_all(&bytes[start_offset(bytes, start)..])?;
+    let args = with_option_letter(context.operands());
+    let options = cmdline::parse(&args, "n:c:fFqvs:", &LONG)?;
+    let text = options.value("c").or(options.value("n")).unwrap_or("10");
+    let count = cmdline::size(text.trim_start_matches(['+', '-']))?;
+    let part = Part { count, counts_bytes: options.has("c"), is_from_start: text.starts_with('+') };
+    let period =
+        options.value("s").map_or(Some(PERIOD), crate::watch::seconds).ok_or("-s: needs a number of seconds")?;
+    let (mut followed, mut shown, mut follows_stream) = (Vec::new(), None, false);
+    for &name in options.inputs() {
+        let mut input = context.check(name, context.open(name));
+        let file = input.as_ref().and_then(|_| open_regular(context, name));
+        if let Some(input) = &mut input {
+            heading(context, &options, name, &mut shown)?;
+            match &file {
+                Some((file, _)) => print_file(context, file, part)?,
+                None => print_stream(context, input, part)?,
+            }
             context.output.flush()?;
         }
         // With -F, wait for a file that does not exist yet.
-        if follows && *name != "-" && (position.is_some() || options.has("F")) {
-            followed.push(Followed { name, path: context.shell.path(name), position });
+        if options.has_any("fF") && (file.is_some() || (input.is_none() && options.has("F"))) {
+            followed.push(Followed { name, file });
+        } else {
+            follows_stream |= options.has_any("fF") && input.is_some() && name != "-";
         }
     }
-    while !followed.is_empty() {
-        // `/dev/null` never grows, so only a signal ends this wait.
-        let pause = if names == ["/dev/null"] { None } else { Some(period) };
-        context.shell.pause(pause).map_err(Failure::Interrupted)?;
-        for file in &mut followed {
-            let appended = file.appended(options.has("F"))?;
-            if !appended.is_empty() {
-                heading(context, file.name, has_headings, &mut shown)?;
+    while follows_stream || !followed.is_empty() {
+        // A device such as `/dev/null` never grows, so only a signal ends that wait.
+        context
+            .shell
+            .pause((!followed.is_empty()).then_some(period.max(Duration::from_millis(10))))
+            .map_err(Failure::Interrupted)?;
+        for followed in &mut followed {
+            while let Some(appended) = followed.appended(context, options.has("F"))? {
+                heading(context, &options, followed.name, &mut shown)?;
                 context.output.write_all(&appended)?;
                 context.output.flush()?;
             }
         }
     }
-    Ok(status)
+    Ok(0)
+}
+
+fn open_regular(context: &Context<'_>, name: &str) -> Option<(File, (u64, u64))> {
+    let path = context.path(name).ok().filter(|_| !matches!(name, "-" | "/dev/stdin"))?;
+    let info = fs::info(&path, true).ok().filter(|info| info.kind == fs::Kind::File)?;
+    Some((File::open(path).ok()?, info.id))
 }
 
 impl Followed<'_> {
-    /// Returns the bytes appended since the last poll. A truncated file is read from the start.
-    fn appended(&mut self, by_name: bool) -> io::Result<Vec<u8>> {
-        let mut file = match File::open(&self.path) {
-            Ok(file) => file,
-            Err(_) if by_name => {
-                self.position = None;
-                return Ok(Vec::new());
+    /// Returns some of the bytes that were appended since the last poll. A truncated file is read from the start.
+    fn appended(&mut self, context: &Context<'_>, by_name: bool) -> io::Result<Option<Vec<u8>>> {
+        if let Some((file, _)) = &mut self.file {
+            if file.metadata()?.len() < file.stream_position()? {
+                file.rewind()?;
             }
-            // The file was removed. Other systems would keep it open; here no more data can arrive.
-            Err(_) => return Ok(Vec::new()),
-        };
-        let length = file.metadata()?.len();
-        let position = self.position.filter(|position| *position <= length).unwrap_or(0);
-        if length == position {
-            self.position = Some(position);
-            return Ok(Vec::new());
+            let appended = read_up_to(file, CHUNK as u64)?;
+            if !appended.is_empty() {
+                return Ok(Some(appended));
+            }
         }
-        file.seek(SeekFrom::Start(position))?;
-        let mut appended = Vec::new();
-        file.read_to_end(&mut appended)?;
-        self.position = Some(position + appended.len() as u64);
-        Ok(appended)
+        let is_new = |(_, id): &(File, _)| self.file.as_ref().is_none_or(|(_, known)| known != id);
+        match by_name.then(|| open_regular(context, self.name)).flatten().filter(is_new) {
+            Some(replacement) => {
+                self.file = Some(replacement);
+                self.appended(context, false)
+            }
+            None => Ok(None),
+        }
     }
 }
 
-fn heading<'a>(
-    context: &mut Context<'_>,
-    name: &'a str,
-    has_headings: bool,
-    shown: &mut Option<&'a str>,
-) -> io::Result<()> {
-    if has_headings && *shown != Some(name) {
-        let gap = if shown.is_some() { "\n" } else { "" };
-        writeln!(context.output, "{gap}==> {name} <==")?;
-        *shown = Some(name);
-    }
-    Ok(())
-}
-
-/// A constructor of `Start` from the count on the command line.
-type StartOf = fn(usize) -> Start;
-
-fn start(lines: Option<&str>, bytes: Option<&str>) -> Result<Start, String> {
-    let (text, kinds): (&str, [StartOf; 2]) = match bytes {
-        Some(bytes) => (bytes, [Start::FromByte, Start::LastBytes]),
-        None => (lines.unwrap_or("10"), [Start::FromLine, Start::LastLines]),
+/// Prints a part of a regular file without holding it in memory.
+fn print_file(context: &Context<'_>, mut file: &File, part: Part) -> Result<(), Failure> {
+    let length = file.metadata()?.len();
+    let start = match (part.counts_bytes, part.is_from_start) {
+        (true, true) => part.count.saturating_sub(1).min(length),
+        (true, false) => length.saturating_sub(part.count),
+        (false, true) => {
+            let (mut lines, mut start) = (io::BufReader::new(file), 0);
+            for _ in 1..part.count.min(length + 1) {
+                start += io::BufRead::skip_until(&mut lines, b'\n')? as u64;
+            }
+            start
+        }
+        (false, false) => start_of_last_lines(file, length, part.count)?,
     };
-    let kind = kinds[usize::from(!text.starts_with('+'))];
-    text.trim_start_matches(['+', '-']).parse().map(kind).map_err(|_| format!("invalid number '{text}'"))
+    file.seek(SeekFrom::Start(start))?;
+    context.copy(&mut file, &mut context.output.clone())
 }
 
-fn start_offset(bytes: &[u8], start: Start) -> usize {
-    let line_starts =
-        || std::iter::once(0).chain(bytes.iter().enumerate().filter(|(_, byte)| **byte == b'\n').map(|(at, _)| at + 1));
-    match start {
-        Start::LastBytes(count) => bytes.len().saturating_sub(count),
-        Start::FromByte(first) => first.saturating_sub(1).min(bytes.len()),
-        Start::FromLine(first) => line_starts().nth(first.saturating_sub(1)).unwrap_or(bytes.len()),
-        Start::LastLines(count) => {
-            let starts: Vec<usize> = line_starts().filter(|at| *at < bytes.len()).collect();
-            starts.len().checked_sub(count).map_or(0, |index| starts.get(index).copied().unwrap_or(bytes.len()))
+fn start_of_last_lines(mut file: &File, length: u64, mut count: u64) -> io::Result<u64> {
+    if count == 0 {
+        return Ok(length);
+    }
+    // A newline in the last byte starts no line.
+    let mut end = length.saturating_sub(1);
+    while end > 0 {
+        let start = file.seek(SeekFrom::Start(end.saturating_sub(CHUNK as u64)))?;
+        for (at, byte) in read_up_to(&mut file, end - start)?.iter().enumerate().rev() {
+            count -= u64::from(*byte == b'\n');
+            if count == 0 {
+                return Ok(start + at as u64 + 1);
+            }
+        }
+        end = start;
+    }
+    Ok(0)
+}
+
+fn print_stream(context: &Context<'_>, input: &mut Stream, part: Part) -> Result<(), Failure> {
+    let mut output = context.output.clone();
+    if part.is_from_start {
+        if part.counts_bytes {
+            context.copy(&mut input.take(part.count.saturating_sub(1)), &mut io::sink())?;
+        } else {
+            let mut line = 1;
+            while line < part.count && read_line(input, b'\n')?.is_some() {
+                line += 1;
+            }
+        }
+        return context.copy(input, &mut output);
+    }
+    let (mut held, mut total): (VecDeque<Vec<u8>>, u64) = (VecDeque::new(), 0);
+    let size = |piece: &Vec<u8>| if part.counts_bytes { piece.len() as u64 } else { 1 };
+    loop {
+        let piece = if part.counts_bytes { read_up_to(input, CHUNK as u64)? } else { input.read_line()? };
+        if piece.is_empty() {
+            break;
+        }
+        total += size(&piece);
+        held.push_back(piece);
+        while let Some(first) = held.pop_front_if(|first| total - size(first) >= part.count) {
+            total -= size(&first);
         }
     }
+    Ok(output.write_all(&held.make_contiguous().concat()[total.saturating_sub(part.count) as usize..])?)
 }

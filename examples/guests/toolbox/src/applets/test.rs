@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::fs::Metadata;
 use std::io::IsTerminal;
 
+use super::fs::{self, Kind};
 use super::{Context, Failure, Status};
 
 /// `test EXPRESSION`, `[ EXPRESSION ]`.
@@ -88,7 +89,7 @@ impl<'a> Test<'a, '_, '_> {
     }
 
     fn check(&self, operator: &str, operand: &str) -> Result<bool, String> {
-        let path = self.context.shell.path(operand);
+        let Ok(path) = self.context.path(operand) else { return Ok(operator == "-z") };
         let is = |check: fn(&Metadata) -> bool| path.metadata().is_ok_and(|meta| check(&meta));
         Ok(match operator {
             "-n" => !operand.is_empty(),
@@ -99,9 +100,13 @@ impl<'a> Test<'a, '_, '_> {
             "-d" => is(Metadata::is_dir),
             "-s" => is(|meta| meta.len() > 0),
             "-h" | "-L" => path.symlink_metadata().is_ok_and(|meta| meta.is_symlink()),
-            "-c" => operand == "/dev/null",
-            // These file types and mode bits do not exist in Husk's containers.
-            "-b" | "-p" | "-S" | "-u" | "-g" | "-k" => false,
+            "-c" => operand == "/dev/null" || fs::info(&path, true).is_ok_and(|info| info.kind == Kind::Special('c')),
+            "-b" | "-p" | "-S" => {
+                let letter = char::from(operator.as_bytes()[1].to_ascii_lowercase());
+                fs::info(&path, true).is_ok_and(|info| info.kind == Kind::Special(letter))
+            }
+            // WASI has no mode bits.
+            "-u" | "-g" | "-k" => false,
             "-t" => match operand {
                 "0" => std::io::stdin().is_terminal(),
                 "1" => std::io::stdout().is_terminal(),
@@ -115,7 +120,8 @@ impl<'a> Test<'a, '_, '_> {
     fn compare(&self, left: &str, operator: &str, right: &str) -> Result<bool, String> {
         let number = |text: &str| text.trim().parse::<i64>().map_err(|_| format!("{text}: bad number"));
         let numbers = || Ok::<Ordering, String>(number(left)?.cmp(&number(right)?));
-        let modified_at = |name: &str| self.context.shell.path(name).metadata().and_then(|meta| meta.modified()).ok();
+        let info = |name: &str| self.context.path(name).and_then(|path| fs::info(&path, true)).ok();
+        let files = || info(left).zip(info(right));
         Ok(match operator {
             "=" | "==" => left == right,
             "!=" => left != right,
@@ -127,9 +133,9 @@ impl<'a> Test<'a, '_, '_> {
             "-le" => numbers()?.is_le(),
             "-gt" => numbers()?.is_gt(),
             "-ge" => numbers()?.is_ge(),
-            "-nt" => modified_at(left) > modified_at(right),
-            "-ot" => modified_at(left) < modified_at(right),
-            "-ef" => self.context.shell.path(left) == self.context.shell.path(right),
+            "-nt" => files().is_some_and(|(left, right)| left.modified > right.modified),
+            "-ot" => files().is_some_and(|(left, right)| left.modified < right.modified),
+            "-ef" => files().is_some_and(|(left, right)| left.id == right.id),
             other => return Err(format!("{other}: unknown operator")),
         })
     }

@@ -1,155 +1,98 @@
-//! `cat`, `tee`, `wc`, `seq`.
+//! `cat`, `tee` and `wc`.
 
-use std::fs::OpenOptions;
-use std::io::{self, Read, Write};
-use std::rc::Rc;
+use std::io::{self, Write};
 
-use super::{Context, Failure, Status, strerror};
+use super::context::{chomp, for_each_chunk};
+use super::{Context, Status};
 use crate::cmdline;
-use crate::stream::Stream;
 
-/// `cat [-n] [FILE…]`. Input is written out immediately, so that the output can be followed.
+/// `cat [-nbsvteAET] [FILE…]`. Input is written out immediately, as with `-u`.
 pub(super) fn cat(context: &mut Context<'_>) -> Status {
-    let options = cmdline::parse(context.operands(), "nu", &[])?;
-    let names = if options.operands.is_empty() { vec!["-"] } else { options.operands.clone() };
-    let (mut status, mut number) = (0, 0);
-    for name in names {
-        let copied = context.open(name).and_then(|mut file| match options.has("n") {
-            true => copy_numbered(&mut file, &mut context.output, &mut number),
-            false => copy(&mut file, &mut context.output),
+    let options = cmdline::parse(context.operands(), "nbsvteAETu", &[])?;
+    if !options.has_any("nbsvteAET") {
+        return context.for_each_input(options.inputs(), &mut |context, name, input| {
+            for_each_chunk(input, &mut |chunk| {
+                context.output.write_all(chunk)?;
+                Ok(context.output.flush()?)
+            })
+            .map_err(|failure| failure.about(name))
         });
-        if let Err(error) = copied {
-            context.print_error(format_args!("{name}: {}", strerror(&error)));
-            status = 1;
-        }
     }
-    Ok(status)
-}
-
-/// Copies all input, flushing after each read.
-fn copy(from: &mut Stream, to: &mut Stream) -> io::Result<()> {
-    let mut buffer = vec![0; 16 * 1024];
-    loop {
-        match from.read(&mut buffer)? {
-            0 => return Ok(()),
-            count => to.write_all(&buffer[..count])?,
-        }
-        to.flush()?;
-    }
-}
-
-fn copy_numbered(from: &mut Stream, to: &mut Stream, number: &mut u64) -> io::Result<()> {
-    loop {
-        let line = from.read_line()?;
-        if line.is_empty() {
+    let (shows_controls, shows_tabs) = (options.has_any("vteA"), options.has_any("tAT"));
+    let (mut number, mut was_empty) = (0_u64, false);
+    context.for_each_line(options.inputs(), b'\n', &mut |context, line| {
+        let (body, mut text) = (chomp(line, b'\n'), Vec::new());
+        if std::mem::replace(&mut was_empty, body.is_empty()) && body.is_empty() && options.has("s") {
             return Ok(());
         }
-        *number += 1;
-        write!(to, "{number:6}\t")?;
-        to.write_all(&line)?;
-    }
+        if if options.has("b") { !body.is_empty() } else { options.has("n") } {
+            number += 1;
+            write!(text, "{number:6}\t")?;
+        }
+        for &byte in body {
+            if if byte == b'\t' { shows_tabs } else { shows_controls } {
+                text.extend(if byte.is_ascii() { &b""[..] } else { b"M-" });
+                let low = byte & 0x7f;
+                if low.is_ascii_control() { text.extend([b'^', low ^ 0x40]) } else { text.push(low) }
+            } else {
+                text.push(byte);
+            }
+        }
+        if body.len() < line.len() {
+            text.extend(if options.has_any("eAE") { &b"$\n"[..] } else { b"\n" });
+        }
+        Ok(context.output.write_all(&text)?)
+    })
 }
 
-/// `tee [-a] [FILE…]`.
+/// `tee [-ai] [FILE…]`. Signals never interrupt it, as with `-i`.
 pub(super) fn tee(context: &mut Context<'_>) -> Status {
-    let options = cmdline::parse(context.operands(), "ai", &[])?;
-    let mut status = 0;
-    let mut outputs = vec![context.output.clone()];
-    for name in &options.operands {
-        let path = context.shell.path(name);
-        let opened = match options.has("a") {
-            true => OpenOptions::new().append(true).create(true).open(path),
-            false => std::fs::File::create(path),
-        };
-        match opened {
-            Ok(file) => outputs.push(Stream::Output(Rc::new(file))),
-            Err(error) => {
-                context.print_error(format_args!("{name}: {}", strerror(&error)));
-                status = 1;
-            }
-        }
-    }
-    let mut buffer = vec![0; 16 * 1024];
-    loop {
-        let count = context.input.read(&mut buffer)?;
-        if count == 0 {
-            return Ok(status);
-        }
-        for output in &mut outputs {
-            output.write_all(&buffer[..count])?;
-        }
-    }
-}
-
-/// `wc [-lwcm] [FILE…]`.
-pub(super) fn wc(context: &mut Context<'_>) -> Status {
-    let options = cmdline::parse(context.operands(), "lwcm", &[])?;
-    let shows_all = !["l", "w", "c", "m"].iter().any(|flag| options.has(flag));
-    let names = options.operands.clone();
-    let mut total = [0; 4];
-    let print = |context: &mut Context<'_>, counts: &[usize; 4], name: &str| {
-        let columns: Vec<String> = [("l", 0), ("w", 1), ("m", 2), ("c", 3)]
-            .into_iter()
-            .filter(|(flag, _)| options.has(flag) || (shows_all && *flag != "m"))
-            .map(|(_, index)| counts[index].to_string())
-            .collect();
-        // A single count is not padded; several are aligned in columns.
-        let numbers = match &columns[..] {
-            [only] => only.clone(),
-            several => several.iter().map(|number| format!("{number:>9}")).collect::<Vec<_>>().join(" "),
-        };
-        let name = if names.is_empty() { String::new() } else { format!(" {name}") };
-        writeln!(context.output, "{numbers}{name}")
-    };
-    let status = context.for_each_file(&options.operands, |context, name, bytes| {
-        let text = String::from_utf8_lossy(&bytes);
-        let lines = bytes.iter().filter(|byte| **byte == b'\n').count();
-        let counts = [lines, text.split_whitespace().count(), text.chars().count(), bytes.len()];
-        total.iter_mut().zip(counts).for_each(|(total, count)| *total += count);
-        print(context, &counts, name)
+    let options = cmdline::parse(context.operands(), "ai", &[("append", 'a')])?;
+    let open = |name: &&'_ str| context.check(name, context.open_output(name, options.has("a")));
+    let mut files: Vec<_> = options.operands.iter().filter_map(|name| Some((name, open(name)?))).collect();
+    for_each_chunk(&mut context.input.clone(), &mut |chunk| {
+        files.retain_mut(|(name, file)| context.check(name, file.write_all(chunk)).is_some());
+        Ok(context.output.clone().write_all(chunk)?)
     })?;
-    if names.len() > 1 {
-        print(context, &total, "total")?;
-    }
-    Ok(status)
+    Ok(0)
 }
 
-/// `seq [-s SEPARATOR] [-w] [FIRST [STEP]] LAST`.
-pub(super) fn seq(context: &mut Context<'_>) -> Status {
-    // Negative numbers look like options, so accept options only at the start and as separate arguments.
-    let (mut separator, mut pads, mut rest) = ("\n".to_owned(), false, context.operands());
-    loop {
-        match rest {
-            [flag, value, more @ ..] if flag == "-s" => (separator, rest) = (value.clone(), more),
-            [flag, more @ ..] if flag == "-w" => (pads, rest) = (true, more),
-            [flag, more @ ..] if flag.len() > 2 && flag.starts_with("-s") => {
-                (separator, rest) = (flag[2..].to_owned(), more)
-            }
-            _ => break,
-        }
-    }
-    let number = |text: &String| text.parse::<f64>().map_err(|_| format!("invalid number '{text}'"));
-    let (first, step, last) = match rest {
-        [last] => (1.0, 1.0, number(last)?),
-        [first, last] => (number(first)?, 1.0, number(last)?),
-        [first, step, last] => (number(first)?, number(step)?, number(last)?),
-        _ => return Err(Failure::from("usage: seq [-s SEPARATOR] [-w] [FIRST [STEP]] LAST".to_owned())),
+/// `wc [-lwmcL] [FILE…]`.
+pub(super) fn wc(context: &mut Context<'_>) -> Status {
+    let options = cmdline::parse(context.operands(), "lwmcL", &[("lines", 'l'), ("words", 'w'), ("bytes", 'c')])?;
+    let is_shown = |flag: &str| if options.has_any("lwmcL") { options.has(flag) } else { "lwc".contains(flag) };
+    let print = |context: &Context<'_>, counts: [u64; 5], name: &str| -> io::Result<()> {
+        let shown = ["l", "w", "m", "c", "L"].into_iter().zip(counts).filter(|(flag, _)| is_shown(flag));
+        let width = if shown.clone().count() == 1 && options.operands.len() <= 1 { 0 } else { 9 };
+        let mut columns: Vec<String> = shown.map(|(_, count)| format!("{count:width$}")).collect();
+        columns.extend(options.operands.first().map(|_| name.to_owned()));
+        context.print(&columns.join(" "))
     };
-    if step == 0.0 {
-        return Err(Failure::from("the step must not be 0".to_owned()));
-    }
-    let decimals =
-        rest.iter().map(|text| text.split_once('.').map_or(0, |(_, digits)| digits.len())).max().unwrap_or(0);
-    let width = if pads { rest.iter().map(String::len).max().unwrap_or(0) } else { 0 };
-    let count = ((last - first) / step + 1e-9).floor();
-    let mut index = 0.0;
-    while index <= count {
-        let lead = if index == 0.0 { "" } else { &separator };
-        write!(context.output, "{lead}{:0width$.decimals$}", first + index * step)?;
-        index += 1.0;
-    }
-    if count >= 0.0 {
-        writeln!(context.output)?;
+    let mut total = [0; 5];
+    context.for_each_input(options.inputs(), &mut |context, name, input| {
+        let ([mut lines, mut words, mut letters, mut bytes, mut longest], mut column, mut is_in_word) =
+            ([0; 5], 0, false);
+        for_each_chunk(input, &mut |chunk| {
+            bytes += chunk.len() as u64;
+            for &byte in chunk {
+                let (is_space, starts_letter) = (matches!(byte, b' ' | b'\t'..=b'\r'), byte & 0xc0 != 0x80);
+                lines += u64::from(byte == b'\n');
+                words += u64::from(!std::mem::replace(&mut is_in_word, !is_space) && !is_space);
+                letters += u64::from(starts_letter);
+                column = match byte {
+                    b'\n' | b'\r' | 0x0c => 0,
+                    b'\t' => (column | 7) + 1,
+                    _ => column + u64::from(starts_letter && !byte.is_ascii_control()),
+                };
+                longest = longest.max(column);
+            }
+            Ok(())
+        })?;
+        total = [total[0] + lines, total[1] + words, total[2] + letters, total[3] + bytes, longest.max(total[4])];
+        Ok(print(context, [lines, words, letters, bytes, longest], name)?)
+    })?;
+    if options.operands.len() > 1 {
+        print(context, total, "total")?;
     }
     Ok(0)
 }

@@ -1,90 +1,76 @@
 //! `tr`.
 
-use std::io::{Read, Write};
+use std::io::Write;
 
-use super::{Context, Failure, Status};
+use super::context::for_each_chunk;
+use super::format::escape;
+use super::{Context, Status, regex};
 use crate::cmdline;
-use crate::shell::pattern::is_of_class;
 
-/// `tr [-cds] SET1 [SET2]`.
+/// `tr [-cds] SET1 [SET2]`. As in busybox, the sets consist of bytes.
 pub(super) fn run(context: &mut Context<'_>) -> Status {
-    let options = cmdline::parse(context.operands(), "cCds", &[])?;
-    let Some(first) = options.operands.first() else {
-        return Err(Failure::from("usage: tr [-cds] SET1 [SET2]".to_owned()));
+    let options =
+        cmdline::parse(context.operands(), "+cCds", &[("delete", 'd'), ("squeeze-repeats", 's')])?.at_most(2)?;
+    let mut first = set(options.required()?[0])?;
+    let second = set(options.operands.get(1).unwrap_or(&""))?;
+    if second.is_empty() && !options.has_any("ds") {
+        return Err("needs a second set, or -d or -s".into());
+    }
+    if options.has_any("cC") {
+        first = (0..=u8::MAX).filter(|byte| !first.contains(byte)).collect();
+    }
+    let mut table: Vec<Option<u8>> = (0..=u8::MAX).map(Some).collect();
+    for (index, byte) in first.iter().enumerate() {
+        // If the second set is shorter, its last character is repeated.
+        table[usize::from(*byte)] = (!options.has("d")).then(|| *second.get(index).or(second.last()).unwrap_or(byte));
+    }
+    let squeezed = match options.has("s") {
+        true if second.is_empty() => &first[..],
+        true => &second,
+        false => &[],
     };
-    let first = set(first);
-    let second: Vec<char> = options.operands.get(1).map(|text| set(text)).unwrap_or_default();
-    if second.is_empty() && !options.has("d") && !options.has("s") {
-        return Err(Failure::from("needs a second set, or -d or -s".to_owned()));
-    }
-    let is_complement = options.has("c") || options.has("C");
-    let is_in_first = |letter: char| first.contains(&letter) != is_complement;
-    let squeezed: &[char] = if second.is_empty() { &first } else { &second };
-    let mut bytes = Vec::new();
-    context.input.read_to_end(&mut bytes)?;
-    let mut text = String::new();
     let mut last = None;
-    for letter in String::from_utf8_lossy(&bytes).chars() {
-        if options.has("d") && is_in_first(letter) {
-            continue;
-        }
-        let mut new = letter;
-        if !options.has("d") && is_in_first(letter) {
-            // If the second set is shorter, its last character is repeated.
-            let index =
-                if is_complement { usize::MAX } else { first.iter().rposition(|known| *known == letter).unwrap_or(0) };
-            new = second.get(index).or(second.last()).copied().unwrap_or(letter);
-        }
-        let is_squeezed = if second.is_empty() { is_in_first(new) } else { squeezed.contains(&new) };
-        if options.has("s") && last == Some(new) && is_squeezed {
-            continue;
-        }
-        last = Some(new);
-        text.push(new);
-    }
-    context.output.write_all(text.as_bytes())?;
+    for_each_chunk(&mut context.input.clone(), &mut |chunk| {
+        let translated = chunk.iter().filter_map(|byte| table[usize::from(*byte)]);
+        let text: Vec<u8> =
+            translated.filter(|byte| last.replace(*byte) != Some(*byte) || !squeezed.contains(byte)).collect();
+        Ok(context.output.write_all(&text)?)
+    })?;
     Ok(0)
 }
 
-/// Expands a set such as `a-z`, `[:upper:]` or `\n` into its characters.
-fn set(text: &str) -> Vec<char> {
-    let letters: Vec<char> = text.chars().collect();
-    let mut set = Vec::new();
-    let mut at = 0;
-    while at < letters.len() {
-        if letters[at..].starts_with(&['[', ':'])
-            && let Some(end) = (at + 2..letters.len()).find(|end| letters[*end..].starts_with(&[':', ']']))
+/// Expands a set such as `a-z`, `[:upper:]` or `\n` into its bytes.
+fn set(text: &str) -> Result<Vec<u8>, String> {
+    let (mut rest, mut set) = (text.as_bytes(), Vec::new());
+    loop {
+        if let Some(after) = rest.strip_prefix(b"[:")
+            && let Some(end) = after.windows(2).position(|pair| pair == b":]")
         {
-            let class: String = letters[at + 2..end].iter().collect();
-            set.extend((0..128u8).map(char::from).filter(|letter| is_of_class(&class, *letter)));
-            at = end + 2;
+            set.extend((0..128).filter(regex::class(&after[..end]).ok_or_else(|| format!("{text}: unknown class"))?));
+            rest = &after[end + 2..];
             continue;
         }
-        let (low, after) = char_at(&letters, at);
-        at = after;
-        if letters.get(at) == Some(&'-') && at + 1 < letters.len() {
-            let (high, after) = char_at(&letters, at + 1);
-            set.extend(low..=high);
-            at = after;
-        } else {
-            set.push(low);
+        match rest {
+            [b'[', b'=', byte, b'=', b']', after @ ..] => {
+                set.push(*byte);
+                rest = after;
+                continue;
+            }
+            [b'[', _, b'*', b']' | b'0'..=b'9', ..] => return Err(format!("{text}: [CHAR*COUNT] is not supported")),
+            _ => {}
         }
+        let Some(low) = member(&mut rest) else { return Ok(set) };
+        let high =
+            if matches!(rest, [b'-', _, ..]) { rest.split_off_first().and_then(|_| member(&mut rest)) } else { None };
+        set.extend(low..=high.unwrap_or(low));
     }
-    set
 }
 
-/// Returns the possibly escaped character at an index, and the index after it.
-fn char_at(letters: &[char], at: usize) -> (char, usize) {
-    let ['\\', rest @ ..] = &letters[at..] else { return (letters[at], at + 1) };
-    let digits: String = rest.iter().take(3).take_while(|letter| letter.is_digit(8)).collect();
-    if let Ok(code) = u8::from_str_radix(&digits, 8) {
-        return (char::from(code), at + 1 + digits.len());
-    }
-    match rest.first() {
-        Some('n') => ('\n', at + 2),
-        Some('t') => ('\t', at + 2),
-        Some('r') => ('\r', at + 2),
-        Some(other) => (*other, at + 2),
-        None => ('\\', at + 1),
+/// Consumes a byte, which may be escaped.
+fn member(rest: &mut &[u8]) -> Option<u8> {
+    match rest.split_off_first()? {
+        b'\\' if rest.starts_with(b"-") => rest.split_off_first().copied(),
+        b'\\' => escape(rest).or(Some(b'\\')),
+        byte => Some(*byte),
     }
 }

@@ -112,7 +112,7 @@ impl<'a> Options<'a> {
         let not_a_number = || invalid("expected a proper numerical parameter");
         let mut value = || next().ok_or_else(|| invalid("requires parameter"));
         let time = |text| seconds(text).map(|time| Some(time).filter(|time| !time.is_zero())).ok_or_else(not_a_number);
-        let mut contents = |text: &str| match text.strip_prefix('@') {
+        let contents = |text: &str| match text.strip_prefix('@') {
             Some(file) => {
                 context.read(file).map_err(|error| CurlError::new(EXIT_READ, format!("{file}: {}", strerror(&error))))
             }
