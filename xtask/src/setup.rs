@@ -37,7 +37,7 @@ Debian's g++.
 
 Tests: cargo-nextest, kubectl 1.30 or newer and docker-registry are used from the PATH
 or else placed in ~/.cache/husk; Debian's iproute2, e2fsprogs, mount, util-linux, bsdutils,
-procps, systemd, curl, dnsmasq-base, mosquitto, mosquitto-clients and tmux are installed if a
+procps, systemd, bash, busybox, curl, dnsmasq-base, mosquitto, mosquitto-clients and tmux are installed if a
 program of theirs is missing. pip installs the Kubernetes client for Python into a virtual
 environment in ~/.cache/husk. Tests that need a program which cannot be obtained are
 skipped; under CI=true that is an error.",
@@ -59,6 +59,8 @@ const NEXTEST_VERSION: &str = "0.9.143";
 
 /// Programs that tests start, with their Debian packages.
 const TEST_PROGRAMS: &[(&str, &str)] = &[
+    ("bash", "bash"),
+    ("busybox", "busybox"),
     ("curl", "curl"),
     ("dnsmasq", "dnsmasq-base"),
     ("ip", "iproute2"),

@@ -41,6 +41,10 @@ pub const TMUX: Prerequisite = Prerequisite { name: "tmux", remedy: RUN_SETUP };
 pub const REGISTRY: Prerequisite = Prerequisite { name: "docker-registry", remedy: RUN_SETUP };
 /// The HTTP client.
 pub const CURL: Prerequisite = Prerequisite { name: "curl", remedy: RUN_SETUP };
+/// The shell and commands that the toolbox is compared with.
+pub const BUSYBOX: Prerequisite = Prerequisite { name: "busybox", remedy: RUN_SETUP };
+/// The shell that the toolbox is compared with when it is called as `bash`.
+pub const BASH: Prerequisite = Prerequisite { name: "bash", remedy: RUN_SETUP };
 /// The DNS server.
 pub const DNSMASQ: Prerequisite = Prerequisite { name: "dnsmasq", remedy: RUN_SETUP };
 /// The MQTT broker and its clients.
