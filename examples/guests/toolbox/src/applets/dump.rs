@@ -77,14 +77,13 @@ fn printable(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| if matches!(byte, b' '..=b'~') { char::from(*byte) } else { '.' }).collect()
 }
 
-/// `od [-bcdiosxv] [-t {c|d|o|u|x}[SIZE]] [-A {d|o|x|n}] [-j SKIP] [-N LENGTH] [-w[WIDTH]] [FILE…]`.
+/// `od [-bcdosxv] [-t {c|d|o|u|x}[SIZE]] [-A {d|o|x|n}] [-j SKIP] [-N LENGTH] [-w[WIDTH]] [FILE…]`.
 pub(super) fn od(context: &mut Context<'_>) -> Status {
-    let options = cmdline::parse(context.operands(), "bcdiosxvt:A:j:N:w::", &[])?;
+    let options = cmdline::parse(context.operands(), "bcdosxvt:A:j:N:w::", &[])?;
     let mut types = Vec::new();
     for (option, value) in &options.items {
-        let short = ["b", "c", "d", "i", "o", "s", "x"].iter().position(|known| known == option);
-        let text =
-            short.map(|index| ["o1", "c", "u2", "d4", "o2", "d2", "x2"][index]).or(value.filter(|_| option == "t"));
+        let short = ["b", "c", "d", "o", "s", "x"].iter().position(|known| known == option);
+        let text = short.map(|index| ["o1", "c", "u2", "o2", "d2", "x2"][index]).or(value.filter(|_| option == "t"));
         types.extend(match text.map(str::as_bytes) {
             None => None,
             Some(b"c") => Some((b'c', 1)),

@@ -17,9 +17,9 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
     let options = cmdline::parse(&args, "n:c:qv", &LONG[..4])?;
     let text = options.value("c").or(options.value("n")).unwrap_or("10");
     let count = cmdline::size(text.trim_start_matches(['-', '+']))?;
-    let mut shown = None;
+    let mut has_heading = false;
     context.for_each_input(options.inputs(), &mut |context, name, input| {
-        heading(context, &options, name, &mut shown)?;
+        heading(context, &options, name, &mut has_heading)?;
         match (options.has("c"), text.starts_with('-')) {
             (true, false) => context.copy(&mut input.take(count), &mut context.output.clone())?,
             (true, true) => {
@@ -46,15 +46,15 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
     })
 }
 
-/// Prints the heading of a file, if there are headings and `shown` is another file.
+/// Prints the heading of a file, if the options call for headings. A blank line follows an earlier file.
 pub(super) fn heading(
     context: &Context<'_>,
     options: &Parsed<'_>,
     name: &str,
-    shown: &mut Option<String>,
+    has_heading: &mut bool,
 ) -> io::Result<()> {
-    if options.last_of("qv").map_or(options.operands.len() > 1, |flag| flag == 'v') && shown.as_deref() != Some(name) {
-        let gap = if shown.replace(name.to_owned()).is_some() { "\n" } else { "" };
+    if options.last_of("qv").map_or(options.operands.len() > 1, |flag| flag == 'v') {
+        let gap = if std::mem::replace(has_heading, true) { "\n" } else { "" };
         context.print(&format!("{gap}==> {} <==", if name == "-" { "standard input" } else { name }))?;
     }
     Ok(())

@@ -10,6 +10,7 @@ mod curl;
 mod cut;
 mod date;
 mod dd;
+mod df;
 mod du;
 mod dump;
 mod echo;
@@ -126,6 +127,7 @@ static APPLETS: &[(&str, Applet)] = &[
     ("cut", cut::run),
     ("date", date::run),
     ("dd", dd::run),
+    ("df", df::run),
     ("diff", compare::diff),
     ("dirname", names::dirname),
     ("dos2unix", lines::dos2unix),

@@ -39,12 +39,14 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
     let part = Part { count, counts_bytes: options.has("c"), is_from_start: text.starts_with('+') };
     let period =
         options.value("s").map_or(Some(PERIOD), crate::watch::seconds).ok_or("-s: needs a number of seconds")?;
-    let (mut followed, mut shown, mut follows_stream) = (Vec::new(), None, false);
+    let (mut followed, mut has_heading, mut follows_stream) = (Vec::new(), false, false);
+    let mut shown = None;
     for &name in options.inputs() {
         let mut input = context.check(name, context.open(name));
         let file = input.as_ref().and_then(|_| open_regular(context, name));
         if let Some(input) = &mut input {
-            heading(context, &options, name, &mut shown)?;
+            heading(context, &options, name, &mut has_heading)?;
+            shown = Some(name);
             match &file {
                 Some((file, _)) => print_file(context, file, part)?,
                 None => print_stream(context, input, part)?,
@@ -66,7 +68,9 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
             .map_err(Failure::Interrupted)?;
         for followed in &mut followed {
             while let Some(appended) = followed.appended(context, options.has("F"))? {
-                heading(context, &options, followed.name, &mut shown)?;
+                if shown.replace(followed.name) != Some(followed.name) {
+                    heading(context, &options, followed.name, &mut has_heading)?;
+                }
                 context.output.write_all(&appended)?;
                 context.output.flush()?;
             }

@@ -1,0 +1,125 @@
+//! Tests of the applets where Debian's busybox is no reference, because it lacks the feature or WASI differs from Linux.
+
+mod common;
+
+use std::fs;
+
+use common::{check, toolbox};
+
+#[test]
+fn every_listed_applet_is_found() {
+    let dir = tempfile::tempdir().unwrap();
+    let run = toolbox(dir.path(), &["sh", "-c", "xargs which | wc -l"], &toolbox(dir.path(), &["--list"], "").stdout);
+    assert_eq!(run.stdout.trim(), toolbox(dir.path(), &["--list"], "").stdout.lines().count().to_string());
+}
+
+#[test]
+fn unknown_options_are_errors() {
+    // These treat every argument as an operand.
+    const WITHOUT_OPTIONS: [&str; 9] = ["[", "echo", "expr", "false", "printenv", "printf", "test", "true", "yes"];
+    let dir = tempfile::tempdir().unwrap();
+    for name in toolbox(dir.path(), &["--list"], "").stdout.lines().filter(|name| !WITHOUT_OPTIONS.contains(name)) {
+        let run = toolbox(dir.path(), &[name, "--no-such-option"], "");
+        assert!(run.code != Some(0) && !run.stderr.is_empty(), "{name}: {run:?}");
+    }
+}
+
+#[test]
+fn modes_and_owners_are_never_reported() {
+    check(&[
+        ("mkdir -p data/db && chown -R 1000:1000 data && chmod -R g+rwX data && echo prepared", "prepared\n", 0),
+        ("touch f; chmod -x f && chgrp app f && chown app: f && chown '1 2' f", "", 1),
+        ("touch f; chmod 600 f; stat -c %a f", "", 1),
+        ("touch f; stat -c %U f", "", 1),
+        ("touch f; find . -perm 600", "", 1),
+        ("touch f; find . ! -user root", "", 1),
+    ]);
+}
+
+#[test]
+fn extensions_of_other_builds_work() {
+    check(&[
+        (
+            "mkdir -p d/e; touch d/e/a.tmp d/b; find d -name '*.tmp' -delete; find d -type d -empty -delete; ls d",
+            "b\n",
+            0,
+        ),
+        ("touch a; find . -delete; ls; echo $?", "0\n", 0),
+        ("echo x > f; install -D -m 644 f etc/conf; install -d a/b; install f a/b; cat etc/conf a/b/f", "x\nx\n", 0),
+        ("mkdir -p d/tmp; touch d/a d/b.log d/tmp/c; tar c --exclude='*.log' --exclude tmp d | tar t", "d/\nd/a\n", 0),
+        ("echo x > f; echo f > list; tar czf a.tgz -T list; rm f; tar xf a.tgz; cat f", "x\n", 0),
+        ("mkdir a b; touch a/x b/y; tar c -C a x -C ../b y | tar t", "x\ny\n", 0),
+        ("mkdir d; echo k > d/a.c; echo k > d/b.h; grep -r --include='*.c' k d", "d/a.c:k\n", 0),
+        ("printf '2G\\n10K\\n3M\\n' | sort -h", "10K\n3M\n2G\n", 0),
+        ("printf 'a b\\nc\\n' | xargs -d '\\n' -n1; printf '1 2\\n3\\n' | xargs -L1", "a b\nc\n1 2\n3\n", 0),
+        ("seq 4 | sed -n '0~2p'; printf 'a\\na\\n' | sed '0,/a/s//b/'; seq 3 | sed 2q5", "2\n4\nb\na\n1\n2\n", 5),
+        (
+            "awk 'BEGIN { x = 2; x ^= 3; print x, -2^2, 2^3^2, 2**-1, sqrt(16), exp(0), log(1), atan2(0, -1) }'",
+            "8 -4 512 0.5 4 1 0 3.14159\n",
+            0,
+        ),
+        ("export A=1 B=2; echo '$A ${B} $C $' | envsubst; echo '$A $host' | envsubst '${A}'", "1 2  $\n1 $host\n", 0),
+        ("date -d 2024-03-01T12:00:00Z +%s; date -d '2024-03-01 14:00:00 +0200' +%s", "1709294400\n1709294400\n", 0),
+        ("date -d @951782400 '+%c %j'; date -d @-1 +%F", "Tue Feb 29 00:00:00 2000 060\n1969-12-31\n", 0),
+        ("echo é | sed 's/^.$/x/'; echo 010 | awk '{ print $1 + 1 }'", "x\n11\n", 0),
+    ]);
+}
+
+#[test]
+fn bad_input_fails_without_output() {
+    let scripts = [
+        "echo a | cut -f0",
+        "echo a | sed '/a/{p'",
+        "echo a | sed 's/a/\\U&/'",
+        "echo a | sed 's/a/\\1/'",
+        "echo a | sed -E 's/(a{999}){999}//'",
+        "echo '!!!!' | base64 -d",
+        "awk 'function f(n) { return f(n + 1) } BEGIN { f(0) }'",
+        "awk 'BEGIN { $1e9 = 1 }'",
+        "awk 'BEGIN { printf \"%999999d\", 1 }'",
+        "awk \"BEGIN { print $(printf '%5000s' | tr ' ' '(') }\"",
+        "awk 'BEGIN { IGNORECASE = 1 }'",
+        "touch f; tar cjf a.tbz f",
+        "TZ=CET-1CEST date",
+        "date 010100002020",
+        "hostname other",
+        "df .",
+    ];
+    check(&scripts.map(|script| (script, "", 1)));
+}
+
+#[test]
+fn regex_search_takes_linear_time() {
+    check(&[("printf '%5000s\\n' | tr ' ' a | grep -cE '(a*)*(a|aa)+b'", "0\n", 1)]);
+}
+
+#[test]
+fn tar_stays_inside_its_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut archive = tar::Builder::new(Vec::new());
+    for (name, target) in [("../up", ""), ("a/../../../up2", ""), ("link", ".."), ("link/through", "")] {
+        let mut header = tar::Header::new_gnu();
+        header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
+        header.as_old_mut().linkname[..target.len()].copy_from_slice(target.as_bytes());
+        header.set_entry_type(if target.is_empty() { tar::EntryType::Regular } else { tar::EntryType::Symlink });
+        header.set_size(0);
+        header.set_cksum();
+        archive.append(&header, &[][..]).unwrap();
+    }
+    fs::write(dir.path().join("a.tar"), archive.into_inner().unwrap()).unwrap();
+    let run = toolbox(dir.path(), &["sh", "-c", "mkdir out; tar xf a.tar -C out; echo $?; find . -type f"], "");
+    assert_eq!(run.stdout, "1\n./a.tar\n./out/link/through\n./out/up\n./out/up2\n");
+}
+
+#[test]
+fn tar_reads_pax_names() {
+    let (dir, name) = (tempfile::tempdir().unwrap(), "é".repeat(100));
+    let mut archive = tar::Builder::new(Vec::new());
+    archive.append_pax_extensions([("path", name.as_bytes())]).unwrap();
+    let mut header = tar::Header::new_ustar();
+    header.set_size(2);
+    archive.append_data(&mut header, "short", &b"x\n"[..]).unwrap();
+    fs::write(dir.path().join("a.tar"), archive.into_inner().unwrap()).unwrap();
+    assert_eq!(toolbox(dir.path(), &["tar", "-xmf", "a.tar"], "").code, Some(0));
+    assert_eq!(fs::read_to_string(dir.path().join(name)).unwrap(), "x\n");
+}
