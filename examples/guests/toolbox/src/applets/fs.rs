@@ -56,8 +56,17 @@ fn check(result: i32) -> io::Result<()> {
 }
 
 /// Returns the metadata of a file, or of the symlink itself unless `follows` is set.
-#[allow(clippy::unnecessary_cast, reason = "the field types depend on the target")]
 pub(super) fn info(path: &Path, follows: bool) -> io::Result<Info> {
+    let own = stat(path, false)?;
+    if !follows || own.kind != Kind::Symlink {
+        return Ok(own);
+    }
+    // For preview 2, wasi-libc reports the inode number of the symlink even when it follows it.
+    Ok(Info { id: stat(&resolve(path)?, false)?.id, ..stat(path, true)? })
+}
+
+#[allow(clippy::unnecessary_cast, reason = "the field types depend on the target")]
+fn stat(path: &Path, follows: bool) -> io::Result<Info> {
     let (path, mut stat) = (c_path(path)?, MaybeUninit::<libc::stat>::zeroed());
     let call = if follows { libc::stat } else { libc::lstat };
     // SAFETY: The path is terminated, the buffer has the right type, and all of its bit patterns are valid.

@@ -3,8 +3,8 @@
 use std::io::Write;
 use std::time::Duration;
 
-use super::{Context, Failure, Status, strerror};
-use crate::cmdline;
+use super::{Context, Failure, Status, fs, strerror};
+use crate::cmdline::{self, FLAG, VALUE};
 use crate::http::{Body, Error, Headers, Request, Response, TRUST_REMEDY, Url};
 use crate::watch::{Stop, Watch};
 
@@ -13,19 +13,34 @@ const MAX_REDIRECTS: usize = 10;
 /// Number of body bytes that are collected before they are written, so that a small download that fails has no output.
 const BUFFER_BYTES: usize = 64 * 1024;
 
-/// `wget [-q] [-O FILE] [-T SECONDS] [--spider] [--header LINE] [--post-data DATA] URL`.
+/// `wget [-qSc] [-O FILE | -P DIR] [-T SECONDS] [--spider] [--header LINE] [--post-data DATA | --post-file FILE] URL`.
+///
+/// It prints no progress, as with `-q`. As in busybox, it makes one attempt whatever `-t` allows. With `-c` it downloads
+/// the whole file again, as it would from a server without ranges.
 pub(super) fn run(context: &mut Context<'_>) -> Status {
     let long = [
-        ("spider", 'x'),
-        ("header", 'H'),
-        ("post-data", 'D'),
+        ("spider", FLAG),
+        ("header", VALUE),
+        ("post-data", VALUE),
+        ("post-file", VALUE),
+        ("server-response", 'S'),
+        ("user-agent", 'U'),
+        ("directory-prefix", 'P'),
+        ("continue", 'c'),
+        ("no-verbose", 'q'),
         ("timeout", 'T'),
         ("tries", 't'),
         ("quiet", 'q'),
         ("output-document", 'O'),
-        ("no-check-certificate", 'c'),
+        ("no-check-certificate", FLAG),
     ];
-    let options = cmdline::parse(context.operands(), "qSxcO:T:t:U:Y:H:D:", &long)?;
+    let options = cmdline::parse(context.operands(), "qScO:P:T:t:U:Y:n:", &long)?;
+    if let Some(letters) = options.values("n").find(|letters| *letters != "v") {
+        return Err(format!("unrecognized option: -n{letters}").into());
+    }
+    if options.value("Y").is_some_and(|proxy| proxy != "on") {
+        return Err("-Y: the node selects the proxy; configure it there".into());
+    }
     let [url] = &options.operands[..] else { return Err(Failure::from("usage: wget [-q] [-O FILE] URL".to_owned())) };
     let mut watch = Watch::new(context.shell);
     watch.idle = match options.value("T").map(str::parse::<u64>) {
@@ -34,9 +49,12 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
         Some(Err(_)) => return Err(Failure::from("-T: needs a number of seconds".to_owned())),
     };
     let mut headers = Headers::default();
-    options.values("H").for_each(|line| headers.add_line(line));
+    options.values("header").for_each(|line| headers.add_line(line));
     headers.add_default("User-Agent", options.value("U").unwrap_or("Wget"));
-    let body = options.value("D").map(|data| Body::Bytes(data.into()));
+    let body = match options.value("post-file") {
+        Some(name) => Some(Body::File(context.path(name)?)),
+        None => options.value("post-data").map(|data| Body::Bytes(data.into())),
+    };
     if body.is_some() {
         headers.add_default("Content-Type", "application/x-www-form-urlencoded");
     }
@@ -49,12 +67,17 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
     };
     for _ in 0..=MAX_REDIRECTS {
         let response = request.send(&mut watch).map_err(|error| failure(error, Some(&request.url)))?;
+        if options.has("S") {
+            context.print_note(&format!("  {}", response.status_line));
+            response.headers.0.iter().for_each(|(name, value)| context.print_note(&format!("  {name}: {value}")));
+        }
         match (response.code, response.redirect()) {
             (_, Some(location)) => request.redirect(location).map_err(|error| failure(error, None))?,
-            (200..=299, _) if options.has("x") => return Ok(0),
+            (200..=299, _) if options.has("spider") => return Ok(0),
             (200..=299, _) => {
                 let default = Some(request.url.file_name()).filter(|name| !name.is_empty()).unwrap_or("index.html");
-                return save(context, response, &request.url, options.value("O").unwrap_or(default), &mut watch);
+                let default = fs::join(options.value("P").unwrap_or("."), default);
+                return save(context, response, &request.url, options.value("O").unwrap_or(&default), &mut watch);
             }
             _ => return Err(Failure::from(format!("server returned error: {}", response.status_line))),
         }

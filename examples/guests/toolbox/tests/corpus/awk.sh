@@ -91,7 +91,7 @@ awk 'function d(n) { if (n == 0) return 0; return 1 + d(n-1) } BEGIN { print d(2
 ### arrays
 awk 'BEGIN { a[1,2] = 3; a["x"]; if ((1,2) in a) print "in"; for (k in a) n++; delete a["x"]; print n, length(a); delete a; print length(a) }'
 ### operators
-awk 'BEGIN { x = 2; x *= 4; x %= 5; print x, 1 - 1 - 1, 7 / 2, !0, !"a", 1 " " 2 + 3, x++ + ++x, 1 && 0 || 1; print and(12, 10), or(1, 2), xor(3, 1), lshift(1, 4), rshift(16, 2), int(-3.7) }'
+awk 'BEGIN { x = 2; x *= 4; x %= 5; print x, 1 - 1 - 1, 7 / 2, !0, !"a", 1 " " 2 + 3, x++ + ++x, (x && y || x); print and(12, 10), or(1, 2), xor(3, 1), lshift(1, 4), rshift(16, 2), int(-3.7) }'
 ### getline
 printf '1\n2\n3\n' > f
 awk 'BEGIN { while ((getline line < "f") > 0) s = s line; close("f"); getline < "f"; print s, $0, (getline x < "none") }'

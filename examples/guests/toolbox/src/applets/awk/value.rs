@@ -75,7 +75,7 @@ pub(super) struct Array {
 impl Array {
     const SIZES: [usize; 6] = [61, 251, 1021, 4093, 16381, 65521];
     /// Average number of entries in a bucket above which the table grows.
-    const MAX_LOAD: usize = 10;
+    const MAX_LOAD: usize = 8;
 
     pub(super) fn len(&self) -> usize {
         self.length
@@ -100,7 +100,7 @@ impl Array {
     pub(super) fn entry(&mut self, key: &[u8]) -> &mut Value {
         let (bucket, index) = self.find(key).unwrap_or_else(|| {
             self.length += 1;
-            if self.length.checked_div(self.buckets.len()).is_none_or(|load| load > Array::MAX_LOAD) {
+            if self.length > self.buckets.len() * Array::MAX_LOAD {
                 self.grow();
             }
             let bucket = self.bucket(key);

@@ -176,11 +176,9 @@ impl<'a> Editor<'a> {
                 }
                 b'w' => self.write_file(&command.text)?,
                 b'y' => self.line = transliterate(&self.line, &command.mapping),
-                b'b' | b't' | b'T' => {
-                    if command.letter == b'b' || std::mem::take(&mut self.has_substituted) == (command.letter == b't') {
-                        next = command.number;
-                    }
-                }
+                b'b' => next = command.number,
+                b't' if std::mem::take(&mut self.has_substituted) => next = command.number,
+                b'T' if !std::mem::take(&mut self.has_substituted) => next = command.number,
                 _ => {}
             }
             if let Some(substitution) = &command.substitution
