@@ -73,7 +73,7 @@ fn bad_input_fails_without_output() {
         "echo a | sed 's/a/\\U&/'",
         "echo a | sed 's/a/\\1/'",
         "echo a | sed -E 's/(a{999}){999}//'",
-        "echo '!!!!' | base64 -d",
+        "echo 'a-b_' | base64 -d",
         "awk 'function f(n) { return f(n + 1) } BEGIN { f(0) }'",
         "awk 'BEGIN { $1e9 = 1 }'",
         "awk 'BEGIN { printf \"%999999d\", 1 }'",

@@ -49,12 +49,11 @@ fn encode(input: &mut Stream, output: &mut Stream, width: usize) -> Result<(), F
 }
 
 fn decode(input: &mut Stream, output: &mut Stream, skips_garbage: bool) -> Result<(), Failure> {
-    let is_letter = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=".contains(byte);
+    // Like busybox, this skips bytes such as quotes. Skipping the letters of the URL-safe alphabet would corrupt the data.
+    let kept: &[u8] = if skips_garbage { b"+/=" } else { b"+/=-_" };
     let mut pending = Vec::new();
     for_each_chunk(input, &mut |chunk| {
-        pending.extend(
-            chunk.iter().filter(|byte| if skips_garbage { is_letter(byte) } else { !byte.is_ascii_whitespace() }),
-        );
+        pending.extend(chunk.iter().filter(|byte| byte.is_ascii_alphanumeric() || kept.contains(byte)));
         let (groups, mut bytes) = (pending.len() / 4, Vec::new());
         // Groups are decoded singly, because concatenated encodings have padding in the middle.
         let decoded = pending.chunks_exact(4).try_for_each(|group| ENGINE.decode_vec(group, &mut bytes));

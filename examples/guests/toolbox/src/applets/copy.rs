@@ -228,7 +228,7 @@ impl Copier<'_> {
             return if to.is_dir() { Ok(()) } else { std::fs::create_dir(to) };
         }
         let replaces = entry.info.kind == Kind::Symlink || self.options.has("remove-destination");
-        if replaces || (link.is_some() && self.options.has("f")) || (to.is_symlink() && !name.starts_with("/dev/")) {
+        if replaces || (link.is_some() && self.options.has("f")) || (self.recurses && to.is_symlink()) {
             fs::remove_if_present(to)?;
         }
         match (link, entry.info.kind) {

@@ -56,6 +56,9 @@ pub(super) fn rm(context: &mut Context<'_>) -> Status {
     let options = cmdline::parse(context.operands(), "rRfiv", &long)?;
     let names = if options.has("f") { &options.operands } else { options.required()? };
     for name in names {
+        // `rm -r link/` removes the symlink, and not the files behind it.
+        let is_symlink = |name: &&str| context.path(name).is_ok_and(|path| path.is_symlink());
+        let name = Some(name.trim_end_matches('/')).filter(is_symlink).unwrap_or(name);
         let error = match context.path(name).and_then(|path| fs::info(&path, false)) {
             Err(error) if options.has("f") && is_missing(&error) => continue,
             Err(error) => error,

@@ -47,10 +47,10 @@ fn sort(context: &Context<'_>) -> Status {
             lines.push(chomp(&line, terminator).to_vec());
         }
     }
-    let (breaks_ties, reverses, is_unique) = (!options.has_any("su"), options.has("r"), options.has("u"));
+    let (breaks_ties, reverses, is_unique) = (!options.has("s"), options.has("r"), options.has("u"));
+    let by_keys = |a: &[u8], b: &[u8]| keys.iter().map(|key| key.compare(a, b, separator)).find(|order| order.is_ne());
     let compare = |a: &Vec<u8>, b: &Vec<u8>| {
-        let order = keys.iter().map(|key| key.compare(a, b, separator)).find(|order| order.is_ne());
-        order.or(breaks_ties.then(|| if reverses { b.cmp(a) } else { a.cmp(b) })).unwrap_or(Ordering::Equal)
+        by_keys(a, b).or(breaks_ties.then(|| if reverses { b.cmp(a) } else { a.cmp(b) })).unwrap_or(Ordering::Equal)
     };
     if options.has("c") {
         let is_disorder = |order: Ordering| order.is_gt() || (is_unique && order.is_eq());
@@ -59,7 +59,7 @@ fn sort(context: &Context<'_>) -> Status {
         return Ok(i32::from(disorder.is_some()));
     }
     let mut lines = sorted(lines, &compare);
-    lines.dedup_by(|a, b| is_unique && compare(a, b).is_eq());
+    lines.dedup_by(|a, b| is_unique && by_keys(a, b).is_none());
     let name = options.value("o").unwrap_or("-");
     let mut output = context.create(name).map_err(about(name))?;
     for batch in lines.chunks(256) {

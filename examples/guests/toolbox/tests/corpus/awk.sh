@@ -116,3 +116,7 @@ awk '{ print ' </dev/null; echo $?; awk 1 none; echo $?; awk 'BEGIN { print 1/0 
 printf 'short\na much longer line\n' | awk 'length > 6 { print $(NF-1), $NF; for (i = NF; i > 0; i--) printf "%s%s", $i, (i > 1 ? OFS : ORS) }'
 ### regex-forms
 printf 'a/b\nAB\n12\n\n' | awk '/a\/b/ { print "slash" } $0 ~ /^[[:upper:]]{2}$/ { print "upper" } $0 !~ "[a-zA-Z]" && NF { print "digits" } !NF { print "empty" }'
+### hexadecimal-input
+echo 0100007F:1F90 | awk -F: '{ print ("0x" $2) + 0, 0x10 }'
+### literal-percent-and-backslash
+awk 'BEGIN { printf "%d%\n", 50; print "a\.b" }'; echo a.b axb | awk -v re='a\.b' '{ print ($1 ~ re), ($2 ~ re) }'

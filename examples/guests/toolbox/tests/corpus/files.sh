@@ -97,3 +97,5 @@ printf '# c\nA=1\nB=2\n' > .env; export $(grep -v '^#' .env | xargs); echo $A$B
 A=1; export B=2; f() { echo f; }; echo x | xargs sh -c 'echo "[$A][$B]"'; env sh -c 'echo "[$A]"'; echo x | xargs f; echo $?
 ### names
 basename /a/b.tar.gz .gz; basename -s .c a.c b.c; basename a/; basename -- -x; dirname /a/b/; dirname a; dirname /
+### symlink-operands
+echo 1 > t; echo 2 > s; ln -s t l; cp s l; cat t; cp l t; echo $?; cat t; mkdir d; touch d/f; ln -s d m; rm -r m/; ls . d

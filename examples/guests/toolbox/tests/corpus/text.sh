@@ -96,3 +96,7 @@ timeout -s KILL 1 sh -c 'until [ -e ready ]; do sleep 0.1; done'; echo $?
 timeout 1 awk 'BEGIN { while (1) n++ }'; echo $?
 ### unknown-options-fail
 for c in cat cp cut du grep head ln ls mkdir mv rm sed sort stat tail tar touch tr uniq wc xargs base64 gzip; do $c --no-such-option x y > /dev/null 2>&1 < /dev/null || echo "$c failed"; done
+### sed-escaped-delimiter
+echo a.b | sed 's.\..X.'; echo 'a|b' | sed -E 's|a\|b|X|'; printf '%s\n' 'a\b/c' | sed 's/[\/&]/\\&/g'
+### lenient-input
+echo a.log | grep -E '*.log'; echo '"aGk="' | base64 -d; printf '1 b\n1 a\n' | sort -nu

@@ -216,7 +216,8 @@ impl Awk<'_> {
         let mut next = || args.split_off_first().cloned().unwrap_or_default();
         let mut text = Vec::new();
         while let Some(&byte) = format.split_off_first() {
-            if byte != b'%' || format.is_empty() {
+            // As in busybox, a percent sign is a literal if no letter follows, as in `"%d%\n"`.
+            if byte != b'%' || !format.iter().any(|next| next.is_ascii_alphabetic() || *next == b'%') {
                 text.push(byte);
                 continue;
             }

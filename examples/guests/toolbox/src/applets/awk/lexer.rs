@@ -1,6 +1,7 @@
 //! The tokens of awk programs.
 
-use crate::applets::format::{escape, leading_number};
+use super::value;
+use crate::applets::format::escape;
 
 const KEYWORDS: &str = "BEGIN END break continue delete do else exit for func function getline if in next nextfile print printf return while";
 /// The operators and the punctuation. A symbol precedes its prefixes.
@@ -60,15 +61,10 @@ fn token(rest: &mut &[u8], previous: Option<&Token>) -> Option<Token> {
         _ => true,
     });
     Some(match *rest {
-        [b'"', ..] => Token::Text(unescape(delimited(rest)?, false)),
-        [b'/', ..] if !follows_operand => Token::Regex(unescape(delimited(rest)?, true)),
-        [b'0', b'x' | b'X', digit, ..] if digit.is_ascii_hexdigit() => {
-            *rest = &rest[2..];
-            let digits = str::from_utf8(take_while(rest, u8::is_ascii_hexdigit)).ok()?;
-            Token::Number(u64::from_str_radix(digits, 16).ok()? as f64)
-        }
+        [b'"', ..] => Token::Text(unescape(delimited(rest)?, Origin::String)),
+        [b'/', ..] if !follows_operand => Token::Regex(unescape(delimited(rest)?, Origin::Regex)),
         [b'0'..=b'9' | b'.', ..] => {
-            let (number, after) = leading_number(rest)?;
+            let (number, after) = value::parse(rest)?;
             *rest = after;
             Token::Number(number)
         }
@@ -112,18 +108,27 @@ fn delimited<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     }
 }
 
-/// Expands the escapes of a string or a regex. An unknown escape keeps its backslash, so that `"\."` works as a regex.
-pub(super) fn unescape(mut text: &[u8], is_regex: bool) -> Vec<u8> {
+/// The place where a text with escapes is written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    String,
+    Regex,
+    /// The option `-F`.
+    Separator,
+}
+
+/// Expands escapes. As in busybox, an unknown escape loses its backslash only in a string or an assignment.
+pub(super) fn unescape(mut text: &[u8], origin: Origin) -> Vec<u8> {
     let mut plain = Vec::new();
     while let Some(&byte) = text.split_off_first() {
         match (byte, text) {
             (b'\\', [b'"' | b'/', ..]) => {}
             (b'\\', [b'\n', after @ ..]) => text = after,
-            (b'\\', [kept @ (b'\\' | b'b'), after @ ..]) if is_regex => {
+            (b'\\', [kept @ (b'\\' | b'b'), after @ ..]) if origin == Origin::Regex => {
                 plain.extend([b'\\', *kept]);
                 text = after;
             }
-            (b'\\', _) => plain.push(escape(&mut text).unwrap_or(byte)),
+            (b'\\', _) => plain.extend(escape(&mut text).or((origin != Origin::String).then_some(byte))),
             _ => plain.push(byte),
         }
     }

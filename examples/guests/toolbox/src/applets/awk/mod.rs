@@ -86,7 +86,7 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
     let mut awk = Awk::new(context, &program, operands);
     let mut run = || {
         if let Some(separator) = options.value("F") {
-            awk.assign_argument(&format!("FS={separator}"))?;
+            awk.globals[FS].value = Value::text(&lexer::unescape(separator.as_bytes(), lexer::Origin::Separator));
         }
         for assignment in options.values("v") {
             if !awk.assign_argument(assignment)? {
@@ -144,7 +144,10 @@ impl<'a> Awk<'a> {
         };
         let Some((name, value)) = argument.split_once('=').filter(|(name, _)| is_name(name)) else { return Ok(false) };
         if let Some(index) = self.program.globals.iter().position(|global| global == name) {
-            self.set_variable(Variable::Global(index), Value::input(&lexer::unescape(value.as_bytes(), false)))?;
+            self.set_variable(
+                Variable::Global(index),
+                Value::input(&lexer::unescape(value.as_bytes(), lexer::Origin::String)),
+            )?;
         }
         Ok(true)
     }

@@ -38,7 +38,7 @@ impl Value {
         match self {
             Value::Unset => 0.0,
             Value::Number(number) => *number,
-            Value::Text(text) | Value::Input(text) => leading_number(text).map_or(0.0, |(number, _)| number),
+            Value::Text(text) | Value::Input(text) => parse(text).map_or(0.0, |(number, _)| number),
         }
     }
 
@@ -47,7 +47,7 @@ impl Value {
         match self {
             Value::Text(_) => None,
             Value::Input(text) => {
-                leading_number(text).filter(|(_, rest)| rest.trim_ascii().is_empty()).map(|(number, _)| number)
+                parse(text).filter(|(_, rest)| rest.trim_ascii().is_empty()).map(|(number, _)| number)
             }
             _ => Some(self.number()),
         }
@@ -59,6 +59,15 @@ impl Value {
             (number, _) => number != Some(0.0),
         }
     }
+}
+
+/// Returns the decimal or hexadecimal number at the start of a text, and the rest of the text.
+pub(super) fn parse(text: &[u8]) -> Option<(f64, &[u8])> {
+    let [b'0', b'x' | b'X', rest @ ..] = text.trim_ascii_start() else { return leading_number(text) };
+    let digits = rest.iter().map_while(|byte| char::from(*byte).to_digit(16));
+    let (number, length) =
+        digits.fold((0.0, 0), |(number, length), digit| (number * 16.0 + f64::from(digit), length + 1));
+    if length == 0 { leading_number(text) } else { Some((number, &rest[length..])) }
 }
 
 /// An associative array.

@@ -160,7 +160,8 @@ impl Parser<'_> {
             b"\\" => self.escape()?,
             b"^" if self.is_extended => Instruction::Anchor(Anchor::Start),
             b"$" if self.is_extended || self.is_at_branch_end() => Instruction::Anchor(Anchor::End),
-            b"*" | b"+" | b"?" if self.is_extended => return Err("nothing to repeat"),
+            // As in glibc, these repeat the empty string if nothing precedes them, so that `*.log` matches.
+            b"*" | b"+" | b"?" if self.is_extended => return Ok(Code::new()),
             _ => return Ok(letter.iter().copied().map(Instruction::Byte).collect()),
         }])
     }

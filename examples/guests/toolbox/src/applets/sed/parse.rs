@@ -233,7 +233,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Consumes the text up to a delimiter, and expands an escaped delimiter and the escapes of control characters.
+    /// Consumes the text up to a delimiter, and expands the escapes of control characters. As in busybox, an escaped
+    /// delimiter keeps its backslash in a pattern.
     fn until(&mut self, delimiter: char, is_pattern: bool) -> Result<Vec<u8>, String> {
         let mut text = Vec::new();
         let push = |text: &mut Vec<u8>, letter: char| text.extend(letter.encode_utf8(&mut [0; 4]).bytes());
@@ -243,7 +244,7 @@ impl<'a> Parser<'a> {
             match letter {
                 _ if letter == delimiter && bracket.is_none() => return Ok(text),
                 '\\' if self.consume(delimiter) => {
-                    if !is_pattern && delimiter == '&' {
+                    if if is_pattern { delimiter.is_ascii_punctuation() } else { delimiter == '&' } {
                         text.push(b'\\');
                     }
                     push(&mut text, delimiter);
