@@ -8,10 +8,6 @@ use super::Type::*;
 use super::security::SECURITY_CONTEXT;
 use super::{Object, field, object};
 
-const WORKING_DIR: Support = Partial(
-    "sets `PWD` and the initial directory that WASI reports; most guests still resolve relative paths against `/`",
-);
-
 pub(super) static CONTAINER: Object = object(
     "Container",
     &[
@@ -41,7 +37,7 @@ pub(super) static CONTAINER: Object = object(
         field("volumeDevices", List(&Object(&VOLUME_DEVICE)))
             .rejected("block devices cannot be given to a module; use volumeMounts"),
         field("volumeMounts", List(&Object(&VOLUME_MOUNT))),
-        field("workingDir", Str).with(WORKING_DIR),
+        field("workingDir", Str),
     ],
 );
 pub(super) static EPHEMERAL_CONTAINER: Object = object(
@@ -74,7 +70,7 @@ pub(super) static EPHEMERAL_CONTAINER: Object = object(
         field("volumeDevices", List(&Object(&VOLUME_DEVICE)))
             .rejected("block devices cannot be given to a module; use volumeMounts"),
         field("volumeMounts", List(&Object(&VOLUME_MOUNT))),
-        field("workingDir", Str).with(WORKING_DIR),
+        field("workingDir", Str),
     ],
 );
 pub(super) static ENV_VAR: Object =
