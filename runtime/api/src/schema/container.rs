@@ -3,7 +3,7 @@
 //! A plain `field` is fully supported. `warned` marks a field that has no effect, `warned_standalone` one that has no
 //! effect without an agent, and `rejected` one that is an error. `except` lists values that are exempt.
 
-use super::Support::{self, Partial, Warned};
+use super::Support::Warned;
 use super::Type::*;
 use super::security::SECURITY_CONTEXT;
 use super::{Object, field, object};

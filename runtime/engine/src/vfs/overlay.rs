@@ -12,7 +12,7 @@ use wasmtime_wasi::FsPerms;
 use wasmtime_wasi::filesystem::Dir;
 
 use super::namespace::Leaf;
-use super::walk::{Directory, Entry, Found, Route, View, open_child};
+use super::walk::{Directory, Entry, Found, Origin, Route, View, open_child};
 
 /// Name of a copy until it is complete.
 const PARTIAL_COPY: &str = ".husk-partial-copy";
@@ -53,7 +53,11 @@ impl View {
         let may_copy = intent != Intent::Read && self.namespace.image.is_some();
         let _copying = may_copy.then(|| self.namespace.copying.lock().unwrap_or_else(PoisonError::into_inner));
         let has_slash = path.ends_with('/');
-        match (self.walk(route, path, follow || (has_slash && intent == Intent::Read))?, intent) {
+        let mut found = self.walk(route, path, follow || (has_slash && intent == Intent::Read));
+        if intent == Intent::Read && route.origin == Origin::WorkingDir {
+            found = self.or_image_file(found, path, follow);
+        }
+        match (found?, intent) {
             (Found::Entry(entry), _) => self.prepare_entry(&entry, has_slash, intent),
             (Found::Leaf(_), _) if has_slash => Err(Errno::NOTDIR),
             (_, Intent::Create) => Err(Errno::EXIST),
@@ -65,6 +69,19 @@ impl View {
             (Found::Current(_) | Found::Pinned(_), Intent::RemoveFile) => Err(Errno::ISDIR),
             (Found::Current(_), Intent::RemoveDirectory) => Err(Errno::INVAL),
             _ => Err(Errno::BUSY),
+        }
+    }
+
+    /// Replaces a missing file with the image's file at the same path from the root. In release 1, descriptor 3 was the
+    /// root even if the image had a `WorkingDir`, and modules may rely on that to read their own files.
+    fn or_image_file(&self, found: Result<Found>, path: &str, follow: bool) -> Result<Found> {
+        let is_missing = match &found {
+            Ok(Found::Entry(entry)) => entry.kind().is_none(),
+            found => matches!(found, Err(Errno::NOENT)),
+        };
+        match is_missing.then(|| self.walk(&Route::confined(PathBuf::new()), path, follow)) {
+            Some(Ok(Found::Entry(entry))) if entry.lower == Some(FileType::RegularFile) => Ok(Found::Entry(entry)),
+            _ => found,
         }
     }
 

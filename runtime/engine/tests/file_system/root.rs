@@ -122,11 +122,12 @@ async fn devices_work() {
 async fn volume_with_a_nested_mount_conforms_to_wasi() {
     for topic in ["descriptors", "links", "listings", "offsets", "paths", "renames", "streams", "times"] {
         // A mount below the volume makes the engine resolve the volume's paths itself.
-        for nested in [None, Some("given/zz/nested")] {
-            let (given, other) = (tree(&["digits=0123456789\n"]), tree(&[]));
+        let nested = if topic == "listings" { "given/digits" } else { "given/nested" };
+        for nested in [None, Some(nested)] {
+            let (given, other) = (tree(&["digits=0123456789\n"]), tree(&["file="]));
             let mut config = config("inspector.p1");
             config.mounts.push(Mount::new(given.path(), "given", false));
-            config.mounts.extend(nested.map(|path| Mount::new(other.path(), path, false)));
+            config.mounts.extend(nested.map(|path| Mount::new(other.path().join("file"), path, false)));
             output(&config, &[topic]).await;
         }
     }
