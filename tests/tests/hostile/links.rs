@@ -32,7 +32,7 @@ fn guests_cannot_escape_their_directories() {
     let names = [
         Attack::new("up to the host's root", opens("../../../../../../../../../../etc/passwd")).exits(PERM),
         Attack::new("up through a directory", opens("a/../../../../../etc/passwd")).exits(NOENT),
-        Attack::new("a path from the host's root", opens("/etc/passwd")).exits(NOENT),
+        Attack::new("a path from the host's root", opens("/etc/passwd")).exits(PERM),
         Attack::new("the agent's socket", opens(&format!("{TO_AGENT}/husk.sock"))).exits(PERM),
         Attack::new("the agent's state", opens(&format!("{TO_AGENT}/data/state.redb"))).exits(PERM),
         Attack::new("a file beside the agent's", creates(&format!("{TO_AGENT}/mine"))).exits(PERM),
