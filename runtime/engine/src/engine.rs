@@ -29,7 +29,7 @@ use crate::remove::Scratch;
 use crate::scheduler::CpuScheduler;
 use crate::threads::Threads;
 use crate::ticker::Ticker;
-use crate::{buffers, devices, http, lifecycle, listing, proc_fd, random, root, sockets};
+use crate::{buffers, devices, http, lifecycle, random, root, sockets, vfs};
 
 /// Number of compiled modules in memory above which unused ones are evicted.
 const MAX_IDLE_PROGRAMS: usize = 64;
@@ -132,6 +132,8 @@ pub(crate) struct Inner {
     pub(crate) bounds: Bounds,
     ports: Ports,
     linkers: Linkers,
+    #[cfg_attr(not(feature = "network"), expect(dead_code))]
+    pub(crate) pools: http::Pools,
     cache: Option<Arc<Cache>>,
     compiler: Option<(Compiler, CodeConfig)>,
     /// Cancels the running compiler processes. Each compilation subscribes to it.
@@ -182,6 +184,7 @@ impl Engine {
         let failed = |error: wasmtime::Error| EngineError::Wasmtime(format!("{error:#}"));
         let wasm = wasmtime::Engine::new(&wasmtime_config(&config)).map_err(failed)?;
         let linkers = linkers(&wasm).map_err(failed)?;
+        let pools = http::Pools::new(&config);
         let cache = match &config.cache_dir {
             Some(directory) => {
                 #[cfg(feature = "compile")]
@@ -211,6 +214,7 @@ impl Engine {
             bounds: config.bounds,
             ports: Ports::default(),
             linkers,
+            pools,
             cache,
             compiler: config.compiler.map(|compiler| (compiler, code)),
             cancel_compilation: watch::Sender::new(()),
@@ -411,7 +415,7 @@ impl Engine {
         self.0.failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+    pub(crate) async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         let working = self.threads().spawn_blocking(work).await;
         working.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
     }
@@ -460,19 +464,21 @@ pub(crate) fn wasmtime_config(config: &EngineConfig) -> wasmtime::Config {
     wasm
 }
 
-fn linkers(engine: &wasmtime::Engine) -> wasmtime::Result<Linkers> {
+pub(crate) fn component_linker(engine: &wasmtime::Engine) -> wasmtime::Result<wasmtime::component::Linker<Guest>> {
     let mut component = wasmtime::component::Linker::<Guest>::new(engine);
     p2::add_to_linker_async(&mut component)?;
     component.allow_shadowing(true);
     sockets::add_to_linker(&mut component)?;
     http::add_to_linker(&mut component)?;
     buffers::add_to_components(&mut component)?;
-    listing::add_to_components(&mut component)?;
-    proc_fd::add_to_components(&mut component)?;
+    vfs::add_to_components(&mut component)?;
     crate::quota::components::add_to_linker(&mut component)?;
     lifecycle::add_to_components(&mut component)?;
     devices::add_to_components(&mut component)?;
+    Ok(component)
+}
 
+fn linkers(engine: &wasmtime::Engine) -> wasmtime::Result<Linkers> {
     let mut core = wasmtime::Linker::<Guest>::new(engine);
     p1::add_to_linker_async(&mut core, |guest: &mut Guest| &mut guest.wasi)?;
     core.allow_shadowing(true);
@@ -480,11 +486,10 @@ fn linkers(engine: &wasmtime::Engine) -> wasmtime::Result<Linkers> {
     core.func_wrap("wasi_snapshot_preview1", "proc_exit", |code: i32| -> wasmtime::Result<()> {
         Err(I32Exit(code).into())
     })?;
-    listing::add_to_modules(&mut core)?;
-    proc_fd::add_to_modules(&mut core)?;
+    vfs::add_to_modules(&mut core)?;
     crate::quota::modules::add_to_linker(&mut core)?;
     random::add_to_modules(&mut core)?;
     lifecycle::add_to_modules(&mut core)?;
     devices::add_to_modules(&mut core)?;
-    Ok(Linkers { core, component })
+    Ok(Linkers { core, component: component_linker(engine)? })
 }

@@ -5,6 +5,7 @@ mod backoff;
 mod dispatch;
 mod garbage;
 mod index;
+mod job_failures;
 mod observe;
 mod queue;
 mod tags;
@@ -19,6 +20,7 @@ use serde_json::Value;
 use self::backoff::Backoff;
 use self::garbage::Collector;
 use self::index::{Deletion, Entry, Index, Uid};
+use self::job_failures::JobFailures;
 use self::queue::{Item, Queue, Role, Timers};
 pub use self::task::{Failure, Task};
 use crate::kinds;
@@ -74,10 +76,13 @@ pub struct Manager {
     backoffs: BTreeMap<Item, Backoff>,
     /// Owner, sequence number and description of the failed pods that `backoffs` does not include yet.
     failed_pods: Vec<(Uid, u64, String)>,
+    job_failures: JobFailures,
     /// Wall-clock time at which the monotonic clock was zero.
     epoch: Option<Timestamp>,
     /// Objects that were waiting for a deadline when the wall clock jumped.
     clock_set: BTreeSet<Uid>,
+    /// Objects whose references have closed a cycle of owners that is not reported yet.
+    closed_cycles: BTreeSet<Uid>,
 }
 
 impl Manager {
@@ -93,7 +98,10 @@ impl Manager {
             let (role, uid) = &item;
             let Some(entry) = self.index.get(uid) else { continue };
             let reads = match role {
-                Role::Collect => self.collector(uid, entry).reads(),
+                Role::Collect => {
+                    let reads = self.collector(uid, entry).reads();
+                    reads.or_else(|| self.closed_cycles.contains(uid).then(|| vec![entry.target(uid)]))
+                }
                 Role::Reconcile if kinds::children(entry.kind).is_empty() => None,
                 Role::Reconcile => Some(dispatch::reads(&self.index, uid, entry)),
             };
@@ -127,7 +135,13 @@ impl Manager {
             return Plan::default();
         }
         if *role == Role::Collect {
-            return self.collector(uid, entry).plan(object, &loaded);
+            let has_cycle = self.closed_cycles.remove(uid) && self.index.owns_itself(uid);
+            let collector = self.collector(uid, entry);
+            let mut plan = collector.plan(object, &loaded);
+            if has_cycle {
+                collector.warn_about_cycle(&mut plan);
+            }
+            return plan;
         }
         let writes = adoption::claim(&self.index, entry, object, &loaded);
         if !writes.is_empty() {
@@ -135,7 +149,9 @@ impl Manager {
         }
         let blocked = self.backoffs.get(&task.item).and_then(|backoff| backoff.blocked(now.uptime));
         let context = Context { now: now.wall, create_error: blocked.map(|(_, reason)| reason) };
-        let result = dispatch::reconcile(&self.index, context, (entry.kind, object), &loaded, is_clock_set);
+        let backoff_end = self.job_failures.backoff_end(uid, now);
+        let result =
+            dispatch::reconcile(&self.index, context, (entry.kind, object), &loaded, is_clock_set, backoff_end);
         let mut plan = result.unwrap_or_else(|error| {
             let mut plan = Plan::default();
             plan.warning("FailedSync", format!("a stored object cannot be read: {error}; correct or delete it"));

@@ -10,6 +10,8 @@ mod curl;
 mod cut;
 mod date;
 mod dd;
+#[cfg(target_family = "wasm")]
+mod declaration;
 mod df;
 mod du;
 mod dump;
@@ -44,6 +46,7 @@ mod test;
 mod text;
 mod tr;
 mod uniq;
+mod user;
 mod walk;
 mod wget;
 mod xargs;
@@ -149,6 +152,7 @@ static APPLETS: &[(&str, Applet)] = &[
     ("hostname", identity::hostname),
     ("id", identity::id),
     ("install", copy::install),
+    ("id", user::id),
     ("kill", builtin),
     ("ln", links::ln),
     ("ls", listing::run),
@@ -201,6 +205,7 @@ static APPLETS: &[(&str, Applet)] = &[
     ("xxd", dump::xxd),
     ("yes", lines::yes),
     ("zcat", gzip::run),
+    ("whoami", user::whoami),
 ];
 
 /// Returns the applet with the given name.
