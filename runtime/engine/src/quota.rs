@@ -151,6 +151,13 @@ impl Quota {
         })
     }
 
+    /// Measures the directory, at the rate that guests are allowed, and returns its usage.
+    pub(crate) async fn measure_for_guest(self: &Arc<Self>, threads: &Handle) -> Option<u64> {
+        // A charge that cannot fit only causes the measurement.
+        self.charge_after_measuring(u64::MAX, threads).await.ok()?;
+        self.used()
+    }
+
     /// Charges `bytes`, and returns whether they fit.
     pub(crate) async fn charge(self: &Arc<Self>, bytes: u64, threads: &Handle) -> bool {
         self.try_charge(bytes) || self.charge_after_measuring(bytes, threads).await.unwrap_or(false)

@@ -15,6 +15,7 @@ mod namespace;
 mod operations;
 mod overlay;
 mod script;
+mod statfs;
 mod streams;
 mod walk;
 

@@ -200,6 +200,9 @@ pub(super) async fn set_times(
 }
 
 pub(super) async fn read_link(guest: &mut Guest, at: At) -> FsResult<String> {
+    if let Some(index) = super::statfs::index(guest, &at) {
+        return super::statfs::describe(guest, index).await;
+    }
     match resolve(guest, at, Intent::Read).await? {
         Target::At { dir, path, .. } => call!(Descriptor::Dir(dir), readlink_at(path)),
         Target::Leaf(_) | Target::Removed => Err(ErrorCode::Invalid.into()),

@@ -4,4 +4,5 @@ mod commands;
 mod mounts;
 mod root;
 mod support;
+mod toolbox_files;
 mod working_dir;
