@@ -3,9 +3,8 @@
 //! The applet is selected by the program name (`sleep 5`) or by the first argument (`toolbox sleep 5`). Without
 //! arguments, `toolbox` starts a shell, as the busybox image does.
 //!
-//! A Wasm instance has no child processes. Therefore applets run inside the shell, the stages of a pipeline run
-//! sequentially with the data in memory, subshells are copies of the shell's state, and `sleep` is the only background
-//! job.
+//! A Wasm instance has no child processes. Therefore applets run inside the shell, subshells are copies of the shell's
+//! state, and pipeline stages and background jobs are tasks that share one thread.
 
 mod applets;
 mod cmdline;
@@ -16,21 +15,26 @@ mod watch;
 
 use shell::Shell;
 
-/// Prefixes of the module's own file name, in any build. Any other program name that is not an applet is not found.
+/// Prefixes of the module's own file name, in any build. Any other program name must be an applet or a script.
 const OWN_NAMES: [&str; 2] = ["toolbox", "busybox"];
 
 fn main() {
     let mut args: Vec<String> = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned()).collect();
-    let called_as = args.first().map(|name| base_name(name).to_owned()).unwrap_or_default();
-    if applets::find(&called_as).is_none() && called_as != "sh" {
-        if !OWN_NAMES.iter().any(|name| called_as.starts_with(name)) {
+    let shell = Shell::from_environment();
+    let path = args.first().cloned().unwrap_or_default();
+    let called_as = base_name(&path);
+    if applets::find(called_as).is_some() || shell::program_name(called_as) == "sh" {
+        if shell::program_name(&path) != shell::program_name(called_as) {
+            args[0] = called_as.to_owned();
+        }
+    } else if !OWN_NAMES.iter().any(|name| called_as.starts_with(name)) {
+        if path.ends_with(".wasm") || shell.locate(&path).is_none() {
             eprintln!("{called_as}: not found");
             husk_guest::exit(127);
         }
+    } else {
         // Invoked by the module's name, so the first argument selects the applet.
-        if !args.is_empty() {
-            args.remove(0);
-        }
+        args.remove(0);
         match args.first().map(String::as_str) {
             None => args.push("sh".to_owned()),
             Some("--list") => {
@@ -40,9 +44,7 @@ fn main() {
             Some(_) => {}
         }
     }
-    let mut shell = Shell::from_environment();
-    let status = shell.main(&args);
-    husk_guest::exit(u8::try_from(status & 0xff).unwrap_or(255))
+    shell.main(args)
 }
 
 /// Returns the applet name for a path: `sleep` for both `/usr/bin/sleep` and `sleep.wasm`.

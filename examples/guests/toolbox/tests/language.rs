@@ -57,7 +57,7 @@ fn substitutions() {
         ("X=$(false); echo $?; X=1; echo $?", "1\n0\n", 0),
         ("X=1; echo $(X=2; echo $X) $X", "2 1\n", 0),
         ("echo `echo \\`echo deep\\``", "deep\n", 0),
-        ("echo $(exit 3) $?", "3\n", 0),
+        ("echo $(exit 3) $?", "0\n", 0),
         ("echo $((1+2*3)) $(( (1+2)*3 )) $((7/2)) $((-7%3)) $((1<<4|1))", "7 9 3 -1 17\n", 0),
         ("i=5; echo $((i+1)) $(($i*2)) $((i++)) $i $((i+=3)) $((i>8&&1))", "6 10 5 6 9 1\n", 0),
         ("echo $((2>1 ? 10 : 20)) $((0x10)) $((!5)) $((~0))", "10 16 0 -1\n", 0),
@@ -77,7 +77,7 @@ fn braces_and_file_names() {
             "a.txt b.txt d a.txt b.txt *.none *.txt *\n",
             0,
         ),
-        ("mkdir -p x/1 x/2; touch x/1/f x/2/g; echo x/*/? */", "x/1/f x/2/g x\n", 0),
+        ("mkdir -p x/1 x/2; touch x/1/f x/2/g; echo x/*/? */", "x/1/f x/2/g x/\n", 0),
         ("touch 'a b'; for f in *; do echo \"<$f>\"; done", "<a b>\n", 0),
         ("touch a; set -f; echo *", "*\n", 0),
         ("touch a; X='*'; echo $X \"$X\"", "a *\n", 0),
@@ -233,10 +233,10 @@ fn builtins() {
         ("printf 'a\\\\tb\\n' | { read -r x; echo \"$x\"; }", "a\\tb\n", 0),
         ("echo a:b:c | { IFS=: read x y z; echo $z$y$x; }", "cba\n", 0),
         ("read x < /dev/null; echo $?", "1\n", 0),
-        ("command -v echo sh cd; command -v nosuch; echo $?", "echo\nsh\ncd\n127\n", 0),
+        ("command -v echo sh cd; command -v nosuch; echo $?", "echo\n/bin/sh\ncd\n127\n", 0),
         ("type cd nosuch; echo $?", "cd is a shell builtin\n127\n", 0),
         ("cd /tmp; cd ..; pwd; cd - ", "/\n/tmp\n", 0),
-        ("cd /nowhere; echo $?", "1\n", 0),
+        ("cd /nowhere; echo $?", "2\n", 0),
         ("while getopts ab:c o; do echo \"$o ${OPTARG-}\"; done", "", 0),
         (
             "set -- -a -b val -cx rest; while getopts ab:c o; do echo \"$o ${OPTARG-}\"; done 2>/dev/null; shift $((OPTIND-1)); echo $1",
@@ -251,7 +251,7 @@ fn builtins() {
         ("/bin/echo a; /usr/bin/env true && echo b", "a\nb\n", 0),
         (
             "printf '#!/bin/sh\\necho \"$0 $1\"; exit 6' > s.sh; ./s.sh x; echo $?; sh s.sh y",
-            "./s.sh x\n6\n./s.sh y\n",
+            "./s.sh x\n6\ns.sh y\n",
             6,
         ),
     ]);
@@ -279,13 +279,8 @@ fn traps() {
         ("kill -9 $$; echo no", "", 137),
         ("trap x NOSUCH; echo $?", "1\n", 0),
         ("f() { trap 'echo f' TERM; kill $$; }; f; echo on", "f\non\n", 0),
-        // A stop signal interrupts one sleep: the next one, if none is in progress.
-        (
-            "trap 'stop=1' TERM; while [ -z \"$stop\" ]; do kill $$; sleep 1h; done; echo $?; sleep 0.01; echo $?",
-            "143\n0\n",
-            0,
-        ),
-        ("trap 'sleep 0.01; echo $?' TERM; kill $$; sleep 1h; echo $?", "0\n143\n", 0),
+        // Unlike a signal from the node, one from `kill` does not interrupt the next sleep.
+        ("trap 'echo t' TERM; kill $$; sleep 0.01; echo $?", "t\n0\n", 0),
         ("trap 'echo u' USR1; kill -USR1 $$; sleep 0.01; echo $?", "u\n0\n", 0),
         // A signal that arrives during a trap is handled after the trap ends.
         ("trap 'echo a; kill $$; echo b; trap - TERM' TERM; kill $$; echo no", "a\nb\n", 143),
@@ -293,24 +288,60 @@ fn traps() {
 }
 
 #[test]
-fn only_sleep_runs_in_the_background() {
+fn background_jobs() {
     check(&[
-        ("sleep 0.01 & wait; echo $? \"<$!>\"", "0 <>\n", 0),
+        ("sleep 0.01 & wait; echo $? $!", "0 2\n", 0),
         ("sleep 1h & echo $!; kill $!; wait; echo done", "2\ndone\n", 0),
         ("trap 'echo t; exit 3' TERM; sleep infinity & kill $$; wait; echo no", "t\n", 3),
-        ("echo a & echo no", "", 2),
-        ("(sleep 1; echo x) & echo no", "", 2),
+        ("trap 'kill 0' EXIT; sleep 1h & exit 4", "", 143),
+        ("sleep 1h & jobs; kill %1; jobs", "[1] 2 Running\n", 0),
+        ("yes > /dev/null & sleep 0.01; kill $!; wait $!", "", 143),
+        ("timeout 0.05 yes > /dev/null", "", 143),
+        ("timeout -k 0.05 0.05 sh -c 'trap \"\" TERM; sleep 1h'", "", 137),
+        ("echo a > f; tail -f f | awk '{ print $1 $1; exit }' > g & until [ -s g ]; do :; done; cat g; exit", "aa\n", 0),
     ]);
+}
+
+#[test]
+fn abandoned_job_is_reported() {
     let dir = tempfile::tempdir().unwrap();
-    let run = toolbox(dir.path(), &["sh", "-c", "server & wait"], "");
-    assert!(run.stderr.contains("background jobs aren't possible"), "{run:?}");
+    let run = toolbox(dir.path(), &["sh", "-c", "{ echo started; sleep 1h; echo no; } &"], "");
+    assert_eq!((run.stdout.as_str(), run.code), ("started\n", Some(0)));
+    assert!(run.stderr.contains("add `wait`"), "{run:?}");
+}
+
+#[test]
+fn server_job_answers_the_same_shell() {
+    let server = "echo hello | nc -lv -s 127.0.0.1 2> log & until grep -qs listening log; do sleep 0.01; done; \
+                  port=$(sed -n 's/.*:\\([0-9]*\\) \\.\\.\\./\\1/p' log)";
+    for client in ["nc 127.0.0.1 $port < /dev/null", "cat < /dev/tcp/127.0.0.1/$port"] {
+        check(&[(&format!("{server}; {client}; wait"), "hello\n", 0)]);
+    }
+}
+
+#[test]
+fn unsupported_syntax_is_an_error() {
+    check(&[
+        ("select x in a; do :; done; echo no", "", 2),
+        ("case a in @(a|b)) ;; esac; echo no", "", 2),
+        ("shopt -s globstar; echo no", "", 2),
+        ("set -k; echo no", "", 2),
+        ("exec {fd}> f; echo no", "", 2),
+        ("trap : DEBUG; echo no", "", 2),
+        ("echo ${x@P}; echo no", "", 2),
+        ("f() { local -n x=y; }; f; echo no", "", 2),
+        ("read -e x", "", 2),
+        ("yes | wc -l > /dev/null", "", 1),
+        ("x='eval $x'; eval $x", "", 2),
+        (&"{ ".repeat(5000), "", 2),
+    ]);
 }
 
 #[test]
 fn scripts_run_from_files_and_stdin() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("s"), "echo $0 $1 $#\n").unwrap();
-    assert_eq!(toolbox(dir.path(), &["sh", "s", "a", "b"], "").stdout, "./s a 2\n");
+    assert_eq!(toolbox(dir.path(), &["sh", "s", "a", "b"], "").stdout, "s a 2\n");
     assert_eq!(toolbox(dir.path(), &["sh"], "echo from input\nexit 4").code, Some(4));
     assert_eq!(toolbox(dir.path(), &[], "echo no name").stdout, "no name\n");
     assert_eq!(toolbox(dir.path(), &["sh", "-c", "echo $0 $1 $2", "name", "a", "b"], "").stdout, "name a b\n");

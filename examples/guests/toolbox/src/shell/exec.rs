@@ -1,226 +1,216 @@
-//! Lists, pipelines and compound commands.
+//! Lists and compound commands.
 
-use std::io::Read;
 use std::rc::Rc;
 
-use brush_parser::ast::{
-    AndOr, AndOrList, CaseClauseCommand, Command, CompoundCommand, CompoundList, CompoundListItem, ForClauseCommand,
-    IfClauseCommand, Pipeline, SeparatorOperator, WhileOrUntilClauseCommand,
-};
+use super::options::Options;
+use super::scheduler::{self, Boxed};
+use super::syntax::{Arm, Chain, Command, Kind, List, Part, Word};
+use super::{Flow, Function, Outcome, Shell, trap};
 
-use super::{Flow, Outcome, Shell, live, pattern};
-use crate::stream::Stream;
+/// Number of loop iterations after which the other tasks get a turn.
+const ITERATIONS_PER_TURN: u32 = 32;
 
 impl Shell {
-    pub(super) fn run_list(&mut self, list: &CompoundList) -> Outcome {
-        let mut status = 0;
-        for CompoundListItem(commands, separator) in &list.0 {
-            self.deliver_signals()?;
-            status = match separator {
-                SeparatorOperator::Sequence => self.run_and_or(commands)?,
-                SeparatorOperator::Async => self.run_in_background(commands)?,
-            };
-            self.status = status;
-            self.deliver_signals()?;
-        }
-        Ok(status)
+    pub(super) fn run_list<'a>(&'a mut self, list: &'a List) -> Boxed<'a, Outcome> {
+        Box::pin(async move {
+            let mut status = 0;
+            for chain in list {
+                self.handle_signals().await?;
+                if self.options.has(Options::NOEXEC) {
+                    break;
+                }
+                status = if chain.is_background { self.start_job(chain) } else { self.run_chain(chain).await? };
+                self.status = status;
+            }
+            self.handle_signals().await?;
+            Ok(status)
+        })
     }
 
-    fn run_and_or(&mut self, list: &AndOrList) -> Outcome {
-        let mut status = self.run_pipeline(&list.first, list.additional.is_empty())?;
-        for (index, next) in list.additional.iter().enumerate() {
-            let (pipeline, should_run) = match next {
-                AndOr::And(pipeline) => (pipeline, status == 0),
-                AndOr::Or(pipeline) => (pipeline, status != 0),
+    pub(super) async fn run_chain(&mut self, chain: &Chain) -> Outcome {
+        let mut status = 0;
+        for (index, pipeline) in chain.pipelines.iter().enumerate() {
+            if pipeline.needs_success.is_some_and(|needs_success| needs_success != (status == 0)) {
+                continue;
+            }
+            let is_condition = u32::from(pipeline.is_negated || index + 1 < chain.pipelines.len());
+            self.condition_depth += is_condition;
+            let outcome = match &pipeline.stages[..] {
+                [only] => self.run_command(only, false).await,
+                stages => Box::pin(self.run_stages(stages)).await,
             };
-            if should_run {
-                status = self.run_pipeline(pipeline, index + 1 == list.additional.len())?;
+            self.condition_depth -= is_condition;
+            status = outcome?;
+            // The commands inside these have already been checked.
+            let is_compound = matches!(&pipeline.stages[..], [only] if only.is_compound());
+            if pipeline.stages.len() == 1 && !is_compound {
+                self.special.pipe_status = vec![status];
+            }
+            status = if pipeline.is_negated { i32::from(status == 0) } else { status };
+            self.status = status;
+            self.handle_signals().await?;
+            if status != 0 && is_condition == 0 && !is_compound {
+                Box::pin(self.handle_failure(status)).await?;
             }
         }
         Ok(status)
     }
 
-    /// Runs a pipeline. Under `set -e`, only the last pipeline of a list, and only one without `!`, can exit the shell.
-    fn run_pipeline(&mut self, pipeline: &Pipeline, is_last: bool) -> Outcome {
-        let errexit_applies = is_last && !pipeline.bang;
-        let outcome = if errexit_applies {
-            self.run_stages(pipeline)
-        } else {
-            self.in_condition(|shell| shell.run_stages(pipeline))
-        };
-        let mut status = outcome?;
-        if pipeline.bang {
-            status = i32::from(status == 0);
+    /// Runs the `ERR` trap and applies `set -e`, unless the failed command is part of a condition.
+    async fn handle_failure(&mut self, status: i32) -> Result<(), Flow> {
+        if self.condition_depth > 0 {
+            return Ok(());
         }
         self.status = status;
-        if errexit_applies && status != 0 && self.options.errexit && self.condition_depth == 0 {
-            // A pending signal takes precedence.
-            self.deliver_signals()?;
-            return Err(Flow::Exit(status));
+        if let Some(action) = self.trap(trap::ERR).filter(|_| !self.process.is_in_trap.get()) {
+            self.run_trap(&action).await?;
         }
-        Ok(status)
+        if self.options.has(Options::ERREXIT) { Err(Flow::Exit(status)) } else { Ok(()) }
     }
 
-    fn run_stages(&mut self, pipeline: &Pipeline) -> Outcome {
-        if let [only] = &pipeline.seq[..] {
-            return self.run_command(only);
-        }
-        if live::is_streaming(&pipeline.seq) {
-            return self.run_streaming(&pipeline.seq);
-        }
-        let mut input = self.fds.stream(0);
-        let mut status = 0;
-        let mut last_failure = 0;
-        for (index, command) in pipeline.seq.iter().enumerate() {
-            let is_last = index + 1 == pipeline.seq.len();
-            let sink = Rc::default();
-            let output = if is_last { self.fds.stream(1) } else { Stream::Sink(Rc::clone(&sink)) };
-            status = self.in_subshell(|subshell| {
-                subshell.fds.open(0, input.clone());
-                subshell.fds.open(1, output);
-                subshell.run_command(command)
-            })?;
-            if status != 0 {
-                last_failure = status;
+    /// Runs a command. If `is_last` is set, the shell exits afterwards, so the command needs no subshell, receives the
+    /// shell's signals and need not restore descriptors.
+    pub(super) fn run_command<'a>(&'a mut self, command: &'a Command, is_last: bool) -> Boxed<'a, Outcome> {
+        Box::pin(async move {
+            self.line = command.line;
+            let first_substitution = self.substitution_fds.len();
+            let outcome = match &command.kind {
+                Kind::Simple(assignments, arguments) => {
+                    Box::pin(self.run_simple(assignments, arguments, &command.redirects, is_last)).await
+                }
+                _ => Box::pin(self.run_redirected(command, is_last)).await,
+            };
+            for number in self.substitution_fds.drain(first_substitution.min(self.substitution_fds.len())..) {
+                self.fds.replace(number, None);
             }
-            input = Stream::source(sink.take());
-        }
-        Ok(if self.options.pipefail { last_failure } else { status })
+            outcome
+        })
     }
 
-    pub(super) fn run_command(&mut self, command: &Command) -> Outcome {
-        match command {
-            Command::Simple(command) => self.run_simple(command),
-            Command::Compound(command, None) => self.run_compound(command),
-            Command::Compound(command, Some(redirects)) => {
-                self.with_redirects(&redirects.0, |shell| shell.run_compound(command))
+    async fn run_redirected(&mut self, command: &Command, is_last: bool) -> Outcome {
+        let Some(saved) = self.redirect(&command.redirects, is_last).await? else {
+            if command.is_compound() {
+                self.handle_failure(1).await?;
             }
-            Command::Function(definition) => {
-                self.functions.insert(definition.fname.value.clone(), Rc::new(definition.body.clone()));
+            return Ok(1);
+        };
+        let outcome = self.run_compound(&command.kind, is_last).await;
+        self.restore_descriptors(saved);
+        outcome
+    }
+
+    async fn run_compound(&mut self, kind: &Kind, is_last: bool) -> Outcome {
+        match kind {
+            Kind::Simple(..) => unreachable!("run_command runs simple commands"),
+            Kind::Group(list) => self.run_list(list).await,
+            Kind::Subshell(list) if is_last => self.run_list(list).await,
+            Kind::Subshell(list) => {
+                let mut subshell = Box::new(self.subshell());
+                let outcome = subshell.run_list(list).await;
+                self.join(subshell, outcome).await
+            }
+            Kind::If(branches) => {
+                for (condition, body) in branches {
+                    if self.run_condition(condition).await? == 0 {
+                        return self.run_list(body).await;
+                    }
+                }
                 Ok(0)
             }
-            Command::ExtendedTest(..) => Err(self.fatal("[[ is a bash extension and not supported: use [ ]")),
+            Kind::While { body, .. } | Kind::For { body, .. } | Kind::CountingFor(_, body) => {
+                self.loop_depth += 1;
+                let outcome = Box::pin(self.run_loop(kind, body)).await;
+                self.loop_depth -= 1;
+                outcome
+            }
+            Kind::Case(subject, arms) => Box::pin(self.run_case(subject, arms)).await,
+            Kind::Function(name, body) => {
+                self.functions.insert(name.clone(), Function { body: Rc::clone(body), is_exported: false });
+                Ok(0)
+            }
+            Kind::Arithmetic(expression) => Ok(i32::from(self.arithmetic(expression).await? == 0)),
+            Kind::Conditional(condition) => self.test(condition).await,
         }
     }
 
-    pub(super) fn run_compound(&mut self, command: &CompoundCommand) -> Outcome {
-        match command {
-            CompoundCommand::BraceGroup(group) => self.run_list(&group.list),
-            CompoundCommand::Subshell(subshell) => self.in_subshell(|shell| shell.run_list(&subshell.list)),
-            CompoundCommand::IfClause(command) => self.run_if(command),
-            CompoundCommand::WhileClause(command) => self.run_while(command, true),
-            CompoundCommand::UntilClause(command) => self.run_while(command, false),
-            CompoundCommand::ForClause(command) => self.run_for(command),
-            CompoundCommand::CaseClause(command) => self.run_case(command),
-            CompoundCommand::Arithmetic(_) | CompoundCommand::ArithmeticForClause(_) => {
-                Err(self.fatal("(( )) is a bash extension and not supported: use $(( ))"))
-            }
-            CompoundCommand::Coprocess(_) => Err(self.fatal("coproc is a bash extension and not supported")),
-        }
-    }
-
-    fn run_if(&mut self, command: &IfClauseCommand) -> Outcome {
-        if self.condition_succeeds(&command.condition)? {
-            return self.run_list(&command.then);
-        }
-        for branch in command.elses.iter().flatten() {
-            let should_run = match &branch.condition {
-                Some(condition) => self.condition_succeeds(condition)?,
-                None => true,
-            };
-            if should_run {
-                return self.run_list(&branch.body);
-            }
-        }
-        Ok(0)
-    }
-
-    fn run_while(
-        &mut self,
-        WhileOrUntilClauseCommand(condition, body, _): &WhileOrUntilClauseCommand,
-        continue_if: bool,
-    ) -> Outcome {
-        let mut status = 0;
-        self.in_loop(|shell| {
-            // The condition is part of the loop: it may `break`.
-            let continues = shell.condition_succeeds(condition)? == continue_if;
-            if continues {
-                status = shell.run_list(&body.list)?;
-            }
-            Ok(continues)
-        })?;
-        Ok(status)
-    }
-
-    fn run_for(&mut self, command: &ForClauseCommand) -> Outcome {
-        let values = match &command.values {
-            None => self.args.clone(),
-            Some(words) => {
-                let mut values = Vec::new();
-                for word in words {
-                    values.extend(self.expand_fields(&word.value)?);
-                }
-                values
-            }
-        };
-        let mut values = values.into_iter();
-        let mut status = 0;
-        self.in_loop(|shell| {
-            let Some(value) = values.next() else { return Ok(false) };
-            shell.assign(&command.variable_name, value)?;
-            status = shell.run_list(&command.body.list)?;
-            Ok(true)
-        })?;
-        Ok(status)
-    }
-
-    fn run_case(&mut self, command: &CaseClauseCommand) -> Outcome {
-        let value: Vec<char> = self.expand_text(&command.value.value)?.chars().collect();
-        for case in &command.cases {
-            for word in &case.patterns {
-                let pattern: Vec<char> = self.expand_pattern(&word.value)?.chars().collect();
-                if pattern::matches(&pattern, &value) {
-                    return case.cmd.as_ref().map_or(Ok(0), |list| self.run_list(list));
-                }
-            }
-        }
-        Ok(0)
-    }
-
-    fn condition_succeeds(&mut self, condition: &CompoundList) -> Result<bool, Flow> {
-        Ok(self.in_condition(|shell| shell.run_list(condition))? == 0)
-    }
-
-    fn in_condition(&mut self, body: impl FnOnce(&mut Shell) -> Outcome) -> Outcome {
+    async fn run_condition(&mut self, condition: &List) -> Outcome {
         self.condition_depth += 1;
-        let outcome = body(self);
+        let outcome = self.run_list(condition).await;
         self.condition_depth -= 1;
         outcome
     }
 
-    /// Calls `iteration` until it returns `false`, or until `break`, `return` or `exit` ends the loop.
-    fn in_loop(&mut self, mut iteration: impl FnMut(&mut Shell) -> Result<bool, Flow>) -> Result<(), Flow> {
-        self.loop_depth += 1;
-        let ended = loop {
-            match iteration(self) {
-                Ok(true) | Err(Flow::Continue(1)) => {}
-                Ok(false) | Err(Flow::Break(1)) => break Ok(()),
-                Err(Flow::Break(loops)) => break Err(Flow::Break(loops - 1)),
-                Err(Flow::Continue(loops)) => break Err(Flow::Continue(loops - 1)),
-                Err(stronger) => break Err(stronger),
+    async fn run_loop(&mut self, kind: &Kind, body: &List) -> Outcome {
+        let mut values = Vec::new();
+        if let Kind::For { words, .. } = kind {
+            for word in words {
+                values.extend(self.expand_fields(word).await?);
             }
-            if let Err(flow) = self.deliver_signals() {
-                break Err(flow);
+        }
+        let (mut values, mut status, mut is_first) = (values.into_iter(), 0, true);
+        loop {
+            let continues = match kind {
+                Kind::While { is_until, condition, .. } => {
+                    self.run_condition(condition).await.map(|status| (status == 0) != *is_until)
+                }
+                Kind::For { name, .. } if let Some(value) = values.next() => self.assign(name, value).map(|()| true),
+                Kind::CountingFor([start, condition, step], _) => {
+                    self.arithmetic(if std::mem::take(&mut is_first) { start } else { step }).await?;
+                    Ok(is_blank(condition) || self.arithmetic(condition).await? != 0)
+                }
+                _ => Ok(false),
+            };
+            let outcome = match continues {
+                Ok(true) => self.run_list(body).await,
+                Ok(false) => return Ok(status),
+                // The condition is part of the loop, so it may `break`.
+                Err(flow) => Err(flow),
+            };
+            status = match outcome {
+                Err(Flow::Break(1)) => return Ok(0),
+                Err(Flow::Continue(1)) => 0,
+                Err(Flow::Break(loops)) => return Err(Flow::Break(loops - 1)),
+                Err(Flow::Continue(loops)) => return Err(Flow::Continue(loops - 1)),
+                outcome => outcome?,
+            };
+            self.iterations = self.iterations.wrapping_add(1);
+            if self.iterations.is_multiple_of(ITERATIONS_PER_TURN) {
+                scheduler::yield_now().await;
+                self.wait_for_reader().await;
             }
-        };
-        self.loop_depth -= 1;
-        ended
+        }
     }
 
-    /// Reads the rest of a file descriptor as text.
-    pub(super) fn read_all(&mut self, number: i32) -> std::io::Result<String> {
-        let mut bytes = Vec::new();
-        self.fds.stream(number).read_to_end(&mut bytes)?;
-        Ok(String::from_utf8_lossy(&bytes).into_owned())
+    async fn run_case(&mut self, subject: &Word, arms: &[Arm]) -> Outcome {
+        let subject = self.expand_text(subject).await?;
+        let (mut status, mut falls_through) = (0, false);
+        for arm in arms {
+            let mut is_match = falls_through;
+            for word in &arm.patterns {
+                if !is_match {
+                    let pattern = self.expand_field(word).await?.pattern;
+                    is_match = self.matches(&pattern, &subject);
+                }
+            }
+            if is_match {
+                status = self.run_list(&arm.body).await?;
+                falls_through = arm.end == ";&";
+                if arm.end == ";;" {
+                    break;
+                }
+            }
+        }
+        Ok(status)
     }
+}
+
+impl Command {
+    /// Returns whether the command's status is that of a command inside it, in the same shell.
+    fn is_compound(&self) -> bool {
+        !matches!(self.kind, Kind::Simple(..) | Kind::Subshell(_) | Kind::Arithmetic(_) | Kind::Conditional(_))
+    }
+}
+
+fn is_blank(word: &[Part]) -> bool {
+    word.iter().all(|part| matches!(part, Part::Literal(text) if text.trim().is_empty()))
 }

@@ -1,15 +1,20 @@
 //! Assembly of fields, the arguments that a command receives, from the pieces of a word.
 
-/// A field under construction. `pattern` is the text with quoted characters escaped by backslashes.
+use super::expand::Place;
+
+/// The characters that are special in a pattern or in a regular expression.
+const SPECIAL: &str = "\\*?[]!^-.()+{}|$";
+
+/// A field under construction. `pattern` is the text with quoted special characters escaped by backslashes.
 #[derive(Debug, Default)]
-pub(crate) struct Field {
-    pub(crate) text: String,
-    pub(crate) pattern: String,
+pub(super) struct Field {
+    pub(super) text: String,
+    pub(super) pattern: String,
 }
 
 /// Collects the fields of a word.
 #[derive(Debug)]
-pub(crate) struct Fields {
+pub(super) struct Fields {
     done: Vec<Field>,
     current: Option<Field>,
     /// The characters that split the value of an expansion into fields, or `None` for no splitting.
@@ -19,12 +24,12 @@ pub(crate) struct Fields {
 }
 
 impl Fields {
-    pub(crate) fn new(separators: Option<String>) -> Fields {
+    pub(super) fn new(separators: Option<String>) -> Fields {
         Fields { done: Vec::new(), current: None, separators, ended_by_space: false }
     }
 
     /// Appends unquoted text from the script.
-    pub(crate) fn push_literal(&mut self, text: &str) {
+    pub(super) fn push_literal(&mut self, text: &str) {
         let field = self.current.get_or_insert_default();
         field.text.push_str(text);
         field.pattern.push_str(text);
@@ -32,11 +37,11 @@ impl Fields {
     }
 
     /// Appends quoted text. Even empty text creates a field.
-    pub(crate) fn push_quoted(&mut self, text: &str) {
+    pub(super) fn push_quoted(&mut self, text: &str) {
         let field = self.current.get_or_insert_default();
         field.text.push_str(text);
         for letter in text.chars() {
-            if !letter.is_alphanumeric() && letter != '/' {
+            if SPECIAL.contains(letter) {
                 field.pattern.push('\\');
             }
             field.pattern.push(letter);
@@ -44,8 +49,11 @@ impl Fields {
         self.ended_by_space = false;
     }
 
-    /// Appends the value of an unquoted expansion, which is subject to field splitting and globbing.
-    pub(crate) fn push_value(&mut self, value: &str) {
+    /// Appends the value of an expansion. Unless it is quoted, it is subject to field splitting and globbing.
+    pub(super) fn push(&mut self, value: &str, place: Place) {
+        if place == Place::Quoted {
+            return self.push_quoted(value);
+        }
         let Some(separators) = self.separators.clone() else {
             if !value.is_empty() {
                 self.push_literal(value);
@@ -70,8 +78,12 @@ impl Fields {
         }
     }
 
+    pub(super) fn is_splitting(&self) -> bool {
+        self.separators.is_some()
+    }
+
     /// Starts a new field, or appends a space if splitting is disabled.
-    pub(crate) fn next_field(&mut self) {
+    pub(super) fn next_field(&mut self) {
         if self.separators.is_some() {
             self.end_field();
         } else {
@@ -79,7 +91,7 @@ impl Fields {
         }
     }
 
-    pub(crate) fn finish(mut self) -> Vec<Field> {
+    pub(super) fn finish(mut self) -> Vec<Field> {
         self.end_field();
         self.done
     }

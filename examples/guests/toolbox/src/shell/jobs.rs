@@ -1,102 +1,83 @@
-//! Background jobs. Only sleeps are supported, because they need nothing but a clock.
+//! Background jobs.
 
-use std::time::{Duration, Instant};
+use std::rc::Rc;
 
-use brush_parser::ast::{AndOrList, Command, CommandPrefixOrSuffixItem as Item};
+use super::process::{self, CHLD, INT, KILL, Process, QUIT};
+use super::syntax::Chain;
+use super::{Shell, scheduler};
+use crate::stream::{Descriptors, Stream};
 
-use super::{Flow, Outcome, Shell};
-use crate::applets::sleep;
+/// Maximum number of jobs whose status is kept after they have ended.
+const MAX_ENDED_JOBS: usize = 256;
 
-/// A `sleep` in the background.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(super) struct Job {
-    /// The job's process ID, as reported by `$!`.
-    pub(super) id: u32,
-    /// The time at which the sleep ends, or `None` if it never does.
-    end: Option<Instant>,
+    pub(super) process: Rc<Process>,
+    /// The number in `%1`, or 0 once `wait` has returned the job's status.
+    pub(super) number: usize,
 }
 
-/// Process ID of the first job. The shell itself is 1.
-const FIRST_ID: u32 = 2;
+#[derive(Clone, Default)]
+pub(super) struct Jobs {
+    pub(super) all: Vec<Job>,
+    /// Index of the first job that this shell started. The earlier ones are those of its parent, for `$(jobs -p)`.
+    pub(super) first_own: usize,
+    /// `$!`.
+    pub(super) last_id: Option<u64>,
+}
+
+impl Jobs {
+    /// Returns the index of a job, given its process ID, `%NUMBER`, `%%` or `%+`.
+    pub(super) fn find(&self, text: &str) -> Option<usize> {
+        self.all.iter().rposition(|job| match text.strip_prefix('%') {
+            Some("" | "%" | "+") => job.number > 0,
+            Some(number) => job.number > 0 && number.parse() == Ok(job.number),
+            None => text.parse() == Ok(job.process.id),
+        })
+    }
+}
 
 impl Shell {
-    pub(super) fn run_in_background(&mut self, commands: &AndOrList) -> Outcome {
-        let Some(words) = simple_words(commands) else { return Err(self.no_background_jobs()) };
-        let mut args = Vec::new();
-        for word in words {
-            args.extend(self.expand_fields(word)?);
+    /// Starts a background job and returns status 0.
+    pub(super) fn start_job(&mut self, chain: &Rc<Chain>) -> i32 {
+        let (mut job, chain, owner) = (self.fork(None), Rc::clone(chain), Rc::clone(&self.process));
+        // POSIX specifies both for a shell without job control.
+        job.fds.open(0, Stream::Null);
+        job.process.ignored.set(job.process.ignored.get() | 1 << INT | 1 << QUIT);
+        let jobs = &mut self.jobs;
+        let mut ended = (jobs.first_own..jobs.all.len()).filter(|index| !jobs.all[*index].process.is_running());
+        if let Some(oldest) = ended.next().filter(|_| ended.count() >= MAX_ENDED_JOBS) {
+            jobs.all.remove(oldest);
         }
-        let args: Vec<&str> = args.iter().map(String::as_str).collect();
-        let end = match &args[..] {
-            ["sleep", times @ ..] => match sleep::duration(times) {
-                Ok(duration) => duration.and_then(|duration| Instant::now().checked_add(duration)),
-                Err(message) => return Err(self.fatal(&message)),
-            },
-            // The other common way to wait forever.
-            ["tail", "-f", "/dev/null"] => None,
-            _ => return Err(self.no_background_jobs()),
-        };
-        let id = self.jobs.last().map_or(FIRST_ID, |job| job.id + 1);
-        self.jobs.push(Job { id, end });
-        Ok(0)
-    }
-
-    /// Runs `wait`: blocks until the jobs finish or a trapped signal arrives.
-    pub(super) fn wait_for_jobs(&mut self, ids: &[String]) -> i32 {
-        let is_selected = |job: &Job| ids.is_empty() || ids.iter().any(|id| *id == job.id.to_string());
-        if !ids.iter().all(|id| self.jobs.iter().any(|job| *id == job.id.to_string())) {
-            return 127;
-        }
-        let now = Instant::now();
-        let waits: Vec<Option<Duration>> = self
-            .jobs
-            .iter()
-            .filter(|job| is_selected(job))
-            .map(|job| job.end.map(|end| end.saturating_duration_since(now)))
-            .collect();
-        if !waits.is_empty() {
-            let longest = if waits.contains(&None) { None } else { waits.into_iter().flatten().max() };
-            if let Err(code) = self.pause(longest) {
-                return code;
-            }
-        }
-        self.jobs.retain(|job| !is_selected(job));
+        let number = jobs.all[jobs.first_own..].iter().map(|job| job.number).max().unwrap_or(0) + 1;
+        jobs.all.push(Job { process: Rc::clone(&job.process), number });
+        jobs.last_id = Some(job.process.id);
+        scheduler::spawn(Box::pin(async move {
+            let outcome = match &chain.pipelines[..] {
+                [only] if only.stages.len() == 1 && !only.is_negated => job.run_command(&only.stages[0], true).await,
+                _ => job.run_chain(&chain).await,
+            };
+            job.finish(outcome).await;
+            owner.send(CHLD);
+        }));
         0
     }
 
-    /// Terminates a job, as in `kill $!`. Returns `false` if there is no such job.
-    pub(super) fn end_job(&mut self, id: u32) -> bool {
-        let before = self.jobs.len();
-        self.jobs.retain(|job| job.id != id);
-        self.jobs.len() < before
-    }
-
-    pub(super) fn has_job(&self, id: u32) -> bool {
-        self.jobs.iter().any(|job| job.id == id && job.end.is_none_or(|end| end > Instant::now()))
-    }
-
-    fn no_background_jobs(&self) -> Flow {
-        self.fatal(
-            "background jobs aren't possible: a Wasm instance has no child processes (only `sleep N &` with `wait` is). \
-             Run the command in the foreground, or in a container of its own",
-        )
-    }
-}
-
-/// Returns the words of a list that consists of a single simple command.
-fn simple_words(commands: &AndOrList) -> Option<Vec<&str>> {
-    let [Command::Simple(command)] = &commands.first.seq[..] else { return None };
-    if !commands.additional.is_empty() || command.prefix.is_some() {
-        return None;
-    }
-    let mut words = vec![command.word_or_name.as_ref()?.value.as_str()];
-    for item in command.suffix.iter().flat_map(|suffix| &suffix.0) {
-        match item {
-            Item::Word(word) => words.push(&word.value),
-            // A sleep has no output, so redirections do not matter.
-            Item::IoRedirect(_) => {}
-            Item::AssignmentWord(..) | Item::ProcessSubstitution(..) => return None,
+    /// Ends the other processes after process 1 has ended. If the script ran to its end, it warns about running jobs.
+    pub(super) async fn end_jobs(&mut self, ran_to_end: bool) {
+        // A job that has just been started runs until it waits.
+        scheduler::yield_now().await;
+        scheduler::run_ready();
+        let is_filter = |process: &Process| process.lineage().any(|process| process.is_output_filter.get());
+        let mut jobs = process::running();
+        jobs.retain(|process| !is_filter(process) && process.fatal_signal().is_none());
+        if ran_to_end && !jobs.is_empty() {
+            self.fds = Descriptors::standard();
+            self.print_error("background jobs were killed when the shell exited: add `wait` to let them finish");
         }
+        jobs.iter().for_each(|process| process.send(KILL));
+        scheduler::run_ready();
+        // A filter that is further down on the stack cannot finish before this task yields, which `until` does.
+        scheduler::until(|| !process::running().iter().any(|process| is_filter(process))).await;
     }
-    Some(words)
 }

@@ -1,20 +1,31 @@
 //! The shell's state, entry point and exit handling.
 
+mod applet;
 mod arith;
+mod assign;
+mod blocking;
 mod builtins;
+mod bytes;
 mod command;
+mod conditional;
 mod exec;
 mod expand;
 mod fields;
-mod interactive;
+mod filter;
+mod input;
 mod jobs;
-mod live;
 mod options;
 mod parameter;
 pub(crate) mod pattern;
+pub(crate) mod pipe;
+mod pipeline;
+pub(crate) mod process;
+mod program;
 mod redirect;
-pub(crate) mod sh;
-mod state_builtins;
+pub(crate) mod scheduler;
+mod sh;
+mod special;
+mod syntax;
 mod trap;
 mod variables;
 
@@ -23,14 +34,11 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use brush_parser::{ParseError, ParserOptions, ast};
-
-use crate::applets;
 use crate::stream::{Descriptors, Stream};
-use jobs::Job;
 use options::Options;
+use process::Process;
+pub(crate) use program::program_name;
 pub(crate) use redirect::strerror;
-use trap::Traps;
 pub(crate) use variables::Variables;
 
 /// Non-local control flow that ends a command without a normal status.
@@ -51,130 +59,125 @@ pub(crate) enum Flow {
 /// The exit status of a command, or the control flow that also unwinds the enclosing commands.
 pub(crate) type Outcome = Result<i32, Flow>;
 
-/// The state of a shell. A clone serves as a subshell.
+/// A function definition.
 #[derive(Clone)]
+struct Function {
+    body: Rc<syntax::Command>,
+    /// Whether `export -f` passes the function to scripts.
+    is_exported: bool,
+}
+
+/// The state of a shell. A modified clone serves as a subshell.
+#[derive(Clone, Default)]
 pub(crate) struct Shell {
     /// `$0`.
-    pub(crate) name: String,
+    name: String,
     pub(crate) vars: Variables,
     /// `$1`, `$2`, …
-    pub(crate) args: Vec<String>,
+    args: Vec<String>,
     /// `$?`.
     pub(crate) status: i32,
     /// The working directory. The shell tracks it because a WASI process has none to change.
     pub(crate) cwd: PathBuf,
     pub(crate) fds: Descriptors,
-    functions: BTreeMap<String, Rc<ast::FunctionBody>>,
+    functions: BTreeMap<String, Function>,
+    aliases: syntax::Aliases,
     options: Options,
-    traps: Traps,
-    jobs: Vec<Job>,
+    /// Whether the shell was called as `bash`, which selects the behaviour where bash and busybox disagree.
+    is_bash: bool,
+    /// Whether commands are read from a terminal.
+    is_interactive: bool,
+    process: Rc<Process>,
+    /// The action of each trap, sorted by condition.
+    traps: Vec<(i32, String)>,
+    jobs: jobs::Jobs,
+    special: special::Special,
+    umask: u32,
+    /// The directories that `pushd` has saved.
+    directories: Vec<PathBuf>,
+    /// The line of the running command.
+    line: usize,
     /// Number of enclosing loops in the current function.
     loop_depth: u32,
     /// Number of enclosing conditions, in which `set -e` is ignored.
     condition_depth: u32,
     /// Number of enclosing functions and sourced scripts, in which `return` is allowed.
     call_depth: u32,
-    is_subshell: bool,
-    /// Whether commands are read from a terminal.
-    is_interactive: bool,
+    /// Number of enclosing functions and scripts, including those of parent shells.
+    stack_depth: u32,
+    /// Number of loop iterations so far.
+    iterations: u32,
     /// Status of the last command substitution, for `x=$(false)`.
     substitution_status: Option<i32>,
+    /// `$?` at the start of the running trap, for `exit` without an operand.
+    status_before_trap: Option<i32>,
+    /// The descriptors of the process substitutions of the running commands.
+    substitution_fds: Vec<i32>,
+    /// The array operands of the running declaration, as in `local a=(1 2)`.
+    array_operands: Vec<assign::Update>,
 }
 
 impl Shell {
-    /// Creates a shell with the process's environment.
+    /// Creates process 1, with the environment of the instance.
     pub(crate) fn from_environment() -> Shell {
         let mut vars = Variables::from_environment();
         // The node passes the container's working directory in PWD, because WASI has no such concept.
         let cwd = vars.value("PWD").filter(|dir| dir.starts_with('/')).map_or_else(current_dir, PathBuf::from);
-        // No name is read-only yet.
-        let _ = vars.set("PWD", cwd.to_string_lossy().into_owned());
-        Shell {
-            name: "sh".to_owned(),
-            vars,
-            args: Vec::new(),
-            status: 0,
-            cwd,
-            fds: Descriptors::standard(),
-            functions: BTreeMap::new(),
-            options: Options::default(),
-            traps: Traps::default(),
-            jobs: Vec::new(),
-            loop_depth: 0,
-            condition_depth: 0,
-            call_depth: 0,
-            is_subshell: false,
-            is_interactive: false,
-            substitution_status: None,
-        }
+        vars.initialize("PWD", &cwd.to_string_lossy());
+        let (name, fds, process) = ("sh".to_owned(), Descriptors::standard(), Process::new(None, 0));
+        Shell { name, vars, cwd, fds, process, umask: 0o022, ..Shell::default() }
     }
 
-    /// Runs an applet, or `sh` with its arguments, and returns the exit code.
-    pub(crate) fn main(&mut self, args: &[String]) -> i32 {
-        let outcome = self.run_program(args);
-        self.finish(outcome)
+    /// Runs an applet, a script or `sh` with its arguments, and exits the instance.
+    pub(crate) fn main(mut self, args: Vec<String>) -> ! {
+        // As a task, the shell can continue while an applet of a background job waits.
+        scheduler::spawn(Box::pin(async move {
+            let outcome = self.exec_program(&args).await;
+            let status = self.finish(outcome).await;
+            self.end_jobs(outcome.is_ok()).await;
+            flush();
+            husk_guest::exit(status as u8)
+        }));
+        scheduler::block_on(std::future::pending())
     }
 
-    /// Runs `sh`, an applet or a script file. Functions and builtins are not considered.
-    pub(crate) fn run_program(&mut self, args: &[String]) -> Outcome {
-        let Some(path) = args.first() else { return Ok(0) };
-        let name = program_name(path);
-        if name == "sh" {
-            return sh::run(self, args);
-        }
-        if let Some(applet) = applets::find(name) {
-            let status = applets::run(applet, self, args);
-            self.deliver_signals()?;
-            // On other systems SIGPIPE would kill the writer. Here the writer is part of the shell.
-            return if status == applets::CLOSED { Err(Flow::Exit(status)) } else { Ok(status) };
-        }
-        self.run_script_file(args)
-    }
-
-    /// Returns a copy that, like a child process, cannot change this shell's state.
+    /// Returns a copy that, like a child process, cannot change this shell's state. This shell is to wait for it.
     pub(crate) fn subshell(&self) -> Shell {
+        self.fork(Some(Rc::clone(&self.process)))
+    }
+
+    fn fork(&self, parent: Option<Rc<Process>>) -> Shell {
         let mut copy = self.clone();
-        copy.is_subshell = true;
-        copy.traps.reset_for_subshell();
-        copy.jobs.clear();
+        copy.process = Process::new(parent, self.process.ignored.get());
+        let inherits_err = self.options.has(Options::ERRTRACE);
+        copy.traps.retain(|(condition, action)| action.is_empty() || *condition == trap::ERR && inherits_err);
+        copy.jobs.first_own = copy.jobs.all.len();
+        copy.special.random = None;
+        copy.status_before_trap = None;
         copy
     }
 
-    /// Runs `body` in a subshell and returns its status.
-    pub(crate) fn in_subshell(&mut self, body: impl FnOnce(&mut Shell) -> Outcome) -> Outcome {
-        let mut subshell = self.subshell();
-        let outcome = body(&mut subshell);
-        let status = subshell.finish(outcome);
+    /// Ends a subshell that this shell waits for, and returns its status.
+    pub(crate) async fn join(&mut self, mut subshell: Box<Shell>, outcome: Outcome) -> Outcome {
+        let status = subshell.finish(outcome).await;
+        drop(subshell);
+        self.status = status;
         // A signal that terminated the subshell must also be handled by this shell.
-        self.deliver_signals()?;
+        self.handle_signals().await?;
         Ok(status)
     }
 
-    /// Runs the `EXIT` trap and returns the exit code.
-    fn finish(&mut self, outcome: Outcome) -> i32 {
+    /// Runs the `EXIT` trap, closes the descriptors and returns the exit status.
+    async fn finish(&mut self, outcome: Outcome) -> i32 {
         let status = match outcome {
             Ok(status) | Err(Flow::Exit(status) | Flow::Return(status) | Flow::Abandon(status)) => status,
             Err(Flow::Break(_) | Flow::Continue(_)) => 0,
         };
-        let status = self.run_exit_trap(status);
-        self.flush();
+        let status = self.process.fatal_signal().map_or(status, |signal| 128 + signal);
+        let status = Box::pin(self.run_exit_trap(status)).await;
+        self.fds = Descriptors::default();
+        self.process.status.set(Some(status));
         status
-    }
-
-    /// Parses and runs a script text.
-    pub(crate) fn run_text(&mut self, text: &str) -> Outcome {
-        match parse(text) {
-            Ok(program) => self.run_parsed(&program),
-            Err(error) => Err(self.fatal(&error.message)),
-        }
-    }
-
-    fn run_parsed(&mut self, program: &ast::Program) -> Outcome {
-        let mut status = 0;
-        for commands in &program.complete_commands {
-            status = self.run_list(commands)?;
-        }
-        Ok(status)
     }
 
     /// Resolves a path against the shell's working directory.
@@ -184,64 +187,36 @@ impl Shell {
 
     /// Writes a message to standard error.
     pub(crate) fn print_error(&self, message: &str) {
-        self.flush();
+        self.write_error(&format!("{}: {message}\n", self.name));
+    }
+
+    fn write_error(&self, text: &str) {
+        flush();
         // A failed write to stderr cannot be reported anywhere.
-        let _ = writeln!(self.fds.stream(2), "{}: {message}", self.name);
+        let _ = self.fds.stream(2).write_all(text.as_bytes());
     }
 
     /// Reports an error that exits a non-interactive shell, as POSIX specifies for syntax and expansion errors.
-    pub(crate) fn fatal(&self, message: &str) -> Flow {
+    fn fatal(&self, message: &str) -> Flow {
         self.print_error(message);
-        if self.is_interactive { Flow::Abandon(2) } else { Flow::Exit(2) }
+        self.abort(self.error_status())
     }
 
-    fn flush(&self) {
-        let _ = Stream::Stdout.flush();
+    fn abort(&self, status: i32) -> Flow {
+        if self.is_interactive { Flow::Abandon(status) } else { Flow::Exit(status) }
+    }
+
+    /// Returns the status of an error that the shell itself reports.
+    fn error_status(&self) -> i32 {
+        if self.is_bash { 1 } else { 2 }
     }
 }
 
-/// A syntax error in a script.
-struct SyntaxError {
-    message: String,
-    /// Whether more input could make the script valid.
-    is_incomplete: bool,
-}
-
-fn parse(text: &str) -> Result<ast::Program, SyntaxError> {
-    brush_parser::Parser::new(text.as_bytes(), &parser_options()).parse_program().map_err(|error| {
-        let is_incomplete = match &error {
-            ParseError::ParsingAtEndOfInput => true,
-            ParseError::Tokenizing { inner, .. } => inner.is_incomplete(),
-            ParseError::ParsingNear(_) => false,
-        };
-        let message = error.to_string();
-        let prefix = if message.starts_with("syntax error") { "" } else { "syntax error: " };
-        SyntaxError { message: format!("{prefix}{message}"), is_incomplete }
-    })
-}
-
-/// Returns the options for parsing scripts: POSIX syntax, plus brace expansion, which is common in manifests.
-fn parser_options() -> ParserOptions {
-    ParserOptions { sh_mode: true, posix_mode: true, enable_extended_globbing: false, ..ParserOptions::default() }
-}
-
-/// Returns the options for parsing words, which allow the non-POSIX forms of `${ }` that the busybox shell supports.
-fn word_options() -> ParserOptions {
-    ParserOptions { sh_mode: false, ..parser_options() }
+fn flush() {
+    // The applet that wrote the output has already reported a failure.
+    let _ = Stream::Stdout.flush();
 }
 
 fn current_dir() -> PathBuf {
     std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/"))
-}
-
-/// Returns the program name for a path: `/bin/sleep` is `sleep`, and other shells' names map to `sh`.
-pub(crate) fn program_name(path: &str) -> &str {
-    let is_standard_dir =
-        |dir: &str| matches!(dir, "/bin" | "/sbin" | "/usr/bin" | "/usr/sbin" | "/usr/local/bin" | "");
-    let name = match path.rsplit_once('/') {
-        None => path,
-        Some((dir, name)) if is_standard_dir(dir) => name,
-        Some(_) => return path,
-    };
-    if matches!(name, "ash" | "dash" | "bash") { "sh" } else { name }
 }

@@ -37,7 +37,8 @@ pub(crate) fn shortest_prefix(pattern: &[char], text: &[char]) -> Option<Range<u
 
 /// Returns the longest matching prefix of the text.
 pub(crate) fn longest_prefix(pattern: &[char], text: &[char]) -> Option<Range<usize>> {
-    (0..=text.len()).rev().find(|end| matches(pattern, &text[..*end])).map(|end| 0..end)
+    let max_length = if pattern.contains(&'*') { text.len() } else { text.len().min(pattern.len()) };
+    (0..=max_length).rev().find(|end| matches(pattern, &text[..*end])).map(|end| 0..end)
 }
 
 /// Returns the shortest matching suffix of the text.
@@ -50,31 +51,21 @@ pub(crate) fn longest_suffix(pattern: &[char], text: &[char]) -> Option<Range<us
     (0..=text.len()).find(|start| matches(pattern, &text[*start..])).map(|start| start..text.len())
 }
 
-/// Returns the sorted paths that match. The result is empty if the pattern has no wildcards or nothing matches.
-pub(crate) fn files(cwd: &Path, pattern: &str) -> Vec<String> {
-    if !has_wildcards(pattern) {
-        return Vec::new();
-    }
-    let (mut found, rest) = match pattern.strip_prefix('/') {
-        Some(rest) => (vec!["/".to_owned()], rest),
-        None => (vec![String::new()], pattern),
-    };
-    let parts: Vec<&str> = rest.split('/').filter(|part| !part.is_empty()).collect();
-    for (index, part) in parts.iter().enumerate() {
-        let is_last = index + 1 == parts.len();
-        found = found.iter().flat_map(|base| entries(cwd, base, part, is_last)).collect();
+/// Returns the sorted paths that match. Wildcards match a leading dot only if `shows_hidden` is set.
+pub(super) fn files(cwd: &Path, pattern: &str, shows_hidden: bool) -> Vec<String> {
+    let mut found = vec![String::new()];
+    for part in pattern.split_inclusive('/') {
+        found = found.iter().flat_map(|base| entries(cwd, base, part, shows_hidden)).collect();
     }
     found.sort();
     found
 }
 
-/// Returns the entries of the directory `base` whose names match `part`.
-fn entries(cwd: &Path, base: &str, part: &str, is_last: bool) -> Vec<String> {
-    let join = |name: &str| {
-        if base.is_empty() || base.ends_with('/') { format!("{base}{name}") } else { format!("{base}/{name}") }
-    };
+/// Returns the entries of the directory `base` that match `part`. If that ends with a slash, they are directories.
+fn entries(cwd: &Path, base: &str, part: &str, shows_hidden: bool) -> Vec<String> {
+    let (part, slash) = part.split_at(part.trim_end_matches('/').len());
     if !has_wildcards(part) {
-        let path = join(&unescaped(part));
+        let path = format!("{base}{}{slash}", unescaped(part));
         return if cwd.join(&path).symlink_metadata().is_ok() { vec![path] } else { Vec::new() };
     }
     let Ok(entries) = std::fs::read_dir(cwd.join(base)) else { return Vec::new() };
@@ -82,10 +73,10 @@ fn entries(cwd: &Path, base: &str, part: &str, is_last: bool) -> Vec<String> {
     let mut found = Vec::new();
     for entry in entries.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
-        let is_hidden = name.starts_with('.') && !part.starts_with('.');
+        let is_hidden = name.starts_with('.') && !part.trim_start_matches('\\').starts_with('.') && !shows_hidden;
         if !is_hidden && matches(&pattern, &name.chars().collect::<Vec<_>>()) {
-            let path = join(&name);
-            if is_last || cwd.join(&path).is_dir() {
+            let path = format!("{base}{name}{slash}");
+            if slash.is_empty() || cwd.join(&path).is_dir() {
                 found.push(path);
             }
         }
@@ -93,12 +84,14 @@ fn entries(cwd: &Path, base: &str, part: &str, is_last: bool) -> Vec<String> {
     found
 }
 
-fn has_wildcards(pattern: &str) -> bool {
+/// Returns whether a pattern can match other texts than itself.
+pub(super) fn has_wildcards(pattern: &str) -> bool {
     let mut letters = pattern.chars();
     while let Some(letter) = letters.next() {
         match letter {
             '\\' => drop(letters.next()),
-            '*' | '?' | '[' => return true,
+            '*' | '?' => return true,
+            '[' if letters.as_str().contains(']') => return true,
             _ => {}
         }
     }
@@ -154,7 +147,8 @@ fn bracket(pattern: &[char], letter: char) -> Option<(usize, bool)> {
         let mut high = low;
         if pattern.get(at + 1) == Some(&'-') && pattern.get(at + 2).is_some_and(|end| *end != ']') {
             at += 2;
-            high = pattern[at];
+            at += usize::from(pattern[at] == '\\');
+            high = *pattern.get(at)?;
         }
         is_in |= (low..=high).contains(&letter);
         at += 1;

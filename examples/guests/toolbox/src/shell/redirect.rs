@@ -1,138 +1,112 @@
 //! Redirections.
 
 use std::cell::RefCell;
-use std::fs::{File, OpenOptions};
-use std::io::BufReader;
+use std::fs::OpenOptions;
+use std::io::{self, BufReader};
 use std::rc::Rc;
 
-use brush_parser::ast::{IoFileRedirectKind as Kind, IoFileRedirectTarget as Target, IoRedirect};
+use guest_support::net;
 
-use super::{Flow, Outcome, Shell};
+use super::options::Options;
+use super::syntax::Redirect;
+use super::{Flow, Shell, bytes};
 use crate::stream::Stream;
 
+/// The previous streams of redirected descriptors.
+pub(super) type Saved = Vec<(i32, Option<Stream>)>;
+
 impl Shell {
-    /// Runs `body` with the redirections applied, then restores the previous descriptors.
-    pub(super) fn with_redirects<'a>(
-        &mut self,
-        redirects: impl IntoIterator<Item = &'a IoRedirect>,
-        body: impl FnOnce(&mut Shell) -> Outcome,
-    ) -> Outcome {
-        let mut redirects = redirects.into_iter().peekable();
-        if redirects.peek().is_none() {
-            let outcome = body(self);
-            self.flush();
-            return outcome;
-        }
-        let saved = self.fds.clone();
-        let outcome = match self.redirect(redirects) {
-            Ok(Ok(())) => body(self),
-            Ok(Err(message)) => {
-                self.print_error(&message);
-                Ok(1)
-            }
-            Err(flow) => Err(flow),
-        };
-        self.flush();
-        self.fds = saved;
-        outcome
-    }
-
-    /// Applies the redirections. The inner error describes a file that cannot be opened.
-    pub(super) fn redirect<'a>(
-        &mut self,
-        redirects: impl IntoIterator<Item = &'a IoRedirect>,
-    ) -> Result<Result<(), String>, Flow> {
+    /// Applies redirections and, unless they are permanent, returns the streams to restore. If one fails, it reports
+    /// the error, restores the streams and returns `None`.
+    pub(super) async fn redirect(&mut self, redirects: &[Redirect], is_permanent: bool) -> Result<Option<Saved>, Flow> {
+        let mut saved = Saved::new();
         for redirect in redirects {
-            let done = match redirect {
-                IoRedirect::File(number, kind, target) => self.redirect_file(*number, kind, target)?,
-                IoRedirect::HereDocument(number, document) => {
-                    let text = match document.requires_expansion {
-                        true => self.expand_document(&document.doc.value)?,
-                        false => document.doc.value.clone(),
-                    };
-                    self.fds.open(number.unwrap_or(0), Stream::source(text.into_bytes()));
-                    Ok(())
+            let target = self.expand_text(redirect.target.get().map_or(&[], Vec::as_slice)).await;
+            let failure = match target.map(|target| self.apply_redirect(redirect, &target, &mut saved)) {
+                Ok(Ok(())) => continue,
+                Ok(Err(message)) => {
+                    self.print_error(&message);
+                    Ok(None)
                 }
-                IoRedirect::HereString(number, word) => {
-                    let text = self.expand_text(&word.value)?;
-                    self.fds.open(number.unwrap_or(0), Stream::source(format!("{text}\n").into_bytes()));
-                    Ok(())
-                }
-                IoRedirect::OutputAndError(word, appends) => {
-                    let path = self.expand_text(&word.value)?;
-                    let kind = if *appends { Kind::Append } else { Kind::Write };
-                    self.open_file(&path, &kind).map(|stream| {
-                        self.fds.open(1, stream.clone());
-                        self.fds.open(2, stream);
-                    })
-                }
+                Err(flow) => Err(flow),
             };
-            if done.is_err() {
-                return Ok(done);
-            }
+            self.restore_descriptors(saved);
+            return failure;
         }
-        Ok(Ok(()))
+        Ok(Some(if is_permanent { Saved::new() } else { saved }))
     }
 
-    fn redirect_file(&mut self, number: Option<i32>, kind: &Kind, target: &Target) -> Result<Result<(), String>, Flow> {
-        let number = number.unwrap_or(match kind {
-            Kind::Read | Kind::ReadAndWrite | Kind::DuplicateInput => 0,
-            Kind::Write | Kind::Append | Kind::Clobber | Kind::DuplicateOutput => 1,
-        });
-        let from = match target {
-            Target::Filename(word) => {
-                let path = self.expand_text(&word.value)?;
-                return Ok(self.open_file(&path, kind).map(|stream| self.fds.open(number, stream)));
+    pub(super) fn restore_descriptors(&mut self, saved: Saved) {
+        for (number, stream) in saved.into_iter().rev() {
+            self.fds.replace(number, stream);
+        }
+    }
+
+    fn apply_redirect(&mut self, redirect: &Redirect, target: &str, saved: &mut Saved) -> Result<(), String> {
+        let mut includes_errors = redirect.operator.starts_with('&');
+        let stream = match (redirect.operator, target.parse::<i32>()) {
+            ("<<" | "<<-", _) => Some(Stream::source(bytes::encode(target.as_bytes()))),
+            ("<<<", _) => Some(Stream::source(bytes::encode(format!("{target}\n").as_bytes()))),
+            ("<&" | ">&", _) if target == "-" => None,
+            ("<&" | ">&", Ok(from)) if self.fds.is_open(from) => Some(self.fds.stream(from)),
+            (">&", Err(_)) if redirect.number == 1 => {
+                includes_errors = true;
+                Some(self.open_file(target, ">")?)
             }
-            Target::Fd(from) => from.to_string(),
-            Target::Duplicate(word) => self.expand_text(&word.value)?,
-            Target::ProcessSubstitution(..) => return Err(self.fatal("<( ) is a bash extension and not supported")),
+            ("<&" | ">&", _) => return Err(format!("{target}: bad file descriptor")),
+            (operator, _) => Some(self.open_file(target, operator.trim_start_matches('&'))?),
         };
-        if from == "-" {
-            self.fds.close(number);
-            return Ok(Ok(()));
+        if let Some(Stream::Input(file)) = stream.as_ref().filter(|_| super::applet::is_endless_file(target)) {
+            self.special.endless_input = Rc::downgrade(file);
         }
-        match from.parse() {
-            Ok(from) if self.fds.is_open(from) => {
-                self.fds.open(number, self.fds.stream(from));
-                Ok(Ok(()))
-            }
-            _ => Ok(Err(format!("{from}: bad file descriptor"))),
+        if includes_errors {
+            saved.push((2, self.fds.replace(2, stream.clone())));
         }
+        saved.push((redirect.number, self.fds.replace(redirect.number, stream)));
+        Ok(())
     }
 
-    fn open_file(&self, path: &str, kind: &Kind) -> Result<Stream, String> {
+    /// Opens a file as the redirection operator does.
+    pub(super) fn open_file(&self, path: &str, operator: &str) -> Result<Stream, String> {
+        let failed = |cause: String| format!("can't {} {path}: {cause}", if operator == "<" { "open" } else { "create" });
         // The container's file system may lack the device files that scripts expect.
-        match path {
-            "/dev/null" => return Ok(Stream::Null),
-            "/dev/stdin" | "/proc/self/fd/0" => return Ok(self.fds.stream(0)),
-            "/dev/stdout" | "/proc/self/fd/1" => return Ok(self.fds.stream(1)),
-            "/dev/stderr" | "/proc/self/fd/2" => return Ok(self.fds.stream(2)),
-            _ => {}
+        if let Some(stream) = self.fds.named(path).or((path == "/dev/null").then_some(Stream::Null)) {
+            return Ok(stream);
+        }
+        if let Some((host, port)) = path.strip_prefix("/dev/tcp/").and_then(|rest| rest.split_once('/')) {
+            return self.connect(host, port).map_err(|cause| format!("{path}: {cause}"));
         }
         let full = self.path(path);
-        let opened = match kind {
-            Kind::Read | Kind::DuplicateInput => File::open(&full),
-            Kind::Write | Kind::Clobber | Kind::DuplicateOutput => File::create(&full),
-            Kind::Append => OpenOptions::new().append(true).create(true).open(&full),
-            Kind::ReadAndWrite => OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&full),
-        };
-        let file = opened.map_err(|error| format!("can't open {path}: {}", strerror(&error)))?;
-        Ok(match kind {
-            Kind::Read | Kind::DuplicateInput | Kind::ReadAndWrite => {
-                Stream::Input(Rc::new(RefCell::new(BufReader::new(file))))
+        let mut options = OpenOptions::new();
+        match operator {
+            _ if path.is_empty() => return Err(failed(strerror(&io::ErrorKind::NotFound.into()))),
+            "<" => options.read(true),
+            "<>" => options.read(true).write(true).create(true),
+            ">>" => options.append(true).create(true),
+            ">" if self.options.has(Options::NOCLOBBER) && (full.is_file() || !full.exists()) => {
+                options.write(true).create_new(true)
             }
-            Kind::Write | Kind::Clobber | Kind::DuplicateOutput | Kind::Append => Stream::Output(Rc::new(file)),
-        })
+            _ => options.write(true).create(true).truncate(true),
+        };
+        let file = options.open(full).map_err(|error| failed(strerror(&error)))?;
+        Ok(if operator == "<" { Stream::Input(Rc::new(RefCell::new(BufReader::new(file)))) } else { Stream::Output(Rc::new(file)) })
+    }
+
+    /// Opens `/dev/tcp/HOST/PORT`.
+    fn connect(&self, host: &str, port: &str) -> Result<Stream, String> {
+        let port = port.parse().map_err(|_| "bad port")?;
+        let keep_waiting = &mut || self.pending_interruption().is_none();
+        let socket = net::resolve(host, keep_waiting).and_then(|all| net::connect(&all, port, None, None, keep_waiting));
+        Ok(Stream::Socket(Rc::new(socket.map_err(|error| error.to_string())?), Rc::default()))
     }
 }
 
 /// Returns an error's message without Rust's `(os error 44)` suffix.
-pub(crate) fn strerror(error: &std::io::Error) -> String {
+pub(crate) fn strerror(error: &io::Error) -> String {
     match error.kind() {
-        std::io::ErrorKind::NotFound => "No such file or directory".to_owned(),
-        std::io::ErrorKind::PermissionDenied => "Permission denied".to_owned(),
-        std::io::ErrorKind::IsADirectory => "Is a directory".to_owned(),
+        io::ErrorKind::NotFound => "No such file or directory".to_owned(),
+        io::ErrorKind::PermissionDenied => "Permission denied".to_owned(),
+        io::ErrorKind::IsADirectory => "Is a directory".to_owned(),
         _ => {
             let text = error.to_string();
             text.split(" (os error").next().unwrap_or(&text).to_owned()

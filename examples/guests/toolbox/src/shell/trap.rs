@@ -1,204 +1,168 @@
-//! Signal handling and traps.
+//! Traps, and waits that a signal interrupts.
 //!
 //! The module imports the lifecycle interface, so the node leaves the default disposition to the shell. A signal
-//! without a trap terminates the whole program immediately with 128 + its number, even during `sleep`. A trapped signal
-//! interrupts the waiting command, and the trap runs afterwards. If no command is waiting when a stop signal arrives,
-//! the next wait is interrupted instead, so that `while [ -z "$stop" ]; do work; sleep 60; done` does not depend on the
-//! signal's timing.
+//! without a trap terminates the shell immediately with 128 + its number, even during `sleep`. A trapped signal from
+//! the node interrupts the waiting command, and the trap runs afterwards. If no command is waiting when a stop signal
+//! arrives, the next wait is interrupted instead, so that `while [ -z "$stop" ]; do work; sleep 60; done` does not
+//! depend on the signal's timing. A trapped signal from `kill` interrupts only `wait`, as POSIX specifies.
 
-use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
-use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use husk_guest::{Signal, signals};
+use super::process::{self, INT, KILL, QUIT, TERM};
+use super::{Flow, Shell, scheduler};
 
-use super::{Flow, Outcome, Shell};
-
-/// The condition on which a trap runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Condition {
-    Exit,
-    Signal(Signal),
-}
-
-impl Condition {
-    /// Parses a signal name, with or without `SIG`, or a number. 0 means `EXIT`.
-    pub(super) fn parse(text: &str) -> Option<Condition> {
-        match text.parse::<i32>() {
-            Ok(0) => Some(Condition::Exit),
-            Ok(number) => Signal::from_number(number).map(Condition::Signal),
-            Err(_) if text.eq_ignore_ascii_case("EXIT") => Some(Condition::Exit),
-            Err(_) => Signal::from_name(text).map(Condition::Signal),
-        }
-    }
-
-    fn name(self) -> &'static str {
-        match self {
-            Condition::Exit => "EXIT",
-            Condition::Signal(signal) => signal.name(),
-        }
-    }
-}
-
-/// The installed traps and the pending signals.
-#[derive(Clone, Default)]
-pub(super) struct Traps {
-    /// The action for each condition. An empty action ignores the signal.
-    actions: BTreeMap<Condition, String>,
-    /// Pending signals, shared with all subshells because they run in the same process.
-    pending: Rc<RefCell<VecDeque<Signal>>>,
-    is_in_trap: bool,
-    /// The interruption state, also shared with all subshells.
-    interruption: Rc<Cell<Interruption>>,
-    /// Whether a signal terminated the shell, in which case the `EXIT` trap does not run.
-    is_killed: bool,
-}
-
-/// Tracks the one wait, current or next, that a stop signal interrupts.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Interruption {
-    #[default]
-    Nothing,
-    /// The current wait was interrupted, and the trap has not run yet.
-    Done,
-    /// This signal will interrupt the next wait.
-    Next(Signal),
-}
-
-impl Traps {
-    pub(super) fn set(&mut self, condition: Condition, action: String) {
-        self.actions.insert(condition, action);
-    }
-
-    pub(super) fn reset(&mut self, condition: Condition) {
-        self.actions.remove(&condition);
-    }
-
-    /// Returns the lines that `trap` prints without arguments.
-    pub(super) fn lines(&self) -> impl Iterator<Item = String> {
-        self.actions.iter().map(|(condition, action)| format!("trap -- '{action}' {}", condition.name()))
-    }
-
-    /// Resets the traps for a subshell. Ignored signals stay ignored.
-    pub(super) fn reset_for_subshell(&mut self) {
-        self.actions.retain(|_, action| action.is_empty());
-        self.is_in_trap = false;
-    }
-
-    pub(super) fn reset_for_exec(&mut self) {
-        self.actions.retain(|_, action| action.is_empty());
-    }
-
-    /// Sends a signal to this process.
-    pub(super) fn raise(&self, signal: Signal) {
-        self.pending.borrow_mut().push_back(signal);
-    }
-
-    /// Queues the signals that the node has sent, except ignored ones.
-    fn collect(&self) {
-        let mut pending = self.pending.borrow_mut();
-        pending.extend(std::iter::from_fn(signals::next));
-        pending.retain(|signal| !self.is_ignored(*signal));
-    }
-
-    fn is_ignored(&self, signal: Signal) -> bool {
-        match self.actions.get(&Condition::Signal(signal)) {
-            Some(action) => action.is_empty(),
-            None => signal == Signal::Winch,
-        }
-    }
-
-    /// Returns a pending signal that may interrupt a wait. A running trap is not interrupted by trapped signals.
-    fn interrupting(&self) -> Option<Signal> {
-        let pending = self.pending.borrow();
-        pending
-            .iter()
-            .copied()
-            .find(|signal| !self.is_in_trap || !self.actions.contains_key(&Condition::Signal(*signal)))
-    }
-}
+/// The condition of the trap that runs when the shell exits.
+pub(super) const EXIT: i32 = 0;
+/// The condition of the trap that runs when a command fails. All conditions between the two are signals.
+pub(super) const ERR: i32 = 32;
 
 impl Shell {
-    /// Handles pending signals. Called between commands.
-    pub(crate) fn deliver_signals(&mut self) -> Result<(), Flow> {
-        loop {
-            self.traps.collect();
-            let Some(signal) = self.traps.interrupting() else { return Ok(()) };
-            match self.traps.actions.get(&Condition::Signal(signal)).cloned() {
-                Some(action) => {
-                    self.traps.pending.borrow_mut().retain(|pending| *pending != signal);
-                    self.run_trap(&action)?;
-                    let was_interrupted = self.traps.interruption.take() == Interruption::Done;
-                    if !was_interrupted && signal.is_stop() {
-                        self.traps.interruption.set(Interruption::Next(signal));
-                    }
-                }
-                None => {
-                    // In a subshell, the signal stays pending for the parent shell.
-                    if !self.is_subshell {
-                        self.traps.is_killed = true;
-                    }
-                    return Err(Flow::Exit(signal.exit_code()));
-                }
+    /// Sets the action for a condition and returns the previous one. An empty action ignores the signal.
+    pub(super) fn set_trap(&mut self, condition: i32, action: Option<String>) -> Option<String> {
+        if condition != EXIT && condition != ERR {
+            let is_empty = action.as_ref().map(String::is_empty);
+            for (set, is_member) in [(&self.process.trapped, Some(false)), (&self.process.ignored, Some(true))] {
+                set.set(set.get() & !(1 << condition) | u32::from(is_empty == is_member) << condition);
             }
         }
+        let index = self.traps.iter().position(|(known, _)| *known == condition);
+        let previous = index.map(|index| self.traps.remove(index).1);
+        let index = self.traps.partition_point(|(known, _)| *known < condition);
+        self.traps.splice(index..index, action.map(|action| (condition, action)));
+        previous
     }
 
-    /// Returns the exit code of a pending signal that interrupts a network operation.
-    ///
-    /// Unlike [`Self::pause`], it ignores a stop signal whose trap has already run, so that a script can still use the
-    /// network while it shuts down.
-    pub(crate) fn pending_interruption(&self) -> Option<i32> {
-        self.traps.collect();
-        self.traps.interrupting().map(Signal::exit_code)
+    pub(super) fn trap(&self, condition: i32) -> Option<String> {
+        self.traps.iter().find(|(known, _)| *known == condition).map(|(_, action)| action.clone())
     }
 
-    /// Waits for the duration, or indefinitely if it is `None`. If a signal interrupts the wait, returns that signal's
-    /// exit code as the error.
-    pub(crate) fn pause(&mut self, duration: Option<Duration>) -> Result<(), i32> {
-        self.flush();
-        if let Interruption::Next(signal) = self.traps.interruption.get()
-            && !self.traps.is_in_trap
-        {
-            self.traps.interruption.set(Interruption::Nothing);
-            return Err(signal.exit_code());
-        }
-        let end = duration.and_then(|duration| Instant::now().checked_add(duration));
+    /// Runs the traps of pending signals, or fails if a signal has terminated the shell. Called between commands.
+    pub(super) async fn handle_signals(&mut self) -> Result<(), Flow> {
         loop {
-            self.traps.collect();
-            if let Some(signal) = self.traps.interrupting() {
-                self.traps.interruption.set(Interruption::Done);
-                return Err(signal.exit_code());
+            process::poll_signals();
+            if let Some(signal) = self.process.fatal_signal() {
+                return Err(Flow::Exit(128 + signal));
             }
-            let left = end.map(|end| end.saturating_duration_since(Instant::now()));
-            if left == Some(Duration::ZERO) {
+            let pending = self.process.pending.get();
+            if pending == 0 || self.process.is_in_trap.get() {
                 return Ok(());
             }
-            if let Some(signal) = signals::wait(left) {
-                self.traps.raise(signal);
+            let signal = pending.trailing_zeros() as i32;
+            self.process.pending.set(pending & !(1 << signal));
+            self.process.interrupt.set(self.process.interrupt.get().filter(|signal| matches!(*signal, INT | QUIT | TERM)));
+            match self.trap(signal) {
+                Some(action) => self.run_trap(&action).await?,
+                // The trap was removed after the signal had arrived.
+                None => self.process.send(signal),
             }
         }
     }
 
-    pub(super) fn run_exit_trap(&mut self, status: i32) -> i32 {
-        let action = self.traps.actions.remove(&Condition::Exit);
-        let Some(action) = action.filter(|_| !self.traps.is_killed) else { return status };
+    /// Runs a trap's action, preserving `$?`.
+    pub(super) async fn run_trap(&mut self, action: &str) -> Result<(), Flow> {
+        let (status, line) = (self.status, self.line);
+        let outer = self.status_before_trap.replace(status);
+        let conditions = std::mem::take(&mut self.condition_depth);
+        let was_running = self.process.is_in_trap.replace(true);
+        let outcome = self.evaluate(action, line).await;
+        self.process.is_in_trap.set(was_running);
+        (self.status, self.status_before_trap, self.condition_depth) = (status, outer, conditions);
+        outcome.map(drop)
+    }
+
+    /// Runs the `EXIT` trap and returns the exit status. After a fatal signal, only bash runs the trap.
+    pub(super) async fn run_exit_trap(&mut self, status: i32) -> i32 {
+        let Some(action) = self.set_trap(EXIT, None) else { return status };
+        if self.is_bash && self.process.fatal.get() != Some(KILL) {
+            self.process.fatal.set(None);
+        }
         self.status = status;
-        match self.run_trap(&action) {
+        match self.run_trap(&action).await {
             Err(Flow::Exit(status)) => status,
             _ => status,
         }
     }
 
-    /// Runs a trap's action, preserving `$?`.
-    fn run_trap(&mut self, action: &str) -> Result<(), Flow> {
-        let status = self.status;
-        let was_running = std::mem::replace(&mut self.traps.is_in_trap, true);
-        let outcome: Outcome = self.run_text(action);
-        self.traps.is_in_trap = was_running;
-        outcome?;
-        self.status = status;
-        Ok(())
+    /// Returns the exit code of a signal that interrupts input or output.
+    ///
+    /// Unlike [`Self::wait_until`], it ignores a stop signal whose trap has already run, so that a script can still use
+    /// the network while it shuts down.
+    pub(super) fn interruption(&self) -> Option<i32> {
+        let trapped = self.process.interrupt.get().filter(|signal| self.process.pending.get() & 1 << signal != 0);
+        self.process.fatal_signal().or(trapped.filter(|_| !self.process.is_in_trap.get())).map(|signal| 128 + signal)
+    }
+
+    /// Polls signals and returns [`Self::interruption`]. In an applet that cannot be suspended, it also runs the other
+    /// tasks.
+    pub(crate) fn pending_interruption(&self) -> Option<i32> {
+        process::poll_signals();
+        if process::is_in_applet() {
+            scheduler::run_ready();
+        }
+        self.interruption()
+    }
+
+    /// Waits for input or output. If a signal interrupts the wait, returns its exit code as the error.
+    pub(crate) async fn wait_for_io(&self, is_ready: &mut dyn FnMut() -> bool) -> Result<(), i32> {
+        scheduler::until(|| self.interruption().is_some() || is_ready()).await;
+        self.interruption().map_or(Ok(()), Err)
+    }
+
+    /// Waits for a condition. If a signal interrupts the wait, returns its exit code as the error.
+    pub(super) async fn wait_until(&self, is_ready: &mut dyn FnMut() -> bool) -> Result<(), i32> {
+        let mut signal = None;
+        scheduler::until(|| {
+            let mut interruptible = self.process.lineage().take_while(|process| !process.is_in_trap.get());
+            signal = interruptible.find_map(|process| process.interrupt.take()).or(self.process.fatal_signal());
+            signal.is_some() || is_ready()
+        })
+        .await;
+        signal.map_or(Ok(()), |signal| Err(128 + signal))
+    }
+
+    /// Waits for the duration, or indefinitely if it is `None`. If a signal interrupts the wait, returns its exit code
+    /// as the error.
+    pub(crate) async fn sleep(&self, duration: Option<Duration>) -> Result<(), i32> {
+        let end = duration.and_then(|duration| Instant::now().checked_add(duration));
+        self.wait_until(&mut || scheduler::has_passed(end)).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use husk_guest::Signal;
+    use husk_guest::signals::native;
+
+    use super::*;
+
+    /// Runs `setup`, sends a signal from the node, and returns the output of `script`.
+    fn after_signal(setup: &'static str, signal: Signal, script: &'static str) -> String {
+        // Each thread has its own process table.
+        let thread = std::thread::spawn(move || {
+            let (mut shell, sink) = (Shell::from_environment(), std::rc::Rc::default());
+            shell.fds.open(1, crate::stream::Stream::Sink(std::rc::Rc::clone(&sink)));
+            scheduler::block_on(shell.evaluate(setup, 1)).expect("the setup succeeds");
+            native::raise(signal, Duration::ZERO);
+            let outcome = scheduler::block_on(shell.evaluate(script, 1));
+            format!("{}{outcome:?}", String::from_utf8_lossy(&sink.take()))
+        });
+        thread.join().expect("the script ran")
+    }
+
+    #[test]
+    fn stop_signal_interrupts_one_sleep() {
+        let script = "sleep 1h; echo $?; sleep 0.01; echo $?";
+        assert_eq!(after_signal("trap 'sleep 0.01; echo t$?' TERM", Signal::Term, script), "t0\n143\n0\nOk(0)");
+    }
+
+    #[test]
+    fn other_signal_spares_next_sleep() {
+        assert_eq!(after_signal("trap 'echo t' USR1", Signal::Usr1, "sleep 0.01; echo $?"), "t\n0\nOk(0)");
+    }
+
+    #[test]
+    fn signal_spares_background_jobs() {
+        let setup = "sleep 1h & trap 'kill -0 $! && echo alive; kill $!; exit 3' TERM";
+        assert_eq!(after_signal(setup, Signal::Term, "wait"), "alive\nErr(Exit(3))");
     }
 }

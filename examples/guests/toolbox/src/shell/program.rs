@@ -1,0 +1,95 @@
+//! Lookup and execution of programs: applets, shells and script files.
+
+use std::path::PathBuf;
+
+use super::scheduler::Boxed;
+use super::{Outcome, Shell, bytes, sh, strerror};
+use crate::applets;
+
+/// Maximum number of interpreters that `#!` lines may chain, as on Linux.
+const MAX_INTERPRETERS: usize = 4;
+
+impl Shell {
+    /// Runs a program. Unless it is an applet, it replaces the state of this shell, as `exec` does.
+    pub(crate) fn exec_program<'a>(&'a mut self, args: &'a [String]) -> Boxed<'a, Outcome> {
+        Box::pin(async move {
+            let mut args = std::borrow::Cow::Borrowed(args);
+            for _ in 0..=MAX_INTERPRETERS {
+                let Some(path) = args.first() else { return Ok(0) };
+                args = match program_name(path) {
+                    "sh" => return Box::pin(sh::run(self, &args)).await,
+                    "busybox" if args.len() > 1 => args[1..].to_vec(),
+                    _ if is_applet(path) => return self.run_applet(&args).await,
+                    _ => match self.interpreter(path) {
+                        Ok(words) => [&words, &args[1..]].concat(),
+                        Err((status, cause)) => {
+                            self.print_error(&format!("{path}: {cause}"));
+                            return Ok(status);
+                        }
+                    },
+                }
+                .into();
+            }
+            self.print_error(&format!("{}: too many levels of interpreters", args[0]));
+            Ok(126)
+        })
+    }
+
+    /// Returns the command that runs a script file, or an exit status and its cause.
+    fn interpreter(&self, name: &str) -> Result<Vec<String>, (i32, String)> {
+        let path = self.search(name).ok_or((127, "not found".to_owned()))?;
+        if self.path(&path).is_dir() {
+            return Err((126, "Permission denied".to_owned()));
+        }
+        let line = self.open_file(&path, "<").and_then(|mut file| file.read_line().map_err(|error| strerror(&error)));
+        let line = line.map_err(|cause| (126, cause))?;
+        if line.starts_with(b"\0asm") {
+            return Err((126, "a Wasm instance can't start another module: give it a container of its own".to_owned()));
+        }
+        if line.contains(&0) {
+            return Err((126, "not executable: not a script".to_owned()));
+        }
+        let line = bytes::decode(&line);
+        let default = if self.is_bash { "bash" } else { "sh" };
+        let command = line.strip_prefix("#!").map(|command| command.trim_matches([' ', '\t', '\n'])).unwrap_or(default);
+        if command.ends_with('\r') {
+            return Err((127, "the #! line ends with a carriage return: save the script with Unix line endings".to_owned()));
+        }
+        // As on Linux, the rest of the line is a single argument.
+        let words = command.splitn(2, [' ', '\t']).map(|word| word.trim().to_owned());
+        Ok(words.chain([path]).collect())
+    }
+
+    /// Returns the path of a file. Searches `PATH` unless the name contains a slash.
+    pub(super) fn search(&self, name: &str) -> Option<String> {
+        if name.contains('/') {
+            return self.path(name).exists().then(|| name.to_owned());
+        }
+        let directories = self.vars.value("PATH").unwrap_or(sh::DEFAULT_PATH).split(':');
+        let path = directories.map(|dir| PathBuf::from(dir).join(name)).find(|path| self.path(path).is_file())?;
+        Some(path.to_string_lossy().into_owned())
+    }
+
+    /// Returns the path of a program. That of an applet is in `/bin`, although no such file exists.
+    pub(crate) fn locate(&self, name: &str) -> Option<String> {
+        if is_applet(name) || matches!(program_name(name), "sh" | "busybox") {
+            return Some(if name.contains('/') { name.to_owned() } else { format!("/bin/{name}") });
+        }
+        self.search(name)
+    }
+}
+
+pub(super) fn is_applet(path: &str) -> bool {
+    applets::find(program_name(path)).is_some()
+}
+
+/// Returns the program name for a path: `/bin/sleep` is `sleep`, and other shells' names map to `sh`.
+pub(crate) fn program_name(path: &str) -> &str {
+    let is_standard_dir = |dir: &str| matches!(dir, "/bin" | "/sbin" | "/usr/bin" | "/usr/sbin" | "/usr/local/bin" | "");
+    let name = match path.rsplit_once('/') {
+        None => path,
+        Some((dir, name)) if is_standard_dir(dir) => name,
+        Some(_) => return path,
+    };
+    if matches!(name, "ash" | "dash" | "bash") { "sh" } else { name }
+}
