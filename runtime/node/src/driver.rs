@@ -4,6 +4,7 @@
 //! Slow work runs in separate tasks that report back through a channel. Only this task accesses the core.
 
 mod checkpoint;
+mod claims;
 mod containers;
 mod disk_usage;
 mod disks;
@@ -259,6 +260,7 @@ impl Driver {
         let mut address_change = Box::pin(monitor.changed());
         self.refresh_addresses();
         self.load_network_objects();
+        self.recheck_claims();
         loop {
             while self.execute_pending() {}
             self.cancel_unneeded_pulls();
@@ -329,6 +331,7 @@ impl Driver {
                     Entry::Vacant(unknown) => {
                         unknown.insert(*local);
                         self.declare_host_ports(&PodUid::from(meta.uid.as_str()));
+                        self.declare_claims(&PodUid::from(meta.uid.as_str()));
                         self.restore_deferred(&PodUid::from(meta.uid.as_str()));
                     }
                 }
@@ -342,7 +345,14 @@ impl Driver {
             },
             Command::SetBudgets(budgets) => self.node.set_disruption_budgets(budgets),
             Command::Delete { pod, grace_seconds } => self.handle_input(Input::DeleteRequested { pod, grace_seconds }),
-            Command::Send(input) => self.handle_input(*input),
+            Command::Send(input) => {
+                // The node affinity of a volume depends on the node's labels.
+                let affects_claims = matches!(*input, Input::NodeChanged { .. });
+                self.handle_input(*input);
+                if affects_claims {
+                    self.recheck_claims();
+                }
+            }
             Command::CollectImages => self.collect_images(),
             Command::SetEvictions(config) => self.set_evictions(config),
             Command::ForgetUnclaimed => self.forget_unclaimed(),
@@ -368,6 +378,10 @@ impl Driver {
                     && let Some(local) = self.pods.get_mut(pod)
                 {
                     local.operation = SandboxOperation::None;
+                    // The pod may have held a `ReadWriteOncePod` claim.
+                    if crate::volumes::has_claims(&local.pod) {
+                        self.recheck_claims();
+                    }
                 }
                 self.handle_input(input);
             }
@@ -434,6 +448,13 @@ impl Driver {
             local.users.insert(instance.container.to_string(), user);
         }
         self.handle_input(Input::Started { instance: instance.clone(), id });
+        if let Some(message) = container.working_dir_warning() {
+            self.handle_input(Input::Remark {
+                instance: instance.clone(),
+                reason: "WorkingDirUnsupported".into(),
+                message,
+            });
+        }
         let checkpoint = self.checkpoint_before_start(&instance);
         let definition = self.pods.get(&instance.pod).and_then(|local| local.container(&instance.container));
         let policy = definition.map(MessagePolicy::from_container).unwrap_or_default();
@@ -494,7 +515,12 @@ impl Driver {
             Action::Start { instance } => self.start(instance),
             Action::Signal { instance, signal } => {
                 if let Some(Slot::Running(container)) = self.instances.get(&instance) {
-                    instance::signal(container, &signal);
+                    let spec = self.node.spec(&instance.pod).and_then(|spec| spec.container(&instance.container));
+                    let is_default = spec.is_some_and(|(_, container)| container.stop_signal.is_none());
+                    instance::signal(
+                        container,
+                        container.image_stop_signal().filter(|_| is_default).unwrap_or(&signal),
+                    );
                 }
             }
             Action::Kill { instance } => match self.instances.get_mut(&instance) {
@@ -522,6 +548,7 @@ impl Driver {
                 self.detach(&pod);
                 self.pods.remove(&pod);
                 self.declare_host_ports(&pod);
+                self.declare_claims(&pod);
                 self.deps.images.release(&pod);
                 self.logs.forget(&pod);
                 self.notify(NodeUpdate::Forgotten { at: self.now(), pod });
