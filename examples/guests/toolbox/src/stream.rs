@@ -155,7 +155,9 @@ impl Write for Stream {
                 block_until(&mut || scheduler::is_any_ready(&[(socket.as_raw_fd(), Interest::Write)]))?;
             },
             Stream::Null => Ok(bytes.len()),
-            Stream::Stdin | Stream::Input(_) | Stream::Source(_) | Stream::PipeReader(_) => Err(not_open_for("writing")),
+            Stream::Stdin | Stream::Input(_) | Stream::Source(_) | Stream::PipeReader(_) => {
+                Err(not_open_for("writing"))
+            }
         }
     }
 

@@ -298,7 +298,11 @@ fn background_jobs() {
         ("yes > /dev/null & sleep 0.01; kill $!; wait $!", "", 143),
         ("timeout 0.05 yes > /dev/null", "", 143),
         ("timeout -k 0.05 0.05 sh -c 'trap \"\" TERM; sleep 1h'", "", 137),
-        ("echo a > f; tail -f f | awk '{ print $1 $1; exit }' > g & until [ -s g ]; do :; done; cat g; exit", "aa\n", 0),
+        (
+            "echo a > f; tail -f f | awk '{ print $1 $1; exit }' > g & until [ -s g ]; do :; done; cat g; exit",
+            "aa\n",
+            0,
+        ),
     ]);
 }
 

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use super::{Failure, Status, strerror};
-use crate::shell::{Flow, Shell};
+use crate::shell::Shell;
 use crate::stream::Stream;
 
 /// Size of the buffers that data is copied through.
@@ -32,6 +32,10 @@ type InputHandler<'a> = &'a mut dyn FnMut(&mut Context<'_>, &str, &mut Stream) -
 type LineHandler<'a> = &'a mut dyn FnMut(&mut Context<'_>, &[u8]) -> Result<(), Failure>;
 
 impl<'a> Context<'a> {
+    pub(super) fn new(shell: &'a mut Shell, args: &'a [String]) -> Self {
+        Context { args, input: shell.fds.stream(0), output: shell.fds.stream(1), shell, has_failed: false.into() }
+    }
+
     /// Returns the applet's name without a directory.
     pub(super) fn name(&self) -> &'a str {
         let name = self.args[0].rsplit('/').next().unwrap_or_default();
@@ -93,6 +97,7 @@ impl<'a> Context<'a> {
         match name {
             "-" | "/dev/stdin" => Ok(self.input.clone()),
             "/dev/null" => Ok(Stream::Null),
+            _ if let Some(stream) = self.shell.fds.named(name) => Ok(stream),
             _ if self.path(name)?.is_dir() => Err(io::ErrorKind::IsADirectory.into()),
             _ => Ok(Stream::Input(Rc::new(RefCell::new(BufReader::new(File::open(self.path(name)?)?))))),
         }
@@ -107,7 +112,7 @@ impl<'a> Context<'a> {
     pub(super) fn open_output(&self, name: &str, appends: bool) -> io::Result<Stream> {
         Ok(match name {
             "-" | "/dev/stdout" => self.output.clone(),
-            "/dev/stderr" => self.shell.fds.stream(2),
+            _ if let Some(stream) = self.shell.fds.named(name) => stream,
             "/dev/null" => Stream::Null,
             _ => {
                 let mut options = OpenOptions::new();
@@ -153,10 +158,11 @@ impl<'a> Context<'a> {
     /// Runs a program like a child process with the given input and output, and returns its exit status.
     pub(super) fn spawn(&self, words: &[String], input: Stream, output: Stream) -> Status {
         self.output.clone().flush()?;
-        let mut parent = self.shell.subshell();
-        parent.fds.open(0, input);
-        parent.fds.open(1, output);
-        run_child(&mut parent, words)
+        let mut child = self.shell.subshell();
+        child.fds.open(0, input);
+        child.fds.open(1, output);
+        let status = child.run_as_child_blocking(words);
+        self.check_signals().map(|()| status)
     }
 
     /// Asks a question on standard error and returns whether the answer on standard input starts with `y`.
@@ -164,15 +170,6 @@ impl<'a> Context<'a> {
         let _ = write!(self.shell.fds.stream(2), "{}: {question}? ", self.name());
         let answer = self.input.clone().read_line().unwrap_or_default();
         matches!(answer.trim_ascii_start().first(), Some(b'y' | b'Y'))
-    }
-}
-
-/// Runs a program as a child of `parent`, which is a subshell, so that pending signals are left to the real shell.
-pub(super) fn run_child(parent: &mut Shell, words: &[String]) -> Status {
-    match parent.in_subshell(|child| child.run_program(words)) {
-        Ok(status) => Ok(status),
-        Err(Flow::Exit(status)) => Err(Failure::Interrupted(status)),
-        Err(_) => Err(Failure::Interrupted(parent.status)),
     }
 }
 

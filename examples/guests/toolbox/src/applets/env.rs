@@ -2,12 +2,11 @@
 
 use std::io::Write;
 
-use super::{Context, Failure, Status};
+use super::{Context, Status};
 use crate::cmdline;
-use crate::shell::program_name;
 
 /// `env [-i] [-u NAME] [NAME=VALUE…] [COMMAND…]`.
-pub(super) fn env(context: &mut Context<'_>) -> Status {
+pub(super) async fn env(context: &mut Context<'_>) -> Status {
     let mut words = context.operands();
     let mut inner = context.shell.subshell();
     while let Some((first, rest)) = words.split_first() {
@@ -30,7 +29,7 @@ pub(super) fn env(context: &mut Context<'_>) -> Status {
         }
         return Ok(0);
     }
-    inner.in_subshell(|shell| shell.run_program(words)).map_err(|_| Failure::Interrupted(inner.status))
+    Ok(inner.run_as_child(words).await)
 }
 
 /// `printenv [NAME…]`.
@@ -54,9 +53,8 @@ pub(super) fn which(context: &mut Context<'_>) -> Status {
     let options = cmdline::parse(context.operands(), "a", &[])?;
     let mut status = 0;
     for name in options.operands {
-        let short = program_name(name);
-        if short == "sh" || super::find(short).is_some() {
-            writeln!(context.output, "/bin/{short}")?;
+        if let Some(path) = context.shell.locate(name) {
+            writeln!(context.output, "{path}")?;
         } else {
             status = 1;
         }

@@ -37,16 +37,18 @@ mod net;
 pub(crate) mod regex;
 mod sed;
 mod seq;
-pub(crate) mod sleep;
+mod sleep;
 mod sort;
 mod stat;
 mod tail;
 mod tar;
 mod test;
 mod text;
+mod timeout;
 mod tr;
 mod uniq;
 mod user;
+pub(crate) mod waiting;
 mod walk;
 mod wget;
 mod xargs;
@@ -137,7 +139,7 @@ static APPLETS: &[(&str, Applet)] = &[
     ("du", du::run),
     ("echo", echo::echo),
     ("egrep", grep::run),
-    ("env", env::env),
+    ("env", waiting::blocking),
     ("envsubst", envsubst::run),
     ("expr", expr::run),
     ("false", |_| Ok(1)),
@@ -150,9 +152,8 @@ static APPLETS: &[(&str, Applet)] = &[
     ("head", head::run),
     ("hexdump", dump::hexdump),
     ("hostname", identity::hostname),
-    ("id", identity::id),
-    ("install", copy::install),
     ("id", user::id),
+    ("install", copy::install),
     ("kill", builtin),
     ("ln", links::ln),
     ("ls", listing::run),
@@ -160,8 +161,9 @@ static APPLETS: &[(&str, Applet)] = &[
     ("mkdir", files::mkdir),
     ("mktemp", files::mktemp),
     ("mv", copy::mv),
-    ("nc", nc::run),
+    ("nc", waiting::blocking),
     ("nl", lines::nl),
+    ("nohup", waiting::blocking),
     ("nproc", identity::nproc),
     ("nslookup", net::nslookup),
     ("od", dump::od),
@@ -180,15 +182,16 @@ static APPLETS: &[(&str, Applet)] = &[
     ("sha256sum", checksum::run),
     ("sha512sum", checksum::run),
     ("shuf", lines::shuf),
-    ("sleep", sleep::run),
+    ("sleep", waiting::blocking),
     ("sort", sort::run),
     ("stat", stat::run),
     ("sync", files::sync),
     ("tac", lines::tac),
-    ("tail", tail::run),
+    ("tail", waiting::blocking),
     ("tar", tar::run),
     ("tee", text::tee),
     ("test", test::run),
+    ("timeout", waiting::blocking),
     ("touch", files::touch),
     ("tr", tr::run),
     ("true", |_| Ok(0)),
@@ -196,16 +199,15 @@ static APPLETS: &[(&str, Applet)] = &[
     ("uname", identity::uname),
     ("uniq", uniq::run),
     ("unlink", files::unlink),
-    ("usleep", sleep::usleep),
+    ("usleep", waiting::blocking),
     ("wc", text::wc),
     ("wget", wget::run),
     ("which", env::which),
-    ("whoami", identity::whoami),
+    ("whoami", user::whoami),
     ("xargs", xargs::run),
     ("xxd", dump::xxd),
     ("yes", lines::yes),
     ("zcat", gzip::run),
-    ("whoami", user::whoami),
 ];
 
 /// Returns the applet with the given name.
@@ -223,9 +225,13 @@ pub(crate) const CLOSED: i32 = 141;
 
 /// Runs an applet in the shell and returns its exit status.
 pub(crate) fn run(applet: Applet, shell: &mut Shell, args: &[String]) -> i32 {
-    let (input, output) = (shell.fds.stream(0), shell.fds.stream(1));
-    let mut context = Context { args, input, output, shell, has_failed: false.into() };
+    let mut context = Context::new(shell, args);
     let outcome = applet(&mut context);
+    finish(context, outcome)
+}
+
+/// Flushes an applet's output, reports its failure and returns its exit status.
+fn finish(mut context: Context<'_>, outcome: Status) -> i32 {
     let flushed = context.output.flush();
     match outcome {
         Ok(status) if flushed.is_ok() && !context.has_failed.get() => status,
@@ -241,8 +247,5 @@ pub(crate) fn run(applet: Applet, shell: &mut Shell, args: &[String]) -> i32 {
 
 /// Runs a shell builtin that was invoked as a program.
 fn builtin(context: &mut Context<'_>) -> Status {
-    match context.shell.run_words(context.args, false) {
-        Ok(status) => Ok(status),
-        Err(_) => Err(Failure::Interrupted(context.shell.status)),
-    }
+    Ok(context.shell.run_builtin(context.name(), context.args))
 }

@@ -9,12 +9,13 @@ use guest_support::net::{self, Interest};
 
 use super::{Context, Failure, Status, strerror};
 use crate::cmdline::{self, Parsed};
+use crate::shell::scheduler;
 use crate::stream::Stream;
 use crate::watch::{Stop, Watch, seconds};
 
 const USAGE: &str =
     "usage: nc [-46Nnuvz] [-w SECONDS] [-q SECONDS] [-s ADDRESS] [-p PORT] HOST PORT, or nc -l [-k] [-p] PORT";
-/// Size of one read from the input. At least that of the buffer of `Stdin`, so that no data hides there from `poll`.
+/// Size of one read from the input.
 const INPUT_BYTES: usize = 8 * 1024;
 /// Size of one read from the network, which holds the largest datagram.
 const RECEIVE_BYTES: usize = 64 * 1024;
@@ -42,7 +43,7 @@ struct Netcat<'a> {
 }
 
 /// `nc [OPTION]… HOST PORT` or `nc -l [OPTION]… [HOST] PORT`.
-pub(super) fn run(context: &mut Context<'_>) -> Status {
+pub(super) async fn run(context: &mut Context<'_>) -> Status {
     let options = cmdline::parse(context.operands(), "46Nnuvzlkdw:q:s:p:e:", &[])?;
     if options.has("e") {
         return Err(Failure::from("-e: a guest cannot start processes; use a pipeline".to_owned()));
@@ -56,10 +57,10 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
     let netcat = Netcat { context, options, timeout, quit_delay, keeps_listening };
     let (source, local_port) = (netcat.options.value("s"), netcat.options.value("p"));
     match (netcat.options.has("l"), &netcat.options.operands[..], local_port) {
-        (false, [host, ports @ ..], _) if !ports.is_empty() => netcat.connect_all(host, ports),
-        (true, [], _) => netcat.listen(source, port(local_port.unwrap_or("0"))?),
-        (true, [number], None) => netcat.listen(source, port(number)?),
-        (true, &[host], Some(number)) | (true, &[host, number], None) => netcat.listen(Some(host), port(number)?),
+        (false, [host, ports @ ..], _) if !ports.is_empty() => netcat.connect_all(host, ports).await,
+        (true, [], _) => netcat.listen(source, port(local_port.unwrap_or("0"))?).await,
+        (true, [number], None) => netcat.listen(source, port(number)?).await,
+        (true, &[host], Some(number)) | (true, &[host, number], None) => netcat.listen(Some(host), port(number)?).await,
         _ => Err(Failure::from(USAGE.to_owned())),
     }
 }
@@ -109,7 +110,7 @@ impl Netcat<'_> {
     }
 
     /// Connects to each port or range of ports in turn. Succeeds if any connection does.
-    fn connect_all(&self, host: &str, ports: &[&str]) -> Status {
+    async fn connect_all(&self, host: &str, ports: &[&str]) -> Status {
         let addresses = self.resolve(host)?;
         let source = match (self.options.value("s"), self.options.value("p")) {
             (None, None) => None,
@@ -130,7 +131,7 @@ impl Netcat<'_> {
                     Ok((link, peer)) => {
                         self.log(format_args!("{host} ({peer}) open"));
                         if !self.options.has("z") {
-                            self.relay(link)?;
+                            self.relay(link).await?;
                         }
                         status = 0;
                     }
@@ -189,7 +190,7 @@ impl Netcat<'_> {
         Ok(socket)
     }
 
-    fn listen(&self, host: Option<&str>, port: u16) -> Status {
+    async fn listen(&self, host: Option<&str>, port: u16) -> Status {
         let mut addresses = match host {
             Some(host) => self.resolve(host)?,
             None => vec![Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()],
@@ -201,7 +202,7 @@ impl Netcat<'_> {
                 socket.set_nonblocking(true)?;
                 Ok((socket.local_addr()?, socket))
             })?;
-            return self.relay(Link::UdpServer(sockets, None)).map(|()| 0);
+            return self.relay(Link::UdpServer(sockets, None)).await.map(|()| 0);
         }
         let listeners = self.bind_all(&addresses, port, |address| {
             let listener = TcpListener::bind(address)?;
@@ -209,12 +210,12 @@ impl Netcat<'_> {
             Ok((listener.local_addr()?, listener))
         })?;
         loop {
-            let link = self.accept(&listeners)?;
+            let link = self.accept(&listeners).await?;
             if !self.keeps_listening {
                 drop(listeners);
-                return self.relay(link).map(|()| 0);
+                return self.relay(link).await.map(|()| 0);
             }
-            match self.relay(link) {
+            match self.relay(link).await {
                 Err(Failure::Message(_, message)) => self.context.print_error(message),
                 result => result?,
             }
@@ -249,12 +250,12 @@ impl Netcat<'_> {
         if sockets.is_empty() { Err(message) } else { Ok(sockets) }
     }
 
-    fn accept(&self, listeners: &[TcpListener]) -> Result<Link, Failure> {
+    async fn accept(&self, listeners: &[TcpListener]) -> Result<Link, Failure> {
         let mut watch = self.watch();
         watch.idle = watch.idle.filter(|_| !self.keeps_listening);
         let interests: Vec<_> = listeners.iter().map(|listener| (listener.as_raw_fd(), Interest::Read)).collect();
         while let Some(left) = time_left(&watch)? {
-            net::wait(&interests, left)?;
+            self.wait(&interests, None, left).await?;
             for listener in listeners {
                 if let Some((stream, peer)) = net::ready(listener.accept())? {
                     self.log_peer(stream.local_addr()?, peer);
@@ -271,19 +272,16 @@ impl Netcat<'_> {
     }
 
     /// Copies the input to the link and the link to the output, until both have ended or a timeout expires.
-    fn relay(&self, mut link: Link) -> Result<(), Failure> {
+    async fn relay(&self, mut link: Link) -> Result<(), Failure> {
         let mut input = if self.options.has("d") { Stream::Null } else { self.context.input.clone() };
         let mut output = self.context.output.clone();
-        // Only the container's standard input can block.
-        let stdin = [(0, Interest::Read)];
-        let can_block = matches!(input, Stream::Stdin);
         let failed = |error| Failure::from(strerror(&error));
         let (mut watch, mut buffer, mut unsent) = (self.watch(), vec![0; RECEIVE_BYTES], Vec::new());
         let (mut input_ended_at, mut is_receiving) = (None::<Instant>, true);
         while let Some(mut left) = time_left(&watch)? {
             let mut is_busy = false;
             let wants_input = unsent.is_empty() && input_ended_at.is_none() && link.sender().is_some();
-            if wants_input && (!can_block || net::wait(&stdin, Duration::ZERO)?) {
+            if wants_input && input.is_readable() {
                 let count = input.read(&mut buffer[..INPUT_BYTES])?;
                 unsent.extend(&buffer[..count]);
                 is_busy = true;
@@ -317,14 +315,23 @@ impl Netcat<'_> {
             }
             if is_busy {
                 watch.progress();
+                scheduler::yield_now().await;
                 continue;
             }
             let mut interests = if is_receiving { link.receivers() } else { Vec::new() };
             interests.extend(link.sender().filter(|_| !unsent.is_empty()).map(|fd| (fd, Interest::Write)));
-            interests.extend(stdin.iter().filter(|_| wants_input));
-            net::wait(&interests, left)?;
+            self.wait(&interests, wants_input.then_some(&input), left).await?;
         }
         Ok(())
+    }
+
+    /// Lets other tasks run until a socket or the input is ready, or the time is over.
+    async fn wait(&self, sockets: &[(RawFd, Interest)], input: Option<&Stream>, time: Duration) -> Result<(), Failure> {
+        let end = Instant::now().checked_add(time);
+        let is_ready = &mut || {
+            scheduler::is_any_ready(sockets) || input.is_some_and(Stream::is_readable) || scheduler::has_passed(end)
+        };
+        self.context.shell.wait_for_io(is_ready).await.map_err(Failure::Interrupted)
     }
 
     fn receive(&self, link: &mut Link, buffer: &mut [u8]) -> io::Result<usize> {

@@ -5,22 +5,26 @@ use std::time::Duration;
 use super::{Context, Failure, Status};
 
 /// `sleep TIME…`. Sleeps for the sum of the times, or until a signal arrives.
-pub(super) fn run(context: &mut Context<'_>) -> Status {
+pub(super) async fn run(context: &mut Context<'_>) -> Status {
     let times: Vec<&str> = context.operands().iter().map(String::as_str).collect();
     let duration = duration(&times)?;
-    context.shell.pause(duration).map_err(Failure::Interrupted)?;
+    context.shell.sleep(duration).await.map_err(Failure::Interrupted)?;
     Ok(0)
 }
 
 /// `usleep MICROSECONDS`.
-pub(super) fn usleep(context: &mut Context<'_>) -> Status {
+pub(super) async fn usleep(context: &mut Context<'_>) -> Status {
     let [time] = context.operands() else { return Err("usage: usleep MICROSECONDS".into()) };
-    context.shell.pause(Some(Duration::from_micros(crate::cmdline::size(time)?))).map_err(Failure::Interrupted)?;
+    context
+        .shell
+        .sleep(Some(Duration::from_micros(crate::cmdline::size(time)?)))
+        .await
+        .map_err(Failure::Interrupted)?;
     Ok(0)
 }
 
 /// Returns the sum of times such as `5`, `0.5`, `1m`, `2h` and `1d`, or `None` for `infinity`.
-pub(crate) fn duration(times: &[&str]) -> Result<Option<Duration>, String> {
+pub(super) fn duration(times: &[&str]) -> Result<Option<Duration>, String> {
     if times.is_empty() {
         return Err("usage: sleep TIME[s|m|h|d]…, or sleep infinity".to_owned());
     }

@@ -31,7 +31,7 @@ struct Followed<'a> {
 }
 
 /// `tail [-qv] [-n [+]LINES | -c [+]BYTES] [-f | -F] [-s SECONDS] [FILE…]`.
-pub(super) fn run(context: &mut Context<'_>) -> Status {
+pub(super) async fn run(context: &mut Context<'_>) -> Status {
     let args = with_option_letter(context.operands());
     let options = cmdline::parse(&args, "n:c:fFqvs:", &LONG)?;
     let text = options.value("c").or(options.value("n")).unwrap_or("10");
@@ -64,7 +64,8 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
         // A device such as `/dev/null` never grows, so only a signal ends that wait.
         context
             .shell
-            .pause((!followed.is_empty()).then_some(period.max(Duration::from_millis(10))))
+            .sleep((!followed.is_empty()).then_some(period.max(Duration::from_millis(10))))
+            .await
             .map_err(Failure::Interrupted)?;
         for followed in &mut followed {
             while let Some(appended) = followed.appended(context, options.has("F"))? {

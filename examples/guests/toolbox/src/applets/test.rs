@@ -95,6 +95,7 @@ impl<'a> Test<'a, '_, '_> {
             "-n" => !operand.is_empty(),
             "-z" => operand.is_empty(),
             // WASI has no modes, so an existing file is readable, writable and executable as far as the volume allows.
+            "-e" | "-x" if operand.starts_with('/') && self.context.shell.locate(operand).is_some() => true,
             "-e" | "-r" | "-w" | "-x" => path.exists() || operand.starts_with("/dev/std") || operand == "/dev/null",
             "-f" => is(Metadata::is_file),
             "-d" => is(Metadata::is_dir),

@@ -27,9 +27,8 @@ const ENDLESS_FILES: [&str; 3] = ["/dev/urandom", "/dev/random", "/dev/zero"];
 impl Shell {
     pub(super) async fn run_applet(&mut self, args: &[String]) -> Outcome {
         let name = program_name(&args[0]);
-        if name == "sleep" {
-            let times: Vec<&str> = args[1..].iter().map(String::as_str).collect();
-            if let Ok(d) = applets::sleep::duration(&times) { return Ok(self.sleep(d).await.err().unwrap_or(0)); }
+        if applets::waiting::can_wait(name, args) {
+            return Ok(Box::pin(applets::waiting::run(self, args)).await);
         }
         if let Stream::PipeWriter(output) = self.fds.stream(1) {
             output.0.is_endless.set(self.has_endless_output(name, args));
@@ -124,7 +123,12 @@ impl Shell {
     }
 
     /// Waits until a pipe is closed or a condition holds. Meanwhile the pipe accepts more than its capacity.
-    pub(super) async fn wait_for_input(&self, input: &Pipe, state: Reader, is_ready: &dyn Fn() -> bool) -> Result<(), i32> {
+    pub(super) async fn wait_for_input(
+        &self,
+        input: &Pipe,
+        state: Reader,
+        is_ready: &dyn Fn() -> bool,
+    ) -> Result<(), i32> {
         input.reader.set(state);
         let waited = self.wait_for_io(&mut || input.is_closed.get() || is_ready()).await;
         input.reader.set(Reader::Running);

@@ -73,14 +73,16 @@ impl<'a> Evaluator<'a> {
     }
 
     fn operators(&mut self, mut left: i64, min_precedence: u8) -> Number {
-        while let Some((operator, precedence)) = BINARY.into_iter().find(|(text, _)| self.rest.trim_start().starts_with(text))
+        while let Some((operator, precedence)) =
+            BINARY.into_iter().find(|(text, _)| self.rest.trim_start().starts_with(text))
             && precedence >= min_precedence
         {
             self.eat(operator);
             left = match operator {
                 "?" => {
                     let yes = self.evaluate_if(left != 0, COMMA)?;
-                    let no = if self.eat(":") { self.evaluate_if(left == 0, ASSIGNMENT)? } else { Err(syntax_error())? };
+                    let no =
+                        if self.eat(":") { self.evaluate_if(left == 0, ASSIGNMENT)? } else { Err(syntax_error())? };
                     if left != 0 { yes } else { no }
                 }
                 "&&" => i64::from(self.evaluate_if(left != 0, precedence + 1)? != 0 && left != 0),
@@ -115,7 +117,9 @@ impl<'a> Evaluator<'a> {
             return self.variable(target);
         }
         match ["(", "+", "-", "!", "~"].into_iter().find(|operator| self.eat(operator)) {
-            Some("(") => self.expression(COMMA).and_then(|value| self.eat(")").then_some(value).ok_or_else(syntax_error)),
+            Some("(") => {
+                self.expression(COMMA).and_then(|value| self.eat(")").then_some(value).ok_or_else(syntax_error))
+            }
             Some("+") => self.expression(UNARY),
             Some("-") => self.expression(UNARY).map(i64::wrapping_neg),
             Some("!") => self.expression(UNARY).map(|value| i64::from(value == 0)),
@@ -170,7 +174,8 @@ impl<'a> Evaluator<'a> {
     /// Consumes a decimal, octal, hexadecimal or `BASE#DIGITS` number.
     fn number(&mut self) -> Option<i64> {
         let text = self.rest.trim_start();
-        let (text, rest) = text.split_at(text.find(|letter| !is_name_char(letter) && letter != '#').unwrap_or(text.len()));
+        let (text, rest) =
+            text.split_at(text.find(|letter| !is_name_char(letter) && letter != '#').unwrap_or(text.len()));
         self.rest = rest;
         let (radix, digits) = match (text.split_once('#'), text.as_bytes()) {
             (Some((radix, digits)), _) => (radix.parse().ok().filter(|radix| (2..=36).contains(radix))?, digits),

@@ -117,6 +117,9 @@ impl Shell {
     pub(super) fn fetch(&mut self, target: &str) -> Result<Option<String>, String> {
         let (name, index) = split_subscript(target);
         let key = self.key(name, index.unwrap_or("0"))?;
+        if name == "BASH_REMATCH" && key > Key::Index(9) {
+            return Err(format!("{target}: only the first 9 groups are stored"));
+        }
         Ok(self.variable(name).element(&key).map(str::to_owned))
     }
 }

@@ -133,7 +133,9 @@ impl Shell {
     pub(super) fn descend(&mut self, subject: &str) -> Result<(), Flow> {
         // The script itself is the first level.
         if self.stack_depth > MAX_DEPTH {
-            return Err(self.fatal(&format!("{subject} are nested more than {MAX_DEPTH} deep: check for infinite recursion")));
+            return Err(
+                self.fatal(&format!("{subject} are nested more than {MAX_DEPTH} deep: check for infinite recursion"))
+            );
         }
         self.stack_depth += 1;
         Ok(())

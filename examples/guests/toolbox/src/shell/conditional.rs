@@ -3,8 +3,8 @@
 use super::options::Options;
 use super::scheduler::Boxed;
 use super::syntax::Condition;
-use super::{Flow, Outcome, Shell, pattern};
-use crate::applets;
+use super::{Flow, Outcome, Shell, bytes, pattern};
+use crate::applets::regex;
 
 impl Shell {
     /// Returns 0 if the condition holds, 1 if it does not, and 2 after an error.
@@ -90,8 +90,12 @@ impl Shell {
 
     /// Matches an extended regular expression, and stores the match and its groups in `BASH_REMATCH`.
     fn match_regex(&mut self, pattern: &str, text: &str) -> Result<bool, String> {
-        let regex = applets::pattern::compile(pattern, true, self.options.has(Options::NOCASEMATCH))?;
-        let groups: Vec<String> = regex.captures(text).map_or(Vec::new(), |found| found.iter().map(|group| group.map_or("", |group| group.as_str()).to_owned()).collect());
+        let ignores_case = self.options.has(Options::NOCASEMATCH);
+        let options = regex::Options { syntax: regex::Syntax::Extended, ignores_case, ..regex::Options::default() };
+        let regex = regex::Regex::with_options(pattern.as_bytes(), options)?;
+        let groups: Vec<String> = regex.find(text.as_bytes(), 0).map_or(Vec::new(), |found| {
+            (0..=regex.groups.min(9)).map(|number| bytes::decode(found.group(number, text.as_bytes()))).collect()
+        });
         let is_match = !groups.is_empty();
         self.assign_list("BASH_REMATCH", groups)?;
         Ok(is_match)

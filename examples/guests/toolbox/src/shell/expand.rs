@@ -26,7 +26,8 @@ impl Shell {
         let mut expanded = Vec::new();
         for field in fields.finish() {
             let is_pattern = !self.options.has(Options::NOGLOB) && pattern::has_wildcards(&field.pattern);
-            let files = is_pattern.then(|| pattern::files(&self.cwd, &field.pattern, self.options.has(Options::DOTGLOB)));
+            let files =
+                is_pattern.then(|| pattern::files(&self.cwd, &field.pattern, self.options.has(Options::DOTGLOB)));
             match files {
                 Some(files) if !files.is_empty() || self.options.has(Options::NULLGLOB) => expanded.extend(files),
                 _ => expanded.push(field.text),
@@ -53,7 +54,12 @@ impl Shell {
     }
 
     /// Expands the parts of a word and adds them to `fields`.
-    pub(super) fn expand_into<'a>(&'a mut self, word: &'a [Part], fields: &'a mut Fields, place: Place) -> Boxed<'a, Result<(), Flow>> {
+    pub(super) fn expand_into<'a>(
+        &'a mut self,
+        word: &'a [Part],
+        fields: &'a mut Fields,
+        place: Place,
+    ) -> Boxed<'a, Result<(), Flow>> {
         Box::pin(async move {
             if word.is_empty() && place == Place::Quoted {
                 fields.push_quoted("");
@@ -101,6 +107,7 @@ pub(super) fn quoted(value: &str) -> String {
 
 /// Like [`quoted`], but leaves a value without special characters as it is.
 pub(super) fn quoted_if_needed(value: &str) -> String {
-    let is_plain = !value.is_empty() && value.chars().all(|letter| letter.is_alphanumeric() || "_-+=/.,:@%".contains(letter));
+    let is_plain =
+        !value.is_empty() && value.chars().all(|letter| letter.is_alphanumeric() || "_-+=/.,:@%".contains(letter));
     if is_plain { value.to_owned() } else { quoted(value) }
 }

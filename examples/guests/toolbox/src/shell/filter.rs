@@ -103,7 +103,8 @@ impl Shell {
                 args.insert(1, "-a".to_owned());
             }
             // `grep` succeeds if any batch matches. `tee` continues after a file has failed.
-            let merged = result.map_or(status, |earlier| if is_grep { status.min(earlier) } else { status.max(earlier) });
+            let merged =
+                result.map_or(status, |earlier| if is_grep { status.min(earlier) } else { status.max(earlier) });
             result = Some(merged);
             if status > i32::from(is_grep || name == "tee") || stops_at_match && status == 0 {
                 return status;

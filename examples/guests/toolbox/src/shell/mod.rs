@@ -3,7 +3,6 @@
 mod applet;
 mod arith;
 mod assign;
-mod blocking;
 mod builtins;
 mod bytes;
 mod command;
@@ -158,7 +157,7 @@ impl Shell {
     }
 
     /// Ends a subshell that this shell waits for, and returns its status.
-    pub(crate) async fn join(&mut self, mut subshell: Box<Shell>, outcome: Outcome) -> Outcome {
+    async fn join(&mut self, mut subshell: Box<Shell>, outcome: Outcome) -> Outcome {
         let status = subshell.finish(outcome).await;
         drop(subshell);
         self.status = status;

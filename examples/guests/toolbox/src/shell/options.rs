@@ -69,7 +69,11 @@ impl Options {
 
     /// Applies the leading options of `args` and returns the rest, which may start with `--`. It also returns the
     /// letters that are not options of `set`, which must be in `other_letters`.
-    pub(super) fn read<'a>(&mut self, mut args: &'a [String], other_letters: &str) -> Result<(&'a [String], String), String> {
+    pub(super) fn read<'a>(
+        &mut self,
+        mut args: &'a [String],
+        other_letters: &str,
+    ) -> Result<(&'a [String], String), String> {
         let mut others = String::new();
         while let Some(arg) = args.first().filter(|arg| arg.len() > 1 && arg.starts_with(['-', '+']) && *arg != "--") {
             args = &args[1..];

@@ -30,7 +30,12 @@ impl Values {
 }
 
 impl Shell {
-    pub(super) async fn expand_parameter(&mut self, parameter: &Parameter, fields: &mut Fields, place: Place) -> Result<(), Flow> {
+    pub(super) async fn expand_parameter(
+        &mut self,
+        parameter: &Parameter,
+        fields: &mut Fields,
+        place: Place,
+    ) -> Result<(), Flow> {
         let mut target = match &parameter.index {
             None => parameter.name.clone(),
             Some(Index::All { is_joined }) => format!("{}[{}]", parameter.name, if *is_joined { '*' } else { '@' }),
@@ -92,7 +97,9 @@ impl Shell {
     }
 
     fn push_values(&self, values: Values, fields: &mut Fields, place: Place) {
-        if values.list_sign.is_none() || values.list_sign == Some('*') && (place == Place::Quoted || !fields.is_splitting()) {
+        if values.list_sign.is_none()
+            || values.list_sign == Some('*') && (place == Place::Quoted || !fields.is_splitting())
+        {
             let separator: String = self.separators().chars().take(1).collect();
             return fields.push(&values.items.join(&separator), place);
         }
@@ -109,13 +116,20 @@ impl Shell {
         match &parameter.operator {
             Operator::Invalid(text) => return Err(format!("${{{text}}}: bad substitution")),
             Operator::Names { is_joined } => {
-                let items = self.vars.all.keys().filter(|name| name.starts_with(&*target) && self.vars.value(name).is_some());
-                return Ok(Values { items: items.cloned().collect(), list_sign: Some(if *is_joined { '*' } else { '@' }) });
+                let items =
+                    self.vars.all.keys().filter(|name| name.starts_with(&*target) && self.vars.value(name).is_some());
+                return Ok(Values {
+                    items: items.cloned().collect(),
+                    list_sign: Some(if *is_joined { '*' } else { '@' }),
+                });
             }
             _ => {}
         }
         let mut values = self.values(target, parameter.is_indirect)?;
-        if parameter.is_indirect && values.list_sign.is_none() && let Some(name) = values.items.pop() {
+        if parameter.is_indirect
+            && values.list_sign.is_none()
+            && let Some(name) = values.items.pop()
+        {
             *target = name;
             values = self.values(target, false)?;
         }

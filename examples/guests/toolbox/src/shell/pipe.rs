@@ -115,7 +115,8 @@ impl Pipe {
         if self.is_endless.get() {
             // On top of another applet, waiting could deadlock, because that applet may be the reader.
             block_until(&mut || !self.is_full() || scheduler::is_nested())?;
-            self.is_cut.set(self.bytes.borrow().len() >= MAX_ENDLESS_BYTES && self.reader.get() != Reader::AwaitsAmount);
+            self.is_cut
+                .set(self.bytes.borrow().len() >= MAX_ENDLESS_BYTES && self.reader.get() != Reader::AwaitsAmount);
         }
         Ok(())
     }

@@ -12,9 +12,10 @@ pub(super) const SIGNALS: [&str; 31] = [
     "STKFLT", "CHLD", "CONT", "STOP", "TSTP", "TTIN", "TTOU", "URG", "XCPU", "XFSZ", "VTALRM", "PROF", "WINCH", "POLL",
     "PWR", "SYS",
 ];
+pub(crate) const HUP: i32 = 1;
 pub(super) const INT: i32 = 2;
 pub(super) const QUIT: i32 = 3;
-pub(super) const KILL: i32 = 9;
+pub(crate) const KILL: i32 = 9;
 pub(super) const PIPE: i32 = 13;
 pub(super) const TERM: i32 = 15;
 pub(super) const CHLD: i32 = 17;

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use super::scheduler::Boxed;
-use super::{Outcome, Shell, bytes, sh, strerror};
+use super::scheduler::{Boxed, block_on};
+use super::{Outcome, Shell, builtins, bytes, process, sh, strerror};
 use crate::applets;
 
 /// Maximum number of interpreters that `#!` lines may chain, as on Linux.
@@ -11,7 +11,7 @@ const MAX_INTERPRETERS: usize = 4;
 
 impl Shell {
     /// Runs a program. Unless it is an applet, it replaces the state of this shell, as `exec` does.
-    pub(crate) fn exec_program<'a>(&'a mut self, args: &'a [String]) -> Boxed<'a, Outcome> {
+    pub(super) fn exec_program<'a>(&'a mut self, args: &'a [String]) -> Boxed<'a, Outcome> {
         Box::pin(async move {
             let mut args = std::borrow::Cow::Borrowed(args);
             for _ in 0..=MAX_INTERPRETERS {
@@ -35,6 +35,27 @@ impl Shell {
         })
     }
 
+    /// Runs a program in this subshell, and returns the exit status.
+    pub(crate) async fn run_as_child(mut self, args: &[String]) -> i32 {
+        let outcome = self.exec_program(args).await;
+        self.finish(outcome).await
+    }
+
+    /// Like [`Self::run_as_child`], for an applet that cannot be suspended.
+    pub(crate) fn run_as_child_blocking(self, args: &[String]) -> i32 {
+        // The child's input and output do not count as those of the applet.
+        let applet = process::replace_applet(None);
+        let status = block_on(Box::pin(self.run_as_child(args)));
+        process::replace_applet(applet);
+        status
+    }
+
+    /// Runs a builtin that was invoked as a program, such as `/bin/kill`.
+    pub(crate) fn run_builtin(&mut self, name: &str, args: &[String]) -> i32 {
+        let outcome = builtins::find(name).map(|builtin| block_on(builtin.run(self, args)));
+        outcome.and_then(Result::ok).unwrap_or(1)
+    }
+
     /// Returns the command that runs a script file, or an exit status and its cause.
     fn interpreter(&self, name: &str) -> Result<Vec<String>, (i32, String)> {
         let path = self.search(name).ok_or((127, "not found".to_owned()))?;
@@ -53,7 +74,10 @@ impl Shell {
         let default = if self.is_bash { "bash" } else { "sh" };
         let command = line.strip_prefix("#!").map(|command| command.trim_matches([' ', '\t', '\n'])).unwrap_or(default);
         if command.ends_with('\r') {
-            return Err((127, "the #! line ends with a carriage return: save the script with Unix line endings".to_owned()));
+            return Err((
+                127,
+                "the #! line ends with a carriage return: save the script with Unix line endings".to_owned(),
+            ));
         }
         // As on Linux, the rest of the line is a single argument.
         let words = command.splitn(2, [' ', '\t']).map(|word| word.trim().to_owned());
@@ -85,7 +109,8 @@ pub(super) fn is_applet(path: &str) -> bool {
 
 /// Returns the program name for a path: `/bin/sleep` is `sleep`, and other shells' names map to `sh`.
 pub(crate) fn program_name(path: &str) -> &str {
-    let is_standard_dir = |dir: &str| matches!(dir, "/bin" | "/sbin" | "/usr/bin" | "/usr/sbin" | "/usr/local/bin" | "");
+    let is_standard_dir =
+        |dir: &str| matches!(dir, "/bin" | "/sbin" | "/usr/bin" | "/usr/sbin" | "/usr/local/bin" | "");
     let name = match path.rsplit_once('/') {
         None => path,
         Some((dir, name)) if is_standard_dir(dir) => name,

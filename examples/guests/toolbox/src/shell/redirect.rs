@@ -68,7 +68,8 @@ impl Shell {
 
     /// Opens a file as the redirection operator does.
     pub(super) fn open_file(&self, path: &str, operator: &str) -> Result<Stream, String> {
-        let failed = |cause: String| format!("can't {} {path}: {cause}", if operator == "<" { "open" } else { "create" });
+        let failed =
+            |cause: String| format!("can't {} {path}: {cause}", if operator == "<" { "open" } else { "create" });
         // The container's file system may lack the device files that scripts expect.
         if let Some(stream) = self.fds.named(path).or((path == "/dev/null").then_some(Stream::Null)) {
             return Ok(stream);
@@ -89,14 +90,19 @@ impl Shell {
             _ => options.write(true).create(true).truncate(true),
         };
         let file = options.open(full).map_err(|error| failed(strerror(&error)))?;
-        Ok(if operator == "<" { Stream::Input(Rc::new(RefCell::new(BufReader::new(file)))) } else { Stream::Output(Rc::new(file)) })
+        Ok(if operator == "<" {
+            Stream::Input(Rc::new(RefCell::new(BufReader::new(file))))
+        } else {
+            Stream::Output(Rc::new(file))
+        })
     }
 
     /// Opens `/dev/tcp/HOST/PORT`.
     fn connect(&self, host: &str, port: &str) -> Result<Stream, String> {
         let port = port.parse().map_err(|_| "bad port")?;
         let keep_waiting = &mut || self.pending_interruption().is_none();
-        let socket = net::resolve(host, keep_waiting).and_then(|all| net::connect(&all, port, None, None, keep_waiting));
+        let socket =
+            net::resolve(host, keep_waiting).and_then(|all| net::connect(&all, port, None, None, keep_waiting));
         Ok(Stream::Socket(Rc::new(socket.map_err(|error| error.to_string())?), Rc::default()))
     }
 }

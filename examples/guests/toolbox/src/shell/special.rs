@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::fs::File;
+use std::hash::{BuildHasher, RandomState};
 use std::io::BufReader;
 use std::rc::Weak;
-use std::hash::{BuildHasher, RandomState};
 use std::time::{Instant, SystemTime};
 
 use super::Shell;

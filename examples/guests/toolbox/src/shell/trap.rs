@@ -18,7 +18,7 @@ pub(super) const ERR: i32 = 32;
 
 impl Shell {
     /// Sets the action for a condition and returns the previous one. An empty action ignores the signal.
-    pub(super) fn set_trap(&mut self, condition: i32, action: Option<String>) -> Option<String> {
+    pub(crate) fn set_trap(&mut self, condition: i32, action: Option<String>) -> Option<String> {
         if condition != EXIT && condition != ERR {
             let is_empty = action.as_ref().map(String::is_empty);
             for (set, is_member) in [(&self.process.trapped, Some(false)), (&self.process.ignored, Some(true))] {
@@ -30,6 +30,11 @@ impl Shell {
         let index = self.traps.partition_point(|(known, _)| *known < condition);
         self.traps.splice(index..index, action.map(|action| (condition, action)));
         previous
+    }
+
+    /// Sends a signal to this shell at a later time.
+    pub(crate) fn set_alarm(&self, due: Instant, signal: i32) {
+        self.process.alarms.borrow_mut().push((due, signal));
     }
 
     pub(super) fn trap(&self, condition: i32) -> Option<String> {
@@ -49,7 +54,9 @@ impl Shell {
             }
             let signal = pending.trailing_zeros() as i32;
             self.process.pending.set(pending & !(1 << signal));
-            self.process.interrupt.set(self.process.interrupt.get().filter(|signal| matches!(*signal, INT | QUIT | TERM)));
+            self.process
+                .interrupt
+                .set(self.process.interrupt.get().filter(|signal| matches!(*signal, INT | QUIT | TERM)));
             match self.trap(signal) {
                 Some(action) => self.run_trap(&action).await?,
                 // The trap was removed after the signal had arrived.

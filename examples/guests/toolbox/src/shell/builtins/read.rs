@@ -27,7 +27,13 @@ impl Reader {
             return Err(format!("{descriptor}: bad file descriptor"));
         }
         let delimiter = Some(options.value("d").unwrap_or("\n").bytes().next().unwrap_or(0));
-        Ok(Reader { input: shell.fds.stream(descriptor), delimiter, has_escapes: false, max_bytes: usize::MAX, deadline: None })
+        Ok(Reader {
+            input: shell.fds.stream(descriptor),
+            delimiter,
+            has_escapes: false,
+            max_bytes: usize::MAX,
+            deadline: None,
+        })
     }
 
     /// Returns a record without its delimiter, and a status that is 0 if the record is complete.

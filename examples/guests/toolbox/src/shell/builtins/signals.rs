@@ -23,14 +23,18 @@ pub(super) fn trap(shell: &mut Shell, args: &[String]) -> Status {
             return print(shell, &lines.collect::<String>());
         }
         ["-", conditions @ ..] => (None, conditions),
-        [action, conditions @ ..] if !conditions.is_empty() && action.parse::<u8>().is_err() => (Some(*action), conditions),
+        [action, conditions @ ..] if !conditions.is_empty() && action.parse::<u8>().is_err() => {
+            (Some(*action), conditions)
+        }
         conditions => (None, conditions),
     };
     let mut status = 0;
     for name in conditions {
         match condition(name) {
             Some(condition) => drop(shell.set_trap(condition, action.map(String::from))),
-            None if matches!(*name, "DEBUG" | "RETURN") => return Err(shell.fatal(&format!("trap: {name} is not supported")).into()),
+            None if matches!(*name, "DEBUG" | "RETURN") => {
+                return Err(shell.fatal(&format!("trap: {name} is not supported")).into());
+            }
             None => {
                 shell.print_error(&format!("trap: {name}: invalid signal specification"));
                 status = 1;
@@ -64,9 +68,13 @@ pub(super) async fn kill(shell: &mut Shell, args: &[String]) -> Status {
         1
     };
     let (signal, targets) = match &args[..] {
-        ["-l"] => return print(shell, &(1..ERR).map(|signal| format!("{signal:2}) {}\n", name(signal))).collect::<String>()),
+        ["-l"] => {
+            return print(shell, &(1..ERR).map(|signal| format!("{signal:2}) {}\n", name(signal))).collect::<String>());
+        }
         ["-l", text] => match (text.parse::<i32>(), signal_number(text)) {
-            (Ok(status), _) if (0..ERR).contains(&(status % 128)) => return print(shell, &format!("{}\n", name(status % 128))),
+            (Ok(status), _) if (0..ERR).contains(&(status % 128)) => {
+                return print(shell, &format!("{}\n", name(status % 128)));
+            }
             (_, Some(signal)) => return print(shell, &format!("{signal}\n")),
             _ => return Ok(failed(shell, format!("{text}: invalid signal specification"))),
         },

@@ -20,12 +20,15 @@ pub(super) fn expand(word: Word) -> Result<Vec<Word>, &'static str> {
         };
         for piece in text.split_inclusive(['{', ',', '}']) {
             let (text, sign) = piece.split_at(piece.trim_end_matches(['{', ',', '}']).len());
-            parts.extend([text, sign].iter().filter(|text| !text.is_empty()).map(|text| Part::Literal((*text).to_owned())));
+            parts.extend(
+                [text, sign].iter().filter(|text| !text.is_empty()).map(|text| Part::Literal((*text).to_owned())),
+            );
         }
     }
     let (mut words, mut unexpanded) = (Vec::new(), vec![parts]);
     while let Some(word) = unexpanded.pop() {
-        let Some((start, (end, members))) = (0..word.len()).find_map(|start| Some((start, members(&word, start)?))) else {
+        let Some((start, (end, members))) = (0..word.len()).find_map(|start| Some((start, members(&word, start)?)))
+        else {
             words.push(word);
             continue;
         };

@@ -51,7 +51,9 @@ impl Parser {
         let Some(operator) = binary else { return Ok(Condition::Unary("-n", left)) };
         self.skip_blanks();
         let right = match operator {
-            "=~" if !self.is_at("]]") => self.parts(Context::Regex, |letter| ends_word(letter) && !"(|".contains(letter))?,
+            "=~" if !self.is_at("]]") => {
+                self.parts(Context::Regex, |letter| ends_word(letter) && !"(|".contains(letter))?
+            }
             _ => self.operand()?,
         };
         Ok(Condition::Binary(left, operator, right))

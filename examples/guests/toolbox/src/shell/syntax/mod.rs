@@ -41,8 +41,16 @@ pub(super) enum Kind {
     Subshell(List),
     /// Conditions with their bodies. The condition of `else` is empty.
     If(Vec<(List, List)>),
-    While { is_until: bool, condition: List, body: List },
-    For { name: String, words: Vec<Word>, body: List },
+    While {
+        is_until: bool,
+        condition: List,
+        body: List,
+    },
+    For {
+        name: String,
+        words: Vec<Word>,
+        body: List,
+    },
     /// `for ((START; CONDITION; STEP))`.
     CountingFor([Word; 3], List),
     Case(Word, Vec<Arm>),
@@ -112,7 +120,10 @@ pub(super) enum Part {
     Command(List),
     Arithmetic(Word),
     /// `<( )` or `>( )`.
-    Process { is_input: bool, list: List },
+    Process {
+        is_input: bool,
+        list: List,
+    },
 }
 
 pub(super) struct Parameter {
@@ -125,7 +136,9 @@ pub(super) struct Parameter {
 
 pub(super) enum Index {
     /// `[@]`, or `[*]` if it is joined.
-    All { is_joined: bool },
+    All {
+        is_joined: bool,
+    },
     One(Word),
 }
 
@@ -133,7 +146,11 @@ pub(super) enum Operator {
     None,
     Length,
     /// `-`, `=`, `?` or `+`, which treat an empty value as unset if they follow a colon.
-    Test { sign: char, has_colon: bool, word: Word },
+    Test {
+        sign: char,
+        has_colon: bool,
+        word: Word,
+    },
     /// `#`, `##`, `%` or `%%`.
     Trim(&'static str, Word),
     /// `/`, `//`, `/#` or `/%`, with the pattern and the replacement.
@@ -142,7 +159,9 @@ pub(super) enum Operator {
     /// `^`, `^^`, `,`, `,,` or `@Q`.
     Convert(&'static str),
     /// `${!PREFIX@}`, or `${!PREFIX*}` if it is joined.
-    Names { is_joined: bool },
+    Names {
+        is_joined: bool,
+    },
     /// The text of an unknown form. As in other shells, it is an error only if it is expanded.
     Invalid(String),
 }

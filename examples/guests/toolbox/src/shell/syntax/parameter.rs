@@ -39,7 +39,8 @@ impl Parser {
     /// Parses the text between `${` and `}`.
     fn braced_parameter(&mut self, context: Context) -> Parsed<Parameter> {
         let is_prefixed = self.rest().get(1..).is_some_and(|rest| {
-            rest.starts_with(is_name_char) || rest.strip_prefix(|letter| SPECIAL.contains(letter)).is_some_and(|rest| rest.starts_with('}'))
+            rest.starts_with(is_name_char)
+                || rest.strip_prefix(|letter| SPECIAL.contains(letter)).is_some_and(|rest| rest.starts_with('}'))
         });
         let prefix = if is_prefixed { self.eat_any(&["#", "!"]) } else { None };
         let name = self.parameter_name().unwrap_or_default();

@@ -100,7 +100,8 @@ impl Parser {
             pipelines.push(self.pipeline(Some(operator == "&&"))?);
         }
         let is_background = self.eat("&");
-        let has_separator = is_background || !self.rest().starts_with(";;") && !self.rest().starts_with(";&") && self.eat(";");
+        let has_separator =
+            is_background || !self.rest().starts_with(";;") && !self.rest().starts_with(";&") && self.eat(";");
         list.push(Rc::new(Chain { pipelines, is_background }));
         self.skip_blanks();
         Ok(has_separator)
@@ -181,7 +182,9 @@ impl Parser {
 
     /// Returns whether `word` comes next, as a whole word.
     pub(super) fn is_at(&self, word: &str) -> bool {
-        self.rest().strip_prefix(word).is_some_and(|rest| rest.starts_with("\\\n") || rest.chars().next().is_none_or(ends_word))
+        self.rest()
+            .strip_prefix(word)
+            .is_some_and(|rest| rest.starts_with("\\\n") || rest.chars().next().is_none_or(ends_word))
     }
 
     /// Consumes a reserved word if it comes next.

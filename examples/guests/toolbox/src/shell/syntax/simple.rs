@@ -108,7 +108,11 @@ impl Parser {
     pub(super) fn redirect(&mut self, redirects: &mut Vec<Redirect>) -> Parsed<bool> {
         self.skip_blanks();
         let start = self.at;
-        if let Some((name, _)) = self.rest().strip_prefix('{').and_then(|rest| rest.split_once('}')).filter(|(_, rest)| rest.starts_with(['<', '>']))
+        if let Some((name, _)) = self
+            .rest()
+            .strip_prefix('{')
+            .and_then(|rest| rest.split_once('}'))
+            .filter(|(_, rest)| rest.starts_with(['<', '>']))
             && is_name(name)
         {
             return Err(self.error("{NAME} before a redirection is not supported: use a number"));
@@ -153,7 +157,8 @@ impl Parser {
                 if content == document.delimiter && !is_continued {
                     break;
                 }
-                is_continued = !document.is_quoted && content.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1;
+                is_continued =
+                    !document.is_quoted && content.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1;
                 text.push_str(line);
             }
             let part = match document.is_quoted {

@@ -45,7 +45,9 @@ impl Parser {
     pub(super) fn optional_word(&mut self) -> Parsed<Option<Word>> {
         self.skip_blanks();
         let word = self.parts(Context::Plain, ends_word)?;
-        if self.peek() == Some('(') && matches!(word.last(), Some(Part::Literal(text)) if text.ends_with(['?', '*', '+', '@', '!'])) {
+        if self.peek() == Some('(')
+            && matches!(word.last(), Some(Part::Literal(text)) if text.ends_with(['?', '*', '+', '@', '!']))
+        {
             return Err(self.error("extended patterns such as @(a|b) are not supported: use case or =~"));
         }
         Ok(Some(word).filter(|word| !word.is_empty()))

@@ -1,0 +1,38 @@
+//! The applets that spend their time waiting. They are futures, so any number of them can run at once.
+
+use super::{Context, Status, env, nc, sleep, tail, timeout};
+use crate::shell::Shell;
+use crate::shell::scheduler::block_on;
+
+/// Returns whether a command should be started with [`run`].
+pub(crate) fn can_wait(name: &str, args: &[String]) -> bool {
+    match name {
+        "env" | "nc" | "nohup" | "sleep" | "timeout" | "usleep" => true,
+        "tail" => args.iter().any(|arg| arg.starts_with('-') && arg.contains(['f', 'F'])),
+        _ => false,
+    }
+}
+
+/// Runs one of these applets and returns its exit status.
+pub(crate) async fn run(shell: &mut Shell, args: &[String]) -> i32 {
+    let mut context = Context::new(shell, args);
+    let outcome = start(&mut context).await;
+    super::finish(context, outcome)
+}
+
+/// The entry point in the table of applets, for a caller that cannot be suspended.
+pub(super) fn blocking(context: &mut Context<'_>) -> Status {
+    block_on(start(context))
+}
+
+async fn start(context: &mut Context<'_>) -> Status {
+    match context.name() {
+        "env" => env::env(context).await,
+        "nc" => nc::run(context).await,
+        "nohup" => timeout::nohup(context).await,
+        "sleep" => sleep::run(context).await,
+        "timeout" => timeout::timeout(context).await,
+        "usleep" => sleep::usleep(context).await,
+        _ => tail::run(context).await,
+    }
+}
