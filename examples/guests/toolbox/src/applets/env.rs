@@ -5,27 +5,28 @@ use std::io::Write;
 use super::{Context, Status};
 use crate::cmdline;
 
-/// `env [-i] [-u NAME] [NAME=VALUE…] [COMMAND…]`.
+/// `env [-i0] [-u NAME]… [-] [NAME=VALUE…] [COMMAND…]`.
 pub(super) async fn env(context: &mut Context<'_>) -> Status {
-    let mut words = context.operands();
+    let long = [("ignore-environment", 'i'), ("null", '0'), ("unset", 'u')];
+    let options = cmdline::parse(context.operands(), "+i0u:", &long)?;
+    let mut words = &context.args[context.args.len() - options.operands.len()..];
     let mut inner = context.shell.subshell();
-    while let Some((first, rest)) = words.split_first() {
-        match (first.as_str(), rest) {
-            ("-i" | "-", _) => inner.vars.clear(),
-            ("-u", [name, ..]) => inner.vars.unset(name)?,
-            _ => match first.split_once('=') {
-                Some((name, value)) => {
-                    inner.vars.set(name, value.to_owned())?;
-                    inner.vars.export(name);
-                }
-                None => break,
-            },
-        }
-        words = if first == "-u" { &rest[1..] } else { rest };
+    let has_dash = options.operands.first() == Some(&"-");
+    if has_dash || options.has("i") {
+        inner.vars.clear();
+        words = &words[usize::from(has_dash)..];
+    }
+    for name in options.values("u") {
+        inner.vars.unset(name)?;
+    }
+    while let Some((name, value)) = words.first().and_then(|word| word.split_once('=')) {
+        inner.vars.set(name, value.to_owned())?;
+        inner.vars.export(name);
+        words = &words[1..];
     }
     if words.is_empty() {
         for (name, value) in inner.vars.exported() {
-            writeln!(context.output, "{name}={value}")?;
+            write!(context.output, "{name}={value}{}", if options.has("0") { '\0' } else { '\n' })?;
         }
         return Ok(0);
     }

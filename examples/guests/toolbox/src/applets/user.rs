@@ -70,6 +70,7 @@ fn describe(label: &str, ids: &[Id]) -> String {
 
 /// `whoami`.
 pub(super) fn whoami(context: &mut Context<'_>) -> Status {
+    cmdline::parse(context.operands(), "", &[])?.at_most(0)?;
     for Id { number, name } in Id::user() {
         writeln!(context.output, "{}", name.ok_or_else(|| format!("unknown uid {number}"))?)?;
     }

@@ -87,7 +87,7 @@ awk 'function fib(n) { return n < 2 ? n : fib(n-1) + fib(n-2) }
 function fill(a, n,   i) { for (i = 1; i <= n; i++) a[i] = i * i }
 BEGIN { fill(sq, 3); print fib(12), sq[3], length(sq), i "." }'
 ### deep-recursion
-awk 'function d(n) { if (n == 0) return 0; return 1 + d(n-1) } BEGIN { print d(200) }'
+awk 'function d(n) { if (n == 0) return 0; return 1 + d(n-1) } BEGIN { print d(150) }'
 ### arrays
 awk 'BEGIN { a[1,2] = 3; a["x"]; if ((1,2) in a) print "in"; for (k in a) n++; delete a["x"]; print n, length(a); delete a; print length(a) }'
 ### operators

@@ -28,6 +28,7 @@ pub(super) fn find(name: &str) -> Option<Builtin> {
 
 impl Awk<'_> {
     /// Calls a function. The parser has checked the number of arguments and added an omitted `$0`.
+    #[inline(never)]
     pub(super) fn builtin(&mut self, name: &str, args: &[Expr]) -> Run<Value> {
         match (name, args) {
             ("length", [Expr::Variable(variable)])
@@ -81,6 +82,7 @@ impl Awk<'_> {
     }
 
     /// Calls a function whose arguments are plain values.
+    #[inline(never)]
     fn apply(&mut self, name: &str, args: &[Value]) -> Run<Value> {
         let number = |index: usize| args.get(index).map(Value::number);
         let (x, y) = (number(0).unwrap_or(0.0), number(1).unwrap_or(0.0));

@@ -4,8 +4,9 @@ use super::ast::{Channel, Expr, OFMT, OFS, ORS, Statement};
 use super::value::{Array, Value};
 use super::{Awk, Jump, Run, Slot};
 
-/// Maximum number of nested statements and expressions, which keeps a recursive function within the stack.
-const MAX_DEPTH: usize = 1200;
+/// Maximum number of nested statements and expressions, which keeps a recursive function within the stack. For
+/// the same reason, functions with large frames are not inlined into the recursive ones.
+const MAX_DEPTH: usize = 800;
 /// Number of loop iterations between two checks for signals.
 const CHECK_INTERVAL: u32 = 4096;
 
@@ -90,6 +91,7 @@ impl Awk<'_> {
         }
     }
 
+    #[inline(never)]
     fn print(&mut self, is_formatted: bool, args: &[Expr], target: Option<&(Channel, Expr)>) -> Run<()> {
         let values = self.eval_all(args)?;
         let mut text = if is_formatted { self.sprintf(&self.string(&values[0])?, &values[1..])? } else { Vec::new() };

@@ -142,6 +142,7 @@ impl Awk<'_> {
         Ok((!self.streams.has_opened_operand).then(|| "-".to_owned()))
     }
 
+    #[inline(never)]
     pub(super) fn getline(&mut self, source: Option<&(Channel, Box<Expr>)>, target: Option<&Expr>) -> Run<Value> {
         let record = match source {
             None => self.next_record()?,
@@ -174,6 +175,7 @@ impl Awk<'_> {
         Ok(if let (_, Named::Input(reader, _)) = &mut self.streams.named[index] { Some(reader) } else { None })
     }
 
+    #[inline(never)]
     pub(super) fn write(&mut self, target: Option<(Channel, Text)>, text: &[u8]) -> Run<()> {
         let Some((channel, name)) = target else { return Ok(self.context.output.clone().write_all(text)?) };
         for (_, named) in self.streams.named.iter_mut().filter(|(known, _)| *known == name) {
