@@ -13,6 +13,7 @@ mod images;
 mod interrupts;
 mod readers;
 mod rows;
+mod scripts;
 mod seeds;
 mod simulate;
 mod termination_message;

@@ -1,0 +1,35 @@
+//! Typical init, probe and hook scripts give the same output in the built-in `busybox` image as in the real one.
+
+use crate::husk::{SUCCEEDED, root, run, run_text};
+
+/// The manifests `tests/faults/sh-NAME.yaml`, with the log of each under busybox 1.35.
+const MANIFESTS: [(&str, &[&str]); 10] = [
+    ("and-redirect", &["hi"]),
+    ("background-trap", &["done"]),
+    ("base64-secret", &["hello", "dXNlcjpwdw=="]),
+    ("chown-chmod", &["prepared"]),
+    ("double-bracket", &["", "", "# broker"]),
+    ("find-cleanup", &["b.txt"]),
+    ("ordinal", &["server-id=102", "2"]),
+    ("random-password", &["32"]),
+    ("source-env", &["SITE_ID=7", "SITE_NAME=north"]),
+    ("tar-seed", &["x"]),
+];
+
+#[test]
+fn scripts_match_busybox() {
+    for (name, log) in MANIFESTS {
+        let ended = run(&root().join(format!("tests/faults/sh-{name}.yaml")), &[]);
+        assert_eq!(ended.log("app"), log, "{name}");
+        assert_eq!(ended.code, Some(SUCCEEDED), "{name}: {}", ended.stderr);
+    }
+}
+
+#[test]
+fn script_waits_for_a_sidecar() {
+    let manifest = std::fs::read_to_string(root().join("tests/faults/sh-wait-nc.yaml")).expect("the manifest exists");
+    let port = std::net::TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port").port();
+    let ended = run_text(&manifest.replace("24080", &port.to_string()), &[]);
+    assert_eq!(ended.log("app"), ["up"]);
+    assert_eq!(ended.code, Some(SUCCEEDED), "{}", ended.stderr);
+}
