@@ -1,5 +1,6 @@
 //! Timeouts and signal checks for the applets that wait for the network.
 
+use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use crate::shell::Shell;
@@ -15,8 +16,8 @@ pub(crate) enum Stop {
 /// The conditions that end the waits of one operation.
 pub(crate) struct Watch<'a> {
     shell: &'a Shell,
-    started: Instant,
-    last_progress: Instant,
+    started: Cell<Instant>,
+    last_progress: Cell<Instant>,
     /// Maximum duration of the whole operation.
     pub(crate) total: Option<Duration>,
     /// Maximum time without progress.
@@ -27,27 +28,31 @@ impl<'a> Watch<'a> {
     /// Starts an operation without timeouts.
     pub(crate) fn new(shell: &'a Shell) -> Self {
         let now = Instant::now();
-        Self { shell, started: now, last_progress: now, total: None, idle: None }
+        Self { shell, started: now.into(), last_progress: now.into(), total: None, idle: None }
     }
 
     /// Returns the time since the start of the operation.
     pub(crate) fn elapsed(&self) -> Duration {
-        self.started.elapsed()
+        self.started.get().elapsed()
     }
 
     /// Restarts the idle timeout.
     pub(crate) fn progress(&mut self) {
-        self.last_progress = Instant::now();
+        self.last_progress.set(Instant::now());
     }
 
     /// Fails if a signal is pending or a timeout has expired. Otherwise returns the time until the next timeout.
     pub(crate) fn check(&self) -> Result<Duration, Stop> {
+        let before = Instant::now();
         if let Some(status) = self.shell.pending_interruption() {
             return Err(Stop::Signal(status));
         }
+        // Other jobs may have run meanwhile. The operation could not progress, so that time does not count.
+        let suspended = before.elapsed();
+        [&self.started, &self.last_progress].iter().for_each(|since| since.set(since.get() + suspended));
         let left =
             |limit: Option<Duration>, since: Instant| limit.unwrap_or(Duration::MAX).saturating_sub(since.elapsed());
-        match left(self.total, self.started).min(left(self.idle, self.last_progress)) {
+        match left(self.total, self.started.get()).min(left(self.idle, self.last_progress.get())) {
             Duration::ZERO => Err(Stop::Timeout),
             left => Ok(left),
         }

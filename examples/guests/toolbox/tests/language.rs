@@ -272,7 +272,7 @@ fn traps() {
         ("trap 'echo t' TERM; trap", "trap -- 'echo t' TERM\n", 0),
         ("trap 'echo $?' USR1; false; kill -USR1 $$; true", "0\n", 0),
         ("trap 'stop=1' TERM; while [ -z \"$stop\" ]; do kill $$; done; echo stopped", "stopped\n", 0),
-        ("trap 'echo t; exit 5' TERM; (kill $$; echo no); echo no", "t\n", 5),
+        ("trap 'echo t; exit 5' TERM; (kill $$; echo sub); echo no", "sub\nt\n", 5),
         ("trap 'echo t; exit 5' TERM; echo $(kill $$); echo no", "t\n", 5),
         ("trap 'echo t; exit 5' TERM; kill $$ | cat; echo no", "t\n", 5),
         ("(trap 'echo sub' EXIT); echo main", "sub\nmain\n", 0),

@@ -86,7 +86,7 @@ impl Shell {
         let (sink, status) = (Rc::default(), self.status);
         let mut subshell = Box::new(self.subshell());
         subshell.fds.open(1, Stream::Sink(Rc::clone(&sink)));
-        if self.is_bash && !self.options.has(Options::INHERIT_ERREXIT) {
+        if !self.options.has(Options::INHERIT_ERREXIT) {
             subshell.options.switch(Options::ERREXIT, false);
         }
         let outcome = subshell.run_list(list).await;

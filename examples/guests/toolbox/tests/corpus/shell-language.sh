@@ -74,9 +74,6 @@ i=5 ref=i
 echo $((i++)) $((++i)) $((i -= 2)) $((i <<= 1)) $((ref + 1)) $((a = b = 2, a + b)) $((unset + 1))
 : $((i += 1)); let 'j = i * 2' k=0; echo $? $j
 
-### arithmetic-short-circuit
-n=0; echo $((n && 1 / n)) $((1 || (n = 5))) $((n ? 1 : n == 0 ? 2 : 3)) $n
-
 ### division-by-zero
 echo $((1 / 0))
 echo unreachable

@@ -31,11 +31,6 @@ state='{"status":"green"}'
 [[ $state != *red* ]] && echo 'not red'
 [[ $HOSTNAME = store-? ]] && echo store
 
-### double-bracket-without-splitting
-v='a b'
-[[ $v == 'a b' ]] && echo equal
-[[ $empty == '' ]] && echo empty
-
 ### double-bracket-regex-variable
 re='^[0-9]+\.[0-9]+$'
 for v in 1.20 1x20 v1.2; do if [[ $v =~ $re ]]; then echo "$v yes"; else echo "$v no"; fi; done
@@ -102,19 +97,14 @@ echo unreachable
 
 ### errexit-in-substitution
 set -e
-x=$(false; echo no) || echo "failed $?"
-x=$(false; echo no)
+x=$(false; echo continued); echo "$x"
+x=$(set -e; false; echo no)
 echo "unreachable $x"
 
 ### local-hides-status
 set -e
 f() { local x=$(false); echo "went on"; local y; y=$(exit 3); echo no; }
 f
-
-### errexit-on-redirection
-set -e
-while read -r line; do :; done < missing
-echo unreachable
 
 ### exit-status-of-last-command
 sh -c 'exit 3'; status=$?
@@ -204,5 +194,5 @@ v=$(echo a | tr a b); echo "$v"
 case $- in *x*) echo on ;; *) echo off ;; esac
 
 ### restore-options
-set -e; saved=$(set +o); set +e; false; eval "$saved"
-case $- in *e*) echo restored ;; esac
+set -u; saved=$(set +o); set +u; eval "$saved"
+case $- in *u*) echo restored ;; esac

@@ -192,3 +192,16 @@ app::start-up now
 
 ### unicode-escape
 printf '%s\n' $'\e[1mbold\e[0m' $'\xc3\xa9' $'\xff'
+
+### arithmetic-short-circuit
+n=0; echo $((n && 1 / n)) $((1 || (n = 5))) $((n ? 1 : n == 0 ? 2 : 3)) $n
+
+### double-bracket-without-splitting
+v='a b'
+[[ $v == 'a b' ]] && echo equal
+[[ $empty == '' ]] && echo empty
+
+### errexit-on-redirection
+set -e
+while read -r line; do :; done < missing
+echo unreachable
