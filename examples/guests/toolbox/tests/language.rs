@@ -272,7 +272,7 @@ fn traps() {
         ("trap 'echo t' TERM; trap", "trap -- 'echo t' TERM\n", 0),
         ("trap 'echo $?' USR1; false; kill -USR1 $$; true", "0\n", 0),
         ("trap 'stop=1' TERM; while [ -z \"$stop\" ]; do kill $$; done; echo stopped", "stopped\n", 0),
-        ("trap 'echo t; exit 5' TERM; (kill $$; echo no); echo no", "t\n", 5),
+        ("trap 'echo t; exit 5' TERM; (kill $$; echo sub); echo no", "sub\nt\n", 5),
         ("trap 'echo t; exit 5' TERM; echo $(kill $$); echo no", "t\n", 5),
         ("trap 'echo t; exit 5' TERM; kill $$ | cat; echo no", "t\n", 5),
         ("(trap 'echo sub' EXIT); echo main", "sub\nmain\n", 0),
@@ -298,7 +298,11 @@ fn background_jobs() {
         ("yes > /dev/null & sleep 0.01; kill $!; wait $!", "", 143),
         ("timeout 0.05 yes > /dev/null", "", 143),
         ("timeout -k 0.05 0.05 sh -c 'trap \"\" TERM; sleep 1h'", "", 137),
-        ("echo a > f; tail -f f | awk '{ print $1 $1; exit }' > g & until [ -s g ]; do :; done; cat g; exit", "aa\n", 0),
+        (
+            "echo a > f; tail -f f | awk '{ print $1 $1; exit }' > g & until [ -s g ]; do :; done; cat g; exit",
+            "aa\n",
+            0,
+        ),
     ]);
 }
 

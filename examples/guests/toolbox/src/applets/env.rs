@@ -2,35 +2,35 @@
 
 use std::io::Write;
 
-use super::{Context, Failure, Status};
+use super::{Context, Status};
 use crate::cmdline;
-use crate::shell::program_name;
 
-/// `env [-i] [-u NAME] [NAME=VALUE…] [COMMAND…]`.
-pub(super) fn env(context: &mut Context<'_>) -> Status {
-    let mut words = context.operands();
+/// `env [-i0] [-u NAME]… [-] [NAME=VALUE…] [COMMAND…]`.
+pub(super) async fn env(context: &mut Context<'_>) -> Status {
+    let long = [("ignore-environment", 'i'), ("null", '0'), ("unset", 'u')];
+    let options = cmdline::parse(context.operands(), "+i0u:", &long)?;
+    let mut words = &context.args[context.args.len() - options.operands.len()..];
     let mut inner = context.shell.subshell();
-    while let Some((first, rest)) = words.split_first() {
-        match (first.as_str(), rest) {
-            ("-i" | "-", _) => inner.vars.clear(),
-            ("-u", [name, ..]) => inner.vars.unset(name)?,
-            _ => match first.split_once('=') {
-                Some((name, value)) => {
-                    inner.vars.set(name, value.to_owned())?;
-                    inner.vars.export(name);
-                }
-                None => break,
-            },
-        }
-        words = if first == "-u" { &rest[1..] } else { rest };
+    let has_dash = options.operands.first() == Some(&"-");
+    if has_dash || options.has("i") {
+        inner.vars.clear();
+        words = &words[usize::from(has_dash)..];
+    }
+    for name in options.values("u") {
+        inner.vars.unset(name)?;
+    }
+    while let Some((name, value)) = words.first().and_then(|word| word.split_once('=')) {
+        inner.vars.set(name, value.to_owned())?;
+        inner.vars.export(name);
+        words = &words[1..];
     }
     if words.is_empty() {
         for (name, value) in inner.vars.exported() {
-            writeln!(context.output, "{name}={value}")?;
+            write!(context.output, "{name}={value}{}", if options.has("0") { '\0' } else { '\n' })?;
         }
         return Ok(0);
     }
-    inner.in_subshell(|shell| shell.run_program(words)).map_err(|_| Failure::Interrupted(inner.status))
+    Ok(inner.run_as_child(words).await)
 }
 
 /// `printenv [NAME…]`.
@@ -54,9 +54,8 @@ pub(super) fn which(context: &mut Context<'_>) -> Status {
     let options = cmdline::parse(context.operands(), "a", &[])?;
     let mut status = 0;
     for name in options.operands {
-        let short = program_name(name);
-        if short == "sh" || super::find(short).is_some() {
-            writeln!(context.output, "/bin/{short}")?;
+        if let Some(path) = context.shell.locate(name) {
+            writeln!(context.output, "{path}")?;
         } else {
             status = 1;
         }
