@@ -61,11 +61,11 @@ impl View {
         for (path, mounted) in self.namespace.mounts_below(&dir.path) {
             let mut names = path.iter();
             let name = names.next().unwrap_or_default().to_string_lossy().into_owned();
+            let is_deeper = names.next().is_some();
             let synthetic = |kind| (kind, hash(dir.path.join(&name)));
             let entry = match mounted {
-                _ if names.next().is_some() => {
-                    entries.get(&name).copied().unwrap_or(synthetic(DescriptorType::Directory))
-                }
+                _ if is_deeper && !mounted.shows_ancestors_in(dir.mount) => continue,
+                _ if is_deeper => entries.get(&name).copied().unwrap_or(synthetic(DescriptorType::Directory)),
                 Mounted::Directory(index) => describe(&rustix::fs::fstat(&self.dirs[*index].dir)?),
                 Mounted::Leaf(Leaf::File { file, .. }) => describe(&rustix::fs::fstat(file)?),
                 Mounted::Leaf(Leaf::Device(_)) => synthetic(DescriptorType::CharacterDevice),

@@ -27,6 +27,14 @@ pub(super) enum Mounted {
     Leaf(Leaf),
 }
 
+impl Mounted {
+    /// Returns whether the directories above this object appear in the mounted directory with this index. The streams
+    /// add none to a volume, so that an ephemeral container's `/proc/1` disappears with its target.
+    pub(super) fn shows_ancestors_in(&self, mount: usize) -> bool {
+        mount == 0 || !matches!(self, Self::Leaf(Leaf::Stream(_)))
+    }
+}
+
 /// A mounted object that is not a directory.
 #[derive(Clone, Debug)]
 pub(super) enum Leaf {

@@ -202,8 +202,9 @@ impl View {
         let (upper, lower) = (file_type(parent.upper.as_ref(), &name)?, file_type(lower, &name)?);
         let entry = Entry { parent, name, upper, lower };
         // A symlink above a mount point is followed, except by the paths that lead to the mount.
-        let is_pinned = namespace.mounts_below(&path).any(|(rest, _)| {
-            entry.kind() != Some(FileType::Symlink) || next.is_some_and(|next| rest.starts_with(next))
+        let is_pinned = namespace.mounts_below(&path).any(|(rest, mounted)| {
+            let is_visible = entry.kind() != Some(FileType::Symlink) && mounted.shows_ancestors_in(entry.parent.mount);
+            is_visible || next.is_some_and(|next| rest.starts_with(next))
         });
         Ok(if is_pinned { Found::Pinned(entry.open()?) } else { Found::Entry(entry) })
     }
