@@ -46,6 +46,7 @@ async fn missing_commands_run_in_the_toolbox() {
         (&["cat", "page"][..], "text"),
         (&["/bin/sh", "-c", "echo $WORD > note"], ""),
         (&["busybox", "cat", "/srv/note"], "edge"),
+        (&["bash", "-c", "[[ -f note ]]"], ""),
         (&["/bin/ready", "now"], "ready now"),
         (&["../scripts/check.sh"], "checked"),
     ] {
