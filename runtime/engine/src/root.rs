@@ -121,6 +121,10 @@ fn target_in_image(image: &Path, path: &str, config: &ContainerConfig) -> Option
 fn add_root(config: &mut ContainerConfig, dir: &Path) -> io::Result<Scratch> {
     let root = Scratch::new("container-", dir)?;
     fs::create_dir(root.path().join("tmp"))?;
+    if !config.read_only_root {
+        // On a full disk the container waits and reports the cause, instead of failing at its first write.
+        io::Write::write_all(&mut tempfile::tempfile_in(root.path())?, &[0])?;
+    }
     config.mounts.push(Mount::new(root.path(), "/", config.read_only_root));
     Ok(root)
 }
