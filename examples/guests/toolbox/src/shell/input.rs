@@ -37,6 +37,7 @@ impl Shell {
 
     fn parse_line(&self, parser: &mut Parser) -> Result<Option<List>, SyntaxError> {
         let has_aliases = self.options.has(Options::EXPAND_ALIASES) || self.is_interactive;
+        parser.is_bash = self.is_bash;
         parser.aliases = if has_aliases { self.aliases.clone() } else { Vec::new() };
         let before = if self.options.has(Options::VERBOSE) { parser.rest().to_owned() } else { String::new() };
         let list = parser.next_line()?;

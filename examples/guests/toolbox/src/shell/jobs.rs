@@ -41,8 +41,10 @@ impl Shell {
     /// Starts a background job and returns status 0.
     pub(super) fn start_job(&mut self, chain: &Rc<Chain>) -> i32 {
         let (mut job, chain, owner) = (self.fork(None), Rc::clone(chain), Rc::clone(&self.process));
-        // POSIX specifies both for a shell without job control.
-        job.fds.open(0, Stream::Null);
+        // POSIX specifies both for a shell without job control. Bash keeps an input that is a pipe.
+        if !self.is_bash || !matches!(job.fds.stream(0), Stream::PipeReader(_)) {
+            job.fds.open(0, Stream::Null);
+        }
         job.process.ignored.set(job.process.ignored.get() | 1 << INT | 1 << QUIT);
         let jobs = &mut self.jobs;
         let mut ended = (jobs.first_own..jobs.all.len()).filter(|index| !jobs.all[*index].process.is_running());

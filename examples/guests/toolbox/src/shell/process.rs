@@ -142,6 +142,10 @@ pub(super) fn deliver_from_node(signal: husk_guest::Signal) {
     }
     if !is_handled && let Some(first) = foreground.first() {
         first.send(signal);
+        // Process 1 may be in an applet that cannot continue before the applet of a job has returned.
+        if first.fatal.get().is_some() && scheduler::is_nested() {
+            running().iter().for_each(|process| process.send(signal));
+        }
     }
 }
 

@@ -205,3 +205,9 @@ v='a b'
 set -e
 while read -r line; do :; done < missing
 echo unreachable
+
+### older-quoting-forms
+echo $"hello $HOSTNAME" $[1 + 2] "${SEPARATOR:-$'\t'}."
+
+### job-keeps-piped-input
+echo data | { cat & wait; }

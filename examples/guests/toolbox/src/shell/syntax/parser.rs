@@ -32,6 +32,8 @@ pub(crate) struct Parser {
     /// Here-documents whose text starts after the next newline.
     pub(super) documents: Vec<PendingDocument>,
     pub(crate) aliases: Aliases,
+    /// Whether to recognise the forms that are plain text in busybox, such as `$"…"`.
+    pub(crate) is_bash: bool,
     /// The aliases that are being replaced, each with the length of the text that follows its replacement.
     active_aliases: Vec<(String, usize)>,
     /// A position and its line number.
@@ -47,6 +49,7 @@ impl Parser {
             is_final,
             documents: Vec::new(),
             aliases: Vec::new(),
+            is_bash: false,
             active_aliases: Vec::new(),
             counted: (0, first_line),
             depth: 0,
@@ -55,7 +58,7 @@ impl Parser {
 
     /// Returns a parser for a text inside this one, such as a here-document.
     pub(super) fn inner(&mut self, text: &str) -> Parser {
-        Parser { depth: self.depth, ..Parser::new(text, self.line(), true) }
+        Parser { depth: self.depth, is_bash: self.is_bash, ..Parser::new(text, self.line(), true) }
     }
 
     /// Returns the commands up to the end of a line, or `None` at the end of the text.

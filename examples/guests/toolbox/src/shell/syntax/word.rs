@@ -89,7 +89,10 @@ impl Parser {
                     Some(Part::DoubleQuoted(parts))
                 }
                 '`' => Some(self.backquotes(context)?),
-                '$' if is_unquoted && self.eat("'") => Some(Part::Quoted(self.escaped_text()?)),
+                '$' if is_unquoted && self.is_bash && self.peek() == Some('"') => continue,
+                '$' if (is_unquoted || self.is_bash && context == Context::QuotedOperand) && self.eat("'") => {
+                    Some(Part::Quoted(self.escaped_text()?))
+                }
                 '$' => self.nested(|parser| parser.dollar(context))?,
                 '~' if self.is_at_home(context, &word, is_end) => Some(Part::Home),
                 _ => None,
@@ -125,6 +128,11 @@ impl Parser {
     /// Parses the text after `$`. Returns `None` if the sign is a literal.
     fn dollar(&mut self, context: Context) -> Parsed<Option<Part>> {
         if let Some(expression) = self.arithmetic() {
+            return Ok(Some(Part::Arithmetic(expression)));
+        }
+        if self.is_bash
+            && let Some(expression) = self.subscript()
+        {
             return Ok(Some(Part::Arithmetic(expression)));
         }
         if self.eat("(") {
