@@ -33,3 +33,10 @@ fn script_waits_for_a_sidecar() {
     assert_eq!(ended.log("app"), ["up"]);
     assert_eq!(ended.code, Some(SUCCEEDED), "{}", ended.stderr);
 }
+
+#[test]
+fn cp_copies_the_contents_of_dot() {
+    let ended = run(&root().join("tests/faults/cp-dot.yaml"), &[]);
+    assert_eq!(ended.log("app"), ["file"]);
+    assert_eq!(ended.code, Some(SUCCEEDED), "{}", ended.stderr);
+}
