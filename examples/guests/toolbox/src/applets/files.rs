@@ -77,7 +77,7 @@ pub(super) fn rm(context: &mut Context<'_>) -> Status {
 }
 
 fn is_missing(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
+    error.kind() == io::ErrorKind::NotFound
 }
 
 /// Removes a file, or a directory and its contents, and reports the files that remain.
@@ -107,7 +107,7 @@ pub(super) fn rmdir(context: &mut Context<'_>) -> Status {
             1
         };
         match path.ancestors().take(count.max(1)).try_for_each(std::fs::remove_dir) {
-            Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty && options.has(TOLERANT) => Ok(()),
+            Err(error) if error.raw_os_error() == Some(libc::ENOTEMPTY) && options.has(TOLERANT) => Ok(()),
             removed => removed,
         }
     })

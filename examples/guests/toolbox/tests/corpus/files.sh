@@ -99,3 +99,5 @@ A=1; export B=2; f() { echo f; }; echo x | xargs sh -c 'echo "[$A][$B]"'; env sh
 basename /a/b.tar.gz .gz; basename -s .c a.c b.c; basename a/; basename -- -x; dirname /a/b/; dirname a; dirname /
 ### symlink-operands
 echo 1 > t; echo 2 > s; ln -s t l; cp s l; cat t; cp l t; echo $?; cat t; mkdir d; touch d/f; ln -s d m; rm -r m/; ls . d
+### tolerated-removal-errors
+mkdir d; touch d/f; rmdir --ignore-fail-on-non-empty d; echo $?; rm -f d/f/x; echo $?
