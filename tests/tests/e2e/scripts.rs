@@ -26,6 +26,19 @@ fn scripts_match_busybox() {
 }
 
 #[test]
+fn deep_recursion_does_not_overflow_the_stack() {
+    let script = r#"(f() { if :; then while :; do case a in a) { x="`f`"; } ;; esac; break; done; fi; }; f)
+        (f() { { { { { { { { { f; }; }; }; }; }; }; }; }; }; f); (x='eval $x'; eval $x); echo alive"#;
+    let container = serde_json::json!({"name": "app", "image": "busybox", "command": ["sh", "-c", script]});
+    let spec = serde_json::json!({"restartPolicy": "Never", "containers": [container]});
+    let pod = serde_json::json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "deep"}, "spec": spec});
+    let ended = run_text(&pod.to_string(), &[]);
+    let log = ended.log("app");
+    assert!(log[..3].iter().all(|line| line.ends_with("check for infinite recursion")), "{log:?}");
+    assert_eq!(log[3..], ["alive"]);
+}
+
+#[test]
 fn script_waits_for_a_sidecar() {
     let manifest = std::fs::read_to_string(root().join("tests/faults/sh-wait-nc.yaml")).expect("the manifest exists");
     let port = std::net::TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port").port();

@@ -72,6 +72,9 @@ impl Shell {
     /// shell's signals and need not restore descriptors.
     pub(super) fn run_command<'a>(&'a mut self, command: &'a Command, is_last: bool) -> Boxed<'a, Outcome> {
         Box::pin(async move {
+            if scheduler::is_stack_exhausted() {
+                return Err(self.fatal("commands are nested too deeply: check for infinite recursion"));
+            }
             self.line = command.line;
             let first_substitution = self.substitution_fds.len();
             let outcome = match &command.kind {

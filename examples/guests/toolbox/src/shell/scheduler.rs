@@ -19,6 +19,9 @@ use super::process;
 /// Maximum time that a busy task or applet runs before the others get a turn.
 pub(super) const TIME_SLICE: Duration = Duration::from_millis(50);
 
+/// Number of bytes of the stack that nested commands may use. A module has 1 MiB, and applets need a part of that.
+const STACK_BUDGET: usize = if cfg!(target_family = "wasm") { 768 << 10 } else { 6 << 20 };
+
 /// A future on the heap.
 pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
@@ -29,6 +32,8 @@ thread_local! {
     static STEPS: Cell<u64> = const { Cell::new(0) };
     /// Number of rounds in progress on the stack.
     static DEPTH: Cell<u32> = const { Cell::new(0) };
+    /// The highest stack address seen so far.
+    static STACK_BASE: Cell<usize> = const { Cell::new(0) };
     /// The earliest time that a task waits for in this round.
     static DEADLINE: Cell<Option<Instant>> = const { Cell::new(None) };
     /// The descriptors that tasks wait for in this round.
@@ -80,6 +85,14 @@ pub(crate) fn is_any_ready(descriptors: &[(RawFd, Interest)]) -> bool {
 /// Returns whether the current task runs on top of an applet, which cannot continue before this task yields.
 pub(crate) fn is_nested() -> bool {
     DEPTH.get() > 1
+}
+
+/// Returns whether the stack is too deep to start another command. The stack grows downwards on all targets.
+pub(super) fn is_stack_exhausted() -> bool {
+    let marker = 0_u8;
+    let address = std::ptr::from_ref(std::hint::black_box(&marker)).addr();
+    STACK_BASE.set(STACK_BASE.get().max(address));
+    STACK_BASE.get() - address > STACK_BUDGET
 }
 
 /// Runs the other tasks until a future completes.
