@@ -8,6 +8,7 @@ use std::io::Write;
 
 use super::pipe::{Pipe, Reader};
 use super::process::{self, PIPE, RunningApplet};
+use super::scheduler::boxed;
 use super::{Flow, Outcome, Shell, bytes, filter, program_name, scheduler};
 use crate::applets;
 use crate::stream::Stream;
@@ -28,7 +29,7 @@ impl Shell {
     pub(super) async fn run_applet(&mut self, args: &[String]) -> Outcome {
         let name = program_name(&args[0]);
         if applets::waiting::can_wait(name, args) {
-            return Ok(Box::pin(applets::waiting::run(self, args)).await);
+            return Ok(boxed(|| applets::waiting::run(self, args)).await);
         }
         if let Stream::PipeWriter(output) = self.fds.stream(1) {
             output.0.is_endless.set(self.has_endless_output(name, args));
@@ -38,9 +39,9 @@ impl Shell {
             && may_read_input(name, args)
         {
             if filter::is_filter(name, args) {
-                return Ok(Box::pin(self.run_filter(args, &input.0)).await);
+                return Ok(boxed(|| self.run_filter(args, &input.0)).await);
             }
-            if let Err(status) = Box::pin(self.wait_for_turn(name, args, &input.0)).await {
+            if let Err(status) = boxed(|| self.wait_for_turn(name, args, &input.0)).await {
                 return Ok(status);
             }
         }

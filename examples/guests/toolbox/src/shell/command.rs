@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use super::expand::quoted_if_needed;
 use super::options::Options;
-use super::scheduler::Boxed;
+use super::scheduler::{Boxed, boxed};
 use super::syntax::{Argument, Assignment, Command, Redirect};
 use super::variables::Saved;
 use super::{Flow, Outcome, Shell, builtins, trap};
@@ -22,14 +22,14 @@ impl Shell {
         is_last: bool,
     ) -> Outcome {
         self.substitution_status = None;
-        let words = Box::pin(self.expand_arguments(arguments)).await?;
+        let words = boxed(|| self.expand_arguments(arguments)).await?;
         let name = words.first().map(String::as_str);
         if name.is_some() && self.options.has(Options::XTRACE) {
             self.trace(&words.iter().map(|word| quoted_if_needed(word)).collect::<Vec<_>>().join(" "));
         }
         // Without a command, substitutions in the assignments are not affected by the redirections.
         if name.is_none() {
-            Box::pin(self.assign_all(assignments, None)).await?;
+            boxed(|| self.assign_all(assignments, None)).await?;
         }
         let is_special = !self.is_bash && name.is_some_and(builtins::is_special);
         let Some(descriptors) = self.redirect(redirects, is_last || name == Some("exec")).await? else {
@@ -38,9 +38,9 @@ impl Shell {
         let mut outcome = Ok(self.substitution_status.unwrap_or(0));
         if name.is_some() {
             let mut saved = Vec::new();
-            outcome = match Box::pin(self.assign_all(assignments, Some(&mut saved))).await {
+            outcome = match boxed(|| self.assign_all(assignments, Some(&mut saved))).await {
                 Ok(()) => match self.functions.get(&words[0]).map(|function| Rc::clone(&function.body)) {
-                    Some(body) => Box::pin(self.call_function(&body, &words)).await,
+                    Some(body) => boxed(|| self.call_function(&body, &words)).await,
                     None => self.dispatch(&words, is_last).await,
                 },
                 Err(flow) => Err(flow),

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use super::options::Options;
-use super::scheduler::{self, Boxed};
+use super::scheduler::{self, Boxed, boxed};
 use super::syntax::{Arm, Chain, Command, Kind, List, Part, Word};
 use super::{Flow, Function, Outcome, Shell, trap};
 
@@ -37,7 +37,7 @@ impl Shell {
             self.condition_depth += is_condition;
             let outcome = match &pipeline.stages[..] {
                 [only] => self.run_command(only, false).await,
-                stages => Box::pin(self.run_stages(stages)).await,
+                stages => boxed(|| self.run_stages(stages)).await,
             };
             self.condition_depth -= is_condition;
             status = outcome?;
@@ -50,7 +50,7 @@ impl Shell {
             self.status = status;
             self.handle_signals().await?;
             if status != 0 && is_condition == 0 && !is_compound {
-                Box::pin(self.handle_failure(status)).await?;
+                boxed(|| self.handle_failure(status)).await?;
             }
         }
         Ok(status)
@@ -79,9 +79,9 @@ impl Shell {
             let first_substitution = self.substitution_fds.len();
             let outcome = match &command.kind {
                 Kind::Simple(assignments, arguments) => {
-                    Box::pin(self.run_simple(assignments, arguments, &command.redirects, is_last)).await
+                    boxed(|| self.run_simple(assignments, arguments, &command.redirects, is_last)).await
                 }
-                _ => Box::pin(self.run_redirected(command, is_last)).await,
+                _ => boxed(|| self.run_redirected(command, is_last)).await,
             };
             for number in self.substitution_fds.drain(first_substitution.min(self.substitution_fds.len())..) {
                 self.fds.replace(number, None);
@@ -122,11 +122,11 @@ impl Shell {
             }
             Kind::While { body, .. } | Kind::For { body, .. } | Kind::CountingFor(_, body) => {
                 self.loop_depth += 1;
-                let outcome = Box::pin(self.run_loop(kind, body)).await;
+                let outcome = boxed(|| self.run_loop(kind, body)).await;
                 self.loop_depth -= 1;
                 outcome
             }
-            Kind::Case(subject, arms) => Box::pin(self.run_case(subject, arms)).await,
+            Kind::Case(subject, arms) => boxed(|| self.run_case(subject, arms)).await,
             Kind::Function(name, body) => {
                 self.functions.insert(name.clone(), Function { body: Rc::clone(body), is_exported: false });
                 Ok(0)

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use super::fields::{Field, Fields};
 use super::options::Options;
-use super::scheduler::{self, Boxed};
+use super::scheduler::{self, Boxed, boxed};
 use super::syntax::{List, Part};
 use super::{Flow, Shell, bytes, pattern};
 use crate::stream::Stream;
@@ -71,8 +71,8 @@ impl Shell {
                     Part::Quoted(text) => fields.push_quoted(text),
                     Part::DoubleQuoted(parts) => self.expand_into(parts, fields, Place::Quoted).await?,
                     Part::Home => fields.push_quoted(self.vars.value("HOME").unwrap_or("~")),
-                    Part::Parameter(parameter) => Box::pin(self.expand_parameter(parameter, fields, place)).await?,
-                    Part::Command(list) => fields.push(&Box::pin(self.substitute(list)).await?, place),
+                    Part::Parameter(parameter) => boxed(|| self.expand_parameter(parameter, fields, place)).await?,
+                    Part::Command(list) => fields.push(&boxed(|| self.substitute(list)).await?, place),
                     Part::Arithmetic(expression) => fields.push(&self.arithmetic(expression).await?.to_string(), place),
                     Part::Process { is_input, list } => fields.push_quoted(&self.substitute_process(list, *is_input)),
                 }

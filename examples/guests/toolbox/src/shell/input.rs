@@ -62,6 +62,8 @@ pub(super) async fn run(shell: &mut Shell) -> Outcome {
     let (mut text, mut first_line, mut awaited) = (String::new(), 1, String::new());
     loop {
         if shell.is_interactive {
+            // A ^C that was meant for the previous line must not interrupt the next one.
+            shell.process.interrupt.set(None);
             let (variable, default) = if text.is_empty() { ("PS1", "$ ") } else { ("PS2", "> ") };
             shell.write_error(shell.vars.value(variable).unwrap_or(default));
         }
@@ -108,11 +110,6 @@ async fn read_line(shell: &mut Shell) -> Result<String, Flow> {
         } else {
             shell.handle_signals().await?;
         }
-    }
-    if shell.is_interactive {
-        // A signal that arrived at the prompt must not interrupt the next command.
-        shell.handle_signals().await?;
-        shell.process.interrupt.set(None);
     }
     Ok(bytes::decode(&line))
 }

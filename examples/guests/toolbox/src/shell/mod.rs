@@ -38,6 +38,7 @@ use options::Options;
 use process::Process;
 pub(crate) use program::program_name;
 pub(crate) use redirect::strerror;
+use scheduler::boxed;
 pub(crate) use variables::Variables;
 
 /// Non-local control flow that ends a command without a normal status.
@@ -173,7 +174,7 @@ impl Shell {
             Err(Flow::Break(_) | Flow::Continue(_)) => 0,
         };
         let status = self.process.fatal_signal().map_or(status, |signal| 128 + signal);
-        let status = Box::pin(self.run_exit_trap(status)).await;
+        let status = boxed(|| self.run_exit_trap(status)).await;
         self.fds = Descriptors::default();
         self.process.status.set(Some(status));
         status

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::scheduler::{Boxed, block_on};
+use super::scheduler::{Boxed, block_on, boxed};
 use super::{Outcome, Shell, builtins, bytes, process, sh, strerror};
 use crate::applets;
 
@@ -17,7 +17,7 @@ impl Shell {
             for _ in 0..=MAX_INTERPRETERS {
                 let Some(path) = args.first() else { return Ok(0) };
                 args = match program_name(path) {
-                    "sh" => return Box::pin(sh::run(self, &args)).await,
+                    "sh" => return boxed(|| sh::run(self, &args)).await,
                     "busybox" if args.len() > 1 => args[1..].to_vec(),
                     _ if is_applet(path) => return self.run_applet(&args).await,
                     _ => match self.interpreter(path) {
@@ -45,7 +45,7 @@ impl Shell {
     pub(crate) fn run_as_child_blocking(self, args: &[String]) -> i32 {
         // The child's input and output do not count as those of the applet.
         let applet = process::replace_applet(None);
-        let status = block_on(Box::pin(self.run_as_child(args)));
+        let status = block_on(boxed(|| self.run_as_child(args)));
         process::replace_applet(applet);
         status
     }

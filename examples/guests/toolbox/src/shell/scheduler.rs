@@ -40,6 +40,12 @@ thread_local! {
     static DESCRIPTORS: RefCell<Vec<(RawFd, Interest)>> = const { RefCell::new(Vec::new()) };
 }
 
+/// Creates a future on the heap. Unlike `Box::pin`, it needs no room for the future in the stack frame of the caller.
+#[inline(never)]
+pub(super) fn boxed<F: Future>(create: impl FnOnce() -> F) -> Pin<Box<F>> {
+    Box::pin(create())
+}
+
 /// Adds a task, which starts in the next round.
 pub(super) fn spawn(task: Boxed<'static, ()>) {
     TASKS.with_borrow_mut(|tasks| {
