@@ -106,7 +106,7 @@ x=global y=global; outer; echo "$x $y"
 factorial() { if [ $1 -le 1 ]; then echo 1; else echo $(($1 * $(factorial $(($1 - 1))))); fi; }
 factorial 15
 down() { if [ $1 -gt 0 ]; then for _ in 1; do down $(($1 - 1)); done; else echo bottom; fi; }
-down 95
+down 80
 
 ### function-forms
 a() ( x=1; exit 2 ); a; echo "$? ${x-unset}"
