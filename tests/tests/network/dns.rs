@@ -141,6 +141,6 @@ fn link_local_server_is_reached_in_its_zone() {
     site.client("client", "");
     site.until_output("client", "nslookup broker.plant.example", "192.0.2.7");
     // The same address in another zone is another machine.
-    set_resolv_conf(&site, "nameserver fe80::53%other\noptions timeout:1 attempts:1\n");
+    set_resolv_conf(&site, "nameserver fe80::53%lo\noptions timeout:1 attempts:1\n");
     site.until_output("client", "nslookup broker.plant.example", "can't resolve");
 }
