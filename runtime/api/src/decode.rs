@@ -83,23 +83,15 @@ impl Reader {
 
 /// Decodes a manifest. Returns its network objects separately.
 pub(crate) fn read(text: &str, file: &str, reader: Reader) -> (Decoded, Vec<NetworkDocument>) {
-    let (nodes, syntax_error) = yaml::documents(text);
-    let mut decoder = Decoder { file, reader, decoded: Decoded::default(), network: Vec::new() };
-    let is_empty = nodes.is_empty() && syntax_error.is_none();
-    for (index, node) in nodes {
+    let parsed = yaml::parse(text);
+    let decoded = Decoded { warnings: parsed.warnings_in(file), ..Decoded::default() };
+    let mut decoder = Decoder { file, reader, decoded, network: Vec::new() };
+    let syntax_error = parsed.error_in(file);
+    let is_empty = parsed.documents.is_empty() && syntax_error.is_none();
+    for (index, node) in parsed.documents {
         decoder.document(index, node, "");
     }
-    if let Some(syntax_error) = syntax_error {
-        let file = file.into();
-        let problem = Problem {
-            file,
-            document: syntax_error.document,
-            line: syntax_error.line,
-            path: String::new(),
-            message: syntax_error.message,
-        };
-        decoder.decoded.errors.push(problem);
-    }
+    decoder.decoded.errors.extend(syntax_error);
     if is_empty {
         decoder.error(1, None, "", NO_OBJECT.into());
     }

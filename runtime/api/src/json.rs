@@ -9,13 +9,25 @@ use crate::yaml::{MAX_DEPTH, MAX_VALUES};
 
 /// Parses concatenated JSON values. Returns `None` if the text is not JSON, for example flow-style YAML.
 pub(crate) fn documents(text: &str) -> Option<Vec<(usize, Node)>> {
-    let mut scanner = Scanner { text, offset: 0, line: 1, values: 0 };
+    documents_at(text, 1)
+}
+
+/// Like [`documents`], for a text that starts on the given line of a file.
+pub(crate) fn documents_at(text: &str, line: usize) -> Option<Vec<(usize, Node)>> {
+    let mut scanner = Scanner { text, offset: 0, line, values: 0 };
     let mut documents = Vec::new();
     while scanner.peek().is_some() {
         let node = scanner.value(0)?;
         documents.push((documents.len() + 1, node));
     }
     Some(documents)
+}
+
+/// Returns the text after a leading JSON value.
+pub(crate) fn after_value(text: &str) -> Option<&str> {
+    let mut scanner = Scanner { text, offset: 0, line: 1, values: 0 };
+    scanner.value(0)?;
+    text.get(scanner.offset..)
 }
 
 struct Scanner<'a> {
@@ -104,7 +116,8 @@ impl<'a> Scanner<'a> {
             }
         }
         self.offset += 1;
-        parsed(self.text.get(start..self.offset)?)
+        let token = self.text.get(start..self.offset)?;
+        parsed(token).or_else(|| with_unpaired_surrogates(token))
     }
 
     fn word(&mut self) -> Option<Value> {
@@ -125,6 +138,23 @@ impl<'a> Scanner<'a> {
 /// Parses a string or number token with `serde_json`.
 fn parsed<T: DeserializeOwned>(text: &str) -> Option<T> {
     serde_json::from_str(text).ok()
+}
+
+/// Parses a string token in which escapes denote unpaired surrogates. As in Go, they become U+FFFD.
+fn with_unpaired_surrogates(token: &str) -> Option<String> {
+    let mut rest = token.get(1..token.len() - 1).filter(|text| text.bytes().all(|byte| byte >= b' '))?;
+    let mut units = Vec::new();
+    while let Some((text, escape)) = rest.split_once('\\') {
+        units.extend(text.encode_utf16());
+        let (escape, after) = escape.split_at_checked(if escape.starts_with('u') { 5 } else { 1 })?;
+        match escape.strip_prefix('u').filter(|hex| hex.bytes().all(|byte| byte.is_ascii_hexdigit())) {
+            Some(hex) => units.push(u16::from_str_radix(hex, 16).ok()?),
+            None => units.extend(parsed::<String>(&format!("\"\\{escape}\""))?.encode_utf16()),
+        }
+        rest = after;
+    }
+    units.extend(rest.encode_utf16());
+    Some(String::from_utf16_lossy(&units))
 }
 
 #[cfg(test)]

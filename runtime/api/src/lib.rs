@@ -38,6 +38,7 @@ mod status_object;
 pub mod storage;
 mod strict;
 mod suggest;
+mod text;
 mod tree;
 mod typed;
 mod validate;
@@ -70,9 +71,10 @@ pub use object::{DEFAULT_NAMESPACE, Object, pod_of};
 pub use placement::{label_selector, node_demand, taint, toleration};
 pub use printing::PodRow;
 pub use problem::Problem;
-pub use raw::{JsonError, PodReading, RawObject, json_of_yaml, parse_json, read_pod};
-pub use settings::{SettingsError, parse_settings};
+pub use raw::{JsonError, PodReading, RawObject, json_of_yaml, json_of_yaml_bytes, parse_json, read_pod};
+pub use settings::{Settings, SettingsError, parse_settings};
 pub use status_object::{WallClockEpoch, status_object};
+pub use text::{EncodingError, decode_text};
 pub use typed::{DecodeError, from_json, from_json_and_unknown};
 pub use validate::{
     ErrorKind, FieldError, ObjectRules, Report, Subresource, validate_pod, validate_pod_update, validate_pod_with,

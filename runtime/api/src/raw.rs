@@ -9,9 +9,10 @@ use crate::json;
 use crate::problem::Problem;
 use crate::schema::{KINDS, Runner};
 use crate::strict::{self, Finding, FindingKind, Findings, NOT_SUPPORTED};
+use crate::text::decode_text;
 use crate::tree::{Node, Value};
 use crate::validate::{ErrorKind, FieldError};
-use crate::yaml::{self, MAX_DEPTH, MAX_VALUES};
+use crate::yaml::{self, MAX_DEPTH, MAX_VALUES, Parsed, WarningKind};
 
 /// Maximum number of duplicate keys to report.
 const MAX_REPEATED_KEYS: usize = 32;
@@ -21,7 +22,7 @@ const MAX_REPEATED_KEYS: usize = 32;
 pub struct RawObject {
     /// The document's content. For a duplicate key, the last value wins.
     pub value: Json,
-    /// Paths of duplicate keys.
+    /// Paths of duplicate keys, including keys that a later YAML merge key defines with another value.
     pub repeated: Vec<String>,
 }
 
@@ -30,16 +31,37 @@ pub struct RawObject {
 /// # Errors
 /// Returns an error if the text is malformed, is too large, or does not contain exactly one document.
 pub fn json_of_yaml(text: &str) -> Result<RawObject, Problem> {
-    let problem =
-        |line, message: String| Problem { file: String::new(), document: 1, line, path: String::new(), message };
-    let (nodes, syntax_error) = yaml::documents(text);
-    if let Some(syntax_error) = syntax_error {
-        return Err(problem(syntax_error.line, syntax_error.message));
+    single_document(&yaml::parse(text))
+}
+
+/// Like [`json_of_yaml`], for a body in any encoding that [`decode_text`] accepts.
+///
+/// # Errors
+/// Also returns an error if bytes outside of comments cannot be decoded.
+pub fn json_of_yaml_bytes(bytes: &[u8]) -> Result<RawObject, Problem> {
+    let text = decode_text(bytes).map_err(|error| body_problem(format!("it {error}")))?;
+    let parsed = yaml::parse(&text);
+    match parsed.warning(WarningKind::ReplacedBytes) {
+        Some(warning) if std::str::from_utf8(bytes).is_err() => Err(warning.clone()),
+        _ => single_document(&parsed),
     }
-    let [(_, node)] = nodes.as_slice() else {
-        return Err(problem(None, format!("found {} documents, expected exactly one", nodes.len())));
+}
+
+fn single_document(parsed: &Parsed) -> Result<RawObject, Problem> {
+    if let Some(error) = parsed.strict_error() {
+        return Err(error);
+    }
+    let [(_, node)] = parsed.documents.as_slice() else {
+        return Err(body_problem(format!("found {} documents, expected exactly one", parsed.documents.len())));
     };
-    Ok(RawObject::from_node(node))
+    let mut object = RawObject::from_node(node);
+    let merged = parsed.warnings.iter().filter(|warning| warning.kind == WarningKind::MergeOrder);
+    object.repeated.extend(merged.map(|warning| warning.problem.path.clone()));
+    Ok(object)
+}
+
+fn body_problem(message: String) -> Problem {
+    Problem { file: String::new(), document: 1, line: None, path: String::new(), message }
 }
 
 /// Reason why [`parse_json`] rejected its input. A retry cannot help.

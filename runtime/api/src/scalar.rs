@@ -1,6 +1,76 @@
-//! Resolution of plain YAML scalars, in kubectl's dialect (YAML 1.1 plus the `0o` octals of YAML 1.2).
+//! Resolution of YAML scalars, in kubectl's dialect (YAML 1.1 plus the `0o` octals of YAML 1.2).
+
+use base64::Engine as _;
+use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
 
 use crate::tree::Value;
+
+/// The prefix of the standard tags, which `!!` abbreviates.
+pub(crate) const CORE_TAG: &str = "tag:yaml.org,2002:";
+
+/// The meaning of unquoted words such as `y`, `no` and `on`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Dialect {
+    /// They are booleans.
+    Kubectl,
+    /// They are strings, which the deserializer converts where it needs a boolean.
+    KeepWords,
+}
+
+/// Resolves a scalar. A standard tag that does not fit the text is ignored, and any other tag makes it a string.
+pub(crate) fn resolve(text: &str, is_plain: bool, tag: Option<&str>, dialect: Dialect) -> Result<Value, String> {
+    let tag = tag.map(|tag| tag.strip_prefix(CORE_TAG).unwrap_or_default());
+    if !tag.map_or(is_plain, |tag| matches!(tag, "null" | "bool" | "int" | "float")) {
+        return if tag == Some("binary") { binary(text) } else { Ok(Value::Str(text.into())) };
+    }
+    let value = plain(text);
+    let is_resolved = match (tag, &value) {
+        (Some("null"), Value::Null) | (Some("bool"), Value::Bool(_)) => true,
+        (Some("int" | "float"), Value::Int(_) | Value::Float(_)) => true,
+        (_, Value::Bool(_)) if dialect == Dialect::KeepWords => false,
+        _ => is_plain,
+    };
+    Ok(if is_resolved { value } else { Value::Str(text.into()) })
+}
+
+/// Decodes `!!binary`. Like Go's JSON encoder, it replaces each byte that is not UTF-8.
+fn binary(text: &str) -> Result<Value, String> {
+    const BASE64: GeneralPurpose = GeneralPurpose::new(
+        &base64::alphabet::STANDARD,
+        GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true),
+    );
+    let digits: Vec<u8> = text.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
+    let bytes = BASE64.decode(digits).map_err(|_| "the !!binary value is not base64; correct it or remove the tag")?;
+    let mut decoded = String::new();
+    for chunk in bytes.utf8_chunks() {
+        decoded.push_str(chunk.valid());
+        decoded.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
+    }
+    Ok(Value::Str(decoded))
+}
+
+/// Converts a scalar to a key. As in kubectl, `on` becomes `true`, and a float is formatted with single precision.
+pub(crate) fn key(value: &Value) -> Option<String> {
+    match value {
+        Value::Str(text) => Some(text.clone()),
+        Value::Bool(value) => Some(value.to_string()),
+        Value::Int(value) => Some(value.to_string()),
+        Value::Float(value) => {
+            #[expect(clippy::cast_possible_truncation, reason = "kubectl loses the same precision")]
+            let value = *value as f32;
+            let scientific = format!("{value:e}");
+            let (digits, exponent) = scientific.split_once('e')?;
+            let exponent: i32 = exponent.parse().ok()?;
+            Some(if (-4..6).contains(&exponent) { value.to_string() } else { format!("{digits}e{exponent:+03}") })
+        }
+        Value::Null | Value::List(_) | Value::Map(_) => None,
+    }
+}
+
+/// Returns a float as an integer if it is whole and fits.
+pub(crate) fn number(value: f64) -> Value {
+    value.to_string().parse().map_or(Value::Float(value), Value::Int)
+}
 
 /// Resolves a plain (unquoted) scalar.
 pub(crate) fn plain(text: &str) -> Value {
@@ -15,12 +85,12 @@ pub(crate) fn plain(text: &str) -> Value {
     if !text.starts_with(|c: char| c.is_ascii_digit() || matches!(c, '+' | '-' | '.')) {
         return Value::Str(text.into());
     }
-    integer(text).map(Value::Int).or_else(|| float(text).map(Value::Float)).unwrap_or_else(|| Value::Str(text.into()))
+    integer(text).or_else(|| float(text).map(Value::Float)).unwrap_or_else(|| Value::Str(text.into()))
 }
 
 /// Parses a signed integer: decimal, `0x`, `0o`, `0b`, or YAML 1.1 octal with a leading zero, as in
 /// `defaultMode: 0644`.
-fn integer(text: &str) -> Option<i64> {
+fn integer(text: &str) -> Option<Value> {
     let text = text.replace('_', "");
     let (sign, digits) = match text.strip_prefix('-') {
         Some(digits) => ("-", digits),
@@ -33,13 +103,22 @@ fn integer(text: &str) -> Option<i64> {
         [b'0', _, ..] => (8, &digits[1..]),
         _ => (10, digits),
     };
-    if !digits.starts_with(|c: char| c.is_ascii_alphanumeric()) {
+    // kubectl accepts a sign after the prefix `0b`.
+    if !digits.starts_with(|c: char| c.is_ascii_alphanumeric()) && !text.starts_with("0b") {
         return None;
     }
-    i64::from_str_radix(&format!("{sign}{digits}"), radix).ok()
+    let signed = format!("{sign}{digits}");
+    #[expect(clippy::cast_precision_loss, reason = "kubectl loses the same precision")]
+    let unsigned = || u64::from_str_radix(&signed, radix).ok().map(|value| Value::Float(value as f64));
+    i64::from_str_radix(&signed, radix).ok().map(Value::Int).or_else(unsigned)
 }
 
 fn float(text: &str) -> Option<f64> {
+    // After a leading point, an underscore must stand between digits.
+    let is_digit = |index: usize| text.as_bytes().get(index).is_some_and(u8::is_ascii_digit);
+    if text.starts_with('.') && text.match_indices('_').any(|(index, _)| !is_digit(index - 1) || !is_digit(index + 1)) {
+        return None;
+    }
     let text = text.replace('_', "");
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(&text);
     let numeric = unsigned.bytes().all(|b| b.is_ascii_digit() || matches!(b, b'.' | b'e' | b'E' | b'+' | b'-'));

@@ -5,6 +5,8 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::raw::repeated_keys;
+use crate::scalar::Dialect;
+use crate::tree::Node;
 use crate::typed::{DecodeError, from_json_loosely};
 use crate::yaml;
 
@@ -46,23 +48,71 @@ pub enum SettingsError {
 /// Deserializes one YAML document. An empty file yields the default value, and a key without a value is treated as
 /// absent.
 pub fn parse_settings<T: DeserializeOwned + Default>(text: &str) -> Result<T, SettingsError> {
-    let (documents, syntax_error) = yaml::documents(text);
-    if let Some(syntax_error) = syntax_error {
-        return Err(SettingsError::Syntax { line: syntax_error.line.unwrap_or(1), message: syntax_error.message });
+    Settings::parse(text)?.decode()
+}
+
+/// A parsed configuration file that has not been deserialized yet.
+#[derive(Debug)]
+pub struct Settings {
+    /// The document, or `None` if the file is empty.
+    node: Option<Node>,
+    json: Value,
+    warnings: Vec<String>,
+}
+
+impl Settings {
+    /// Parses one YAML document as the kubelet does. A key without a value is treated as absent.
+    pub fn parse(text: &str) -> Result<Self, SettingsError> {
+        Self::parse_as(text, Dialect::Kubectl)
     }
-    let node = match documents.as_slice() {
-        [] => return Ok(T::default()),
-        [(_, node)] => node,
-        [_, (_, second), ..] => return Err(SettingsError::SecondDocument { line: second.line }),
-    };
-    let mut repeated = Vec::new();
-    repeated_keys(node, "", &mut repeated);
-    if let Some(path) = repeated.first() {
-        return Err(SettingsError::DuplicateKey { line: node.line_of(path), path: path.clone() });
+
+    /// Like [`parse`](Self::parse), but words such as `y` and `off` are booleans only in boolean fields.
+    pub fn parse_keeping_words(text: &str) -> Result<Self, SettingsError> {
+        Self::parse_as(text, Dialect::KeepWords)
     }
-    let mut json = node.to_json();
-    drop_nulls(&mut json);
-    from_json_loosely(&json).map_err(|error| SettingsError::Field { line: node.line_of(&error.path), error })
+
+    fn parse_as(text: &str, dialect: Dialect) -> Result<Self, SettingsError> {
+        let parsed = yaml::parse_as(text, dialect);
+        if let Some(error) = parsed.strict_error() {
+            return Err(SettingsError::Syntax { line: error.line.unwrap_or(1), message: error.message });
+        }
+        let warnings = parsed.warnings.into_iter().map(|yaml::Warning { problem, .. }| {
+            let separator = if problem.path.is_empty() { "" } else { ": " };
+            format!("line {}: {}{separator}{}", problem.line.unwrap_or(1), problem.path, problem.message)
+        });
+        let mut documents = parsed.documents.into_iter().map(|(_, node)| node);
+        let node = documents.next();
+        if let Some(second) = documents.next() {
+            return Err(SettingsError::SecondDocument { line: second.line });
+        }
+        let mut json = Value::Null;
+        if let Some(node) = &node {
+            let mut repeated = Vec::new();
+            repeated_keys(node, "", &mut repeated);
+            if let Some(path) = repeated.first() {
+                return Err(SettingsError::DuplicateKey { line: node.line_of(path), path: path.clone() });
+            }
+            json = node.to_json();
+            drop_nulls(&mut json);
+        }
+        Ok(Self { node, json, warnings: warnings.collect() })
+    }
+
+    /// Returns the content, so that the caller can remove fields before [`decode`](Self::decode).
+    pub fn json_mut(&mut self) -> &mut Value {
+        &mut self.json
+    }
+
+    /// Returns the warnings about the syntax. Each starts with its line.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// Deserializes the content. An empty file yields the default value.
+    pub fn decode<T: DeserializeOwned + Default>(&self) -> Result<T, SettingsError> {
+        let Some(node) = &self.node else { return Ok(T::default()) };
+        from_json_loosely(&self.json).map_err(|error| SettingsError::Field { line: node.line_of(&error.path), error })
+    }
 }
 
 fn drop_nulls(json: &mut Value) {

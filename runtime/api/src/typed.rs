@@ -4,12 +4,16 @@
 //! To limit code size this is the only one, and it reports error paths and unknown fields itself instead of relying on
 //! wrapper deserializers.
 
+mod variant;
+
 use std::cell::RefCell;
 use std::fmt::{self, Display};
 
 use serde::Deserialize;
 use serde::de::{self, DeserializeSeed, Deserializer, Expected, MapAccess, SeqAccess, Unexpected, Visitor};
 use serde_json::Value;
+
+use crate::{scalar, tree};
 
 /// A deserialization error and its field path.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,9 +51,10 @@ pub fn from_json_and_unknown<'de, T: Deserialize<'de>>(json: &'de Value) -> Resu
     read(json, Context::default())
 }
 
-/// Like [`from_json`], but accepts a number where a string is expected, as in `cpu: 1`.
+/// Like [`from_json`], but accepts a number for a string, as in `cpu: 1`, a word such as `yes` for a boolean, and null
+/// for an empty list or map.
 pub(crate) fn from_json_loosely<'de, T: Deserialize<'de>>(json: &'de Value) -> Result<T, DecodeError> {
-    read(json, Context { numbers_are_text: true, ..Context::default() }).map(|(object, _)| object)
+    read(json, Context { is_loose: true, ..Context::default() }).map(|(object, _)| object)
 }
 
 fn read<'de, T: Deserialize<'de>>(json: &'de Value, context: Context) -> Result<(T, Vec<String>), DecodeError> {
@@ -65,7 +70,8 @@ fn read<'de, T: Deserialize<'de>>(json: &'de Value, context: Context) -> Result<
 /// Options and collected results of one deserialization.
 #[derive(Default)]
 struct Context {
-    numbers_are_text: bool,
+    /// Whether the conversions of [`from_json_loosely`] apply.
+    is_loose: bool,
     /// Innermost path at which an error occurred.
     error_path: Option<String>,
     /// Paths of unknown fields.
@@ -121,6 +127,27 @@ impl<'de> ValueDeserializer<'de, '_> {
         de::Error::invalid_type(found, expected)
     }
 
+    /// Returns whether the value is null and may stand for an empty list or map.
+    fn is_loose_null(&self) -> bool {
+        self.json.is_null() && self.context.borrow().is_loose
+    }
+
+    #[inline(never)]
+    fn boolean(&self) -> Option<bool> {
+        match self.json {
+            Value::String(word) if self.context.borrow().is_loose => match scalar::plain(word) {
+                tree::Value::Bool(value) => Some(value),
+                _ => None,
+            },
+            json => json.as_bool(),
+        }
+    }
+
+    #[inline(never)]
+    fn items(&self) -> Option<&'de [Value]> {
+        if self.is_loose_null() { Some(&[]) } else { self.json.as_array().map(Vec::as_slice) }
+    }
+
     #[inline(never)]
     fn record_error_path(&self) {
         self.context.borrow_mut().error_path.get_or_insert_with(|| self.path.to_string());
@@ -148,14 +175,19 @@ impl<'de> Deserializer<'de> for &ValueDeserializer<'de, '_> {
 
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ErrorMessage> {
         match self.json {
-            Value::Number(number) if self.context.borrow().numbers_are_text => visitor.visit_string(number.to_string()),
+            Value::Number(number) if self.context.borrow().is_loose => visitor.visit_string(number.to_string()),
             _ => self.deserialize_any(visitor),
         }
     }
 
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ErrorMessage> {
+        let Some(value) = self.boolean() else { return Err(self.type_error(&visitor)) };
+        visitor.visit_bool(value)
+    }
+
     // These three do not forward to `deserialize_any`, which would be instantiated with all its cases for each type.
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ErrorMessage> {
-        let Value::Array(items) = self.json else { return Err(self.type_error(&visitor)) };
+        let Some(items) = self.items() else { return Err(self.type_error(&visitor)) };
         visitor.visit_seq(&mut Items { items, next: 0, parent: self })
     }
 
@@ -190,15 +222,16 @@ impl<'de> Deserializer<'de> for &ValueDeserializer<'de, '_> {
 
     fn deserialize_enum<V: Visitor<'de>>(
         self,
-        name: &'static str,
-        variants: &'static [&'static str],
+        _: &'static str,
+        _: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, ErrorMessage> {
-        self.json.deserialize_enum(name, variants, visitor).map_err(de::Error::custom)
+        let Some(variant) = variant::Variant::new(self) else { return Err(self.type_error(&visitor)) };
+        visitor.visit_enum(variant)
     }
 
     serde::forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str bytes byte_buf unit unit_struct tuple tuple_struct
+        i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str bytes byte_buf unit unit_struct tuple tuple_struct
         identifier
     }
 }
@@ -230,7 +263,7 @@ impl<'de> SeqAccess<'de> for Items<'de, '_> {
 }
 
 struct Fields<'de, 'p> {
-    fields: serde_json::map::Iter<'de>,
+    fields: Option<serde_json::map::Iter<'de>>,
     parent_path: &'p ValuePath<'p>,
     /// Value of the most recent key.
     value: ValueDeserializer<'de, 'p>,
@@ -239,12 +272,13 @@ struct Fields<'de, 'p> {
 impl<'de: 'p, 'p> Fields<'de, 'p> {
     #[inline(never)]
     fn new(object: &'p ValueDeserializer<'de, 'p>) -> Option<Self> {
-        Some(Self { fields: object.json.as_object()?.iter(), parent_path: &object.path, value: *object })
+        let fields = if object.is_loose_null() { None } else { Some(object.json.as_object()?.iter()) };
+        Some(Self { fields, parent_path: &object.path, value: *object })
     }
 
     #[inline(never)]
     fn advance(&mut self) -> Option<&'de str> {
-        let (key, value) = self.fields.next()?;
+        let (key, value) = self.fields.as_mut()?.next()?;
         (self.value.json, self.value.path) = (value, ValuePath::Field(self.parent_path, key));
         Some(key)
     }
@@ -265,7 +299,7 @@ impl<'de: 'p, 'p> MapAccess<'de> for Fields<'de, 'p> {
     }
 
     fn size_hint(&self) -> Option<usize> {
-        Some(self.fields.len())
+        self.fields.as_ref().map(ExactSizeIterator::len)
     }
 }
 

@@ -5,7 +5,7 @@ use serde_json::Value as Json;
 use crate::problem::Problem;
 use crate::schema::all_kinds;
 use crate::tree::{Entry, Node, Value};
-use crate::yaml;
+use crate::yaml::{self, Parsed};
 
 /// An object as written in a manifest.
 #[derive(Clone, Debug)]
@@ -39,21 +39,18 @@ impl Written {
 /// Returns errors if the text cannot be parsed or contains anything other than objects with an `apiVersion` and a
 /// `kind`.
 pub fn written(text: &str, file: &str) -> Result<Vec<Written>, Vec<Problem>> {
-    let (objects, errors) = collect(text, file);
+    let (objects, errors) = collect(yaml::parse(text), file);
     if errors.is_empty() { Ok(objects) } else { Err(errors) }
 }
 
 /// Like [`written`], but returns the objects even if there are errors.
-pub(crate) fn collect(text: &str, file: &str) -> (Vec<Written>, Vec<Problem>) {
-    let (nodes, syntax_error) = yaml::documents(text);
+pub(crate) fn collect(parsed: Parsed, file: &str) -> (Vec<Written>, Vec<Problem>) {
+    let syntax_error = parsed.error_in(file);
     let mut collector = Collector { file, objects: Vec::new(), errors: Vec::new() };
-    for (index, node) in nodes {
+    for (index, node) in parsed.documents {
         collector.document(index, node, String::new());
     }
-    if let Some(syntax_error) = syntax_error {
-        let (document, line, message) = (syntax_error.document, syntax_error.line, syntax_error.message);
-        collector.errors.push(Problem { file: file.into(), document, line, path: String::new(), message });
-    }
+    collector.errors.extend(syntax_error);
     (collector.objects, collector.errors)
 }
 

@@ -38,7 +38,7 @@ pub struct Manifest {
     pub network: NetworkObjects,
     /// Problems that must be fixed before any object of the file is used.
     pub errors: Vec<Problem>,
-    /// Warnings about the fields of the entries.
+    /// Warnings about the syntax of the file and the fields of the entries.
     pub warnings: Vec<Problem>,
 }
 
@@ -81,9 +81,11 @@ impl<'a> Reader<'a> {
 
     /// Reads and validates all objects of a manifest. `file` is the name under which problems are reported.
     pub fn read(&self, text: &str, file: &str) -> Manifest {
-        let (objects, errors) = collect(text, file);
-        let mut manifest = Manifest { errors, ..Manifest::default() };
-        if objects.is_empty() && manifest.errors.is_empty() && crate::yaml::documents(text).0.is_empty() {
+        let parsed = crate::yaml::parse(text);
+        let (warnings, is_empty) = (parsed.warnings_in(file), parsed.documents.is_empty());
+        let (objects, errors) = collect(parsed, file);
+        let mut manifest = Manifest { errors, warnings, ..Manifest::default() };
+        if is_empty && manifest.errors.is_empty() {
             let message = crate::decode::NO_OBJECT.to_owned();
             manifest.errors.push(Problem { file: file.into(), document: 1, line: None, path: String::new(), message });
         }

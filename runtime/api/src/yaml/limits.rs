@@ -1,0 +1,56 @@
+//! Limits on the size of a document. Manifests are untrusted, and aliases can expand exponentially.
+
+use crate::tree::{Entry, Node, Value};
+
+/// Maximum input size in bytes. It equals the API server's request body limit.
+pub const MAX_BYTES: usize = 3 << 20;
+/// Maximum nesting depth. The deepest field of a pod is at depth 15.
+pub const MAX_DEPTH: usize = 64;
+/// Maximum number of values in one document after alias expansion.
+pub const MAX_VALUES: usize = 100_000;
+/// Maximum number of bytes of text in one document after alias expansion.
+pub const MAX_UNFOLDED_BYTES: usize = 2 * MAX_BYTES;
+
+pub(super) fn too_deep() -> String {
+    format!("values are nested deeper than {MAX_DEPTH}, which no Kubernetes object requires")
+}
+
+pub(super) fn too_large() -> String {
+    format!(
+        "the document expands to more than {MAX_VALUES} values or {MAX_UNFOLDED_BYTES} bytes; \
+         split it, or write the values out instead of using so many aliases"
+    )
+}
+
+/// Size of a tree.
+#[derive(Clone, Copy, Default)]
+pub(super) struct TreeSize {
+    pub(super) values: usize,
+    /// Bytes of text.
+    pub(super) bytes: usize,
+    /// Nesting depth of lists and maps.
+    pub(super) depth: usize,
+}
+
+impl TreeSize {
+    pub(super) fn measure(node: &Node) -> Self {
+        match &node.value {
+            Value::Str(text) => Self { values: 1, bytes: text.len(), depth: 0 },
+            Value::List(items) => items.iter().fold(Self::default(), |all, item| all.and(Self::measure(item))).nested(),
+            Value::Map(entries) => {
+                let key = |entry: &Entry| Self { values: 1, bytes: entry.key.len(), depth: 0 };
+                let weights = entries.iter().map(|entry| key(entry).and(Self::measure(&entry.value)));
+                weights.fold(Self::default(), Self::and).nested()
+            }
+            _ => Self { values: 1, bytes: 0, depth: 0 },
+        }
+    }
+
+    fn and(self, other: Self) -> Self {
+        Self { values: self.values + other.values, bytes: self.bytes + other.bytes, depth: self.depth.max(other.depth) }
+    }
+
+    fn nested(self) -> Self {
+        Self { values: self.values + 1, bytes: self.bytes, depth: self.depth + 1 }
+    }
+}

@@ -1,0 +1,48 @@
+//! Messages for syntax errors.
+
+/// Remedies for common errors, by a part of libyaml's message.
+const REMEDIES: [(&str, &str); 8] = [
+    ("tab character", "indent with spaces"),
+    ("cannot start any token", "indent with spaces, and quote a value that starts with @, % or `"),
+    ("mapping values are not allowed", "check the indentation, or quote a value that contains `: `"),
+    ("unknown escape character", "write a backslash as \\\\, or use single quotes"),
+    ("unexpected end of stream", "add the closing quote"),
+    ("could not find expected ':'", "put a colon and a space after the key"),
+    ("did not find expected key", "check the indentation and the quotes"),
+    ("control characters", "remove the character, or write it as an escape such as \"\\e\""),
+];
+
+/// A violation of the grammar.
+pub(super) struct SyntaxError {
+    /// 0-based line in the part.
+    pub(super) line: usize,
+    /// The cause, the column and the remedy.
+    pub(super) message: String,
+    /// Whether the error lies after the end of a complete document, and before the start of another.
+    pub(super) follows_document: bool,
+}
+
+/// A 0-based line in a part, and a 0-based column.
+pub(super) type Position = (usize, usize);
+
+impl SyntaxError {
+    /// Describes a problem. `context` names the enclosing construct, as in `while parsing a flow mapping`, and gives its
+    /// start. `first_line` is the line in the file on which the part starts.
+    pub(super) fn new(problem: &str, at: Position, context: Option<(&str, Position)>, first_line: usize) -> Self {
+        // The parser detects a missing colon or quote only on a later line.
+        let is_detected_late = problem.contains("expected ':'") || problem.contains("unexpected end of stream");
+        let (line, column) = context.filter(|_| is_detected_late).map_or(at, |(_, start)| start);
+        let mut message = problem.to_owned();
+        match context {
+            Some((context, (start, _))) if start != line => {
+                message += &format!(" at column {} {context} that starts on line {}", column + 1, first_line + start);
+            }
+            Some((context, _)) => message += &format!(" {context} at column {}", column + 1),
+            None => message += &format!(" at column {}", column + 1),
+        }
+        if let Some((_, remedy)) = REMEDIES.iter().find(|(part, _)| problem.contains(part)) {
+            message += &format!("; {remedy}");
+        }
+        Self { line, message, follows_document: false }
+    }
+}
