@@ -59,8 +59,11 @@ impl Simulate {
             manifests.pods.iter().map(|found| (husk_api::core_meta(&found.pod), husk_api::core_spec(&found.pod)));
         let subjects = Subject::from_pods(pods);
         let scenario = match &self.scenario {
-            Some(path) => match Scenario::read(path, &subjects) {
-                Ok(scenario) => scenario,
+            Some(path) => match Scenario::read_with_warnings(path, &subjects) {
+                Ok((scenario, warnings)) => {
+                    warnings.iter().for_each(|warning| err(format_args!("{}: {warning}", style::yellow("warning"))));
+                    scenario
+                }
                 Err(error) => {
                     err(format_args!("{}: {error:#}", style::red("error")));
                     return Ok(ExitCode::from(BAD_INPUT));

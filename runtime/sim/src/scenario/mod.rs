@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail};
+use husk_api::Settings;
 use husk_core::duration::HumanDuration;
 use husk_core::spec::{ContainerKind, PodMeta, PodSpec, RestartPolicy};
 use serde::{Deserialize, Serialize};
@@ -178,8 +179,16 @@ impl Scenario {
     /// # Errors
     /// Fails if the file cannot be read, or as [`parse`](Self::parse) does.
     pub fn read(path: &Path, pods: &[Subject]) -> Result<Self> {
-        let text = std::fs::read_to_string(path).with_context(|| format!("can't read scenario {}", path.display()))?;
-        Self::parse(&text, pods).with_context(|| format!("scenario {}", path.display()))
+        Self::read_with_warnings(path, pods).map(|(scenario, _)| scenario)
+    }
+
+    /// Like [`read`](Self::read), and also returns the warnings about the file's syntax.
+    pub fn read_with_warnings(path: &Path, pods: &[Subject]) -> Result<(Self, Vec<String>)> {
+        let name = format!("scenario {}", path.display());
+        let bytes = std::fs::read(path).with_context(|| format!("can't read {name}"))?;
+        let text = husk_api::decode_text(&bytes).map_err(|error| anyhow!("{name} {error}"))?;
+        let (scenario, settings) = Self::decode(&text, pods).with_context(|| name.clone())?;
+        Ok((scenario, settings.warnings().iter().map(|warning| format!("{name}: {warning}")).collect()))
     }
 
     /// Parses a scenario and validates it against `pods`.
@@ -187,11 +196,15 @@ impl Scenario {
     /// # Errors
     /// Fails if the YAML is malformed or the scenario is invalid. The error names the location.
     pub fn parse(text: &str, pods: &[Subject]) -> Result<Self> {
-        // A file with only comments is the empty scenario.
-        let parsed: Option<Self> = serde_saphyr::from_str(text)?;
-        let scenario = parsed.unwrap_or_default();
+        Self::decode(text, pods).map(|(scenario, _)| scenario)
+    }
+
+    fn decode(text: &str, pods: &[Subject]) -> Result<(Self, Settings)> {
+        // A pod or a container may be named `y` or `no`.
+        let settings = Settings::parse_keeping_words(text)?;
+        let scenario: Self = settings.decode()?;
         scenario.check(pods)?;
-        Ok(scenario)
+        Ok((scenario, settings))
     }
 
     fn check(&self, pods: &[Subject]) -> Result<()> {
