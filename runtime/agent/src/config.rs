@@ -5,6 +5,7 @@
 
 mod check;
 mod eviction;
+mod kubelet_only;
 mod limits;
 mod network;
 pub(crate) mod paths;
@@ -69,7 +70,7 @@ const RELOADABLE_FIELDS: [&str; 22] = [
     "husk.registryCredentials",
 ];
 
-/// The agent's configuration. Every field is optional. Unknown fields are errors.
+/// The agent's configuration. Every field is optional. Fields that neither Husk nor the kubelet has are errors.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct AgentConfiguration {
@@ -402,21 +403,39 @@ impl AgentConfiguration {
     /// # Errors
     /// Fails if the file cannot be read or is invalid. The message names the line or the field.
     pub fn read(path: &Path) -> Result<Self, ConfigurationError> {
+        Self::read_with_warnings(path).map(|(configuration, _)| configuration)
+    }
+
+    /// Like [`read`](Self::read), and also returns warnings about the file's syntax and about fields without effect.
+    pub fn read_with_warnings(path: &Path) -> Result<(Self, Vec<String>), ConfigurationError> {
         let unreadable = |error| ConfigurationError::Unreadable { path: path.to_owned(), error };
         let size = std::fs::metadata(path).map_err(unreadable)?.len();
         if size > MAX_FILE_BYTES {
             return Err(unreadable(std::io::Error::other(format!("configuration file is too large: {size} bytes"))));
         }
-        let text = std::fs::read_to_string(path).map_err(unreadable)?;
-        Self::from_yaml(&text)
-            .map_err(|error| ConfigurationError::Wrong { path: path.to_owned(), message: error.to_string() })
+        let wrong = |message| ConfigurationError::Wrong { path: path.to_owned(), message };
+        let bytes = std::fs::read(path).map_err(unreadable)?;
+        let text = husk_api::decode_text(&bytes).map_err(|error| wrong(format!("the file {error}")))?;
+        let (configuration, warnings) = Self::decode(&text).map_err(|error| wrong(error.to_string()))?;
+        Ok((configuration, warnings.iter().map(|warning| format!("{}: {warning}", path.display())).collect()))
     }
 
     /// Parses and validates the text of a configuration file.
     pub fn from_yaml(text: &str) -> Result<Self, InvalidConfiguration> {
-        let read: Self = husk_api::parse_settings(text)?;
+        Self::decode(text).map(|(configuration, _)| configuration)
+    }
+
+    fn decode(text: &str) -> Result<(Self, Vec<String>), InvalidConfiguration> {
+        let mut settings = husk_api::Settings::parse(text)?;
+        let ignored = kubelet_only::remove(settings.json_mut());
+        let mut read: Self = settings.decode()?;
+        read.default_zero_durations(!ignored.is_empty());
         read.check().map_err(InvalidConfiguration::Value)?;
-        Ok(read)
+        let mut warnings = settings.warnings().to_vec();
+        if !ignored.is_empty() {
+            warnings.push(format!("these kubelet fields have no effect in Husk: {}", ignored.join(", ")));
+        }
+        Ok((read, warnings))
     }
 
     /// Returns the enabled feature gates, and warnings about settings that have no effect.

@@ -78,7 +78,7 @@ impl Board {
     /// Reads the configuration. Falls back to the defaults on error, because a board that does not boot cannot be
     /// repaired.
     pub(crate) fn read(path: &Path) -> Self {
-        match fs::read_to_string(path).map_err(|error| error.to_string()).and_then(|text| Self::parse(&text)) {
+        match fs::read(path).map_err(|error| error.to_string()).and_then(|bytes| Self::decode(&bytes, path)) {
             Ok(board) => board,
             Err(error) => {
                 log(format_args!("{}: {error}; using the defaults", path.display()));
@@ -89,8 +89,8 @@ impl Board {
 
     /// Overrides settings with those in another file, if it exists.
     pub(crate) fn override_by(&mut self, path: &Path) {
-        let Ok(text) = fs::read_to_string(path) else { return };
-        match Self::parse(&text) {
+        let Ok(bytes) = fs::read(path) else { return };
+        match Self::decode(&bytes, path) {
             Ok(overrides) => {
                 self.hostname = overrides.hostname.or(self.hostname.take());
                 self.network = overrides.network.or(self.network.take());
@@ -105,8 +105,12 @@ impl Board {
         self.watchdog.clone().unwrap_or_default()
     }
 
-    fn parse(text: &str) -> Result<Self, String> {
-        husk_api::parse_settings(text).map_err(|error| error.to_string())
+    /// Decodes the content of the file at `path`, and logs warnings about its syntax.
+    fn decode(bytes: &[u8], path: &Path) -> Result<Self, String> {
+        let text = husk_api::decode_text(bytes).map_err(|error| format!("the file {error}"))?;
+        let settings = husk_api::Settings::parse(&text).map_err(|error| error.to_string())?;
+        settings.warnings().iter().for_each(|warning| log(format_args!("{}: {warning}", path.display())));
+        settings.decode().map_err(|error| error.to_string())
     }
 }
 
@@ -114,18 +118,28 @@ impl Board {
 mod tests {
     use super::*;
 
+    fn parse(text: &str) -> Result<Board, String> {
+        Board::decode(text.as_bytes(), Path::new("board.yaml"))
+    }
+
+    #[test]
+    fn utf16_file_is_read() {
+        let bytes: Vec<u8> = "\u{feff}hostname: pump-3\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(Board::decode(&bytes, Path::new("board.yaml")), parse("hostname: pump-3"));
+    }
+
     #[test]
     fn board_config_parses_with_defaults() {
-        let board = Board::parse(
+        let board = parse(
             "hostname: pump-3\ndata: {device: /dev/mmcblk0p2}\nnetwork: {address: 10.0.0.7/24, gateway: 10.0.0.1}\n",
         )
         .expect("valid");
         assert_eq!(board.hostname.as_deref(), Some("pump-3"));
         assert_eq!(board.data, Data { device: "/dev/mmcblk0p2".into(), ..Data::default() });
         assert_eq!(board.network.expect("a network").gateway, Some(Ipv4Addr::new(10, 0, 0, 1)));
-        assert_eq!(Board::parse("# nothing\n").unwrap_or_default(), Board::default());
+        assert_eq!(parse("# nothing\n").unwrap_or_default(), Board::default());
         for invalid in ["hostnam: x", "data: {size: 3}", "network: {}", "network: {address: dhcp, gateway: here}"] {
-            assert!(Board::parse(invalid).is_err(), "{invalid}");
+            assert!(parse(invalid).is_err(), "{invalid}");
         }
     }
 
@@ -133,8 +147,7 @@ mod tests {
     fn data_partition_overrides_unless_invalid() {
         let dir = tempfile::tempdir().expect("temp dir");
         let path = dir.path().join("board.yaml");
-        let mut board =
-            Board::parse("hostname: a\nnetwork: {address: dhcp}\nwatchdog: {timeoutSeconds: 5}").expect("valid");
+        let mut board = parse("hostname: a\nnetwork: {address: dhcp}\nwatchdog: {timeoutSeconds: 5}").expect("valid");
         board.override_by(&path);
         std::fs::write(&path, "hostname: [\n").expect("written");
         board.override_by(&path);

@@ -14,8 +14,9 @@ const INTRODUCTION: &str = "\
 
 <!-- Generated from runtime/agent/src/config.rs. CONTRIBUTING.md has the command that updates this page. -->
 
-This page lists every field of the [agent's configuration file](agent.md#configuration). All fields are optional, and an
-unknown field is an error. A dot in a name denotes nesting: `husk.nodeName` is `nodeName` under `husk`.
+This page lists every field of the [agent's configuration file](agent.md#configuration). All fields are optional. The
+kubelet's other fields cause a warning, and an unknown field is an error. A dot in a name denotes nesting:
+`husk.nodeName` is `nodeName` under `husk`.
 
 A [reload](agent.md#reloading) applies the fields marked in the column Reload. The others take effect at the next start.
 

@@ -1,0 +1,60 @@
+//! Tests of configuration files as kubeadm and editors save them.
+
+use std::path::Path;
+use std::time::Duration;
+
+use husk_agent::AgentConfiguration;
+
+const KUBEADM: &str = include_str!("kubeadm.yaml");
+
+fn read(bytes: &[u8]) -> Result<(AgentConfiguration, Vec<String>), String> {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, bytes).expect("written");
+    AgentConfiguration::read_with_warnings(file.path()).map_err(|error| error.to_string())
+}
+
+#[test]
+fn kubeadm_file_gives_one_warning() {
+    let (configuration, warnings) = read(KUBEADM.as_bytes()).expect("valid");
+    assert_eq!(configuration.static_pod_path.as_deref(), Some(Path::new("/etc/kubernetes/manifests")));
+    let expected = "no effect in Husk: authentication, authorization, cgroupDriver, clusterDNS, clusterDomain, \
+        containerRuntimeEndpoint, cpuManagerReconcilePeriod, healthzBindAddress, healthzPort, httpCheckFrequency, \
+        logging, memorySwap, nodeStatusReportFrequency, nodeStatusUpdateFrequency, rotateCertificates, \
+        runtimeRequestTimeout, streamingConnectionIdleTimeout, syncFrequency, volumeStatsAggPeriod";
+    assert!(matches!(warnings.as_slice(), [only] if only.ends_with(expected)), "{warnings:?}");
+}
+
+#[test]
+fn kubeadm_zeros_mean_defaults() {
+    let (kubeadm, default) = (AgentConfiguration::from_yaml(KUBEADM).expect("valid"), AgentConfiguration::default());
+    assert_eq!((kubeadm.limits(), kubeadm.images()), (default.limits(), default.images()));
+    assert_eq!(kubeadm.file_check_frequency, None);
+
+    let own = AgentConfiguration::from_yaml("{imageMinimumGCAge: 0s, fileCheckFrequency: 0s}").expect("valid");
+    assert_eq!((own.images().minimum_age, own.file_check_frequency), (Duration::ZERO, None));
+}
+
+#[test]
+fn kubelet_gates_and_signals_are_listed() {
+    let extra = "featureGates: {NodeSwap: true, EnvFiles: true}\nimageGCHighThresholdPercent: 100\n\
+        evictionHard: {pid.available: 5%, nodefs.available: 0%, memory.available: 1Mi}\n";
+    let (configuration, warnings) = read(format!("{KUBEADM}{extra}").as_bytes()).expect("valid");
+    assert!(warnings[0].contains("evictionHard.pid.available, featureGates.NodeSwap, health"), "{warnings:?}");
+    assert_eq!((configuration.feature_gates.len(), configuration.limits().evictions.thresholds.len()), (1, 1));
+}
+
+#[test]
+fn misspelt_fields_are_errors() {
+    let error = read(format!("{KUBEADM}maxPod: 5\n").as_bytes()).expect_err("a misspelt field");
+    assert!(error.contains("line 50: maxPod: unknown field"), "{error}");
+}
+
+#[test]
+fn other_encodings_are_read() {
+    let utf16: Vec<u8> = "\u{feff}maxPods:\t7\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for file in [&utf16[..], b"# T\xfcr\nmaxPods: 7", b"\xef\xbb\xbf{\"maxPods\": 7}"] {
+        assert_eq!(read(file).map(|(read, warnings)| (read.max_pods, warnings)), Ok((Some(7), Vec::new())));
+    }
+    let (_, warnings) = read(b"staticPodPath: /T\xfcr").expect("valid");
+    assert!(warnings[0].contains("line 1: the string contains U+FFFD"), "{warnings:?}");
+}
