@@ -89,7 +89,11 @@ impl Agent {
 
     fn read_config_file(&self) -> Result<AgentConfiguration> {
         Ok(match &self.config {
-            Some(path) => AgentConfiguration::read(path)?,
+            Some(path) => {
+                let (file, warnings) = AgentConfiguration::read_with_warnings(path)?;
+                warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+                file
+            }
             None => AgentConfiguration::default(),
         })
     }

@@ -93,7 +93,7 @@ fn quote_path(path: &Path) -> Result<String> {
 
 fn validated_config(path: &Path) -> Result<PathBuf> {
     // Validate the file, so that an error is reported immediately rather than at the next boot.
-    husk_agent::AgentConfiguration::read(path)?;
+    crate::config::read(path)?;
     std::path::absolute(path).with_context(|| format!("{}: invalid path", path.display()))
 }
 

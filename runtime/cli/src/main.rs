@@ -16,6 +16,7 @@ mod cells;
 mod check;
 mod client;
 mod compile;
+mod config;
 #[cfg(feature = "tools")]
 mod image;
 mod init;

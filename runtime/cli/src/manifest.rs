@@ -131,7 +131,7 @@ fn read_all(files: &[PathBuf], with_replicas: bool) -> Manifests {
     manifests
 }
 
-/// Reads a manifest file as text, enforcing the size limit.
+/// Reads a manifest file as text in any supported encoding, enforcing the size limit.
 pub(crate) fn read_text(path: &Path) -> Result<String, String> {
     let limit = u64::try_from(husk_api::MAX_BYTES).unwrap_or(u64::MAX);
     let mut bytes = Vec::new();
@@ -147,10 +147,7 @@ pub(crate) fn read_text(path: &Path) -> Result<String, String> {
     if bytes.len() > husk_api::MAX_BYTES {
         return Err(format!("is longer than {limit} bytes: split it into several files"));
     }
-    String::from_utf8(bytes).map_err(|error| {
-        let line = error.as_bytes()[..error.utf8_error().valid_up_to()].iter().filter(|byte| **byte == b'\n').count();
-        format!("is not text: line {} is not UTF-8; save it as UTF-8, or pass a YAML file", line + 1)
-    })
+    husk_api::decode_text(&bytes).map(String::from).map_err(|error| error.to_string())
 }
 
 impl Manifests {

@@ -87,9 +87,7 @@ impl Body {
         if let Ok(read) = husk_api::parse_json(&self.bytes) {
             return Ok(read);
         }
-        let text = std::str::from_utf8(&self.bytes)
-            .map_err(|_| ApiError::bad_request("the body is not YAML: it is not UTF-8"))?;
-        husk_api::json_of_yaml(text)
+        husk_api::json_of_yaml_bytes(&self.bytes)
             .map_err(|problem| ApiError::bad_request(format!("the body is not YAML: {problem}")))
     }
 }

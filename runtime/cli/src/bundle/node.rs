@@ -31,7 +31,7 @@ pub(crate) struct Settings {
 impl NodeArgs {
     pub(crate) fn settings(&self) -> Result<Settings> {
         let configuration = match &self.config {
-            Some(path) => AgentConfiguration::read(path)?,
+            Some(path) => crate::config::read(path)?,
             None => AgentConfiguration::default(),
         };
         let husk_config = &configuration.husk;

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use husk_agent::AgentConfiguration;
 use husk_images::{ImageStore, Imported, Keyring, Progress, Reference, Registries, RegistryConfig};
 
 use crate::cells::bytes;
@@ -79,7 +78,7 @@ impl Pull {
     }
 
     fn registries(&self, names: &[Reference]) -> Result<Registries> {
-        let configuration = self.config.as_deref().map(AgentConfiguration::read).transpose()?;
+        let configuration = self.config.as_deref().map(crate::config::read).transpose()?;
         let mut registries = configuration.unwrap_or_default().registries();
         if self.insecure || self.ca_file.is_some() {
             for host in names.iter().map(Reference::registry) {

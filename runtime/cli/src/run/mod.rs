@@ -93,7 +93,7 @@ impl Run {
             err("the manifests define no pod, so there is nothing to run");
             return Ok(ExitCode::SUCCESS);
         }
-        let file = self.config.as_deref().map(AgentConfiguration::read).transpose()?.unwrap_or_default();
+        let file = self.config.as_deref().map(crate::config::read).transpose()?.unwrap_or_default();
         if let Err(error) = manifests.network.allocate(file.network().service_range) {
             err(format_args!("{}: {error}", style::red("error")));
             return Ok(report_errors(&manifests));

@@ -219,8 +219,8 @@ impl Bundle {
                 return Err(wrong(format!("{name} is bigger than {} bytes", husk_api::MAX_BYTES)));
             }
             let name = name.clone();
-            let text = String::from_utf8(self.document(layer)?);
-            let text = text.map_err(|_| self.refused(format!("{name} is not text: save it as UTF-8")))?;
+            let text = husk_api::decode_text(&self.document(layer)?).map(String::from);
+            let text = text.map_err(|error| self.refused(format!("{name} {error}")))?;
             self.pods.push(PodFile { name, text });
         }
         Ok(())

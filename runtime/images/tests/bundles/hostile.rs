@@ -244,7 +244,7 @@ fn invalid_bundle_metadata_is_rejected() {
             |dir| {
                 dir.manifest(0, |manifest| {
                     let annotations = manifest["layers"][0]["annotations"].take();
-                    manifest["layers"][0] = dir.blob(b"\xff\xfe");
+                    manifest["layers"][0] = dir.blob(b"\xff\x00");
                     manifest["layers"][0]["mediaType"] = json!("application/yaml");
                     manifest["layers"][0]["annotations"] = annotations;
                 })

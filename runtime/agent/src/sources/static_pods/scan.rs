@@ -242,7 +242,7 @@ impl ManifestDirs {
                 }
             };
             known.stamp = Some(stamp);
-            let text = text(bytes, &path);
+            let text = text(&bytes, &path);
             let contents = text.as_deref().map_err(Clone::clone).and_then(|text| match self.allows_objects {
                 true => objects::file::read(&Source { text, path: &path, file: &file }, &self.node_name, &self.gates),
                 false => {
@@ -337,13 +337,13 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn text(bytes: Vec<u8>, path: &Path) -> Result<String, Vec<Problem>> {
+fn text(bytes: &[u8], path: &Path) -> Result<String, Vec<Problem>> {
     let failed = |message: String| vec![problem(path, message)];
     if bytes.len() > husk_api::MAX_BYTES {
         let limit = husk_api::MAX_BYTES;
         return Err(failed(format!("is longer than {limit} bytes: split it, a manifest is never that long")));
     }
-    String::from_utf8(bytes).map_err(|_| failed("is not text: save it as UTF-8".into()))
+    husk_api::decode_text(bytes).map(String::from).map_err(|error| failed(error.to_string()))
 }
 
 /// Truncates the list of problems, because an arbitrary file can produce very many.
