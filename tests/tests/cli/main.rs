@@ -18,6 +18,7 @@ mod drain;
 mod kubectl;
 mod manifests;
 mod new;
+mod saved_files;
 mod subcommands;
 mod timeline;
 mod version;
