@@ -73,7 +73,7 @@ impl<'a> Parser<'a> {
             position(parser.problem_mark)
         };
         let context = context.as_deref().map(|context| (context, position(parser.context_mark)));
-        SyntaxError::new(&problem.unwrap_or_default(), at, context, first_line)
+        SyntaxError::new(text, &problem.unwrap_or_default(), at, context, first_line)
     }
 }
 

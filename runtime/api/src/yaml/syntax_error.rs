@@ -26,9 +26,15 @@ pub(super) struct SyntaxError {
 pub(super) type Position = (usize, usize);
 
 impl SyntaxError {
-    /// Describes a problem. `context` names the enclosing construct, as in `while parsing a flow mapping`, and gives its
+    /// Describes a problem in `text`. `context` names the enclosing construct, such as a flow mapping, and gives its
     /// start. `first_line` is the line in the file on which the part starts.
-    pub(super) fn new(problem: &str, at: Position, context: Option<(&str, Position)>, first_line: usize) -> Self {
+    pub(super) fn new(
+        text: &str,
+        problem: &str,
+        at: Position,
+        context: Option<(&str, Position)>,
+        first_line: usize,
+    ) -> Self {
         // The parser detects a missing colon or quote only on a later line.
         let is_detected_late = problem.contains("expected ':'") || problem.contains("unexpected end of stream");
         let (line, column) = context.filter(|_| is_detected_late).map_or(at, |(_, start)| start);
@@ -40,9 +46,26 @@ impl SyntaxError {
             Some((context, _)) => message += &format!(" {context} at column {}", column + 1),
             None => message += &format!(" at column {}", column + 1),
         }
-        if let Some((_, remedy)) = REMEDIES.iter().find(|(part, _)| problem.contains(part)) {
+        // The parser may notice pasted text only on the following line.
+        let pasted = text.lines().take(line + 1).skip(line.saturating_sub(1)).find_map(remedy_for_pasted_text);
+        let common = REMEDIES.iter().find(|(part, _)| problem.contains(part)).map(|(_, remedy)| *remedy);
+        if let Some(remedy) = pasted.or(common) {
             message += &format!("; {remedy}");
         }
         Self { line, message, follows_document: false }
+    }
+}
+
+/// Returns the remedy if a line has one of the artifacts of copying from a web page or from another format.
+fn remedy_for_pasted_text(line: &str) -> Option<&'static str> {
+    let line = line.trim_start_matches([' ', '\t']);
+    if line.starts_with("```") {
+        Some("remove the Markdown fence")
+    } else if line.starts_with("//") {
+        Some("a comment starts with #, not with //")
+    } else if line.starts_with('\u{a0}') || line.contains(":\u{a0}") || line.contains("\u{a0}:") {
+        Some("replace the no-break space (U+00A0) with a space")
+    } else {
+        None
     }
 }

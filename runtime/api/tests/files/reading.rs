@@ -63,6 +63,9 @@ fn syntax_errors_give_position_and_remedy() {
         ("a: [1,\n  2}", 9, "at column 4 while parsing a flow sequence that starts on line 8"),
         ("a: é\u{1b}: b", 8, "control characters are not allowed at column 5"),
         ("a: *.txt", 8, "while scanning an alias at column 5"),
+        ("a:\u{a0}1\nb: 2", 8, "replace the no-break space"),
+        ("```", 8, "remove the Markdown fence"),
+        ("// note\nb: 2", 8, "a comment starts with #"),
         ("a: *b", 8, "the alias *b has no anchor"),
         ("a: !!binary a", 8, "not base64"),
     ] {
