@@ -95,7 +95,7 @@ impl Run {
             return Ok(ExitCode::SUCCESS);
         }
         manifests.pods.iter_mut().filter_map(|found| found.pod.spec.as_mut()).for_each(remove_placement);
-        let file = self.config.as_deref().map(AgentConfiguration::read).transpose()?.unwrap_or_default();
+        let file = self.config.as_deref().map(crate::config::read).transpose()?.unwrap_or_default();
         if let Err(error) = manifests.network.allocate(file.network().service_range) {
             err(format_args!("{}: {error}", style::red("error")));
             return Ok(report_errors(&manifests));
