@@ -9,7 +9,6 @@ use crate::config::ImagesConfig;
 use crate::digest::Digest;
 use crate::error::{StoreError, io_error_at, is_full};
 use crate::partials;
-use crate::reference::Reference;
 use crate::store::{ImageStore, StoredImage};
 
 /// Result of a garbage collection.
@@ -74,7 +73,8 @@ impl ImageStore {
     /// Returns the images that are neither in use nor named in `wanted`, least recently used first.
     fn unused(&self, wanted: &BTreeSet<String>) -> Result<Vec<StoredImage>, StoreError> {
         let mut unused = self.list()?;
-        unused.retain(|image| !image.in_use && !is_named_in(image, wanted));
+        let wanted = self.digests(wanted.iter().filter_map(|name| name.parse().ok()))?;
+        unused.retain(|image| !image.in_use && !wanted.contains(&image.digest));
         unused.sort_by_key(|image| (image.last_used.unwrap_or(image.imported), image.imported));
         Ok(unused)
     }
@@ -158,13 +158,6 @@ fn is_old_enough(image: &StoredImage, config: &ImagesConfig) -> bool {
 /// back.
 fn idle_time(image: &StoredImage, now: SystemTime) -> Duration {
     now.duration_since(image.last_used.unwrap_or(image.imported)).unwrap_or_default()
-}
-
-fn is_named_in(image: &StoredImage, wanted: &BTreeSet<String>) -> bool {
-    wanted.iter().filter_map(|name| name.parse::<Reference>().ok()).any(|reference| match reference.digest() {
-        Some(digest) => digest == image.digest || image.names.contains(&reference.image_id(digest)),
-        None => image.names.contains(&reference.tagged()),
-    })
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Imports images into the store from an OCI layout, a Wasm file, or a directory of modules and files.
+//! Imports images into the store from an OCI layout, a Docker archive, a Wasm file, or a directory of modules and files.
 //!
 //! Input is validated before it enters the store: each blob against its digest and size, and the image by opening it.
 //! An image that this node cannot run is thus rejected at import and not when a pod starts.
@@ -7,7 +7,7 @@ use std::fs;
 use std::io::{self, Read, Write as _};
 use std::path::{Path, PathBuf};
 
-use husk_engine::{Image, Metering};
+use husk_engine::{Image, ImageError, Metering};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -15,14 +15,11 @@ use crate::code::{AcceptedCode, CodeSelection, metering_name};
 use crate::digest::Digest;
 use crate::error::{StoreError, io_error_at};
 use crate::files;
-use crate::layout::{Layout, MAX_DOCUMENT, is_layout, is_tar, wrong_digest};
-use crate::oci::{CONFIG, Descriptor, Index, MANIFEST, Manifest, TAR_LAYER, TITLE, WASM_CONFIG, WASM_LAYER};
+use crate::layout::{Layout, MAX_DOCUMENT, Resolved, is_layout, is_tar, wrong_digest};
+use crate::oci::{CONFIG, Descriptor, MANIFEST, Manifest, TAR_LAYER, TITLE, WASM_CONFIG, WASM_LAYER};
 use crate::reference::Reference;
 use crate::staging::Staging;
 use crate::store::{ImageStore, layer_limit};
-
-/// Maximum nesting depth of image indexes.
-pub(crate) const MAX_NESTING: usize = 4;
 
 /// Result of importing an image.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +39,8 @@ pub(crate) struct Staged {
     /// Digest of the unpacked file tree. `None` if the image is a single module.
     pub(crate) files: Option<Digest>,
     pub(crate) names: Vec<String>,
+    /// Names with the digests of the multi-platform indexes that lead to the image.
+    pub(crate) index_names: Vec<String>,
     /// Digests of the image's modules.
     modules: Vec<Digest>,
     /// Accepted precompiled code.
@@ -58,7 +57,8 @@ pub(crate) enum Origin<'a> {
 }
 
 impl ImageStore {
-    /// Imports an OCI layout (a directory or a tar file), a Wasm file, or a directory of modules and files.
+    /// Imports an OCI layout (a directory or a tar file), an archive from `docker save`, a Wasm file, or a directory of
+    /// modules and files. A tar file may be compressed with gzip or zstd.
     ///
     /// From a layout, imports the images that match `name`, or all if it is `None`. A file or directory imported
     /// without a name is named after its file name. If the disk is full, unused images are removed and the import is
@@ -83,13 +83,15 @@ impl ImageStore {
                 .ok_or_else(|| StoreError::refused(path, "the file name is not a valid image name; specify a name"))?,
         };
         let origin = if is_dir { Origin::Directory(path) } else { Origin::Module(path) };
-        Ok(vec![self.stage_and_commit(&origin, &[reference.tagged()])?])
+        Ok(vec![self.import_as(&origin, &[reference.tagged()], Some(&reference))?])
     }
 
     fn import_layout(&self, layout: &Layout, wanted: Option<Reference>) -> Result<Vec<Imported>, StoreError> {
         let images = layout.images();
-        let named: Vec<_> =
-            images.iter().filter(|(name, image)| matches_reference(&wanted, name.as_ref(), image)).collect();
+        let is_wanted = |(name, image): &&(Option<Reference>, Descriptor)| {
+            wanted.as_ref().is_none_or(|wanted| layout.matches(wanted, name.as_ref(), image))
+        };
+        let named: Vec<_> = images.iter().filter(is_wanted).collect();
         let chosen: Vec<(Option<Reference>, Descriptor)> = match (&wanted, named.is_empty(), images.as_slice()) {
             (_, false, _) => named.into_iter().cloned().collect(),
             // A layout's only image gets the requested name.
@@ -103,21 +105,25 @@ impl ImageStore {
         };
         let import = |(name, descriptor): (Option<Reference>, Descriptor)| {
             let names: Vec<String> = name.iter().map(Reference::tagged).collect();
-            self.stage_and_commit(&Origin::Layout(layout, descriptor), &names)
+            self.import_as(&Origin::Layout(layout, descriptor), &names, name.as_ref().or(wanted.as_ref()))
         };
         chosen.into_iter().map(import).collect()
     }
 
-    fn stage_and_commit(&self, origin: &Origin<'_>, names: &[String]) -> Result<Imported, StoreError> {
-        let staged = self.stage(origin, names, None)?;
+    /// Imports one image under the given names. The digests of its indexes are recorded under `repository`.
+    pub(crate) fn import_as(
+        &self,
+        origin: &Origin<'_>,
+        names: &[String],
+        repository: Option<&Reference>,
+    ) -> Result<Imported, StoreError> {
+        let mut staged = self.stage(origin, names, None)?;
+        if let Some((repository, resolved)) = repository.zip(origin.resolve()?) {
+            staged.index_names = repository.image_ids(&resolved.indexes);
+        }
         let imported = staged.imported();
         self.commit(vec![staged], |_| Ok(()), || Ok(()))?;
         Ok(imported)
-    }
-
-    /// Imports one image under the given names.
-    pub(crate) fn import_as(&self, origin: &Origin<'_>, names: &[String]) -> Result<Digest, StoreError> {
-        self.stage_and_commit(origin, names).map(|imported| imported.digest)
     }
 
     /// Stages and validates an image without committing it. `signed_by` is the trusted key that signed it, if any.
@@ -169,13 +175,13 @@ impl ImageStore {
                 (staging.root(), Some(files.map_err(|error| with_source_path(error, from))?))
             }
         };
-        let image =
-            Image::open_with(image_path, config).map_err(|error| invalid_image_error(from, &staging, &error))?;
+        let image = Image::open_with(image_path, config).map_err(|error| invalid_image_error(from, &staging, error))?;
         let code =
             CodeSelection::new(&manifest, signed_by.is_some()).map_err(|detail| StoreError::refused(from, detail))?;
         let notes = code.notes(&image);
         let modules = image.module_files().map(|(_, module)| module.into()).collect();
-        Ok(Staged { staging, digest, files, names: names.to_vec(), modules, code: code.accepted, signed_by, notes })
+        let (names, index_names) = (names.to_vec(), Vec::new());
+        Ok(Staged { staging, digest, files, names, index_names, modules, code: code.accepted, signed_by, notes })
     }
 
     /// Rejects an unsigned image if the store requires signatures.
@@ -194,7 +200,7 @@ impl ImageStore {
         top: &Descriptor,
         is_signed: bool,
     ) -> Result<Digest, StoreError> {
-        let (digest, text) = resolve_manifest(layout, top)?;
+        let Resolved { digest, text, .. } = layout.resolve(top)?;
         staging.put(MANIFEST, &text)?;
         let manifest = Manifest::parse(&text).map_err(|detail| StoreError::refused(layout.path(), detail))?;
         let refused = |detail: String| StoreError::refused(layout.path(), detail);
@@ -248,21 +254,12 @@ impl Origin<'_> {
         }
     }
 
-    /// Returns the manifest digest that the import would produce, if it is known without reading all content.
-    pub(crate) fn digest(&self) -> Result<Option<Digest>, StoreError> {
+    /// Returns the manifest that the import would produce, if it is known without reading all content.
+    pub(crate) fn resolve(&self) -> Result<Option<Resolved>, StoreError> {
         match self {
-            Self::Layout(layout, descriptor) => Ok(Some(resolve_manifest(layout, descriptor)?.0)),
+            Self::Layout(layout, descriptor) => layout.resolve(descriptor).map(Some),
             Self::Module(_) | Self::Directory(_) => Ok(None),
         }
-    }
-}
-
-/// Returns whether an image of a layout matches `wanted`. Every image matches `None`.
-pub(crate) fn matches_reference(wanted: &Option<Reference>, name: Option<&Reference>, image: &Descriptor) -> bool {
-    let Some(wanted) = wanted else { return true };
-    match wanted.digest() {
-        Some(digest) => image.digest == digest,
-        None => name.is_some_and(|name| name.tagged() == wanted.tagged()),
     }
 }
 
@@ -271,20 +268,6 @@ pub(crate) fn named_after(path: &Path) -> Option<Reference> {
     let name = path.file_name()?.to_str()?;
     let name = [".wasm", ".wat"].iter().find_map(|suffix| name.strip_suffix(suffix)).unwrap_or(name);
     name.to_lowercase().parse().ok()
-}
-
-/// Resolves a descriptor, through any multi-platform indexes, to the manifest for this node.
-fn resolve_manifest(layout: &Layout, top: &Descriptor) -> Result<(Digest, Vec<u8>), StoreError> {
-    let mut descriptor = top.clone();
-    for _ in 0..MAX_NESTING {
-        let text = layout.verified_document(descriptor.digest)?;
-        if !descriptor.is_index() {
-            return Ok((descriptor.digest, text));
-        }
-        let index = Index::parse(layout.path(), &text)?;
-        descriptor = index.choose().map_err(|detail| StoreError::refused(layout.path(), detail))?.clone();
-    }
-    Err(StoreError::refused(layout.path(), "image indexes are nested too deeply"))
 }
 
 fn stage_module(staging: &Staging, path: &Path) -> Result<Digest, StoreError> {
@@ -354,8 +337,20 @@ fn with_source_path(error: StoreError, from: &Path) -> StoreError {
     }
 }
 
-fn invalid_image_error(from: &Path, staging: &Staging, error: &husk_engine::ImageError) -> StoreError {
-    let text = error.to_string();
+fn invalid_image_error(from: &Path, staging: &Staging, mut error: ImageError) -> StoreError {
+    // No message may quote a blob. A `.wat` file is source code, so its author does get the parser's message.
+    match &mut error {
+        ImageError::NotWasm { found, .. } if found.starts_with("it begins with") => {
+            *found = "it does not begin with the Wasm magic number".into();
+        }
+        ImageError::Text { detail, .. } if from.extension().is_none_or(|extension| extension != "wat") => {
+            let position =
+                detail.split_once(": ").map(|(position, _)| position).filter(|text| text.starts_with("line "));
+            *detail = format!("invalid WebAssembly text at {}", position.unwrap_or("an unknown position"));
+        }
+        _ => {}
+    }
+    let text = error.to_string().replace(char::is_control, " ");
     // Strip the staging directory from the message, because it means nothing to the user.
     let staging_dir: PathBuf = staging.path().to_path_buf();
     let inside = text.strip_prefix(&*staging_dir.to_string_lossy()).unwrap_or(&text);

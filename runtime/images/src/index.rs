@@ -110,20 +110,24 @@ impl Index {
         fs::rename(&new, &path).and_then(|()| files::sync_dir(dir)).map_err(io_error_at(&path))
     }
 
-    /// Resolves a name to a manifest digest. A digest in the name may be that of an image index that was pulled by
-    /// digest.
+    /// Resolves a name to a manifest digest. A digest in the name may also be that of an image index. Like a manifest's
+    /// digest, it identifies the image in any repository.
     pub(crate) fn resolve(&self, name: &Reference) -> Option<Digest> {
         match name.digest() {
             Some(digest) if self.images.contains_key(&digest) => Some(digest),
-            Some(digest) => self.references.get(&name.image_id(digest)).copied(),
+            Some(digest) => {
+                let suffix = format!("@{digest}");
+                self.references.iter().find(|(known, _)| known.ends_with(&suffix)).map(|(_, image)| *image)
+            }
             None => self.references.get(&name.tagged()).copied(),
         }
     }
 
-    /// Returns the names of an image.
+    /// Returns the tagged names of an image or, if it has none, its names with the digest of an index.
     pub(crate) fn names(&self, digest: Digest) -> Vec<String> {
-        let names = self.references.iter().filter(|(_, known)| **known == digest);
-        names.map(|(name, _)| name.clone()).collect()
+        let names = self.references.iter().filter(|(_, known)| **known == digest).map(|(name, _)| name.clone());
+        let (pinned, tagged): (Vec<_>, Vec<_>) = names.partition(|name| name.contains('@'));
+        if tagged.is_empty() { pinned } else { tagged }
     }
 
     /// Removes an image and its names from the index.

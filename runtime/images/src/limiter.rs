@@ -1,5 +1,5 @@
 //! Concurrency control for pulls: one pull per image at a time, at most the configured number in parallel, and a
-//! back-off for unreachable registries.
+//! back-off for unreachable and rate-limited registries.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -10,7 +10,7 @@ use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, OwnedSemaphorePermit, Se
 use tokio::time::Instant;
 
 use crate::reference::Reference;
-use crate::registry::{PullErrorKind, PullFailure};
+use crate::registry::{Failure, PullErrorKind, PullFailure, Retry};
 
 /// Time for which an unreachable registry is assumed to stay unreachable. Meanwhile, an image that is already on the
 /// node is used without contacting it.
@@ -30,6 +30,13 @@ pub(crate) struct ImageLocks(Mutex<BTreeMap<String, Weak<AsyncMutex<()>>>>);
 /// Registries that were recently unreachable, with the time of the failure.
 #[derive(Debug, Default)]
 pub(crate) struct RegistryBackoff(Mutex<BTreeMap<String, Instant>>);
+
+/// A registry and the user names that a pull presents to it.
+type Account = (String, Vec<String>);
+
+/// The failures that came with `Retry-After`, each with the time until which it applies.
+#[derive(Debug, Default)]
+pub(crate) struct RateLimits(Mutex<BTreeMap<Account, (Instant, String)>>);
 
 impl PullLimiter {
     /// Creates a limiter for the given number of parallel pulls, or an unlimited one for `None`.
@@ -85,6 +92,23 @@ impl RegistryBackoff {
     }
 }
 
+impl RateLimits {
+    /// Records a failure if the registry asked for a delay.
+    pub(crate) fn record(&self, account: Account, failure: &Failure) {
+        if let Some(Retry::After(delay)) = failure.retry {
+            let mut limits = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            limits.insert(account, (Instant::now() + delay, failure.reported.message.clone()));
+        }
+    }
+
+    /// Returns the recorded failure again until its delay has passed.
+    pub(crate) fn check(&self, account: &Account) -> Result<(), PullFailure> {
+        let mut limits = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        limits.retain(|_, (until, _)| Instant::now() < *until);
+        limits.get(account).map_or(Ok(()), |(_, message)| Err(PullFailure::new(PullErrorKind::Away, message)))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -118,6 +142,16 @@ mod tests {
         drop(first);
         assert!(waiting.await.expect("the task finishes").is_some());
         assert!(limiter.with_limit(None).acquire().await.is_some(), "a new limit has its own permits");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn rate_limit_expires_and_is_per_user() {
+        let (limits, delay) = (RateLimits::default(), Duration::from_secs(600));
+        let [anonymous, user] = [vec![], vec!["ada".to_owned()]].map(|users| ("a.b".to_owned(), users));
+        limits.record(anonymous.clone(), &Failure::new(PullErrorKind::Away, "x").with_retry(Retry::After(delay)));
+        assert!(limits.check(&anonymous).is_err() && limits.check(&user).is_ok());
+        tokio::time::advance(delay).await;
+        assert!(limits.check(&anonymous).is_ok());
     }
 
     #[tokio::test(start_paused = true)]

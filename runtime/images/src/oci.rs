@@ -3,13 +3,15 @@
 //! Both ordinary images, whose layers are tar files, and CNCF Wasm artifacts, whose layers are modules, are supported.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Component, Path};
 
 use husk_engine::ImageConfig;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::digest::Digest;
 use crate::error::StoreError;
+use crate::layer::LayerKind;
+use crate::message::{json_error, one_line};
 
 pub(crate) const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 pub(crate) const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
@@ -25,6 +27,7 @@ pub(crate) const YAML_LAYER: &str = "application/yaml";
 pub(crate) const EMPTY_CONFIG: &str = "application/vnd.oci.empty.v1+json";
 /// Artifact type of a bundle's pods, which are not an image.
 pub(crate) const PODS: &str = "application/vnd.husk.pods.v1";
+pub(crate) const DOCKER_CONFIG: &str = "application/vnd.docker.container.image.v1+json";
 pub(crate) const DOCKER_LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
 pub(crate) const DOCKER_MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
 
@@ -69,7 +72,7 @@ pub(crate) struct Index {
     pub(crate) schema_version: u32,
     #[serde(default)]
     pub(crate) media_type: String,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "nullable")]
     pub(crate) manifests: Vec<Descriptor>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) annotations: BTreeMap<String, String>,
@@ -85,7 +88,7 @@ pub(crate) struct Manifest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) artifact_type: Option<String>,
     pub(crate) config: Descriptor,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "nullable")]
     pub(crate) layers: Vec<Descriptor>,
 }
 
@@ -111,33 +114,9 @@ struct Execution {
     user: Option<String>,
 }
 
-/// Content type of a layer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LayerKind {
-    Module,
-    Tar,
-    TarGzip,
-    /// Precompiled code, which is not part of the image's file tree.
-    Code,
-}
-
-impl LayerKind {
-    pub(crate) fn from_media_type(media_type: &str) -> Result<Self, String> {
-        const KINDS: &[(&str, LayerKind)] = &[
-            (WASM_LAYER, LayerKind::Module),
-            ("application/vnd.wasm.content.layer.v1+wasm", LayerKind::Module),
-            ("application/vnd.module.wasm.content.layer.v1+wasm", LayerKind::Module),
-            (TAR_LAYER, LayerKind::Tar),
-            ("application/vnd.docker.image.rootfs.diff.tar", LayerKind::Tar),
-            ("application/vnd.oci.image.layer.v1.tar+gzip", LayerKind::TarGzip),
-            ("application/vnd.docker.image.rootfs.diff.tar.gzip", LayerKind::TarGzip),
-            (CODE_LAYER, LayerKind::Code),
-        ];
-        let known = KINDS.iter().find(|(name, _)| *name == media_type).map(|(_, kind)| *kind);
-        known.ok_or_else(|| {
-            format!("a layer has the media type `{media_type}`; this node supports {WASM_LAYER}, tar and tar+gzip")
-        })
-    }
+/// Deserializes a list that may be `null`, which is how Go writes an empty one.
+fn nullable<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Descriptor>, D::Error> {
+    Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
 impl Descriptor {
@@ -165,11 +144,22 @@ impl Descriptor {
         let name = Path::new(title).file_name()?.to_str()?;
         (!name.is_empty()).then_some(name)
     }
+
+    /// Returns whether the layer's media type or its file name is that of a module.
+    fn is_module(&self) -> bool {
+        let has_module_name = self.title().is_some_and(|title| title.ends_with(".wasm"));
+        match LayerKind::from_descriptor(self) {
+            Ok(LayerKind::Module) => true,
+            Ok(LayerKind::File) => has_module_name,
+            _ => has_module_name && self.media_type == TAR_LAYER,
+        }
+    }
 }
 
 impl Index {
     pub(crate) fn parse(path: &Path, bytes: &[u8]) -> Result<Self, StoreError> {
-        serde_json::from_slice(bytes).map_err(|error| StoreError::refused(path, format!("invalid OCI index: {error}")))
+        serde_json::from_slice(bytes)
+            .map_err(|error| StoreError::refused(path, format!("invalid OCI index: {}", json_error(&error))))
     }
 
     /// Selects the image for a Wasm platform, or the only image if there is just one.
@@ -186,7 +176,7 @@ impl Index {
             (None, several) => {
                 let platforms = several.iter().filter_map(|manifest| manifest.platform.as_ref());
                 let platforms: Vec<_> = platforms.map(|known| format!("{}/{}", known.os, known.architecture)).collect();
-                Err(format!("the image is built for {}, none of which is wasm", platforms.join(", ")))
+                Err(format!("the image is built for {}, none of which is wasm", one_line(&platforms.join(", "))))
             }
         }
     }
@@ -194,9 +184,14 @@ impl Index {
 
 impl Manifest {
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
-        let manifest: Self =
-            serde_json::from_slice(bytes).map_err(|error| format!("invalid OCI image manifest: {error}"))?;
-        manifest.layers.iter().try_for_each(|layer| LayerKind::from_media_type(&layer.media_type).map(drop))?;
+        let manifest: Self = serde_json::from_slice(bytes)
+            .map_err(|error| format!("invalid OCI image manifest: {}", json_error(&error)))?;
+        // Files of unknown types are accepted only next to a module. Without one, this is another kind of artifact.
+        let has_module = manifest.layers.iter().any(Descriptor::is_module);
+        manifest.layers.iter().try_for_each(|layer| match has_module {
+            true => LayerKind::from_descriptor(layer).map(drop),
+            false => LayerKind::from_media_type(&layer.media_type).map(drop),
+        })?;
         if manifest.files().next().is_none() {
             return Err("the image has no layers".into());
         }
@@ -229,20 +224,43 @@ impl Manifest {
         }
     }
 
-    /// Returns the file name of a module layer in the image's root directory.
-    pub(crate) fn module_name(&self, layer: usize) -> String {
-        let title = self.layers.get(layer).and_then(Descriptor::title);
-        title.map_or_else(|| format!("module-{layer}.wasm"), String::from)
+    /// Returns the path in the image of a layer that is a single file. A module layer is in the root directory, and any
+    /// other file keeps the relative path that it was pushed with.
+    pub(crate) fn module_name(&self, n: usize) -> String {
+        let unnamed = || format!("module-{n}.wasm");
+        let Some(layer) = self.layers.get(n) else { return unnamed() };
+        let keeps_path = |title: &&String| {
+            LayerKind::from_media_type(&layer.media_type) != Ok(LayerKind::Module)
+                && Path::new(title).components().all(|part| matches!(part, Component::Normal(_)))
+        };
+        let path = layer.annotations.get(TITLE).filter(keeps_path).map(String::as_str);
+        layer.title().map_or_else(unnamed, |name| path.unwrap_or(name).to_owned())
+    }
+
+    /// Returns the position of the layer with the default entry module: the first module layer, or else the first file
+    /// that is named like a module, unless a file `entrypoint` selects one.
+    fn entry_layer(&self) -> Option<usize> {
+        let position = |matches: &dyn Fn(&Descriptor) -> bool| self.layers.iter().position(matches);
+        let has_entrypoint_file = position(&|layer| layer.title() == Some("entrypoint")).is_some();
+        position(&|layer| LayerKind::from_media_type(&layer.media_type) == Ok(LayerKind::Module))
+            .or_else(|| position(&Descriptor::is_module).filter(|_| !has_entrypoint_file))
+    }
+
+    /// Parses the config blob. One of an unknown media type is ignored, as the image specification requires.
+    fn parse_config(&self, config: &[u8]) -> Result<Config, String> {
+        match &*self.config.media_type {
+            CONFIG | DOCKER_CONFIG | WASM_CONFIG | "" if !config.is_empty() => serde_json::from_slice(config)
+                .map_err(|error| format!("invalid OCI image configuration: {}", json_error(&error))),
+            _ => Ok(Config::default()),
+        }
     }
 
     /// Builds the engine's image configuration from the config blob.
     pub(crate) fn image_config(&self, config: &[u8]) -> Result<ImageConfig, String> {
-        let parsed: Config =
-            serde_json::from_slice(config).map_err(|error| format!("invalid OCI image configuration: {error}"))?;
+        let parsed = self.parse_config(config)?;
         let execution = parsed.config.unwrap_or_default();
         let mut entrypoint = execution.entrypoint.unwrap_or_default();
-        let first =
-            self.layers.iter().position(|layer| LayerKind::from_media_type(&layer.media_type) == Ok(LayerKind::Module));
+        let first = self.entry_layer();
         if let (true, Some(layer), None) = (entrypoint.is_empty(), first, self.only_module()) {
             entrypoint = vec![format!("/{}", self.module_name(layer))];
         }

@@ -23,7 +23,7 @@ use crate::digest::Digest;
 use crate::error::StoreError;
 use crate::gc::Collected;
 use crate::lease::Lease;
-use crate::limiter::{ImageLocks, PullLimiter, RegistryBackoff};
+use crate::limiter::{ImageLocks, PullLimiter, RateLimits, RegistryBackoff};
 use crate::names::{ImageTable, Resolution, is_agent_state};
 use crate::reference::Reference;
 use crate::registry::{Keyring, Pull, PullErrorKind, PullFailure, Registries};
@@ -47,6 +47,7 @@ struct Inner {
     signed_only: bool,
     image_locks: ImageLocks,
     backoff: RegistryBackoff,
+    rate_limits: RateLimits,
     /// Leases on the images of the pods on this node, whether or not they have started.
     reserved: sync::Mutex<BTreeMap<PodUid, Vec<Arc<Lease>>>>,
 }
@@ -113,8 +114,8 @@ impl Images {
         let settings = sync::RwLock::new(Arc::new(Settings { table, config, limiter }));
         let (store, reserved) = (ImageStore::of(data_dir).for_metering(metering), sync::Mutex::default());
         let (image_locks, backoff) = (ImageLocks::default(), RegistryBackoff::default());
-        let data_dir = data_dir.to_owned();
-        Self(Arc::new(Inner { settings, store, data_dir, signed_only, image_locks, backoff, reserved }))
+        let (data_dir, rate_limits) = (data_dir.to_owned(), RateLimits::default());
+        Self(Arc::new(Inner { settings, store, data_dir, signed_only, image_locks, backoff, rate_limits, reserved }))
     }
 
     /// Replaces the name table and the configuration. Pulls in progress keep the previous ones.
@@ -275,10 +276,14 @@ impl Images {
             (self.0.store.clone(), reference.clone(), registries.clone(), context.keys.clone());
         let pull = blocking(move || Pull::new(&store, &named, &settings, &keys)).await?;
         let pull = if lookup.present.is_some() { pull.with_response_timeout(UPDATE_CHECK_TIMEOUT) } else { pull };
+        let account = (host.to_owned(), pull.users());
+        self.0.rate_limits.check(&account)?;
         let pulled = match &registries.puller {
             Some(puller) => puller.pull(&pull, &mut |_| {}).await,
             None => pull.run_in_process().await,
         };
+        let pulled = pulled.inspect_err(|failure| self.0.rate_limits.record(account, failure));
+        let pulled = pulled.map_err(|failure| failure.reported);
         self.0.backoff.record(host, pulled.as_ref().err());
         let pulled = pulled.inspect_err(|error| tracing::warn!(image = %reference, "pull failed: {error}"))?;
         pulled.notes.iter().for_each(|note| tracing::warn!(image = %reference, "{note}"));

@@ -84,6 +84,11 @@ impl Reference {
     pub fn image_id(&self, digest: Digest) -> String {
         format!("{}@{digest}", self.repository)
     }
+
+    /// Returns the repository with each of the digests.
+    pub(crate) fn image_ids(&self, digests: &[Digest]) -> Vec<String> {
+        digests.iter().map(|digest| self.image_id(*digest)).collect()
+    }
 }
 
 impl FromStr for Reference {

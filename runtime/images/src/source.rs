@@ -5,8 +5,8 @@ use std::{fs, io};
 
 use crate::digest::Digest;
 use crate::error::{StoreError, io_error_at};
-use crate::import::{Origin, matches_reference, named_after};
-use crate::layout::{Layout, is_layout, is_tar};
+use crate::import::{Origin, named_after};
+use crate::layout::{Layout, archive_stem, is_layout, is_tar};
 use crate::oci::Descriptor;
 use crate::reference::Reference;
 use crate::store::ImageStore;
@@ -79,11 +79,11 @@ fn find_at(path: &Path, reference: &Reference) -> Result<Option<Found>, StoreErr
     let has_extension = |extension: &str| path.extension().is_some_and(|found| found == extension);
     let layout = match metadata.is_dir() {
         true => is_layout(path),
-        false => metadata.is_file() && has_extension("tar") && is_tar(path).map_err(io_error_at(path))?,
+        false => metadata.is_file() && archive_stem(path).is_some() && is_tar(path).map_err(io_error_at(path))?,
     };
     if layout {
-        let (layout, wanted) = (Layout::open(path)?, Some(reference.clone()));
-        let image = layout.images().into_iter().find(|(name, image)| matches_reference(&wanted, name.as_ref(), image));
+        let layout = Layout::open(path)?;
+        let image = layout.images().into_iter().find(|(name, image)| layout.matches(reference, name.as_ref(), image));
         return Ok(image.map(|(_, descriptor)| Found::Layout(Box::new(layout), descriptor)));
     }
     let name_matches = named_after(path).is_some_and(|name| name.tagged() == reference.tagged());
@@ -104,11 +104,11 @@ fn import_found(found: &Found, reference: &Reference, store: &ImageStore) -> Res
         Found::Folder(path) => Origin::Directory(path),
     };
     // Most update checks find the image that is already stored. A damaged one is imported again.
-    if let Some(digest) = origin.digest()?
-        && store.open_leased(&reference.with_digest(digest)).is_ok_and(|held| held.is_some())
+    if let Some(resolved) = origin.resolve()?
+        && store.open_leased(&reference.with_digest(resolved.digest)).is_ok_and(|held| held.is_some())
     {
-        store.add_names(digest, names)?;
-        return Ok(digest);
+        store.add_names(resolved.digest, &[names, &reference.image_ids(&resolved.indexes)].concat())?;
+        return Ok(resolved.digest);
     }
-    store.import_as(&origin, names)
+    store.import_as(&origin, names, Some(reference)).map(|imported| imported.digest)
 }

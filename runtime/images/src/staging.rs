@@ -9,7 +9,8 @@ use tempfile::TempDir;
 
 use crate::digest::{Digest, Hashing};
 use crate::error::{StoreError, io_error_at, is_full};
-use crate::oci::{Descriptor, LayerKind, Manifest};
+use crate::layer::Content;
+use crate::oci::{Descriptor, Manifest};
 use crate::store::ImageStore;
 use crate::unpack::Unpacker;
 use crate::{files, tree};
@@ -101,9 +102,9 @@ impl Staging {
         for (n, descriptor) in manifest.files() {
             let path = layer(descriptor)?;
             let refused = |detail: String| StoreError::refused(&path, format!("layer {}: {detail}", descriptor.digest));
-            let kind = LayerKind::from_media_type(&descriptor.media_type).map_err(refused)?;
-            let file = files::open(&path).map_err(io_error_at(&path))?;
-            let added = unpacker.add(file, kind, &manifest.module_name(n));
+            let mut file = files::open(&path).map_err(io_error_at(&path))?;
+            let content = Content::detect(descriptor, &mut file);
+            let added = content.and_then(|content| unpacker.add(file, content, &manifest.module_name(n)));
             added.map_err(
                 |error| if is_full(&error) { io_error_at(&root)(error) } else { refused(error.to_string()) },
             )?;

@@ -7,7 +7,7 @@
 //! leases/          one file per image that was used: locked while in use, its mtime is the last use
 //! staging/         imports in progress
 //! signed-only      exists if only images from signed bundles are accepted
-//! partial/         incomplete downloads by digest, which the next pull resumes
+//! partial/         downloads of unfinished pulls by digest, which the next pull resumes
 //! lock             shared for readers, exclusive for writers
 //! ```
 //!
@@ -28,9 +28,10 @@ use crate::digest::Digest;
 use crate::error::{StoreError, io_error_at};
 use crate::import::Staged;
 use crate::index::{BundleRecord, Index, Record};
+use crate::layer::LayerKind;
 use crate::layout::MAX_DOCUMENT;
 use crate::lease::{self, Lease};
-use crate::oci::{Descriptor, LayerKind, Manifest};
+use crate::oci::{Descriptor, Manifest};
 use crate::reference::Reference;
 use crate::staging::Staging;
 use crate::{files, partials, tree};
@@ -131,6 +132,13 @@ impl ImageStore {
         Ok(self.describe(&index, digest, record))
     }
 
+    /// Returns the manifest digests of those of the named images that exist.
+    pub(crate) fn digests(&self, names: impl IntoIterator<Item = Reference>) -> Result<BTreeSet<Digest>, StoreError> {
+        let _lock = self.lock_shared()?;
+        let index = self.index()?;
+        Ok(names.into_iter().filter_map(|name| index.resolve(&name)).collect())
+    }
+
     /// Returns the manifest and the config of an image, verbatim.
     pub fn documents(&self, digest: Digest) -> Result<(String, String), StoreError> {
         let _lock = self.lock_shared()?;
@@ -147,7 +155,7 @@ impl ImageStore {
         let mut index = self.index()?;
         let digest = resolve(&index, name)?;
         let names = index.names(digest);
-        let tagged = name.parse::<Reference>().map(|reference| reference.tagged()).unwrap_or_default();
+        let tagged = name.parse().ok().filter(Reference::has_tag).map(|name| name.tagged()).unwrap_or_default();
         let removed = match names.len() > 1 && index.references.get(&tagged) == Some(&digest) {
             true => {
                 index.references.remove(&tagged);
@@ -341,7 +349,7 @@ impl ImageStore {
 
     /// Moves a staged image into the store and adds it to `index`, which the caller saves. The store must be locked.
     fn place(&self, image: Staged, index: &mut Index) -> Result<(), StoreError> {
-        let Staged { staging, digest, files, names, mut code, mut signed_by, .. } = image;
+        let Staged { staging, digest, files, names, index_names, mut code, mut signed_by, .. } = image;
         let known = index.images.get(&digest);
         if let Some(known) = known.filter(|known| signed_by.is_none() && known.signed_by.is_some()) {
             // The same image was imported from a signed bundle before, and that signature remains valid.
@@ -357,7 +365,7 @@ impl ImageStore {
         let bytes = blobs.iter().map(size).sum::<u64>() + files::dir_size(&self.root(digest));
         let blobs = blobs.into_iter().collect();
         index.images.insert(digest, Record { imported, bytes, blobs, files, signed_by, code });
-        index.references.extend(names.into_iter().map(|name| (name, digest)));
+        index.references.extend(names.into_iter().chain(index_names).map(|name| (name, digest)));
         Ok(())
     }
 
@@ -551,9 +559,9 @@ fn unix_seconds() -> u64 {
 
 /// Returns the maximum size of a layer in bytes.
 pub(crate) fn layer_limit(layer: &Descriptor) -> Result<u64, String> {
-    match LayerKind::from_media_type(&layer.media_type)? {
+    match LayerKind::from_descriptor(layer)? {
         LayerKind::Module => Ok(Image::MAX_MODULE),
-        LayerKind::Tar | LayerKind::TarGzip => Ok(u64::MAX),
+        LayerKind::Tar | LayerKind::File => Ok(u64::MAX),
         LayerKind::Code => Ok(MAX_CODE),
     }
 }

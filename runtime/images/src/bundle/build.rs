@@ -15,9 +15,9 @@ use super::error::BundleError;
 use super::pods::{ForNode, ImageUse, PodFile, check, join};
 use super::read::Bundle;
 use super::write::{Content, Contents, write};
-use super::{NAME, is_bundle_name};
+use super::{NAME, PINNED_INDEX, is_bundle_name};
 use crate::code::CodeLayer;
-use crate::layout::{MAX_DOCUMENT, is_tar};
+use crate::layout::{Layout, MAX_DOCUMENT, is_layout, is_tar};
 use crate::oci::{
     CODE_LAYER, Descriptor, EMPTY_CONFIG, INDEX, Index, MANIFEST, Manifest, PODS, REF_NAME, TITLE, YAML_LAYER,
 };
@@ -179,10 +179,15 @@ impl StagingStore {
         let path = &self.to_binary(&crate::builtin::importable(path, self.dir.path()).map_err(io_error_at(path))?)?;
         let imported = self.store.import(path, Some(&reference.to_string()))?;
         let refused = |detail: String| BundleError::refused(path, detail);
-        let [imported] = imported.as_slice() else {
+        // A digest matches every tag of the same image.
+        let Some(imported) = imported.first().filter(|first| imported.iter().all(|other| other.digest == first.digest))
+        else {
             return Err(refused(format!("contains several images named {reference}")));
         };
-        if let Some(digest) = reference.digest().filter(|digest| *digest != imported.digest) {
+        let pinned_index = reference.digest().filter(|digest| *digest != imported.digest);
+        if let Some(digest) = pinned_index
+            && !add_indexes(path, digest, imported.digest, contents)?
+        {
             let message = format!("{} has the digest {}, not {digest}", path.display(), imported.digest);
             return Err(BundleError::Pods(vec![image_use.problem(message)]));
         }
@@ -197,7 +202,9 @@ impl StagingStore {
             true => text,
             false => with_code(&text, &code).map_err(|error| refused(error.to_string()))?,
         };
-        Ok(put(contents, MANIFEST, text))
+        let mut descriptor = put(contents, MANIFEST, text);
+        descriptor.annotations.extend(pinned_index.map(|index| (PINNED_INDEX.into(), index.to_string())));
+        Ok(descriptor)
     }
 
     /// Compiles every module of the image for every target, and returns the code layers.
@@ -253,6 +260,20 @@ impl StagingStore {
         fs::write(&binary, bytes).map_err(io_error_at(&binary))?;
         Ok(binary)
     }
+}
+
+/// Copies the indexes that lead from `index` to `image` from the layout at `path`. Returns whether there are any.
+fn add_indexes(path: &Path, index: Digest, image: Digest, contents: &mut Contents<'_>) -> Result<bool, StoreError> {
+    if !is_layout(path) && !is_tar(path).unwrap_or(false) {
+        return Ok(false);
+    }
+    let layout = Layout::open(path)?;
+    let resolved = layout.resolve(&Descriptor::new(INDEX, index, 0));
+    let Some(resolved) = resolved.ok().filter(|resolved| resolved.digest == image) else { return Ok(false) };
+    for index in resolved.indexes {
+        put(contents, INDEX, layout.verified_document(index)?);
+    }
+    Ok(true)
 }
 
 /// Returns the manifest with its code layers replaced by `code`. All other content is preserved.

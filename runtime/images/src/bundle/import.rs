@@ -113,7 +113,8 @@ fn import_once(
     recover_staged_files(data_dir)?;
     let images = bundle.images.iter().map(|image| {
         let origin = Origin::Layout(bundle.layout(), image.descriptor.clone());
-        let staged = store.stage(&origin, &[image.name.tagged()], signed.key())?;
+        let mut staged = store.stage(&origin, &[image.name.tagged()], signed.key())?;
+        staged.index_names = image.name.image_ids(&image.indexes);
         // Reject an image that cannot run here, because it would replace one that does.
         match node.has_compiler || staged.has_code(node.metering) {
             true => Ok(staged),

@@ -40,6 +40,9 @@ pub use trust::{Signed, Trust, trusted_keys};
 
 /// Index annotation that holds the bundle's name.
 const NAME: &str = "dev.husk.bundle.name";
+/// Annotation of an image that a pod pins by the digest of its multi-platform index. It holds that digest, and the
+/// bundle contains the index as a blob.
+const PINNED_INDEX: &str = "dev.husk.bundle.index";
 /// Maximum length of a bundle name, which is used in file names.
 const MAX_NAME: usize = 100;
 /// Directory that holds the signatures.

@@ -9,13 +9,14 @@ use serde::Deserialize;
 use super::error::BundleError;
 use super::pods::PodFile;
 use super::trust::{Signed, Trust};
-use super::{NAME, SIGNATURE_SUFFIX, SIGNATURES, is_bundle_name};
+use super::{NAME, PINNED_INDEX, SIGNATURE_SUFFIX, SIGNATURES, is_bundle_name};
 use crate::code::CodeLayer;
 use crate::digest::Hashing;
+use crate::layer::LayerKind;
 use crate::layout::{Layout, Strictness, wrong_digest};
 use crate::oci::{
-    CONFIG, CONTAINERD_NAME, Descriptor, EMPTY_CONFIG, MANIFEST, Manifest, PODS, REF_NAME, TITLE, WASM_CONFIG,
-    YAML_LAYER,
+    CONFIG, CONTAINERD_NAME, DOCKER_CONFIG, Descriptor, EMPTY_CONFIG, INDEX, MANIFEST, Manifest, PODS, REF_NAME, TITLE,
+    WASM_CONFIG, YAML_LAYER,
 };
 use crate::store::layer_limit;
 use crate::{Digest, Reference, StoreError};
@@ -28,6 +29,10 @@ const MAX_SIGNATURES: usize = 50;
 /// Marker file of an OCI image layout, and the supported layout version.
 const LAYOUT_FILE: &str = "oci-layout";
 const LAYOUT_VERSION: &str = "1.0.0";
+
+/// Media types of the placeholder configs of artifacts, which are never parsed.
+const ARTIFACT_CONFIGS: [&str; 3] =
+    [EMPTY_CONFIG, "application/vnd.unknown.config.v1+json", "application/vnd.wasm.config.v1+json"];
 
 /// A verified bundle: every blob that its index references exists and matches its digest.
 pub struct Bundle {
@@ -44,6 +49,8 @@ pub(super) struct Image {
     pub(super) descriptor: Descriptor,
     pub(super) manifest: Manifest,
     pub(super) code: Vec<CodeLayer>,
+    /// Digests of the multi-platform indexes that lead to the image.
+    pub(super) indexes: Vec<Digest>,
 }
 
 /// A signature found in a bundle, not yet verified.
@@ -169,7 +176,7 @@ impl Bundle {
         let manifest = Manifest::parse(&text).map_err(refused)?;
         let code = manifest.code().map(CodeLayer::of).collect::<Result<Vec<_>, _>>().map_err(refused)?;
         let kind = &*manifest.config.media_type;
-        if !matches!(kind, WASM_CONFIG | CONFIG | DOCKER_CONFIG) {
+        if !matches!(kind, WASM_CONFIG | CONFIG | DOCKER_CONFIG) && !ARTIFACT_CONFIGS.contains(&kind) {
             return Err(refused(format!(
                 "unsupported config media type `{}`; this node supports {WASM_CONFIG} and {CONFIG}",
                 kind.escape_debug()
@@ -177,6 +184,7 @@ impl Bundle {
         }
         self.document(&manifest.config)?;
         for layer in &manifest.layers {
+            LayerKind::from_media_type(&layer.media_type).map_err(refused)?;
             let limit = layer_limit(layer).map_err(refused)?;
             if layer.size > limit {
                 return Err(refused(format!(
@@ -188,8 +196,21 @@ impl Bundle {
         for layer in &manifest.layers {
             self.blob(layer)?;
         }
-        self.images.push(Image { name, descriptor: entry.clone(), manifest, code });
+        let indexes = self.pinned_indexes(entry)?;
+        self.images.push(Image { name, descriptor: entry.clone(), manifest, code, indexes });
         Ok(())
+    }
+
+    /// Returns the indexes that an image is pinned by, after verifying that they lead to it.
+    fn pinned_indexes(&mut self, entry: &Descriptor) -> Result<Vec<Digest>, BundleError> {
+        let Some(index) = entry.annotations.get(PINNED_INDEX) else { return Ok(Vec::new()) };
+        let index = index.parse().map_err(|_| self.refused(format!("annotation {PINNED_INDEX} is not a digest")))?;
+        let resolved = self.layout().resolve(&Descriptor::new(INDEX, index, 0))?;
+        if resolved.digest != entry.digest {
+            return Err(self.refused(format!("index {index} does not select image {}", entry.digest)));
+        }
+        self.blobs.extend(&resolved.indexes);
+        Ok(resolved.indexes)
     }
 
     fn add_pods(&mut self, entry: &Descriptor) -> Result<(), BundleError> {
@@ -273,9 +294,6 @@ impl Bundle {
         Ok(())
     }
 }
-
-/// Config media type of ordinary images that were converted from Docker's format.
-const DOCKER_CONFIG: &str = "application/vnd.docker.container.image.v1+json";
 
 fn check_version(layout: &Layout) -> Result<(), BundleError> {
     #[derive(Deserialize)]

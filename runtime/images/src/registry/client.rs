@@ -1,272 +1,189 @@
-//! A registry client based on `oci-client`, for one image and one login.
+//! The requests of the OCI distribution API that a pull needs, for one image and one login.
 
-use std::error::Error;
 use std::fmt;
-use std::future::Future;
-use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::Stream;
-use oci_client::client::{BlobResponse, Certificate, CertificateEncoding, ClientConfig, ClientProtocol, SizedStream};
-use oci_client::errors::{OciDistributionError, OciEnvelope, OciErrorCode};
-use oci_client::secrets::RegistryAuth;
-use oci_client::{Client, RegistryOperation};
-use tokio_rustls::rustls::crypto::ring;
+use reqwest::header::{ACCEPT, CONTENT_RANGE, HeaderMap, HeaderName, HeaderValue, RANGE};
+use reqwest::{Method, Response, StatusCode, Url};
 
-use super::failure::{PullErrorKind, PullFailure};
+use super::failure::{Failure, PullErrorKind, Retry};
 use super::keyring::Login;
-use super::pull::Pull;
+use super::rejection::Rejection;
+use super::session::Session;
+use super::transport::Transport;
 use crate::layout::MAX_DOCUMENT;
 use crate::{Digest, Reference, oci};
 
 /// Accepted manifest media types.
 const MANIFESTS: [&str; 4] = [oci::MANIFEST, oci::INDEX, oci::DOCKER_MANIFEST, oci::DOCKER_LIST];
-/// Maximum number of characters of a registry's message that are shown to the user.
-const MAX_MESSAGE_CHARS: usize = 200;
+/// Maximum number of consecutive attempts that bring no data.
+pub(super) const MAX_ATTEMPTS: usize = 4;
+/// Delay before a request is repeated on a new connection.
+pub(super) const RECONNECT_DELAY: Duration = Duration::from_millis(50);
+/// Longest `Retry-After` delay that a pull waits for. A longer one fails the pull.
+pub(super) const MAX_WAIT: Duration = Duration::from_secs(5);
 
-/// A connection to the registry of one image.
+/// A client for the repository of one image.
 pub(super) struct Registry<'a> {
-    client: Client,
-    image: &'a Reference,
-    login: Option<&'a Login>,
-    pull: &'a Pull,
+    session: Session<'a>,
+    /// Maximum time without received data during a download.
+    pub(super) idle: Duration,
 }
 
 /// The streaming body of a blob download.
 pub(super) struct BlobStream {
-    stream: SizedStream,
-    /// Whether the stream starts at the requested offset. Otherwise it is the whole blob.
+    response: Response,
+    /// Whether the stream starts at the requested offset. Otherwise it starts at the beginning of the blob.
     pub(super) is_resumed: bool,
-    /// Maximum time without received data.
-    idle: Duration,
-    host: String,
 }
 
 impl<'a> Registry<'a> {
-    pub(super) fn new(pull: &'a Pull, image: &'a Reference, login: Option<&'a Login>) -> Result<Self, PullFailure> {
-        // The provider is process-wide. An error only means that it is already installed.
-        let _ = ring::default_provider().install_default();
-        let host = image.registry();
-        let certificates = pull
-            .ca
-            .iter()
-            .map(|pem| Certificate { encoding: CertificateEncoding::Pem, data: pem.clone().into_bytes() });
-        let config = ClientConfig {
-            protocol: if pull.insecure { ClientProtocol::Http } else { ClientProtocol::Https },
-            // Plain HTTP needs no root certificates, and the system may have none.
-            accept_invalid_certificates: pull.insecure,
-            tls_certs_only: certificates.collect(),
-            connect_timeout: Some(pull.answer),
-            user_agent: concat!("husk/", env!("CARGO_PKG_VERSION")),
-            ..ClientConfig::default()
-        };
-        let client = Client::try_from(config).map_err(|error| {
-            let detail = root_cause(&error);
-            let remedy = match detail.contains("No CA certificates") {
-                true => ": install the system CA certificates, or set the registry's in husk.registries[].caFile",
-                false => "",
-            };
-            PullFailure::new(PullErrorKind::Node, format!("cannot set up TLS for registry {host}: {detail}{remedy}"))
-        })?;
-        Ok(Self { client, image, login, pull })
+    pub(super) fn new(
+        transport: &'a Transport,
+        image: &'a Reference,
+        login: Option<&'a Login>,
+        idle: Duration,
+    ) -> Self {
+        Self { session: Session::new(transport, image, login), idle }
     }
 
     /// Authenticates, if the registry requires it.
-    pub(super) async fn authenticate(&self) -> Result<(), PullFailure> {
-        let (reference, auth) = (self.reference(None), self.auth());
-        let signing_in = self.client.auth(&reference, &auth, RegistryOperation::Pull);
-        self.with_timeout(signing_in).await.map(drop)
+    pub(super) async fn authenticate(&self) -> Result<(), Failure> {
+        retrying(async || self.session.authenticate().await).await
+    }
+
+    /// Returns the digest of the image's top-level manifest from a HEAD request, which registries do not count as a
+    /// pull. Returns `None` if the response has none; a GET request then yields the manifest or a better error.
+    pub(super) async fn head(&self) -> Result<Option<Digest>, Failure> {
+        retrying(async || {
+            let response = self.request_manifest(Method::HEAD, None).await?;
+            match response.status() {
+                StatusCode::OK => Ok(self.session.image.digest().or_else(|| content_digest(&response))),
+                StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
+                    Err(self.failure(response, false).await)
+                }
+                _ => Ok(None),
+            }
+        })
+        .await
     }
 
     /// Fetches the raw manifest of the image, or the manifest with the given digest.
-    pub(super) async fn manifest(&self, digest: Option<Digest>) -> Result<(Digest, Vec<u8>), PullFailure> {
-        let (reference, auth) = (self.reference(digest), self.auth());
-        let (bytes, _) = self.with_timeout(self.client.pull_manifest_raw(&reference, &auth, &MANIFESTS)).await?;
+    pub(super) async fn manifest(&self, digest: Option<Digest>) -> Result<(Digest, Vec<u8>), Failure> {
+        let (announced, bytes) = retrying(async || {
+            let mut response = self.request_manifest(Method::GET, digest).await?;
+            if !response.status().is_success() {
+                return Err(self.failure(response, true).await);
+            }
+            Ok((content_digest(&response), self.session.transport.body(&mut response, MAX_DOCUMENT).await?))
+        })
+        .await?;
         if bytes.len() as u64 > MAX_DOCUMENT {
             return Err(self.refused(format!("manifest is bigger than this node's limit of {MAX_DOCUMENT} bytes")));
         }
         let found = Digest::of(&bytes);
-        match digest.or(self.image.digest()) {
+        match digest.or(self.session.image.digest()).or(announced) {
             Some(expected) if expected != found => {
                 Err(self.refused(format!("manifest {expected} has the digest {found}: it was modified in transit")))
             }
-            _ => Ok((found, bytes.to_vec())),
+            _ => Ok((found, bytes)),
         }
+    }
+
+    async fn request_manifest(&self, method: Method, digest: Option<Digest>) -> Result<Response, Failure> {
+        let image = self.session.image;
+        let name = digest.or(image.digest()).map_or_else(|| image.tag().to_owned(), String::from);
+        self.session.send(method, &self.url("manifests", &name), &header(ACCEPT, &MANIFESTS.join(", "))).await
     }
 
     /// Starts a blob download at offset `from`, if the registry supports range requests.
-    pub(super) async fn blob(&self, blob: Digest, from: u64) -> Result<BlobStream, PullFailure> {
-        let (reference, name) = (self.reference(None), blob.to_string());
-        let send = |from| self.client.pull_blob_stream_partial(&reference, name.as_str(), from, None);
-        let request = async {
-            match send(from).await {
-                // The offset is beyond the end of the blob, so either the registry's blob or the partial file is wrong.
-                // Start over.
-                Err(OciDistributionError::ServerError { code: 416, .. }) if from > 0 => Ok((send(0).await?, false)),
-                answer => Ok((answer?, true)),
+    pub(super) async fn blob(&self, blob: Digest, from: u64) -> Result<BlobStream, Failure> {
+        let url = self.url("blobs", &blob.to_string());
+        let response = self.session.send(Method::GET, &url, &header(RANGE, &format!("bytes={from}-"))).await?;
+        let response = match response.status() {
+            StatusCode::PARTIAL_CONTENT if range_start(&response).is_none_or(|start| start == from) => {
+                return Ok(BlobStream { response, is_resumed: true });
             }
-        };
-        let (stream, is_resumed) = match self.with_timeout(request).await {
-            Ok((BlobResponse::Full(stream), _)) => (stream, false),
-            Ok((BlobResponse::Partial(stream), is_resumed)) => (stream, is_resumed),
-            Err(error) if error.why == PullErrorKind::Unknown => {
-                let host = self.image.registry();
-                return Err(self.refused(format!("registry {host} has no blob {blob}, which the image needs")));
+            // The server cannot send this range, so start over.
+            StatusCode::PARTIAL_CONTENT | StatusCode::RANGE_NOT_SATISFIABLE => {
+                self.session.send(Method::GET, &url, &HeaderMap::new()).await?
             }
-            Err(error) => return Err(error),
+            _ => response,
         };
-        Ok(BlobStream { stream, is_resumed, idle: self.pull.idle, host: self.image.registry().to_owned() })
+        if response.status().is_success() {
+            return Ok(BlobStream { response, is_resumed: false });
+        }
+        let server = self.session.transport.server(response.url());
+        match self.failure(response, false).await {
+            failure if failure.why() == PullErrorKind::Unknown => {
+                Err(self.refused(format!("{server} has no blob {blob}, which the image needs")))
+            }
+            failure => Err(failure),
+        }
     }
 
-    /// Returns the time without received data after which a pull is aborted.
-    pub(super) fn idle(&self) -> Duration {
-        self.pull.idle
+    /// Returns the next chunk of a blob, or `None` at the end of the response.
+    pub(super) async fn next(&self, blob: &mut BlobStream) -> Result<Option<Bytes>, Failure> {
+        self.session.transport.chunk(&mut blob.response, self.idle).await
     }
 
     /// Returns a failure for invalid content from the registry.
-    pub(super) fn refused(&self, detail: impl fmt::Display) -> PullFailure {
-        PullFailure::new(PullErrorKind::Refused, format!("{}: {detail}", self.image))
+    pub(super) fn refused(&self, detail: impl fmt::Display) -> Failure {
+        self.failed(PullErrorKind::Refused, detail)
     }
 
-    fn reference(&self, digest: Option<Digest>) -> oci_client::Reference {
-        let (registry, path) = (self.image.registry().to_owned(), self.image.path().to_owned());
-        match digest.or(self.image.digest()) {
-            Some(digest) => oci_client::Reference::with_digest(registry, path, digest.to_string()),
-            None => oci_client::Reference::with_tag(registry, path, self.image.tag().to_owned()),
+    /// Returns a failure whose message names the image.
+    pub(super) fn failed(&self, why: PullErrorKind, detail: impl fmt::Display) -> Failure {
+        Failure::new(why, format!("{}: {detail}", self.session.image))
+    }
+
+    fn url(&self, kind: &str, name: &str) -> Url {
+        let mut url = self.session.transport.base.clone();
+        url.set_path(&format!("/v2/{}/{kind}/{name}", self.session.image.path()));
+        url
+    }
+
+    /// Converts an error response.
+    async fn failure(&self, response: Response, quote_body: bool) -> Failure {
+        let Session { transport, image, .. } = &self.session;
+        let rejection = Rejection::read(transport, response, quote_body).await;
+        if let Some(failure) = rejection.unavailable(transport) {
+            return failure;
         }
-    }
-
-    fn auth(&self) -> RegistryAuth {
-        match self.login {
-            Some(login) => RegistryAuth::Basic(login.username.clone(), login.password.clone()),
-            None => RegistryAuth::Anonymous,
-        }
-    }
-
-    async fn with_timeout<T>(
-        &self,
-        request: impl Future<Output = Result<T, OciDistributionError>>,
-    ) -> Result<T, PullFailure> {
-        match tokio::time::timeout(self.pull.answer, request).await {
-            Ok(answer) => answer.map_err(|error| self.failure(&error)),
-            Err(_) => {
-                Err(unreachable_error(self.image.registry(), &format!("no response within {:?}", self.pull.answer)))
+        match (rejection.status, &*rejection.code) {
+            (401 | 403, _) | (_, "UNAUTHORIZED" | "DENIED") => self.session.forbidden(&rejection),
+            (404, _) | (_, "MANIFEST_UNKNOWN" | "NAME_UNKNOWN" | "NAME_INVALID" | "BLOB_UNKNOWN" | "NOT_FOUND") => {
+                Failure::new(PullErrorKind::Unknown, format!("registry {} has no {image}", transport.host))
             }
+            _ => self.session.invalid(&rejection.url, &rejection.describe()),
         }
     }
+}
 
-    fn failure(&self, error: &OciDistributionError) -> PullFailure {
-        let host = self.image.registry();
-        match error {
-            OciDistributionError::RegistryError { envelope, .. } => self.map_error_response(envelope),
-            OciDistributionError::UnauthorizedError { .. } => self.denied(None),
-            OciDistributionError::AuthenticationFailure(text) => self.denied(Some(text)),
-            OciDistributionError::ServerError { code, message, .. } => match code {
-                401 | 403 => self.denied(Some(message)),
-                404 => self.unknown(),
-                429 | 500.. => unreachable_error(host, &format!("it responded with status {code}")),
-                _ => self.refused(format!("registry {host} responded with status {code}: {}", truncate(message))),
-            },
-            OciDistributionError::RequestError(_) => unreachable_error(host, &with_remedy(&root_cause(error))),
-            OciDistributionError::DigestError(error) => {
-                self.refused(format!("manifest was modified in transit: {error}"))
-            }
-            other => {
-                self.refused(format!("registry {host} sent an invalid response: {}", truncate(&root_cause(other))))
-            }
-        }
-    }
-
-    /// Converts an OCI error response into a failure.
-    fn map_error_response(&self, envelope: &OciEnvelope) -> PullFailure {
-        let host = self.image.registry();
-        let Some(error) = envelope.errors.first() else {
-            return self.refused(format!("registry {host} returned an error without details"));
+/// Repeats a small request if its connection was cut, or if the server asks for a short delay.
+async fn retrying<T>(request: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
+    for _ in 1..MAX_ATTEMPTS {
+        let delay = match request().await {
+            Err(Failure { retry: Some(Retry::Cut), .. }) => RECONNECT_DELAY,
+            Err(Failure { retry: Some(Retry::After(delay)), .. }) if delay <= MAX_WAIT => delay.max(RECONNECT_DELAY),
+            result => return result,
         };
-        match &error.code {
-            OciErrorCode::Unauthorized | OciErrorCode::Denied => self.denied(Some(&error.message)),
-            OciErrorCode::ManifestUnknown
-            | OciErrorCode::NameUnknown
-            | OciErrorCode::NameInvalid
-            | OciErrorCode::BlobUnknown
-            | OciErrorCode::ManifestBlobUnknown
-            | OciErrorCode::NotFound => self.unknown(),
-            OciErrorCode::Toomanyrequests => {
-                unreachable_error(host, &format!("too many requests: {}", truncate(&error.message)))
-            }
-            code => self.refused(format!("registry {host} returned {code:?}: {}", truncate(&error.message))),
-        }
+        tokio::time::sleep(delay).await;
     }
-
-    fn unknown(&self) -> PullFailure {
-        PullFailure::new(PullErrorKind::Unknown, format!("registry {} has no {}", self.image.registry(), self.image))
-    }
-
-    fn denied(&self, text: Option<&str>) -> PullFailure {
-        let (host, image) = (self.image.registry(), self.image);
-        let text =
-            text.map(truncate).filter(|text| !text.is_empty()).map(|text| format!(" ({text})")).unwrap_or_default();
-        let message = match self.login {
-            Some(login) => {
-                format!("registry {host} denies {image} to user `{}` from {}{text}", login.username, login.from)
-            }
-            None => format!(
-                "registry {host} denies anonymous access to {image}{text}: it does not exist or needs credentials: name a \
-                 Secret of type kubernetes.io/dockerconfigjson in imagePullSecrets, or a file in husk.registryCredentials of \
-                 the agent (--creds-file of `husk image pull`)"
-            ),
-        };
-        PullFailure::new(PullErrorKind::Denied, message)
-    }
+    request().await
 }
 
-impl BlobStream {
-    /// Returns the next chunk, or `None` at the end of the blob.
-    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, PullFailure> {
-        let stream = &mut self.stream.stream;
-        let next = std::future::poll_fn(|context| Pin::new(&mut *stream).poll_next(context));
-        match tokio::time::timeout(self.idle, next).await {
-            Ok(next) => next.transpose().map_err(|error| {
-                unreachable_error(&self.host, &format!("download interrupted: {}", root_cause(&error)))
-            }),
-            Err(_) => Err(unreachable_error(&self.host, &format!("download interrupted: no data for {:?}", self.idle))),
-        }
-    }
+fn header(name: HeaderName, value: &str) -> HeaderMap {
+    HeaderValue::from_str(value).into_iter().map(|value| (name.clone(), value)).collect()
 }
 
-fn unreachable_error(host: &str, detail: &str) -> PullFailure {
-    PullFailure::new(PullErrorKind::Away, format!("registry {host} can't be reached: {detail}"))
+fn content_digest(response: &Response) -> Option<Digest> {
+    response.headers().get("docker-content-digest")?.to_str().ok()?.parse().ok()
 }
 
-/// Returns the message of the innermost error. The outer errors add no detail.
-fn root_cause(error: &(dyn Error + 'static)) -> String {
-    let mut cause = error;
-    while let Some(deeper) = cause.source() {
-        cause = deeper;
-    }
-    cause.to_string()
-}
-
-/// Appends a remedy to the messages of common misconfigurations.
-fn with_remedy(detail: &str) -> String {
-    let remedy = match detail {
-        _ if detail.contains("InvalidContentType") => {
-            "it does not use TLS: if that is intended, list it in husk.registries with `insecure: true` (--insecure)"
-        }
-        _ if detail.contains("UnknownIssuer") => {
-            "its certificate is not signed by a trusted CA: set the CA in husk.registries[].caFile (--ca-file)"
-        }
-        _ if detail.contains("invalid peer certificate: Expired") || detail.contains("NotValidYet") => {
-            "check the system clock"
-        }
-        _ => return detail.to_owned(),
-    };
-    format!("{detail}; {remedy}")
-}
-
-/// Truncates untrusted text to a single line of limited length.
-fn truncate(text: &str) -> String {
-    let line: String = text.chars().take(MAX_MESSAGE_CHARS).map(|c| if c.is_control() { ' ' } else { c }).collect();
-    line.trim().to_owned()
+/// Returns the first offset in a header such as `Content-Range: bytes 100-199/200`.
+fn range_start(response: &Response) -> Option<u64> {
+    let range = response.headers().get(CONTENT_RANGE)?.to_str().ok()?;
+    range.strip_prefix("bytes ")?.split_once('-')?.0.parse().ok()
 }

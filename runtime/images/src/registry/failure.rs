@@ -1,6 +1,7 @@
 //! Errors from pulling an image.
 
 use std::io;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinError;
@@ -34,15 +35,49 @@ pub enum PullErrorKind {
     Node,
 }
 
+/// A [`PullFailure`] with the information that decides about the next attempt.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("{reported}")]
+pub(crate) struct Failure {
+    #[serde(flatten)]
+    pub(crate) reported: PullFailure,
+    #[serde(default)]
+    pub(crate) retry: Option<Retry>,
+}
+
+/// The reason why a failed request is worth repeating.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Retry {
+    /// The connection was established and then cut.
+    Cut,
+    /// The server sent `Retry-After` with this delay.
+    After(Duration),
+}
+
+impl Failure {
+    pub(crate) fn new(why: PullErrorKind, message: impl Into<String>) -> Self {
+        PullFailure::new(why, message).into()
+    }
+
+    #[cfg(any(feature = "pull", test))]
+    pub(crate) fn with_retry(self, retry: Retry) -> Self {
+        Self { retry: Some(retry), ..self }
+    }
+
+    pub(crate) fn why(&self) -> PullErrorKind {
+        self.reported.why
+    }
+}
+
+impl<E: Into<PullFailure>> From<E> for Failure {
+    fn from(error: E) -> Self {
+        Self { reported: error.into(), retry: None }
+    }
+}
+
 impl PullFailure {
     pub(crate) fn new(why: PullErrorKind, message: impl Into<String>) -> Self {
         Self { why, message: message.into() }
-    }
-
-    /// Returns whether the failure may be transient.
-    #[cfg(feature = "pull")]
-    pub(crate) fn is_transient(&self) -> bool {
-        self.why == PullErrorKind::Away
     }
 
     /// Converts an I/O error on a local file.

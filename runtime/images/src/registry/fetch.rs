@@ -2,100 +2,142 @@
 //! lacks, and import the image.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::client::Registry;
-use super::failure::{PullErrorKind, PullFailure};
-use super::partial::Partial;
+use super::download::{download, lock_partial};
+use super::failure::{Failure, PullErrorKind, PullFailure};
+use super::finished;
 use super::pull::{Progress, Pull};
+use super::transport::Transport;
 use crate::digest::Digest;
 use crate::gc::Disk;
-use crate::import::MAX_NESTING;
-use crate::layout::MAX_DOCUMENT;
+use crate::layout::{MAX_DOCUMENT, MAX_NESTING, Resolved};
+use crate::message::json_error;
 use crate::oci::{Descriptor, Index, MANIFEST, Manifest};
 use crate::staging::Staging;
 use crate::store::layer_limit;
 use crate::{ImageStore, Imported, Reference};
 
-/// Maximum number of attempts to download a blob. The partial blob is kept for the next pull.
-const MAX_ATTEMPTS: usize = 4;
-/// Delay between two attempts.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Interval for polling a partial blob that another process has locked.
-const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(200);
-
-/// Pulls the image.
-pub(super) async fn pull(request: &Pull, progress: &mut dyn FnMut(Progress)) -> Result<Imported, PullFailure> {
-    let image: Reference = request.image.parse().map_err(crate::StoreError::from)?;
-    let store = ImageStore::at(&request.store);
-    let (registry, top, text) = connect(request, &image).await?;
-    let (digest, text) = select_platform(&registry, top, text).await?;
-    let names = names(&image, top, digest);
-    // Most update checks find the image that is already stored. A damaged one is downloaded again.
-    if store.open_leased(&image.with_digest(digest)).is_ok_and(|held| held.is_some()) {
-        store.add_names(digest, &names)?;
-        return Ok(Imported { digest, names, notes: Vec::new() });
-    }
-    let manifest = Manifest::parse(&text).map_err(|detail| registry.refused(detail))?;
-    let staging = Staging::begin(&store)?;
-    staging.put(MANIFEST, &text)?;
-    let missing_blobs = missing(&store, &registry, &manifest)?;
-    let mut bytes = Progress { done: 0, total: missing_blobs.iter().map(|blob| blob.size).sum() };
-    check_free_space(&store, &missing_blobs)?;
-    for blob in missing_blobs {
-        let before = bytes.done;
-        let mut report = |done: u64| {
-            bytes.done = before + done;
-            progress(bytes);
-        };
-        fetch(&registry, &store, &staging, blob, &mut report).await?;
-        report(blob.size);
-    }
-    let staged = store.validate(staging, digest, Path::new(&request.image), &names, None)?;
-    let imported = staged.imported();
-    store.commit(vec![staged], |_| Ok(()), || Ok(()))?;
-    Ok(imported)
+/// The top-level manifest that a name currently refers to.
+enum Top {
+    /// The store has an intact image, whose manifest is `manifest`, for the digest `top`.
+    Stored { top: Digest, manifest: Digest },
+    /// The digest and the bytes of the downloaded manifest or index.
+    Fetched(Digest, Vec<u8>),
 }
 
-/// Tries each login in turn. Returns the client that the registry accepts, and the digest and bytes of the image's
-/// top-level manifest.
-async fn connect<'a>(request: &'a Pull, image: &'a Reference) -> Result<(Registry<'a>, Digest, Vec<u8>), PullFailure> {
+/// Pulls the image.
+pub(super) async fn pull(request: &Pull, progress: &mut dyn FnMut(Progress)) -> Result<Imported, Failure> {
+    let image: Reference = request.image.parse().map_err(crate::StoreError::from)?;
+    let store = ImageStore::at(&request.store);
+    let transport = Transport::new(request, image.registry())?;
+    let (registry, top) = connect(request, &transport, &image, &store).await?;
+    let (top, Resolved { digest, text, indexes }) = match top {
+        Top::Stored { top, manifest } => return add_names(&store, manifest, names(&image, top, manifest), &[]),
+        Top::Fetched(top, text) => (top, select_platform(&registry, top, text).await?),
+    };
+    let (names, index_names) = (names(&image, top, digest), image.image_ids(&indexes));
+    if stored(&store, &image, digest).is_some() {
+        return add_names(&store, digest, names, &index_names);
+    }
+    let manifest = Manifest::parse(&text).map_err(|detail| registry.refused(detail))?;
+    let (partials, missing_blobs) = (store.partials(), missing(&store, &registry, &manifest)?);
+    let import = async {
+        finished::touch(&partials, &missing_blobs);
+        let staging = Staging::begin(&store)?;
+        staging.put(MANIFEST, &text)?;
+        check_free_space(&store, &missing_blobs)?;
+        let mut bytes = Progress { done: 0, total: missing_blobs.iter().map(|blob| blob.size).sum() };
+        for blob in &missing_blobs {
+            let before = bytes.done;
+            let mut report = |done: u64| {
+                bytes.done = before + done;
+                progress(bytes);
+            };
+            let is_layer = blob.digest != manifest.config.digest;
+            fetch(&registry, &store, &staging, blob, is_layer, &mut report).await?;
+            report(blob.size);
+        }
+        let mut staged = store.validate(staging, digest, Path::new(&request.image), &names, None)?;
+        staged.index_names = index_names;
+        let imported = staged.imported();
+        store.commit(vec![staged], |_| Ok(()), || Ok(()))?;
+        Ok::<_, Failure>(imported)
+    };
+    let result = import.await;
+    match &result {
+        Err(failure) if failure.why() != PullErrorKind::NoRoom => finished::touch(&partials, &missing_blobs),
+        _ => finished::remove(&partials, manifest.blobs()),
+    }
+    result
+}
+
+/// Tries each login in turn. Returns the client that the registry accepts, and the image's top-level manifest.
+async fn connect<'a>(
+    request: &'a Pull,
+    transport: &'a Transport,
+    image: &'a Reference,
+    store: &ImageStore,
+) -> Result<(Registry<'a>, Top), Failure> {
     let logins: Vec<_> = match request.logins.as_slice() {
         [] => vec![None],
         logins => logins.iter().map(Some).collect(),
     };
     let mut denials: Vec<String> = Vec::new();
     for login in logins {
-        let registry = Registry::new(request, image, login)?;
-        let found = match registry.authenticate().await {
-            Ok(()) => registry.manifest(None).await,
-            Err(error) => Err(error),
-        };
-        match found {
-            Ok((digest, text)) => return Ok((registry, digest, text)),
-            Err(error) if error.why == PullErrorKind::Denied => denials.push(error.message),
-            Err(error) => return Err(error),
+        let registry = Registry::new(transport, image, login, request.idle);
+        match top_manifest(&registry, image, store).await {
+            Ok(top) => return Ok((registry, top)),
+            Err(failure) if failure.why() == PullErrorKind::Denied => denials.push(failure.reported.message),
+            Err(failure) => return Err(failure),
         }
     }
     denials.extend(request.problems.iter().cloned());
-    Err(PullFailure::new(PullErrorKind::Denied, denials.join("; ")))
+    Err(Failure::new(PullErrorKind::Denied, denials.join("; ")))
+}
+
+/// Looks up the image's name in the registry. If the store has that name, a HEAD request is tried first.
+async fn top_manifest(registry: &Registry<'_>, image: &Reference, store: &ImageStore) -> Result<Top, Failure> {
+    registry.authenticate().await?;
+    if !store.digests([image.clone()])?.is_empty()
+        && let Some(top) = registry.head().await?
+        && let Some(manifest) = stored(store, image, top)
+    {
+        return Ok(Top::Stored { top, manifest });
+    }
+    let (top, text) = registry.manifest(None).await?;
+    Ok(Top::Fetched(top, text))
+}
+
+/// Returns the manifest digest of the stored image that has this manifest or index, unless it is missing or damaged.
+fn stored(store: &ImageStore, image: &Reference, digest: Digest) -> Option<Digest> {
+    Some(store.open_leased(&image.with_digest(digest)).ok()??.digest)
+}
+
+/// Completes the pull of an image that is already stored.
+fn add_names(
+    store: &ImageStore,
+    digest: Digest,
+    names: Vec<String>,
+    index_names: &[String],
+) -> Result<Imported, Failure> {
+    store.add_names(digest, &[&names, index_names].concat())?;
+    Ok(Imported { digest, names, notes: Vec::new() })
 }
 
 /// Resolves a multi-platform image to the manifest for Wasm.
-async fn select_platform(
-    registry: &Registry<'_>,
-    mut digest: Digest,
-    mut text: Vec<u8>,
-) -> Result<(Digest, Vec<u8>), PullFailure> {
+async fn select_platform(registry: &Registry<'_>, mut digest: Digest, mut text: Vec<u8>) -> Result<Resolved, Failure> {
+    let mut indexes = Vec::new();
     for _ in 0..MAX_NESTING {
         if !is_index(&text) {
-            return Ok((digest, text));
+            return Ok(Resolved { digest, text, indexes });
         }
-        let index: Index =
-            serde_json::from_slice(&text).map_err(|error| registry.refused(format!("invalid OCI index: {error}")))?;
+        indexes.push(digest);
+        let index: Index = serde_json::from_slice(&text)
+            .map_err(|error| registry.refused(format!("invalid OCI index: {}", json_error(&error))))?;
         let chosen = index.choose().map_err(|detail| registry.refused(detail))?.digest;
         (digest, text) = registry.manifest(Some(chosen)).await?;
     }
@@ -130,7 +172,7 @@ fn missing<'m>(
     store: &ImageStore,
     registry: &Registry<'_>,
     manifest: &'m Manifest,
-) -> Result<Vec<&'m Descriptor>, PullFailure> {
+) -> Result<Vec<&'m Descriptor>, Failure> {
     let mut missing_blobs: Vec<&Descriptor> = Vec::new();
     for (n, blob) in manifest.blobs().enumerate() {
         // The first blob is the config, and the others are layers.
@@ -148,11 +190,8 @@ fn missing<'m>(
 
 /// Checks for free space before the download starts, because a full disk affects the whole node.
 fn check_free_space(store: &ImageStore, missing_blobs: &[&Descriptor]) -> Result<(), PullFailure> {
-    let downloaded = |blob: &Descriptor| {
-        let path = store.partials().join(blob.digest.hex());
-        std::fs::metadata(path).map_or(0, |metadata| metadata.len()).min(blob.size)
-    };
-    let needed = missing_blobs.iter().fold(0_u64, |sum, blob| sum.saturating_add(blob.size - downloaded(blob)));
+    let rest = |blob: &Descriptor| blob.size - finished::downloaded(&store.partials(), blob);
+    let needed = missing_blobs.iter().fold(0_u64, |sum, blob| sum.saturating_add(rest(blob)));
     let disk = Disk::from_path(store.folder()).map_err(|error| PullFailure::from_io(store.folder(), &error))?;
     if needed <= disk.available {
         return Ok(());
@@ -166,102 +205,27 @@ fn check_free_space(store: &ImageStore, missing_blobs: &[&Descriptor]) -> Result
     Err(PullFailure::new(PullErrorKind::NoRoom, message))
 }
 
-/// Downloads a blob into the staging directory.
+/// Puts a blob into the staging directory. A layer is also kept for the next pull, in case this one fails.
 async fn fetch(
     registry: &Registry<'_>,
     store: &ImageStore,
     staging: &Staging,
     blob: &Descriptor,
+    is_layer: bool,
     report: &mut dyn FnMut(u64),
-) -> Result<(), PullFailure> {
-    let dir = store.partials();
-    let disk_error = |error: std::io::Error| PullFailure::from_io(&dir, &error);
-    let mut partial = lock_partial(registry, &dir, blob).await?;
-    // The previous holder of the lock may have committed the blob to the store.
-    if store.checked_blob(blob.digest).is_ok() {
+) -> Result<(), Failure> {
+    let (dir, staged) = (store.partials(), staging.blob(blob.digest));
+    let disk_error = |error: std::io::Error| Failure::from(PullFailure::from_io(&dir, &error));
+    let partial = lock_partial(registry, &dir, blob).await?;
+    // An earlier pull, or the previous holder of the lock, may have downloaded the blob or committed it to the store.
+    if finished::reuse(&dir, blob.digest, &staged).map_err(disk_error)? || store.checked_blob(blob.digest).is_ok() {
         return partial.discard().map_err(disk_error);
     }
-    let mut attempts_left = MAX_ATTEMPTS;
-    loop {
-        let is_fresh_download = partial.len() == 0;
-        match transfer(registry, &mut partial, blob, report).await {
-            Ok(()) if partial.digest() == blob.digest => {
-                return partial.finish(&staging.blob(blob.digest)).map_err(disk_error);
-            }
-            Ok(()) => {
-                let found = partial.digest();
-                partial.restart().map_err(disk_error)?;
-                if is_fresh_download {
-                    partial.discard().map_err(disk_error)?;
-                    let (expected, size) = (blob.digest, blob.size);
-                    let detail = format!(
-                        "blob {expected} of {size} bytes arrived with the digest {found}: it was damaged or changed"
-                    );
-                    return Err(registry.refused(detail));
-                }
-                // The resumed part may have been corrupted by a power loss, so retry from the start.
-            }
-            Err(error) if error.is_transient() && attempts_left > 1 => {
-                attempts_left -= 1;
-                tokio::time::sleep(RETRY_DELAY).await;
-            }
-            Err(error) => {
-                // Do not leave the disk full.
-                if error.why == PullErrorKind::NoRoom {
-                    partial.discard().map_err(disk_error)?;
-                }
-                return Err(error);
-            }
-        }
+    let complete = download(registry, partial, blob, report).await?;
+    if !is_layer {
+        return complete.finish(&staged).map_err(disk_error);
     }
-}
-
-/// Locks the partial file of a blob, waiting for as long as another process makes progress on it.
-async fn lock_partial(registry: &Registry<'_>, dir: &Path, blob: &Descriptor) -> Result<Partial, PullFailure> {
-    let (mut last_size, mut last_progress) = (0, Instant::now());
-    loop {
-        let partial = Partial::try_open(dir, blob.digest, blob.size);
-        if let Some(partial) = partial.map_err(|error| PullFailure::from_io(dir, &error))? {
-            return Ok(partial);
-        }
-        let bytes = std::fs::metadata(dir.join(blob.digest.hex())).map_or(0, |metadata| metadata.len());
-        if bytes != last_size {
-            (last_size, last_progress) = (bytes, Instant::now());
-        }
-        if last_progress.elapsed() > registry.idle() {
-            let detail =
-                format!("another process is fetching blob {} with no progress for {:?}", blob.digest, registry.idle());
-            return Err(PullFailure::new(PullErrorKind::Node, registry.refused(detail).message));
-        }
-        tokio::time::sleep(LOCK_POLL_INTERVAL).await;
-    }
-}
-
-/// Downloads the missing part of a blob.
-async fn transfer(
-    registry: &Registry<'_>,
-    partial: &mut Partial,
-    blob: &Descriptor,
-    report: &mut dyn FnMut(u64),
-) -> Result<(), PullFailure> {
-    if partial.len() >= blob.size {
-        return Ok(());
-    }
-    let mut content = registry.blob(blob.digest, partial.len()).await?;
-    if !content.is_resumed && partial.len() > 0 {
-        partial.restart().map_err(|error| PullFailure::from_io(partial.path(), &error))?;
-    }
-    while partial.len() < blob.size {
-        let Some(bytes) = content.next().await? else {
-            let detail = format!("blob {} ends after {} of {} bytes", blob.digest, partial.len(), blob.size);
-            return Err(PullFailure::new(PullErrorKind::Away, registry.refused(detail).message));
-        };
-        // Ignore bytes beyond the declared size. A blob that really is longer then fails the digest check.
-        let rest = usize::try_from(blob.size - partial.len()).unwrap_or(usize::MAX).min(bytes.len());
-        partial.append(&bytes[..rest]).map_err(|error| PullFailure::from_io(partial.path(), &error))?;
-        report(partial.len());
-    }
-    Ok(())
+    finished::keep(&dir, blob.digest, complete, &staged).map_err(disk_error)
 }
 
 #[cfg(test)]

@@ -6,16 +6,29 @@
 #[cfg(feature = "pull")]
 mod client;
 mod config;
+#[cfg(feature = "pull")]
+mod download;
 mod failure;
 #[cfg(feature = "pull")]
 mod fetch;
+#[cfg(feature = "pull")]
+mod finished;
 mod keyring;
 #[cfg(feature = "pull")]
 mod partial;
 mod process;
 mod pull;
+#[cfg(feature = "pull")]
+mod rejection;
+#[cfg(feature = "pull")]
+mod session;
+#[cfg(feature = "pull")]
+mod tls;
+#[cfg(feature = "pull")]
+mod transport;
 
 pub use config::{CAN_PULL, Registries, RegistryConfig};
+pub(crate) use failure::{Failure, Retry};
 pub use failure::{PullErrorKind, PullFailure};
 pub use keyring::Keyring;
 pub use process::{Puller, run_pull_worker};

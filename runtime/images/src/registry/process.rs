@@ -1,5 +1,5 @@
-//! Pulls in a child process with resource limits, because the size of a registry's responses and of an image's contents
-//! is unbounded. The child is killed when the caller goes away, and its memory is released when it exits.
+//! Pulls in a child process with resource limits, because a registry's responses and an image's contents are
+//! untrusted. The child is killed when the caller goes away, and its memory is released when it exits.
 //!
 //! The child reads the request from standard input, and writes progress and the result to standard output, one message
 //! per line.
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
 
-use super::failure::{PullErrorKind, PullFailure};
+use super::failure::{Failure, PullErrorKind, PullFailure};
 use super::pull::{Progress, Pull};
 use crate::Imported;
 
@@ -61,7 +61,7 @@ pub struct Puller {
 enum ChildMessage {
     Progress(Progress),
     Done(Imported),
-    Failed(PullFailure),
+    Failed(Failure),
 }
 
 /// Runs the pull that is requested on standard input, under resource limits. This is the entry point of a [`Puller`]
@@ -76,8 +76,10 @@ pub fn run_pull_worker() -> ExitCode {
         }
     };
     let message = match limit_this_process().and_then(|()| read_request()) {
-        Ok(request) => request.run(&mut progress).map_or_else(ChildMessage::Failed, ChildMessage::Done),
-        Err(error) => ChildMessage::Failed(PullFailure::new(PullErrorKind::Node, error.to_string())),
+        Ok(request) => request
+            .run_until(std::future::pending(), &mut progress)
+            .map_or_else(ChildMessage::Failed, ChildMessage::Done),
+        Err(error) => ChildMessage::Failed(Failure::new(PullErrorKind::Node, error.to_string())),
     };
     send(&message);
     ExitCode::SUCCESS
@@ -122,7 +124,7 @@ impl Puller {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime =
             runtime.map_err(|error| PullFailure::new(PullErrorKind::Node, format!("cannot start Tokio: {error}")))?;
-        runtime.block_on(self.pull(request, progress))
+        runtime.block_on(self.pull(request, progress)).map_err(|failure| failure.reported)
     }
 
     /// Pulls an image in a child process. Dropping the future kills the child.
@@ -130,9 +132,9 @@ impl Puller {
         &self,
         request: &Pull,
         progress: &mut (dyn FnMut(Progress) + Send),
-    ) -> Result<Imported, PullFailure> {
+    ) -> Result<Imported, Failure> {
         let spawn_error = |error: io::Error| {
-            PullFailure::new(
+            Failure::new(
                 PullErrorKind::Node,
                 format!("can't start {} to pull an image: {error}", self.program.display()),
             )
@@ -182,7 +184,7 @@ impl Puller {
                     }
                     false => format!("the pull process ended with {status}: {stderr_text}"),
                 };
-                Err(PullFailure::new(PullErrorKind::Node, why))
+                Err(Failure::new(PullErrorKind::Node, why))
             }
         }
     }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use super::config::Registries;
-use super::failure::{PullErrorKind, PullFailure};
+use super::failure::{Failure, PullErrorKind, PullFailure};
 use super::keyring::{Keyring, Login};
 use crate::{ImageStore, Imported, Reference, files};
 
@@ -90,16 +90,21 @@ impl Pull {
         self
     }
 
+    /// Returns the user names that the pull tries. A registry applies its rate limits per user.
+    pub(crate) fn users(&self) -> Vec<String> {
+        self.logins.iter().map(|login| login.username.clone()).collect()
+    }
+
     /// Runs the pull on the current thread. Downloaded data is kept if it fails.
     ///
     /// # Errors
     /// Returns the reason why the pull failed.
     pub fn run(&self, progress: &mut dyn FnMut(Progress)) -> Result<Imported, PullFailure> {
-        self.run_until(std::future::pending(), progress)
+        self.run_until(std::future::pending(), progress).map_err(|failure| failure.reported)
     }
 
     /// Runs the pull on a blocking thread of this process. Dropping the future cancels it.
-    pub(crate) async fn run_in_process(self) -> Result<Imported, PullFailure> {
+    pub(crate) async fn run_in_process(self) -> Result<Imported, Failure> {
         let (cancel_guard, cancel_receiver) = oneshot::channel::<()>();
         let cancelled = async {
             let _ = cancel_receiver.await;
@@ -114,14 +119,14 @@ impl Pull {
         &self,
         cancelled: impl Future<Output = ()>,
         progress: &mut dyn FnMut(Progress),
-    ) -> Result<Imported, PullFailure> {
+    ) -> Result<Imported, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime =
-            runtime.map_err(|error| PullFailure::new(PullErrorKind::Node, format!("cannot start Tokio: {error}")))?;
+            runtime.map_err(|error| Failure::new(PullErrorKind::Node, format!("cannot start Tokio: {error}")))?;
         let done = runtime.block_on(async {
             tokio::select! {
                 done = self.execute(progress) => done,
-                () = cancelled => Err(PullFailure::new(PullErrorKind::Node, "the pull was cancelled")),
+                () = cancelled => Err(Failure::new(PullErrorKind::Node, "the pull was cancelled")),
             }
         });
         // Do not wait for a DNS lookup that is still in progress.
@@ -130,14 +135,14 @@ impl Pull {
     }
 
     #[cfg(feature = "pull")]
-    async fn execute(&self, progress: &mut dyn FnMut(Progress)) -> Result<Imported, PullFailure> {
+    async fn execute(&self, progress: &mut dyn FnMut(Progress)) -> Result<Imported, Failure> {
         super::fetch::pull(self, progress).await
     }
 
     #[cfg(not(feature = "pull"))]
-    async fn execute(&self, _: &mut dyn FnMut(Progress)) -> Result<Imported, PullFailure> {
+    async fn execute(&self, _: &mut dyn FnMut(Progress)) -> Result<Imported, Failure> {
         const REMEDY: &str = "import the image with `husk image import`, or add its directory to husk.imageSources";
-        Err(PullFailure::new(PullErrorKind::Node, format!("this husk is built without registry support: {REMEDY}")))
+        Err(Failure::new(PullErrorKind::Node, format!("this husk is built without registry support: {REMEDY}")))
     }
 }
 

@@ -1,12 +1,15 @@
-//! Reads OCI image layouts, as directories or tar files.
+//! Reads OCI image layouts, as directories or tar files, and the archives of `docker save`.
+
+mod archive;
+mod docker;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
-use std::io::{self, Read, Seek as _, SeekFrom};
-use std::path::{Component, Path, PathBuf};
+use std::fs;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
 
-use tar::EntryType;
-
+pub(crate) use self::archive::is_tar;
+use self::archive::{Archive, MAX_MEMBERS};
 use crate::digest::Digest;
 use crate::error::{StoreError, io_error_at};
 use crate::files;
@@ -16,8 +19,11 @@ use crate::reference::Reference;
 /// Maximum size in bytes of an index, a manifest or an image config.
 pub(crate) const MAX_DOCUMENT: u64 = 4 << 20;
 
-/// Maximum number of members in a tar file.
-const MAX_MEMBERS: usize = 100_000;
+/// Maximum nesting depth of image indexes.
+pub(crate) const MAX_NESTING: usize = 4;
+
+/// File name suffixes of archives.
+const ARCHIVE_SUFFIXES: [&str; 5] = [".tar", ".tar.gz", ".tgz", ".tar.zst", ".tzst"];
 
 /// Marker file that identifies a directory as a layout.
 const MARKER_FILE: &str = "oci-layout";
@@ -30,6 +36,16 @@ pub(crate) struct Layout {
     strictness: Strictness,
     text: Vec<u8>,
     index: Index,
+    /// The blobs of an archive in Docker's format. Empty for an OCI layout.
+    converted: BTreeMap<Digest, docker::Blob>,
+}
+
+/// The manifest that an entry of a layout resolves to on this node.
+pub(crate) struct Resolved {
+    pub(crate) digest: Digest,
+    pub(crate) text: Vec<u8>,
+    /// Digests of the multi-platform indexes that lead to the manifest, outermost first.
+    pub(crate) indexes: Vec<Digest>,
 }
 
 /// How to treat unexpected entries in a layout.
@@ -43,22 +59,18 @@ pub(crate) enum Strictness {
 
 enum Storage {
     Directory,
-    Tar(Members),
+    Tar(Archive),
 }
-
-/// Offset and size of each member of a tar file, by name.
-type Members = BTreeMap<String, (u64, u64)>;
 
 /// Returns whether a directory is an OCI layout rather than a plain directory image.
 pub fn is_layout(dir: &Path) -> bool {
     dir.join(MARKER_FILE).is_file()
 }
 
-/// Returns whether a file is a tar archive.
-pub(crate) fn is_tar(path: &Path) -> io::Result<bool> {
-    let mut head = Vec::new();
-    files::open(path)?.take(512).read_to_end(&mut head)?;
-    Ok(head.get(257..262) == Some(b"ustar"))
+/// Returns the file name of an archive without its suffix, or `None` if the name is not that of an archive.
+pub(crate) fn archive_stem(path: &Path) -> Option<&str> {
+    let name = path.file_name()?.to_str()?;
+    ARCHIVE_SUFFIXES.iter().find_map(|suffix| name.strip_suffix(suffix))
 }
 
 impl Layout {
@@ -69,12 +81,22 @@ impl Layout {
     pub(crate) fn open_with(path: &Path, strictness: Strictness) -> Result<Self, StoreError> {
         let storage = match path.is_dir() {
             true => Storage::Directory,
-            false => Storage::Tar(members(path, strictness)?),
+            false => Storage::Tar(Archive::open(path, strictness)?),
         };
-        let mut layout =
-            Self { path: path.to_path_buf(), storage, strictness, text: Vec::new(), index: Index::default() };
-        layout.text = layout.document(INDEX)?;
-        layout.index = Index::parse(&path.join(INDEX), &layout.text)?;
+        let contains = |name| matches!(&storage, Storage::Tar(archive) if archive.contains(name));
+        let has_docker_list = strictness == Strictness::Lenient && contains(docker::LIST);
+        let needs_index = !has_docker_list || contains(INDEX);
+        let (text, index, converted) = Default::default();
+        let mut layout = Self { path: path.to_path_buf(), storage, strictness, text, index, converted };
+        if needs_index {
+            layout.text = layout.document(INDEX)?;
+            layout.index = Index::parse(&path.join(INDEX), &layout.text)?;
+        }
+        // Docker 25 writes both formats, but leaves an image without a name out of the index.
+        if has_docker_list && layout.index.manifests.is_empty() {
+            let docker::Converted { manifests, blobs } = docker::convert(&layout)?;
+            (layout.index.manifests, layout.converted) = (manifests, blobs);
+        }
         Ok(layout)
     }
 
@@ -105,8 +127,8 @@ impl Layout {
                     entries.take(MAX_MEMBERS).map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
                 names.collect::<io::Result<_>>().map_err(io_error_at(&path))
             }
-            Storage::Tar(members) => {
-                let inside = members.keys().filter_map(|name| name.strip_prefix(dir)?.strip_prefix('/'));
+            Storage::Tar(archive) => {
+                let inside = archive.names().filter_map(|name| name.strip_prefix(dir)?.strip_prefix('/'));
                 Ok(inside.filter(|name| !name.contains('/')).map(str::to_owned).collect())
             }
         }
@@ -123,7 +145,7 @@ impl Layout {
     /// Returns the name of an image. The annotation is either a full name or a tag, which is appended to the layout's
     /// file stem. A sole image without an annotation is named after the file stem.
     fn name(&self, manifest: &Descriptor, is_only_image: bool) -> Option<Reference> {
-        let stem = self.path.file_stem()?.to_str()?.to_lowercase();
+        let stem = archive_stem(&self.path).or_else(|| self.path.file_stem()?.to_str())?.to_lowercase();
         let annotated_name = [CONTAINERD_NAME, REF_NAME].into_iter().find_map(|key| manifest.annotations.get(key));
         match annotated_name {
             Some(name) if name.contains(['/', ':', '@']) => name.parse().ok(),
@@ -133,9 +155,35 @@ impl Layout {
         }
     }
 
+    /// Resolves an entry, through any multi-platform indexes, to the manifest for this node.
+    pub(crate) fn resolve(&self, entry: &Descriptor) -> Result<Resolved, StoreError> {
+        let (mut descriptor, mut indexes) = (entry.clone(), Vec::new());
+        for _ in 0..MAX_NESTING {
+            let text = self.verified_document(descriptor.digest)?;
+            if !descriptor.is_index() {
+                return Ok(Resolved { digest: descriptor.digest, text, indexes });
+            }
+            indexes.push(descriptor.digest);
+            let index = Index::parse(&self.path, &text)?;
+            descriptor = index.choose().map_err(|detail| StoreError::refused(&self.path, detail))?.clone();
+        }
+        Err(StoreError::refused(&self.path, "image indexes are nested too deeply"))
+    }
+
+    /// Returns whether an image of the layout matches `wanted`. A digest matches the image's manifest and its indexes.
+    pub(crate) fn matches(&self, wanted: &Reference, name: Option<&Reference>, image: &Descriptor) -> bool {
+        let Some(digest) = wanted.digest() else { return name.is_some_and(|name| name.tagged() == wanted.tagged()) };
+        let has_digest = |found: Resolved| found.digest == digest || found.indexes.contains(&digest);
+        image.digest == digest || image.is_index() && self.resolve(image).is_ok_and(has_digest)
+    }
+
     /// Opens a blob. The caller must verify its digest.
     pub(crate) fn blob(&self, digest: Digest) -> Result<Box<dyn Read>, StoreError> {
-        let name = format!("blobs/sha256/{}", digest.hex());
+        let name = match self.converted.get(&digest) {
+            Some(docker::Blob::Generated(text)) => return Ok(Box::new(io::Cursor::new(text.clone()))),
+            Some(docker::Blob::Member(name)) => name.clone(),
+            None => format!("blobs/sha256/{}", digest.hex()),
+        };
         self.member(&name).map_err(|error| match error {
             StoreError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound => {
                 StoreError::refused(&self.path, format!("blob {digest} is missing; copy the image again"))
@@ -189,18 +237,10 @@ impl Layout {
                 let size = file.metadata().map_err(io_error_at(&path))?.len();
                 Ok((size, Box::new(file.take(size))))
             }
-            Storage::Tar(members) => {
-                let missing = || io_error_at(&self.path)(io::ErrorKind::NotFound.into());
-                let (start, size) = members.get(name).copied().ok_or_else(missing)?;
-                let mut file = files::open(&self.path).map_err(io_error_at(&self.path))?;
-                file.seek(SeekFrom::Start(start)).map_err(io_error_at(&self.path))?;
-                Ok((size, Box::new(file.take(size))))
-            }
+            Storage::Tar(archive) => archive.member(name).map_err(io_error_at(&self.path)),
         }
     }
-}
 
-impl Layout {
     /// Rejects a path if it or one of its parent directories is a symlink.
     fn reject_symlinks(&self, name: &str) -> Result<(), StoreError> {
         let parts: Vec<&Path> = Path::new(name).ancestors().filter(|part| !part.as_os_str().is_empty()).collect();
@@ -220,65 +260,4 @@ pub(crate) fn wrong_digest(path: &Path, expected: Digest, found: Digest) -> Stor
         path,
         format!("blob {expected} has the digest {found}: it was damaged or changed; copy the image again"),
     )
-}
-
-/// Lists a tar file without extracting it. Headers are read raw, because a long-name extension is a member of unbounded
-/// size, and no name in a layout needs one.
-fn members(path: &Path, strictness: Strictness) -> Result<Members, StoreError> {
-    let broken = |error: io::Error| StoreError::refused(path, format!("invalid or truncated tar file: {error}"));
-    let refused = |detail: String| StoreError::refused(path, detail);
-    let mut archive = tar::Archive::new(files::open(path).map_err(io_error_at(path))?);
-    let length = File::open(path).and_then(|file| file.metadata()).map_err(io_error_at(path))?.len();
-    let mut members = BTreeMap::new();
-    for (n, entry) in archive.entries_with_seek().map_err(broken)?.raw(true).enumerate() {
-        let entry = entry.map_err(broken)?;
-        if n >= MAX_MEMBERS {
-            return Err(refused(format!("the tar file has more than {MAX_MEMBERS} members")));
-        }
-        let name = String::from_utf8_lossy(&entry.path_bytes()).trim_start_matches("./").to_owned();
-        let (start, size) = (entry.raw_file_position(), entry.size());
-        if start.checked_add(size).is_none_or(|end| end > length) {
-            return Err(refused(format!("the tar file is truncated within {name}; copy it again")));
-        }
-        let kind = member_kind(entry.header().entry_type());
-        if strictness == Strictness::Strict {
-            let escapes = Path::new(&name).components().any(|part| !matches!(part, Component::Normal(_)));
-            let is_duplicate = matches!(kind, Member::File) && members.contains_key(&name);
-            match kind {
-                Member::Other(kind) => return Err(refused(format!("`{name}` is {kind}: bundles allow only files"))),
-                Member::File | Member::Directory if escapes && !name.is_empty() => {
-                    return Err(refused(format!("the path `{name}` leads out of the bundle")));
-                }
-                Member::File if is_duplicate => return Err(refused(format!("`{name}` occurs twice"))),
-                Member::File | Member::Directory | Member::ExtendedHeader => {}
-            }
-        }
-        if matches!(kind, Member::File) {
-            members.insert(name, (start, size));
-        }
-    }
-    Ok(members)
-}
-
-/// Kind of a tar member.
-enum Member {
-    File,
-    Directory,
-    /// An extended header that describes the following members.
-    ExtendedHeader,
-    Other(&'static str),
-}
-
-fn member_kind(kind: EntryType) -> Member {
-    match kind {
-        EntryType::Regular | EntryType::Continuous => Member::File,
-        EntryType::Directory => Member::Directory,
-        EntryType::XHeader | EntryType::XGlobalHeader => Member::ExtendedHeader,
-        EntryType::Link | EntryType::Symlink => Member::Other("a link"),
-        EntryType::Char | EntryType::Block => Member::Other("a device"),
-        EntryType::Fifo => Member::Other("a pipe"),
-        EntryType::GNUSparse => Member::Other("a sparse file"),
-        EntryType::GNULongName | EntryType::GNULongLink => Member::Other("a name that is too long"),
-        _ => Member::Other("of an unknown kind"),
-    }
 }

@@ -1,0 +1,11 @@
+//! Tests with images, archives and registry behaviour as other tools produce them.
+#![cfg(feature = "pull")]
+
+mod archives;
+mod auth;
+mod digests;
+mod layers;
+mod server;
+mod slow_links;
+mod support;
+mod tls;
