@@ -256,8 +256,8 @@ fn endless_manifest_does_not_exhaust_agent_memory() {
     let mut world = world_with_registry(&registry, "");
     world.create("app", &pod_with_image(&registry.name("app:1"), ""));
     let message = waiting_message(&mut world, "app", "ImagePullBackOff");
-    assert!(message.contains("bytes of memory, which is its limit"), "{message}");
+    assert!(message.contains("manifest is bigger than"), "{message}");
     assert!(world.peak_memory() < 300 << 20, "{}", world.peak_memory());
     let pulled = image(&world, &["pull", &registry.name("app:1"), "--insecure"]);
-    assert!(combined_output(&pulled).contains("bytes of memory, which is its limit"), "{}", combined_output(&pulled));
+    assert!(combined_output(&pulled).contains("manifest is bigger than"), "{}", combined_output(&pulled));
 }

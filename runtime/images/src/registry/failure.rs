@@ -64,6 +64,7 @@ impl Failure {
         Self { retry: Some(retry), ..self }
     }
 
+    #[cfg(feature = "pull")]
     pub(crate) fn why(&self) -> PullErrorKind {
         self.reported.why
     }

@@ -172,7 +172,7 @@ fn invalid_image_is_rejected_with_path_and_reason() {
     refused(&wrong("changed", &|_| exits(2)), &["has the digest", "copy the image again"]);
     refused(&wrong("shortened", &|bytes| bytes[..bytes.len() / 2].to_vec()), &["is truncated"]);
     refused(&wrong("lengthened", &|bytes| [bytes, b"more"].concat()), &["has the digest"]);
-    refused(&layer("zstd", &[Layer::Raw("application/vnd.oci.image.layer.v1.tar+zstd", b"x")]), &["tar+zstd", "gzip"]);
+    refused(&layer("xz", &[Layer::Raw("application/vnd.oci.image.layer.v1.tar+xz", b"x")]), &["tar+xz", "gzip"]);
     refused(
         &layer("garbage", &[Layer::Raw("application/vnd.oci.image.layer.v1.tar+gzip", b"no gzip")]),
         &["layer sha256:"],
