@@ -39,7 +39,8 @@ pub(crate) fn inspect_json(store: &ImageStore, image: &StoredImage) -> Result<Va
     let (manifest, config) = store.documents(image.digest)?;
     let mut value = summary_json(image);
     value["manifest"] = serde_json::from_str(&manifest)?;
-    value["config"] = serde_json::from_str(&config)?;
+    // An artifact's configuration may be empty, or in another format.
+    value["config"] = serde_json::from_str(&config).unwrap_or_default();
     Ok(value)
 }
 

@@ -48,7 +48,7 @@ enum ImageCommand {
         #[arg(long)]
         builtin: bool,
     },
-    /// Import an OCI image layout (a directory or a tar archive), a .wasm file, or a directory of modules and files
+    /// Import an OCI image layout, a `docker save` archive, a .wasm file, or a directory of modules and files
     #[command(visible_alias = "load")]
     Import {
         /// Files or directories to import
