@@ -90,8 +90,11 @@ pub(crate) fn install_all() -> Result<()> {
         .try_for_each(|(program, package)| optional(program, debian::program(program, package).map(drop)))
 }
 
-/// Installs Helm and k9s, which only the step `clients` needs.
+/// Installs the programs that only the step `clients` needs.
 pub(crate) fn clients() -> Result<()> {
+    for program in ["buildah", "skopeo"] {
+        optional(program, debian::program(program, program).map(drop))?;
+    }
     conda::PROGRAMS.iter().try_for_each(|(program, package)| optional(program, conda::install(program, package)))
 }
 

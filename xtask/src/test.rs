@@ -42,8 +42,8 @@ Without a STEP, runs the default tier, or with --all every step. The steps, in o
   sim          two million steps of random pods in virtual time (--all: ten million)
   guest-tests  the guests' own tests, compiled for this machine
   install      (--all) install husk outside the checkout and run pods with it
-  clients      (--all) test the agent with Helm and k9s, which micromamba, mamba or conda
-               installs unless they are on the PATH, and with the Python client
+  clients      (--all) test the agent with Helm, k9s and ORAS, which micromamba, mamba or conda
+               installs unless they are on the PATH, and with Buildah, Skopeo and the Python client
   compat       (--all) compile the released examples, guests and board crates
   boards       test one emulated Linux board and one microcontroller (--all: every board)
   conformance  check that each claimed row has a test that passed, and docs/conformance.md

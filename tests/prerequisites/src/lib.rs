@@ -35,6 +35,12 @@ pub const PYTHON_CLIENT: Prerequisite = Prerequisite { name: "the Kubernetes cli
 pub const HELM: Prerequisite = Prerequisite { name: "helm", remedy: "run `cargo xtask test clients`" };
 /// The terminal user interface for Kubernetes.
 pub const K9S: Prerequisite = Prerequisite { name: "k9s", remedy: "run `cargo xtask test clients`" };
+/// The client that pushes files to a registry as OCI artifacts.
+pub const ORAS: Prerequisite = Prerequisite { name: "oras", remedy: "run `cargo xtask test clients`" };
+/// The image builder.
+pub const BUILDAH: Prerequisite = Prerequisite { name: "buildah", remedy: "run `cargo xtask test clients`" };
+/// The program that copies and converts images.
+pub const SKOPEO: Prerequisite = Prerequisite { name: "skopeo", remedy: "run `cargo xtask test clients`" };
 /// The terminal multiplexer.
 pub const TMUX: Prerequisite = Prerequisite { name: "tmux", remedy: RUN_SETUP };
 /// The registry of the Distribution project.
