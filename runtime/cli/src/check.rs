@@ -1,6 +1,8 @@
 //! `husk check`: reports all problems in manifests without running anything.
 
 mod forecast;
+#[cfg(feature = "compile")]
+mod modules;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -34,6 +36,8 @@ impl Check {
             warnings.extend(read.all_warnings());
             warnings.extend(forecast::warnings(&read, path));
             classes.add(&read, &path.display().to_string());
+            #[cfg(feature = "compile")]
+            errors.extend(modules::unsupported(&read, path));
             errors.extend(read.errors);
             names.extend(read.entries.iter().map(|entry| match (&entry.pod, &*entry.namespace) {
                 (Some(_), namespace) => format!("{namespace}/{}", entry.name),

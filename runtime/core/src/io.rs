@@ -170,7 +170,8 @@ pub enum Input {
         /// The error message if the hook failed.
         result: Result<(), String>,
     },
-    /// A warning about an instance. It is recorded as a Warning event and has no other effect.
+    /// An event about an instance, which has no other effect. Its type is Warning, except for the reason
+    /// [`COMPILING`](crate::reasons::COMPILING).
     Remark {
         /// The instance.
         instance: InstanceRef,

@@ -57,6 +57,8 @@ pub const CONTAINER_CREATING: &str = "ContainerCreating";
 pub const POD_INITIALIZING: &str = "PodInitializing";
 /// Waiting reason: the container is in crash-loop back-off (RESTART-04).
 pub const CRASH_LOOP_BACK_OFF: &str = "CrashLoopBackOff";
+/// Event reason: the node compiles the modules of an image.
+pub const COMPILING: &str = "Compiling";
 /// Waiting reason: the image could not be fetched.
 pub const ERR_IMAGE_PULL: &str = "ErrImagePull";
 /// Waiting reason: the image could not be fetched and will be tried again later.

@@ -77,6 +77,13 @@ impl Cache {
         None
     }
 
+    /// Returns whether the cache has a file for the module, without verifying it.
+    pub(crate) fn contains(&self, module: &[u8; 32]) -> bool {
+        let prefix = self.prefix(module);
+        let mut entries = fs::read_dir(&self.directory).into_iter().flatten().flatten();
+        entries.any(|entry| entry.file_name().to_str().is_some_and(|name| name.starts_with(&prefix)))
+    }
+
     /// Stores a module's compiled code atomically and returns its path.
     pub(crate) fn store(&self, module: &[u8; 32], code: &[u8]) -> io::Result<PathBuf> {
         static ATTEMPTS: AtomicU64 = AtomicU64::new(0);

@@ -52,6 +52,8 @@ pub(crate) const INVALID: u8 = 1;
 pub(crate) const NO_MEMORY: u8 = 2;
 /// Worker exit code: any other failure, which may be temporary.
 pub(crate) const FAILED: u8 = 3;
+/// Worker exit code: the module uses a feature that the engine lacks.
+pub(crate) const UNSUPPORTED: u8 = 4;
 
 /// Maximum size of one module's compiled code, in bytes.
 pub(crate) const MAX_CODE: u64 = 1 << 30;
@@ -137,6 +139,7 @@ impl Compiler {
         let has_no_memory = ["memory allocation of", "out-of-memory"].iter().any(|pattern| message.contains(pattern));
         let exceeded_limit = match (code, signal) {
             (Some(INVALID), _) => return ImageError::Invalid { path, detail: message },
+            (Some(UNSUPPORTED), _) => return ImageError::Unsupported { path, detail: message },
             (Some(FAILED), _) => return ImageError::Compiler { path, detail: message },
             (Some(NO_MEMORY), _) => format!("{} bytes of memory", job.memory),
             _ if has_no_memory => format!("{} bytes of memory", job.memory),
@@ -158,6 +161,16 @@ pub(crate) struct CodeConfig {
     pub(crate) metering: Metering,
     pub(crate) stack: usize,
     pub(crate) memory_reservation: Option<u64>,
+}
+
+#[cfg(feature = "compile")]
+impl CodeConfig {
+    /// Returns the configuration of an engine that generates code for these settings.
+    pub(crate) fn to_wasmtime(self) -> wasmtime::Config {
+        use crate::engine::{EngineConfig, wasmtime_config};
+        let Self { metering, stack, memory_reservation } = self;
+        wasmtime_config(&EngineConfig { metering, stack, memory_reservation, ..EngineConfig::default() })
+    }
 }
 
 #[cfg(test)]

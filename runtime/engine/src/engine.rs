@@ -1,17 +1,20 @@
 //! The node's engine: the wasmtime engine, linkers, code cache and guest threads.
 
+mod programs;
+
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use husk_core::cpu::CpuShare;
 use rustix::process::{Resource, Rlimit};
 use tokio::runtime::Handle;
-use tokio::sync::{OnceCell, Semaphore, watch};
+use tokio::sync::{Semaphore, watch};
 use wasmtime_wasi::{I32Exit, p1, p2};
 
+use self::programs::{Failure, Slot};
 use crate::account::Account;
 use crate::bounds::Bounds;
 use crate::cache::Cache;
@@ -19,24 +22,16 @@ use crate::compiler::{CodeConfig, Compiler};
 use crate::container::{Container, ContainerConfig, StartError};
 use crate::guest::Guest;
 use crate::handles::HandlePool;
-use crate::image::{Image, ImageError, ModuleFile};
 use crate::log::Log;
 use crate::net::{Attachment, Ports, Standalone};
 use crate::owner::Owners;
 use crate::pod::Pod;
-use crate::program::{Linkers, Program};
+use crate::program::Linkers;
 use crate::remove::Scratch;
 use crate::scheduler::CpuScheduler;
 use crate::threads::Threads;
 use crate::ticker::Ticker;
 use crate::{buffers, devices, http, lifecycle, random, root, sockets, vfs};
-
-/// Number of compiled modules in memory above which unused ones are evicted.
-const MAX_IDLE_PROGRAMS: usize = 64;
-/// Error detail for a compilation that was cancelled because of memory pressure.
-const COMPILE_CANCELLED: &str = "the node is low on memory; compilation will be retried in a few minutes";
-/// Delay before a module is compiled again after a compiler failure.
-const RETRY_DELAY: Duration = Duration::from_secs(300);
 
 /// Configuration of an [`Engine`]. Start from `EngineConfig::default()`.
 #[derive(Clone, Debug)]
@@ -135,7 +130,8 @@ pub(crate) struct Inner {
     #[cfg_attr(not(feature = "network"), expect(dead_code))]
     pub(crate) pools: http::Pools,
     cache: Option<Arc<Cache>>,
-    compiler: Option<(Compiler, CodeConfig)>,
+    compiler: Option<Compiler>,
+    code: CodeConfig,
     /// Cancels the running compiler processes. Each compilation subscribes to it.
     cancel_compilation: watch::Sender<()>,
     /// Modules that could not be compiled.
@@ -153,17 +149,6 @@ pub(crate) struct Inner {
     threads: Threads,
     owners: Owners,
 }
-
-/// The reason why a module could not be compiled.
-enum Failure {
-    /// Compilation exceeded the limit described here.
-    TooCostly(String),
-    /// The compiler failed with this message at this time.
-    Compiler(String, std::time::Instant),
-}
-
-/// A compiled program, or a compilation in progress that later callers wait for.
-type Slot = Arc<OnceCell<Arc<Program>>>;
 
 impl std::fmt::Debug for Engine {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -216,7 +201,8 @@ impl Engine {
             linkers,
             pools,
             cache,
-            compiler: config.compiler.map(|compiler| (compiler, code)),
+            compiler: config.compiler,
+            code,
             cancel_compilation: watch::Sender::new(()),
             failures: Mutex::default(),
             compilers: Arc::new(Semaphore::new(config.compilers.max(1))),
@@ -229,15 +215,6 @@ impl Engine {
             threads,
             owners: Owners::default(),
         })))
-    }
-
-    /// Compiles all modules of an image, or loads them from the cache, and returns the first error. Containers of a
-    /// prepared image start immediately; others wait for compilation.
-    pub async fn prepare(&self, image: &Image) -> Result<(), ImageError> {
-        for module in image.modules() {
-            self.program(module).await?;
-        }
-        Ok(())
     }
 
     /// Creates a container without running it. [`Container::start`] runs it.
@@ -280,29 +257,6 @@ impl Engine {
         self.0.memory.usage().used
     }
 
-    /// Kills the running compiler processes; their modules are retried later. Returns `false` if none was running.
-    pub fn stop_compiling(&self) -> bool {
-        let is_compiling = self.0.cancel_compilation.receiver_count() > 0;
-        self.0.cancel_compilation.send_replace(());
-        is_compiling
-    }
-
-    /// Returns the number of compilations since the engine started, not counting cache hits.
-    pub fn compiled(&self) -> u64 {
-        self.0.compiled.load(Ordering::Relaxed)
-    }
-
-    /// Removes compiled code that no container uses from memory and disk, and returns the disk space freed in bytes.
-    /// Blocks on disk I/O.
-    pub fn forget_unused_code(&self) -> u64 {
-        let used = {
-            let mut programs = self.0.programs.lock().unwrap_or_else(PoisonError::into_inner);
-            programs.retain(|_, slot| is_used(slot));
-            programs.keys().copied().collect()
-        };
-        self.0.cache.as_ref().map_or(0, |cache| cache.clear(&used))
-    }
-
     /// Returns the table of loopback ports that guests can reach.
     pub(crate) fn ports(&self) -> &Ports {
         &self.0.ports
@@ -338,100 +292,10 @@ impl Engine {
         &self.0.owners
     }
 
-    /// Returns the compiled program for a module. Concurrent callers share one compilation.
-    pub(crate) async fn program(&self, module: &ModuleFile) -> Result<Arc<Program>, ImageError> {
-        let slot = self.slot(&module.digest);
-        let program = slot.get_or_try_init(|| self.build(module)).await?;
-        Ok(program.clone())
-    }
-
-    async fn build(&self, module: &ModuleFile) -> Result<Arc<Program>, ImageError> {
-        let (inner, file) = (self.0.clone(), module.clone());
-        let load = move || Program::load(&inner.wasm, &inner.linkers, inner.cache.as_deref(), &file);
-        if let Some(loaded) = self.blocking(load).await {
-            return loaded;
-        }
-        if let Some(error) = self.known_failure(module) {
-            return Err(error);
-        }
-        // The permit is held until compilation ends, even if the caller is cancelled. The semaphore is never closed.
-        let permit = self.0.compilers.clone().acquire_owned().await.ok();
-        self.0.compiled.fetch_add(1, Ordering::Relaxed);
-        let code = match &self.0.compiler {
-            Some((compiler, config)) => {
-                let file = module.clone();
-                let bytes = self.blocking(move || file.read()).await?;
-                let mut stop = self.0.cancel_compilation.subscribe();
-                let compiled = tokio::select! {
-                    compiled = compiler.compile(config, module, bytes) => compiled,
-                    _ = stop.changed() => Err(ImageError::Compiler { path: module.path.clone(), detail: COMPILE_CANCELLED.into() }),
-                };
-                Some(compiled.inspect_err(|error| self.remember_failure(module, error))?)
-            }
-            None => None,
-        };
-        let (inner, module) = (self.0.clone(), module.clone());
-        self.blocking(move || {
-            let _permit = permit;
-            let Inner { wasm, linkers, cache, .. } = &*inner;
-            match code {
-                Some(code) => Program::from_file(wasm, linkers, cache.as_deref(), code, &module),
-                #[cfg(feature = "compile")]
-                None => Program::compile(wasm, linkers, cache.as_deref(), &module),
-                #[cfg(not(feature = "compile"))]
-                None => Err(ImageError::NoCode { path: module.path }),
-            }
-        })
-        .await
-    }
-
-    /// Returns the remembered error for a module, if any. A module that exceeded a limit is not retried, and one that
-    /// hit a compiler failure is retried after a delay.
-    fn known_failure(&self, module: &ModuleFile) -> Option<ImageError> {
-        let path = module.path.clone();
-        match self.failures().get(&module.digest)? {
-            Failure::TooCostly(limit) => Some(ImageError::TooCostly { path, most: limit.clone() }),
-            Failure::Compiler(detail, since) if since.elapsed() < RETRY_DELAY => {
-                Some(ImageError::Compiler { path, detail: detail.clone() })
-            }
-            Failure::Compiler(..) => None,
-        }
-    }
-
-    fn remember_failure(&self, module: &ModuleFile, error: &ImageError) {
-        let failure = match error {
-            ImageError::TooCostly { most, .. } => Failure::TooCostly(most.clone()),
-            ImageError::Compiler { detail, .. } => Failure::Compiler(detail.clone(), std::time::Instant::now()),
-            _ => return,
-        };
-        let mut failures = self.failures();
-        if failures.len() >= MAX_IDLE_PROGRAMS {
-            failures.clear();
-        }
-        failures.insert(module.digest, failure);
-    }
-
-    fn failures(&self) -> MutexGuard<'_, HashMap<[u8; 32], Failure>> {
-        self.0.failures.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         let working = self.threads().spawn_blocking(work).await;
         working.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
     }
-
-    fn slot(&self, digest: &[u8; 32]) -> Slot {
-        let mut programs = self.0.programs.lock().unwrap_or_else(PoisonError::into_inner);
-        if programs.len() > MAX_IDLE_PROGRAMS && !programs.contains_key(digest) {
-            programs.retain(|_, slot| is_used(slot));
-        }
-        programs.entry(*digest).or_default().clone()
-    }
-}
-
-/// Returns whether a container uses the program or a caller is waiting for it.
-fn is_used(slot: &Slot) -> bool {
-    Arc::strong_count(slot) > 1 || slot.get().is_some_and(|program| Arc::strong_count(program) > 1)
 }
 
 /// Raises the soft limit on open files, and returns the limit in effect.
@@ -457,7 +321,9 @@ pub(crate) fn wasmtime_config(config: &EngineConfig) -> wasmtime::Config {
         // Host calls run on the same stack, above the guest's frames.
         .async_stack_size(config.stack + 512 * 1024)
         .generate_address_map(false)
-        .wasm_component_model(true);
+        .wasm_component_model(true)
+        // Code loads only into an engine with the same setting, and the code in released bundles has it off.
+        .concurrency_support(false);
     if let Some(bytes) = config.memory_reservation {
         wasm.memory_reservation(bytes).memory_reservation_for_growth(bytes).memory_guard_size(64 * 1024);
     }
@@ -478,7 +344,7 @@ pub(crate) fn component_linker(engine: &wasmtime::Engine) -> wasmtime::Result<wa
     Ok(component)
 }
 
-fn linkers(engine: &wasmtime::Engine) -> wasmtime::Result<Linkers> {
+pub(crate) fn linkers(engine: &wasmtime::Engine) -> wasmtime::Result<Linkers> {
     let mut core = wasmtime::Linker::<Guest>::new(engine);
     p1::add_to_linker_async(&mut core, |guest: &mut Guest| &mut guest.wasi)?;
     core.allow_shadowing(true);

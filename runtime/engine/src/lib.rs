@@ -37,6 +37,8 @@ mod context;
 mod devices;
 mod engine;
 mod exec;
+#[cfg(feature = "compile")]
+mod features;
 mod guest;
 mod handles;
 #[cfg_attr(not(feature = "network"), path = "http/absent.rs")]
@@ -52,6 +54,8 @@ mod owner;
 mod pod;
 #[cfg(feature = "compile")]
 mod precompile;
+#[cfg(feature = "compile")]
+mod preflight;
 mod program;
 mod quota;
 mod random;
@@ -94,6 +98,8 @@ pub use pod::Pod;
 pub use precompile::run_compile_worker;
 #[cfg(feature = "cross")]
 pub use precompile::{CrossCompileError, cross_compile};
+#[cfg(feature = "compile")]
+pub use preflight::check_support;
 pub use quota::Quota;
 pub use remove::{remove_tree, remove_tree_in};
 pub use signal::{Delivery, UnknownSignal};

@@ -40,7 +40,9 @@ impl Ended {
         if let Some(Stopped(signal)) = error.downcast_ref() {
             return Self::signal(*signal);
         }
-        let trap = if error.is::<OutOfMemory>() || error.is::<wasmtime::OutOfMemory>() {
+        // The collector discards the limiter's error when its heap cannot grow, and reports its own.
+        let is_heap_full = error.is::<wasmtime::GcHeapOutOfMemory<()>>();
+        let trap = if is_heap_full || error.is::<OutOfMemory>() || error.is::<wasmtime::OutOfMemory>() {
             Trap::OutOfMemory
         } else {
             error.downcast_ref().copied().map_or(Trap::Unreachable, trap)

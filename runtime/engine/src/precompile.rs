@@ -8,11 +8,11 @@ use std::process::ExitCode;
 use rustix::process::{Resource, Rlimit, Signal};
 use sha2::{Digest as _, Sha256};
 
-use crate::compiler::{FAILED, INVALID, Job, MAX_CODE, NO_MEMORY};
+use crate::compiler::{CodeConfig, FAILED, INVALID, Job, MAX_CODE, NO_MEMORY, UNSUPPORTED};
 #[cfg(feature = "cross")]
 use crate::engine::Metering;
-use crate::engine::{EngineConfig, wasmtime_config};
-use crate::image::hex;
+use crate::features::{self, UnsupportedFeature};
+use crate::image::{ImageError, ModuleFile, hex};
 use crate::split;
 use crate::target::Target;
 use crate::threads::NICE;
@@ -46,17 +46,22 @@ fn compile(job: &Job) -> Result<(), (u8, String)> {
         _ => failed(error),
     })?;
     let Job { metering, stack, memory_reservation, .. } = *job;
-    let config = EngineConfig { metering, stack, memory_reservation, ..EngineConfig::default() };
-    let engine = wasmtime::Engine::new(&wasmtime_config(&config)).map_err(|error| (FAILED, format!("{error:#}")))?;
-    let code = precompiled(&engine, Target::here(), &module).map_err(|error| {
-        (if error.is::<wasmtime::OutOfMemory>() { NO_MEMORY } else { INVALID }, error.root_cause().to_string())
+    let config = CodeConfig { metering, stack, memory_reservation }.to_wasmtime();
+    let code = precompiled(config, Target::here(), &module).map_err(|error| {
+        let exit_code = match error {
+            _ if error.is::<wasmtime::OutOfMemory>() => NO_MEMORY,
+            _ if error.is::<UnsupportedFeature>() => UNSUPPORTED,
+            _ => INVALID,
+        };
+        (exit_code, error.root_cause().to_string())
     })?;
     let mut out = io::stdout().lock();
     out.write_all(&code).and_then(|()| out.flush()).map_err(failed)
 }
 
 /// Compiles a module or component to the format of [`wasmtime::Engine::precompile_module`].
-pub(crate) fn precompiled(engine: &wasmtime::Engine, target: Target, binary: &[u8]) -> wasmtime::Result<Vec<u8>> {
+pub(crate) fn precompiled(config: wasmtime::Config, target: Target, binary: &[u8]) -> wasmtime::Result<Vec<u8>> {
+    let engine = features::engine_for(config, binary)?;
     let precompile = |binary: &[u8]| match split::is_component(binary) {
         true => engine.precompile_component(binary),
         false => engine.precompile_module(binary),
@@ -68,6 +73,15 @@ pub(crate) fn precompiled(engine: &wasmtime::Engine, target: Target, binary: &[u
         Ok(None) => precompile(binary),
         Ok(Some(rewritten)) => precompile(&rewritten).map_err(prefer_original_error),
         Err(error) => Err(prefer_original_error(error.into())),
+    }
+}
+
+/// Converts an error of [`precompiled`].
+pub(crate) fn compile_error(module: &ModuleFile, error: &wasmtime::Error) -> ImageError {
+    let (path, detail) = (module.path.clone(), error.root_cause().to_string());
+    match error.is::<UnsupportedFeature>() {
+        true => ImageError::Unsupported { path, detail },
+        false => ImageError::Invalid { path, detail },
     }
 }
 
@@ -86,14 +100,15 @@ pub enum CrossCompileError {
 /// Compiles a module or component for a baseline CPU of `target`, which may differ from this machine.
 #[cfg(feature = "cross")]
 pub fn cross_compile(target: Target, metering: Metering, module: &[u8]) -> Result<Vec<u8>, CrossCompileError> {
+    use crate::engine::{EngineConfig, wasmtime_config};
     let mut config = wasmtime_config(&EngineConfig { metering, ..EngineConfig::default() });
     if target == Target::Riscv64 {
         // RV64GC has no vector instructions. Reject modules that use SIMD, on which Cranelift would panic.
         config.wasm_relaxed_simd(false).wasm_simd(false);
     }
     config.target(target.triple()).map_err(CrossCompileError::Target)?;
-    let engine = wasmtime::Engine::new(&config).map_err(CrossCompileError::Target)?;
-    precompiled(&engine, target, module).map_err(CrossCompileError::Module)
+    wasmtime::Engine::new(&config).map_err(CrossCompileError::Target)?;
+    precompiled(config, target, module).map_err(CrossCompileError::Module)
 }
 
 /// Returns a hexadecimal hash that is equal for engines that generate the same code.

@@ -1,7 +1,5 @@
 //! A compiled module, linked against what the node provides and ready to be instantiated any number of times.
 
-use std::fs::File;
-use std::io::{Read as _, Seek as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -16,8 +14,6 @@ use crate::http::Handler;
 use crate::image::{ImageError, ModuleFile};
 use crate::lifecycle;
 use crate::outcome::Ended;
-#[cfg(feature = "compile")]
-use crate::precompile::precompiled;
 use crate::working_dir::Support;
 
 /// The linkers that provide imports to all guests.
@@ -61,36 +57,22 @@ impl Program {
         Some(code.and_then(|code| code.link(engine, linkers, file)).map(Arc::new))
     }
 
-    /// Compiles, caches and links a module. This takes seconds for a large module.
+    /// Fails if code that this node's compiler has produced has an import that the linkers do not provide.
     #[cfg(feature = "compile")]
-    pub(crate) fn compile(
+    pub(crate) fn check_imports(
         engine: &wasmtime::Engine,
         linkers: &Linkers,
-        cache: Option<&Cache>,
+        code: &[u8],
         file: &ModuleFile,
-    ) -> Result<Arc<Self>, ImageError> {
-        let code = precompiled(engine, crate::Target::here(), &file.read()?)
-            .map_err(|error| ImageError::Invalid { path: file.path.clone(), detail: error.root_cause().to_string() });
-        let program = code.and_then(|code| Self::from_code(engine, linkers, cache, &code, file));
-        trim_heap();
-        program
+    ) -> Result<(), ImageError> {
+        match Code::read(engine, code).map(|code| code.link(engine, linkers, file)) {
+            Ok(Err(error)) if error.is_unsupported() => Err(error),
+            _ => Ok(()),
+        }
     }
 
-    /// Caches and links code that a compiler process wrote to a file.
-    pub(crate) fn from_file(
-        engine: &wasmtime::Engine,
-        linkers: &Linkers,
-        cache: Option<&Cache>,
-        mut code: File,
-        file: &ModuleFile,
-    ) -> Result<Arc<Self>, ImageError> {
-        let mut bytes = Vec::new();
-        let read = code.rewind().and_then(|()| code.read_to_end(&mut bytes));
-        read.map_err(|error| ImageError::compiler(file, &error))?;
-        Self::from_code(engine, linkers, cache, &bytes, file)
-    }
-
-    fn from_code(
+    /// Caches and links code that this node's compiler has produced.
+    pub(crate) fn from_code(
         engine: &wasmtime::Engine,
         linkers: &Linkers,
         cache: Option<&Cache>,
@@ -143,17 +125,6 @@ impl Program {
 fn store_in_cache(cache: &Cache, file: &ModuleFile, code: &[u8]) -> Option<PathBuf> {
     let cached = cache.store(&file.digest, code);
     cached.inspect_err(|error| tracing::warn!("{}: cannot cache compiled code: {error}", file.path.display())).ok()
-}
-
-/// Returns the memory used for compilation to the OS. Otherwise glibc retains it for the compiling threads (about 100
-/// MB for a large module), which may not compile again for months.
-#[cfg(feature = "compile")]
-fn trim_heap() {
-    #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    // SAFETY: `malloc_trim` takes no pointers and may be called from any thread at any time.
-    unsafe {
-        libc::malloc_trim(0);
-    }
 }
 
 /// Maps a component again, for another engine. `mapped` must be the path that [`Handler::new`] has received.

@@ -19,7 +19,12 @@ const STOPPED: &str = "143 Error";
 /// Returns one attack of each kind in the hostile suite: its name, module and expected termination.
 fn attacks() -> Vec<(&'static str, String, &'static str)> {
     let fill = "(memory.fill (i32.const 65536) (i32.const 7) (i32.const 2000000))";
+    let heap = "(type $node (struct (field anyref))) (global $kept (mut anyref) (ref.null any)) (tag $e (param i32))";
+    let catch = "(call $exit (block $h (result i32) (try_table (catch $e $h) (throw $e (i32.const 9))) unreachable))";
     vec![
+        ("caught", guest_with(1, heap, catch), "9 Error"),
+        ("objects", module(heap, &forever("(global.set $kept (struct.new $node (global.get $kept)))")), NO_MEMORY),
+        ("garbage", module(heap, &forever("(global.set $kept (struct.new_default $node))")), STOPPED),
         ("unreachable", module("", "unreachable"), "134 Error"),
         ("exit", guest("(call $exit (i32.const 200))"), "200 Error"),
         ("by-zero", guest("(call $exit (i32.div_u (i32.const 1) (i32.load (i32.const 0))))"), ARITHMETIC),

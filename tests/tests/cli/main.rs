@@ -19,6 +19,7 @@ mod drain;
 mod kubectl;
 mod manifests;
 mod new;
+mod proposals;
 mod saved_files;
 mod subcommands;
 mod timeline;

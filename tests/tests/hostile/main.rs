@@ -11,6 +11,7 @@ mod c;
 #[path = "../agent/client.rs"]
 #[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod client;
+mod collector;
 mod cpu;
 mod devices;
 mod files;

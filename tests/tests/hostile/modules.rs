@@ -38,13 +38,15 @@ fn invalid_modules_are_rejected() {
             "an unknown import",
             "(module (import \"host\" \"system\" (func)) (func (export \"_start\")))".to_owned(),
         )
-        .rejected("host::system"),
+        .not_created("host::system"),
         Attack::new(
             "an import with the wrong type",
             "(module (import \"wasi_snapshot_preview1\" \"fd_close\" (func (param i64))) (func (export \"_start\")))"
                 .to_owned(),
         )
-        .rejected("fd_close"),
+        .not_created("fd_close"),
+        Attack::new("a shared memory", "(module (memory 1 1 shared) (func (export \"_start\")))".to_owned())
+            .not_created("unsupported feature: threads"),
         Attack::new("a million open parentheses", "(".repeat(1 << 20)).rejected(""),
     ]);
 }
@@ -60,9 +62,9 @@ fn huge_modules_compile_within_limits_or_are_rejected() {
         Attack::new("a function with a million locals", with_locals(1_000_000, 1)).rejected(""),
         Attack::new("50,000 locals that all live", with_locals(50_000, 1)).exits(0),
         Attack::new("100,000 exports", exports(100_000)).exits(0).grows(256),
-        Attack::new("100,000 imports", imports(100_000)).rejected("nobody::").grows(256),
+        Attack::new("100,000 imports", imports(100_000)).not_created("nobody::").grows(256),
         Attack::new("a name of a megabyte", imports_of(&"n".repeat(1 << 20))).rejected(""),
-        Attack::new("names of control characters", imports_of("\u{1b}[2J\r\n\0")).rejected(""),
+        Attack::new("names of control characters", imports_of("\u{1b}[2J\r\n\0")).not_created(""),
         Attack::new("a custom section of 32 MB", custom(32 << 20)).exits(0).grows(256),
         Attack::new("100,000 custom sections", customs(100_000)).exits(0),
         Attack::new("200 nested components", components(200)).rejected(""),

@@ -54,7 +54,8 @@ impl Pod {
             Input::Remark { instance, reason, message } => {
                 let index = self.slot_named(&instance.container);
                 if let Some(index) = index.filter(|index| self.slots[*index].is_current_attempt(instance.attempt)) {
-                    self.event(context, Some(index), EventKind::Warning, reason, message);
+                    let kind = if reason == crate::reasons::COMPILING { EventKind::Normal } else { EventKind::Warning };
+                    self.event(context, Some(index), kind, reason, message);
                 }
             }
             Input::ConditionSet { condition, .. } => self.condition_set(condition, context),

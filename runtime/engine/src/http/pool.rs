@@ -70,6 +70,8 @@ impl Pools {
             return Ok(pool);
         }
         let mut config = self.config.clone().ok_or_else(|| wasmtime::Error::msg("the node's settings rule it out"))?;
+        // A garbage-collected heap would occupy a second memory slot, so code that needs one is not pooled.
+        config.gc_support(false).wasm_exceptions(false);
         config.async_stack_zeroing(true).allocation_strategy(pooling(slots()));
         let linker = component_linker(&wasmtime::Engine::new(&config)?)?;
         let pool = Arc::new(Pool { linker, slots: Arc::new(Semaphore::new(slots() as usize)) });

@@ -149,7 +149,7 @@ pub(super) fn declared_commands(binary: &[u8]) -> Option<&str> {
 }
 
 /// Returns the ID and the content of each section, up to the first that is incomplete.
-fn sections(binary: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
+pub(crate) fn sections(binary: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     let mut offset = 8;
     std::iter::from_fn(move || {
         let id = *binary.get(offset)?;

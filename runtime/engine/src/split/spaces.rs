@@ -106,12 +106,27 @@ fn index_type(is_64: bool) -> ValType {
     if is_64 { ValType::I64 } else { ValType::I32 }
 }
 
-/// Converts a table's element type. Returns `None` for anything but function references, because this engine has no GC
-/// support.
+/// Converts a table's element type. Returns `None` for the types of proposals that the engine does not support.
 fn reference(element: wasmparser::RefType) -> Option<ValType> {
-    use wasmparser::{AbstractHeapType, HeapType, UnpackedIndex};
+    use wasm_encoder::AbstractHeapType as To;
+    use wasmparser::{AbstractHeapType as From, HeapType, UnpackedIndex};
+    let convert = |ty| match ty {
+        From::Func => Some(To::Func),
+        From::Extern => Some(To::Extern),
+        From::Any => Some(To::Any),
+        From::Eq => Some(To::Eq),
+        From::Struct => Some(To::Struct),
+        From::Array => Some(To::Array),
+        From::I31 => Some(To::I31),
+        From::Exn => Some(To::Exn),
+        From::None => Some(To::None),
+        From::NoFunc => Some(To::NoFunc),
+        From::NoExtern => Some(To::NoExtern),
+        From::NoExn => Some(To::NoExn),
+        From::Cont | From::NoCont => None,
+    };
     let heap_type = match element.heap_type() {
-        HeapType::Abstract { shared: false, ty: AbstractHeapType::Func } => wasm_encoder::HeapType::FUNC,
+        HeapType::Abstract { shared: false, ty } => wasm_encoder::HeapType::Abstract { shared: false, ty: convert(ty)? },
         HeapType::Concrete(UnpackedIndex::Module(index)) => wasm_encoder::HeapType::Concrete(index),
         _ => return None,
     };

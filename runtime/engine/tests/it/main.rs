@@ -15,6 +15,7 @@ mod memory;
 mod network;
 mod outcomes;
 mod proc_fd;
+mod proposals;
 mod quota;
 mod single_files;
 mod streams;

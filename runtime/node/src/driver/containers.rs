@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time;
 
-use husk_core::Input;
 use husk_core::io::{Hook, InstanceRef, PodUid, ProbeOutcome};
 use husk_core::memory::Throttle;
 use husk_core::spec::{ProbeKind, PullPolicy, Resources};
+use husk_core::{Input, reasons};
 use husk_engine::{Container, StartError};
 use husk_images::{ImageUnavailable, PullContext, PullEvent, exec_programs};
 use tokio::task::AbortHandle;
@@ -30,19 +30,24 @@ impl Driver {
         let pull_context = self.pull_context(&instance, &image, local);
         let programs = local.container(&instance.container).map(exec_programs).unwrap_or_default();
         let (key, toolbox) = (instance.clone(), self.toolbox());
+        let sender = self.result_sender.clone();
         let task = self.spawn_task(async move {
-            let found = match images.ensure(&image, &base, policy, &pull_context).await {
-                Ok(found) => match engine.prepare(&found.image).await {
-                    Ok(()) => {
-                        toolbox.prepare(&engine, &found.image, &programs).await;
-                        Ok(found)
-                    }
-                    // The image is present. A compile error is reported when the container is created.
-                    Err(error) if error.is_compile_error() => Ok(found),
-                    Err(error) => Err(error.into()),
-                },
-                Err(error) => Err(error),
+            let found = async {
+                let found = images.ensure(&image, &base, policy, &pull_context).await?;
+                if engine.needs_compilation(&found.image).await {
+                    let message = format!("Compiling image \"{image}\"; the container starts when this is done");
+                    let event = Input::Remark { instance: instance.clone(), reason: reasons::COMPILING.into(), message };
+                    let _ = sender.send(TaskResult::Input(event));
+                }
+                match engine.prepare(&found.image).await {
+                    Ok(()) => toolbox.prepare(&engine, &found.image, &programs).await,
+                    // The image is present, so these errors are reported when the container is created.
+                    Err(error) if error.is_compile_error() || error.is_unsupported() => {}
+                    Err(error) => return Err(error.into()),
+                }
+                Ok(found)
             };
+            let found = found.await;
             match found {
                 Ok(found) => TaskResult::Image { instance, found },
                 Err(ImageUnavailable { reason, message }) => {

@@ -32,6 +32,18 @@ async fn stored_image_runs_and_reports_its_digest() {
     assert_eq!(seen.events("Pulling"), [""; 0]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn compilation_is_reported_once() {
+    let test_node = TestNode::new();
+    import(&test_node, "app:1.0", 0);
+    let node = test_node.start_kubelet(ImagesConfig::default());
+    for expected in [&["Compiling image \"app:1.0\"; the container starts when this is done"][..], &[]] {
+        let mut seen = Observed::new(node.watch(), test_node.apply(&node, "app:1.0", "IfNotPresent"));
+        seen.until(|seen| seen.exit_code().is_some()).await;
+        assert_eq!(seen.events("Compiling"), expected);
+    }
+}
+
 // spec: STATE-02
 #[tokio::test(flavor = "multi_thread")]
 async fn missing_image_is_pulled_from_a_source() {

@@ -1,0 +1,216 @@
+//! The engine's compiled programs: loading, compiling, sharing and evicting them.
+
+use std::collections::HashMap;
+use std::io::{Read as _, Seek as _};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::{OnceCell, OwnedSemaphorePermit};
+
+use super::Engine;
+use crate::compiler::CodeConfig;
+use crate::image::{Image, ImageError, ModuleFile};
+use crate::program::Program;
+
+/// Number of compiled modules in memory above which unused ones are evicted.
+const MAX_IDLE_PROGRAMS: usize = 64;
+/// Error detail for a compilation that was cancelled because of memory pressure.
+const COMPILE_CANCELLED: &str = "the node is low on memory; compilation will be retried in a few minutes";
+/// Delay before a module is compiled again after a compiler failure.
+const RETRY_DELAY: Duration = Duration::from_secs(300);
+/// Size of a module from which its imports are checked first, in bytes. A smaller one compiles within a few seconds.
+#[cfg(feature = "compile")]
+const CHECK_IMPORTS_FROM: usize = 512 << 10;
+
+/// The reason why a module could not be compiled.
+pub(super) enum Failure {
+    /// Compilation exceeded the limit described here.
+    TooCostly(String),
+    /// The compiler failed with this message at this time.
+    Compiler(String, std::time::Instant),
+}
+
+/// A compiled program, or a compilation in progress that later callers wait for.
+pub(super) type Slot = Arc<OnceCell<Arc<Program>>>;
+
+/// The right to run one compilation.
+type Permit = Arc<Option<OwnedSemaphorePermit>>;
+
+impl Engine {
+    /// Compiles all modules of an image, or loads them from the cache, and returns the first error. Containers of a
+    /// prepared image start immediately; others wait for compilation.
+    pub async fn prepare(&self, image: &Image) -> Result<(), ImageError> {
+        for module in image.modules() {
+            self.program(module).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether [`prepare`](Self::prepare) has to compile a module of the image, or wait for its compilation.
+    pub async fn needs_compilation(&self, image: &Image) -> bool {
+        let is_missing = |module: &&ModuleFile| {
+            module.code.is_none() && !self.slot(&module.digest).initialized() && self.known_failure(module).is_none()
+        };
+        let missing: Vec<[u8; 32]> = image.modules().filter(is_missing).map(|module| module.digest).collect();
+        if missing.is_empty() || !crate::HAS_COMPILER {
+            return false;
+        }
+        let Some(cache) = self.0.cache.clone() else { return true };
+        self.blocking(move || !missing.iter().all(|module| cache.contains(module))).await
+    }
+
+    /// Kills the running compiler processes; their modules are retried later. Returns `false` if none was running.
+    pub fn stop_compiling(&self) -> bool {
+        let is_compiling = self.0.cancel_compilation.receiver_count() > 0;
+        self.0.cancel_compilation.send_replace(());
+        is_compiling
+    }
+
+    /// Returns the number of compilations since the engine started, not counting cache hits.
+    pub fn compiled(&self) -> u64 {
+        self.0.compiled.load(Ordering::Relaxed)
+    }
+
+    /// Removes compiled code that no container uses from memory and disk, and returns the disk space freed in bytes.
+    /// Blocks on disk I/O.
+    pub fn forget_unused_code(&self) -> u64 {
+        let used = {
+            let mut programs = self.0.programs.lock().unwrap_or_else(PoisonError::into_inner);
+            programs.retain(|_, slot| is_used(slot));
+            programs.keys().copied().collect()
+        };
+        self.0.cache.as_ref().map_or(0, |cache| cache.clear(&used))
+    }
+
+    /// Returns the compiled program for a module. Concurrent callers share one compilation.
+    pub(crate) async fn program(&self, module: &ModuleFile) -> Result<Arc<Program>, ImageError> {
+        let slot = self.slot(&module.digest);
+        let program = slot.get_or_try_init(|| self.build(module)).await?;
+        Ok(program.clone())
+    }
+
+    async fn build(&self, module: &ModuleFile) -> Result<Arc<Program>, ImageError> {
+        let (inner, file) = (self.0.clone(), module.clone());
+        let load = move || Program::load(&inner.wasm, &inner.linkers, inner.cache.as_deref(), &file);
+        if let Some(loaded) = self.blocking(load).await {
+            return loaded;
+        }
+        if let Some(error) = self.known_failure(module) {
+            return Err(error);
+        }
+        // The semaphore is never closed.
+        let permit = Arc::new(self.0.compilers.clone().acquire_owned().await.ok());
+        let file = module.clone();
+        let binary = self.blocking(move || file.read()).await?;
+        #[cfg(feature = "compile")]
+        self.check_imports(module, &binary, &permit).await?;
+        self.0.compiled.fetch_add(1, Ordering::Relaxed);
+        let code = self.compile(module, binary, &permit).await;
+        let code = code.inspect_err(|error| self.remember_failure(module, error))?;
+        let (inner, module) = (self.0.clone(), module.clone());
+        self.blocking(move || {
+            let program = Program::from_code(&inner.wasm, &inner.linkers, inner.cache.as_deref(), &code, &module);
+            drop((code, permit));
+            trim_heap();
+            program
+        })
+        .await
+    }
+
+    /// Fails if a large module has an import that the node lacks, which would otherwise show only after compilation.
+    #[cfg(feature = "compile")]
+    async fn check_imports(&self, module: &ModuleFile, binary: &[u8], permit: &Permit) -> Result<(), ImageError> {
+        let imports = (binary.len() >= CHECK_IMPORTS_FROM).then(|| crate::preflight::imports_only(binary));
+        let Some(imports) = imports.flatten() else { return Ok(()) };
+        // Compiling the whole module reports any other error.
+        let Ok(code) = self.compile(module, imports, permit).await else { return Ok(()) };
+        let (inner, module) = (self.0.clone(), module.clone());
+        self.blocking(move || Program::check_imports(&inner.wasm, &inner.linkers, &code, &module)).await
+    }
+
+    /// Compiles a binary, in a worker process if the engine has a compiler. Errors name `module`.
+    async fn compile(&self, module: &ModuleFile, binary: Vec<u8>, permit: &Permit) -> Result<Vec<u8>, ImageError> {
+        let (file, config, permit) = (module.clone(), self.0.code, permit.clone());
+        let Some(compiler) = &self.0.compiler else {
+            // The thread keeps the permit until compilation ends, even if the caller is cancelled.
+            return self.blocking(move || (compile_here(config, &file, &binary), permit)).await.0;
+        };
+        let mut stop = self.0.cancel_compilation.subscribe();
+        let mut output = tokio::select! {
+            compiled = compiler.compile(&config, module, binary) => compiled?,
+            _ = stop.changed() => return Err(ImageError::Compiler { path: file.path, detail: COMPILE_CANCELLED.into() }),
+        };
+        self.blocking(move || {
+            let mut code = Vec::new();
+            let read = output.rewind().and_then(|()| output.read_to_end(&mut code));
+            read.map(|_| code).map_err(|error| ImageError::compiler(&file, &error))
+        })
+        .await
+    }
+
+    /// Returns the remembered error for a module, if any. A module that exceeded a limit is not retried, and one that
+    /// hit a compiler failure is retried after a delay.
+    fn known_failure(&self, module: &ModuleFile) -> Option<ImageError> {
+        let path = module.path.clone();
+        match self.failures().get(&module.digest)? {
+            Failure::TooCostly(limit) => Some(ImageError::TooCostly { path, most: limit.clone() }),
+            Failure::Compiler(detail, since) if since.elapsed() < RETRY_DELAY => {
+                Some(ImageError::Compiler { path, detail: detail.clone() })
+            }
+            Failure::Compiler(..) => None,
+        }
+    }
+
+    fn remember_failure(&self, module: &ModuleFile, error: &ImageError) {
+        let failure = match error {
+            ImageError::TooCostly { most, .. } => Failure::TooCostly(most.clone()),
+            ImageError::Compiler { detail, .. } => Failure::Compiler(detail.clone(), std::time::Instant::now()),
+            _ => return,
+        };
+        let mut failures = self.failures();
+        if failures.len() >= MAX_IDLE_PROGRAMS {
+            failures.clear();
+        }
+        failures.insert(module.digest, failure);
+    }
+
+    fn failures(&self) -> MutexGuard<'_, HashMap<[u8; 32], Failure>> {
+        self.0.failures.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn slot(&self, digest: &[u8; 32]) -> Slot {
+        let mut programs = self.0.programs.lock().unwrap_or_else(PoisonError::into_inner);
+        if programs.len() > MAX_IDLE_PROGRAMS && !programs.contains_key(digest) {
+            programs.retain(|_, slot| is_used(slot));
+        }
+        programs.entry(*digest).or_default().clone()
+    }
+}
+
+/// Returns whether a container uses the program or a caller is waiting for it.
+fn is_used(slot: &Slot) -> bool {
+    Arc::strong_count(slot) > 1 || slot.get().is_some_and(|program| Arc::strong_count(program) > 1)
+}
+
+/// Compiles a binary in this process.
+#[cfg(feature = "compile")]
+fn compile_here(config: CodeConfig, module: &ModuleFile, binary: &[u8]) -> Result<Vec<u8>, ImageError> {
+    use crate::precompile::{compile_error, precompiled};
+    precompiled(config.to_wasmtime(), crate::Target::here(), binary).map_err(|error| compile_error(module, &error))
+}
+
+#[cfg(not(feature = "compile"))]
+fn compile_here(_: CodeConfig, module: &ModuleFile, _: &[u8]) -> Result<Vec<u8>, ImageError> {
+    Err(ImageError::NoCode { path: module.path.clone() })
+}
+
+/// Returns the memory used for compilation to the OS. Otherwise glibc retains it for the compiling threads (about 100
+/// MB for a large module), which may not compile again for months.
+fn trim_heap() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    // SAFETY: `malloc_trim` takes no pointers and may be called from any thread at any time.
+    unsafe {
+        libc::malloc_trim(0);
+    }
+}

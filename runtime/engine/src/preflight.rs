@@ -1,0 +1,58 @@
+//! Checks of a module's imports and features that do not compile its functions.
+
+use wasm_encoder::{Encode as _, RawSection};
+
+use crate::engine::{EngineConfig, linkers, wasmtime_config};
+use crate::image::{Image, ImageError, ModuleFile, sections};
+use crate::precompile::{compile_error, precompiled};
+use crate::program::Program;
+use crate::split::is_component;
+use crate::{Target, features};
+
+/// Length of the magic number and the version, in bytes.
+const HEADER: usize = 8;
+
+/// Checks that this build supports the features and provides the imports of all modules of an image. It takes a fraction
+/// of the time that compiling them does.
+///
+/// # Errors
+/// Returns the first problem. A module that passes can still be invalid, or lack an entry point.
+pub fn check_support(image: &Image) -> Result<(), ImageError> {
+    image.modules().try_for_each(|module| check_module(module, &module.read()?))
+}
+
+fn check_module(module: &ModuleFile, binary: &[u8]) -> Result<(), ImageError> {
+    let config = wasmtime_config(&EngineConfig::default());
+    let failed = |error| compile_error(module, &error);
+    features::engine_for(config.clone(), binary).map_err(failed)?;
+    let Some(Ok(code)) = imports_only(binary).map(|imports| precompiled(config.clone(), Target::here(), &imports))
+    else {
+        return Ok(());
+    };
+    let engine = wasmtime::Engine::new(&config).map_err(failed)?;
+    Program::check_imports(&engine, &linkers(&engine).map_err(failed)?, &code, module)
+}
+
+/// Returns a module or component with the same imports and no code, or `None` if it imports nothing.
+///
+/// The result links exactly if the original does. It is invalid in the rare case that the type of an import depends on a
+/// nested module or component.
+pub(crate) fn imports_only(binary: &[u8]) -> Option<Vec<u8>> {
+    const MODULE_TYPES: u8 = 1;
+    const MODULE_IMPORTS: u8 = 2;
+    const CORE_TYPES: u8 = 3;
+    const ALIASES: u8 = 6;
+    const TYPES: u8 = 7;
+    const IMPORTS: u8 = 10;
+    let (imports, types): (u8, &[u8]) = match is_component(binary) {
+        true => (IMPORTS, &[CORE_TYPES, ALIASES, TYPES]),
+        false => (MODULE_IMPORTS, &[MODULE_TYPES]),
+    };
+    let (last, _) = sections(binary).enumerate().filter(|(_, (id, _))| *id == imports).last()?;
+    let mut reduced = binary.get(..HEADER)?.to_vec();
+    for (id, data) in sections(binary).take(last + 1).filter(|(id, _)| *id == imports || types.contains(id)) {
+        reduced.push(id);
+        RawSection { id, data }.encode(&mut reduced);
+    }
+    Some(reduced)
+}
