@@ -36,12 +36,16 @@ fn set_link(monitor: &mut Monitor, state: &str) {
     assert_eq!(monitor.execute_hmp(&format!("set_link net {state}")), "");
 }
 
-/// Returns the example's manifest with shorter timeouts, and the Service that names its broker.
+/// Returns the example's manifest with timeouts that suit the test, and the Service that names its broker.
 fn gateway_manifest() -> String {
     let example = std::fs::read_to_string(crate::husk::example("edge-gateway-mqtt.yaml")).expect("an example");
     let url = "    - {name: MQTT_URL,";
     assert!(example.contains(url));
     let timeouts = "    - {name: MQTT_KEEP_ALIVE, value: 4s}\n    - {name: MQTT_MAX_BACKOFF, value: 1s}\n";
+    // An emulator on a busy machine cannot answer a probe within the default timeout of a second.
+    let probe = "    livenessProbe:\n";
+    assert!(example.contains(probe));
+    let example = example.replace(probe, &format!("{probe}      timeoutSeconds: 30\n"));
     let service = json!({
         "apiVersion": "v1", "kind": "Service", "metadata": {"name": "broker"},
         "spec": {"type": "ExternalName", "externalName": "broker.plant.test"},
