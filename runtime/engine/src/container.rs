@@ -34,7 +34,7 @@ use crate::termination_message::TerminationMessageFile;
 use crate::toolbox::ToolboxSource;
 use crate::vfs::Namespace;
 use crate::wasi;
-use crate::working_dir::{self, Support};
+use crate::working_dir::Support;
 
 /// Maximum number of stdin chunks queued for the guest.
 const STDIN_CHUNKS: usize = 4;
@@ -360,7 +360,7 @@ impl Container {
     /// Returns a warning if the container has a working directory that its program cannot fully use.
     pub fn working_dir_warning(&self) -> Option<String> {
         let directory = self.0.context.config.working_dir.as_deref().filter(|dir| !dir.trim_matches('/').is_empty())?;
-        (self.0.support.for_directory(Some(directory)) == Support::Missing).then(|| working_dir::warning(directory))
+        self.0.support.warning(directory)
     }
 
     /// Sets the source of the well-known commands, such as `sh` and `cat`, that an [exec](Self::exec) runs if the image
@@ -528,7 +528,10 @@ impl Drop for ExitGuard {
 fn apply_defaults(config: &mut ContainerConfig) {
     let image = config.image.clone();
     let working_dir = config.working_dir.take().or_else(|| image.working_dir().map(String::from));
-    config.working_dir = working_dir.map(|dir| if dir.starts_with('/') { dir } else { format!("/{dir}") });
+    config.working_dir = working_dir.map(|dir| match dir.starts_with('/') && !dir.contains("..") {
+        true => dir,
+        false => format!("/{}", root::relative_path(&dir).display()),
+    });
     let mut add = |name: &str, value: &str| {
         if !config.env.iter().any(|(existing, _)| existing == name) {
             config.env.push((name.to_string(), value.to_string()));

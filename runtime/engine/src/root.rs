@@ -91,10 +91,16 @@ fn boot_id() -> String {
 pub(crate) fn add(config: &mut ContainerConfig, dir: &Path) -> Result<Vec<Scratch>, RootError> {
     let has_root = find_mount("/", &config.mounts).is_some();
     let image = config.image.root().filter(|_| !has_root).map(Path::to_path_buf);
-    for n in 0..config.mounts.len() {
+    // An outer mount moves first, so that the mounts below it follow the same symlink.
+    let mut order = Vec::from_iter(0..config.mounts.len());
+    order.sort_by_key(|n| relative_path(&config.mounts[*n].guest));
+    for n in order {
         if let Some(target) = image.as_ref().and_then(|image| target_in_image(image, &config.mounts[n].guest, config)) {
             config.mounts[n].guest = target;
         }
+    }
+    if let Some(target) = image.as_ref().and_then(|image| target_in_image(image, config.last_words.as_ref()?, config)) {
+        config.last_words = Some(target);
     }
     let root = (!has_root).then(|| add_root(config, dir)).transpose();
     let scratch_dirs = Vec::from_iter(root.map_err(|source| RootError::Root { dir: dir.to_path_buf(), source })?);
@@ -120,7 +126,9 @@ fn target_in_image(image: &Path, path: &str, config: &ContainerConfig) -> Option
 
 fn add_root(config: &mut ContainerConfig, dir: &Path) -> io::Result<Scratch> {
     let root = Scratch::new("container-", dir)?;
-    fs::create_dir(root.path().join("tmp"))?;
+    // A directory in this layer would hide a symlink of the image.
+    let tmp = config.image.root().and_then(|image| follow_symlinks(image, Path::new("/tmp")));
+    create_dir_all_nofollow(root.path(), &relative_path(tmp.as_deref().and_then(Path::to_str).unwrap_or("/tmp")))?;
     if !config.read_only_root {
         // On a full disk the container waits and reports the cause, instead of failing at its first write.
         io::Write::write_all(&mut tempfile::tempfile_in(root.path())?, &[0])?;
@@ -192,9 +200,17 @@ fn chown_tree(path: &Path, owner: &Owner) -> Result<(), RootError> {
     lchown(path, Some(owner.user), Some(owner.group)).map_err(failed)
 }
 
-/// Converts a path to a relative one by dropping the root and all `.` and `..` components.
+/// Converts a path to one that is relative to the root, and resolves `.` and `..` without regard to symlinks.
 pub(crate) fn relative_path(path: &str) -> PathBuf {
-    Path::new(path).components().filter(|part| matches!(part, Component::Normal(_))).collect()
+    let mut relative = PathBuf::new();
+    for part in Path::new(path).components() {
+        match part {
+            Component::Normal(name) => relative.push(name),
+            Component::ParentDir => drop(relative.pop()),
+            _ => {}
+        }
+    }
+    relative
 }
 
 #[cfg(test)]

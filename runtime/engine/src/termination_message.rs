@@ -3,7 +3,7 @@
 //! The kubelet bind-mounts this file over whatever is at its path. Husk places it in the first of these that applies:
 //!
 //! * the container's own root directory, if the path is in it;
-//! * a new directory mounted over the file's parent in a volume, if the parent is empty or missing;
+//! * a scratch file that is mounted into a volume, if its directory there is empty or missing;
 //! * the volume that contains the path.
 //!
 //! If the path is in an unwritable volume and its directory has other files, the container has no termination message
@@ -20,7 +20,7 @@ use rustix::io::Errno;
 use crate::container::ContainerConfig;
 use crate::mount::Mount;
 use crate::remove::Scratch;
-use crate::root::{RootError, create_dir_all_nofollow, find_mount, open_dir_nofollow, relative_path};
+use crate::root::{RootError, create_dir_all_nofollow, find_mount, open_dir_nofollow};
 
 /// Maximum number of bytes read, from the end of the file.
 const MAX_BYTES: u64 = husk_core::termination_message::MAX_FILE_BYTES as u64;
@@ -79,8 +79,6 @@ impl TerminationMessageFile {
         } else if !dir.as_os_str().is_empty() && is_empty_or_missing(&mount.host, &dir) {
             let new_dir = Scratch::new("last-words-", scratch).map_err(failed)?;
             let host = new_dir.path().to_path_buf();
-            let guest = Path::new("/").join(relative_path(&path)).parent().map(|dir| dir.display().to_string());
-            config.mounts.push(Mount::new(&host, guest.unwrap_or_default(), false));
             scratch_dirs.push(new_dir);
             (Self { host, dir: PathBuf::new(), name, owner, initial_version: None }, false)
         } else if !mount.read_only {
@@ -94,8 +92,8 @@ impl TerminationMessageFile {
         }
         match file.clear() {
             Ok(()) => {
-                if is_in_scratch && is_read_only {
-                    config.mounts.push(Mount::new(file.host.join(&rest), &path, false));
+                if is_read_only || !is_in_scratch {
+                    config.mounts.push(Mount::new(file.host.join(&file.dir).join(&file.name), &path, false));
                 }
                 Ok(Some(file))
             }
@@ -162,7 +160,7 @@ impl TerminationMessageFile {
     }
 }
 
-/// Returns whether a directory is empty or missing, so that a mount over it hides nothing.
+/// Returns whether a directory is empty or missing.
 fn is_empty_or_missing(base: &Path, dir: &Path) -> bool {
     match fs::read_dir(base.join(dir)) {
         Ok(mut entries) => entries.next().is_none(),

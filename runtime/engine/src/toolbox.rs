@@ -1,8 +1,9 @@
 //! Selection of the program for an exec. A well-known command or a shell script that the image cannot run goes to the
 //! toolbox, in the context of the container.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
 
@@ -10,6 +11,7 @@ use crate::container::StartError;
 use crate::context::ExecContext;
 use crate::image::Image;
 use crate::program::Program;
+use crate::working_dir::Support;
 
 /// Commands that a node without a toolbox rejects. Passed to the entry module, they would start the application again.
 const ESSENTIAL: [&str; 12] =
@@ -26,7 +28,7 @@ impl ExecContext {
     /// Returns the program and the `argv` for an exec of a command that is not empty.
     pub(crate) async fn exec_program(&self, command: &[String]) -> Result<(Arc<Program>, Vec<String>), StartError> {
         let (image, search) = (&self.config.image, self.search());
-        let argv = [&self.interpreter(&command[0]).await, command].concat();
+        let argv = [&self.expand_script(&command[0]).await, &command[1..]].concat();
         let name = &argv[0];
         if let Some(module) = image.own_program(name, search) {
             return Ok((self.engine.program(module).await?, argv));
@@ -35,21 +37,18 @@ impl ExecContext {
             Some(source) => source.toolbox().await,
             None => None,
         };
-        if let Some(module) = toolbox.as_ref().and_then(|toolbox| toolbox.declared_program(name)) {
-            let program = self.engine.program(module).await.map_err(|error| StartError {
-                reason: "ExecError",
-                message: format!(
-                    "exec: the image has no program `{name}`, and the image `toolbox` cannot run: {error}"
-                ),
-            })?;
-            return Ok((program, argv));
-        }
         let is_essential = name.rsplit('/').next().is_some_and(|name| ESSENTIAL.contains(&name));
-        if is_essential && toolbox.is_none() && self.toolbox.get().is_some() {
-            let message = format!(
-                "exec: the image has no program `{name}`, and this node has no image `toolbox`; import a bundle that includes it"
-            );
-            return Err(StartError { reason: "ExecError", message });
+        let obstacle = match toolbox.as_ref().and_then(|toolbox| toolbox.declared_program(name)) {
+            Some(module) => match self.engine.program(module).await {
+                Ok(program) => return Ok((program, argv)),
+                Err(error) => Some(format!("the image `toolbox` cannot run: {error}")),
+            },
+            None => (is_essential && toolbox.is_none() && self.toolbox.get().is_some())
+                .then(|| "this node has no image `toolbox`; import a bundle that includes it".to_owned()),
+        };
+        if let Some(obstacle) = obstacle {
+            let message = format!("exec: the image has no program `{name}`, and {obstacle}");
+            return self.released_program(command, &message).await.ok_or(StartError { reason: "ExecError", message });
         }
         if argv.len() > command.len() {
             let message = format!("exec: {}: the image has no interpreter `{name}`; use a shell script", command[0]);
@@ -59,19 +58,44 @@ impl ExecContext {
         Ok((self.engine.program(module).await?, argv))
     }
 
-    /// Returns the words that precede a script on its command line, or none if `name` is not the path of a script.
-    async fn interpreter(&self, name: &str) -> Vec<String> {
-        // A shell also reports that the script is missing.
-        let default = Vec::from_iter(name.ends_with(".sh").then(|| "sh".to_owned()));
-        let Some(dirs) = name.contains('/').then(|| self.namespace.open_directories()).flatten() else {
-            return default;
+    /// Returns the program that release 1 ran for a command, if the image is from that release. Its bundles have no
+    /// toolbox, and its probes may rely on the entry module to implement a well-known command.
+    async fn released_program(&self, command: &[String], message: &str) -> Option<(Arc<Program>, Vec<String>)> {
+        /// The modules for which the warning has been logged. A probe would repeat it every few seconds.
+        static WARNED: Mutex<BTreeSet<[u8; 32]>> = Mutex::new(BTreeSet::new());
+        let (module, argv) = self.module(command, &[]).ok()?;
+        let program = self.engine.program(module).await.ok()?;
+        if !matches!(program.working_dir, Support::Released(_)) && !self.config.image.is_named_toolbox() {
+            return None;
+        }
+        if WARNED.lock().unwrap_or_else(PoisonError::into_inner).insert(module.digest) {
+            tracing::warn!(
+                "{message}; running module `{}` instead, as release 1 did; rebuild its bundle to use the toolbox",
+                module.name
+            );
+        }
+        Some((program, argv))
+    }
+
+    /// Returns the words that start the program `name`: the interpreter and the path of a script, or else the name.
+    async fn expand_script(&self, name: &str) -> Vec<String> {
+        let (namespace, paths) = (self.namespace.clone(), self.search().candidates(name));
+        let found = match namespace.open_directories() {
+            Some(dirs) => {
+                let read = move || namespace.first_line(paths, dirs);
+                self.with_credentials(async { wasmtime_wasi::runtime::spawn_blocking(read).await }).await
+            }
+            None => None,
         };
-        let (namespace, path) = (self.namespace.clone(), self.search().absolute(name));
-        let read = async { wasmtime_wasi::runtime::spawn_blocking(move || namespace.first_line(&path, dirs)).await };
-        let line = self.with_credentials(read).await.unwrap_or_default();
+        let (path, line) = found.unwrap_or_else(|| (name.into(), String::new()));
         let words = line.strip_prefix("#!").unwrap_or_default().split_whitespace();
-        let words: Vec<String> =
+        let mut words: Vec<String> =
             words.skip_while(|word| word.ends_with("/env") || *word == "-S").map(String::from).collect();
-        if words.is_empty() { default } else { words }
+        if words.is_empty() && name.ends_with(".sh") {
+            // A shell also reports that the script is missing.
+            words.push("sh".into());
+        }
+        words.push(if words.is_empty() || name.contains('/') { name.into() } else { path.display().to_string() });
+        words
     }
 }

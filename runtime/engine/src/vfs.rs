@@ -9,6 +9,9 @@
 //! both cases wasmtime-wasi performs the operation, and confines it to the directory that it receives.
 
 mod components;
+mod copy_up;
+mod guessed;
+mod host_mount;
 mod listing;
 mod modules;
 mod namespace;
@@ -34,7 +37,8 @@ pub(crate) use self::namespace::Namespace;
 use self::streams::Stream;
 pub(crate) use self::streams::Streams;
 use self::walk::{Origin, Route, View};
-use crate::working_dir::Support;
+use crate::mount::Mount;
+use crate::working_dir::{Lookup, Support};
 
 /// Number of the first preopened directory in preview 1.
 const FIRST_PREOPEN: u32 = 3;
@@ -105,6 +109,12 @@ fn route(namespace: &Namespace, index: usize, support: Support) -> Option<Route>
     };
     match support {
         Support::FirstPreopen if index == 0 => Some(unconfined(working_dir, Origin::WorkingDir)),
+        Support::Released(Lookup::FirstPreopen) if index == 0 => {
+            // In release 1, descriptor 3 was the first volume. Only a working directory in a volume replaces it.
+            let volume = namespace.directories.get(1).filter(|(_, mount)| mount.guest != Mount::SERVICE_ACCOUNT_DIR);
+            let volume = volume.filter(|_| namespace.innermost_directory(working_dir).1 == 0);
+            Some(unconfined(volume.map_or(working_dir, |(path, _)| path), Origin::WorkingDir))
+        }
         Support::Missing if index == 0 => Some(unconfined(path, Origin::RootOrWorkingDir)),
         // A relative path may leave the volume that contains the working directory. WASI confines all others.
         _ if working_dir.starts_with(path) => Some(unconfined(path, Origin::Directory)),

@@ -21,6 +21,8 @@ use wasmtime::component::types::ComponentItem;
 const PATCHED: &str = "husk-reads-working-directory";
 /// Name of the export that marks a module that Go has built.
 const USES_PWD: &str = "husk-uses-pwd";
+/// Name of the export that marks any other module or component. The code of release 1 has no marker.
+const UNPATCHED: &str = "husk-unpatched";
 /// Length of the name of the extra preopen, by which the patch recognizes it.
 const NAME_LENGTH: usize = 1024;
 
@@ -37,31 +39,68 @@ pub(crate) enum Support {
     FirstPreopen,
     /// The program resolves relative paths against `/`.
     Missing,
+    /// Release 1 has compiled the program. Its paths keep the meaning that they had in that release.
+    Released(Lookup),
+}
+
+/// The way in which a program finds the preopened directory for a path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Lookup {
+    /// The program uses no paths.
+    Unused,
+    /// The program uses descriptor 3 without reading its name.
+    FirstPreopen,
+    /// The program compares the path with the names of the preopens.
+    ByName,
 }
 
 impl Support {
     pub(crate) fn from_module(module: &Module) -> Self {
         let imports = |prefix: &str| module.imports().any(|import| import.name().starts_with(prefix));
-        match () {
-            () if module.get_export(PATCHED).is_some() => Self::Patched,
-            () if module.get_export(USES_PWD).is_some() => Self::Pwd,
-            () if !imports("path_") && !imports("fd_readdir") => Self::Unneeded,
-            () if !imports("fd_prestat_dir_name") => Self::FirstPreopen,
-            () => Self::Missing,
-        }
+        let lookup = match () {
+            () if !imports("path_") && !imports("fd_readdir") => Lookup::Unused,
+            () if !imports("fd_prestat_dir_name") => Lookup::FirstPreopen,
+            () => Lookup::ByName,
+        };
+        Self::from_marker(|name| module.get_export(name).is_some(), lookup)
     }
 
     pub(crate) fn from_component(component: &Component, engine: &wasmtime::Engine) -> Self {
-        if component.get_export_index(None, PATCHED).is_some() {
-            return Self::Patched;
-        }
         let uses_paths = component.component_type().imports(engine).any(|(name, import)| match import.ty {
             ComponentItem::ComponentInstance(instance) if name.starts_with("wasi:filesystem/types") => {
                 instance.exports(engine).any(|(function, _)| function.ends_with("-at"))
             }
             _ => false,
         });
-        if uses_paths { Self::Missing } else { Self::Unneeded }
+        let lookup = if uses_paths { Lookup::ByName } else { Lookup::Unused };
+        Self::from_marker(|name| component.get_export_index(None, name).is_some(), lookup)
+    }
+
+    fn from_marker(exports: impl Fn(&str) -> bool, lookup: Lookup) -> Self {
+        match lookup {
+            _ if exports(PATCHED) => Self::Patched,
+            _ if exports(USES_PWD) => Self::Pwd,
+            _ if !exports(UNPATCHED) => Self::Released(lookup),
+            Lookup::Unused => Self::Unneeded,
+            Lookup::FirstPreopen => Self::FirstPreopen,
+            Lookup::ByName => Self::Missing,
+        }
+    }
+
+    /// Returns a warning if a program with this support cannot fully use its working directory.
+    pub(crate) fn warning(self, directory: &str) -> Option<String> {
+        match self.for_directory(Some(directory)) {
+            Self::Missing => Some(format!(
+                "workingDir {directory}: this program resolves relative paths against /, so only paths whose first \
+                 name does not exist in / go to the working directory, where they cannot remove older files; use \
+                 absolute paths, or rebuild the program without wasm-opt"
+            )),
+            Self::Released(Lookup::ByName) => Some(format!(
+                "workingDir {directory}: release 1 of husk compiled this program, so its relative paths may start at \
+                 /; use absolute paths, or rebuild the bundle with this version of husk"
+            )),
+            _ => None,
+        }
     }
 
     /// Returns the support for a particular directory, which may be too long for the patch.
@@ -76,13 +115,4 @@ pub(crate) fn preopen_name(relative: &Path) -> String {
     let path = format!("/{}", relative.display());
     let padding = "/".repeat(NAME_LENGTH.saturating_sub(path.len()));
     path + &padding
-}
-
-/// Returns the warning for a program whose support is [`Support::Missing`].
-pub(crate) fn warning(directory: &str) -> String {
-    format!(
-        "workingDir {directory}: this program resolves relative paths against /, so only paths whose first name does \
-         not exist in / go to the working directory; use absolute paths, or rebuild the program without wasm-opt and \
-         any bundle with this version of husk"
-    )
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::Read as _;
 use std::path::{Component, Path, PathBuf};
 
 use super::{DEFAULT_PATH, Image, ModuleFile};
@@ -31,6 +32,14 @@ impl<'a> Search<'a> {
     /// Returns the absolute form of a path.
     pub(crate) fn absolute(self, path: &str) -> PathBuf {
         Path::new("/").join(self.working_dir).join(path)
+    }
+
+    /// Returns the paths at which `execvp` searches for a program.
+    pub(crate) fn candidates(self, name: &str) -> Vec<PathBuf> {
+        match name.contains('/') {
+            true => vec![self.absolute(name)],
+            false => self.path.split(':').map(|dir| self.absolute(dir).join(name)).collect(),
+        }
     }
 
     /// Looks up a module of a directory image: along `PATH` if the name has no slash, then in the working directory,
@@ -89,10 +98,30 @@ impl Image {
         !self.0.entry.module.commands.is_empty()
     }
 
-    /// Returns whether an exec of the program `name` in a container of this image would run in `toolbox`.
+    /// Returns whether an exec of the program `name` in a container of this image may run in `toolbox`. A path that
+    /// names no module may be a shell script in a volume.
     pub fn needs_toolbox(&self, name: &str, toolbox: &Image) -> bool {
-        let name = if name.ends_with(".sh") { "sh" } else { name };
-        self.own_program(name, self.search()).is_none() && toolbox.declared_program(name).is_some()
+        let lacks = |name| self.own_program(name, self.search()).is_none();
+        let needs = |name| lacks(name) && toolbox.declared_program(name).is_some();
+        let may_be_script = name.contains('/') || name.ends_with(".sh") || self.has_script(name);
+        needs(name) || (lacks(name) && may_be_script && needs("sh"))
+    }
+
+    /// Returns whether a file of the image that starts with `#!` is found under this name.
+    fn has_script(&self, name: &str) -> bool {
+        let is_script = |path: &PathBuf| {
+            let root = self.root()?;
+            let file = root.join(follow_symlinks(root, path)?.strip_prefix("/").ok()?);
+            let mut start = [0; 2];
+            fs::File::open(Some(file).filter(|file| file.is_file())?).ok()?.read_exact(&mut start).ok()?;
+            Some(start == *b"#!")
+        };
+        self.search().candidates(name).iter().find_map(is_script) == Some(true)
+    }
+
+    /// Returns whether the entry module has the name of a toolbox. That of release 1 declares no commands.
+    pub(crate) fn is_named_toolbox(&self) -> bool {
+        self.entry_name().split('.').next().is_some_and(|name| TOOLBOX_NAMES.contains(&name))
     }
 
     /// Returns the module and `argv` for a container's `command` and `args`, which are combined with `Entrypoint` and
@@ -128,10 +157,11 @@ impl Image {
 
     /// Returns the module of this image that implements the program `name`, if there is certainly one.
     pub(crate) fn own_program(&self, name: &str, search: Search<'_>) -> Option<&ModuleFile> {
-        let entry = &self.0.entry.module;
-        // A toolbox of release 1 declares no commands.
-        let is_toolbox = TOOLBOX_NAMES.iter().any(|toolbox| entry.name.starts_with(toolbox));
-        self.find(name, search).or_else(|| self.declared_program(name)).or(is_toolbox.then_some(entry))
+        // A single-file image has no directories, so `/usr/bin/test` is not its module `test`.
+        let is_system_path = self.0.root.is_none()
+            && name.rsplit_once('/').is_some_and(|(dir, file)| COMMAND_DIRS.contains(&dir) && !file.ends_with(".wasm"))
+            && self.0.entry.command.first().is_none_or(|entrypoint| entrypoint != name);
+        self.find(name, search).filter(|_| !is_system_path).or_else(|| self.declared_program(name))
     }
 
     /// Returns the module that declares the well-known command `name`.

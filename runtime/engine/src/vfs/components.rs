@@ -6,7 +6,7 @@ use wasmtime_wasi::cli::WasiCliView as _;
 use wasmtime_wasi::filesystem::{Descriptor, Dir, WasiFilesystemView as _};
 use wasmtime_wasi::p2::bindings::cli::stdin::Host as _;
 use wasmtime_wasi::p2::bindings::filesystem::types::{
-    DescriptorFlags, DirectoryEntry, DirectoryEntryStream, ErrorCode, HostDescriptor as _,
+    DescriptorFlags, DescriptorType, DirectoryEntry, DirectoryEntryStream, ErrorCode, HostDescriptor as _,
     HostDirectoryEntryStream as _, NewTimestamp, OpenFlags, PathFlags,
 };
 use wasmtime_wasi::p2::{DynOutputStream, FsError, FsResult};
@@ -80,6 +80,14 @@ fn add_changes(types: &mut LinkerInstance<'_, Guest>) -> wasmtime::Result<()> {
                                     written: NewTimestamp| {
         let at = At { lookup, ..at(guest, &dir, path)? };
         operations::set_times(guest, at, read, written).await
+    });
+    method!(types, "set-times", |guest, fd: Fd, read: NewTimestamp, written: NewTimestamp| {
+        let mut filesystem = guest.wasi.filesystem();
+        match filesystem.get_type(Resource::new_borrow(fd.rep())).await? {
+            // The times of a device belong to the host.
+            DescriptorType::CharacterDevice => Ok(()),
+            _ => filesystem.set_times(fd, read, written).await,
+        }
     });
     method!(types, "create-directory-at", |guest, dir: Fd, path: String| {
         let at = at(guest, &dir, path)?;

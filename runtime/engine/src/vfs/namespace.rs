@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rustix::fs::{Mode, OFlags};
 
+use super::guessed::Written;
 use super::streams::Stream;
 use crate::container::ContainerConfig;
 use crate::mount::Mount;
@@ -59,11 +60,11 @@ pub(crate) struct Namespace {
     /// The files of the image, which are the lower layer of a private root.
     pub(super) image: Option<Arc<File>>,
     pub(super) working_dir: PathBuf,
-    /// The paths of the image that the container has removed. They need no whiteouts on disk, because the root does
-    /// not outlive the agent.
+    /// The paths of the image that the container has removed or copied. They need no whiteouts on disk, because the
+    /// root does not outlive the agent.
     hidden: Mutex<BTreeSet<PathBuf>>,
-    /// Serializes copying files out of the image.
-    pub(super) copying: Mutex<()>,
+    /// The files that the container has written through guessed paths.
+    pub(super) written: Written,
 }
 
 impl Namespace {
@@ -99,7 +100,7 @@ impl Namespace {
             image: image.transpose()?,
             working_dir: relative_path(config.working_dir.as_deref().unwrap_or_default()),
             hidden: Mutex::default(),
-            copying: Mutex::default(),
+            written: Written::default(),
         })
     }
 

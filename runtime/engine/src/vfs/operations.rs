@@ -4,26 +4,30 @@ use std::fs::OpenOptions;
 use std::io;
 use std::os::fd::AsRawFd as _;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use rustix::io::Errno;
 use wasmtime::component::{Resource, ResourceTable};
 use wasmtime_wasi::filesystem::{Descriptor, Dir, File, WasiFilesystemCtx, WasiFilesystemCtxView};
 use wasmtime_wasi::p2::bindings::filesystem::types::{
-    DescriptorFlags, DescriptorStat, ErrorCode, HostDescriptor as _, MetadataHashValue, NewTimestamp, OpenFlags,
-    PathFlags,
+    DescriptorFlags, DescriptorStat, DescriptorType, ErrorCode, HostDescriptor as _, MetadataHashValue, NewTimestamp,
+    OpenFlags, PathFlags,
 };
 use wasmtime_wasi::p2::{FsError, FsResult};
 use wasmtime_wasi::runtime::spawn_blocking;
 use wasmtime_wasi::{FsPerms, OpenMode};
 
+use super::host_mount;
 use super::namespace::Leaf;
 use super::overlay::{Intent, Target};
 use super::streams::Stream;
-use super::walk::Route;
 use crate::guest::Guest;
 use crate::quota::{self, Quota};
 
 const MODIFY: Intent = Intent::Write { create: false, truncate: false };
+/// The flags of `open` that wasmtime-wasi rejects.
+const SYNC_FLAGS: [DescriptorFlags; 3] =
+    [DescriptorFlags::FILE_INTEGRITY_SYNC, DescriptorFlags::DATA_INTEGRITY_SYNC, DescriptorFlags::REQUESTED_WRITE_SYNC];
 
 /// A path as the guest specifies it.
 pub(super) struct At {
@@ -72,16 +76,23 @@ pub(super) async fn resolve(guest: &mut Guest, at: At, intent: Intent) -> FsResu
     let At { dir, path, lookup } = at;
     if let Some(route) = guest.files.route(&dir) {
         let (view, follow) = (guest.files.view.clone(), lookup.contains(PathFlags::SYMLINK_FOLLOW));
-        return spawn_blocking(move || view.prepare(&route, &path, follow, intent)).await.map_err(to_error);
+        let alive = Arc::new(());
+        let caller = Arc::downgrade(&alive);
+        return spawn_blocking(move || view.prepare(&route, &path, follow, intent, &caller)).await.map_err(to_error);
     }
     if intent == Intent::Read || !dir.perms.write_not_permitted() {
-        return Ok(Target::At { dir, path, routed: None });
+        return Ok(Target::At { dir, path, is_resolved: false, routed: None });
     }
     match (call!(Descriptor::Dir(dir), stat_at(lookup, path)), intent) {
         (Ok(_), Intent::Create) => Err(ErrorCode::Exist.into()),
         (Err(error), Intent::Write { create: false, .. } | Intent::RemoveFile | Intent::RemoveDirectory) => Err(error),
         _ => Err(ErrorCode::ReadOnly.into()),
     }
+}
+
+/// Returns the flags with which the host looks up a target.
+fn remaining(lookup: PathFlags, is_resolved: bool) -> PathFlags {
+    if is_resolved { PathFlags::empty() } else { lookup }
 }
 
 /// Resolves a path for an operation that changes a directory entry.
@@ -98,6 +109,10 @@ pub(super) async fn open(
     how: OpenFlags,
     flags: DescriptorFlags,
 ) -> FsResult<Descriptor> {
+    // This must fail before a file of the image is replaced with an empty one.
+    if SYNC_FLAGS.into_iter().any(|flag| flags.contains(flag)) {
+        return Err(ErrorCode::Unsupported.into());
+    }
     let (create, truncate) = (how.contains(OpenFlags::CREATE), how.contains(OpenFlags::TRUNCATE));
     let intent = match create && how.contains(OpenFlags::EXCLUSIVE) {
         _ if how.contains(OpenFlags::DIRECTORY) && (create || truncate) => return Err(ErrorCode::Invalid.into()),
@@ -110,7 +125,8 @@ pub(super) async fn open(
     }
     let lookup = at.lookup;
     let opened = match resolve(guest, at, intent).await? {
-        Target::At { dir, path, routed } => {
+        Target::At { dir, path, is_resolved, routed } => {
+            let lookup = remaining(lookup, is_resolved);
             if create {
                 charge_entry(guest, &dir, lookup, &path).await?;
             }
@@ -118,8 +134,8 @@ pub(super) async fn open(
             let dir = host.add(dir)?;
             let handle = host.view().open_at(dir, lookup, path, how, flags).await?;
             let opened = host.table.delete(handle)?;
-            if let (Descriptor::Dir(dir), Some(path)) = (&opened, routed) {
-                guest.files.add_route(dir, Route::confined(path));
+            if let (Descriptor::Dir(dir), Some(route)) = (&opened, routed) {
+                guest.files.add_route(dir, route);
             }
             opened
         }
@@ -167,7 +183,9 @@ fn describe(guest: &mut Guest, leaf: &Leaf) -> FsResult<Descriptor> {
 
 pub(super) async fn stat(guest: &mut Guest, target: &Target, lookup: PathFlags) -> FsResult<DescriptorStat> {
     match target {
-        Target::At { dir, path, .. } => call!(Descriptor::Dir(dir.clone()), stat_at(lookup, path.clone())),
+        Target::At { dir, path, is_resolved, .. } => {
+            call!(Descriptor::Dir(dir.clone()), stat_at(remaining(lookup, *is_resolved), path.clone()))
+        }
         Target::Leaf(leaf) => call!(describe(guest, leaf)?, stat()),
         Target::Removed => Err(ErrorCode::NoEntry.into()),
     }
@@ -176,7 +194,9 @@ pub(super) async fn stat(guest: &mut Guest, target: &Target, lookup: PathFlags) 
 /// Returns the hash from which C libraries take the inode number.
 pub(super) async fn hash(guest: &mut Guest, target: &Target, lookup: PathFlags) -> FsResult<MetadataHashValue> {
     match target {
-        Target::At { dir, path, .. } => call!(Descriptor::Dir(dir.clone()), metadata_hash_at(lookup, path.clone())),
+        Target::At { dir, path, is_resolved, .. } => {
+            call!(Descriptor::Dir(dir.clone()), metadata_hash_at(remaining(lookup, *is_resolved), path.clone()))
+        }
         Target::Leaf(leaf) => call!(describe(guest, leaf)?, metadata_hash()),
         Target::Removed => Err(ErrorCode::NoEntry.into()),
     }
@@ -190,7 +210,9 @@ pub(super) async fn set_times(
 ) -> FsResult<()> {
     let lookup = at.lookup;
     match resolve(guest, at, MODIFY).await? {
-        Target::At { dir, path, .. } => call!(Descriptor::Dir(dir), set_times_at(lookup, path, accessed, modified)),
+        Target::At { dir, path, is_resolved, .. } => {
+            call!(Descriptor::Dir(dir), set_times_at(remaining(lookup, is_resolved), path, accessed, modified))
+        }
         Target::Leaf(leaf @ Leaf::File { .. }) => {
             call!(open_leaf(guest, leaf, Intent::Read, true).await?, set_times(accessed, modified))
         }
@@ -204,6 +226,11 @@ pub(super) async fn read_link(guest: &mut Guest, at: At) -> FsResult<String> {
         return super::statfs::describe(guest, index).await;
     }
     match resolve(guest, at, Intent::Read).await? {
+        // wasmtime-wasi refuses to return an absolute target, but the walk follows one within the container.
+        Target::At { dir, path, is_resolved: true, .. } => {
+            let target = spawn_blocking(move || rustix::fs::readlinkat(&dir.dir, path, Vec::new())).await;
+            target.map_err(to_error)?.into_string().map_err(|_| ErrorCode::IllegalByteSequence.into())
+        }
         Target::At { dir, path, .. } => call!(Descriptor::Dir(dir), readlink_at(path)),
         Target::Leaf(_) | Target::Removed => Err(ErrorCode::Invalid.into()),
     }
@@ -238,18 +265,23 @@ pub(super) async fn link(guest: &mut Guest, from: At, to: At) -> FsResult<()> {
     charge_entry(guest, &to, PathFlags::empty(), &new).await?;
     let _layout = quota::lock_for_move(guest.quotas.find(&to.dir)).await;
     let mut host = Host::default();
-    let (from, to) = (host.add(from)?, host.add(to)?);
-    host.view().link_at(from, lookup, old, to, new).await
+    let handles = (host.add(from.clone())?, host.add(to.clone())?);
+    let linked = host.view().link_at(handles.0, lookup, old.clone(), handles.1, new.clone()).await;
+    host_mount::correct_error(linked, [(from, old), (to, new)]).await
 }
 
 pub(super) async fn rename(guest: &mut Guest, from: At, to: At) -> FsResult<()> {
     let (from, old) = resolve_entry(guest, from, Intent::RenameFrom).await?;
-    let (to, new) = resolve_entry(guest, to, Intent::RenameTo).await?;
+    let is_directory = guest.files.route(&to.dir).is_some()
+        && call!(Descriptor::Dir(from.clone()), stat_at(PathFlags::empty(), old.clone()))?.type_
+            == DescriptorType::Directory;
+    let (to, new) = resolve_entry(guest, to, Intent::RenameTo { is_directory }).await?;
     check_same_quota(guest, &from, &to)?;
     let _layout = quota::lock_for_move(guest.quotas.find(&to.dir)).await;
     let mut host = Host::default();
-    let (from, to) = (host.add(from)?, host.add(to)?);
-    host.view().rename_at(from, old, to, new).await
+    let handles = (host.add(from.clone())?, host.add(to.clone())?);
+    let renamed = host.view().rename_at(handles.0, old.clone(), handles.1, new.clone()).await;
+    host_mount::correct_error(renamed, [(from, old), (to, new)]).await
 }
 
 fn check_same_quota(guest: &Guest, from: &Dir, to: &Dir) -> FsResult<()> {

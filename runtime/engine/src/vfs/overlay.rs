@@ -2,20 +2,17 @@
 //! own layer before it is changed, and a directory of the image cannot be renamed.
 
 use std::fs::File;
-use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
-use rustix::fs::{AtFlags, FileType, Mode, OFlags};
+use rustix::fs::{FileType, Mode};
 use rustix::io::{Errno, Result};
 use wasmtime_wasi::FsPerms;
 use wasmtime_wasi::filesystem::Dir;
 
+use super::copy_up::Caller;
 use super::namespace::Leaf;
 use super::walk::{Directory, Entry, Found, Origin, Route, View, open_child};
-
-/// Name of a copy until it is complete.
-const PARTIAL_COPY: &str = ".husk-partial-copy";
 
 /// The use that an operation makes of a path.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -31,16 +28,30 @@ pub(super) enum Intent {
     RemoveFile,
     RemoveDirectory,
     RenameFrom,
-    RenameTo,
+    /// Receives an entry, which may be a directory.
+    RenameTo {
+        is_directory: bool,
+    },
+}
+
+impl Intent {
+    /// Returns whether the operation applies to a file or directory, and not to its name.
+    fn uses_object(self) -> bool {
+        matches!(self, Self::Read | Self::Write { .. })
+    }
 }
 
 /// The object on which an operation is performed.
 pub(super) enum Target {
-    /// A path below a directory of the host. `routed` is its path in the container if it is a routed directory.
+    /// A path below a directory of the host.
     At {
         dir: Dir,
         path: String,
-        routed: Option<PathBuf>,
+        /// Whether all symlinks have been followed. The host must not follow one that has been put there since,
+        /// because it knows nothing of nested mounts.
+        is_resolved: bool,
+        /// The route of the object, if it is a routed directory.
+        routed: Option<Route>,
     },
     Leaf(Leaf),
     /// The entry existed only in the image, and has been removed.
@@ -49,16 +60,43 @@ pub(super) enum Target {
 
 impl View {
     /// Resolves a path and makes it ready for an operation.
-    pub(super) fn prepare(&self, route: &Route, path: &str, follow: bool, intent: Intent) -> Result<Target> {
-        let may_copy = intent != Intent::Read && self.namespace.image.is_some();
-        let _copying = may_copy.then(|| self.namespace.copying.lock().unwrap_or_else(PoisonError::into_inner));
-        let has_slash = path.ends_with('/');
-        let mut found = self.walk(route, path, follow || (has_slash && intent == Intent::Read));
+    pub(super) fn prepare(
+        &self,
+        route: &Route,
+        path: &str,
+        follow: bool,
+        intent: Intent,
+        caller: &Caller,
+    ) -> Result<Target> {
+        let (route, has_slash) = (self.guess(route, path), path.ends_with('/'));
+        let mut found = self.walk(&route, path, follow || (has_slash && intent.uses_object()));
         if intent == Intent::Read && route.origin == Origin::WorkingDir {
             found = self.or_image_file(found, path, follow);
         }
-        match (found?, intent) {
-            (Found::Entry(entry), _) => self.prepare_entry(&entry, has_slash, intent),
+        let found = found?;
+        let guessed_path = match &found {
+            _ if route.origin != Origin::Guessed => None,
+            Found::Entry(entry) => Some(self.namespace.written.check(entry, intent).map(|()| entry.path())?),
+            Found::Current(dir) | Found::Pinned(dir) => Some(dir.path.clone()),
+            Found::Leaf(_) => None,
+        };
+        let mut target = self.prepare_found(found, has_slash, intent, caller)?;
+        if let (Target::At { routed, .. }, Some(path)) = (&mut target, guessed_path) {
+            *routed = Some(Route { origin: Origin::Guessed, ..Route::confined(path) });
+        }
+        Ok(target)
+    }
+
+    fn prepare_found(&self, found: Found, has_slash: bool, intent: Intent, caller: &Caller) -> Result<Target> {
+        match (found, intent) {
+            // The host would follow a symlink before a trailing slash, so the slash is checked here.
+            (Found::Entry(entry), _) if has_slash && intent.uses_object() => match entry.kind() {
+                Some(FileType::Directory) => self.prepare_entry(&entry, false, intent, caller),
+                None if matches!(intent, Intent::Write { create: true, .. }) => Err(Errno::ISDIR),
+                None => Err(Errno::NOENT),
+                Some(_) => Err(Errno::NOTDIR),
+            },
+            (Found::Entry(entry), _) => self.prepare_entry(&entry, has_slash, intent, caller),
             (Found::Leaf(_), _) if has_slash => Err(Errno::NOTDIR),
             (_, Intent::Create) => Err(Errno::EXIST),
             (Found::Leaf(Leaf::File { read_only: true, .. }), Intent::Write { .. }) => Err(Errno::ROFS),
@@ -100,19 +138,20 @@ impl View {
             }
         };
         let is_routed = dir.lower.is_some() || self.namespace.has_mounts_below(&dir.path);
-        let routed = is_routed.then(|| dir.path.clone());
-        Ok(Target::At { dir: self.handle(dir.mount, host, is_writable), path: ".".into(), routed })
+        let routed = is_routed.then(|| Route::confined(dir.path.clone()));
+        Ok(Target::At { dir: self.handle(dir.mount, host, is_writable), path: ".".into(), is_resolved: true, routed })
     }
 
-    fn prepare_entry(&self, entry: &Entry, has_slash: bool, intent: Intent) -> Result<Target> {
+    fn prepare_entry(&self, entry: &Entry, has_slash: bool, intent: Intent, caller: &Caller) -> Result<Target> {
         let (mount, is_directory) = (entry.parent.mount, entry.kind() == Some(FileType::Directory));
         let is_image_directory = is_directory && entry.lower == Some(FileType::Directory);
         let at = |host: Arc<File>, is_writable| Target::At {
             dir: self.handle(mount, host, is_writable),
             path: if has_slash { format!("{}/", entry.name) } else { entry.name.clone() },
-            routed: is_image_directory.then(|| entry.path()),
+            is_resolved: true,
+            routed: is_image_directory.then(|| Route::confined(entry.path())),
         };
-        let creates = matches!(intent, Intent::Create | Intent::Write { create: true, .. } | Intent::RenameTo);
+        let creates = matches!(intent, Intent::Create | Intent::Write { create: true, .. } | Intent::RenameTo { .. });
         match intent {
             Intent::Read => return Ok(at(entry.layer()?.clone(), entry.upper.is_some())),
             Intent::Create if entry.kind().is_some() => return Err(Errno::EXIST),
@@ -121,17 +160,23 @@ impl View {
             _ if entry.lower.is_none() => return Ok(at(self.create_upper(&entry.parent)?, true)),
             _ if has_slash && !is_directory => return Err(Errno::NOTDIR),
             Intent::RemoveFile if is_directory => return Err(Errno::ISDIR),
-            Intent::RemoveDirectory if !is_directory => return Err(Errno::NOTDIR),
+            Intent::RemoveDirectory | Intent::RenameTo { is_directory: true } if !is_directory => {
+                return Err(Errno::NOTDIR);
+            }
             Intent::RenameFrom if is_image_directory => return Err(Errno::XDEV),
-            Intent::RemoveDirectory | Intent::RenameTo if is_directory && !self.is_empty(&entry.open()?)? => {
+            // The new file will cover the image's, which stays visible if the rename fails.
+            Intent::RenameTo { .. } if !is_directory => return Ok(at(self.create_upper(&entry.parent)?, true)),
+            Intent::RemoveDirectory | Intent::RenameTo { .. } if is_directory && !self.is_empty(&entry.open()?)? => {
                 return Err(Errno::NOTEMPTY);
             }
             _ => {}
         }
         let removes = matches!(intent, Intent::RemoveFile | Intent::RemoveDirectory);
         let target = match entry.upper {
-            None if removes => Target::Removed,
-            None => at(self.copy_up(entry, matches!(intent, Intent::Write { truncate: true, .. }))?, true),
+            None if removes && self.namespace.hidden().insert(entry.path()) => Target::Removed,
+            // Another instance has copied or removed the entry since the walk.
+            None if removes => at(self.create_upper(&entry.parent)?, true),
+            None => at(self.copy_up(entry, matches!(intent, Intent::Write { truncate: true, .. }), caller)?, true),
             Some(_) => at(entry.layer()?.clone(), true),
         };
         // The upper layer now has all that is visible, so hiding the original is right even if the operation fails.
@@ -152,7 +197,7 @@ impl View {
     }
 
     /// Returns the counterpart of a directory in its mount, and creates it with its ancestors if it is missing.
-    fn create_upper(&self, dir: &Directory) -> Result<Arc<File>> {
+    pub(super) fn create_upper(&self, dir: &Directory) -> Result<Arc<File>> {
         if let Some(upper) = &dir.upper {
             return Ok(upper.clone());
         }
@@ -165,36 +210,4 @@ impl View {
             },
         )
     }
-
-    /// Copies an entry of the image into the upper layer, and returns the directory that holds the copy.
-    fn copy_up(&self, entry: &Entry, skip_content: bool) -> Result<Arc<File>> {
-        let (from, to, name) = (entry.layer()?, self.create_upper(&entry.parent)?, &entry.name);
-        match entry.lower {
-            Some(FileType::Directory) => rustix::fs::mkdirat(&to, name, Mode::from_raw_mode(0o755))?,
-            Some(FileType::Symlink) => {
-                rustix::fs::symlinkat(rustix::fs::readlinkat(from, name, Vec::new())?, &to, name)?
-            }
-            Some(FileType::RegularFile) => {
-                let copied = copy_file(from, &to, name, skip_content);
-                if let Err(error) = copied {
-                    let _ = rustix::fs::unlinkat(&to, PARTIAL_COPY, AtFlags::empty());
-                    return Err(Errno::from_io_error(&error).unwrap_or(Errno::IO));
-                }
-            }
-            _ => return Err(Errno::PERM),
-        }
-        Ok(to)
-    }
-}
-
-fn copy_file(from: &File, to: &File, name: &str, skip_content: bool) -> io::Result<()> {
-    let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let mut original = File::from(rustix::fs::openat(from, name, flags, Mode::empty())?);
-    let flags = flags | OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL;
-    let mut copy = File::from(rustix::fs::openat(to, PARTIAL_COPY, flags, Mode::from_raw_mode(0o644))?);
-    if !skip_content {
-        io::copy(&mut original, &mut copy)?;
-        copy.set_modified(original.metadata()?.modified()?)?;
-    }
-    Ok(rustix::fs::renameat(to, PARTIAL_COPY, to, name)?)
 }

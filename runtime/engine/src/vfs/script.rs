@@ -17,10 +17,22 @@ use super::walk::{Found, Route, View};
 const MAX_LINE: u64 = 256;
 
 impl Namespace {
-    /// Returns the start of the first line of the regular file at an absolute path. This blocks.
-    pub(crate) fn first_line(self: Arc<Self>, path: &Path, dirs: Vec<Dir>) -> Option<String> {
+    /// Returns the first of these absolute paths that is a regular file, and the start of its first line. This blocks.
+    pub(crate) fn first_line(self: Arc<Self>, paths: Vec<PathBuf>, dirs: Vec<Dir>) -> Option<(PathBuf, String)> {
         let view = View { namespace: self, dirs };
-        let file = match view
+        paths.into_iter().find_map(|path| view.first_line(&path).map(|line| (path, line)))
+    }
+
+    /// Opens the mounted directories read-only. The container's user need not have access to their paths on the host.
+    pub(crate) fn open_directories(&self) -> Option<Vec<Dir>> {
+        let open = |host| Some(Dir::new(File::open(host).ok()?, FsPerms::ReadOnly, OpenMode::READ, false));
+        self.directories.iter().map(|(_, mount)| open(&mount.host)).collect()
+    }
+}
+
+impl View {
+    fn first_line(&self, path: &Path) -> Option<String> {
+        let file = match self
             .walk(&Route::confined(PathBuf::new()), path.to_str()?.trim_start_matches('/'), true)
             .ok()?
         {
@@ -34,11 +46,5 @@ impl Namespace {
         let mut bytes = Vec::new();
         file.take(MAX_LINE).read_to_end(&mut bytes).ok()?;
         String::from_utf8_lossy(&bytes).lines().next().map(String::from)
-    }
-
-    /// Opens the mounted directories read-only. The container's user need not have access to their paths on the host.
-    pub(crate) fn open_directories(&self) -> Option<Vec<Dir>> {
-        let open = |host| Some(Dir::new(File::open(host).ok()?, FsPerms::ReadOnly, OpenMode::READ, false));
-        self.directories.iter().map(|(_, mount)| open(&mount.host)).collect()
     }
 }

@@ -45,6 +45,8 @@ pub(super) enum Origin {
     WorkingDir,
     /// The root, against which the guest has resolved absolute and relative paths alike.
     RootOrWorkingDir,
+    /// A directory that a [guessed](super::guessed) path has led to.
+    Guessed,
 }
 
 impl Route {
@@ -115,7 +117,7 @@ impl Entry {
 impl View {
     /// Resolves `path`. With `follow`, a symlink in the last position is followed too.
     pub(super) fn walk(&self, route: &Route, path: &str, follow: bool) -> Result<Found> {
-        let start = self.start(route, path)?;
+        let start = Self::start(route, path)?;
         // The names that remain, in reverse order.
         let mut pending: Vec<String> = names(path).collect();
         if pending.is_empty() {
@@ -157,29 +159,14 @@ impl View {
     }
 
     /// Returns the directory at which `path` starts.
-    fn start<'a>(&'a self, route: &'a Route, path: &str) -> Result<&'a Path> {
+    fn start<'a>(route: &'a Route, path: &str) -> Result<&'a Path> {
         match route.origin {
             _ if path.is_empty() => Err(Errno::NOENT),
             _ if path.len() > MAX_PATH => Err(Errno::NAMETOOLONG),
             Origin::WorkingDir if path.starts_with('/') => Ok(Path::new("")),
             _ if path.starts_with('/') => Err(Errno::PERM),
-            Origin::RootOrWorkingDir if self.belongs_to_working_dir(path) => Ok(&self.namespace.working_dir),
             _ => Ok(&route.start),
         }
-    }
-
-    /// Returns whether a path that may have been absolute or relative is taken to be relative. That is so if the root
-    /// lacks its first name, and the working directory has it or can get it.
-    fn belongs_to_working_dir(&self, path: &str) -> bool {
-        let working_dir = &self.namespace.working_dir;
-        let first = path.split('/').find(|name| !matches!(*name, "" | "."));
-        let Some(first) = first.filter(|_| !working_dir.as_os_str().is_empty()) else { return false };
-        let is_missing = |start: &Path| {
-            let route = Route { start: start.into(), floor: PathBuf::new(), origin: Origin::Directory };
-            matches!(self.walk(&route, first, false), Ok(Found::Entry(entry)) if entry.kind().is_none())
-        };
-        let is_writable = !self.is_read_only(self.namespace.innermost_directory(working_dir).1);
-        first == ".." || (is_missing(Path::new("")) && (is_writable || !is_missing(working_dir)))
     }
 
     /// Returns the innermost mount point above `path`, and adds the names from there to `path` to `pending`.

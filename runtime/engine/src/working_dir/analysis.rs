@@ -16,6 +16,7 @@ use wasmparser::{
 
 const ENOENT: i32 = 44;
 const ENOMEM: i32 = 48;
+const ENOTDIR: i32 = 54;
 const ERANGE: i32 = 68;
 const DOT: i32 = b'.' as i32;
 const SLASH: i32 = b'/' as i32;
@@ -23,6 +24,8 @@ const SLASH: i32 = b'/' as i32;
 const MAX_GETCWD: usize = 80;
 /// Maximum number of instructions of `__wasilibc_find_abspath`, which has about 190.
 const MAX_FIND_ABSPATH: usize = 400;
+/// Maximum number of instructions of `chdir` and `__wasilibc_find_relpath_alloc`, which have 160 to 230.
+const MAX_PREPEND: usize = 400;
 /// A message of TinyGo's runtime, whose heap would take over any page that the patch adds.
 const TINYGO: &[u8] = b"panic: runtime error";
 
@@ -78,6 +81,8 @@ struct Summary {
     slash_tests: usize,
     /// The constants from -128 to 127.
     constants: BTreeSet<i8>,
+    /// Whether `ENOMEM` is stored as a whole word, as in `errno`. The digit `'0'` has the same value, but is a byte.
+    sets_enomem: bool,
     refers_to_dot: bool,
     /// The variables that are read and may be `__wasilibc_cwd`.
     variables: BTreeSet<Variable>,
@@ -88,12 +93,20 @@ impl Summary {
         self.constants.contains(&(constant as i8))
     }
 
-    fn is_getcwd(&self) -> bool {
-        self.has(ENOMEM) && self.has(ERANGE) && self.instructions <= MAX_GETCWD
+    /// Returns whether a function with this number of parameters is `getcwd`.
+    fn is_getcwd(&self, parameters: Option<usize>) -> bool {
+        parameters == Some(2) && self.sets_enomem && self.has(ERANGE) && self.instructions <= MAX_GETCWD
     }
 
-    fn prepends_cwd(&self) -> bool {
-        self.has(ENOMEM) && self.has(SLASH) && (self.has(DOT) || self.has(-DOT))
+    /// Returns whether a function with this number of parameters is `chdir` or `__wasilibc_find_relpath_alloc`.
+    fn prepends_cwd(&self, parameters: Option<usize>) -> bool {
+        let has_own_error = match parameters {
+            Some(1) => self.has(ENOTDIR),
+            Some(5) => self.has(ERANGE),
+            _ => false,
+        };
+        let has_shape = has_own_error && self.sets_enomem && self.has(-1) && self.instructions <= MAX_PREPEND;
+        has_shape && self.has(SLASH) && (self.has(DOT) || self.has(-DOT))
     }
 
     fn finds_preopen(&self) -> bool {
@@ -187,15 +200,15 @@ impl<'a> Module<'a> {
         // The variables that libc reads, and whether it prepends them to paths.
         let mut confirmed = BTreeMap::new();
         for ((function, body), ty) in (self.imported_functions..).zip(&self.bodies).zip(&self.function_types) {
-            let summary = self.summarize(body)?;
+            let (summary, parameters) = (self.summarize(body)?, self.types.get(*ty as usize).copied().flatten());
             for variable in &summary.variables {
                 readers.entry(*variable).or_default().insert(function);
-                if summary.prepends_cwd() || summary.is_getcwd() {
-                    *confirmed.entry(*variable).or_default() |= summary.prepends_cwd();
+                if summary.prepends_cwd(parameters) || summary.is_getcwd(parameters) {
+                    *confirmed.entry(*variable).or_default() |= summary.prepends_cwd(parameters);
                 }
             }
             // The function has four parameters where it is inlined into `__wasilibc_find_relpath`.
-            if summary.finds_preopen() && matches!(self.types.get(*ty as usize), Some(Some(3 | 4))) {
+            if summary.finds_preopen() && matches!(parameters, Some(3 | 4)) {
                 resolvers.insert(function);
             }
         }
@@ -223,6 +236,7 @@ impl<'a> Module<'a> {
         while !operators.eof() {
             let operator = operators.read()?;
             summary.instructions += 1;
+            summary.sets_enomem |= top == Some(ENOMEM) && matches!(operator, Operator::I32Store { .. });
             (below, top) = match operator {
                 Operator::I32Const { value } => {
                     summary.constants.extend(i8::try_from(value).ok());

@@ -1,16 +1,17 @@
 //! Rewrites a module or component so that its wasi-libc starts in the container's working directory.
 //!
-//! The patch adds no imports. Without a working directory it changes no behaviour.
+//! The patch adds no imports. Without a working directory it changes no behaviour. A binary that is not patched gets
+//! an export too, which distinguishes its code from the code that release 1 has compiled.
 
 use wasm_encoder::{ConstExpr, Encode, ExportKind, GlobalType, InstructionSink, SectionId, ValType};
-use wasmparser::{BinaryReader, Validator, WasmFeatures};
+use wasmparser::{BinaryReader, ExportSectionReader, Validator, WasmFeatures};
 
 use super::analysis::{Module, Plan};
-use super::{PATCHED, USES_PWD, functions};
+use super::{PATCHED, UNPATCHED, USES_PWD, functions};
 use crate::split::is_component;
 
 /// Version of the patch, which is part of the cache key. Increment it whenever the output changes.
-pub(crate) const VERSION: u32 = 1;
+pub(crate) const VERSION: u32 = 2;
 
 /// Maximum nesting depth of components that is searched.
 const MAX_NESTING: usize = 8;
@@ -29,11 +30,29 @@ const TYPES: [u8; 8] = [0x60, 0, 0, 0x60, 1, 0x7f, 1, 0x7f];
 /// A section's ID and content.
 type Section<'a> = (u8, std::borrow::Cow<'a, [u8]>);
 
-/// Returns the patched binary, or `None` if it needs no patch or is invalid.
+/// Returns the binary with its marker and, if possible, the patch. Returns `None` only for a binary that cannot run.
 pub(crate) fn apply(binary: &[u8]) -> Option<Vec<u8>> {
-    let patched = if is_component(binary) { patch_component(binary, 0) } else { patch_module(binary, true) }?;
-    // An invalid module could refer to the added functions and become valid.
-    Validator::new_with_features(WasmFeatures::all()).validate_all(binary).ok().map(|_| patched)
+    let patched = if is_component(binary) { patch_component(binary, 0) } else { patch_module(binary, true) };
+    match patched {
+        // An invalid module could refer to the added functions and become valid.
+        Some(patched) => Validator::new_with_features(WasmFeatures::all()).validate_all(binary).ok().map(|_| patched),
+        None => mark_unpatched(binary),
+    }
+}
+
+fn mark_unpatched(binary: &[u8]) -> Option<Vec<u8>> {
+    let mut sections = split_sections(binary)?;
+    if is_component(binary) {
+        mark_component(&mut sections, UNPATCHED);
+    } else {
+        // The module need not have a memory, but it has an entry point.
+        let (_, exports) = sections.iter().find(|(id, _)| *id == SectionId::Export as u8)?;
+        let exports = ExportSectionReader::new(BinaryReader::new(exports, 0)).ok()?;
+        let start = exports.into_iter().map_while(Result::ok).find(|export| export.name == "_start")?;
+        let index = (start.kind == wasmparser::ExternalKind::Func).then_some(start.index)?;
+        mark(&mut sections, UNPATCHED, ExportKind::Func, index)?;
+    }
+    Some(join_sections(binary, &sections))
 }
 
 fn patch_component(binary: &[u8], depth: usize) -> Option<Vec<u8>> {
@@ -50,16 +69,20 @@ fn patch_component(binary: &[u8], depth: usize) -> Option<Vec<u8>> {
         }
     }
     if depth == 0 {
-        // The marker is an export of an empty core module.
-        let mut export = vec![1, 0];
-        PATCHED.encode(&mut export);
-        export.extend([0x00, 0x11]);
-        sections.iter().filter(|(id, _)| *id == CORE_MODULE).count().encode(&mut export);
-        export.push(0);
-        sections
-            .extend([(CORE_MODULE, wasm_encoder::Module::new().finish().into()), (COMPONENT_EXPORTS, export.into())]);
+        mark_component(&mut sections, PATCHED);
     }
     is_patched.then(|| join_sections(binary, &sections))
+}
+
+/// Adds an empty core module to a component, and exports it under `name`.
+fn mark_component(sections: &mut Vec<Section<'_>>, name: &str) {
+    let mut export = vec![1, 0];
+    name.encode(&mut export);
+    export.extend([0x00, 0x11]);
+    let index = sections.iter().filter(|(id, _)| *id == CORE_MODULE).count();
+    index.encode(&mut export);
+    export.push(0);
+    sections.extend([(CORE_MODULE, wasm_encoder::Module::new().finish().into()), (COMPONENT_EXPORTS, export.into())]);
 }
 
 /// Patches a core module. With `is_outermost`, it also gets the export that marks it.
@@ -67,7 +90,7 @@ fn patch_module(binary: &[u8], is_outermost: bool) -> Option<Vec<u8>> {
     let module = Module::parse(binary).ok().filter(|_| !is_component(binary))?;
     let mut sections = split_sections(binary)?;
     if module.is_go {
-        mark(&mut sections, USES_PWD).filter(|()| is_outermost)?;
+        mark(&mut sections, USES_PWD, ExportKind::Memory, 0).filter(|()| is_outermost)?;
         return Some(join_sections(binary, &sections));
     }
     let plan = module.plan().ok()??;
@@ -82,7 +105,7 @@ fn patch_module(binary: &[u8], is_outermost: bool) -> Option<Vec<u8>> {
     append(&mut sections, SectionId::Global, 1, &global)?;
     sections.iter_mut().find(|(id, _)| *id == SectionId::Code as u8)?.1 = code(binary, &module, &plan, page)?.into();
     if is_outermost {
-        mark(&mut sections, PATCHED)?;
+        mark(&mut sections, PATCHED, ExportKind::Memory, 0)?;
     }
     Some(join_sections(binary, &sections))
 }
@@ -108,12 +131,12 @@ fn code(binary: &[u8], module: &Module<'_>, plan: &Plan, page: u32) -> Option<Ve
     Some(code)
 }
 
-/// Exports the module's memory under an additional name.
-fn mark(sections: &mut [Section<'_>], name: &str) -> Option<()> {
+/// Exports an item of a module under an additional name.
+fn mark(sections: &mut [Section<'_>], name: &str, kind: ExportKind, index: u32) -> Option<()> {
     let mut export = Vec::new();
     name.encode(&mut export);
-    ExportKind::Memory.encode(&mut export);
-    export.push(0);
+    kind.encode(&mut export);
+    index.encode(&mut export);
     append(sections, SectionId::Export, 1, &export)
 }
 

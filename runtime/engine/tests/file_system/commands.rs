@@ -9,7 +9,7 @@ use husk_engine::{Container, ContainerConfig, Image, ImageConfig, Log, Mount, To
 use crate::support::{ENGINE, config, guest_path, layered, output, start, tree, words};
 
 #[derive(Debug)]
-struct Toolbox(Option<Image>);
+pub(crate) struct Toolbox(pub(crate) Option<Image>);
 
 #[async_trait::async_trait]
 impl ToolboxSource for Toolbox {
@@ -24,7 +24,7 @@ async fn start_with_toolbox(config: ContainerConfig) -> Container {
     container
 }
 
-async fn exec(container: &Container, command: &[&str]) -> (i32, String) {
+pub(crate) async fn exec(container: &Container, command: &[&str]) -> (i32, String) {
     match container.exec(&words(command)).await {
         Ok(mut exec) => {
             let done = exec.wait().await;
@@ -48,6 +48,7 @@ async fn missing_commands_run_in_the_toolbox() {
         (&["busybox", "cat", "/srv/note"], "edge"),
         (&["bash", "-c", "[[ -f note ]]"], ""),
         (&["/bin/ready", "now"], "ready now"),
+        (&["ready", "on PATH"], "ready on PATH"),
         (&["../scripts/check.sh"], "checked"),
     ] {
         assert_eq!(exec(&container, command).await, (0, expected.into()), "{command:?}");
@@ -81,7 +82,7 @@ async fn toolbox_declares_every_command() {
             "{name}"
         );
     }
-    for name in ["pause", "check", "/opt/cat"] {
+    for name in ["pause", "check", "/pause"] {
         assert!(!other.needs_toolbox(name, &toolbox.image), "{name}");
     }
 }
@@ -144,4 +145,36 @@ async fn command_is_found_in_the_containers_working_directory() {
     assert!(error.message.contains("`./tool.wasm`"), "{}", error.message);
     config.working_dir = Some("/opt".into());
     assert_eq!(start(config).await.wait().await, Outcome::Code(0));
+}
+
+#[tokio::test]
+async fn name_of_the_application_does_not_capture_commands() {
+    for (name, command) in [("toolbox-api", "cat"), ("toolbox", "cat"), ("test", "/usr/bin/test")] {
+        let named = ImageConfig { name: name.into(), ..ImageConfig::default() };
+        let image = Image::open_with(guest_path("pause"), named).expect("an image");
+        assert!(image.needs_toolbox(command, &config("toolbox").image), "{name}");
+        let container = start_with_toolbox(ContainerConfig::new(image)).await;
+        assert_eq!(exec(&container, &[command, "-e", "/never"]).await.0, 1, "{name}");
+    }
+}
+
+#[test]
+fn scripts_need_the_toolbox() {
+    let (config, _image) = layered("pause", &["usr/local/bin/healthcheck=#!/bin/sh", "scripts/ready=#!/bin/sh"]);
+    let toolbox = self::config("toolbox").image;
+    for name in ["healthcheck", "/scripts/ready", "/volume/ready", "ready.sh"] {
+        assert!(config.image.needs_toolbox(name, &toolbox), "{name}");
+    }
+    for name in ["check", "/app.wasm"] {
+        assert!(!config.image.needs_toolbox(name, &toolbox), "{name}");
+    }
+}
+
+#[tokio::test]
+async fn http_handler_cannot_be_executed() {
+    let (mut config, image) = layered("pause", &["entrypoint=app.wasm"]);
+    fs::copy(guest_path("hello-http"), image.path().join("handler.wasm")).expect("copied");
+    config.image = Image::open(image.path()).expect("an image");
+    let (code, message) = exec(&start_with_toolbox(config).await, &["handler"]).await;
+    assert!(code != 0 && message.contains("only an HTTP handler"), "{message}");
 }

@@ -2,6 +2,7 @@
 
 mod commands;
 mod mounts;
+mod released;
 mod root;
 mod support;
 mod toolbox_files;

@@ -1,8 +1,14 @@
 //! Mounts nest as in a mount namespace.
 
-use husk_engine::Mount;
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::support::{PATH_TOOLS, check, config, layered, read, tree};
+use husk_core::io::Outcome;
+use husk_engine::{Container, ContainerConfig, Mount};
+
+use crate::support::{PATH_TOOLS, check, config, layered, output, read, start, tree, words};
 
 #[tokio::test]
 async fn file_is_mounted_into_a_volume() {
@@ -68,4 +74,72 @@ async fn mount_follows_the_symlinks_of_the_image() {
     config.mounts = vec![Mount::new(volume.path(), "/var/run/app", false)];
     check(&config, &[("write:/var/run/app/a", "ok"), ("write:/run/app/b", "ok")]).await;
     assert_eq!([read(&volume, "a"), read(&volume, "b")], ["new"; 2]);
+}
+
+#[tokio::test]
+async fn tmp_may_be_a_symlink() {
+    let volume = tree(&[]);
+    let (mut config, _image) = layered("path-tool", &["tmp->/var/tmp"]);
+    check(&config, &[("write:/tmp/a", "ok"), ("read:/var/tmp/a", "new")]).await;
+    config.mounts = vec![Mount::new(volume.path(), "/tmp", false)];
+    check(&config, &[("write:/tmp/a", "ok")]).await;
+    assert_eq!(read(&volume, "a"), "new");
+}
+
+/// Runs `path-tool` with a termination message file at `path`.
+async fn terminated(config: ContainerConfig, path: &str, args: &[&str]) -> Container {
+    let container = start(ContainerConfig { last_words: Some(path.into()), args: words(args), ..config }).await;
+    assert_eq!(container.wait().await, Outcome::Code(0));
+    container
+}
+
+#[tokio::test]
+async fn termination_message_follows_the_symlinks_of_the_image() {
+    let (config, _image) = layered("path-tool", &["run/pid=1", "var/run->/run"]);
+    let container = terminated(config, "/var/run/msg", &["write:/var/run/msg", "read:/var/run/pid"]).await;
+    assert_eq!((container.termination_message(), &*container.lines()[1].text), (&b"new"[..], "1"));
+}
+
+#[tokio::test]
+async fn files_next_to_the_termination_message_reach_the_volume() {
+    for entries in [&["out/"][..], &[]] {
+        let (volume, mut config) = (tree(entries), config("path-tool"));
+        config.mounts = vec![Mount::new(volume.path(), "/data", false)];
+        let container = terminated(config, "/data/out/msg", &["write:/data/out/msg", "write:/data/out/result"]).await;
+        assert_eq!((container.termination_message(), &*read(&volume, "out/result")), (&b"new"[..], "new"));
+    }
+}
+
+#[tokio::test]
+async fn move_between_file_systems_gives_exdev() {
+    for guest in PATH_TOOLS {
+        let (disk, memory) = (tree(&["dir/a=x"]), tempfile::tempdir_in("/dev/shm").expect("a directory"));
+        let mut config = config(guest);
+        config.mounts = vec![Mount::new(disk.path(), "/disk", false), Mount::new(memory.path(), "/memory", false)];
+        check(
+            &config,
+            &["rename:/disk/dir/a:/memory/a", "link:/disk/dir/a:/memory/a"].map(|step| (step, "CrossesDevices")),
+        )
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn swapped_symlink_does_not_bypass_a_read_only_mount() {
+    let (volume, mut config) = (tree(&["locked/file=kept", "swapped="]), config("path-tool"));
+    let (dir, is_done) = (volume.path().to_owned(), Arc::new(AtomicBool::new(false)));
+    config.mounts = vec![Mount::new(&dir, "/data", false), Mount::new(dir.join("locked"), "/data/locked", true)];
+    symlink("locked/file", dir.join("other")).expect("linked");
+    let (handle, stop) = (fs::File::open(&dir).expect("opened"), is_done.clone());
+    let swapper = std::thread::spawn(move || {
+        for _ in (0..1_000_000).take_while(|_| !stop.load(Ordering::Relaxed)) {
+            let exchange = rustix::fs::RenameFlags::EXCHANGE;
+            rustix::fs::renameat_with(&handle, "swapped", &handle, "other", exchange).expect("exchanged");
+            std::thread::sleep(std::time::Duration::from_micros(20));
+        }
+    });
+    output(&config, &["write:/data/swapped"; 500]).await;
+    is_done.store(true, Ordering::Relaxed);
+    swapper.join().expect("no panic");
+    assert_eq!(read(&volume, "locked/file"), "kept");
 }

@@ -1,8 +1,12 @@
 //! The root is a private, writable layer over the image.
 
+use std::fs;
+use std::os::fd::AsRawFd as _;
+
+use husk_core::io::Outcome;
 use husk_engine::{ContainerConfig, Mount};
 
-use crate::support::{PATH_TOOLS, check, config, layered, output, read, tree};
+use crate::support::{PATH_TOOLS, check, config, from_text, layered, output, read, start, tree, with_path};
 
 const FILES: [&str; 7] =
     ["etc/a=old", "etc/b=old", "etc/c=old", "etc/deep/d=old", "empty/", "absolute->/etc/a", "etc/relative->deep"];
@@ -131,4 +135,65 @@ async fn volume_with_a_nested_mount_conforms_to_wasi() {
             output(&config, &[topic]).await;
         }
     }
+}
+
+#[tokio::test]
+async fn rename_target_is_not_copied() {
+    let (mut config, image) = layered("path-tool", &["model=old"]);
+    // A socket stands for a file that must not be read, because copying it fails.
+    std::os::unix::net::UnixListener::bind(image.path().join("socket")).expect("bound");
+    let other = tempfile::tempdir_in("/dev/shm").expect("a directory");
+    config.mounts = vec![Mount::new(other.path(), "/other", false)];
+    let steps = [
+        ("write:/new", "ok"),
+        ("rename:/new:/socket", "ok"),
+        ("read:/socket", "new"),
+        ("write:/other/new", "ok"),
+        ("rename:/other/new:/model", "CrossesDevices"),
+        ("read:/model", "old"),
+    ];
+    check(&config, &steps).await;
+}
+
+#[tokio::test]
+async fn absolute_symlink_can_be_read() {
+    let (config, _image) = layered("toolbox", &FILES);
+    let args = ["-c", "readlink /absolute; realpath /absolute"];
+    let config = ContainerConfig { command: vec!["sh".into()], ..config };
+    assert_eq!(output(&config, &args).await, ["/etc/a"; 2]);
+}
+
+#[tokio::test]
+async fn rejected_open_does_not_truncate() {
+    // The module opens the file with `O_TRUNC | O_SYNC`, and exits with the file's size.
+    let stat = r#"(import "wasi_snapshot_preview1" "path_filestat_get" (func $stat (param i32 i32 i32 i32 i32) (result i32)))"#;
+    let body = "(drop (call $open (i32.const 3) (i32.const 0) (i32.const 4) (i32.const 8) (i32.const 16)))
+        (drop (call $stat (i32.const 3) (i32.const 0) (i32.const 0) (i32.const 4) (i32.const 64)))
+        (call $exit (i32.load (i32.const 96)))";
+    let image = tree(&["file=old"]);
+    fs::write(image.path().join("app.wasm"), wat::parse_str(with_path(stat, "file", body)).expect("valid"))
+        .expect("written");
+    let config = ContainerConfig::new(husk_engine::Image::open(image.path()).expect("an image"));
+    assert_eq!(start(config).await.wait().await, Outcome::Code(3));
+}
+
+/// The device is a pseudoterminal that the test creates, so that a failure does not change the host's `/dev/null`.
+#[tokio::test]
+async fn times_of_a_device_do_not_change() {
+    let (master, mut number) = (fs::File::open("/dev/ptmx").expect("a terminal"), 0_u32);
+    // SAFETY: the descriptor is open, and `TIOCGPTN` writes one `u32`.
+    assert!(unsafe {
+        libc::unlockpt(master.as_raw_fd()) == 0 && libc::ioctl(master.as_raw_fd(), libc::TIOCGPTN, &raw mut number) == 0
+    });
+    let name = number.to_string();
+    let body = format!(
+        "(if (call $open (i32.const 4) (i32.const 0) (i32.const {}) (i32.const 0) (i32.const 0)) (then unreachable))
+        (call $exit (call $set_times (i32.load (i32.const 1024)) (i64.const 0) (i64.const 0) (i32.const 5)))",
+        name.len()
+    );
+    let (mut config, _file) = from_text(&with_path("", &name, &body));
+    config.mounts = vec![Mount::new("/dev/pts", "/pts", false)];
+    assert_eq!(start(config).await.wait().await, Outcome::Code(0));
+    let modified = fs::metadata(format!("/dev/pts/{name}")).and_then(|device| device.modified()).expect("a time");
+    assert_ne!(modified, std::time::UNIX_EPOCH);
 }

@@ -52,6 +52,34 @@ pub(crate) fn layered(guest: &str, entries: &[&str]) -> (ContainerConfig, TempDi
     (ContainerConfig::new(Image::open(dir.path()).expect("an image")), dir)
 }
 
+/// Creates a single-file image from a module in the text format.
+pub(crate) fn from_text(text: &str) -> (ContainerConfig, TempDir) {
+    let dir = tree(&[]);
+    fs::write(dir.path().join("app.wat"), text).expect("written");
+    (ContainerConfig::new(Image::open(dir.path().join("app.wat")).expect("an image")), dir)
+}
+
+/// The import through which a module reads the names of its preopens.
+pub(crate) const READS_NAMES: &str =
+    r#"(import "wasi_snapshot_preview1" "fd_prestat_dir_name" (func (param i32 i32 i32) (result i32)))"#;
+
+/// Returns a module that runs `body` with the data `path` at address 0. `$open` takes a descriptor, the address and
+/// length of a path, `oflags` and `fdflags`, and stores the new descriptor at address 1024.
+pub(crate) fn with_path(imports: &str, path: &str, body: &str) -> String {
+    format!(
+        r#"(module {imports}
+            (import "wasi_snapshot_preview1" "path_open" (func $path_open (param i32 i32 i32 i32 i32 i64 i64 i32 i32) (result i32)))
+            (import "wasi_snapshot_preview1" "path_unlink_file" (func $unlink (param i32 i32 i32) (result i32)))
+            (import "wasi_snapshot_preview1" "fd_filestat_set_times" (func $set_times (param i32 i64 i64 i32) (result i32)))
+            (import "wasi_snapshot_preview1" "proc_exit" (func $exit (param i32)))
+            (memory (export "memory") 1) (data (i32.const 0) {path:?})
+            (func $open (param i32 i32 i32 i32 i32) (result i32)
+                (call $path_open (local.get 0) (i32.const 1) (local.get 1) (local.get 2) (local.get 3)
+                    (i64.const 2) (i64.const 0) (local.get 4) (i32.const 1024)))
+            (func (export "_start") {body}))"#
+    )
+}
+
 pub(crate) fn read(dir: &TempDir, name: &str) -> String {
     fs::read_to_string(dir.path().join(name)).unwrap_or_else(|error| format!("{:?}", error.kind()))
 }

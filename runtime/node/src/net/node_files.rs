@@ -116,7 +116,9 @@ impl NodeFiles {
 
 /// Writes a file unless it already has this content, so that a pod can be restored even on a full disk.
 fn write_if_changed(path: &Path, text: &str) -> io::Result<()> {
-    let is_there = fs::read(path).is_ok_and(|there| there == text.as_bytes());
+    // A container can make the file arbitrarily large.
+    let has_length = fs::metadata(path).is_ok_and(|there| there.len() == text.len() as u64);
+    let is_there = has_length && fs::read(path).is_ok_and(|there| there == text.as_bytes());
     if is_there { Ok(()) } else { fs::write(path, text) }
 }
 
@@ -151,4 +153,25 @@ fn aliases(pod: &Pod) -> impl Iterator<Item = &HostAlias> {
 
 fn spec_flag(pod: &Pod, field: impl Fn(&PodSpec) -> Option<bool>) -> Option<bool> {
     pod.spec.as_ref().and_then(field)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the number of bytes that this thread has read.
+    fn bytes_read() -> u64 {
+        let counters = fs::read_to_string("/proc/thread-self/io").expect("I/O counters");
+        counters.lines().find_map(|line| line.strip_prefix("rchar: ")?.parse().ok()).expect("a counter")
+    }
+
+    #[test]
+    fn enlarged_file_is_replaced_unread() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        file.as_file().set_len(16 << 20).expect("extended");
+        let before = bytes_read();
+        write_if_changed(file.path(), HOSTS).expect("written");
+        assert!(bytes_read() - before < 1 << 20);
+        assert_eq!(fs::read_to_string(file.path()).expect("readable"), HOSTS);
+    }
 }

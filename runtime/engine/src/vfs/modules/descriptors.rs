@@ -7,7 +7,7 @@ use bytes::Bytes;
 use wasmtime::Linker;
 use wasmtime_wasi::filesystem::{Descriptor, Dir};
 use wasmtime_wasi::p1::WasiP1Ctx;
-use wasmtime_wasi::p1::types::{Ciovec, Errno, Error, Fd, Fdflags, Lookupflags, Oflags, Rights};
+use wasmtime_wasi::p1::types::{Ciovec, Errno, Error, Fd, Fdflags, Filetype, Fstflags, Lookupflags, Oflags, Rights};
 use wasmtime_wasi::p1::wasi_snapshot_preview1::WasiSnapshotPreview1 as _;
 use wasmtime_wasi::p2::bindings::filesystem::types::DescriptorType;
 use wasmtime_wasi::p2::{DynOutputStream, FsError};
@@ -50,6 +50,14 @@ pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
             None => quota::modules::fd_write(guest, memory, fd, buffers).await?,
         };
         Ok(memory.write(GuestPtr::new(result), written)?)
+    });
+    function!(linker, "fd_filestat_set_times", |guest, memory, fd: u32, read: u64, written: u64, flags: i32| {
+        let flags = Fstflags::try_from(flags)?;
+        match guest.wasi.fd_filestat_get(memory, fd.into()).await?.filetype {
+            // The times of a device belong to the host.
+            Filetype::CharacterDevice => Ok(()),
+            _ => guest.wasi.fd_filestat_set_times(memory, fd.into(), read, written, flags).await,
+        }
     });
     function!(linker, "fd_readdir", |guest, memory, fd: u32, buffer: u32, room: u32, cookie: u64, result: u32| {
         let dir = directory(guest, fd)?;
