@@ -20,11 +20,7 @@ const LAUNCHER: &str = r#"exec "$0" -c "$1" >> /test/stdout 2>> /test/stderr"#;
 #[tokio::test]
 async fn corpus_matches_reference() {
     let Some(reference) = Reference::find() else { return };
-    let scratch = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    let engine =
-        Engine::new(EngineConfig { scratch_dir: Some(scratch.into()), ..EngineConfig::default() }).expect("an engine");
-    let image =
-        Image::open(scratch.with_file_name("guests").join("toolbox.wasm")).expect("`cargo xtask guests` has run");
+    let (engine, image) = load();
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/guests/toolbox/tests/corpus");
     let mut differences = String::new();
     for script in reference::scripts(&corpus) {
@@ -34,6 +30,24 @@ async fn corpus_matches_reference() {
     assert!(differences.is_empty(), "{differences}");
 }
 
+#[tokio::test]
+async fn read_only_mount_is_not_writable() {
+    let (engine, image) = load();
+    let text = "touch f; for path in . f /config /config/stdout; do [ -w $path ]; printf $?; done".to_owned();
+    let (outcome, stderr) = run(&engine, &image, &Script { name: String::new(), shell: "sh", text }).await;
+    assert_eq!(outcome.stdout, "0011", "{stderr}");
+}
+
+/// Returns an engine and the toolbox.
+fn load() -> (Engine, Image) {
+    let scratch = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    let engine =
+        Engine::new(EngineConfig { scratch_dir: Some(scratch.into()), ..EngineConfig::default() }).expect("an engine");
+    let image =
+        Image::open(scratch.with_file_name("guests").join("toolbox.wasm")).expect("`cargo xtask guests` has run");
+    (engine, image)
+}
+
 /// Runs a script in a container, and returns its outcome and its standard error.
 async fn run(engine: &Engine, image: &Image, script: &Script) -> (Outcome, String) {
     let dir = tempfile::tempdir().expect("a temporary directory");
@@ -41,7 +55,7 @@ async fn run(engine: &Engine, image: &Image, script: &Script) -> (Outcome, Strin
     let mut config = ContainerConfig::new(image.clone());
     config.command = ["sh", "-c", LAUNCHER, script.shell, &script.text].map(String::from).to_vec();
     config.env = ENVIRONMENT.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
-    config.mounts = vec![Mount::new(dir.path(), "/test", false)];
+    config.mounts = vec![Mount::new(dir.path(), "/test", false), Mount::new(dir.path(), "/config", true)];
     config.working_dir = Some("/test/work".to_owned());
     let container = engine.start(config, Log::default()).await.expect("the container starts");
     let exit = tokio::time::timeout(TIMEOUT, container.wait()).await;

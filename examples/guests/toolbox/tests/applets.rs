@@ -234,7 +234,7 @@ fn wget_fetches_plain_http() {
     assert_eq!((run.code, std::fs::read_to_string(dir.path().join("plain")).unwrap().as_str()), (Some(0), "hello"));
     let script = format!(
         "wget -S --no-verbose --tries=1 --spider 127.0.0.1:{port}/moved 2>&1 | awk '/HTTP/ {{ print $2 }}'
-        mkdir d; wget -nv -P d 127.0.0.1:{port}/plain; cat d/plain"
+        mkdir d; wget -nv -Y off -P d 127.0.0.1:{port}/plain; cat d/plain"
     );
     assert_eq!(toolbox(dir.path(), &["sh", "-c", &script], "").stdout, "302\n200\nhello");
     let run = toolbox(dir.path(), &["wget", "https://127.0.0.1/"], "");

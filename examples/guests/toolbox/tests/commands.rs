@@ -80,12 +80,44 @@ fn bad_input_fails_without_output() {
         "awk \"BEGIN { print $(printf '%5000s' | tr ' ' '(') }\"",
         "awk 'BEGIN { IGNORECASE = 1 }'",
         "touch f; tar cjf a.tbz f",
-        "TZ=CET-1CEST date",
+        "TZ=CET-1CEST,M13.1.0,M1.1.0 date",
+        "nslookup -port=5353 127.0.0.1",
+        "nslookup -timeout=soon 127.0.0.1",
+        "touch f; cp --preserve=xattr f g",
         "date 010100002020",
         "hostname other",
         "df .",
     ];
     check(&scripts.map(|script| (script, "", 1)));
+}
+
+#[test]
+fn cp_preserves_listed_attributes() {
+    let script = "touch -d @5 f; cp --preserve=mode f a; cp --preserve=mode,timestamps f b; \
+                  cp -a --no-preserve=ownership f c; cp -a --no-preserve=all f d; find . -type f -newer f";
+    check(&[(script, "./a\n./d\n", 0)]);
+}
+
+#[test]
+fn write_errors_name_the_destination() {
+    check(&[
+        ("echo x > f; cp f /dev/full 2>&1", "cp: can't copy 'f' to '/dev/full': No space left on device\n", 1),
+        ("echo x > f; cat f 2>&1 > /dev/full", "cat: write error: No space left on device\n", 1),
+        ("touch f; mv f no/g 2>&1", "mv: can't move 'f' to 'no/g': No such file or directory\n", 1),
+    ]);
+}
+
+#[test]
+fn nslookup_accepts_busybox_options() {
+    let script = "nslookup -timeout=2 -retry=3 -port=53 -querytype=a -nosearch -debug 127.0.0.1 | cut -d' ' -f1";
+    check(&[(script, "Query\nName:\nAddress\n", 0)]);
+}
+
+#[test]
+fn stalled_pipe_reader_warns() {
+    let script = "echo a > f; tail -f f | sed -n p | xargs -n1 2> err & until [ -s err ]; do sleep 0.1; done; \
+                  grep -o 'xargs: cannot start' err; exit";
+    check(&[(script, "xargs: cannot start\n", 0)]);
 }
 
 #[test]

@@ -7,7 +7,8 @@ use super::context::about;
 use super::fs::{self, Kind};
 use super::walk::{Entry, Follow, Walk};
 use super::{Context, Failure, Status, files, modes};
-use crate::cmdline::{self, Parsed};
+use crate::cmdline::{self, FLAG, OPTIONAL, Parsed, VALUE};
+use crate::stream::Stream;
 
 /// The long options that the three applets share.
 const LONG: [(&str, char); 11] = [
@@ -32,18 +33,20 @@ struct Copier<'a> {
     recurses: bool,
     preserves_times: bool,
     is_verbose: bool,
+    /// Whether each copy is flushed to storage, because its original is about to be removed.
+    syncs: bool,
 }
 
 /// `cp [-arRPLHdpfinlsTuv] [-t DIR] SOURCE… DEST`.
 pub(super) fn cp(context: &mut Context<'_>) -> Status {
-    let long =
-        [&LONG[..], &[("preserve", 'p'), ("parents", cmdline::FLAG), ("remove-destination", cmdline::FLAG)]].concat();
+    let own = [("preserve", OPTIONAL), ("no-preserve", VALUE), ("parents", FLAG), ("remove-destination", FLAG)];
+    let long = [&LONG[..], &own].concat();
     let options = cmdline::parse(context.operands(), "arRPLHdpfinlsTuvt:", &long)?;
     let recurses = options.has_any("arR");
     let follow =
         Follow::from_flags(&options, if recurses || options.has("d") { Follow::Never } else { Follow::Always });
-    let (preserves_times, is_verbose) = (options.has_any("ap"), options.has("v"));
-    let copier = Copier { options: &options, follow, recurses, preserves_times, is_verbose };
+    let (preserves_times, is_verbose) = (preserves_times(&options)?, options.has("v"));
+    let copier = Copier { options: &options, follow, recurses, preserves_times, is_verbose, syncs: false };
     for (source, target) in pairs(context, &options, &options.operands, true)? {
         if options.has("parents") {
             create_parent(context, &target)?;
@@ -53,12 +56,30 @@ pub(super) fn cp(context: &mut Context<'_>) -> Status {
     Ok(0)
 }
 
+/// Returns whether `cp` preserves times. The mode and the owner have no effect, as in `chmod` and `chown`.
+fn preserves_times(options: &Parsed<'_>) -> Result<bool, String> {
+    let mut preserves = false;
+    for (option, list) in &options.items {
+        if !matches!(option.as_str(), "a" | "p" | "preserve" | "no-preserve") {
+            continue;
+        }
+        for attribute in list.unwrap_or("all").split(',') {
+            match attribute {
+                "all" | "timestamps" => preserves = option != "no-preserve",
+                "mode" | "ownership" => {}
+                _ => return Err(format!("--{option}={attribute}: use mode, ownership, timestamps or all")),
+            }
+        }
+    }
+    Ok(preserves)
+}
+
 /// `mv [-finTuv] [-t DIR] SOURCE… DEST`.
 pub(super) fn mv(context: &mut Context<'_>) -> Status {
     let long: Vec<_> = LONG.into_iter().filter(|(_, letter)| "finTtuv".contains(*letter)).collect();
     let options = cmdline::parse(context.operands(), "finTuvt:", &long)?;
     for (source, target) in pairs(context, &options, &options.operands, true)? {
-        context.check(source, move_file(context, &options, source, &target));
+        context.check(&format!("can't move '{source}' to '{target}'"), move_file(context, &options, source, &target));
     }
     Ok(0)
 }
@@ -77,12 +98,22 @@ fn move_file(context: &Context<'_>, options: &Parsed<'_>, source: &str, target: 
             if info.is_dir() && fs::list(&to).is_ok_and(|names| !names.is_empty()) {
                 return Err(io::ErrorKind::DirectoryNotEmpty.into());
             }
+            // One volume can be mounted twice, and removing the target would then remove the source.
+            if fs::info(&to, false).is_ok_and(|existing| existing.id == info.id) {
+                return Err(io::Error::other("they are the same file"));
+            }
             if !info.is_dir() {
                 fs::remove_if_present(&to)?;
             }
             let options = &Parsed { items: Vec::new(), operands: Vec::new() };
-            let copier =
-                Copier { options, follow: Follow::Never, recurses: true, preserves_times: true, is_verbose: false };
+            let copier = Copier {
+                options,
+                follow: Follow::Never,
+                recurses: true,
+                preserves_times: true,
+                is_verbose: false,
+                syncs: true,
+            };
             // The source is removed only after a complete copy.
             if !copier.copy_tree(context, source, target) {
                 return Ok(());
@@ -107,7 +138,14 @@ pub(super) fn install(context: &mut Context<'_>) -> Status {
         context.path(directory).and_then(std::fs::create_dir_all).map_err(about(directory))?;
     }
     let (preserves_times, is_verbose) = (options.has("p"), options.has("v"));
-    let copier = Copier { options: &options, follow: Follow::Always, recurses: false, preserves_times, is_verbose };
+    let copier = Copier {
+        options: &options,
+        follow: Follow::Always,
+        recurses: false,
+        preserves_times,
+        is_verbose,
+        syncs: false,
+    };
     for (source, target) in pairs(context, &options, &options.operands, true)? {
         if options.has("D") {
             create_parent(context, &target)?;
@@ -162,7 +200,7 @@ impl Copier<'_> {
     /// Copies a file or a tree, and returns whether no error was reported.
     fn copy_tree(&self, context: &Context<'_>, source: &str, target: &str) -> bool {
         let had_failed = context.has_failed.replace(false);
-        if matches!(source, "/dev/null" | "/dev/stdin") && !self.recurses {
+        if (source == "/dev/null" || context.shell.fds.named(source).is_some()) && !self.recurses {
             context.check(target, self.copy_data(context, source, target));
         } else {
             self.walk(context, source, target);
@@ -251,6 +289,10 @@ impl Copier<'_> {
             }
             output => output?,
         };
-        io::copy(&mut input, &mut output).map(drop)
+        io::copy(&mut input, &mut output)?;
+        match output {
+            Stream::Output(file) if self.syncs => file.sync_data(),
+            _ => Ok(()),
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use super::format::{Directive, digits, escape};
+use super::format::{Directive, digits, escape, escape_letter};
 use super::{Context, Failure, Status};
 
 /// `echo [-neE] [TEXT…]`.
@@ -71,6 +71,7 @@ fn apply(context: &Context<'_>, mut format: &[u8], args: &mut &[String], text: &
                 match directive.conversion {
                     b'%' => text.push(b'%'),
                     b's' => text.extend(directive.text(next().as_bytes())),
+                    b'q' => text.extend(directive.text(quote(next()).as_bytes())),
                     b'c' => text.extend(directive.text(next().as_bytes().get(..1).unwrap_or_default())),
                     b'b' => {
                         let (plain, stops) = unescape(next().as_bytes());
@@ -91,6 +92,26 @@ fn apply(context: &Context<'_>, mut format: &[u8], args: &mut &[String], text: &
         }
     }
     Ok(true)
+}
+
+/// Quotes a text for reuse as a shell word, as bash does for `%q`.
+fn quote(text: &str) -> String {
+    let has_controls = text.contains(|letter: char| letter.is_ascii_control());
+    let mut word = String::new();
+    for letter in text.chars() {
+        let is_plain = !letter.is_ascii() || letter.is_ascii_alphanumeric() || "_-+=/.:@%".contains(letter);
+        if letter.is_ascii_control() {
+            word += &escape_letter(letter as u8).map_or(format!("\\{:03o}", letter as u8), |name| format!("\\{name}"));
+            continue;
+        }
+        word.extend((if has_controls { matches!(letter, '\'' | '\\') } else { !is_plain }).then_some('\\'));
+        word.push(letter);
+    }
+    match text {
+        "" => "''".to_owned(),
+        _ if has_controls => format!("$'{word}'"),
+        _ => word,
+    }
 }
 
 /// Parses a decimal, hexadecimal or octal number, or a character preceded by a quote.

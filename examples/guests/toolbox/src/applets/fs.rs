@@ -105,6 +105,11 @@ pub(super) fn set_times(path: &Path, times: [Option<Time>; 2], follows: bool) ->
     check(unsafe { libc::utimensat(libc::AT_FDCWD, path.as_ptr(), times.as_ptr(), flags) })
 }
 
+/// Returns whether a file or a directory is on a read-only mount. WASI reports this only for an attempted change.
+pub(super) fn is_read_only(path: &Path) -> bool {
+    set_times(path, [None; 2], true).is_err_and(|error| error.raw_os_error() == Some(libc::EROFS))
+}
+
 /// Creates a symlink. WASI rejects absolute targets, so such a target is stored as a relative path.
 #[allow(deprecated, reason = "the replacement of `soft_link` is unstable on WASI")]
 pub(super) fn symlink(target: &Path, link: &Path) -> io::Result<()> {

@@ -42,13 +42,13 @@ struct Grep<'a> {
     has_match: bool,
 }
 
-/// `grep [-EFGHhnlLoqvsrRiwxcaz] [-m COUNT] [-A|B|C LINES] {PATTERN | -e PATTERN… | -f FILE…} [FILE…]`.
+/// `grep [-EFGHhnlLoqvsrRiIwxcaz] [-m COUNT] [-A|B|C LINES] {PATTERN | -e PATTERN… | -f FILE…} [FILE…]`.
 pub(super) fn run(context: &mut Context<'_>) -> Status {
     search(context).map_err(|failure| failure.with_status(2))
 }
 
 fn search(context: &Context<'_>) -> Status {
-    let options = cmdline::parse(context.operands(), "EFGHhnlLoqvsrRiwxcaze:f:m:A:B:C:", &LONG)?;
+    let options = cmdline::parse(context.operands(), "EFGHhnlLoqvsrRiIwxcaze:f:m:A:B:C:", &LONG)?;
     if options.value("color").is_some_and(|when| !matches!(when, "never" | "auto")) {
         return Err("colours are not supported; use --color=never".into());
     }
@@ -157,6 +157,9 @@ impl Grep<'_> {
         while (count < max_count || trailing > 0)
             && let Some(line) = read_line(&mut input, self.terminator)?
         {
+            if options.has("I") && line.contains(&0) && self.terminator != 0 {
+                break;
+            }
             number += 1;
             let text = chomp(&line, self.terminator);
             let is_selected = count < max_count && self.regexes.iter().any(|regex| regex.is_match(text)) != inverts;

@@ -11,7 +11,7 @@ use super::context::about;
 use super::{Context, Failure, Status, fs};
 use crate::cmdline::{self, Parsed};
 
-/// `gzip [-cdfknt] [-1…9] [FILE…]`. The header has neither a name nor a time, as with `-n`.
+/// `gzip [-cdfknqt] [-1…9] [FILE…]`. It stores no name or time, as with `-n`, and prints no warnings, as with `-q`.
 pub(super) fn run(context: &mut Context<'_>) -> Status {
     let long = [
         ("stdout", 'c'),
@@ -22,7 +22,7 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
         ("fast", '1'),
         ("best", '9'),
     ];
-    let options = cmdline::parse(context.operands(), "cdfknt123456789", &long)?;
+    let options = cmdline::parse(context.operands(), "cdfknqt123456789", &long)?;
     for name in options.inputs() {
         match convert(context, &options, name) {
             Err(Failure::Message(_, message)) => context.report(name, &io::Error::other(message)),

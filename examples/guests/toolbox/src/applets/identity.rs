@@ -42,18 +42,29 @@ pub(super) fn nproc(context: &mut Context<'_>) -> Status {
     Ok(0)
 }
 
-/// `uname [-asnrmo]`.
+/// `uname [-asnrvmpio]`.
 pub(super) fn uname(context: &mut Context<'_>) -> Status {
-    let options = cmdline::parse(context.operands(), "asnrvmo", &[])?.at_most(0)?;
+    let options = cmdline::parse(context.operands(), "asnrvmpio", &[])?.at_most(0)?;
     let host = host_name(context);
-    let fields =
-        [("s", "WASI"), ("n", &host), ("r", env!("CARGO_PKG_VERSION")), ("v", "Husk"), ("m", "wasm32"), ("o", "Husk")];
+    let fields = [
+        ("s", "WASI"),
+        ("n", &host),
+        ("r", env!("CARGO_PKG_VERSION")),
+        ("v", "Husk"),
+        ("m", "wasm32"),
+        ("p", "unknown"),
+        ("i", "unknown"),
+        ("o", "Husk"),
+    ];
     let has_choice = fields.iter().any(|(flag, _)| options.has(flag)) || options.has("a");
-    let shown: Vec<&str> = fields
-        .iter()
-        .filter(|(flag, _)| options.has("a") || options.has(flag) || (!has_choice && *flag == "s"))
-        .map(|(_, value)| *value)
-        .collect();
+    let shown: Vec<&str> =
+        fields
+            .iter()
+            .filter(|(flag, value)| {
+                if options.has("a") { *value != "unknown" } else { options.has(flag) || (!has_choice && *flag == "s") }
+            })
+            .map(|(_, value)| *value)
+            .collect();
     writeln!(context.output, "{}", shown.join(" "))?;
     Ok(0)
 }

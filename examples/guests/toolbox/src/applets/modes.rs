@@ -8,22 +8,23 @@ use super::regex::{Regex, Syntax};
 use super::{Context, Status, fs};
 use crate::cmdline::{self, Parsed};
 
-const LONG: [(&str, char); 3] = [("recursive", 'R'), ("silent", 'f'), ("quiet", 'f')];
+const LONG: [(&str, char); 5] =
+    [("changes", 'c'), ("verbose", 'v'), ("recursive", 'R'), ("silent", 'f'), ("quiet", 'f')];
 
-/// `chmod [-Rf] MODE FILE…`.
+/// `chmod [-Rfcv] MODE FILE…`.
 pub(super) fn chmod(context: &mut Context<'_>) -> Status {
     // A mode such as `-x` looks like an option.
     let is_mode = |arg: &str| arg.starts_with('-') && arg != "--" && arg != "-" && validate(arg).is_ok();
     let args: Vec<String> =
         context.operands().iter().map(|arg| if is_mode(arg) { format!("a{arg}") } else { arg.clone() }).collect();
-    let options = cmdline::parse(&args, "Rf", &LONG)?;
+    let options = cmdline::parse(&args, "Rfcv", &LONG)?;
     validate(options.required()?[0])?;
     check_files(context, &options)
 }
 
-/// `chown [-RhHLPf] USER[:GROUP] FILE…`, `chgrp [-RhHLPf] GROUP FILE…`.
+/// `chown [-RhHLPfcv] USER[:GROUP] FILE…`, `chgrp [-RhHLPfcv] GROUP FILE…`.
 pub(super) fn chown(context: &mut Context<'_>) -> Status {
-    let options = cmdline::parse(context.operands(), "RhHLPf", &LONG)?;
+    let options = cmdline::parse(context.operands(), "RhHLPfcv", &LONG)?;
     let owner = options.required()?[0];
     if !is_match("^[-[:alnum:]_.$]*(:[-[:alnum:]_.$]*)?$", owner)? {
         return Err(format!("invalid owner '{owner}'").into());
@@ -47,6 +48,7 @@ fn check_files(context: &Context<'_>, options: &Parsed<'_>) -> Status {
     let mut status = 0;
     for name in names {
         match context.path(name).and_then(|path| fs::info(&path, !options.has_any("Rh"))) {
+            Ok(_) if options.has("v") => context.print(&format!("'{name}' retained: WASI has no modes or owners"))?,
             Ok(_) => {}
             Err(_) if options.has("f") => status = 1,
             Err(error) => context.report(name, &error),

@@ -1,40 +1,92 @@
 //! `nslookup`.
 
 use std::io::Write;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
 
 use guest_support::net;
 
 use super::{Context, Failure, Status};
-use crate::watch::{Stop, Watch};
+use crate::watch::{self, Stop, Watch};
 
-/// `nslookup [-type=A|AAAA] NAME`. Prints the addresses that the node's resolver returns, in the format of busybox 1.28.
+/// The options of a lookup.
+#[derive(Default)]
+struct Query {
+    wants_ipv6: Option<bool>,
+    /// Maximum duration of one attempt.
+    timeout: Option<Duration>,
+    /// Number of further attempts after the resolver has not responded.
+    retries: u32,
+    skips_search_path: bool,
+    prints_duration: bool,
+}
+
+impl Query {
+    fn apply(&mut self, option: &str) -> Result<(), String> {
+        let (name, value) = option.split_once('=').unwrap_or((option, ""));
+        let invalid = || format!("{option}: invalid number");
+        match name {
+            "-type" | "-ty" | "-querytype" | "-query" | "-q" => {
+                self.wants_ipv6 = match value.to_ascii_uppercase().as_str() {
+                    "ANY" => None,
+                    "A" => Some(false),
+                    "AAAA" => Some(true),
+                    _ => return Err(format!("type {value}: WASI resolves only addresses; use A or AAAA")),
+                }
+            }
+            "-timeout" | "-t" => {
+                self.timeout = Some(watch::seconds(value).ok_or_else(invalid)?).filter(|timeout| !timeout.is_zero());
+            }
+            "-retry" => self.retries = value.parse::<u32>().map_err(|_| invalid())?.saturating_sub(1),
+            "-search" | "-nosearch" => self.skips_search_path = name == "-nosearch",
+            "-debug" | "-nodebug" => self.prints_duration = name == "-debug",
+            "-port" if value == "53" => {}
+            "-port" => return Err(format!("{option}: lookups use the pod's resolver; set dnsConfig")),
+            _ => return Err(format!("unrecognized option: {option}")),
+        }
+        Ok(())
+    }
+
+    fn resolve(&self, context: &Context<'_>, name: &str) -> Result<Vec<IpAddr>, Failure> {
+        let is_relative = !name.ends_with('.') && name.parse::<IpAddr>().is_err();
+        let full_name = format!("{name}{}", if self.skips_search_path && is_relative { "." } else { "" });
+        let mut retries = 0..self.retries;
+        loop {
+            let mut watch = Watch::new(context.shell);
+            watch.total = self.timeout;
+            let error = match net::resolve(&full_name, &mut || watch.check().is_ok()) {
+                Ok(addresses) => return Ok(addresses),
+                Err(error) => error,
+            };
+            let cause = match watch.check() {
+                Err(Stop::Signal(status)) => return Err(Failure::Interrupted(status)),
+                Err(Stop::Timeout) => "the resolver timed out".to_owned(),
+                Ok(_) => error.to_string(),
+            };
+            if matches!(error, net::Error::NameNotFound) || retries.next().is_none() {
+                return Err(format!("can't resolve '{name}': {cause}").into());
+            }
+        }
+    }
+}
+
+/// `nslookup [-type=A|AAAA] [-timeout=SECONDS] [-retry=ATTEMPTS] [-nosearch] [-debug] NAME`. Prints the addresses that
+/// the node's resolver returns, in the format of busybox 1.28.
 pub(super) fn nslookup(context: &mut Context<'_>) -> Status {
-    let mut operands = context.operands().iter().filter(|arg| !arg.starts_with('-'));
-    let Some(name) = operands.next() else {
-        return Err(Failure::from("usage: nslookup [-type=A|AAAA] NAME".to_owned()));
-    };
-    if let Some(server) = operands.next() {
+    let (options, operands): (Vec<_>, Vec<_>) = context.operands().iter().partition(|arg| arg.starts_with('-'));
+    let mut query = Query::default();
+    options.iter().try_for_each(|option| query.apply(option))?;
+    let name = operands.first().ok_or("usage: nslookup [-type=A|AAAA] NAME")?;
+    if let Some(server) = operands.get(1) {
         context
             .print_error(format_args!("ignoring the server {server}: lookups use the pod's resolver; set dnsConfig"));
     }
-    let is_type = |arg: &str| ["-type=", "-query=", "-q="].iter().any(|option| arg.starts_with(option));
-    if let Some(option) = context.operands().iter().find(|arg| arg.starts_with('-') && !is_type(arg)) {
-        return Err(format!("unrecognized option: {option}").into());
+    let started = Instant::now();
+    let mut addresses = query.resolve(context, name)?;
+    if query.prints_duration {
+        context.print(&format!("Query #0 completed in {}ms:", started.elapsed().as_millis()))?;
     }
-    let mut options = context.operands().iter().filter_map(|arg| arg.split_once('='));
-    let kind = options.rfind(|(option, _)| matches!(*option, "-type" | "-query" | "-q"));
-    let wants_ipv6 = match kind.map(|(_, kind)| kind) {
-        None | Some("any" | "ANY") => None,
-        Some("a" | "A") => Some(false),
-        Some("aaaa" | "AAAA") => Some(true),
-        Some(kind) => return Err(Failure::from(format!("type {kind}: WASI resolves only addresses; use A or AAAA"))),
-    };
-    let watch = Watch::new(context.shell);
-    let mut addresses = net::resolve(name, &mut || watch.check().is_ok()).map_err(|error| match watch.check() {
-        Err(Stop::Signal(status)) => Failure::Interrupted(status),
-        _ => Failure::from(format!("can't resolve '{name}': {error}")),
-    })?;
-    addresses.retain(|address| wants_ipv6.is_none_or(|wants_ipv6| address.is_ipv6() == wants_ipv6));
+    addresses.retain(|address| query.wants_ipv6.is_none_or(|wants_ipv6| address.is_ipv6() == wants_ipv6));
     if addresses.is_empty() {
         return Err(Failure::from(format!("can't resolve '{name}': No address of this type")));
     }

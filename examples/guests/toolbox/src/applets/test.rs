@@ -6,6 +6,7 @@ use std::io::IsTerminal;
 
 use super::fs::{self, Kind};
 use super::{Context, Failure, Status};
+use crate::stream::Stream;
 
 /// `test EXPRESSION`, `[ EXPRESSION ]`.
 pub(super) fn run(context: &mut Context<'_>) -> Status {
@@ -96,6 +97,7 @@ impl<'a> Test<'a, '_, '_> {
             "-z" => operand.is_empty(),
             // WASI has no modes, so an existing file is readable, writable and executable as far as the volume allows.
             "-e" | "-x" if operand.starts_with('/') && self.context.shell.locate(operand).is_some() => true,
+            "-w" if fs::is_read_only(&path) => false,
             "-e" | "-r" | "-w" | "-x" => path.exists() || operand.starts_with("/dev/std") || operand == "/dev/null",
             "-f" => is(Metadata::is_file),
             "-d" => is(Metadata::is_dir),
@@ -108,10 +110,10 @@ impl<'a> Test<'a, '_, '_> {
             }
             // WASI has no mode bits.
             "-u" | "-g" | "-k" => false,
-            "-t" => match operand {
-                "0" => std::io::stdin().is_terminal(),
-                "1" => std::io::stdout().is_terminal(),
-                "2" => std::io::stderr().is_terminal(),
+            "-t" => match operand.parse().map(|number| self.context.shell.fds.stream(number)) {
+                Ok(Stream::Stdin) => std::io::stdin().is_terminal(),
+                Ok(Stream::Stdout) => std::io::stdout().is_terminal(),
+                Ok(Stream::Stderr) => std::io::stderr().is_terminal(),
                 _ => false,
             },
             other => return Err(format!("{other}: unknown operator")),

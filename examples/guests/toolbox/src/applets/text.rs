@@ -1,21 +1,23 @@
 //! `cat`, `tee` and `wc`.
 
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 
-use super::context::{chomp, for_each_chunk};
+use super::context::{CHUNK, about, chomp, for_each_chunk};
 use super::{Context, Status};
 use crate::cmdline;
+use crate::shell::scheduler;
 
 /// `cat [-nbsvteAET] [FILE…]`. Input is written out immediately, as with `-u`.
 pub(super) fn cat(context: &mut Context<'_>) -> Status {
     let options = cmdline::parse(context.operands(), "nbsvteAETu", &[])?;
     if !options.has_any("nbsvteAET") {
         return context.for_each_input(options.inputs(), &mut |context, name, input| {
-            for_each_chunk(input, &mut |chunk| {
-                context.output.write_all(chunk)?;
-                Ok(context.output.flush()?)
-            })
-            .map_err(|failure| failure.about(name))
+            let mut buffer = vec![0; CHUNK];
+            while let count @ 1.. = input.read(&mut buffer).map_err(about(name))? {
+                let written = context.output.write_all(&buffer[..count]).and_then(|()| context.output.flush());
+                written.map_err(about("write error"))?;
+            }
+            Ok(())
         });
     }
     let (shows_controls, shows_tabs) = (options.has_any("vteA"), options.has_any("tAT"));
@@ -43,6 +45,23 @@ pub(super) fn cat(context: &mut Context<'_>) -> Status {
         }
         Ok(context.output.write_all(&text)?)
     })
+}
+
+/// `cat FILE…` with regular files and a pipe as its output. It waits for the reader, so the pipe holds little data.
+pub(super) async fn cat_into_pipe(context: &mut Context<'_>) -> Status {
+    let mut buffer = vec![0; CHUNK];
+    for name in context.operands() {
+        let Some(mut input) = context.check(name, context.open(name)) else { continue };
+        while let count @ 1.. = input.read(&mut buffer).map_err(about(name))? {
+            context.output.write_all(&buffer[..count])?;
+            if count == CHUNK {
+                scheduler::yield_now().await;
+            }
+            context.shell.wait_for_reader().await;
+            context.check_signals()?;
+        }
+    }
+    Ok(0)
 }
 
 /// `tee [-ai] [FILE…]`. Signals never interrupt it, as with `-i`.

@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::time::Duration;
 
+use super::context::about;
 use super::{Context, Failure, Status, fs, strerror};
 use crate::cmdline::{self, FLAG, VALUE};
 use crate::http::{Body, Error, Headers, Request, Response, TRUST_REMEDY, Url};
@@ -13,7 +14,7 @@ const MAX_REDIRECTS: usize = 10;
 /// Number of body bytes that are collected before they are written, so that a small download that fails has no output.
 const BUFFER_BYTES: usize = 64 * 1024;
 
-/// `wget [-qSc] [-O FILE | -P DIR] [-T SECONDS] [--spider] [--header LINE] [--post-data DATA | --post-file FILE] URL`.
+/// `wget [-qSc] [-Y on|off] [-O FILE | -P DIR] [-T SECONDS] [--spider] [--header LINE] [--post-data DATA | --post-file FILE] URL`.
 ///
 /// It prints no progress, as with `-q`. As in busybox, it makes one attempt whatever `-t` allows. With `-c` it downloads
 /// the whole file again, as it would from a server without ranges.
@@ -31,15 +32,14 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
         ("timeout", 'T'),
         ("tries", 't'),
         ("quiet", 'q'),
+        ("proxy", 'Y'),
+        ("no-proxy", FLAG),
         ("output-document", 'O'),
         ("no-check-certificate", FLAG),
     ];
     let options = cmdline::parse(context.operands(), "qScO:P:T:t:U:Y:n:", &long)?;
     if let Some(letters) = options.values("n").find(|letters| *letters != "v") {
         return Err(format!("unrecognized option: -n{letters}").into());
-    }
-    if options.value("Y").is_some_and(|proxy| proxy != "on") {
-        return Err("-Y: the node selects the proxy; configure it there".into());
     }
     let [url] = &options.operands[..] else { return Err(Failure::from("usage: wget [-q] [-O FILE] URL".to_owned())) };
     let mut watch = Watch::new(context.shell);
@@ -64,8 +64,12 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
         headers,
         body,
         connect_timeout: watch.idle,
+        is_direct: options.has("no-proxy") || options.value("Y") == Some("off"),
     };
     for _ in 0..=MAX_REDIRECTS {
+        if request.is_direct && request.url.is_https {
+            context.print_error("an https request uses the node's proxy, if there is one; add the host to NO_PROXY");
+        }
         let response = request.send(&mut watch).map_err(|error| failure(error, Some(&request.url)))?;
         if options.has("S") {
             context.print_note(&format!("  {}", response.status_line));
@@ -93,9 +97,9 @@ fn save(context: &Context<'_>, mut response: Response, url: &Url, target: &str, 
         if bytes.is_none() || buffer.len() >= BUFFER_BYTES {
             let output = match &mut output {
                 Some(output) => output,
-                None => output.insert(context.create(target)?),
+                None => output.insert(context.create(target).map_err(about(target))?),
             };
-            output.write_all(&std::mem::take(&mut buffer))?;
+            output.write_all(&std::mem::take(&mut buffer)).map_err(about(target))?;
             watch.progress();
         }
         if bytes.is_none() {

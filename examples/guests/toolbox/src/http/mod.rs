@@ -13,6 +13,7 @@ use std::io::{self, Read};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use guest_support::net;
 
 use crate::watch::{Stop, Watch};
@@ -95,6 +96,9 @@ pub(crate) struct Request {
     pub(crate) headers: Headers,
     pub(crate) body: Option<Body>,
     pub(crate) connect_timeout: Option<Duration>,
+    /// Whether an `http` request uses a socket, which bypasses any proxy. An `https` request needs the node for TLS.
+    #[cfg_attr(not(target_env = "p2"), allow(dead_code, reason = "only wasi:http uses a proxy"))]
+    pub(crate) is_direct: bool,
 }
 
 /// An HTTP response whose body has not been read yet.
@@ -164,6 +168,7 @@ impl Request {
         }
         #[cfg(target_env = "p2")]
         match wasi::fields(&headers) {
+            Ok(_) if self.is_direct && !self.url.is_https => {}
             Ok(fields) => return wasi::send(self, fields, (length > 0).then_some(upload), watch),
             Err(Error::Unsupported(_)) if !self.url.is_https => {}
             Err(error) => return Err(error),
@@ -177,13 +182,7 @@ impl Request {
 
 /// Returns the value of an `Authorization` header for `USER:PASSWORD`.
 pub(crate) fn basic_authorization(credentials: &[u8]) -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = "Basic ".to_owned();
-    for group in credentials.chunks(3) {
-        let bits = (0..3).fold(0, |bits, at| bits << 8 | usize::from(*group.get(at).unwrap_or(&0)));
-        text.extend((0..4).map(|at| if at > group.len() { '=' } else { DIGITS[bits >> (18 - 6 * at) & 63].into() }));
-    }
-    text
+    format!("Basic {}", BASE64_STANDARD.encode(credentials))
 }
 
 /// Reads the next part of a request body. Returns an empty vector at its end.

@@ -4,9 +4,15 @@
 //! an applet that waits for the output of the first, neither could continue. An applet that may read a pipe therefore
 //! starts only if no other applet is waiting, or if the pipe already holds all its input.
 
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::io::Write;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
 
-use super::pipe::{Pipe, Reader};
+use super::pipe::{CAPACITY, Pipe, Reader};
 use super::process::{self, PIPE, RunningApplet};
 use super::scheduler::boxed;
 use super::{Flow, Outcome, Shell, bytes, filter, program_name, scheduler};
@@ -15,20 +21,27 @@ use crate::stream::Stream;
 
 /// The applets that never read their standard input.
 #[rustfmt::skip]
-const IGNORE_INPUT: [&str; 37] = [
-    "[", "basename", "chgrp", "chmod", "chown", "cp", "date", "df", "dirname", "du", "echo", "expr", "false", "find",
-    "hostname", "id", "kill", "ln", "ls", "mkdir", "mktemp", "mv", "nslookup", "printenv", "printf", "pwd", "readlink",
-    "realpath", "rm", "rmdir", "seq", "stat", "test", "touch", "true", "wget", "which",
+const IGNORE_INPUT: [&str; 34] = [
+    "[", "basename", "chgrp", "chmod", "chown", "date", "df", "dirname", "du", "echo", "expr", "false", "find",
+    "hostname", "id", "kill", "ln", "ls", "mkdir", "mktemp", "nslookup", "printenv", "printf", "pwd", "readlink",
+    "realpath", "rmdir", "seq", "stat", "test", "touch", "true", "wget", "which",
 ];
-/// The applets that print nothing before their input ends, so that an earlier start would only occupy the stack.
+/// The applets that print nothing before their input ends, so that an early start would usually only occupy the stack.
 const NEED_ALL_INPUT: [&str; 7] = ["md5sum", "sha1sum", "sha256sum", "sha512sum", "sort", "tac", "wc"];
 /// The files that never end.
 const ENDLESS_FILES: [&str; 3] = ["/dev/urandom", "/dev/random", "/dev/zero"];
+/// Time after which an applet that cannot start prints a warning.
+const STALL_WARNING_DELAY: Duration = Duration::from_secs(5);
+
+thread_local! {
+    /// Whether an applet on the stack reads a pipe, and may therefore never return.
+    static IS_READING_PIPE: Cell<bool> = const { Cell::new(false) };
+}
 
 impl Shell {
     pub(super) async fn run_applet(&mut self, args: &[String]) -> Outcome {
         let name = program_name(&args[0]);
-        if applets::waiting::can_wait(name, args) {
+        if applets::waiting::can_wait(self, name, args) {
             return Ok(boxed(|| applets::waiting::run(self, args)).await);
         }
         if let Stream::PipeWriter(output) = self.fds.stream(1) {
@@ -41,9 +54,16 @@ impl Shell {
             if filter::is_filter(name, args) {
                 return Ok(boxed(|| self.run_filter(args, &input.0)).await);
             }
+            if applets::waiting::can_wait_for_records(name, args) {
+                return Ok(boxed(|| self.run_suspendable(args)).await);
+            }
             if let Err(status) = boxed(|| self.wait_for_turn(name, args, &input.0)).await {
                 return Ok(status);
             }
+            let outer = IS_READING_PIPE.replace(IS_READING_PIPE.get() || !input.0.is_closed.get());
+            let status = self.call_applet(args);
+            IS_READING_PIPE.set(outer);
+            return Ok(status);
         }
         match name {
             // In other shells these are builtins, so a closed pipe ends the shell.
@@ -59,6 +79,21 @@ impl Shell {
         let status = applets::run(applet, self, args);
         process::replace_applet(outer);
         self.process.fatal_signal().map_or(status, |signal| 128 + signal)
+    }
+
+    /// Runs an applet that yields while it waits for a pipe. Between those waits it counts as any other applet.
+    async fn run_suspendable(&mut self, args: &[String]) -> i32 {
+        let process = Rc::clone(&self.process);
+        let mut applet = Some(RunningApplet::new(&process));
+        let mut run = pin!(applets::waiting::run(self, args));
+        let status = poll_fn(|context| {
+            let outer = process::replace_applet(applet.take());
+            let poll = run.as_mut().poll(context);
+            applet = process::replace_applet(outer);
+            poll
+        })
+        .await;
+        process.fatal_signal().map_or(status, |signal| 128 + signal)
     }
 
     /// Runs `echo` or `printf`.
@@ -107,7 +142,7 @@ impl Shell {
         };
         let is_input_endless = match self.fds.stream(0) {
             Stream::PipeReader(input) => input.0.is_endless.get(),
-            Stream::Input(file) => self.special.endless_input.as_ptr() == std::rc::Rc::as_ptr(&file),
+            Stream::Input(file) => self.special.endless_input.as_ptr() == Rc::as_ptr(&file),
             _ => false,
         };
         let names_endless_file = args.iter().any(|arg| is_endless_file(arg.trim_start_matches("if=")));
@@ -117,10 +152,35 @@ impl Shell {
     /// Waits until an applet can read a pipe without a deadlock.
     async fn wait_for_turn(&self, name: &str, args: &[String], input: &Pipe) -> Result<(), i32> {
         let amount = if name == "head" { filter::head_amount(args) } else { None };
-        let may_start = || !NEED_ALL_INPUT.contains(&name) && !scheduler::is_nested() && amount.is_none();
-        let has_amount = || amount.is_some_and(|amount| amount.is_in(&input.bytes.borrow()));
+        let needs_all = NEED_ALL_INPUT.contains(&name);
+        // An applet that needs all input still starts early if the input would otherwise pile up in memory.
+        let is_due = || amount.is_none() && (!needs_all || input.bytes.borrow().len() >= CAPACITY);
+        let is_ready =
+            || is_due() && !scheduler::is_nested() || amount.is_some_and(|amount| amount.is_in(&input.bytes.borrow()));
         let state = if amount.is_some() { Reader::AwaitsAmount } else { Reader::AwaitsEnd };
-        self.wait_for_input(input, state, &|| may_start() || has_amount()).await
+        let warning_time = Cell::new(None);
+        let is_stalled = || {
+            let is_blocked = IS_READING_PIPE.get() && !needs_all && is_due() && input.is_readable();
+            warning_time.set(is_blocked.then(|| warning_time.get().unwrap_or(Instant::now() + STALL_WARNING_DELAY)));
+            scheduler::has_passed(warning_time.get())
+        };
+        self.wait_for_input(input, state, &|| is_ready() || is_stalled()).await?;
+        if !is_ready() && !input.is_closed.get() {
+            self.print_error(&format!(
+                "{name}: cannot start while another command reads a pipe: if that pipe never ends, use awk or `while read`"
+            ));
+            self.wait_for_input(input, state, &is_ready).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until a pipe is closed or its bytes satisfy a condition.
+    pub(crate) async fn wait_for_bytes(
+        &self,
+        input: &Pipe,
+        suffices: &dyn Fn(&mut VecDeque<u8>) -> bool,
+    ) -> Result<(), i32> {
+        self.wait_for_input(input, Reader::AwaitsEnd, &|| suffices(&mut input.bytes.borrow_mut())).await
     }
 
     /// Waits until a pipe is closed or a condition holds. Meanwhile the pipe accepts more than its capacity.
@@ -145,6 +205,10 @@ fn may_read_input(name: &str, args: &[String]) -> bool {
     let is_input = |arg: &String| arg == "-" || arg.ends_with("@-") || arg.ends_with("/dev/stdin");
     match name {
         "curl" => args.iter().any(is_input),
+        "cp" | "mv" | "rm" => {
+            let asks = |arg: &String| arg.starts_with('-') && arg.contains('i');
+            args.iter().any(|arg| asks(arg) || is_input(arg))
+        }
         _ if IGNORE_INPUT.contains(&name) => false,
         _ => args.iter().any(is_input) || !filter::has_file_operand(name, args),
     }

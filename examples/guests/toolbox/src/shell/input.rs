@@ -7,6 +7,7 @@ use super::process::INT;
 use super::scheduler::Boxed;
 use super::syntax::{List, Parser, SyntaxError};
 use super::{Flow, Outcome, Shell, bytes, strerror};
+use crate::stream::Stream;
 
 impl Shell {
     /// Parses and runs a script text.
@@ -27,10 +28,15 @@ impl Shell {
     }
 
     /// Returns the text of a script. A name without a slash is also searched in `PATH`.
-    pub(super) fn read_script(&self, name: &str) -> Result<String, String> {
+    pub(super) async fn read_script(&self, name: &str) -> Result<String, String> {
         let path = if self.path(name).is_file() { None } else { self.search(name) };
         let mut text = Vec::new();
-        let read = self.open_file(path.as_deref().unwrap_or(name), "<")?.read_to_end(&mut text);
+        let mut input = self.open_file(path.as_deref().unwrap_or(name), "<")?;
+        if let Stream::PipeReader(pipe) = &input {
+            // A blocking read would deadlock if the writer is an applet further down on the stack.
+            self.wait_for_bytes(&pipe.0, &|_| false).await.map_err(|_| format!("can't read {name}: interrupted"))?;
+        }
+        let read = input.read_to_end(&mut text);
         read.map_err(|error| format!("can't read {name}: {}", strerror(&error)))?;
         Ok(bytes::decode(&text))
     }

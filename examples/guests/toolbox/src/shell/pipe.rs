@@ -13,7 +13,7 @@ use super::{process, scheduler};
 use crate::stream::{Stream, block_until};
 
 /// Number of bytes at which a pipe is full, as on Linux.
-const CAPACITY: usize = 64 * 1024;
+pub(super) const CAPACITY: usize = 64 * 1024;
 /// Maximum number of buffered bytes of an output that never ends.
 pub(super) const MAX_ENDLESS_BYTES: usize = 4 * CAPACITY;
 

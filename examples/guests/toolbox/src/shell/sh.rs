@@ -35,7 +35,7 @@ pub(super) async fn run(shell: &mut Shell, args: &[String]) -> Outcome {
     match (text, name) {
         (Some(text), _) => shell.evaluate(text, 1).await,
         (None, Some(file)) => {
-            let text = shell.read_script(file).map_err(|message| {
+            let text = shell.read_script(file).await.map_err(|message| {
                 shell.print_error(&message);
                 Flow::Exit(if shell.is_bash { 127 } else { 2 })
             })?;

@@ -4,12 +4,14 @@
 //! runs when the pipe is closed.
 
 use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::io::{Read, Write};
 use std::rc::Rc;
 
 use super::ast::{ARGC, ARGV, Channel, Expr, FILENAME, FNR, NR, RS, Variable};
 use super::value::{Text, Value};
 use super::{Awk, Run};
+use crate::applets::Failure;
 use crate::applets::context::{CHUNK, about, read_line};
 use crate::applets::regex::Regex;
 use crate::stream::Stream;
@@ -110,22 +112,60 @@ impl Awk<'_> {
     /// Returns the next record of the main input and counts it.
     pub(super) fn next_record(&mut self) -> Run<Option<Vec<u8>>> {
         loop {
-            let separator = self.separator()?;
-            if let Some(reader) = &mut self.streams.current
-                && let Some(record) = reader.read(&separator)?
-            {
-                for counter in [NR, FNR] {
-                    self.globals[counter].value = Value::Number(self.globals[counter].value.number() + 1.0);
-                }
-                return Ok(Some(record));
+            let record = self.read_record()?;
+            if record.is_some() || !self.open_next_file()? {
+                return Ok(record);
             }
-            self.streams.skip_file();
-            let Some(name) = self.next_file_name()? else { return Ok(None) };
-            self.streams.current = Some(Reader::new(self.context.open(&name).map_err(about(&name))?));
-            self.streams.has_opened_operand = true;
-            self.globals[FILENAME].value = Value::text(name.as_bytes());
-            self.globals[FNR].value = Value::count(0);
         }
+    }
+
+    /// Like [`Self::next_record`], but yields to the other tasks instead of blocking on a pipe.
+    pub(super) async fn await_record(&mut self) -> Run<Option<Vec<u8>>> {
+        let shell = &*self.context.shell;
+        shell.wait_for_reader().await;
+        loop {
+            let separator = self.separator()?;
+            if let Some(Reader { stream: Stream::PipeReader(input), buffer }) = &self.streams.current {
+                let has_record = |bytes: &mut VecDeque<u8>| match &separator {
+                    Separator::Byte(byte) => bytes.contains(byte) || buffer.contains(byte),
+                    Separator::Paragraph(regex) | Separator::Regex(regex) => {
+                        // A separator that has text on both sides certainly ends a record.
+                        let ends_record = |text: &[u8]| {
+                            let mut found = regex.find_all(text).map(|found| found.range());
+                            found.any(|found| !found.is_empty() && found.start > 0 && found.end < text.len())
+                        };
+                        ends_record(buffer) || ends_record(bytes.make_contiguous())
+                    }
+                };
+                shell.wait_for_bytes(&input.0, &has_record).await.map_err(Failure::Interrupted)?;
+            }
+            let record = self.read_record()?;
+            if record.is_some() || !self.open_next_file()? {
+                return Ok(record);
+            }
+        }
+    }
+
+    /// Returns the next record of the current file and counts it.
+    fn read_record(&mut self) -> Run<Option<Vec<u8>>> {
+        let separator = self.separator()?;
+        let Some(reader) = &mut self.streams.current else { return Ok(None) };
+        let Some(record) = reader.read(&separator)? else { return Ok(None) };
+        for counter in [NR, FNR] {
+            self.globals[counter].value = Value::Number(self.globals[counter].value.number() + 1.0);
+        }
+        Ok(Some(record))
+    }
+
+    /// Continues the main input with the next file. Returns `false` if there is none.
+    fn open_next_file(&mut self) -> Run<bool> {
+        self.streams.skip_file();
+        let Some(name) = self.next_file_name()? else { return Ok(false) };
+        self.streams.current = Some(Reader::new(self.context.open(&name).map_err(about(&name))?));
+        self.streams.has_opened_operand = true;
+        self.globals[FILENAME].value = Value::text(name.as_bytes());
+        self.globals[FNR].value = Value::count(0);
+        Ok(true)
     }
 
     /// Returns the name of the next input file, after performing the assignments that precede it.

@@ -20,6 +20,7 @@ use value::{Array, Text, Value};
 use super::regex::Regex;
 use super::{Context, Failure, Status};
 use crate::cmdline;
+use crate::shell::scheduler::block_on;
 
 /// A variable. Its uses decide whether it is a scalar or an array.
 #[derive(Clone, Default)]
@@ -70,6 +71,11 @@ struct Awk<'a> {
 
 /// `awk [-F SEPARATOR] [-v NAME=VALUE]… {PROGRAM | -f FILE… | -e PROGRAM…} [FILE | NAME=VALUE]…`.
 pub(super) fn run(context: &mut Context<'_>) -> Status {
+    block_on(interpret(context, false))
+}
+
+/// Runs awk. If `suspends` is set, it yields to the other tasks while a pipe holds no complete record.
+pub(super) async fn interpret(context: &Context<'_>, suspends: bool) -> Status {
     let options = cmdline::parse(context.operands(), "+F:v:f:e:", &[])?;
     let (mut operands, mut sources) = (&options.operands[..], Vec::new());
     for name in options.values("f") {
@@ -84,7 +90,7 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
     }
     let program = parser::parse(&sources.join("\n"))?;
     let mut awk = Awk::new(context, &program, operands);
-    let mut run = || {
+    let run = async {
         if let Some(separator) = options.value("F") {
             awk.globals[FS].value = Value::text(&lexer::unescape(separator.as_bytes(), lexer::Origin::Separator));
         }
@@ -93,9 +99,9 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
                 return Err(format!("-v {assignment}: use NAME=VALUE").into());
             }
         }
-        awk.run_program()
+        awk.run_program(suspends).await
     };
-    match run().and_then(|()| awk.close_all()) {
+    match run.await.and_then(|()| awk.close_all()) {
         Ok(()) => Ok(awk.status),
         Err(Jump::Fail(failure)) => Err(failure),
         Err(_) => Err("break, continue, next or return is used where it has no meaning".into()),
@@ -152,17 +158,20 @@ impl<'a> Awk<'a> {
         Ok(true)
     }
 
-    fn run_program(&mut self) -> Run<()> {
+    async fn run_program(&mut self, suspends: bool) -> Run<()> {
         let program = self.program;
         let until_exit = |result| if matches!(result, Err(Jump::Exit)) { Ok(()) } else { result };
-        until_exit(self.execute_all(&program.begin).and_then(|()| self.run_rules()))?;
+        until_exit(match self.execute_all(&program.begin) {
+            Ok(()) => self.run_rules(suspends).await,
+            jump => jump,
+        })?;
         until_exit(self.execute_all(&program.end))
     }
 
-    fn run_rules(&mut self) -> Run<()> {
+    async fn run_rules(&mut self, suspends: bool) -> Run<()> {
         let mut open_ranges = vec![false; self.program.rules.len()];
         while !(self.program.rules.is_empty() && self.program.end.is_empty())
-            && let Some(record) = self.next_record()?
+            && let Some(record) = if suspends { self.await_record().await? } else { self.next_record()? }
         {
             self.set_record(record.into());
             match self.apply_rules(&mut open_ranges) {

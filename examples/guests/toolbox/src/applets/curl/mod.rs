@@ -204,6 +204,7 @@ fn first_request(options: &Options<'_>, url: &str, body: Option<Body>) -> Result
         headers: options.headers.clone(),
         body,
         connect_timeout: options.connect_timeout,
+        is_direct: false,
     })
 }
 

@@ -2,8 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::applets::Context;
-use crate::applets::format::digits;
+use super::zone::Zone;
 
 pub(super) const DAYS: [&str; 7] = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
 pub(in crate::applets) const MONTHS: [&str; 12] = [
@@ -20,7 +19,7 @@ pub(in crate::applets) const MONTHS: [&str; 12] = [
     "November",
     "December",
 ];
-const DAY: i64 = 86_400;
+pub(super) const DAY: i64 = 86_400;
 
 /// A point in time, relative to the Unix epoch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,62 +43,37 @@ impl Time {
 pub(in crate::applets) type Fields = [i64; 6];
 
 /// Returns the days from the epoch to the first day of a month, which may be out of range.
-fn days_before(year: i64, month: i64) -> i64 {
+pub(super) fn days_before(year: i64, month: i64) -> i64 {
     // Years start in March here, so that a leap day is the last day of its year.
     let months = year * 12 + month - 3;
     let (year, month) = (months.div_euclid(12), months.rem_euclid(12));
     year * 365 + year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400) + (153 * month + 2) / 5 - 719_468
 }
 
-/// A time zone with a fixed offset.
-pub(in crate::applets) struct Zone {
-    name: String,
-    /// Seconds east of Greenwich.
-    pub(super) offset: i64,
-}
-
-impl Default for Zone {
-    fn default() -> Zone {
-        Zone { name: "UTC".to_owned(), offset: 0 }
+/// Returns the date and time that are a number of seconds after the epoch.
+pub(super) fn date_and_time(seconds: i64) -> Fields {
+    let (days, second) = (seconds.div_euclid(DAY), seconds.rem_euclid(DAY));
+    let mut year = 1971 + (days * 400).div_euclid(146_097);
+    while days_before(year, 1) > days {
+        year -= 1;
     }
+    let month = (1..=12).rfind(|month| days_before(year, *month) <= days).unwrap_or(1);
+    [year, month, days - days_before(year, month) + 1, second / 3600, second / 60 % 60, second % 60]
 }
 
 impl Zone {
-    /// Returns the zone of a `TZ` such as `JST-9`. A name such as `Europe/Berlin` is UTC, as in an image without tzdata.
-    pub(in crate::applets) fn from_environment(context: &Context<'_>) -> Result<Zone, String> {
-        let text = context.shell.vars.exported().find(|(name, _)| *name == "TZ").map_or("", |(_, value)| value);
-        let (name, offset) = text.split_at(text.bytes().take_while(u8::is_ascii_alphabetic).count());
-        let mut rest = offset.trim_start_matches(['+', '-']).as_bytes();
-        if name.len() < 3 || !rest.first().is_some_and(u8::is_ascii_digit) {
-            return Ok(Zone::default());
-        }
-        let mut seconds = i64::from(digits(&mut rest, 10, 2)) * 3600;
-        if let Some(minutes) = rest.strip_prefix(b":") {
-            rest = minutes;
-            seconds += i64::from(digits(&mut rest, 10, 2)) * 60;
-        }
-        if !rest.is_empty() {
-            return Err(format!("TZ={text}: daylight saving rules are not supported; use a fixed offset or unset TZ"));
-        }
-        Ok(Zone { name: name.to_owned(), offset: if offset.starts_with('-') { seconds } else { -seconds } })
-    }
-
     /// Returns the local date and time.
     pub(super) fn fields(&self, time: Time) -> Fields {
-        let local = time.seconds.saturating_add(self.offset);
-        let (days, second) = (local.div_euclid(DAY), local.rem_euclid(DAY));
-        let mut year = 1971 + (days * 400).div_euclid(146_097);
-        while days_before(year, 1) > days {
-            year -= 1;
-        }
-        let month = (1..=12).rfind(|month| days_before(year, *month) <= days).unwrap_or(1);
-        [year, month, days - days_before(year, month) + 1, second / 3600, second / 60 % 60, second % 60]
+        date_and_time(time.seconds.saturating_add(self.offset(time).seconds))
     }
 
     /// Returns the time of a local date. Fields that are out of range carry over, as in `mktime`.
     pub(in crate::applets) fn time(&self, [year, month, day, hour, minute, second]: Fields) -> Time {
-        let days = days_before(year, month) + day - 1;
-        Time::from_seconds(days * DAY + hour * 3600 + minute * 60 + second - self.offset)
+        let local = (days_before(year, month) + day - 1) * DAY + hour * 3600 + minute * 60 + second;
+        // A local time that occurs twice, or not at all, counts as standard time.
+        let guess = Time::from_seconds(local - self.standard.seconds);
+        let corrected = Time::from_seconds(local - self.offset(guess).seconds);
+        if self.offset(corrected).seconds == self.offset(guess).seconds { corrected } else { guess }
     }
 
     /// Formats a time like `strftime`.
@@ -156,7 +130,8 @@ impl Zone {
             'V' => number((thursday - days_before(iso_year, 1)) / 7 + 1, 2, true),
             'N' => format!("{:09}", time.nanos).get(..flags.parse().unwrap_or(9)).map(String::from),
             'z' => {
-                let (sign, minutes) = (if self.offset < 0 { '-' } else { '+' }, self.offset.abs() / 60);
+                let offset = self.offset(time).seconds;
+                let (sign, minutes) = (if offset < 0 { '-' } else { '+' }, offset.abs() / 60);
                 matches!(flags, "" | ":").then(|| format!("{sign}{:02}{flags}{:02}", minutes / 60, minutes % 60))
             }
             'p' => word(if hour < 12 { "AM" } else { "PM" }),
@@ -165,7 +140,7 @@ impl Zone {
             'A' => word(DAYS[weekday as usize]),
             'b' | 'h' => word(&MONTHS[month as usize - 1][..3]),
             'B' => word(MONTHS[month as usize - 1]),
-            'Z' => word(&self.name),
+            'Z' => word(&self.offset(time).name),
             'n' => word("\n"),
             't' => word("\t"),
             '%' => word("%"),

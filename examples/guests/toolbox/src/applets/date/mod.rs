@@ -1,9 +1,11 @@
 //! `date`, and the parsing of dates.
 
 mod calendar;
+mod zone;
 
 use calendar::DAYS;
-pub(super) use calendar::{MONTHS, Time, Zone};
+pub(super) use calendar::{MONTHS, Time};
+pub(super) use zone::Zone;
 
 use super::context::about;
 use super::format::digits;
@@ -85,7 +87,7 @@ pub(super) fn parse(text: &str, zone: &Zone) -> Result<Time, String> {
 fn parse_as(text: &str, format: &str, zone: &Zone) -> Option<Time> {
     let format = format.replace("%F", "%Y-%m-%d").replace("%T", "%H:%M:%S").replace("%R", "%H:%M");
     let (mut text, mut format) = (text.trim().as_bytes(), format.as_bytes());
-    let (mut fields, mut offset) = (zone.fields(Time::now()), zone.offset);
+    let (mut fields, mut offset) = (zone.fields(Time::now()), None);
     fields[3..].fill(0);
     while let Some(&byte) = format.split_off_first() {
         match byte {
@@ -100,14 +102,17 @@ fn parse_as(text: &str, format: &str, zone: &Zone) -> Option<Time> {
                 b'M' => fields[4] = number(&mut text, 2, 0, 59)?,
                 b'S' => fields[5] = number(&mut text, 2, 0, 60)?,
                 b'a' | b'A' => _ = name(&mut text, &DAYS)?,
-                b'z' | b'Z' => offset = zone_offset(&mut text)?,
+                b'z' | b'Z' => offset = Some(zone_offset(&mut text)?),
                 b's' => return str::from_utf8(text).ok()?.parse().ok().map(Time::from_seconds),
                 _ => return None,
             },
             _ => text = text.strip_prefix(&[byte])?,
         }
     }
-    text.is_empty().then(|| Time::from_seconds(zone.time(fields).seconds + zone.offset - offset))
+    text.is_empty().then(|| match offset {
+        Some(offset) => Time::from_seconds(Zone::default().time(fields).seconds - offset),
+        None => zone.time(fields),
+    })
 }
 
 fn number(text: &mut &[u8], max_digits: usize, min: i64, max: i64) -> Option<i64> {

@@ -28,6 +28,8 @@ pub(super) struct Editor<'a> {
     /// The text of `a` and `r`, which is written at the end of the cycle.
     appended: Vec<u8>,
     has_substituted: bool,
+    /// Number of commands that have run. Signals are checked whenever it wraps.
+    steps: u16,
     /// Whether the current line ended with a terminator.
     is_terminated: bool,
     /// Whether the output ends with such an unterminated line.
@@ -73,6 +75,7 @@ impl<'a> Editor<'a> {
             number: 0,
             appended: Vec::new(),
             has_substituted: false,
+            steps: 0,
             is_terminated: true,
             owes_terminator: false,
             exit_status: None,
@@ -129,6 +132,11 @@ impl<'a> Editor<'a> {
         let mut next = 0;
         while let Some(command) = self.commands.get(next) {
             let index = next;
+            // A script can loop without reading or writing.
+            self.steps = self.steps.wrapping_add(1);
+            if self.steps == 0 {
+                self.context.check_signals()?;
+            }
             next += 1;
             if self.is_selected(index, input)? == command.is_negated {
                 next = if command.letter == b'{' { command.number } else { next };

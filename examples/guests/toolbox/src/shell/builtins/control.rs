@@ -8,7 +8,7 @@ use crate::shell::{Flow, Shell};
 /// `. FILE [ARG…]`.
 pub(super) async fn source(shell: &mut Shell, args: &[String]) -> Status {
     let [_, file, operands @ ..] = args else { return Err("needs a file".into()) };
-    let text = shell.read_script(file)?;
+    let text = shell.read_script(file).await?;
     let outer_args = (!operands.is_empty()).then(|| std::mem::replace(&mut shell.args, operands.to_vec()));
     shell.special.sources.insert(0, file.clone());
     shell.call_depth += 1;

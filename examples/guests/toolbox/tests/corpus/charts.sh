@@ -1,0 +1,179 @@
+### volume-permissions
+mkdir -p data/db data/lost+found data/.snapshot; touch data/db/f data/.hidden
+chown "$(id -u):$(id -g)" data
+find data -mindepth 1 -maxdepth 1 -not -name ".snapshot" -not -name "lost+found" | sort | xargs -r -t chown -R "$(id -u)" 2>&1 | sed 's/-R [0-9]*/-R N/'
+chmod -Rc u+r data && chown -Rv "$(id -u)" data > /dev/null && echo done
+### redis-sentinel-master
+reply() { printf '# Replication\r\nrole:slave\r\nmaster_host:10.0.0.7\r\nmaster_link_status:up\r\nslave_repl_offset:4411\r\n'; }
+role=$(reply | grep role | sed 's/role://' | sed 's/\r//')
+master=$(reply | awk -F: '/^master_host/ { gsub(/\r/, ""); print $2 }')
+echo "$master" | grep -E '^[0-9]{1,3}(\.[0-9]{1,3}){3}$' > /dev/null && echo "$role of $master"
+ESCAPED=$(echo 'p/a&ss\w*rd' | sed -e 's/[\/&]/\\&/g')
+echo 'requirepass replace-default-auth' | sed "s/replace-default-auth/${ESCAPED}/"
+### sentinel-id
+printf 'port 26379\ndir /data\n' > sentinel.conf
+id=$(echo "release-store-$((${HOSTNAME##*-} + 1))" | sha1sum | head -c 40)
+sed -i "1s/^/sentinel myid $id\\n/" sentinel.conf
+sed -i "2s/^/sentinel monitor mymaster 10.0.0.1 6379 2 \\n/" sentinel.conf
+cat sentinel.conf
+### etcd-initial-cluster
+peers() {
+  P=""; for i in $(seq 0 $((3 - 1))); do P="${P}${P:+,}etcd-${i}=http://etcd-${i}.etcd:2380"; done; echo ${P}
+}
+list() { echo '8e9e05c52164694d, started, etcd-0, http://etcd-0.etcd:2380'; echo '91bc3c398fb3c146[unstarted]: peerURLs=http://etcd-2.etcd:2380'; }
+peers; peers | tr ',' '\n' | awk -F= '{ print $2 }' | awk -F'[/:]' '{ print $4 }' | paste -sd' '
+list | grep "etcd-${HOSTNAME##*[^0-9]}" | cut -d':' -f1 | cut -d'[' -f1
+### elasticsearch-health
+body='{"cluster_name":"es","status":"yellow","number_of_nodes":3,"active_shards_percent_as_number":87.5}'
+echo "$body" | grep -o '"status":"[^"]*"' | cut -d'"' -f4
+echo "$body" | sed -n 's/.*"number_of_nodes":\([0-9]\+\).*/\1/p'
+echo "$body" | tr -d '{}"' | tr , '\n' | awk -F: '$1 ~ /percent/ { exit !($2 >= 90) }' || echo degraded
+### keystore-from-secrets
+mkdir -p s/a/..data s/b; echo one > s/a/..data/s3.key; ln -s ..data/s3.key s/a/s3.key; echo two > s/b/gcs.json
+for i in s/*/*; do key=$(basename $i); echo "Adding file $i to keystore key $key: $(wc -c < "$i")"; done
+[ ! -z ${PASSWORD+x} ] || echo no password
+### rabbitmq-cookie
+mkdir -p mnesia; umask 077; echo -n "c2VjcmV0Y29va2ll" | base64 -d > mnesia/.erlang.cookie
+{ echo '['; echo 'rabbitmq_management rabbitmq_peer_discovery_k8s' | xargs -n1 | sed '$!s/$/,/'; echo '].'; } | tr -d '\n'; echo
+wc -c mnesia/.erlang.cookie; ls -A mnesia; rm -fv mnesia/*.pid mnesia/.erlang.cookie
+### postgres-conf
+printf "#listen_addresses = 'localhost'\t# what\nmax_connections = 100\n#wal_level = replica\n" > pg.conf
+set_conf() { grep -qE "^#*\s*$1" pg.conf && sed -ri "s|^#*\s*($1)\s*=\s*\S+.*|\1 = '$2'|" pg.conf || echo "$1 = '$2'" >> pg.conf; }
+set_conf listen_addresses '*'; set_conf wal_level logical; set_conf hot_standby on; cat pg.conf
+grep -v '^\s*\(#\|$\)' pg.conf | wc -l
+### pgbouncer-userlist
+printf '"%s" "md5%s"\n' app "$(printf '%s%s' secret app | md5sum | cut -f 1 -d ' ')"
+url='postgres://app:p%40ss@db.local:5432/main?sslmode=require'
+echo "$url" | sed -E 's#^([a-z]+)://([^:]+):([^@]+)@([^:/]+):?([0-9]*)/([^?]+).*#\1 \2 \3 \4 \5 \6#'
+printf '%b\n' "$(echo p%40ss | sed 's/%/\\x/g')"
+### vault-config
+printf 'api_addr = "http://POD_IP:8200"\nnode = "HOSTNAME"\n' > in.hcl; POD_IP=10.1.2.3
+cp in.hcl out.hcl;
+[ -n "${HOST_IP}" ] && sed -Ei "s|HOST_IP|${HOST_IP?}|g" out.hcl;
+[ -n "${POD_IP}" ] && sed -Ei "s|POD_IP|${POD_IP?}|g" out.hcl;
+[ -n "${HOSTNAME}" ] && sed -Ei "s|HOSTNAME|${HOSTNAME?}|g" out.hcl;
+cat out.hcl
+### consul-leader
+echo '"10.0.0.4:8300"' | grep -E '".+"'; echo '""' 2>/dev/null | grep -E '".+"' || echo none
+printf 'Node Address Status\nc-0 10.0.0.4:8301 alive\nc-1 10.0.0.5:8301 failed\n' | tail -n +2 | awk '$3 != "alive" { n++ } END { print n + 0 }'
+### minio-buckets
+set -e
+createBucket() { BUCKET=$1; POLICY=${2:-none}; shift; printf '%-10s|%6s|%d\n' "$BUCKET" "$POLICY" $#; }
+echo 'logs:public, data ;tmp:download' | tr ',;' '\n\n' | while IFS=': ' read -r name policy; do createBucket $name $policy; done
+printf 'access\nsecret' > cred; [ $(cat cred | wc -l) -ne 2 ] && echo "credentials file is invalid"; head -1 cred; tail -n1 cred
+### grafana-dashboards
+mkdir -p dash/default
+printf '{\n  "datasource": "${DS_PROM}",\n  "x": "-- Grafana --",\n  "datasource": "-- Grafana --",\n}\n' \
+  | sed '/-- .* --/! s/"datasource":.*,/"datasource": "Prometheus",/g' > "dash/default/node.json"
+cat dash/default/node.json; find dash -name '*.json' -type f -exec basename {} .json \;
+### jenkins-plugins
+mkdir -p ref/plugins home; echo new > ref/plugins/git.jpi; echo new > ref/plugins/job.jpi; echo old > home/git.jpi
+yes n | cp -i ref/plugins/* home/ 2> /dev/null; cat home/*
+printf 'git:5.2.0\n# pinned\n\nworkflow:596.v8c\n' | grep -v -e '^#' -e '^$' | sort -t: -k1,1 -u | xargs echo --plugins
+### nginx-resolvers
+printf 'search a.svc svc\nnameserver 10.96.0.10\nnameserver fd00::a\n' > resolv.conf
+awk 'BEGIN{ORS=" "} $1=="nameserver" {if ($2 ~ ":") {print "["$2"]"} else {print $2}}' resolv.conf; echo
+export NGINX_A=1 NGINX_B=2
+printf '${%s} ' $(awk "END { for (name in ENVIRON) { print ( name ~ /^NGINX_/ ) ? name : \"\" } }" < /dev/null | sort); echo
+### nginx-entrypoint
+mkdir d; for n in 10-a.sh 9-b.envsh 20-c.txt; do echo "echo run $n" > d/$n; done; exec 3>&1
+if find d/ -mindepth 1 -maxdepth 1 -type f -print -quit 2>/dev/null | read v; then
+  find d/ -follow -type f -print | sort -V | while read -r f; do
+    case "$f" in *.envsh) . "./$f";; *.sh) sh "$f";; *) echo >&3 "Ignoring $f";; esac
+  done
+fi
+### cgroup-cpu-count
+echo '150000 100000' > cpu.max; echo '0-3,8,10-11' > cpuset
+read quota period < cpu.max; echo $(( (quota + period - 1) / period ))
+n=0; for t in $(tr ',' ' ' < cpuset); do case $t in *-*) n=$((n + $(seq $(echo $t | tr '-' ' ') | wc -l)));; *) n=$((n+1));; esac; done; echo $n
+echo 2147483648 | awk '{ printf "-Xmx%dm %.1fG %s\n", $1 * 0.75 / 1024 / 1024, $1 / 1073741824, $1 * 4 }'
+### frontend-runtime-env
+export APP_URL='https://a/b?c=1&d=2' APP_NAME='It is "x"'
+{ echo 'window.env = {'; env | grep '^APP_' | sort | sed -e 's/"/\\"/g' -e 's/^\([^=]*\)=\(.*\)$/  \1: "\2",/'; echo '};'; } | tee env.js
+mkdir html; echo '<head></head> __URL__' > html/index.html
+grep -rl __URL__ html | xargs sed -i -e 's#__URL__#/api#g' -e '/<head>/r env.js'; wc -l < html/index.html
+### ca-bundle
+mkdir certs; printf -- '-----BEGIN CERTIFICATE-----\nAAA\n-----END CERTIFICATE-----' > certs/a.crt; cp certs/a.crt certs/b.pem
+for f in certs/*.crt certs/*.pem certs/*.cer; do [ -e "$f" ] || continue; sed -e '$a\' "$f"; done > bundle
+grep -c -- '-BEGIN' bundle; awk 'NF {sub(/\r/, ""); printf "%s\\n",$0;}' certs/a.crt; echo; awk 1 certs/* | wc -l
+### config-reloader
+mkdir conf; echo a > conf/x; sum() { find conf -type f -exec md5sum {} + | sort -k 2 | md5sum | cut -c1-8; }
+old=$(sum); (sleep 0.05; echo b > conf/y; ) &
+while [ "$(sum)" = "$old" ]; do sleep 0.02; done; wait; echo "reload $old $(sum)"
+### airflow-log-groomer
+mkdir -p logs/dag/run logs/lost+found; touch -d '2020-01-01 00:00' logs/dag/run/1.log logs/lost+found/2.log; touch logs/dag/3.log
+find logs -type d -name 'lost+found' -prune -o -type f -mtime +15 -name '*.log' -print0 | xargs -0 rm -f
+find logs -depth -mindepth 1 -type d -exec rmdir {} \; 2> /dev/null || true; find logs | sort
+echo $(( 900 - 1700000123 % 900 ))
+### fluentd-buffer-probe
+mkdir -p buffers/a; touch -d "@$(( $(date +%s) - 600 ))" buffers/a buffers
+touch -d "@$(( $(date +%s) - 900 ))" stuck; touch -d "@$(( $(date +%s) - 300 ))" live
+[ -n "$(find buffers -type d -newer stuck -print -quit)" ] && echo not stuck
+[ -z "$(find buffers -type d -newer live -print -quit)" ] && exit 1
+### cni-install
+mkdir -p bin host/bin host/net.d; echo elf > bin/plugin; echo '{"name": "__NAME__", "mtu": __MTU__}' > t.json
+cp -f bin/plugin host/bin/.plugin.new && mv -f host/bin/.plugin.new host/bin/plugin
+sed -i s/__NAME__/"${NODE:-$HOSTNAME}"/g t.json; sed -i "s~__MTU__~${MTU:-1500}~g" t.json; mv t.json host/net.d/10-x.conflist
+find host/net.d -maxdepth 1 -type f \( -name '*.conf' -o -name '*.conflist' \) -not -name '*.bak' -exec mv {} {}.bak \;
+ls -R host; cat host/net.d/*
+### service-account-claims
+token='eyJhbGciOiJSUzI1NiJ9.eyJleHAiOjE3MDAwMDAwMDAsInN1YiI6InN5c3RlbTpzYTpkZWZhdWx0In0.c2ln'
+p=$(echo $token | cut -d. -f2 | tr '_-' '/+'); while [ $((${#p} % 4)) -ne 0 ]; do p="$p="; done
+exp=$(echo "$p" | base64 -d | sed 's/.*"exp":\([0-9]*\).*/\1/'); date -u -d "@$exp" '+%Y-%m-%dT%H:%M:%SZ'
+### backup-with-manifest
+set -eu; mkdir -p data/sub out; seq 2000 > data/a; echo b > data/sub/b; name="backup-$(date -u -d @86400 +%Y%m%d_%H%M%S)"
+tar -cf - -C data . | gzip -9 > "out/$name.tar.gz.part"; mv "out/$name.tar.gz.part" "out/$name.tar.gz"
+(cd out && sha256sum *.gz > SUMS && sha256sum -c SUMS); mkdir r; gunzip < out/$name.tar.gz | (cd r && tar xpf -); diff -r data r && echo same
+### migrations-in-order
+mkdir m; for v in 1 2 10; do echo "-- $v" > "m/V${v}__step.sql"; done; echo 1 > applied
+ls m | sed 's/^V\([0-9]*\)__.*/\1 &/' | sort -n | while read n f; do grep -qxF "$n" applied && continue; cat "m/$f"; echo $n >> applied; done
+tr '\n' , < applied | sed 's/,$/\n/'
+### listening-port-from-proc
+cat > tcp <<E
+  sl  local_address rem_address   st
+   0: 00000000:1F90 00000000:0000 0A
+   1: 0100007F:1F90 0100007F:D2F0 01
+E
+grep -qi ":$(printf '%04x' 8080) 0\{8\}:0000 0A" tcp && echo listening
+awk 'NR > 1 && $4 == "01" { split($3, a, ":"); print a[2] }' tcp | while read h; do echo $((0x$h)) $((16#$h)); done
+### metrics-drain
+printf '# HELP c\nenvoy_cx_active{l="a"} 2\nenvoy_cx_active{l="admin"} 1\nup 1.5e+03\n' > metrics
+grep cx_active metrics | grep -v admin | awk '{ s += $NF } END { print s }' | xargs -I{} test {} -gt 0 && echo busy
+printf '%.0f\n' "$(awk '/^up / { print $2 }' metrics)"
+### hosts-entry
+printf '127.0.0.1\tlocalhost\n10.0.0.9\tstore-2.store.ns.svc.cluster.local\tstore-2\n' > hosts
+fqdn=$(grep -w "$HOSTNAME" hosts | awk '{print $2}'); echo "${fqdn#*.}" "$(echo $fqdn | cut -d. -f3)" "$(echo $fqdn | rev | cut -d. -f1-2 | rev)"
+echo "$(sed "/$HOSTNAME/s/\$/ alias/" hosts)" > hosts; cat hosts; expr "$HOSTNAME" : '.*-\([0-9]*\)$' + 1
+### yaml-patch
+printf 'server:\n  port: 80\n  tls: false\nlog:\n  port: 1\n' > c.yaml
+sed -i '/^server:/,/^[a-z]/{/port:/s/: .*/: 8080/}' c.yaml; sed -i '/^log:/a\  level: debug' c.yaml
+sed -i -e '/tls:/{s/false/true/;a\' -e '  cert: /tls/crt' -e '}' c.yaml; cat c.yaml; grep -A2 '^log' c.yaml | tail -1 | tr -s ' ' | cut -d' ' -f3
+### wait-for-arguments
+set -- db:5432 --timeout=15 -q -- echo started now
+while [ $# -gt 0 ]; do case "$1" in
+  *:* ) HOST=$(printf "%s\n" "$1"| cut -d : -f 1); PORT=${1#*:}; shift 1;;
+  -q | --quiet) QUIET=1; shift;; --timeout=*) T="${1#*=}"; shift;; --) shift; break;; esac; done
+if ! [ "$T" -ge 0 ] 2>/dev/null; then exit 3; fi; [ "$HOST" = "" -o "$PORT" = "" ] && exit 2; echo $HOST $PORT $T; exec "$@"
+### mosquitto-passwords
+printf 'alice:pw1\r\nbob:p:w2\r\n' > users; dos2unix users
+while IFS=: read -r u p || [ -n "$u" ]; do printf 'user %s\ntopic readwrite %s/#\n' "$u" "$(echo $u | tr '[:lower:]' '[:upper:]')"; echo ${#p}; done < users
+cut -d: -f2- users | cat -A
+### daylight-saving
+export TZ='CET-1CEST,M3.5.0,M10.5.0/3'
+for t in 1711846799 1711846800 1729990799 1729990800; do date -d @$t '+%F %T %Z %z'; done
+date -d '2024-07-01 12:00' +%s; date -d '2024-01-01 12:00' +%s; date -R -d @1720000000
+TZ='AEST-10AEDT,M10.1.0,M4.1.0/3' date -d @1704067200; TZ='<+0330>-3:30' date -d @0; TZ=AAA5BBB date -d @1720000000
+TZ='AAA3BBB1,J60/-1,300/26:30' date -d @1709260000; TZ='AAA3BBB1,J60/-1,300/26:30' date -d @1709250000
+### platform-report
+uname -p; uname -i; printf 'a\nb\n' | grep -I a; echo x > f; gzip -q f; gunzip -q f.gz; cat f
+### two-followed-logs-with-awk
+echo a > one; echo b > two; : > out1; : > out2
+timeout 20 tail -f one | awk '{ print "1" $0; fflush() }' | awk '{ print $0 "!"; fflush(); if (/end/) exit }' > out1 &
+timeout 20 tail -f two | awk '{ print "2" $0; fflush(); if (/end/) exit }' > out2 &
+until [ -s out1 ] && [ -s out2 ]; do sleep 0.02; done; cat out1 out2; echo end | tee -a one two
+until grep -q end out1 && grep -q end out2; do sleep 0.02; done; exit 0
+### large-file-through-pipes
+seq 40000 > f; cat f f | awk '{ print $1 * 2 }' | awk 'NR % 2' | sha256sum; cat f | gzip | zcat | tail -1
+cat f missing f | wc -l; cat f | head -1; cat f | awk 'NR == 30000 { getline; print }'; cat f | awk -v RS='00\n' 'END { print NR }'
+### endless-sed-loop
+echo a > f; timeout 1 sed ':a;ba' f; echo $?
