@@ -124,6 +124,7 @@ async fn kill_does_not_wait_for_a_read() {
     let _writer = std::fs::File::options().read(true).write(true).open(&pipe).expect("pipe");
     let mut config = ContainerConfig::new(image(READS_PIPE).await);
     config.mounts = vec![Mount::new(directory.path(), "/data", false)];
+    config.working_dir = Some("/data".into());
     let (container, log) = start(config).await;
     assert_eq!(next_line(&log).await, "up");
     container.kill();
