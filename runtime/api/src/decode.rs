@@ -7,7 +7,6 @@ use serde_json::Value as Json;
 
 use crate::network::document::{NetworkDocument, NetworkObject};
 use crate::problem::Problem;
-use crate::raw::repeated_keys;
 use crate::schema::{KINDS, Kind, NETWORK_KINDS, Runner, all_kinds};
 use crate::strict::{self, Finding, Findings};
 use crate::suggest;
@@ -53,7 +52,7 @@ impl Document {
 
 /// Decodes all objects of a manifest: YAML documents, JSON, or a `List` of objects.
 ///
-/// Decoding is strict: an unknown field, a duplicate field or a wrong type is reported as an error with its document,
+/// Decoding is strict: an unknown field or a wrong type is reported as an error with its document,
 /// line and path. Values are not validated; use [`crate::check`] for that. Network objects such as Services are decoded
 /// too, but only [`crate::check_manifest`] returns them.
 pub fn decode(text: &str, file: &str) -> Decoded {
@@ -67,8 +66,7 @@ pub(crate) enum Reader {
     Command,
     /// An agent without an API server, such as a microcontroller. Network objects are skipped with a warning.
     Agent,
-    /// A client that sends the objects to an agent. For network objects and unknown kinds, only duplicate keys are
-    /// reported, because the server cannot detect them afterwards.
+    /// A client that sends the objects to an agent. Network objects and unknown kinds are left to the server.
     Client,
 }
 
@@ -83,7 +81,7 @@ impl Reader {
 
 /// Decodes a manifest. Returns its network objects separately.
 pub(crate) fn read(text: &str, file: &str, reader: Reader) -> (Decoded, Vec<NetworkDocument>) {
-    let parsed = yaml::parse(text);
+    let parsed = yaml::parse_manifest(text);
     let decoded = Decoded { warnings: parsed.warnings_in(file), ..Decoded::default() };
     let mut decoder = Decoder { file, reader, decoded, network: Vec::new() };
     let syntax_error = parsed.error_in(file);
@@ -132,12 +130,6 @@ impl Decoder<'_> {
         }
         let is_supported = KINDS.iter().any(|known| known.kind == kind);
         if self.reader == Reader::Client && !is_supported && !kind.is_empty() && !version.is_empty() {
-            let mut repeated = Vec::new();
-            repeated_keys(&node, "", &mut repeated);
-            for path in repeated {
-                let line = Some(node.line_of(&path));
-                self.error(index, line, &path, "the key is repeated; remove one of them".into());
-            }
             return;
         }
         match known_kind(version, kind) {

@@ -41,7 +41,7 @@ fields of PodTemplateSpec.
 * **yes, by an agent**: the field behaves as in Kubernetes with `husk agent`. `husk run` has no node and warns.
 * **refused**: the field is an error, because ignoring it would make the pod behave differently from its spec.
 
-An unlisted field, a duplicate key or a wrong type is an error, reported with its document, line and path. Values
+An unlisted field or a wrong type is an error, reported with its document, line and path. Values
 are validated by the rules of Kubernetes 1.{KUBERNETES_MINOR}. A field that is empty, `false` or at its default value causes no
 warning. `restartPolicyRules[*].onExit.exitCodes`, from a draft of that API, is read as `exitCodes` with a warning.
 

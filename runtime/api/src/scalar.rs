@@ -8,26 +8,37 @@ use crate::tree::Value;
 /// The prefix of the standard tags, which `!!` abbreviates.
 pub(crate) const CORE_TAG: &str = "tag:yaml.org,2002:";
 
-/// The meaning of unquoted words such as `y`, `no` and `on`.
+/// The rules by which scalars get their types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Dialect {
-    /// They are booleans.
+    /// The rules of kubectl.
     Kubectl,
-    /// They are strings, which the deserializer converts where it needs a boolean.
-    KeepWords,
+    /// The rules of kubectl, except that `1.0` stays a float and an unknown tag does not make a scalar a string.
+    Configuration,
+    /// Every scalar except null is a string, which the deserializer converts to the type of its field. A map with a tag
+    /// such as `!delete` is stored under that tag as its only key.
+    Untyped,
+}
+
+impl Dialect {
+    /// Returns the name of the enum variant that a tag selects, if any.
+    pub(crate) fn variant(self, tag: &str) -> Option<&str> {
+        tag.strip_prefix('!').filter(|name| self == Self::Untyped && !name.is_empty())
+    }
 }
 
 /// Resolves a scalar. A standard tag that does not fit the text is ignored, and any other tag makes it a string.
 pub(crate) fn resolve(text: &str, is_plain: bool, tag: Option<&str>, dialect: Dialect) -> Result<Value, String> {
+    let tag = tag.filter(|tag| dialect != Dialect::Configuration || tag.starts_with(CORE_TAG) || *tag == "!");
     let tag = tag.map(|tag| tag.strip_prefix(CORE_TAG).unwrap_or_default());
     if !tag.map_or(is_plain, |tag| matches!(tag, "null" | "bool" | "int" | "float")) {
         return if tag == Some("binary") { binary(text) } else { Ok(Value::Str(text.into())) };
     }
     let value = plain(text);
     let is_resolved = match (tag, &value) {
+        (_, Value::Bool(_) | Value::Int(_) | Value::Float(_)) if dialect == Dialect::Untyped => false,
         (Some("null"), Value::Null) | (Some("bool"), Value::Bool(_)) => true,
         (Some("int" | "float"), Value::Int(_) | Value::Float(_)) => true,
-        (_, Value::Bool(_)) if dialect == Dialect::KeepWords => false,
         _ => is_plain,
     };
     Ok(if is_resolved { value } else { Value::Str(text.into()) })

@@ -57,18 +57,21 @@ pub struct Settings {
     /// The document, or `None` if the file is empty.
     node: Option<Node>,
     json: Value,
+    dialect: Dialect,
     warnings: Vec<String>,
 }
 
 impl Settings {
     /// Parses one YAML document as the kubelet does. A key without a value is treated as absent.
     pub fn parse(text: &str) -> Result<Self, SettingsError> {
-        Self::parse_as(text, Dialect::Kubectl)
+        Self::parse_as(text, Dialect::Configuration)
     }
 
-    /// Like [`parse`](Self::parse), but words such as `y` and `off` are booleans only in boolean fields.
-    pub fn parse_keeping_words(text: &str) -> Result<Self, SettingsError> {
-        Self::parse_as(text, Dialect::KeepWords)
+    /// Like [`parse`](Self::parse), but a scalar takes the type of its field, and a tag selects an enum variant.
+    ///
+    /// For example, `no` and `1.10` keep their text in a string field, and `"1"` is accepted in an integer field.
+    pub fn parse_untyped(text: &str) -> Result<Self, SettingsError> {
+        Self::parse_as(text, Dialect::Untyped)
     }
 
     fn parse_as(text: &str, dialect: Dialect) -> Result<Self, SettingsError> {
@@ -95,7 +98,7 @@ impl Settings {
             json = node.to_json();
             drop_nulls(&mut json);
         }
-        Ok(Self { node, json, warnings: warnings.collect() })
+        Ok(Self { node, json, dialect, warnings: warnings.collect() })
     }
 
     /// Returns the content, so that the caller can remove fields before [`decode`](Self::decode).
@@ -111,7 +114,8 @@ impl Settings {
     /// Deserializes the content. An empty file yields the default value.
     pub fn decode<T: DeserializeOwned + Default>(&self) -> Result<T, SettingsError> {
         let Some(node) = &self.node else { return Ok(T::default()) };
-        from_json_loosely(&self.json).map_err(|error| SettingsError::Field { line: node.line_of(&error.path), error })
+        from_json_loosely(&self.json, self.dialect)
+            .map_err(|error| SettingsError::Field { line: node.line_of(&error.path), error })
     }
 }
 

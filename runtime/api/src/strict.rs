@@ -1,10 +1,8 @@
-//! Strict decoding of one object against the schema. Detects unknown and duplicate fields, wrong types, and fields that
+//! Strict decoding of one object against the schema. Detects unknown fields, wrong types, and fields that
 //! have no effect in Husk.
 //!
 //! The walk continues after an error, so that one run reports all errors. It produces JSON that the typed objects can
 //! deserialize.
-
-use std::collections::HashMap;
 
 use serde_json::Value as Json;
 
@@ -68,7 +66,6 @@ impl Walk<'_> {
             Value::Null => return Json::Object(serde_json::Map::new()),
             _ => return self.wrong_type(node, path, "an object"),
         };
-        self.report_duplicate_keys(entries, |key| joined(path, key));
         let mut json = serde_json::Map::new();
         for entry in entries {
             let path = joined(path, &entry.key);
@@ -153,7 +150,6 @@ impl Walk<'_> {
                 items.iter().enumerate().map(item).collect()
             }
             (Type::Map(item), Value::Map(entries)) => {
-                self.report_duplicate_keys(entries, |key| format!("{path}[{key}]"));
                 let mut json = serde_json::Map::new();
                 for entry in entries {
                     let value = self.value(&entry.value, item, &format!("{path}[{}]", entry.key));
@@ -220,16 +216,6 @@ impl Walk<'_> {
             None => format!("unknown field of {}; remove it or move it to the right object", object.name),
         };
         self.push_error(entry.line, &path, FindingKind::Unknown, message);
-    }
-
-    fn report_duplicate_keys(&mut self, entries: &[Entry], path: impl Fn(&str) -> String) {
-        let mut first = HashMap::new();
-        for entry in entries {
-            if let Some(line) = first.insert(entry.key.as_str(), entry.line) {
-                let message = format!("the key is repeated, it also appears on line {line}; remove one of them");
-                self.error(entry.line, &path(&entry.key), message);
-            }
-        }
     }
 
     fn error(&mut self, line: usize, path: &str, message: String) {

@@ -19,7 +19,7 @@ pub(crate) enum Value {
     Float(f64),
     Str(String),
     List(Vec<Node>),
-    /// Entries in source order. Duplicate keys are kept so that the strict decoder can report them.
+    /// Entries in source order. A key may be repeated, except in a manifest.
     Map(Vec<Entry>),
 }
 

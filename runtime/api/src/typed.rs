@@ -11,9 +11,10 @@ use std::fmt::{self, Display};
 
 use serde::Deserialize;
 use serde::de::{self, DeserializeSeed, Deserializer, Expected, MapAccess, SeqAccess, Unexpected, Visitor};
-use serde_json::Value;
+use serde_json::{Number, Value};
 
-use crate::{scalar, tree};
+use crate::scalar::{self, Dialect};
+use crate::tree;
 
 /// A deserialization error and its field path.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,9 +53,13 @@ pub fn from_json_and_unknown<'de, T: Deserialize<'de>>(json: &'de Value) -> Resu
 }
 
 /// Like [`from_json`], but accepts a number for a string, as in `cpu: 1`, a word such as `yes` for a boolean, and null
-/// for an empty list or map.
-pub(crate) fn from_json_loosely<'de, T: Deserialize<'de>>(json: &'de Value) -> Result<T, DecodeError> {
-    read(json, Context { is_loose: true, ..Context::default() }).map(|(object, _)| object)
+/// for an empty list or map. In [`Dialect::Untyped`], it also accepts a string for a number.
+pub(crate) fn from_json_loosely<'de, T: Deserialize<'de>>(
+    json: &'de Value,
+    dialect: Dialect,
+) -> Result<T, DecodeError> {
+    let context = Context { is_loose: true, is_untyped: dialect == Dialect::Untyped, ..Context::default() };
+    read(json, context).map(|(object, _)| object)
 }
 
 fn read<'de, T: Deserialize<'de>>(json: &'de Value, context: Context) -> Result<(T, Vec<String>), DecodeError> {
@@ -72,6 +77,8 @@ fn read<'de, T: Deserialize<'de>>(json: &'de Value, context: Context) -> Result<
 struct Context {
     /// Whether the conversions of [`from_json_loosely`] apply.
     is_loose: bool,
+    /// Whether the JSON was parsed in [`Dialect::Untyped`].
+    is_untyped: bool,
     /// Innermost path at which an error occurred.
     error_path: Option<String>,
     /// Paths of unknown fields.
@@ -135,11 +142,46 @@ impl<'de> ValueDeserializer<'de, '_> {
     #[inline(never)]
     fn boolean(&self) -> Option<bool> {
         match self.json {
-            Value::String(word) if self.context.borrow().is_loose => match scalar::plain(word) {
-                tree::Value::Bool(value) => Some(value),
-                _ => None,
-            },
+            Value::String(word) if self.context.borrow().is_loose => {
+                match scalar::plain(&word.trim().to_ascii_lowercase()) {
+                    tree::Value::Bool(value) => Some(value),
+                    _ => None,
+                }
+            }
             json => json.as_bool(),
+        }
+    }
+
+    /// Returns the number that the value is or may stand for.
+    #[inline(never)]
+    fn number(&self) -> Option<Number> {
+        let context = self.context.borrow();
+        let value = match self.json {
+            Value::Number(number) if context.is_loose && number.is_f64() => tree::Value::Float(number.as_f64()?),
+            Value::Number(number) => return Some(number.clone()),
+            Value::String(text) if context.is_untyped => match text.parse::<u64>() {
+                // The YAML rules would round such a large integer.
+                Ok(large) if i64::try_from(large).is_err() => return Some(large.into()),
+                _ => scalar::plain(text.trim()),
+            },
+            _ => return None,
+        };
+        match value {
+            tree::Value::Int(value) => Some(value.into()),
+            tree::Value::Float(value) => match scalar::number(value) {
+                tree::Value::Int(whole) => Some(whole.into()),
+                _ => Number::from_f64(value),
+            },
+            _ => None,
+        }
+    }
+
+    /// Returns the value without the tag that an untyped map may have.
+    fn untagged(&self) -> &'de Value {
+        let only = self.json.as_object().filter(|fields| fields.len() == 1).and_then(|fields| fields.iter().next());
+        match only {
+            Some((key, content)) if self.context.borrow().is_untyped && key.starts_with('!') => content,
+            _ => self.json,
         }
     }
 
@@ -158,24 +200,33 @@ impl<'de> Deserializer<'de> for &ValueDeserializer<'de, '_> {
     type Error = ErrorMessage;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ErrorMessage> {
+        if let Some(number) = self.number() {
+            return match (number.as_u64(), number.as_i64()) {
+                (Some(value), _) => visitor.visit_u64(value),
+                (None, Some(value)) => visitor.visit_i64(value),
+                (None, None) => visitor.visit_f64(number.as_f64().unwrap_or(f64::NAN)),
+            };
+        }
         match self.json {
             Value::Null => visitor.visit_unit(),
             Value::Bool(value) => visitor.visit_bool(*value),
             Value::String(text) => visitor.visit_borrowed_str(text),
             Value::Array(_) => self.deserialize_seq(visitor),
             Value::Object(_) => self.deserialize_map(visitor),
-            Value::Number(number) => match (number.as_u64(), number.as_i64(), number.as_f64()) {
-                (Some(value), ..) => visitor.visit_u64(value),
-                (None, Some(value), _) => visitor.visit_i64(value),
-                (None, None, Some(value)) => visitor.visit_f64(value),
-                (None, None, None) => Err(self.type_error(&visitor)),
-            },
+            Value::Number(_) => Err(self.type_error(&visitor)),
         }
     }
 
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ErrorMessage> {
         match self.json {
             Value::Number(number) if self.context.borrow().is_loose => visitor.visit_string(number.to_string()),
+            _ => self.deserialize_str(visitor),
+        }
+    }
+
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ErrorMessage> {
+        match self.json {
+            Value::String(text) => visitor.visit_borrowed_str(text),
             _ => self.deserialize_any(visitor),
         }
     }
@@ -231,7 +282,7 @@ impl<'de> Deserializer<'de> for &ValueDeserializer<'de, '_> {
     }
 
     serde::forward_to_deserialize_any! {
-        i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str bytes byte_buf unit unit_struct tuple tuple_struct
+        i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char bytes byte_buf unit unit_struct tuple tuple_struct
         identifier
     }
 }
@@ -272,7 +323,7 @@ struct Fields<'de, 'p> {
 impl<'de: 'p, 'p> Fields<'de, 'p> {
     #[inline(never)]
     fn new(object: &'p ValueDeserializer<'de, 'p>) -> Option<Self> {
-        let fields = if object.is_loose_null() { None } else { Some(object.json.as_object()?.iter()) };
+        let fields = if object.is_loose_null() { None } else { Some(object.untagged().as_object()?.iter()) };
         Some(Self { fields, parent_path: &object.path, value: *object })
     }
 

@@ -39,7 +39,7 @@ impl Written {
 /// Returns errors if the text cannot be parsed or contains anything other than objects with an `apiVersion` and a
 /// `kind`.
 pub fn written(text: &str, file: &str) -> Result<Vec<Written>, Vec<Problem>> {
-    let (objects, errors) = collect(yaml::parse(text), file);
+    let (objects, errors) = collect(yaml::parse_manifest(text), file);
     if errors.is_empty() { Ok(objects) } else { Err(errors) }
 }
 

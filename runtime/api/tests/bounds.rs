@@ -45,3 +45,16 @@ fn claim_errors_list_limited_names() {
     assert!(errors.len() >= 3000, "each unknown claim is reported");
     assert!(errors.iter().map(|error| error.detail.len()).max() < Some(2000));
 }
+
+#[test]
+fn aliases_are_limited_across_documents() {
+    let level = |name: char, inner: char| format!("{name}: &{name} [{}]\n", vec![format!("*{inner}"); 10].join(","));
+    let levels = [level('b', 'a'), level('c', 'b'), level('d', 'c'), level('e', 'd')].concat();
+    // The second ending is YAML 1.2, so that each document is parsed twice.
+    for ending in ["", "z: [:1]\n"] {
+        let document = format!("---\napiVersion: v1\nkind: Thing\na: &a x\n{levels}{ending}");
+        assert_eq!(husk_api::written(&document.repeat(8), "f").expect("within the limit").len(), 8);
+        let errors = husk_api::written(&document.repeat(40), "f").expect_err("too large");
+        assert!(errors[0].message.contains("the aliases of all documents expand"), "{errors:?}");
+    }
+}

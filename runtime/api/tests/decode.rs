@@ -72,7 +72,6 @@ spec:
   terminationGracePeriodSeconds: '5'
 ";
     let want = [
-        "pod.yaml, document 2, line 21: spec.containers[0].name: the key is repeated, it also appears on line 14; remove one of them",
         "pod.yaml, document 2, line 16: spec.containers[0].livenesProbe: unknown field; did you mean `livenessProbe`?",
         "pod.yaml, document 2, line 17: spec.containers[0].command: expected a list, found the string \"sh\"; \
          write it as [item, …] or with a dash before each item",

@@ -93,7 +93,6 @@ fn errors_name_line_and_remedy() {
         (budget("minAvailable: 1\n  maxUnavailable: 1"), "line 4: spec: Invalid value"),
         (budget("minAvailible: 1"), "line 5: spec.minAvailible: unknown field"),
         (budget("selector: 5"), "line 5: spec.selector: "),
-        (budget("minAvailable: 1\n  minAvailable: 2"), "the key is repeated"),
         ([budget("minAvailable: 1"), budget("minAvailable: 2")].join("---\n"), "is already defined at line 1"),
         (deployment("strategy: {type: Fast}"), "line 7: spec.strategy"),
         (cron_job("often"), "line 5: spec.schedule: Invalid value"),
@@ -199,4 +198,11 @@ fn wrong_shapes_are_errors() {
             assert_ne!(read_for(Audience::Agent, &text).errors, [], "{text}");
         }
     }
+}
+
+#[test]
+fn duplicate_key_is_a_warning() {
+    let manifest = valid(&object("policy/v1", "PodDisruptionBudget", "spec:\n  minAvailable: 1\n  minAvailable: 2"));
+    assert_eq!(manifest.entries[0].written.json["spec"]["minAvailable"], 2);
+    assert!(lines(&manifest.warnings).contains("line 6: spec.minAvailable: the key is repeated"), "{manifest:?}");
 }

@@ -41,3 +41,28 @@ fn problems_give_their_line() {
     let (_, warnings) = read(b"until: 1m\n<<: {until: 2m}\n").expect("valid");
     assert!(warnings[0].contains("line 2: until: kubectl replaces"), "{warnings:?}");
 }
+
+#[test]
+fn scalars_keep_their_text() {
+    let manifest =
+        "{apiVersion: v1, kind: Pod, metadata: {name: '007'}, spec: {containers: [{name: '1e3', image: i}]}}";
+    let pod = husk_api::pod_of(&husk_api::decode(manifest, "pod").documents[0].object).expect("a pod");
+    let pods = Subject::from_pods([(husk_api::core_meta(&pod), husk_api::core_spec(&pod))]);
+    let text = "pods: {007: {containers: {1e3: {runs: [{for: 1.50, exit: \"1\", message: 1.10}]}}}}";
+    let scenario = Scenario::parse(text, &pods).expect("valid");
+    let run = &scenario.pods["007"].containers["1e3"].runs[0];
+    assert_eq!((run.exit, run.message.as_str(), run.duration), (Some(1), "1.10", "1500ms".parse().ok()));
+}
+
+#[test]
+fn tags_select_variants() {
+    for (tagged, plain) in [
+        ("!delete {pod: no}", "{delete: {pod: no}}"),
+        ("!node\n    cordoned: 'true'", "{node: {cordoned: true}}"),
+        ("!update {pod: no, change: !ungate {}}", "{update: {pod: no, change: {ungate: {}}}}"),
+        ("!restart\n    after: !Reboot\n    takes: 1s", "{restart: {after: Reboot, takes: 1s}}"),
+    ] {
+        let fact = |what: &str| read(format!("facts:\n- at: 1s\n  what: {what}\n").as_bytes()).expect(what);
+        assert_eq!(fact(tagged), fact(plain));
+    }
+}

@@ -14,7 +14,6 @@ use serde_json::Value as Json;
 
 use crate::check::{check_object, field_problem};
 use crate::k8s::{Pod, PodTemplateSpec};
-use crate::raw::repeated_keys;
 use crate::schema::{POD_TEMPLATE_SPEC, Runner, all_kinds};
 use crate::strict::{self, Finding, Findings};
 use crate::written::collect;
@@ -83,7 +82,7 @@ impl<'a> Reader<'a> {
 
     /// Reads and validates all objects of a manifest. `file` is the name under which problems are reported.
     pub fn read(&self, text: &str, file: &str) -> Manifest {
-        let parsed = crate::yaml::parse(text);
+        let parsed = crate::yaml::parse_manifest(text);
         let (warnings, is_empty) = (parsed.warnings_in(file), parsed.documents.is_empty());
         let (objects, errors) = collect(parsed, file);
         let mut manifest = Manifest { errors, warnings, ..Manifest::default() };
@@ -154,12 +153,6 @@ impl<'a> Reader<'a> {
             };
             errors = findings.errors.into_iter().map(&locate).collect::<Vec<_>>();
             warnings = findings.warnings.into_iter().map(&locate).collect::<Vec<_>>();
-            let mut repeated = Vec::new();
-            repeated_keys(&entry.written.node, "", &mut repeated);
-            for path in repeated {
-                let problem = entry.written.problem(file, &path, "the key is repeated; remove one of them".into());
-                errors.extend(errors.iter().all(|known| known.line != problem.line).then_some(problem));
-            }
             entry.pod = template.and_then(|template| pod_of_template(&entry, template));
         }
         // The schema has all rules of its kinds, except for those of workloads.

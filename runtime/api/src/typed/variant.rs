@@ -21,6 +21,8 @@ impl<'de: 'p, 'p> Variant<'de, 'p> {
             _ => return None,
         };
         let path = ValuePath::Field(&value.path, name);
+        let is_tag = value.json.is_object() && value.context.borrow().is_untyped;
+        let name = name.strip_prefix('!').filter(|_| is_tag).unwrap_or(name);
         Some(Self { name, content: ValueDeserializer { json, path, context: value.context } })
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use super::event::{Event, Failure, Scalar};
-use super::limits::{MAX_DEPTH, MAX_UNFOLDED_BYTES, MAX_VALUES, TreeSize, too_deep, too_large};
+use super::limits::{MAX_DEPTH, MAX_UNFOLDED_BYTES, MAX_VALUES, TreeSize, too_deep, too_large, too_many_aliases};
 use super::merge::{self, Merge};
 use super::{Parsed, WarningKind};
 use crate::scalar::{self, CORE_TAG, Dialect};
@@ -33,7 +33,7 @@ struct Open {
 
 enum Content {
     List(Vec<Node>),
-    Map { entries: Vec<Entry>, merges: Vec<Merge>, key: Option<Key> },
+    Map { entries: Vec<Entry>, merges: Vec<Merge>, key: Option<Key>, variant: Option<String> },
 }
 
 /// A key whose value has not been parsed yet.
@@ -65,8 +65,10 @@ impl<'a> Builder<'a> {
             Event::Scalar(scalar) => self.scalar(scalar, in_file),
             Event::Alias(anchor) => self.alias(&anchor, in_file),
             Event::ListStart(anchor) => self.begin(in_file, anchor, Content::List(Vec::new())),
-            Event::MapStart(anchor) => {
-                self.begin(in_file, anchor, Content::Map { entries: Vec::new(), merges: Vec::new(), key: None })
+            Event::MapStart { anchor, tag } => {
+                let variant = tag.filter(|tag| self.dialect.variant(tag).is_some());
+                let content = Content::Map { entries: Vec::new(), merges: Vec::new(), key: None, variant };
+                self.begin(in_file, anchor, content)
             }
             Event::End => self.end(),
         };
@@ -90,7 +92,9 @@ impl<'a> Builder<'a> {
             text.pop();
             self.warn(line, format!("kubectl reads the colon after {text:?} as part of the key; add a space after it"));
         }
-        if let Some(tag) = tag.as_deref().filter(|tag| !tag.starts_with(CORE_TAG)) {
+        if let Some(variant) = tag.as_deref().and_then(|tag| self.dialect.variant(tag)).filter(|_| text.is_empty()) {
+            text = variant.into();
+        } else if let Some(tag) = tag.as_deref().filter(|tag| !tag.starts_with(CORE_TAG)) {
             self.warn(line, format!("{tag:?} is a YAML tag and is dropped; quote a value that starts with `!`"));
         }
         let node = Node { line, value: scalar::resolve(&text, is_plain, tag.as_deref(), self.dialect)? };
@@ -121,6 +125,10 @@ impl<'a> Builder<'a> {
         };
         // Check the size before copying, to stop a "billion laughs" attack.
         self.count(size.values, size.bytes)?;
+        self.parsed.aliased = self.parsed.aliased.and(size);
+        if self.parsed.aliased.values > MAX_VALUES || self.parsed.aliased.bytes > MAX_UNFOLDED_BYTES {
+            return Err(too_many_aliases());
+        }
         if self.open.len() + size.depth > MAX_DEPTH {
             return Err(too_deep());
         }
@@ -150,13 +158,17 @@ impl<'a> Builder<'a> {
         let Some(Open { line, anchor, content }) = self.open.pop() else { return Ok(()) };
         let value = match content {
             Content::List(items) => Value::List(items),
-            Content::Map { mut entries, merges, .. } => {
+            Content::Map { mut entries, merges, variant, .. } => {
                 for (key, line) in merge::apply(&mut entries, merges) {
                     let message = "kubectl replaces this value with the one from the merge key that follows it, \
                                    and Husk does not; put a single `<<` before the other keys";
                     self.parsed.warn(WarningKind::MergeOrder, line, self.path(&key), message.into());
                 }
-                Value::Map(entries)
+                let value = Value::Map(entries);
+                match variant {
+                    Some(key) => Value::Map(vec![Entry { key, line, value: Node { line, value } }]),
+                    None => value,
+                }
             }
         };
         let node = Node { line, value };
@@ -176,9 +188,9 @@ impl<'a> Builder<'a> {
     /// Adds a value under the pending key, to the end of the open list, or as the document root.
     fn add(&mut self, node: Node) -> Result<(), String> {
         match self.open.last_mut().map(|open| &mut open.content) {
-            None => self.parsed.add_document(node),
+            None => self.parsed.add_document(node, self.dialect),
             Some(Content::List(items)) => items.push(node),
-            Some(Content::Map { entries, merges, key }) => match key.take() {
+            Some(Content::Map { entries, merges, key, .. }) => match key.take() {
                 Some(Key { is_merge: true, line, .. }) => merges.push(Merge::new(line, entries.len(), node)?),
                 Some(Key { text, line, .. }) => entries.push(Entry { key: text, line, value: node }),
                 None => return Err("a key must be a scalar".into()),

@@ -10,8 +10,11 @@ pub(super) enum Event {
     Alias(String),
     /// The start of a list, with its anchor.
     ListStart(Option<String>),
-    /// The start of a map, with its anchor.
-    MapStart(Option<String>),
+    /// The start of a map, with its anchor and its expanded tag.
+    MapStart {
+        anchor: Option<String>,
+        tag: Option<String>,
+    },
     /// The end of the innermost list or map.
     End,
 }

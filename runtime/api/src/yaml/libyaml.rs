@@ -101,7 +101,9 @@ impl RawEvent {
                 sys::YAML_DOCUMENT_START_EVENT => Event::DocumentStart,
                 sys::YAML_ALIAS_EVENT => Event::Alias(string(data.alias.anchor).unwrap_or_default()),
                 sys::YAML_SEQUENCE_START_EVENT => Event::ListStart(string(data.sequence_start.anchor)),
-                sys::YAML_MAPPING_START_EVENT => Event::MapStart(string(data.mapping_start.anchor)),
+                sys::YAML_MAPPING_START_EVENT => {
+                    Event::MapStart { anchor: string(data.mapping_start.anchor), tag: string(data.mapping_start.tag) }
+                }
                 sys::YAML_SEQUENCE_END_EVENT | sys::YAML_MAPPING_END_EVENT => Event::End,
                 sys::YAML_SCALAR_EVENT => {
                     let scalar = &data.scalar;

@@ -6,9 +6,9 @@ use crate::tree::{Entry, Node, Value};
 pub const MAX_BYTES: usize = 3 << 20;
 /// Maximum nesting depth. The deepest field of a pod is at depth 15.
 pub const MAX_DEPTH: usize = 64;
-/// Maximum number of values in one document after alias expansion.
+/// Maximum number of values in one document after alias expansion, and in all aliases of one input.
 pub const MAX_VALUES: usize = 100_000;
-/// Maximum number of bytes of text in one document after alias expansion.
+/// Maximum number of bytes of text in one document after alias expansion, and in all aliases of one input.
 pub const MAX_UNFOLDED_BYTES: usize = 2 * MAX_BYTES;
 
 pub(super) fn too_deep() -> String {
@@ -22,8 +22,15 @@ pub(super) fn too_large() -> String {
     )
 }
 
+pub(super) fn too_many_aliases() -> String {
+    format!(
+        "the aliases of all documents expand to more than {MAX_VALUES} values or {MAX_UNFOLDED_BYTES} bytes; \
+         split the file, or write the values out"
+    )
+}
+
 /// Size of a tree.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct TreeSize {
     pub(super) values: usize,
     /// Bytes of text.
@@ -46,7 +53,7 @@ impl TreeSize {
         }
     }
 
-    fn and(self, other: Self) -> Self {
+    pub(super) fn and(self, other: Self) -> Self {
         Self { values: self.values + other.values, bytes: self.bytes + other.bytes, depth: self.depth.max(other.depth) }
     }
 

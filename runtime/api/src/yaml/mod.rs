@@ -5,6 +5,7 @@
 //! is valid YAML 1.2, because such manifests are in use on devices.
 
 mod builder;
+mod duplicates;
 mod event;
 mod libyaml;
 mod limits;
@@ -16,6 +17,7 @@ mod version_1_2;
 
 use self::builder::Builder;
 use self::event::Failure;
+use self::limits::TreeSize;
 pub use self::limits::{MAX_BYTES, MAX_DEPTH, MAX_UNFOLDED_BYTES, MAX_VALUES};
 use self::split::Part;
 use crate::json;
@@ -37,6 +39,8 @@ pub(crate) struct Parsed {
     pub(crate) error: Option<Problem>,
     /// Number of documents that have been started.
     count: usize,
+    /// Total size of the values that aliases have copied, in all documents.
+    aliased: TreeSize,
 }
 
 /// A warning about the syntax of a file.
@@ -56,10 +60,19 @@ pub(crate) enum WarningKind {
     ReplacedBytes,
     /// kubectl lets a merge key override an earlier value.
     MergeOrder,
+    /// A map has the same key twice.
+    DuplicateKey,
     Other,
 }
 
-/// Parses the documents of a manifest until the first error.
+/// Parses the documents of a manifest until the first error. Of duplicate keys it keeps the last, and warns.
+pub(crate) fn parse_manifest(text: &str) -> Parsed {
+    let mut parsed = parse(text);
+    duplicates::remove(&mut parsed);
+    parsed
+}
+
+/// Parses documents until the first error. The result keeps duplicate keys.
 pub(crate) fn parse(text: &str) -> Parsed {
     parse_as(text, Dialect::Kubectl)
 }
@@ -116,15 +129,16 @@ impl Parsed {
         if let Some(documents) = is_like_json.then(|| json::documents_at(content, line)).flatten() {
             for (_, node) in documents {
                 self.count += 1;
-                self.add_document(node);
+                self.add_document(node, dialect);
             }
             return;
         }
-        let (documents, warnings, count) = (self.documents.len(), self.warnings.len(), self.count);
+        let (documents, warnings) = (self.documents.len(), self.warnings.len());
+        let (count, aliased) = (self.count, self.aliased);
         let restart = |parsed: &mut Self| {
             parsed.documents.truncate(documents);
             parsed.warnings.truncate(warnings);
-            parsed.count = count;
+            (parsed.count, parsed.aliased) = (count, aliased);
         };
         let mut result = libyaml::parse(&part.text, &mut Builder::new(self, part.line, dialect));
         if let Err(Failure::Syntax(error)) = &result {
@@ -152,26 +166,26 @@ impl Parsed {
     }
 
     /// Adds the root of the current document.
-    fn add_document(&mut self, mut node: Node) {
+    fn add_document(&mut self, mut node: Node, dialect: Dialect) {
         if node.value != Value::Null {
-            self.finish(&mut node);
+            self.finish(&mut node, dialect);
             self.documents.push((self.count, node));
         }
     }
 
     /// Converts whole floats to integers, as kubectl's JSON encoder does, and warns about undecodable bytes.
-    fn finish(&mut self, node: &mut Node) {
+    fn finish(&mut self, node: &mut Node, dialect: Dialect) {
         match &mut node.value {
-            Value::Float(value) => node.value = scalar::number(*value),
+            Value::Float(value) if dialect == Dialect::Kubectl => node.value = scalar::number(*value),
             Value::Str(text) => self.check_encoding(text, node.line),
-            Value::List(items) => items.iter_mut().for_each(|item| self.finish(item)),
+            Value::List(items) => items.iter_mut().for_each(|item| self.finish(item, dialect)),
             Value::Map(entries) => {
                 for entry in entries {
                     self.check_encoding(&entry.key, entry.line);
-                    self.finish(&mut entry.value);
+                    self.finish(&mut entry.value, dialect);
                 }
             }
-            Value::Null | Value::Bool(_) | Value::Int(_) => {}
+            Value::Null | Value::Bool(_) | Value::Int(_) | Value::Float(_) => {}
         }
     }
 
@@ -182,10 +196,15 @@ impl Parsed {
         }
     }
 
-    /// Adds a warning. Beyond the limit, only the first warning of each kind is kept.
+    /// Adds a warning about the current document.
     fn warn(&mut self, kind: WarningKind, line: usize, path: String, message: String) {
+        self.add_warning(kind, self.problem(line, path, message));
+    }
+
+    /// Adds a warning. Beyond the limit, only the first warning of each kind is kept.
+    fn add_warning(&mut self, kind: WarningKind, problem: Problem) {
         if self.warnings.len() < MAX_WARNINGS || self.warning(kind).is_none() {
-            self.warnings.push(Warning { kind, problem: self.problem(line, path, message) });
+            self.warnings.push(Warning { kind, problem });
         }
     }
 

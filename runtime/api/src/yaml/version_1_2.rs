@@ -17,7 +17,9 @@ pub(super) fn parse(text: &str, builder: &mut Builder<'_>) -> bool {
             Parsed::DocumentStart(_) => Event::DocumentStart,
             Parsed::Alias(anchor) => Event::Alias(anchor.to_string()),
             Parsed::SequenceStart(anchor, _) => Event::ListStart(name(anchor)),
-            Parsed::MappingStart(anchor, _) => Event::MapStart(name(anchor)),
+            Parsed::MappingStart(anchor, tag) => {
+                Event::MapStart { anchor: name(anchor), tag: tag.map(|tag| format!("{}{}", tag.handle, tag.suffix)) }
+            }
             Parsed::SequenceEnd | Parsed::MappingEnd => Event::End,
             Parsed::Scalar(text, style, anchor, tag) => Event::Scalar(Scalar {
                 text: text.into_owned(),

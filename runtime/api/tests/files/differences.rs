@@ -60,3 +60,22 @@ fn harmless_extensions_are_accepted_silently() {
         assert_eq!((objects(&file).len(), warnings(&file)), (count, Vec::new()), "{}", String::from_utf8_lossy(&file));
     }
 }
+
+#[test]
+fn duplicate_key_keeps_the_last_value() {
+    let program = husk_prerequisites::kubectl::newest();
+    let json = r#"{"apiVersion": "v1", "kind": "Thing", "metadata": {"name": "a"}, "v": {"a": 1}, "v": {"b": 2}}"#;
+    for (file, warning) in [
+        (format!("{HEAD}v: {{a: 1}}\nv: {{b: 2}}\n"), "line 5: v: the key is repeated"),
+        (format!("{HEAD}v:\n  b: 1\n  b: 2\n"), "line 6: v.b: the key is repeated"),
+        (format!("kind: List\n{HEAD}v: {{b: 2}}\n"), "line 3: kind: the key is repeated"),
+        (json.to_owned(), "line 1: v: the key is repeated"),
+    ] {
+        let (objects, warnings) = (objects(file.as_bytes()), warnings(file.as_bytes()));
+        assert_eq!(objects[0]["v"], json!({"b": 2}), "{file}");
+        assert!(matches!(warnings.as_slice(), [only] if only.contains(warning)), "{file}: {warnings:?}");
+        if let Some(program) = &program {
+            assert_eq!(kubectl::read(program, &[file.as_bytes()]), Ok(objects), "{file}");
+        }
+    }
+}

@@ -99,3 +99,12 @@ fn settings_use_the_manifest_grammar() {
     assert!(matches!(settings.warnings(), [only] if only.starts_with("line 5: b: kubectl replaces")));
     assert!(Settings::parse(" a: 1\nb: 2").expect_err("two indents").to_string().starts_with("line 2: "));
 }
+
+#[test]
+fn settings_keep_whole_floats_as_text() {
+    use std::collections::BTreeMap;
+    let texts: BTreeMap<String, String> = husk_api::parse_settings("a: 1.0\nb: 1\nc: '1'").expect("valid");
+    assert_eq!(texts.into_values().collect::<Vec<_>>(), ["1.0", "1", "1"]);
+    let numbers: BTreeMap<String, u32> = husk_api::parse_settings("a: 1.0\nb: !count 1").expect("valid");
+    assert_eq!(numbers.into_values().collect::<Vec<_>>(), [1, 1]);
+}

@@ -200,8 +200,8 @@ impl Scenario {
     }
 
     fn decode(text: &str, pods: &[Subject]) -> Result<(Self, Settings)> {
-        // A pod or a container may be named `y` or `no`.
-        let settings = Settings::parse_keeping_words(text)?;
+        // A pod or a container may be named `y`, `no` or `007`.
+        let settings = Settings::parse_untyped(text)?;
         let scenario: Self = settings.decode()?;
         scenario.check(pods)?;
         Ok((scenario, settings))
