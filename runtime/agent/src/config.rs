@@ -276,8 +276,8 @@ pub struct HuskConfiguration {
     ///
     /// Default: the host name.
     pub node_name: Option<String>,
-    /// Directories to pull images from, in order. Each is an OCI image layout, or contains layouts, tar archives of
-    /// layouts or Wasm files.
+    /// Directories to pull images from, in order. Each is an OCI image layout, or contains layouts, Wasm files, or
+    /// archives of layouts or from `docker save`, which may be compressed with gzip or zstd.
     ///
     /// Default: none.
     pub image_sources: Vec<PathBuf>,

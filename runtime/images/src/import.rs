@@ -3,6 +3,7 @@
 //! Input is validated before it enters the store: each blob against its digest and size, and the image by opening it.
 //! An image that this node cannot run is thus rejected at import and not when a pod starts.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Read, Write as _};
 use std::path::{Path, PathBuf};
@@ -15,7 +16,8 @@ use crate::code::{AcceptedCode, CodeSelection, metering_name};
 use crate::digest::Digest;
 use crate::error::{StoreError, io_error_at};
 use crate::files;
-use crate::layout::{Layout, MAX_DOCUMENT, Resolved, is_layout, is_tar, wrong_digest};
+use crate::layout::{Layout, MAX_DOCUMENT, Resolved, is_layout, is_tar, wrong_digest, wrong_size};
+use crate::message::one_line;
 use crate::oci::{CONFIG, Descriptor, MANIFEST, Manifest, TAR_LAYER, TITLE, WASM_CONFIG, WASM_LAYER};
 use crate::reference::Reference;
 use crate::staging::Staging;
@@ -165,6 +167,13 @@ impl ImageStore {
         };
         let manifest = document(digest)?;
         let manifest = Manifest::parse(&manifest).map_err(|detail| StoreError::refused(from, detail))?;
+        for blob in manifest.blobs() {
+            let path = find(blob.digest);
+            let size = fs::metadata(&path).map_err(io_error_at(&path))?.len();
+            if size != blob.size {
+                return Err(wrong_size(from, blob, size));
+            }
+        }
         let config = document(manifest.config.digest)?;
         let config = manifest.image_config(&config).map_err(|detail| StoreError::refused(from, detail))?;
         let (image_path, files) = match manifest.only_module() {
@@ -206,6 +215,7 @@ impl ImageStore {
         let refused = |detail: String| StoreError::refused(layout.path(), detail);
         let code = CodeSelection::new(&manifest, is_signed).map_err(refused)?;
         let code = manifest.code().filter(|layer| code.keeps(layer.digest));
+        let mut seen = BTreeSet::new();
         for (n, blob) in manifest.blobs().chain(code).enumerate() {
             // The first blob is the config, and the others are layers.
             let limit = if n == 0 { MAX_DOCUMENT } else { layer_limit(blob).map_err(refused)? };
@@ -213,12 +223,16 @@ impl ImageStore {
                 let detail = format!("blob {} is bigger than this node's limit of {limit} bytes", blob.digest);
                 return Err(refused(detail));
             }
-            if staging.blob(blob.digest).exists() || self.checked_blob(blob.digest).is_ok() {
+            if !seen.insert(blob.digest) || staging.blob(blob.digest).exists() {
+                continue;
+            }
+            if let Ok(stored) = self.checked_blob(blob.digest) {
+                layout.verify_layer(blob.digest, &stored)?;
                 continue;
             }
             // Read one extra byte to detect a blob that is longer than declared.
-            let (found, bytes) =
-                staging.copy(layout.blob(blob.digest)?.take(blob.size + 1), u64::MAX, layout.path())?;
+            let content = layout.blob(blob.digest)?.take(blob.size.saturating_add(1));
+            let (found, bytes) = staging.copy(content, u64::MAX, layout.path())?;
             if found != blob.digest {
                 let detail =
                     format!("blob {} is truncated: {bytes} bytes of {}; copy the image again", blob.digest, blob.size);
@@ -227,6 +241,10 @@ impl ImageStore {
                     false => wrong_digest(layout.path(), blob.digest, found),
                 });
             }
+            if bytes != blob.size {
+                return Err(wrong_size(layout.path(), blob, bytes));
+            }
+            layout.verify_layer(blob.digest, &staging.blob(blob.digest))?;
         }
         Ok(digest)
     }
@@ -348,6 +366,13 @@ fn invalid_image_error(from: &Path, staging: &Staging, mut error: ImageError) ->
                 detail.split_once(": ").map(|(position, _)| position).filter(|text| text.starts_with("line "));
             *detail = format!("invalid WebAssembly text at {}", position.unwrap_or("an unknown position"));
         }
+        ImageError::BadEntrypoint { path, .. } if path.ends_with("entrypoint") => {
+            let detail = "the first word of the file `entrypoint` is not a Wasm module in this image; give a path \
+                          relative to the image";
+            return StoreError::refused(from, detail);
+        }
+        // The `Entrypoint` of the configuration is a file name, but it can be as long as the blob.
+        ImageError::BadEntrypoint { entry, .. } => *entry = one_line(entry),
         _ => {}
     }
     let text = error.to_string().replace(char::is_control, " ");

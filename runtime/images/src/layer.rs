@@ -5,10 +5,13 @@ use std::io::{self, Seek as _};
 
 use crate::compression::{Compression, read_head};
 use crate::message::one_line;
-use crate::oci::{CODE_LAYER, Descriptor, TAR_LAYER, TITLE, WASM_LAYER};
+use crate::oci::{CODE_LAYER, Descriptor, Manifest, TAR_LAYER, TITLE, WASM_LAYER};
 
 /// Size of a tar header in bytes.
 const BLOCK: usize = 512;
+
+/// Annotation with which oras marks an archive that it made from a directory.
+const ORAS_UNPACK: &str = "io.deis.oras.content.unpack";
 
 /// The kind of content that a layer's descriptor declares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,17 +62,20 @@ impl LayerKind {
 }
 
 impl Content {
-    /// Detects the content of a layer and rewinds its file.
-    pub(crate) fn detect(layer: &Descriptor, file: &mut File) -> io::Result<Self> {
+    /// Detects the content of a layer of `manifest` and rewinds its file.
+    pub(crate) fn detect(manifest: &Manifest, layer: &Descriptor, file: &mut File) -> io::Result<Self> {
         if LayerKind::from_media_type(&layer.media_type) != Ok(LayerKind::Tar) {
             return Ok(Self::File);
         }
         let head = read_head(&mut *file, 4)?;
         let compression = Compression::detect(&head);
         file.rewind()?;
+        let may_be_file = layer.media_type == TAR_LAYER && layer.annotations.contains_key(TITLE);
+        if may_be_file && is_pushed_file(manifest, layer, compression) {
+            return Ok(Self::File);
+        }
         let block = read_head(compression.decode(&mut *file), BLOCK as u64);
         file.rewind()?;
-        let may_be_file = layer.media_type == TAR_LAYER && layer.annotations.contains_key(TITLE);
         match block {
             Ok(block) if is_tar_header(&block) => Ok(Self::Archive(compression)),
             _ if may_be_file || head == b"\0asm" => Ok(Self::File),
@@ -81,6 +87,15 @@ impl Content {
             Err(error) => Err(error),
         }
     }
+}
+
+/// Returns whether a named layer of the plain tar type was pushed as a file next to a module, so that it must not be
+/// unpacked. Next to a layer of a Wasm media type, an uncompressed archive is an ordinary layer.
+fn is_pushed_file(manifest: &Manifest, layer: &Descriptor, compression: Compression) -> bool {
+    let is_directory = layer.annotations.get(ORAS_UNPACK).is_some_and(|value| value == "true");
+    let is_typed = |module: &Descriptor| LayerKind::from_media_type(&module.media_type) == Ok(LayerKind::Module);
+    let mut modules = manifest.layers.iter().filter(|other| other.is_module() && other.digest != layer.digest);
+    !is_directory && modules.any(|module| compression != Compression::None || !is_typed(module))
 }
 
 /// Returns whether a block is a tar header with a valid checksum.

@@ -146,7 +146,7 @@ impl Descriptor {
     }
 
     /// Returns whether the layer's media type or its file name is that of a module.
-    fn is_module(&self) -> bool {
+    pub(crate) fn is_module(&self) -> bool {
         let has_module_name = self.title().is_some_and(|title| title.ends_with(".wasm"));
         match LayerKind::from_descriptor(self) {
             Ok(LayerKind::Module) => true,
@@ -246,13 +246,17 @@ impl Manifest {
             .or_else(|| position(&Descriptor::is_module).filter(|_| !has_entrypoint_file))
     }
 
-    /// Parses the config blob. One of an unknown media type is ignored, as the image specification requires.
+    /// Returns whether the config has a known media type. Any other is ignored, as the image specification requires.
+    pub(crate) fn has_known_config(&self) -> bool {
+        matches!(&*self.config.media_type, CONFIG | DOCKER_CONFIG | WASM_CONFIG | "")
+    }
+
     fn parse_config(&self, config: &[u8]) -> Result<Config, String> {
-        match &*self.config.media_type {
-            CONFIG | DOCKER_CONFIG | WASM_CONFIG | "" if !config.is_empty() => serde_json::from_slice(config)
-                .map_err(|error| format!("invalid OCI image configuration: {}", json_error(&error))),
-            _ => Ok(Config::default()),
+        if config.is_empty() || !self.has_known_config() {
+            return Ok(Config::default());
         }
+        serde_json::from_slice(config)
+            .map_err(|error| format!("invalid OCI image configuration: {}", json_error(&error)))
     }
 
     /// Builds the engine's image configuration from the config blob.

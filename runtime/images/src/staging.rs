@@ -103,7 +103,7 @@ impl Staging {
             let path = layer(descriptor)?;
             let refused = |detail: String| StoreError::refused(&path, format!("layer {}: {detail}", descriptor.digest));
             let mut file = files::open(&path).map_err(io_error_at(&path))?;
-            let content = Content::detect(descriptor, &mut file);
+            let content = Content::detect(manifest, descriptor, &mut file);
             let added = content.and_then(|content| unpacker.add(file, content, &manifest.module_name(n)));
             added.map_err(
                 |error| if is_full(&error) { io_error_at(&root)(error) } else { refused(error.to_string()) },

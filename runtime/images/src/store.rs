@@ -246,7 +246,7 @@ impl ImageStore {
     fn open_image(&self, digest: Digest, record: &Record) -> Result<Option<Image>, StoreError> {
         let (_, manifest) = self.manifest(digest)?;
         let config = self.document(manifest.config.digest)?;
-        let stop_signal = crate::stop_signal::parse(&config);
+        let stop_signal = crate::stop_signal::parse(&manifest, &config);
         let config = manifest.image_config(&config).map_err(|detail| StoreError::damaged(digest, detail))?;
         let config = ImageConfig { code: self.code(record), ..config };
         if let Some(module) = manifest.only_module() {

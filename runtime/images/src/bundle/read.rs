@@ -12,11 +12,10 @@ use super::trust::{Signed, Trust};
 use super::{NAME, PINNED_INDEX, SIGNATURE_SUFFIX, SIGNATURES, is_bundle_name};
 use crate::code::CodeLayer;
 use crate::digest::Hashing;
-use crate::layer::LayerKind;
 use crate::layout::{Layout, Strictness, wrong_digest};
 use crate::oci::{
-    CONFIG, CONTAINERD_NAME, DOCKER_CONFIG, Descriptor, EMPTY_CONFIG, INDEX, MANIFEST, Manifest, PODS, REF_NAME, TITLE,
-    WASM_CONFIG, YAML_LAYER,
+    CONFIG, CONTAINERD_NAME, Descriptor, EMPTY_CONFIG, INDEX, MANIFEST, Manifest, PODS, REF_NAME, TITLE, WASM_CONFIG,
+    YAML_LAYER,
 };
 use crate::store::layer_limit;
 use crate::{Digest, Reference, StoreError};
@@ -29,10 +28,6 @@ const MAX_SIGNATURES: usize = 50;
 /// Marker file of an OCI image layout, and the supported layout version.
 const LAYOUT_FILE: &str = "oci-layout";
 const LAYOUT_VERSION: &str = "1.0.0";
-
-/// Media types of the placeholder configs of artifacts, which are never parsed.
-const ARTIFACT_CONFIGS: [&str; 3] =
-    [EMPTY_CONFIG, "application/vnd.unknown.config.v1+json", "application/vnd.wasm.config.v1+json"];
 
 /// A verified bundle: every blob that its index references exists and matches its digest.
 pub struct Bundle {
@@ -175,16 +170,8 @@ impl Bundle {
         let refused = |detail: String| BundleError::refused(&path, format!("image {name}: {detail}"));
         let manifest = Manifest::parse(&text).map_err(refused)?;
         let code = manifest.code().map(CodeLayer::of).collect::<Result<Vec<_>, _>>().map_err(refused)?;
-        let kind = &*manifest.config.media_type;
-        if !matches!(kind, WASM_CONFIG | CONFIG | DOCKER_CONFIG) && !ARTIFACT_CONFIGS.contains(&kind) {
-            return Err(refused(format!(
-                "unsupported config media type `{}`; this node supports {WASM_CONFIG} and {CONFIG}",
-                kind.escape_debug()
-            )));
-        }
         self.document(&manifest.config)?;
         for layer in &manifest.layers {
-            LayerKind::from_media_type(&layer.media_type).map_err(refused)?;
             let limit = layer_limit(layer).map_err(refused)?;
             if layer.size > limit {
                 return Err(refused(format!(

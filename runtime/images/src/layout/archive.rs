@@ -18,7 +18,7 @@ use crate::message::{one_line, tar_error};
 /// Maximum number of members in an archive.
 pub(super) const MAX_MEMBERS: usize = 100_000;
 /// Maximum size in bytes of a compressed archive after decompression.
-const MAX_DECOMPRESSED: u64 = 8 << 30;
+pub(super) const MAX_DECOMPRESSED: u64 = 8 << 30;
 /// Maximum size in bytes of a member of a compressed archive that is kept in memory, and of all such members.
 const MAX_CACHED_MEMBER: u64 = 64 << 10;
 const MAX_CACHED: u64 = 2 << 20;

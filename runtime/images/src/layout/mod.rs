@@ -38,6 +38,8 @@ pub(crate) struct Layout {
     index: Index,
     /// The blobs of an archive in Docker's format. Empty for an OCI layout.
     converted: BTreeMap<Digest, docker::Blob>,
+    /// Pairs of a layer of such an archive and the digest that it must have after decompression.
+    diff_ids: BTreeSet<(Digest, Digest)>,
 }
 
 /// The manifest that an entry of a layout resolves to on this node.
@@ -86,16 +88,16 @@ impl Layout {
         let contains = |name| matches!(&storage, Storage::Tar(archive) if archive.contains(name));
         let has_docker_list = strictness == Strictness::Lenient && contains(docker::LIST);
         let needs_index = !has_docker_list || contains(INDEX);
-        let (text, index, converted) = Default::default();
-        let mut layout = Self { path: path.to_path_buf(), storage, strictness, text, index, converted };
+        let (text, index, converted, diff_ids) = Default::default();
+        let mut layout = Self { path: path.to_path_buf(), storage, strictness, text, index, converted, diff_ids };
         if needs_index {
             layout.text = layout.document(INDEX)?;
             layout.index = Index::parse(&path.join(INDEX), &layout.text)?;
         }
         // Docker 25 writes both formats, but leaves an image without a name out of the index.
         if has_docker_list && layout.index.manifests.is_empty() {
-            let docker::Converted { manifests, blobs } = docker::convert(&layout)?;
-            (layout.index.manifests, layout.converted) = (manifests, blobs);
+            let docker::Converted { manifests, blobs, diff_ids, .. } = docker::convert(&layout)?;
+            (layout.index.manifests, layout.converted, layout.diff_ids) = (manifests, blobs, diff_ids);
         }
         Ok(layout)
     }
@@ -156,10 +158,15 @@ impl Layout {
     }
 
     /// Resolves an entry, through any multi-platform indexes, to the manifest for this node.
+    ///
+    /// The size of an entry that is known only by its digest may be 0.
     pub(crate) fn resolve(&self, entry: &Descriptor) -> Result<Resolved, StoreError> {
         let (mut descriptor, mut indexes) = (entry.clone(), Vec::new());
         for _ in 0..MAX_NESTING {
             let text = self.verified_document(descriptor.digest)?;
+            if descriptor.size != 0 && descriptor.size != text.len() as u64 {
+                return Err(wrong_size(&self.path, &descriptor, text.len() as u64));
+            }
             if !descriptor.is_index() {
                 return Ok(Resolved { digest: descriptor.digest, text, indexes });
             }
@@ -190,6 +197,12 @@ impl Layout {
             }
             error => error,
         })
+    }
+
+    /// Verifies a copy of a layer against the digest that a Docker archive records for its decompressed content.
+    pub(crate) fn verify_layer(&self, digest: Digest, copy: &Path) -> Result<(), StoreError> {
+        let mut diff_ids = self.diff_ids.iter().filter(|(layer, _)| *layer == digest);
+        diff_ids.try_for_each(|(_, diff_id)| docker::verify_diff_id(&self.path, copy, *diff_id))
     }
 
     /// Reads a document blob and verifies its digest.
@@ -259,5 +272,14 @@ pub(crate) fn wrong_digest(path: &Path, expected: Digest, found: Digest) -> Stor
     StoreError::refused(
         path,
         format!("blob {expected} has the digest {found}: it was damaged or changed; copy the image again"),
+    )
+}
+
+/// Returns the error for a blob whose size differs from that in its descriptor.
+pub(crate) fn wrong_size(path: &Path, blob: &Descriptor, found: u64) -> StoreError {
+    let (digest, size) = (blob.digest, blob.size);
+    StoreError::refused(
+        path,
+        format!("blob {digest} has {found} bytes, but {size} are declared; build the image again"),
     )
 }

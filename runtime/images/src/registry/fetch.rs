@@ -50,7 +50,8 @@ pub(super) async fn pull(request: &Pull, progress: &mut dyn FnMut(Progress)) -> 
         let staging = Staging::begin(&store)?;
         staging.put(MANIFEST, &text)?;
         check_free_space(&store, &missing_blobs)?;
-        let mut bytes = Progress { done: 0, total: missing_blobs.iter().map(|blob| blob.size).sum() };
+        let mut bytes =
+            Progress { done: 0, total: missing_blobs.iter().map(|blob| blob.size).fold(0, u64::saturating_add) };
         for blob in &missing_blobs {
             let before = bytes.done;
             let mut report = |done: u64| {

@@ -33,6 +33,15 @@ pub(super) struct Session<'a> {
     authorizations: RefCell<BTreeMap<String, (Challenge, HeaderValue)>>,
 }
 
+/// The credentials that a request may carry.
+enum Credentials {
+    /// The stored header of each origin that the request visits.
+    Stored,
+    /// At most a password, for the first origin. The host that names a token server receives the token, so a token
+    /// request must not carry the stored header of another host.
+    Password(Option<HeaderValue>),
+}
+
 /// A `WWW-Authenticate` challenge.
 enum Challenge {
     Basic,
@@ -46,33 +55,35 @@ impl<'a> Session<'a> {
 
     /// Authenticates if the API's base URL asks for it. Some registries send no challenge for a private repository.
     pub(super) async fn authenticate(&self) -> Result<(), Failure> {
-        let response = self.follow(&Method::GET, self.transport.base.clone(), &HeaderMap::new(), None).await?;
+        let response =
+            self.follow(&Method::GET, self.transport.base.clone(), &HeaderMap::new(), Credentials::Stored).await?;
         // The scope of this challenge is a placeholder, if there is one.
         self.answer_challenge(&response, false).await.map(drop)
     }
 
     /// Sends a request. If it is rejected with a challenge, authenticates and sends it once more.
     pub(super) async fn send(&self, method: Method, url: &Url, headers: &HeaderMap) -> Result<Response, Failure> {
-        let response = self.follow(&method, url.clone(), headers, None).await?;
+        let response = self.follow(&method, url.clone(), headers, Credentials::Stored).await?;
         match self.answer_challenge(&response, true).await? {
-            true => self.follow(&method, url.clone(), headers, None).await,
+            true => self.follow(&method, url.clone(), headers, Credentials::Stored).await,
             false => Ok(response),
         }
     }
 
-    /// Sends a request and follows its redirects. Credentials are sent only to the origin that they are for, and
-    /// `password` only to the first.
+    /// Sends a request and follows its redirects. Credentials are sent only to the origin that they are for.
     async fn follow(
         &self,
         method: &Method,
         mut url: Url,
         headers: &HeaderMap,
-        password: Option<HeaderValue>,
+        credentials: Credentials,
     ) -> Result<Response, Failure> {
         let first_origin = origin(&url);
         for _ in 0..=MAX_REDIRECTS {
-            let password = password.clone().filter(|_| origin(&url) == first_origin);
-            let authorization = password.or_else(|| Some(self.authorizations.borrow().get(&origin(&url))?.1.clone()));
+            let authorization = match &credentials {
+                Credentials::Stored => self.authorizations.borrow().get(&origin(&url)).map(|(_, value)| value.clone()),
+                Credentials::Password(password) => password.clone().filter(|_| origin(&url) == first_origin),
+            };
             let mut headers = headers.clone();
             headers.extend(authorization.map(|value| (AUTHORIZATION, value)));
             let response = self.transport.send(method.clone(), &url, headers).await?;
@@ -123,7 +134,14 @@ impl<'a> Session<'a> {
 
     /// Requests a token and returns it as an `Authorization` header.
     async fn token(&self, url: Url, password: Option<HeaderValue>) -> Result<HeaderValue, Failure> {
-        let mut response = self.follow(&Method::GET, url.clone(), &HeaderMap::new(), password).await?;
+        if password.is_some() && self.transport.base.scheme() == "https" && url.scheme() != "https" {
+            let detail = "is a token server without TLS, so the password was not sent; give the registry a token realm \
+                          that starts with https://";
+            let message = format!("{}: {} {detail}", self.image, self.transport.server(&url));
+            return Err(Failure::new(PullErrorKind::Denied, message));
+        }
+        let mut response =
+            self.follow(&Method::GET, url.clone(), &HeaderMap::new(), Credentials::Password(password)).await?;
         if !response.status().is_success() {
             let rejection = Rejection::read(self.transport, response, true).await;
             let explanation = match rejection.status {

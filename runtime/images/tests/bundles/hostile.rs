@@ -202,11 +202,12 @@ fn invalid_bundle_metadata_is_rejected() {
         (|dir| dir.index(|index| index["manifests"][1]["size"] = json!(3)), "its declared size of 3 bytes"),
         (|dir| dir.index(|index| index["manifests"][1]["size"] = json!(3000)), "is truncated: "),
         (
-            |dir| dir.manifest(1, |manifest| manifest["config"]["mediaType"] = json!("application/evil")),
-            "unsupported config media type `application/evil`",
-        ),
-        (
-            |dir| dir.manifest(1, |manifest| manifest["layers"][0]["mediaType"] = json!("application/evil")),
+            |dir| {
+                dir.manifest(1, |manifest| {
+                    manifest["layers"][0]["mediaType"] = json!("application/evil");
+                    manifest["layers"][0]["annotations"] = json!({});
+                })
+            },
             "a layer has the media type `application/evil`",
         ),
         (

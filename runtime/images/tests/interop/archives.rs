@@ -88,3 +88,29 @@ async fn sources_contain_compressed_archives() {
     }
     assert_eq!(node.names(), ["docker.io/library/one:1.0", "docker.io/library/two:2.0", "ex.test/a:2"]);
 }
+
+#[test]
+fn compressed_layers_match_their_diff_ids() {
+    let replaced: fn(&[u8]) -> Vec<u8> = |_| gzip(&tar(&[("app.wasm", &module("other"))]));
+    for pack in [replaced, |layer| zstd(&[layer, &[0; 512]].concat())] {
+        let error = Node::new().import_file("saved", &docker_archive(&Value::Null, pack, &[])).expect_err("refused");
+        assert!(error.contains("it was damaged or changed"), "{error}");
+    }
+}
+
+#[test]
+fn docker_archive_lists_are_limited() {
+    let image = |tags: Vec<String>, layers: Vec<String>| json!({"Config": "c", "RepoTags": tags, "Layers": layers});
+    let names = |range: std::ops::Range<u32>| range.map(|n| format!("n{n}")).collect::<Vec<_>>();
+    for (list, expected) in [
+        (vec![image(vec![], vec!["l".into(); 100_000])], "more than 256 layers"),
+        (vec![image(vec![], vec![]); 501], "more than 500 images"),
+        (vec![image(names(0..501), vec![])], "more than 500 tags"),
+        (vec![image(vec![], names(0..256)), image(vec![], names(256..501))], "more than 500 layers"),
+        (vec![image(vec![], names(0..1))], "1 layers and 0 diff_ids"),
+    ] {
+        let archive = tar(&[("c", b"{}"), ("manifest.json", json!(list).to_string().as_bytes())]);
+        let error = Node::new().import_file("saved.tgz", &gzip(&archive)).expect_err(expected);
+        assert!(error.contains(expected), "{error}");
+    }
+}

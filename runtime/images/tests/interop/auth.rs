@@ -1,7 +1,7 @@
 //! Challenges, tokens and redirects.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use husk_images::{Imported, PullErrorKind, PullFailure, Registries};
 use serde_json::json;
@@ -111,6 +111,16 @@ fn credentials_do_not_follow_redirects() {
     let headers: Vec<_> =
         requests.iter().map(|request| (request.header("authorization"), request.header("range"))).collect();
     assert_eq!(headers, [(None, Some("bytes=0-")); 3]);
+
+    // A host that names the registry as its token server must not obtain a token with the registry's credentials.
+    let realm = Arc::new(OnceLock::<String>::new());
+    let named = realm.clone();
+    let thief = Server::start(move |_| bearer_challenge(named.get().expect("set")));
+    let registry = redirecting_to(&thief);
+    realm.set(registry.host.clone()).expect("unset");
+    pull_as_ada(&registry).expect_err("denied");
+    let requests = registry.requests("/token");
+    assert!(!requests.is_empty() && requests.iter().all(|request| request.header("authorization").is_none()));
 }
 
 #[test]

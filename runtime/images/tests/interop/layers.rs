@@ -2,6 +2,10 @@
 
 use std::fs;
 
+use husk_images::ImageTable;
+use husk_images::bundle::{self, Plan, PodFile};
+use serde_json::json;
+
 use crate::support::{CONFIG, Image, Node, TAR, gzip, module, tar, zstd};
 
 const ZSTD: &str = "application/vnd.oci.image.layer.v1.tar+zstd";
@@ -80,11 +84,67 @@ fn pushed_files_keep_their_paths() {
         (TAR, "static/index.html", b"<p>"),
         (TAR, "empty", b""),
         (TAR, "data.gz", &packed),
+        (TAR, "seed.tar", &tar(&[("a", b"a")])),
+        (TAR, "seed.tar.gz", &gzip(&tar(&[("b", b"b")]))),
         ("application/json", "settings.json", b"[1]"),
     ];
     let root = node.root(&node.import(&Image::new(&layers)).expect("imported"));
     for (_, title, content) in layers {
         assert_eq!(fs::read(root.join(title)).expect(title), content);
+    }
+}
+
+#[test]
+fn directories_and_typed_layers_are_unpacked() {
+    let (app, seed) = (module("app"), tar(&[("seed/a", b"a")]));
+    let marked = |manifest: &mut serde_json::Value| {
+        manifest["layers"][1]["annotations"]["io.deis.oras.content.unpack"] = json!("true");
+    };
+    for image in [
+        Image::new(&[(TAR, "app.wasm", &app), (GZIP, "seed", &gzip(&seed))]).edited(marked),
+        Image::new(&[(TAR, "app.wasm", &app), (TAR, "seed", &gzip(&seed))]).edited(marked),
+        Image::new(&[("application/wasm", "app.wasm", &app), (TAR, "seed.tar", &seed)]),
+        Image::new(&[(TAR, "root.tar", &tar(&[("app.wasm", &app), ("seed/a", b"a")]))]),
+    ] {
+        let node = Node::new();
+        let root = node.root(&node.import(&image).expect("imported"));
+        assert_eq!(fs::read(root.join("seed/a")).expect("unpacked"), b"a");
+    }
+}
+
+#[test]
+fn pushed_artifact_is_bundled() {
+    let layers = [(TAR, "app.wasm", &*module("app")), ("application/json", "cfg.json", b"{}")];
+    let (node, image) = (Node::new(), Image::with_config("application/vnd.acme.config", b"?", &layers));
+    let images = ImageTable::new([("ex.test/a:1".to_owned(), node.file("a.tar", &image.archive("ex.test/a:1")))]);
+    let text =
+        "{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {containers: [{name: c, image: 'ex.test/a:1'}]}}";
+    let plan = Plan {
+        name: "edge",
+        pods: vec![(PodFile { name: "p.yaml".into(), text: text.into() }, node.path(""))],
+        images: &images,
+        targets: &[],
+        metering: husk_engine::Metering::default(),
+        compile: &|_, _, _| Err("no target".into()),
+    };
+    let summary = bundle::build(plan, &node.path("edge.tar")).expect("built").summary(&bundle::Trust::default());
+    assert_eq!(summary.expect("valid").images[0].name, "ex.test/a:1");
+}
+
+#[test]
+fn declared_sizes_are_verified() {
+    let image = Image::new(&[(TAR, "", &tar(&[("app.wasm", &module("app"))]))]);
+    let (empty, stocked) = (Node::new(), Node::new());
+    stocked.import(&image).expect("imported");
+    let sized =
+        |pointer, size: u64| image.clone().edited(|json| *json.pointer_mut(pointer).expect("set") = size.into());
+    let mut wrong_entry = image.clone();
+    wrong_entry.top["size"] = json!(7);
+    for image in [sized("/layers/0/size", u64::MAX), sized("/config/size", 1), sized("/config/size", 3), wrong_entry] {
+        for node in [&empty, &stocked] {
+            let error = node.import(&image).expect_err("refused");
+            assert!(error.contains("are declared"), "{error}");
+        }
     }
 }
 
@@ -157,6 +217,7 @@ fn errors_never_quote_a_blob() {
         layer("application/wasm", b"(module (func call $SECRET))"),
         config(br#"{"config": {"Env": "SECRET"}}"#),
         config(&secret),
+        layer(TAR, &tar(&[("app.wasm", &module("app")), ("entrypoint", &secret)])),
     ]
     .map(|image| node.import(&image));
     for result in results.into_iter().chain([node.import_file("broken.tar", &second_header)]) {

@@ -51,6 +51,14 @@ impl Image {
         image
     }
 
+    /// Returns the image with a changed manifest.
+    pub(crate) fn edited(mut self, change: impl FnOnce(&mut Value)) -> Self {
+        let mut manifest = serde_json::from_slice(&self.blobs[self.digest()]).expect("JSON");
+        change(&mut manifest);
+        self.top = self.add(MANIFEST, manifest.to_string().as_bytes());
+        self
+    }
+
     /// Wraps the image in a multi-platform index.
     pub(crate) fn in_index(mut self) -> Self {
         self.top["platform"] = json!({"os": "wasip1", "architecture": "wasm"});

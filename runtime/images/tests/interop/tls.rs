@@ -49,8 +49,7 @@ impl Identity {
         format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n")
     }
 
-    /// Starts a registry with this certificate, which redirects blob requests to `storage` if there is one.
-    fn serve(&self, storage: Option<&Server>) -> Server {
+    fn server_config(&self) -> Arc<ServerConfig> {
         let key = PrivateKeyDer::Pkcs8(self.key.serialize_der().into());
         let builder =
             ServerConfig::builder_with_provider(ring::default_provider().into()).with_safe_default_protocol_versions();
@@ -58,8 +57,13 @@ impl Identity {
             .expect("versions")
             .with_no_client_auth()
             .with_single_cert(vec![self.certificate.der().clone()], key);
+        Arc::new(config.expect("a configuration"))
+    }
+
+    /// Starts a registry with this certificate, which redirects blob requests to `storage` if there is one.
+    fn serve(&self, storage: Option<&Server>) -> Server {
         let (image, storage) = (Image::module("app"), storage.map(|storage| storage.host.clone()));
-        Server::start_with(Some(Arc::new(config.expect("a configuration"))), move |request| match &storage {
+        Server::start_with(Some(self.server_config()), move |request| match &storage {
             Some(storage) if request.has("/blobs/") => {
                 Response::new(307, "").header("Location", &format!("https://{storage}{}", &request.line()[4..]))
             }
@@ -147,4 +151,22 @@ fn certificate_in_ca_file_is_still_checked() {
         let error = pull(&identity.serve(None), Some(&identity)).expect_err(expected);
         assert!(error.contains(expected), "{error}");
     }
+}
+
+#[test]
+fn password_is_not_sent_without_tls() {
+    let (ca, node) = (Identity::ca("registry"), Node::new());
+    let tokens = Server::start(|_| Response::new(200, r#"{"token": "t"}"#));
+    let challenge = format!(r#"Bearer realm="http://{}/token""#, tokens.host);
+    let server = Server::start_with(Some(ca.issue().server_config()), move |_| {
+        Response::new(401, "").header("WWW-Authenticate", &challenge)
+    });
+    let logins = serde_json::json!({"auths": {&server.host: {"username": "ada", "password": "secret"}}});
+    let credentials = Some(node.file("docker.json", logins.to_string().as_bytes()));
+    let ca_file = Some(node.file("ca.pem", ca.pem().as_bytes()));
+    let known = vec![RegistryConfig { host: server.host.clone(), insecure: false, ca_file }];
+    let failure = node.pull_with(&server.name(), &Registries { known, credentials, ..Registries::default() });
+    let message = failure.expect_err("denied").message;
+    assert!(message.contains("token server without TLS") && message.contains("https://"), "{message}");
+    assert!(tokens.requests("").iter().all(|request| request.header("authorization").is_none()));
 }
