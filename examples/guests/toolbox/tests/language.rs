@@ -334,6 +334,7 @@ fn unsupported_syntax_is_an_error() {
         ("trap : DEBUG; echo no", "", 2),
         ("echo ${x@P}; echo no", "", 2),
         ("f() { local -n x=y; }; f; echo no", "", 2),
+        ("bash -c 'declare -l x=A; echo no'", "", 1),
         ("read -e x", "", 2),
         ("yes | wc -l > /dev/null", "", 1),
         ("x='eval $x'; eval $x", "", 2),

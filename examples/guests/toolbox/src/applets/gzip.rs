@@ -1,13 +1,13 @@
 //! `gzip`, `gunzip` and `zcat`.
 
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 
 use flate2::Compression;
-use flate2::read::MultiGzDecoder;
+use flate2::bufread::GzDecoder;
 use flate2::write::GzEncoder;
 
-use super::context::about;
+use super::context::{CHUNK, about};
 use super::{Context, Failure, Status, fs};
 use crate::cmdline::{self, Parsed};
 
@@ -34,7 +34,27 @@ pub(super) fn run(context: &mut Context<'_>) -> Status {
 
 /// Returns a reader of the decompressed data of one or more gzip members.
 pub(super) fn decoder(input: &mut dyn Read) -> impl Read {
-    MultiGzDecoder::new(input)
+    Members(Some(GzDecoder::new(BufReader::with_capacity(CHUNK, input))))
+}
+
+/// The decoder of the current member. Unlike `MultiGzDecoder`, it accepts the zeros with which bsdtar pads its output.
+struct Members<'a>(Option<GzDecoder<BufReader<&'a mut dyn Read>>>);
+
+impl Read for Members<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while let Some(member) = self.0.as_mut().filter(|_| !buffer.is_empty()) {
+            if let count @ 1.. = member.read(buffer)? {
+                return Ok(count);
+            }
+            let input = member.get_mut();
+            while let zeros @ 1.. = input.fill_buf()?.iter().take_while(|byte| **byte == 0).count() {
+                input.consume(zeros);
+            }
+            let has_more = !input.buffer().is_empty();
+            self.0 = self.0.take().filter(|_| has_more).map(|member| GzDecoder::new(member.into_inner()));
+        }
+        Ok(0)
+    }
 }
 
 /// Returns a writer that compresses at a level from 1 to 9.

@@ -177,3 +177,8 @@ seq 40000 > f; cat f f | awk '{ print $1 * 2 }' | awk 'NR % 2' | sha256sum; cat 
 cat f missing f | wc -l; cat f | head -1; cat f | awk 'NR == 30000 { getline; print }'; cat f | awk -v RS='00\n' 'END { print NR }'
 ### endless-sed-loop
 echo a > f; timeout 1 sed ':a;ba' f; echo $?
+### padded-archive
+mkdir d; echo 1 > d/f; tar czf a.tgz d; head -c 20000 /dev/zero >> a.tgz; tar tzf a.tgz; echo $?
+{ echo a | gzip; echo b | gzip; head -c 4 /dev/zero; } | zcat; echo $?
+### percent-sign-in-date
+date -d @0 '+%H: 50% done'

@@ -150,7 +150,9 @@ impl Zone {
             'F' => composite("%Y-%m-%d"),
             'D' | 'x' => composite("%m/%d/%y"),
             'c' => composite("%a %b %e %H:%M:%S %Y"),
-            _ => None,
+            // The C library copies a directive that it does not know. `E` and `O` are modifiers that it does know.
+            'E' | 'O' => None,
+            _ => word(&format!("%{letter}")),
         }
     }
 }

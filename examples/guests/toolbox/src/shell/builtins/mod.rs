@@ -116,8 +116,12 @@ impl Builtin {
             Error::Message(message) => {
                 shell.print_error(&format!("{}: {message}", args[0]));
                 let status = shell.error_status();
-                // In bash only `set` is fatal here, so that a script does not continue without the options it needs.
-                let is_fatal = if shell.is_bash { args[0] == "set" } else { is_special(&args[0]) };
+                // In bash only these are fatal here, so that a script does not continue without the options it needs.
+                let lacks_option = match args[0].as_str() {
+                    "declare" | "local" | "typeset" => message.starts_with("unrecognized option"),
+                    name => name == "set",
+                };
+                let is_fatal = if shell.is_bash { lacks_option } else { is_special(&args[0]) };
                 if is_fatal { Err(shell.abort(status)) } else { Ok(status) }
             }
         })
