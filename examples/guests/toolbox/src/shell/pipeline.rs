@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use super::options::Options;
-use super::pipe::{MAX_ENDLESS_BYTES, Pipe};
+use super::pipe::{CAPACITY, MAX_ENDLESS_BYTES, Pipe, Reader};
 use super::syntax::{Command, List};
 use super::{Outcome, Shell, scheduler};
 use crate::stream::Stream;
@@ -63,6 +63,11 @@ impl Shell {
     /// Waits while standard output is a pipe that is full.
     pub(crate) async fn wait_for_reader(&self) {
         if let Stream::PipeWriter(end) = self.fds.stream(1) {
+            // A reader that is an applet can start only while no other applet is running.
+            let has_backlog = end.0.reader.get() == Reader::AwaitsEnd && end.0.bytes.borrow().len() >= CAPACITY;
+            if has_backlog && !scheduler::is_nested() {
+                scheduler::yield_now().await;
+            }
             scheduler::until(|| !end.0.is_full() || self.interruption().is_some()).await;
         }
     }
