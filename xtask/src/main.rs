@@ -9,6 +9,7 @@ mod demo;
 mod dist;
 mod fuzz;
 mod guests;
+mod languages;
 mod mutants;
 mod nextest;
 mod python;
@@ -41,6 +42,7 @@ const TASKS: &[Task] = &[
     test::TASK,
     setup::TASK,
     guests::TASK,
+    languages::TASK,
     vectors::TASK,
     sim::TASK,
     conformance::TASK,

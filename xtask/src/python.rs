@@ -1,5 +1,6 @@
 //! The linter and the type checker for the project's Python files.
 
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::Result;
@@ -8,19 +9,29 @@ use crate::run::{cache_dir, root, run, target_dir};
 use crate::setup;
 
 const TOOLS: [&str; 2] = ["ruff==0.17.8", "mypy==2.5.0"];
-/// The directory with Python source code. The other Python files are tests, which need no type annotations.
-const SOURCES: &str = "runtime/apiserver/schema";
+/// The Python source code. The other Python files are tests, which need no type annotations, and the entry point of the
+/// example guest, whose types the step `languages` checks.
+const SOURCES: [&str; 2] = ["runtime/apiserver/schema", "examples/languages/python/summarize.py"];
 
-/// Runs ruff and mypy, and installs them into the cache first if necessary.
+/// Runs ruff and mypy.
 pub(crate) fn check() -> Result<()> {
+    run(Command::new(tool("ruff")?).args(["check", "--no-cache", "."]).current_dir(root()))?;
+    run(mypy()?.args(SOURCES).current_dir(root()))
+}
+
+/// Returns a command for mypy with the project's settings.
+pub(crate) fn mypy() -> Result<Command> {
+    let mut command = Command::new(tool("mypy")?);
+    command.args(["--strict", "--cache-dir"]).arg(target_dir().join("mypy"));
+    Ok(command)
+}
+
+/// Returns the path of one of the [`TOOLS`], and installs them into the cache first if necessary.
+fn tool(name: &str) -> Result<PathBuf> {
     let environment = cache_dir()?.join(format!("python-{}", TOOLS.join("-").replace("==", "-")));
-    let [ruff, mypy] = ["bin/ruff", "bin/mypy"].map(|program| environment.join(program));
-    if !ruff.is_file() || !mypy.is_file() {
+    let program = environment.join("bin").join(name);
+    if !program.is_file() {
         setup::python_environment(&environment, &TOOLS)?;
     }
-    run(Command::new(ruff).args(["check", "--no-cache", "."]).current_dir(root()))?;
-    run(Command::new(mypy)
-        .args(["--strict", SOURCES, "--cache-dir"])
-        .arg(target_dir().join("mypy"))
-        .current_dir(root()))
+    Ok(program)
 }

@@ -1,6 +1,7 @@
 //! `cargo xtask setup`: installs the prerequisites of the other tasks.
 
 mod conda;
+pub(crate) mod languages;
 
 use std::env;
 use std::fs;
@@ -101,7 +102,7 @@ pub(crate) fn clients() -> Result<()> {
 }
 
 /// Turns the failure to install a prerequisite of some tests into a warning, except under CI.
-fn optional(name: &str, installed: Result<()>) -> Result<()> {
+pub(crate) fn optional(name: &str, installed: Result<()>) -> Result<()> {
     match installed {
         Err(error) if !is_ci() => {
             eprintln!("setup: {name} is missing, so the tests that need it cannot run: {error:#}");

@@ -17,7 +17,7 @@ use crate::run::{build, cargo, line, run};
 use crate::sim::sim;
 use crate::tests_run::TestsRun;
 use crate::vectors::vectors;
-use crate::{Task, boards, compat, fuzz, guests, python, setup};
+use crate::{Task, boards, compat, fuzz, guests, languages, python, setup};
 
 pub(crate) const TASK: Task = Task {
     name: "test",
@@ -44,6 +44,7 @@ Without a STEP, runs the default tier, or with --all every step. The steps, in o
   install      (--all) install husk outside the checkout and run pods with it
   clients      (--all) test the agent with Helm, k9s and ORAS, which micromamba, mamba or conda
                installs unless they are on the PATH, and with Buildah, Skopeo and the Python client
+  languages    (--all) lint, build and run the guests in Go, Python, JavaScript and Zig
   compat       (--all) compile the released examples, guests and board crates
   boards       test one emulated Linux board and one microcontroller (--all: every board)
   conformance  check that each claimed row has a test that passed, and docs/conformance.md
@@ -105,6 +106,7 @@ const STEPS: &[Step] = &[
     Step::new("guest-tests", Tier::Default, Run::guest_tests),
     Step::new(INSTALL, Tier::All, |run| run.suite(&Suite::target(INSTALL))),
     Step::new("clients", Tier::All, |run| setup::clients().and_then(|()| run.suite(&Suite::target("clients")))),
+    Step::new("languages", Tier::All, Run::language_tests),
     Step::new("compat", Tier::All, |_| compat::check()),
     Step::new(BOARDS, Tier::Default, Run::board_tests),
     Step::new("conformance", Tier::Default, |_| conformance(true)),
@@ -203,6 +205,11 @@ impl Run {
         tests.and(self.doc_tests(native_guests("test")))
     }
 
+    fn language_tests(&mut self) -> Result<()> {
+        languages::build_all()?;
+        self.suite(&Suite::target("languages"))
+    }
+
     fn board_tests(&mut self) -> Result<()> {
         // Collected first, so that one failing board does not keep the others from being tested.
         let results: Vec<_> = tier::suites(self.tier)?.into_iter().map(|suite| self.suite(&suite?)).collect();
@@ -288,6 +295,7 @@ mod tests {
         let default =
             "setup format python no-std guests images clippy husk tests vectors sim guest-tests boards conformance";
         assert_eq!(selected(Tier::Default, &[]), default);
+        assert!(selected(Tier::All, &[]).contains(" clients languages "));
         assert_eq!(selected(Tier::All, &[]).split(' ').count(), STEPS.len());
     }
 

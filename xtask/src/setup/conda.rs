@@ -1,5 +1,6 @@
 //! Installs the test programs that Debian does not package, from conda-forge.
 
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -16,13 +17,18 @@ pub(super) fn install(program: &str, package: &str) -> Result<()> {
     if find_program(program).is_some() {
         return Ok(());
     }
-    let installer = ["micromamba", "mamba", "conda"].into_iter().find_map(which);
-    let installer = installer.with_context(|| format!("put {program}, micromamba, mamba or conda on the PATH"))?;
     // `find_program` searches the layout of an unpacked Debian package.
     let prefix = cache_dir()?.join(program).join("usr");
+    create(&prefix, package).with_context(|| format!("{program} is not on the PATH and could not be installed"))?;
+    find_program(program).map(drop).with_context(|| format!("{package} was installed but does not contain {program}"))
+}
+
+/// Creates an environment with one package.
+pub(super) fn create(prefix: &Path, package: &str) -> Result<()> {
+    let installer = ["micromamba", "mamba", "conda"].into_iter().find_map(which);
+    let installer = installer.context("put micromamba, mamba or conda on the PATH")?;
     eprintln!("setup: installing {package} into {}", prefix.display());
     let mut create = Command::new(installer);
     create.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge", "--prefix"]);
-    run(create.arg(prefix).arg(package))?;
-    find_program(program).map(drop).with_context(|| format!("{package} was installed but does not contain {program}"))
+    run(create.arg(prefix).arg(package))
 }

@@ -1,0 +1,3 @@
+module logtop
+
+go 1.26

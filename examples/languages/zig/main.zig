@@ -1,0 +1,26 @@
+//! Increments the number in a file and prints it, for example to count the starts of a pod.
+//!
+//! Exits with 2 for wrong arguments and with 3 if the file does not contain a number.
+
+const std = @import("std");
+
+pub fn main() !u8 {
+    const args = try std.process.argsAlloc(std.heap.page_allocator);
+    if (args.len != 2) {
+        std.debug.print("usage: count FILE\n", .{});
+        return 2;
+    }
+    var buffer: [32]u8 = undefined;
+    const text = std.fs.cwd().readFile(args[1], &buffer) catch |err| switch (err) {
+        error.FileNotFound => "0",
+        else => return err,
+    };
+    const count = std.fmt.parseInt(u32, std.mem.trim(u8, text, " \n"), 10) catch {
+        std.debug.print("count: {s} does not contain a number\n", .{args[1]});
+        return 3;
+    };
+    const line = try std.fmt.bufPrint(&buffer, "{d}\n", .{count +| 1});
+    try std.fs.cwd().writeFile(.{ .sub_path = args[1], .data = line });
+    try std.fs.File.stdout().writeAll(line);
+    return 0;
+}
