@@ -136,6 +136,8 @@ impl ExecContext {
             threads: self.engine.threads().clone(),
             files,
             quotas: Quotas::new(&self.quotas),
+#[cfg(feature = "wasi-p3")]
+p3: crate::p3::State::new(&self.memory),
         })
     }
 
@@ -150,7 +152,7 @@ impl ExecContext {
     ) -> Ended {
         let stopped = stop.clone();
         let running = async {
-            match self.store(&self.engine.0.wasm, guest, stopped) {
+            match self.store(program.engine(), guest, stopped) {
                 Ok(mut store) => program.run(&mut store).await,
                 Err(error) => Ended::from_error(&error),
             }
@@ -193,6 +195,8 @@ impl ExecContext {
         let (ended, fuel_consumed) = (self.ended.subscribe(), self.fuel.clone());
         store.call_hook_async(HostCallHook { stop, ended, fuel_left: fuel.into(), fuel_consumed });
         self.configure_metering(&mut store, fuel)?;
+#[cfg(feature = "wasi-p3")]
+crate::p3::limit_store(&mut store, self.engine.0.bounds.handles);
         Ok(store)
     }
 

@@ -44,6 +44,21 @@ pub(crate) struct Guest {
     pub(crate) files: Files,
     /// The size limits of the directories that the instance can write to.
     pub(crate) quotas: Quotas,
+    /// The instance's WASI 0.3 state.
+    #[cfg(feature = "wasi-p3")]
+    pub(crate) p3: crate::p3::State,
+}
+
+/// Access to an instance's state between the suspension points of a host call. A WASI 0.3 call cannot borrow the state
+/// for longer, because other calls run concurrently.
+pub(crate) trait WithGuest: Send {
+    fn with<R>(&mut self, work: impl FnOnce(&mut Guest) -> R) -> R;
+}
+
+impl WithGuest for Guest {
+    fn with<R>(&mut self, work: impl FnOnce(&mut Guest) -> R) -> R {
+        work(self)
+    }
 }
 
 impl WasiView for Guest {

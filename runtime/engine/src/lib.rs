@@ -49,6 +49,8 @@ mod mount;
 pub mod net;
 mod outcome;
 mod owner;
+#[cfg(feature = "wasi-p3")]
+mod p3;
 mod pod;
 #[cfg(feature = "compile")]
 mod precompile;

@@ -5,6 +5,8 @@
 //! sockets refers to one of this module's in the resource table.
 
 mod lookup;
+#[cfg(feature = "wasi-p3")]
+pub(crate) mod p3;
 mod streams;
 mod tcp;
 mod udp;

@@ -285,7 +285,7 @@ impl InputStream for InputReader {
     }
 }
 
-/// Placeholder for WASI 0.3 streams, which the linkers do not provide.
+/// Placeholder for wasmtime-wasi's WASI 0.3 streams, which the linkers do not use.
 struct UnsupportedStream;
 
 impl UnsupportedStream {

@@ -1,7 +1,7 @@
 //! The epoch timer for epoch-based preemption. It ticks only while a guest is running, and is otherwise parked.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{self, Builder, Thread};
 
@@ -21,8 +21,9 @@ struct State {
 }
 
 impl Ticker {
-    /// Starts the timer on a dedicated thread, because guest threads may all be busy.
-    pub(crate) fn start(engine: wasmtime::Engine) -> io::Result<Self> {
+    /// Starts the timer on a dedicated thread, because guest threads may all be busy. `second` holds the engine for WASI 0.3
+    /// once it exists.
+    pub(crate) fn start(engine: wasmtime::Engine, second: Arc<OnceLock<wasmtime::Engine>>) -> io::Result<Self> {
         let state = Arc::<State>::default();
         let shared = state.clone();
         let ticking = Builder::new().name("ticker".into()).spawn(move || {
@@ -33,6 +34,7 @@ impl Ticker {
                 } else {
                     thread::sleep(QUANTUM);
                     engine.increment_epoch();
+second.get().inspect(|engine| engine.increment_epoch());
                 }
             }
         })?;

@@ -14,6 +14,8 @@ mod modules;
 mod namespace;
 mod operations;
 mod overlay;
+#[cfg(feature = "wasi-p3")]
+pub(crate) mod p3;
 mod script;
 mod statfs;
 mod streams;

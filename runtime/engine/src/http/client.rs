@@ -12,6 +12,8 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use wasmtime_wasi::runtime::AbortOnDropJoinHandle;
 use wasmtime_wasi_http::p2::bindings::http::types::ErrorCode;
+#[cfg(feature = "wasi-p3")]
+use wasmtime_wasi_http::p3::bindings::http::types::ErrorCode as P3ErrorCode;
 use wasmtime_wasi_http::{Error, RequestOptions, WasiBody, WasiHttpHooks};
 
 use super::connect::{Connected, Connector, HttpClient, matcher};
@@ -156,6 +158,20 @@ impl WasiHttpHooks for Outbound {
     fn p2_outgoing_body_chunk_size(&mut self) -> usize {
         BODY_CHUNK
     }
+
+#[cfg(feature = "wasi-p3")]
+fn p3_outgoing_body_chunk_size(&mut self) -> usize {
+BODY_CHUNK
+}
+
+#[cfg(feature = "wasi-p3")]
+fn p3_error_from_hyper(&mut self, error: &hyper::Error) -> P3ErrorCode {
+match self.p2_error_from_hyper(error) {
+ErrorCode::HttpResponseHeaderSectionSize(size) => P3ErrorCode::HttpResponseHeaderSectionSize(size),
+ErrorCode::HttpProtocolError => P3ErrorCode::HttpProtocolError,
+_ => P3ErrorCode::ConnectionTerminated,
+}
+}
 
     // The default logs a warning, with which a guest could flood the agent's log.
     fn p2_error_from_hyper(&mut self, error: &hyper::Error) -> ErrorCode {

@@ -1,10 +1,13 @@
-//! The `wasi:http/incoming-handler` export of a component.
+//! The HTTP handler that a component exports: `wasi:http/incoming-handler`, or `wasi:http/handler` in WASI 0.3.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use wasmtime::Store;
 use wasmtime::component::InstancePre;
-use wasmtime_wasi_http::p2::bindings::ProxyPre;
+use wasmtime_wasi_http::p2::bindings::{Proxy, ProxyPre};
+#[cfg(feature = "wasi-p3")]
+use wasmtime_wasi_http::p3::bindings::{Service, ServicePre};
 
 use super::pool::{PooledHandler, Pools};
 use crate::guest::Guest;
@@ -12,17 +15,52 @@ use crate::guest::Guest;
 /// A linked handler. Clones share the pooled copy.
 #[derive(Clone)]
 pub(crate) struct Handler {
-    pub(super) exports: ProxyPre<Guest>,
+    pub(super) exports: ExportsPre,
     /// The file from which the code is mapped. Code that exists only in memory is not pooled.
     mapped: Option<PathBuf>,
     pooled: Arc<Mutex<Weak<PooledHandler>>>,
 }
 
+/// A handler that is ready to be instantiated.
+#[derive(Clone)]
+pub(super) enum ExportsPre {
+P2(ProxyPre<Guest>),
+#[cfg(feature = "wasi-p3")]
+P3(ServicePre<Guest>),
+}
+
+/// The handler of an instance.
+pub(super) enum Exports {
+P2(Proxy),
+#[cfg(feature = "wasi-p3")]
+P3(Service),
+}
+
+impl ExportsPre {
+pub(super) fn engine(&self) -> &wasmtime::Engine {
+match self {
+Self::P2(pre) => pre.engine(),
+#[cfg(feature = "wasi-p3")]
+Self::P3(pre) => pre.engine(),
+}
+}
+
+pub(super) async fn instantiate(&self, store: &mut Store<Guest>) -> wasmtime::Result<Exports> {
+match self {
+Self::P2(pre) => pre.instantiate_async(store).await.map(Exports::P2),
+#[cfg(feature = "wasi-p3")]
+Self::P3(pre) => pre.instantiate_async(store).await.map(Exports::P3),
+}
+}
+}
+
 impl Handler {
     /// Returns the component's handler, if it exports one.
     pub(crate) fn new(component: &InstancePre<Guest>, mapped: Option<PathBuf>) -> Option<Self> {
-        let exports = ProxyPre::new(component.clone()).ok()?;
-        Some(Self { exports, mapped, pooled: Arc::default() })
+        let exports = ProxyPre::new(component.clone()).map(ExportsPre::P2);
+#[cfg(feature = "wasi-p3")]
+let exports = exports.or_else(|_| ServicePre::new(component.clone()).map(ExportsPre::P3));
+        Some(Self { exports: exports.ok()?, mapped, pooled: Arc::default() })
     }
 
     /// Returns the same handler in the node's pool, if it can be pooled. Blocks on disk I/O.

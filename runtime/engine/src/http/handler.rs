@@ -14,12 +14,10 @@ use hyper::header::{CONTENT_TYPE, HOST, HeaderValue, RETRY_AFTER, USER_AGENT};
 use hyper::{Request, Response, StatusCode};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use wasmtime::Store;
-use wasmtime_wasi_http::p2::bindings::Proxy;
-use wasmtime_wasi_http::p2::bindings::http::types::ErrorCode;
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 use wasmtime_wasi_http::{Error, WasiBody, WasiHttpView as _};
 
-use super::export::Handler;
+use super::export::{Exports, Handler};
 use super::io::IdleTimeout;
 use super::pool::PooledHandler;
 use crate::context::{ExecContext, GuestParts, ServerParts};
@@ -58,14 +56,14 @@ pub(super) struct Instances {
 
 struct Instance {
     store: Store<Guest>,
-    exports: Proxy,
+    exports: Exports,
     /// Number of requests that the instance has handled.
     requests: u32,
     /// The instance's slot in the pool. Must be dropped after `store`.
     _slot: Option<OwnedSemaphorePermit>,
 }
 
-type ResponseSender = oneshot::Sender<Result<Response<WasiBody>, ErrorCode>>;
+type ResponseSender = oneshot::Sender<Result<Response<WasiBody>, String>>;
 
 impl Instances {
     pub(super) fn new(
@@ -271,7 +269,7 @@ impl Instances {
                 _ => (&self.handler.exports, None),
             };
             let mut store = self.context.store(handler.engine(), guest?, stop.clone())?;
-            let exports = handler.instantiate_async(&mut store).await?;
+            let exports = handler.instantiate(&mut store).await?;
             Ok(Instance { store, exports, requests: 0, _slot: slot })
         };
         self.context.with_credentials(instantiate).await.map_err(|error: wasmtime::Error| Ended::from_error(&error))
@@ -293,16 +291,24 @@ async fn call(
     Instance { store, exports, .. }: &mut Instance,
     request: Request<Incoming>,
     response: ResponseSender,
-    verdict: Arc<Mutex<Option<Option<ErrorCode>>>>,
+    verdict: Arc<Mutex<Option<Option<String>>>>,
 ) -> wasmtime::Result<()> {
-    let mut http = store.data_mut().http();
-    let request = http.new_incoming_request(Scheme::Http, request.map(|body| IdleTimeout::new(body, STALL_TIMEOUT)))?;
-    let outparam = http.new_response_outparam_from_callback(move |result| {
+    let request = request.map(|body| IdleTimeout::new(body, STALL_TIMEOUT));
+    let respond = move |result: Result<Response<WasiBody>, String>| {
         *verdict.lock().unwrap_or_else(PoisonError::into_inner) = Some(result.as_ref().err().cloned());
         // The client may have gone.
         let _ = response.send(result);
-    })?;
-    exports.wasi_http_incoming_handler().call_handle(store, request, outparam).await
+    };
+match exports {
+Exports::P2(proxy) => {
+    let mut http = store.data_mut().http();
+    let request = http.new_incoming_request(Scheme::Http, request)?;
+    let outparam = http.new_response_outparam_from_callback(move |result| respond(result.map_err(|code| code.to_string())))?;
+    proxy.wasi_http_incoming_handler().call_handle(store, request, outparam).await
+}
+#[cfg(feature = "wasi-p3")]
+Exports::P3(service) => crate::p3::http::call(service, store, request.map(|body| body.boxed_unsync()), respond).await,
+}
 }
 
 /// Waits until an instance must be terminated. Returns `true` if it outlived its response by too long, and `false` if

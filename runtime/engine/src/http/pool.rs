@@ -12,6 +12,7 @@ use wasmtime::component::Linker;
 use wasmtime::{Enabled, PoolingAllocationConfig, ensure};
 use wasmtime_wasi_http::p2::bindings::ProxyPre;
 
+use super::export::ExportsPre;
 use crate::engine::{EngineConfig, Metering, component_linker, wasmtime_config};
 use crate::guest::Guest;
 use crate::limits::{MAX_ELEMENTS, MAX_PARTS};
@@ -43,7 +44,7 @@ struct Pool {
 
 /// A handler whose instances are allocated from the pool.
 pub(super) struct PooledHandler {
-    pub(super) exports: ProxyPre<Guest>,
+    pub(super) exports: ExportsPre,
     pool: Arc<Pool>,
 }
 
@@ -61,7 +62,7 @@ impl Pools {
         let needs = component.resources_required();
         let fits = needs.is_some_and(|needs| needs.num_memories <= 1 && needs.num_tables <= TABLES_PER_SLOT);
         ensure!(fits, "the component has too many memories or tables");
-        Ok(PooledHandler { exports: ProxyPre::new(pool.linker.instantiate_pre(&component)?)?, pool })
+        Ok(PooledHandler { exports: ExportsPre::P2(ProxyPre::new(pool.linker.instantiate_pre(&component)?)?), pool })
     }
 
     fn pool(&self) -> wasmtime::Result<Arc<Pool>> {

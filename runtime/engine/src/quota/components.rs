@@ -11,7 +11,7 @@ use wasmtime_wasi::p2::{DynOutputStream, FsResult};
 
 use super::stream::{ChargedStream, State};
 use super::{Quota, growth};
-use crate::guest::Guest;
+use crate::guest::{Guest, WithGuest};
 
 type Store<'a> = StoreContextMut<'a, Guest>;
 type Fd = Resource<Descriptor>;
@@ -78,8 +78,9 @@ fn find(guest: &mut Guest, fd: &Fd) -> Option<(Arc<Quota>, Arc<File>)> {
 }
 
 /// Charges the extension of a file to a length.
-async fn charge_length(guest: &mut Guest, fd: &Fd, length: u64) -> FsResult<()> {
-    let Some((quota, file)) = find(guest, fd) else { return Ok(()) };
-    let fits = quota.charge(growth(&file, Some(0), length), &guest.threads).await;
+pub(crate) async fn charge_length(guest: &mut impl WithGuest, fd: &Fd, length: u64) -> FsResult<()> {
+    let Some((quota, file)) = guest.with(|guest| find(guest, fd)) else { return Ok(()) };
+    let threads = guest.with(|guest| guest.threads.clone());
+    let fits = quota.charge(growth(&file, Some(0), length), &threads).await;
     if fits { Ok(()) } else { Err(ErrorCode::InsufficientSpace.into()) }
 }

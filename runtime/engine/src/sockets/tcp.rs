@@ -108,6 +108,27 @@ impl Sockets<'_> {
     }
 }
 
+#[cfg(feature = "wasi-p3")]
+impl Sockets<'_> {
+    /// Like [`Pollable::ready`], for callers that cannot borrow the socket while they wait.
+    pub(super) fn poll_tcp(&mut self, this: Resource<TcpSocket>, context: &mut Context<'_>) -> Poll<SocketResult<()>> {
+        match &mut self.tcp(this)?.state {
+            State::Connecting(stream, _) => stream.poll_write_ready(context).map(|_| Ok(())),
+            State::Listening(listener, next @ None) => listener.poll_accept(context).map(|accepted| {
+                *next = Some(accepted);
+                Ok(())
+            }),
+            _ => Poll::Ready(Ok(())),
+        }
+    }
+
+    /// Returns the connection of a connected socket.
+    pub(super) fn connection(&mut self, this: Resource<TcpSocket>) -> SocketResult<Arc<Connection>> {
+        let State::Connected(connection) = &self.tcp(this)?.state else { return Err(ErrorCode::InvalidState.into()) };
+        Ok(connection.clone())
+    }
+}
+
 /// Converts a keep-alive time from nanoseconds to the whole seconds that Linux supports.
 fn keep_alive_time(nanoseconds: u64) -> SocketResult<Duration> {
     Ok(Duration::from_secs(non_zero(nanoseconds)?.div_ceil(1_000_000_000).min(MAX_KEEP_ALIVE_SECONDS)))

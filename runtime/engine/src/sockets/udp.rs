@@ -106,6 +106,30 @@ impl Sockets<'_> {
     fn udp(&mut self, this: Resource<UdpSocket>) -> SocketResult<&mut Socket> {
         self.entry(this).map_err(SocketError::trap)
     }
+
+    /// Binds a socket in one step.
+    pub(super) fn bind_udp(&mut self, this: Resource<UdpSocket>, local: SocketAddr) -> SocketResult<()> {
+        let interface = self.interface.clone();
+        let socket = self.udp(this)?;
+        if socket.bound.is_some() {
+            return Err(
+                if socket.is_unfinished { ErrorCode::ConcurrencyConflict } else { ErrorCode::InvalidState }.into()
+            );
+        }
+        let bound = DatagramSocket::bind(interface, local, socket.is_v6, socket.options)?;
+        socket.bound = Some(Shared(Arc::new(Mutex::new(bound))));
+        Ok(())
+    }
+
+    /// Calls `work` with a bound socket.
+    #[cfg(feature = "wasi-p3")]
+    pub(super) fn with_datagram_socket<R>(
+        &mut self,
+        this: Resource<UdpSocket>,
+        work: impl FnOnce(&mut DatagramSocket) -> R,
+    ) -> SocketResult<R> {
+        Ok(work(&mut self.udp(this)?.bound()?.lock()))
+    }
 }
 
 impl udp_create_socket::Host for Sockets<'_> {
@@ -125,15 +149,8 @@ impl udp::HostUdpSocket for Sockets<'_> {
         _: Resource<Network>,
         local: IpSocketAddress,
     ) -> SocketResult<()> {
-        let interface = self.interface.clone();
-        let socket = self.udp(this)?;
-        if socket.bound.is_some() {
-            return Err(
-                if socket.is_unfinished { ErrorCode::ConcurrencyConflict } else { ErrorCode::InvalidState }.into()
-            );
-        }
-        let bound = DatagramSocket::bind(interface, local.into(), socket.is_v6, socket.options)?;
-        (socket.bound, socket.is_unfinished) = (Some(Shared(Arc::new(Mutex::new(bound)))), true);
+        self.bind_udp(Resource::new_borrow(this.rep()), local.into())?;
+        self.udp(this)?.is_unfinished = true;
         Ok(())
     }
 

@@ -9,7 +9,7 @@ use wasmtime_wasi::p2::bindings::filesystem::types::{
     DescriptorFlags, DirectoryEntry, DirectoryEntryStream, ErrorCode, HostDescriptor as _,
     HostDirectoryEntryStream as _, NewTimestamp, OpenFlags, PathFlags,
 };
-use wasmtime_wasi::p2::{DynOutputStream, FsError, FsResult};
+use wasmtime_wasi::p2::{DynInputStream, DynOutputStream, FsError, FsResult};
 
 use super::listing;
 use super::operations::{self, At};
@@ -139,11 +139,7 @@ fn add_listings(types: &mut LinkerInstance<'_, Guest>) -> wasmtime::Result<()> {
 
 fn add_streams(types: &mut LinkerInstance<'_, Guest>) -> wasmtime::Result<()> {
     types.func_wrap("[method]descriptor.read-via-stream", |mut store: Store<'_>, (file, offset): (Fd, u64)| {
-        let guest = store.data_mut();
-        to_guest(match stream(guest, &file) {
-            Some(Stream::Stdin) => guest.wasi.cli().get_stdin().map_err(FsError::trap),
-            _ => guest.wasi.filesystem().read_via_stream(file, offset),
-        })
+        to_guest(reader(store.data_mut(), file, offset))
     })?;
     types.func_wrap("[method]descriptor.write-via-stream", |mut store: Store<'_>, (file, offset): (Fd, u64)| {
         to_guest(writer(store.data_mut(), file, Some(offset)))
@@ -153,14 +149,14 @@ fn add_streams(types: &mut LinkerInstance<'_, Guest>) -> wasmtime::Result<()> {
     })
 }
 
-fn directory(guest: &mut Guest, fd: &Fd) -> FsResult<Dir> {
+pub(super) fn directory(guest: &mut Guest, fd: &Fd) -> FsResult<Dir> {
     match guest.wasi.filesystem().table.get(fd)? {
         Descriptor::Dir(dir) => Ok(dir.clone()),
         Descriptor::File(_) => Err(ErrorCode::NotDirectory.into()),
     }
 }
 
-fn at(guest: &mut Guest, dir: &Fd, path: String) -> FsResult<At> {
+pub(super) fn at(guest: &mut Guest, dir: &Fd, path: String) -> FsResult<At> {
     Ok(At { dir: directory(guest, dir)?, path, lookup: PathFlags::empty() })
 }
 
@@ -172,8 +168,16 @@ fn stream(guest: &mut Guest, fd: &Fd) -> Option<Stream> {
     }
 }
 
+/// Performs `read-via-stream`.
+pub(super) fn reader(guest: &mut Guest, file: Fd, offset: u64) -> FsResult<Resource<DynInputStream>> {
+    match stream(guest, &file) {
+        Some(Stream::Stdin) => guest.wasi.cli().get_stdin().map_err(FsError::trap),
+        _ => guest.wasi.filesystem().read_via_stream(file, offset),
+    }
+}
+
 /// Performs `write-via-stream` or, without an offset, `append-via-stream`.
-fn writer(guest: &mut Guest, file: Fd, offset: Option<u64>) -> FsResult<Resource<DynOutputStream>> {
+pub(super) fn writer(guest: &mut Guest, file: Fd, offset: Option<u64>) -> FsResult<Resource<DynOutputStream>> {
     match stream(guest, &file).and_then(|stream| guest.files.streams.writer(stream)) {
         Some(writer) => Ok(guest.wasi.filesystem().table.push(writer)?),
         None => write_stream(guest, file, offset),

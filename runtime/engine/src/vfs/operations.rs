@@ -20,7 +20,7 @@ use super::namespace::Leaf;
 use super::overlay::{Intent, Target};
 use super::streams::Stream;
 use super::walk::Route;
-use crate::guest::Guest;
+use crate::guest::WithGuest;
 use crate::quota::{self, Quota};
 
 const MODIFY: Intent = Intent::Write { create: false, truncate: false };
@@ -68,10 +68,10 @@ pub(super) fn to_error(errno: Errno) -> FsError {
 }
 
 /// Resolves a path for an operation.
-pub(super) async fn resolve(guest: &mut Guest, at: At, intent: Intent) -> FsResult<Target> {
+pub(super) async fn resolve(guest: &mut impl WithGuest, at: At, intent: Intent) -> FsResult<Target> {
     let At { dir, path, lookup } = at;
-    if let Some(route) = guest.files.route(&dir) {
-        let (view, follow) = (guest.files.view.clone(), lookup.contains(PathFlags::SYMLINK_FOLLOW));
+    if let Some(route) = guest.with(|guest| guest.files.route(&dir)) {
+        let (view, follow) = (guest.with(|guest| guest.files.view.clone()), lookup.contains(PathFlags::SYMLINK_FOLLOW));
         return spawn_blocking(move || view.prepare(&route, &path, follow, intent)).await.map_err(to_error);
     }
     if intent == Intent::Read || !dir.perms.write_not_permitted() {
@@ -85,7 +85,7 @@ pub(super) async fn resolve(guest: &mut Guest, at: At, intent: Intent) -> FsResu
 }
 
 /// Resolves a path for an operation that changes a directory entry.
-async fn resolve_entry(guest: &mut Guest, at: At, intent: Intent) -> FsResult<(Dir, String)> {
+async fn resolve_entry(guest: &mut impl WithGuest, at: At, intent: Intent) -> FsResult<(Dir, String)> {
     match resolve(guest, at, intent).await? {
         Target::At { dir, path, .. } => Ok((dir, path)),
         Target::Leaf(_) | Target::Removed => Err(ErrorCode::CrossDevice.into()),
@@ -93,7 +93,7 @@ async fn resolve_entry(guest: &mut Guest, at: At, intent: Intent) -> FsResult<(D
 }
 
 pub(super) async fn open(
-    guest: &mut Guest,
+    guest: &mut impl WithGuest,
     mut at: At,
     how: OpenFlags,
     flags: DescriptorFlags,
@@ -119,7 +119,7 @@ pub(super) async fn open(
             let handle = host.view().open_at(dir, lookup, path, how, flags).await?;
             let opened = host.table.delete(handle)?;
             if let (Descriptor::Dir(dir), Some(path)) = (&opened, routed) {
-                guest.files.add_route(dir, Route::confined(path));
+                guest.with(|guest| guest.files.add_route(dir, Route::confined(path)));
             }
             opened
         }
@@ -128,16 +128,16 @@ pub(super) async fn open(
         Target::Removed => return Err(ErrorCode::NoEntry.into()),
     };
     if let Descriptor::File(file) = &opened {
-        guest.quotas.track(&file.file);
+        guest.with(|guest| guest.quotas.track(&file.file));
     }
     Ok(opened)
 }
 
-async fn open_leaf(guest: &mut Guest, leaf: Leaf, intent: Intent, reads: bool) -> FsResult<Descriptor> {
+async fn open_leaf(guest: &mut impl WithGuest, leaf: Leaf, intent: Intent, reads: bool) -> FsResult<Descriptor> {
     let (writes, truncate) = (intent != Intent::Read, matches!(intent, Intent::Write { truncate: true, .. }));
     let (path, is_writable, held) = match leaf {
         Leaf::Stream(stream) if writes == (stream == Stream::Stdin) => return Err(ErrorCode::Access.into()),
-        Leaf::Stream(stream) => return Ok(Descriptor::File(guest.files.streams.placeholder(stream)?)),
+        Leaf::Stream(stream) => return placeholder(guest, stream),
         Leaf::Device(path) => (PathBuf::from(path), writes, None),
         Leaf::File { file, read_only } => {
             (format!("/proc/self/fd/{}", file.as_raw_fd()).into(), !read_only, Some(file))
@@ -155,17 +155,21 @@ async fn open_leaf(guest: &mut Guest, leaf: Leaf, intent: Intent, reads: bool) -
     Ok(Descriptor::File(File::new(spawn_blocking(open).await?, perms, mode, false)))
 }
 
+fn placeholder(guest: &mut impl WithGuest, stream: Stream) -> FsResult<Descriptor> {
+    Ok(Descriptor::File(guest.with(|guest| guest.files.streams.placeholder(stream))?))
+}
+
 /// Returns a descriptor from which the metadata of a leaf can be read.
-fn describe(guest: &mut Guest, leaf: &Leaf) -> FsResult<Descriptor> {
+fn describe(guest: &mut impl WithGuest, leaf: &Leaf) -> FsResult<Descriptor> {
     let file = match leaf {
-        Leaf::Stream(stream) => return Ok(Descriptor::File(guest.files.streams.placeholder(*stream)?)),
+        Leaf::Stream(stream) => return placeholder(guest, *stream),
         Leaf::Device(path) => std::fs::File::open(path)?,
         Leaf::File { file, .. } => file.try_clone()?,
     };
     Ok(Descriptor::File(File::new(file, FsPerms::ReadOnly, OpenMode::READ, false)))
 }
 
-pub(super) async fn stat(guest: &mut Guest, target: &Target, lookup: PathFlags) -> FsResult<DescriptorStat> {
+pub(super) async fn stat(guest: &mut impl WithGuest, target: &Target, lookup: PathFlags) -> FsResult<DescriptorStat> {
     match target {
         Target::At { dir, path, .. } => call!(Descriptor::Dir(dir.clone()), stat_at(lookup, path.clone())),
         Target::Leaf(leaf) => call!(describe(guest, leaf)?, stat()),
@@ -174,7 +178,7 @@ pub(super) async fn stat(guest: &mut Guest, target: &Target, lookup: PathFlags) 
 }
 
 /// Returns the hash from which C libraries take the inode number.
-pub(super) async fn hash(guest: &mut Guest, target: &Target, lookup: PathFlags) -> FsResult<MetadataHashValue> {
+pub(super) async fn hash(guest: &mut impl WithGuest, target: &Target, lookup: PathFlags) -> FsResult<MetadataHashValue> {
     match target {
         Target::At { dir, path, .. } => call!(Descriptor::Dir(dir.clone()), metadata_hash_at(lookup, path.clone())),
         Target::Leaf(leaf) => call!(describe(guest, leaf)?, metadata_hash()),
@@ -183,7 +187,7 @@ pub(super) async fn hash(guest: &mut Guest, target: &Target, lookup: PathFlags) 
 }
 
 pub(super) async fn set_times(
-    guest: &mut Guest,
+    guest: &mut impl WithGuest,
     at: At,
     accessed: NewTimestamp,
     modified: NewTimestamp,
@@ -199,8 +203,8 @@ pub(super) async fn set_times(
     }
 }
 
-pub(super) async fn read_link(guest: &mut Guest, at: At) -> FsResult<String> {
-    if let Some(index) = super::statfs::index(guest, &at) {
+pub(super) async fn read_link(guest: &mut impl WithGuest, at: At) -> FsResult<String> {
+    if let Some(index) = guest.with(|guest| super::statfs::index(guest, &at)) {
         return super::statfs::describe(guest, index).await;
     }
     match resolve(guest, at, Intent::Read).await? {
@@ -209,20 +213,20 @@ pub(super) async fn read_link(guest: &mut Guest, at: At) -> FsResult<String> {
     }
 }
 
-pub(super) async fn create_directory(guest: &mut Guest, at: At) -> FsResult<()> {
+pub(super) async fn create_directory(guest: &mut impl WithGuest, at: At) -> FsResult<()> {
     let (dir, path) = resolve_entry(guest, at, Intent::Create).await?;
     charge_entry(guest, &dir, PathFlags::empty(), &path).await?;
     call!(Descriptor::Dir(dir), create_directory_at(path))
 }
 
-pub(super) async fn symlink(guest: &mut Guest, target: String, at: At) -> FsResult<()> {
+pub(super) async fn symlink(guest: &mut impl WithGuest, target: String, at: At) -> FsResult<()> {
     let (dir, path) = resolve_entry(guest, at, Intent::Create).await?;
     charge_entry(guest, &dir, PathFlags::empty(), &path).await?;
     call!(Descriptor::Dir(dir), symlink_at(target, path))
 }
 
 /// Removes a file or a directory, as `intent` specifies.
-pub(super) async fn remove(guest: &mut Guest, at: At, intent: Intent) -> FsResult<()> {
+pub(super) async fn remove(guest: &mut impl WithGuest, at: At, intent: Intent) -> FsResult<()> {
     let Target::At { dir, path, .. } = resolve(guest, at, intent).await? else { return Ok(()) };
     match intent {
         Intent::RemoveDirectory => call!(Descriptor::Dir(dir), remove_directory_at(path)),
@@ -230,37 +234,37 @@ pub(super) async fn remove(guest: &mut Guest, at: At, intent: Intent) -> FsResul
     }
 }
 
-pub(super) async fn link(guest: &mut Guest, from: At, to: At) -> FsResult<()> {
+pub(super) async fn link(guest: &mut impl WithGuest, from: At, to: At) -> FsResult<()> {
     let lookup = from.lookup;
     let (from, old) = resolve_entry(guest, from, MODIFY).await?;
     let (to, new) = resolve_entry(guest, to, Intent::Create).await?;
     check_same_quota(guest, &from, &to)?;
     charge_entry(guest, &to, PathFlags::empty(), &new).await?;
-    let _layout = quota::lock_for_move(guest.quotas.find(&to.dir)).await;
+    let _layout = quota::lock_for_move(guest.with(|guest| guest.quotas.find(&to.dir))).await;
     let mut host = Host::default();
     let (from, to) = (host.add(from)?, host.add(to)?);
     host.view().link_at(from, lookup, old, to, new).await
 }
 
-pub(super) async fn rename(guest: &mut Guest, from: At, to: At) -> FsResult<()> {
+pub(super) async fn rename(guest: &mut impl WithGuest, from: At, to: At) -> FsResult<()> {
     let (from, old) = resolve_entry(guest, from, Intent::RenameFrom).await?;
     let (to, new) = resolve_entry(guest, to, Intent::RenameTo).await?;
     check_same_quota(guest, &from, &to)?;
-    let _layout = quota::lock_for_move(guest.quotas.find(&to.dir)).await;
+    let _layout = quota::lock_for_move(guest.with(|guest| guest.quotas.find(&to.dir))).await;
     let mut host = Host::default();
     let (from, to) = (host.add(from)?, host.add(to)?);
     host.view().rename_at(from, old, to, new).await
 }
 
-fn check_same_quota(guest: &Guest, from: &Dir, to: &Dir) -> FsResult<()> {
-    let [from, to] = [from, to].map(|dir| guest.quotas.find(&dir.dir));
+fn check_same_quota(guest: &mut impl WithGuest, from: &Dir, to: &Dir) -> FsResult<()> {
+    let [from, to] = [from, to].map(|dir| guest.with(|guest| guest.quotas.find(&dir.dir)));
     if quota::crosses(from.as_ref(), to.as_ref()) { Err(ErrorCode::CrossDevice.into()) } else { Ok(()) }
 }
 
 /// Charges a new entry of a directory, unless the path exists.
-async fn charge_entry(guest: &mut Guest, dir: &Dir, lookup: PathFlags, path: &str) -> FsResult<()> {
-    let Some(quota) = guest.quotas.find(&dir.dir) else { return Ok(()) };
+async fn charge_entry(guest: &mut impl WithGuest, dir: &Dir, lookup: PathFlags, path: &str) -> FsResult<()> {
+    let Some(quota) = guest.with(|guest| guest.quotas.find(&dir.dir)) else { return Ok(()) };
     let exists = call!(Descriptor::Dir(dir.clone()), stat_at(lookup, path.into())).is_ok();
-    let fits = exists || quota.charge(Quota::BLOCK, &guest.threads).await;
+    let fits = exists || quota.charge(Quota::BLOCK, &guest.with(|guest| guest.threads.clone())).await;
     if fits { Ok(()) } else { Err(ErrorCode::InsufficientSpace.into()) }
 }

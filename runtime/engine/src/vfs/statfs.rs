@@ -10,7 +10,7 @@ use wasmtime_wasi::p2::bindings::filesystem::types::ErrorCode;
 use wasmtime_wasi::runtime::spawn_blocking;
 
 use super::operations::{At, to_error};
-use crate::guest::Guest;
+use crate::guest::{Guest, WithGuest};
 
 /// Returns the index of the mounted directory whose symlink a path names.
 pub(super) fn index(guest: &Guest, at: &At) -> Option<usize> {
@@ -19,16 +19,16 @@ pub(super) fn index(guest: &Guest, at: &At) -> Option<usize> {
 }
 
 /// Returns the target of the symlink for a mounted directory.
-pub(super) async fn describe(guest: &mut Guest, index: usize) -> FsResult<String> {
-    let view = guest.files.view.clone();
+pub(super) async fn describe(guest: &mut impl WithGuest, index: usize) -> FsResult<String> {
+    let (view, threads) = guest.with(|guest| (guest.files.view.clone(), guest.threads.clone()));
     let ((path, _), dir) = view.namespace.directories.get(index).zip(view.dirs.get(index)).ok_or(ErrorCode::NoEntry)?;
     let file = dir.dir.clone();
     let host = spawn_blocking(move || rustix::fs::fstatvfs(&*file)).await.map_err(to_error)?;
     let [mut size, mut used, mut available] =
         [host.f_blocks, host.f_blocks.saturating_sub(host.f_bfree), host.f_bavail]
             .map(|blocks| blocks.saturating_mul(host.f_frsize));
-    if let Some(quota) = guest.quotas.find(&dir.dir).filter(|quota| quota.limit() < size) {
-        (size, used) = (quota.limit(), quota.measure_for_guest(&guest.threads).await.ok_or(ErrorCode::Io)?);
+    if let Some(quota) = guest.with(|guest| guest.quotas.find(&dir.dir)).filter(|quota| quota.limit() < size) {
+        (size, used) = (quota.limit(), quota.measure_for_guest(&threads).await.ok_or(ErrorCode::Io)?);
         available = available.min(size.saturating_sub(used));
     }
     Ok(format!("{size} {used} {available} /{}", path.display()))

@@ -1,0 +1,272 @@
+//! The file system calls of WASI 0.3.
+//!
+//! Calls with a path go through [`operations`], and streams are those of WASI 0.2. As in WASI 0.2, wasmtime-wasi
+//! performs the calls that only concern an open descriptor.
+
+mod convert;
+mod entries;
+
+use tokio::sync::OwnedMutexGuard;
+use wasmtime::AsContextMut as _;
+use wasmtime::component::{Access, Accessor, HasData, Linker, Resource, StreamReader};
+use wasmtime_wasi::filesystem::{Descriptor, WasiFilesystem, WasiFilesystemCtxView, WasiFilesystemView};
+use wasmtime_wasi::p2::FsResult;
+use wasmtime_wasi::p3::bindings::filesystem::preopens;
+use wasmtime_wasi::p3::bindings::filesystem::types::{
+    self, Advice, DescriptorFlags, DescriptorStat, DescriptorType, DirectoryEntry, ErrorCode, HostDescriptorWithStore,
+    MetadataHashValue, NewTimestamp, OpenFlags, PathFlags,
+};
+use wasmtime_wasi::p3::filesystem::{FilesystemError, FilesystemResult};
+
+use super::components;
+use super::operations::{self, At};
+use super::overlay::Intent;
+use crate::account::Charge;
+use crate::guest::{Guest, WithGuest};
+use crate::p3::streams::{self, Completion, Input, Output};
+use crate::quota::components::charge_length;
+
+type Fd = Resource<Descriptor>;
+type Store = Accessor<Guest, Filesystem>;
+
+/// The implementation of `wasi:filesystem/types`.
+struct Filesystem;
+
+impl HasData for Filesystem {
+    type Data<'a> = WasiFilesystemCtxView<'a>;
+}
+
+/// Adds `wasi:filesystem` to the linker.
+pub(crate) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
+    types::add_to_linker::<Guest, Filesystem>(linker, Guest::filesystem)?;
+    preopens::add_to_linker::<Guest, WasiFilesystem>(linker, Guest::filesystem)
+}
+
+/// A call in progress. It holds the instance's file lock.
+struct Call<'a> {
+    store: &'a Store,
+    _arguments: Charge,
+    _lock: OwnedMutexGuard<()>,
+}
+
+impl<'a> Call<'a> {
+    /// Charges the `bytes` of a call's arguments, and waits for the instance's earlier calls.
+    async fn start(store: &'a Store, bytes: usize) -> FilesystemResult<Self> {
+        let (charge, lock) = store.with(|mut store| {
+            let guest = store.data_mut();
+            (guest.buffers.reserve(bytes as u64), guest.p3.file_lock.clone())
+        });
+        Ok(Self { store, _arguments: charge.map_err(FilesystemError::trap)?, _lock: lock.lock_owned().await })
+    }
+
+    fn at(&mut self, dir: &Fd, lookup: PathFlags, path: String) -> FilesystemResult<At> {
+        let at = self.with(|guest| components::at(guest, dir, path)).map_err(convert::error)?;
+        Ok(At { lookup: convert::path_flags(lookup), ..at })
+    }
+
+    /// Returns the accessor for wasmtime-wasi's functions.
+    fn inner(&self) -> Accessor<Guest, WasiFilesystem> {
+        self.store.with_getter(Guest::filesystem)
+    }
+}
+
+impl WithGuest for Call<'_> {
+    fn with<R>(&mut self, work: impl FnOnce(&mut Guest) -> R) -> R {
+        self.store.with(|mut store| work(store.data_mut()))
+    }
+}
+
+/// Defines methods that wasmtime-wasi performs on an open descriptor.
+macro_rules! on_descriptor {
+    ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {$(
+        async fn $name(store: &Store, fd: Fd, $($argument: $type),*) -> FilesystemResult<$result> {
+            let call = Call::start(store, 0).await?;
+            WasiFilesystem::$name(&call.inner(), fd, $($argument),*).await
+        }
+    )*};
+}
+
+impl HostDescriptorWithStore<Guest> for Filesystem {
+    on_descriptor! {
+        advise(offset: u64, length: u64, advice: Advice) -> ();
+        sync() -> ();
+        sync_data() -> ();
+        get_flags() -> DescriptorFlags;
+        get_type() -> DescriptorType;
+        set_times(accessed: NewTimestamp, modified: NewTimestamp) -> ();
+        stat() -> DescriptorStat;
+        metadata_hash() -> MetadataHashValue;
+    }
+
+    async fn is_same_object(store: &Store, fd: Fd, other: Fd) -> wasmtime::Result<bool> {
+        let call = Call::start(store, 0).await?;
+        WasiFilesystem::is_same_object(&call.inner(), fd, other).await
+    }
+
+    async fn set_size(store: &Store, fd: Fd, size: u64) -> FilesystemResult<()> {
+        let mut call = Call::start(store, 0).await?;
+        charge_length(&mut call, &fd, size).await.map_err(convert::error)?;
+        WasiFilesystem::set_size(&call.inner(), fd, size).await
+    }
+
+    fn read_via_stream(
+        mut store: Access<'_, Guest, Self>,
+        fd: Fd,
+        offset: u64,
+    ) -> wasmtime::Result<(StreamReader<u8>, Completion<ErrorCode>)> {
+        let guest = store.data_mut();
+        let input = match code(components::reader(guest, fd, offset))? {
+            Ok(stream) => Ok(Input::take(guest, stream)?),
+            Err(code) => Err(code),
+        };
+        streams::read(store.as_context_mut(), input, ErrorCode::from)
+    }
+
+    fn write_via_stream(
+        store: Access<'_, Guest, Self>,
+        fd: Fd,
+        data: StreamReader<u8>,
+        offset: u64,
+    ) -> wasmtime::Result<Completion<ErrorCode>> {
+        write(store, fd, data, Some(offset))
+    }
+
+    fn append_via_stream(
+        store: Access<'_, Guest, Self>,
+        fd: Fd,
+        data: StreamReader<u8>,
+    ) -> wasmtime::Result<Completion<ErrorCode>> {
+        write(store, fd, data, None)
+    }
+
+    fn read_directory(
+        mut store: Access<'_, Guest, Self>,
+        fd: Fd,
+    ) -> wasmtime::Result<(StreamReader<DirectoryEntry>, Completion<ErrorCode>)> {
+        entries::read(store.as_context_mut(), &fd)
+    }
+
+    async fn open_at(
+        store: &Store,
+        fd: Fd,
+        lookup: PathFlags,
+        path: String,
+        how: OpenFlags,
+        flags: DescriptorFlags,
+    ) -> FilesystemResult<Fd> {
+        let mut call = Call::start(store, path.len()).await?;
+        let at = call.at(&fd, lookup, path)?;
+        let opened = operations::open(&mut call, at, convert::open_flags(how), convert::descriptor_flags(flags)).await;
+        let opened = opened.map_err(convert::error)?;
+        Ok(call.with(|guest| guest.filesystem().table.push(opened))?)
+    }
+
+    async fn stat_at(store: &Store, fd: Fd, lookup: PathFlags, path: String) -> FilesystemResult<DescriptorStat> {
+        let mut call = Call::start(store, path.len()).await?;
+        let at = call.at(&fd, lookup, path)?;
+        let target = operations::resolve(&mut call, at, Intent::Read).await.map_err(convert::error)?;
+        let stat = operations::stat(&mut call, &target, convert::path_flags(lookup)).await;
+        stat.map(convert::stat).map_err(convert::error)
+    }
+
+    async fn metadata_hash_at(
+        store: &Store,
+        fd: Fd,
+        lookup: PathFlags,
+        path: String,
+    ) -> FilesystemResult<MetadataHashValue> {
+        let mut call = Call::start(store, path.len()).await?;
+        let at = call.at(&fd, lookup, path)?;
+        let target = operations::resolve(&mut call, at, Intent::Read).await.map_err(convert::error)?;
+        let hash = operations::hash(&mut call, &target, convert::path_flags(lookup)).await.map_err(convert::error)?;
+        Ok(MetadataHashValue { lower: hash.lower, upper: hash.upper })
+    }
+
+    async fn readlink_at(store: &Store, fd: Fd, path: String) -> FilesystemResult<String> {
+        let mut call = Call::start(store, path.len()).await?;
+        let at = call.at(&fd, PathFlags::empty(), path)?;
+        operations::read_link(&mut call, at).await.map_err(convert::error)
+    }
+
+    async fn set_times_at(
+        store: &Store,
+        fd: Fd,
+        lookup: PathFlags,
+        path: String,
+        accessed: NewTimestamp,
+        modified: NewTimestamp,
+    ) -> FilesystemResult<()> {
+        let mut call = Call::start(store, path.len()).await?;
+        let at = call.at(&fd, lookup, path)?;
+        let (accessed, modified) = (convert::timestamp(accessed)?, convert::timestamp(modified)?);
+        operations::set_times(&mut call, at, accessed, modified).await.map_err(convert::error)
+    }
+
+    async fn create_directory_at(store: &Store, fd: Fd, path: String) -> FilesystemResult<()> {
+        let mut call = Call::start(store, path.len()).await?;
+        let at = call.at(&fd, PathFlags::empty(), path)?;
+        operations::create_directory(&mut call, at).await.map_err(convert::error)
+    }
+
+    async fn symlink_at(store: &Store, fd: Fd, target: String, path: String) -> FilesystemResult<()> {
+        let mut call = Call::start(store, target.len() + path.len()).await?;
+        let at = call.at(&fd, PathFlags::empty(), path)?;
+        operations::symlink(&mut call, target, at).await.map_err(convert::error)
+    }
+
+    async fn unlink_file_at(store: &Store, fd: Fd, path: String) -> FilesystemResult<()> {
+        remove(store, fd, path, Intent::RemoveFile).await
+    }
+
+    async fn remove_directory_at(store: &Store, fd: Fd, path: String) -> FilesystemResult<()> {
+        remove(store, fd, path, Intent::RemoveDirectory).await
+    }
+
+    async fn link_at(
+        store: &Store,
+        from: Fd,
+        lookup: PathFlags,
+        old: String,
+        to: Fd,
+        new: String,
+    ) -> FilesystemResult<()> {
+        let mut call = Call::start(store, old.len() + new.len()).await?;
+        let (from, to) = (call.at(&from, lookup, old)?, call.at(&to, PathFlags::empty(), new)?);
+        operations::link(&mut call, from, to).await.map_err(convert::error)
+    }
+
+    async fn rename_at(store: &Store, from: Fd, old: String, to: Fd, new: String) -> FilesystemResult<()> {
+        let mut call = Call::start(store, old.len() + new.len()).await?;
+        let (from, to) = (call.at(&from, PathFlags::empty(), old)?, call.at(&to, PathFlags::empty(), new)?);
+        operations::rename(&mut call, from, to).await.map_err(convert::error)
+    }
+}
+
+async fn remove(store: &Store, fd: Fd, path: String, intent: Intent) -> FilesystemResult<()> {
+    let mut call = Call::start(store, path.len()).await?;
+    let at = call.at(&fd, PathFlags::empty(), path)?;
+    operations::remove(&mut call, at, intent).await.map_err(convert::error)
+}
+
+/// Performs `write-via-stream` or, without an offset, `append-via-stream`.
+fn write(
+    mut store: Access<'_, Guest, Filesystem>,
+    fd: Fd,
+    data: StreamReader<u8>,
+    offset: Option<u64>,
+) -> wasmtime::Result<Completion<ErrorCode>> {
+    let guest = store.data_mut();
+    let output = match code(components::writer(guest, fd, offset))? {
+        Ok(stream) => Ok(Output::take(guest, stream)?.always_flushed()),
+        Err(code) => Err(code),
+    };
+    streams::write(store.as_context_mut(), data, output, ErrorCode::from)
+}
+
+/// Separates the error codes that the guest receives from traps.
+fn code<T>(result: FsResult<T>) -> wasmtime::Result<Result<T, ErrorCode>> {
+    match result {
+        Ok(value) => Ok(Ok(value)),
+        Err(error) => convert::error(error).downcast().map(Err),
+    }
+}
