@@ -45,12 +45,14 @@ impl CallHookHandler<Guest> for HostCallHook {
         'hook: 'future,
         'store: 'future,
     {
-#[cfg(feature = "wasi-p3")]
-let mut store = store;
-#[cfg(feature = "wasi-p3")]
-if store.engine().get_concurrency_support() && let Err(error) = crate::p3::on_call(&mut store, hook) {
-return Box::pin(ready(Err(error)));
-}
+        #[cfg(feature = "wasi-p3")]
+        let mut store = store;
+        #[cfg(feature = "wasi-p3")]
+        if store.engine().get_concurrency_support()
+            && let Err(error) = crate::p3::on_call(&mut store, hook)
+        {
+            return Box::pin(ready(Err(error)));
+        }
         let result = match hook {
             CallHook::CallingHost if scheduler::is_quantum_expired() => {
                 return Box::pin(async move {

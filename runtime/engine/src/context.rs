@@ -136,8 +136,8 @@ impl ExecContext {
             threads: self.engine.threads().clone(),
             files,
             quotas: Quotas::new(&self.quotas),
-#[cfg(feature = "wasi-p3")]
-p3: crate::p3::State::new(&self.memory),
+            #[cfg(feature = "wasi-p3")]
+            p3: crate::p3::State::new(&self.memory),
         })
     }
 
@@ -195,8 +195,8 @@ p3: crate::p3::State::new(&self.memory),
         let (ended, fuel_consumed) = (self.ended.subscribe(), self.fuel.clone());
         store.call_hook_async(HostCallHook { stop, ended, fuel_left: fuel.into(), fuel_consumed });
         self.configure_metering(&mut store, fuel)?;
-#[cfg(feature = "wasi-p3")]
-crate::p3::limit_store(&mut store, self.engine.0.bounds.handles);
+        #[cfg(feature = "wasi-p3")]
+        crate::p3::limit_store(&mut store, self.engine.0.bounds.handles);
         Ok(store)
     }
 

@@ -120,7 +120,6 @@ pub enum EngineError {
 pub struct Engine(pub(crate) Arc<Inner>);
 
 pub(crate) struct Inner {
-    pub(crate) wasm: wasmtime::Engine,
     pub(crate) metering: Metering,
     /// Fuel that a guest consumes between preemption checks.
     pub(crate) slice: u64,
@@ -167,8 +166,8 @@ impl Engine {
             memory_reservation: config.memory_reservation,
         };
         let failed = |error: wasmtime::Error| EngineError::Wasmtime(format!("{error:#}"));
-        let wasm = wasmtime::Engine::new(&wasmtime_config(&config)).map_err(failed)?;
-        let linkers = linkers(&wasm).map_err(failed)?;
+        let linkers = linkers(wasmtime_config(&config)).map_err(failed)?;
+        let wasm = linkers.engine().clone();
         let pools = http::Pools::new(&config);
         let cache = match &config.cache_dir {
             Some(directory) => {
@@ -189,11 +188,10 @@ impl Engine {
         let threads = Threads::start(workers, || {}).map_err(EngineError::Threads)?;
         let ticker = match config.metering {
             Metering::Fuel => None,
-            Metering::Epochs => Some(Ticker::start(wasm.clone()).map_err(EngineError::Threads)?),
+            Metering::Epochs => Some(Ticker::start(wasm, linkers.second_engine()).map_err(EngineError::Threads)?),
         };
         let scheduler = CpuScheduler::new(workers, threads.handle(), ticker);
         Ok(Self(Arc::new(Inner {
-            wasm,
             metering: config.metering,
             slice: config.slice.max(1),
             bounds: config.bounds,
@@ -344,7 +342,9 @@ pub(crate) fn component_linker(engine: &wasmtime::Engine) -> wasmtime::Result<wa
     Ok(component)
 }
 
-pub(crate) fn linkers(engine: &wasmtime::Engine) -> wasmtime::Result<Linkers> {
+/// Creates an engine and its linkers.
+pub(crate) fn linkers(config: wasmtime::Config) -> wasmtime::Result<Linkers> {
+    let engine = &wasmtime::Engine::new(&config)?;
     let mut core = wasmtime::Linker::<Guest>::new(engine);
     p1::add_to_linker_async(&mut core, |guest: &mut Guest| &mut guest.wasi)?;
     core.allow_shadowing(true);
@@ -357,5 +357,10 @@ pub(crate) fn linkers(engine: &wasmtime::Engine) -> wasmtime::Result<Linkers> {
     random::add_to_modules(&mut core)?;
     lifecycle::add_to_modules(&mut core)?;
     devices::add_to_modules(&mut core)?;
-    Ok(Linkers { core, component: component_linker(engine)? })
+    Ok(Linkers {
+        core,
+        component: component_linker(engine)?,
+        #[cfg(feature = "wasi-p3")]
+        p3: crate::p3::Runtime::new(config),
+    })
 }

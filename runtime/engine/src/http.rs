@@ -64,13 +64,17 @@ pub(crate) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
 /// Returns the host memory behind an entry of a resource table, or 0 if it does not belong to `wasi:http`.
 pub(crate) fn held_bytes(resource: &mut dyn Any) -> u64 {
     let body = |has_body: bool| if has_body { 2 * BODY_CHUNK } else { 0 };
-#[cfg(feature = "wasi-p3")]
-if let Some(request) = resource.downcast_ref::<wasmtime_wasi_http::p3::Request>() {
-let texts = [Some(request.method.as_str()), request.authority.as_ref().map(|text| text.as_str()), request.path_with_query.as_ref().map(|text| text.as_str())];
-return (texts.into_iter().flatten().map(str::len).sum::<usize>() + header_bytes(&request.headers)) as u64;
-} else if let Some(response) = resource.downcast_ref::<wasmtime_wasi_http::p3::Response>() {
-return header_bytes(&response.headers) as u64;
-}
+    #[cfg(feature = "wasi-p3")]
+    if let Some(request) = resource.downcast_ref::<wasmtime_wasi_http::p3::Request>() {
+        let texts = [
+            Some(request.method.as_str()),
+            request.authority.as_ref().map(|text| text.as_str()),
+            request.path_with_query.as_ref().map(|text| text.as_str()),
+        ];
+        return (texts.into_iter().flatten().map(str::len).sum::<usize>() + header_bytes(&request.headers)) as u64;
+    } else if let Some(response) = resource.downcast_ref::<wasmtime_wasi_http::p3::Response>() {
+        return header_bytes(&response.headers) as u64;
+    }
     let bytes = if let Some(fields) = resource.downcast_ref::<FieldMap>() {
         header_bytes(fields)
     } else if let Some(request) = resource.downcast_ref::<HostOutgoingRequest>() {

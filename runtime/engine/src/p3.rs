@@ -18,7 +18,7 @@ use wasmtime_wasi::p3::bindings::CommandPre;
 
 pub(crate) use self::detect::is_needed;
 pub(crate) use self::instance::{Held, State, limit_store, on_call};
-use crate::engine::{EngineConfig, component_linker, wasmtime_config};
+use crate::engine::component_linker;
 use crate::guest::Guest;
 
 /// The second engine and its linker, which are created on first use.
@@ -30,10 +30,9 @@ pub(crate) struct Runtime {
 }
 
 impl Runtime {
-    pub(crate) fn new(config: &EngineConfig) -> Self {
-        let mut config = wasmtime_config(config);
-        config.concurrency_support(true).wasm_component_model_async(true);
-        Self { config, engine: Arc::default(), linker: OnceLock::new() }
+    /// Creates the runtime for a node whose ordinary engine has this configuration.
+    pub(crate) fn new(config: wasmtime::Config) -> Self {
+        Self { config: with_async(config), engine: Arc::default(), linker: OnceLock::new() }
     }
 
     /// Returns the cell that holds the engine once it exists.
@@ -64,6 +63,12 @@ impl Runtime {
         crate::sockets::p3::add_to_linker(&mut linker)?;
         Ok(self.linker.get_or_init(|| linker))
     }
+}
+
+/// Turns the configuration of the ordinary engine into that of the second one.
+pub(crate) fn with_async(mut config: wasmtime::Config) -> wasmtime::Config {
+    config.concurrency_support(true).wasm_component_model_async(true);
+    config
 }
 
 /// Instantiates a command and runs it until `run` returns. Returns its exit code.

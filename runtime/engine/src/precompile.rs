@@ -47,7 +47,7 @@ fn compile(job: &Job) -> Result<(), (u8, String)> {
     })?;
     let Job { metering, stack, memory_reservation, .. } = *job;
     let config = CodeConfig { metering, stack, memory_reservation }.to_wasmtime();
-    let code = precompiled(config, Target::here(), &module).map_err(|error| {
+    let code = precompiled(for_this_node(config, &module), Target::here(), &module).map_err(|error| {
         let exit_code = match error {
             _ if error.is::<wasmtime::OutOfMemory>() => NO_MEMORY,
             _ if error.is::<UnsupportedFeature>() => UNSUPPORTED,
@@ -57,6 +57,16 @@ fn compile(job: &Job) -> Result<(), (u8, String)> {
     })?;
     let mut out = io::stdout().lock();
     out.write_all(&code).and_then(|()| out.flush()).map_err(failed)
+}
+
+/// Returns the configuration with which this build runs a binary, given that of its ordinary engine.
+#[cfg_attr(not(feature = "wasi-p3"), expect(unused_variables))]
+pub(crate) fn for_this_node(config: wasmtime::Config, binary: &[u8]) -> wasmtime::Config {
+    #[cfg(feature = "wasi-p3")]
+    if crate::p3::is_needed(binary) {
+        return crate::p3::with_async(config);
+    }
+    config
 }
 
 /// Compiles a module or component to the format of [`wasmtime::Engine::precompile_module`].

@@ -4,7 +4,7 @@ use wasm_encoder::{Encode as _, RawSection};
 
 use crate::engine::{EngineConfig, linkers, wasmtime_config};
 use crate::image::{Image, ImageError, ModuleFile, sections};
-use crate::precompile::{compile_error, precompiled};
+use crate::precompile::{compile_error, for_this_node, precompiled};
 use crate::program::Program;
 use crate::split::is_component;
 use crate::{Target, features};
@@ -24,13 +24,12 @@ pub fn check_support(image: &Image) -> Result<(), ImageError> {
 fn check_module(module: &ModuleFile, binary: &[u8]) -> Result<(), ImageError> {
     let config = wasmtime_config(&EngineConfig::default());
     let failed = |error| compile_error(module, &error);
-    features::engine_for(config.clone(), binary).map_err(failed)?;
-    let Some(Ok(code)) = imports_only(binary).map(|imports| precompiled(config.clone(), Target::here(), &imports))
-    else {
+    features::engine_for(for_this_node(config.clone(), binary), binary).map_err(failed)?;
+    let compile = |imports: Vec<u8>| precompiled(for_this_node(config.clone(), &imports), Target::here(), &imports);
+    let Some(Ok(code)) = imports_only(binary).map(compile) else {
         return Ok(());
     };
-    let engine = wasmtime::Engine::new(&config).map_err(failed)?;
-    Program::check_imports(&engine, &linkers(&engine).map_err(failed)?, &code, module)
+    Program::check_imports(&linkers(config).map_err(failed)?, &code, module)
 }
 
 /// Returns a module or component with the same imports and no code, or `None` if it imports nothing.

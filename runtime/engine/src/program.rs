@@ -1,7 +1,7 @@
 //! A compiled module, linked against what the node provides and ready to be instantiated any number of times.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use husk_core::io::Outcome;
 use wasmtime::component::{self, Component};
@@ -20,10 +20,37 @@ use crate::working_dir::Support;
 pub(crate) struct Linkers {
     pub(crate) core: wasmtime::Linker<Guest>,
     pub(crate) component: component::Linker<Guest>,
+    #[cfg(feature = "wasi-p3")]
+    pub(crate) p3: crate::p3::Runtime,
+}
+
+impl Linkers {
+    /// Returns the ordinary engine.
+    pub(crate) fn engine(&self) -> &wasmtime::Engine {
+        self.core.engine()
+    }
+
+    /// Returns the cell that holds the engine for WASI 0.3 once it exists.
+    pub(crate) fn second_engine(&self) -> Arc<OnceLock<wasmtime::Engine>> {
+        #[cfg(feature = "wasi-p3")]
+        return self.p3.engine_cell();
+        #[cfg(not(feature = "wasi-p3"))]
+        Arc::default()
+    }
+
+    /// Loads code into the engine for which it was compiled. Every other engine rejects it.
+    fn deserialize(&self, load: impl Fn(&wasmtime::Engine) -> wasmtime::Result<Code>) -> wasmtime::Result<Code> {
+        let code = load(self.engine());
+        #[cfg(feature = "wasi-p3")]
+        let code = code.or_else(|error| self.p3.engine().and_then(&load).map_err(|_| error));
+        code
+    }
 }
 
 /// A compiled and linked module.
 pub(crate) struct Program {
+    /// The engine for which it was compiled.
+    engine: wasmtime::Engine,
     /// The entry point of a command. A component that only exports the HTTP handler has none.
     entry: Option<Entry>,
     /// The HTTP handler, which takes precedence for a container's main process.
@@ -39,33 +66,30 @@ enum Entry {
     Core(wasmtime::InstancePre<Guest>),
     /// A component with `wasi:cli/run`.
     Component(CommandPre<Guest>),
+    /// A component with `wasi:cli/run` of WASI 0.3.
+    #[cfg(feature = "wasi-p3")]
+    P3(wasmtime_wasi::p3::bindings::CommandPre<Guest>),
 }
 
 impl Program {
     /// Loads a module's code from the cache or from its image, and links it. Returns `None` if there is no usable code
     /// and the module should be compiled.
     pub(crate) fn load(
-        engine: &wasmtime::Engine,
         linkers: &Linkers,
         cache: Option<&Cache>,
         file: &ModuleFile,
     ) -> Option<Result<Arc<Self>, ImageError>> {
-        let code = match cache.and_then(|cache| Code::load(engine, cache, file)) {
+        let code = match cache.and_then(|cache| Code::load(linkers, cache, file)) {
             Some(code) => Ok(code),
-            None => Code::from_image(engine, file)?,
+            None => Code::from_image(linkers.engine(), file)?,
         };
-        Some(code.and_then(|code| code.link(engine, linkers, file)).map(Arc::new))
+        Some(code.and_then(|code| code.link(linkers, file)).map(Arc::new))
     }
 
     /// Fails if code that this node's compiler has produced has an import that the linkers do not provide.
     #[cfg(feature = "compile")]
-    pub(crate) fn check_imports(
-        engine: &wasmtime::Engine,
-        linkers: &Linkers,
-        code: &[u8],
-        file: &ModuleFile,
-    ) -> Result<(), ImageError> {
-        match Code::read(engine, code).map(|code| code.link(engine, linkers, file)) {
+    pub(crate) fn check_imports(linkers: &Linkers, code: &[u8], file: &ModuleFile) -> Result<(), ImageError> {
+        match linkers.deserialize(|engine| Code::read(engine, code)).map(|code| code.link(linkers, file)) {
             Ok(Err(error)) if error.is_unsupported() => Err(error),
             _ => Ok(()),
         }
@@ -73,7 +97,6 @@ impl Program {
 
     /// Caches and links code that this node's compiler has produced.
     pub(crate) fn from_code(
-        engine: &wasmtime::Engine,
         linkers: &Linkers,
         cache: Option<&Cache>,
         code: &[u8],
@@ -83,11 +106,15 @@ impl Program {
         // store may have evicted the file.
         let cached = cache
             .and_then(|cache| store_in_cache(cache, file, code))
-            .and_then(|cached| Code::open(engine, &cached).ok());
-        let code = cached.map_or_else(|| Code::read(engine, code), Ok);
-        let code =
-            code.map_err(|error| ImageError::Compiler { path: file.path.clone(), detail: format!("{error:#}") })?;
-        code.link(engine, linkers, file).map(Arc::new)
+            .and_then(|cached| linkers.deserialize(|engine| Code::open(engine, &cached)).ok());
+        let code = cached.map_or_else(|| linkers.deserialize(|engine| Code::read(engine, code)), Ok);
+        let code = code.map_err(|error| compiler_error(&error, file))?;
+        code.link(linkers, file).map(Arc::new)
+    }
+
+    /// Returns the engine for the program's stores.
+    pub(crate) fn engine(&self) -> &wasmtime::Engine {
+        &self.engine
     }
 
     /// Returns whether the program can run as a command.
@@ -116,6 +143,8 @@ impl Program {
                 let result = command.wasi_cli_run().call_run(store).await?;
                 Ok(i32::from(result.is_err()))
             }
+            #[cfg(feature = "wasi-p3")]
+            Entry::P3(pre) => crate::p3::run(pre, store).await,
         }
     }
 }
@@ -143,9 +172,9 @@ enum Code {
 }
 
 impl Code {
-    fn load(engine: &wasmtime::Engine, cache: &Cache, file: &ModuleFile) -> Option<Self> {
+    fn load(linkers: &Linkers, cache: &Cache, file: &ModuleFile) -> Option<Self> {
         let cached = cache.load(&file.digest)?;
-        let code = Self::open(engine, &cached);
+        let code = linkers.deserialize(|engine| Self::open(engine, &cached));
         code.inspect_err(|error| {
             tracing::warn!("{}: cached code is unusable ({error:#}); recompiling", file.path.display());
             cache.remove(&file.digest);
@@ -203,7 +232,7 @@ impl Code {
         }
     }
 
-    fn link(self, engine: &wasmtime::Engine, linkers: &Linkers, file: &ModuleFile) -> Result<Program, ImageError> {
+    fn link(self, linkers: &Linkers, file: &ModuleFile) -> Result<Program, ImageError> {
         match self {
             Self::Core(module) => {
                 let handles_signals = lifecycle::module_handles_signals(&module);
@@ -214,22 +243,37 @@ impl Code {
                     return Err(ImageError::NoEntry { path: file.path.clone(), wanted });
                 }
                 let working_dir = Support::from_module(&module);
-                Ok(Program { entry: Some(Entry::Core(pre)), handler: None, handles_signals, working_dir })
+                Ok(Program {
+                    engine: module.engine().clone(),
+                    entry: Some(Entry::Core(pre)),
+                    handler: None,
+                    handles_signals,
+                    working_dir,
+                })
             }
             Self::Component(component, mapped) => {
+                let (engine, linker) = (component.engine(), &linkers.component);
+                #[cfg(feature = "wasi-p3")]
+                let (linker, mapped) = match engine.get_concurrency_support() {
+                    // The instance pool cannot load this code.
+                    true => (linkers.p3.linker().map_err(|error| compiler_error(&error, file))?, None),
+                    false => (linker, mapped),
+                };
                 let handles_signals = lifecycle::component_handles_signals(&component, engine);
                 let names: Vec<String> =
                     component.component_type().imports(engine).map(|(name, _)| name.to_string()).collect();
-                let pre = linkers
-                    .component
-                    .instantiate_pre(&component)
-                    .map_err(|error| component_import_error(&error, &names, file))?;
-                let (handler, entry) = (Handler::new(&pre, mapped), CommandPre::new(pre).ok().map(Entry::Component));
+                let pre =
+                    linker.instantiate_pre(&component).map_err(|error| component_import_error(&error, &names, file))?;
+                let (handler, entry) =
+                    (Handler::new(&pre, mapped), CommandPre::new(pre.clone()).ok().map(Entry::Component));
+                #[cfg(feature = "wasi-p3")]
+                let entry = wasmtime_wasi::p3::bindings::CommandPre::new(pre).ok().map(Entry::P3).or(entry);
                 if handler.is_none() && entry.is_none() {
                     let wanted = "it exports no `wasi:cli/run` and no `wasi:http/incoming-handler`";
                     return Err(ImageError::NoEntry { path: file.path.clone(), wanted });
                 }
                 Ok(Program {
+                    engine: engine.clone(),
                     entry,
                     handler,
                     handles_signals,
@@ -238,6 +282,10 @@ impl Code {
             }
         }
     }
+}
+
+fn compiler_error(error: &wasmtime::Error, file: &ModuleFile) -> ImageError {
+    ImageError::Compiler { path: file.path.clone(), detail: format!("{error:#}") }
 }
 
 fn core_import_error(error: &wasmtime::Error, file: &ModuleFile) -> ImageError {
@@ -275,9 +323,10 @@ fn component_import_error(error: &wasmtime::Error, names: &[String], file: &Modu
 fn is_provided(import: &str) -> bool {
     const PACKAGES: &[&str] = &["cli", "clocks", "filesystem", "io", "random", "sockets"];
     let Some((name, version)) = import.split_once('@') else { return false };
+    let is_p3 = cfg!(feature = "wasi-p3") && version.starts_with("0.3.") && !version.contains('-');
     match name.split_once('/').map(|(package, _)| package).and_then(|package| package.split_once(':')) {
-        Some(("wasi", "http")) => cfg!(feature = "network") && version.starts_with("0.2."),
-        Some(("wasi", package)) => PACKAGES.contains(&package) && version.starts_with("0.2."),
+        Some(("wasi", "http")) => cfg!(feature = "network") && (version.starts_with("0.2.") || is_p3),
+        Some(("wasi", package)) => PACKAGES.contains(&package) && (version.starts_with("0.2.") || is_p3),
         Some(("husk", "lifecycle" | "devices")) => version.starts_with("0.1."),
         _ => false,
     }

@@ -1,8 +1,8 @@
 //! The epoch timer for epoch-based preemption. It ticks only while a guest is running, and is otherwise parked.
 
 use std::io;
-use std::sync::{Arc, OnceLock};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::thread::{self, Builder, Thread};
 
 use husk_core::cpu::QUANTUM;
@@ -34,7 +34,7 @@ impl Ticker {
                 } else {
                     thread::sleep(QUANTUM);
                     engine.increment_epoch();
-second.get().inspect(|engine| engine.increment_epoch());
+                    second.get().inspect(|engine| engine.increment_epoch());
                 }
             }
         })?;

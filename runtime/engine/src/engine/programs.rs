@@ -92,7 +92,7 @@ impl Engine {
 
     async fn build(&self, module: &ModuleFile) -> Result<Arc<Program>, ImageError> {
         let (inner, file) = (self.0.clone(), module.clone());
-        let load = move || Program::load(&inner.wasm, &inner.linkers, inner.cache.as_deref(), &file);
+        let load = move || Program::load(&inner.linkers, inner.cache.as_deref(), &file);
         if let Some(loaded) = self.blocking(load).await {
             return loaded;
         }
@@ -110,7 +110,7 @@ impl Engine {
         let code = code.inspect_err(|error| self.remember_failure(module, error))?;
         let (inner, module) = (self.0.clone(), module.clone());
         self.blocking(move || {
-            let program = Program::from_code(&inner.wasm, &inner.linkers, inner.cache.as_deref(), &code, &module);
+            let program = Program::from_code(&inner.linkers, inner.cache.as_deref(), &code, &module);
             drop((code, permit));
             trim_heap();
             program
@@ -126,7 +126,7 @@ impl Engine {
         // Compiling the whole module reports any other error.
         let Ok(code) = self.compile(module, imports, permit).await else { return Ok(()) };
         let (inner, module) = (self.0.clone(), module.clone());
-        self.blocking(move || Program::check_imports(&inner.wasm, &inner.linkers, &code, &module)).await
+        self.blocking(move || Program::check_imports(&inner.linkers, &code, &module)).await
     }
 
     /// Compiles a binary, in a worker process if the engine has a compiler. Errors name `module`.
@@ -196,8 +196,9 @@ fn is_used(slot: &Slot) -> bool {
 /// Compiles a binary in this process.
 #[cfg(feature = "compile")]
 fn compile_here(config: CodeConfig, module: &ModuleFile, binary: &[u8]) -> Result<Vec<u8>, ImageError> {
-    use crate::precompile::{compile_error, precompiled};
-    precompiled(config.to_wasmtime(), crate::Target::here(), binary).map_err(|error| compile_error(module, &error))
+    use crate::precompile::{compile_error, for_this_node, precompiled};
+    precompiled(for_this_node(config.to_wasmtime(), binary), crate::Target::here(), binary)
+        .map_err(|error| compile_error(module, &error))
 }
 
 #[cfg(not(feature = "compile"))]

@@ -159,19 +159,19 @@ impl WasiHttpHooks for Outbound {
         BODY_CHUNK
     }
 
-#[cfg(feature = "wasi-p3")]
-fn p3_outgoing_body_chunk_size(&mut self) -> usize {
-BODY_CHUNK
-}
+    #[cfg(feature = "wasi-p3")]
+    fn p3_outgoing_body_chunk_size(&mut self) -> usize {
+        BODY_CHUNK
+    }
 
-#[cfg(feature = "wasi-p3")]
-fn p3_error_from_hyper(&mut self, error: &hyper::Error) -> P3ErrorCode {
-match self.p2_error_from_hyper(error) {
-ErrorCode::HttpResponseHeaderSectionSize(size) => P3ErrorCode::HttpResponseHeaderSectionSize(size),
-ErrorCode::HttpProtocolError => P3ErrorCode::HttpProtocolError,
-_ => P3ErrorCode::ConnectionTerminated,
-}
-}
+    #[cfg(feature = "wasi-p3")]
+    fn p3_error_from_hyper(&mut self, error: &hyper::Error) -> P3ErrorCode {
+        match self.p2_error_from_hyper(error) {
+            ErrorCode::HttpResponseHeaderSectionSize(size) => P3ErrorCode::HttpResponseHeaderSectionSize(size),
+            ErrorCode::HttpProtocolError => P3ErrorCode::HttpProtocolError,
+            _ => P3ErrorCode::ConnectionTerminated,
+        }
+    }
 
     // The default logs a warning, with which a guest could flood the agent's log.
     fn p2_error_from_hyper(&mut self, error: &hyper::Error) -> ErrorCode {

@@ -24,42 +24,42 @@ pub(crate) struct Handler {
 /// A handler that is ready to be instantiated.
 #[derive(Clone)]
 pub(super) enum ExportsPre {
-P2(ProxyPre<Guest>),
-#[cfg(feature = "wasi-p3")]
-P3(ServicePre<Guest>),
+    P2(ProxyPre<Guest>),
+    #[cfg(feature = "wasi-p3")]
+    P3(ServicePre<Guest>),
 }
 
 /// The handler of an instance.
 pub(super) enum Exports {
-P2(Proxy),
-#[cfg(feature = "wasi-p3")]
-P3(Service),
+    P2(Proxy),
+    #[cfg(feature = "wasi-p3")]
+    P3(Service),
 }
 
 impl ExportsPre {
-pub(super) fn engine(&self) -> &wasmtime::Engine {
-match self {
-Self::P2(pre) => pre.engine(),
-#[cfg(feature = "wasi-p3")]
-Self::P3(pre) => pre.engine(),
-}
-}
+    pub(super) fn engine(&self) -> &wasmtime::Engine {
+        match self {
+            Self::P2(pre) => pre.engine(),
+            #[cfg(feature = "wasi-p3")]
+            Self::P3(pre) => pre.engine(),
+        }
+    }
 
-pub(super) async fn instantiate(&self, store: &mut Store<Guest>) -> wasmtime::Result<Exports> {
-match self {
-Self::P2(pre) => pre.instantiate_async(store).await.map(Exports::P2),
-#[cfg(feature = "wasi-p3")]
-Self::P3(pre) => pre.instantiate_async(store).await.map(Exports::P3),
-}
-}
+    pub(super) async fn instantiate(&self, store: &mut Store<Guest>) -> wasmtime::Result<Exports> {
+        match self {
+            Self::P2(pre) => pre.instantiate_async(store).await.map(Exports::P2),
+            #[cfg(feature = "wasi-p3")]
+            Self::P3(pre) => pre.instantiate_async(store).await.map(Exports::P3),
+        }
+    }
 }
 
 impl Handler {
     /// Returns the component's handler, if it exports one.
     pub(crate) fn new(component: &InstancePre<Guest>, mapped: Option<PathBuf>) -> Option<Self> {
         let exports = ProxyPre::new(component.clone()).map(ExportsPre::P2);
-#[cfg(feature = "wasi-p3")]
-let exports = exports.or_else(|_| ServicePre::new(component.clone()).map(ExportsPre::P3));
+        #[cfg(feature = "wasi-p3")]
+        let exports = exports.or_else(|_| ServicePre::new(component.clone()).map(ExportsPre::P3));
         Some(Self { exports: exports.ok()?, mapped, pooled: Arc::default() })
     }
 

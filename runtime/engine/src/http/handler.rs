@@ -299,16 +299,19 @@ async fn call(
         // The client may have gone.
         let _ = response.send(result);
     };
-match exports {
-Exports::P2(proxy) => {
-    let mut http = store.data_mut().http();
-    let request = http.new_incoming_request(Scheme::Http, request)?;
-    let outparam = http.new_response_outparam_from_callback(move |result| respond(result.map_err(|code| code.to_string())))?;
-    proxy.wasi_http_incoming_handler().call_handle(store, request, outparam).await
-}
-#[cfg(feature = "wasi-p3")]
-Exports::P3(service) => crate::p3::http::call(service, store, request.map(|body| body.boxed_unsync()), respond).await,
-}
+    match exports {
+        Exports::P2(proxy) => {
+            let mut http = store.data_mut().http();
+            let request = http.new_incoming_request(Scheme::Http, request)?;
+            let outparam = http
+                .new_response_outparam_from_callback(move |result| respond(result.map_err(|code| code.to_string())))?;
+            proxy.wasi_http_incoming_handler().call_handle(store, request, outparam).await
+        }
+        #[cfg(feature = "wasi-p3")]
+        Exports::P3(service) => {
+            crate::p3::http::call(service, store, request.map(|body| body.boxed_unsync()), respond).await
+        }
+    }
 }
 
 /// Waits until an instance must be terminated. Returns `true` if it outlived its response by too long, and `false` if

@@ -22,7 +22,12 @@ pub(super) fn remedy(import: &str) -> &'static str {
     let known = REMEDIES.iter().find(|(prefixes, _)| prefixes.iter().any(|prefix| import.starts_with(prefix)));
     match known {
         Some((_, remedy)) => remedy,
-        None if import.starts_with("wasi:") && import.contains("@0.3.") => "it needs WASI 0.3: build it for WASI 0.2",
+        None if import.starts_with("wasi:") && import.contains("@0.3.0-") => {
+            "release candidates of WASI 0.3 are not supported: build it with a current toolchain, or for WASI 0.2"
+        }
+        None if import.starts_with("wasi:") && import.contains("@0.3.") && !cfg!(feature = "wasi-p3") => {
+            "it needs WASI 0.3: build it for WASI 0.2"
+        }
         None => "build it without this import",
     }
 }

@@ -29,7 +29,7 @@ type Released = Arc<Mutex<Vec<(u32, Delete)>>>;
 
 /// The WASI 0.3 state of one instance.
 pub(crate) struct State {
-    /// Makes the instance's file system calls run one at a time, so that it cannot occupy all blocking threads.
+    /// Makes the instance's file system calls run one at a time, as in WASI 0.2.
     pub(crate) file_lock: Arc<tokio::sync::Mutex<()>>,
     /// Table entries whose [`Held`] has been dropped.
     released: Released,

@@ -126,7 +126,9 @@ fn reference(element: wasmparser::RefType) -> Option<ValType> {
         From::Cont | From::NoCont => None,
     };
     let heap_type = match element.heap_type() {
-        HeapType::Abstract { shared: false, ty } => wasm_encoder::HeapType::Abstract { shared: false, ty: convert(ty)? },
+        HeapType::Abstract { shared: false, ty } => {
+            wasm_encoder::HeapType::Abstract { shared: false, ty: convert(ty)? }
+        }
         HeapType::Concrete(UnpackedIndex::Module(index)) => wasm_encoder::HeapType::Concrete(index),
         _ => return None,
     };

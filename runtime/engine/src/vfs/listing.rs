@@ -11,8 +11,8 @@ use std::ops::ControlFlow;
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat};
 use rustix::io::{Errno, Result};
 use wasmtime_wasi::filesystem::Dir;
-use wasmtime_wasi::p2::{FsError, FsResult};
 use wasmtime_wasi::p2::bindings::filesystem::types::DescriptorType;
+use wasmtime_wasi::p2::{FsError, FsResult};
 use wasmtime_wasi::runtime::spawn_blocking;
 
 use super::namespace::{Leaf, Mounted};
@@ -33,7 +33,10 @@ pub(super) struct Listed {
 }
 
 /// Charges the listing of a directory. Also returns the entries if it is routed; wasmtime-wasi lists a plain one.
-pub(super) fn prepare(guest: &Guest, dir: &Dir) -> impl Future<Output = FsResult<(Charge, Option<Vec<Listed>>)>> + use<> {
+pub(super) fn prepare(
+    guest: &Guest,
+    dir: &Dir,
+) -> impl Future<Output = FsResult<(Charge, Option<Vec<Listed>>)>> + use<> {
     let (route, view, host) = (guest.files.route(dir), guest.files.view.clone(), dir.dir.clone());
     let find = move || -> Result<_> {
         let size = |dir: &File| dir.metadata().map_or(0, |metadata| metadata.len());
@@ -44,12 +47,12 @@ pub(super) fn prepare(guest: &Guest, dir: &Dir) -> impl Future<Output = FsResult
     };
     let charge = guest.buffers.reserve(0);
     async move {
-    let (size, routed) = spawn_blocking(find).await.map_err(to_error)?;
-    let mut charge = charge.map_err(FsError::trap)?;
- charge.set(size.saturating_mul(PER_BYTE)).map_err(FsError::trap)?;
-    let Some((view, dir)) = routed else { return Ok((charge, None)) };
-    Ok((charge, Some(spawn_blocking(move || view.list(&dir)).await.map_err(to_error)?)))
-}
+        let (size, routed) = spawn_blocking(find).await.map_err(to_error)?;
+        let mut charge = charge.map_err(FsError::trap)?;
+        charge.set(size.saturating_mul(PER_BYTE)).map_err(FsError::trap)?;
+        let Some((view, dir)) = routed else { return Ok((charge, None)) };
+        Ok((charge, Some(spawn_blocking(move || view.list(&dir)).await.map_err(to_error)?)))
+    }
 }
 
 impl View {

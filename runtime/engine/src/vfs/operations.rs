@@ -178,7 +178,11 @@ pub(super) async fn stat(guest: &mut impl WithGuest, target: &Target, lookup: Pa
 }
 
 /// Returns the hash from which C libraries take the inode number.
-pub(super) async fn hash(guest: &mut impl WithGuest, target: &Target, lookup: PathFlags) -> FsResult<MetadataHashValue> {
+pub(super) async fn hash(
+    guest: &mut impl WithGuest,
+    target: &Target,
+    lookup: PathFlags,
+) -> FsResult<MetadataHashValue> {
     match target {
         Target::At { dir, path, .. } => call!(Descriptor::Dir(dir.clone()), metadata_hash_at(lookup, path.clone())),
         Target::Leaf(leaf) => call!(describe(guest, leaf)?, metadata_hash()),

@@ -3,26 +3,27 @@
 //! Calls with a path go through [`operations`], and streams are those of WASI 0.2. As in WASI 0.2, wasmtime-wasi
 //! performs the calls that only concern an open descriptor.
 
+mod call;
 mod convert;
 mod entries;
 
-use tokio::sync::OwnedMutexGuard;
 use wasmtime::AsContextMut as _;
 use wasmtime::component::{Access, Accessor, HasData, Linker, Resource, StreamReader};
 use wasmtime_wasi::filesystem::{Descriptor, WasiFilesystem, WasiFilesystemCtxView, WasiFilesystemView};
 use wasmtime_wasi::p2::FsResult;
+use wasmtime_wasi::p2::bindings::filesystem::types as p2;
 use wasmtime_wasi::p3::bindings::filesystem::preopens;
 use wasmtime_wasi::p3::bindings::filesystem::types::{
     self, Advice, DescriptorFlags, DescriptorStat, DescriptorType, DirectoryEntry, ErrorCode, HostDescriptorWithStore,
     MetadataHashValue, NewTimestamp, OpenFlags, PathFlags,
 };
-use wasmtime_wasi::p3::filesystem::{FilesystemError, FilesystemResult};
+use wasmtime_wasi::p3::filesystem::FilesystemResult;
 
+use self::call::{Call, Caller};
 use super::components;
 use super::operations::{self, At};
 use super::overlay::Intent;
-use crate::account::Charge;
-use crate::guest::{Guest, WithGuest};
+use crate::guest::Guest;
 use crate::p3::streams::{self, Completion, Input, Output};
 use crate::quota::components::charge_length;
 
@@ -42,38 +43,11 @@ pub(crate) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
     preopens::add_to_linker::<Guest, WasiFilesystem>(linker, Guest::filesystem)
 }
 
-/// A call in progress. It holds the instance's file lock.
-struct Call<'a> {
-    store: &'a Store,
-    _arguments: Charge,
-    _lock: OwnedMutexGuard<()>,
-}
-
-impl<'a> Call<'a> {
-    /// Charges the `bytes` of a call's arguments, and waits for the instance's earlier calls.
-    async fn start(store: &'a Store, bytes: usize) -> FilesystemResult<Self> {
-        let (charge, lock) = store.with(|mut store| {
-            let guest = store.data_mut();
-            (guest.buffers.reserve(bytes as u64), guest.p3.file_lock.clone())
-        });
-        Ok(Self { store, _arguments: charge.map_err(FilesystemError::trap)?, _lock: lock.lock_owned().await })
-    }
-
-    fn at(&mut self, dir: &Fd, lookup: PathFlags, path: String) -> FilesystemResult<At> {
-        let at = self.with(|guest| components::at(guest, dir, path)).map_err(convert::error)?;
-        Ok(At { lookup: convert::path_flags(lookup), ..at })
-    }
-
-    /// Returns the accessor for wasmtime-wasi's functions.
-    fn inner(&self) -> Accessor<Guest, WasiFilesystem> {
-        self.store.with_getter(Guest::filesystem)
-    }
-}
-
-impl WithGuest for Call<'_> {
-    fn with<R>(&mut self, work: impl FnOnce(&mut Guest) -> R) -> R {
-        self.store.with(|mut store| work(store.data_mut()))
-    }
+/// Performs a function of [`operations`] with [`Call::complete`].
+macro_rules! complete {
+    ($call:ident, $operation:path, $($argument:expr),*) => {
+        $call.complete(move |mut caller| Box::pin(async move { $operation(&mut caller, $($argument),*).await })).await
+    };
 }
 
 /// Defines methods that wasmtime-wasi performs on an open descriptor.
@@ -105,7 +79,7 @@ impl HostDescriptorWithStore<Guest> for Filesystem {
 
     async fn set_size(store: &Store, fd: Fd, size: u64) -> FilesystemResult<()> {
         let mut call = Call::start(store, 0).await?;
-        charge_length(&mut call, &fd, size).await.map_err(convert::error)?;
+        charge_length(&mut call.caller, &fd, size).await.map_err(convert::error)?;
         WasiFilesystem::set_size(&call.inner(), fd, size).await
     }
 
@@ -156,17 +130,14 @@ impl HostDescriptorWithStore<Guest> for Filesystem {
     ) -> FilesystemResult<Fd> {
         let mut call = Call::start(store, path.len()).await?;
         let at = call.at(&fd, lookup, path)?;
-        let opened = operations::open(&mut call, at, convert::open_flags(how), convert::descriptor_flags(flags)).await;
-        let opened = opened.map_err(convert::error)?;
-        Ok(call.with(|guest| guest.filesystem().table.push(opened))?)
+        let opened = complete!(call, operations::open, at, convert::open_flags(how), convert::descriptor_flags(flags))?;
+        Ok(store.with(|mut store| store.get().table.push(opened))?)
     }
 
     async fn stat_at(store: &Store, fd: Fd, lookup: PathFlags, path: String) -> FilesystemResult<DescriptorStat> {
         let mut call = Call::start(store, path.len()).await?;
         let at = call.at(&fd, lookup, path)?;
-        let target = operations::resolve(&mut call, at, Intent::Read).await.map_err(convert::error)?;
-        let stat = operations::stat(&mut call, &target, convert::path_flags(lookup)).await;
-        stat.map(convert::stat).map_err(convert::error)
+        complete!(call, stat_path, at).map(convert::stat)
     }
 
     async fn metadata_hash_at(
@@ -177,15 +148,14 @@ impl HostDescriptorWithStore<Guest> for Filesystem {
     ) -> FilesystemResult<MetadataHashValue> {
         let mut call = Call::start(store, path.len()).await?;
         let at = call.at(&fd, lookup, path)?;
-        let target = operations::resolve(&mut call, at, Intent::Read).await.map_err(convert::error)?;
-        let hash = operations::hash(&mut call, &target, convert::path_flags(lookup)).await.map_err(convert::error)?;
+        let hash = complete!(call, hash_path, at)?;
         Ok(MetadataHashValue { lower: hash.lower, upper: hash.upper })
     }
 
     async fn readlink_at(store: &Store, fd: Fd, path: String) -> FilesystemResult<String> {
         let mut call = Call::start(store, path.len()).await?;
         let at = call.at(&fd, PathFlags::empty(), path)?;
-        operations::read_link(&mut call, at).await.map_err(convert::error)
+        complete!(call, operations::read_link, at)
     }
 
     async fn set_times_at(
@@ -199,19 +169,19 @@ impl HostDescriptorWithStore<Guest> for Filesystem {
         let mut call = Call::start(store, path.len()).await?;
         let at = call.at(&fd, lookup, path)?;
         let (accessed, modified) = (convert::timestamp(accessed)?, convert::timestamp(modified)?);
-        operations::set_times(&mut call, at, accessed, modified).await.map_err(convert::error)
+        complete!(call, operations::set_times, at, accessed, modified)
     }
 
     async fn create_directory_at(store: &Store, fd: Fd, path: String) -> FilesystemResult<()> {
         let mut call = Call::start(store, path.len()).await?;
         let at = call.at(&fd, PathFlags::empty(), path)?;
-        operations::create_directory(&mut call, at).await.map_err(convert::error)
+        complete!(call, operations::create_directory, at)
     }
 
     async fn symlink_at(store: &Store, fd: Fd, target: String, path: String) -> FilesystemResult<()> {
         let mut call = Call::start(store, target.len() + path.len()).await?;
         let at = call.at(&fd, PathFlags::empty(), path)?;
-        operations::symlink(&mut call, target, at).await.map_err(convert::error)
+        complete!(call, operations::symlink, target, at)
     }
 
     async fn unlink_file_at(store: &Store, fd: Fd, path: String) -> FilesystemResult<()> {
@@ -232,20 +202,32 @@ impl HostDescriptorWithStore<Guest> for Filesystem {
     ) -> FilesystemResult<()> {
         let mut call = Call::start(store, old.len() + new.len()).await?;
         let (from, to) = (call.at(&from, lookup, old)?, call.at(&to, PathFlags::empty(), new)?);
-        operations::link(&mut call, from, to).await.map_err(convert::error)
+        complete!(call, operations::link, from, to)
     }
 
     async fn rename_at(store: &Store, from: Fd, old: String, to: Fd, new: String) -> FilesystemResult<()> {
         let mut call = Call::start(store, old.len() + new.len()).await?;
         let (from, to) = (call.at(&from, PathFlags::empty(), old)?, call.at(&to, PathFlags::empty(), new)?);
-        operations::rename(&mut call, from, to).await.map_err(convert::error)
+        complete!(call, operations::rename, from, to)
     }
+}
+
+async fn stat_path(caller: &mut Caller<'_>, at: At) -> FsResult<p2::DescriptorStat> {
+    let lookup = at.lookup;
+    let target = operations::resolve(caller, at, Intent::Read).await?;
+    operations::stat(caller, &target, lookup).await
+}
+
+async fn hash_path(caller: &mut Caller<'_>, at: At) -> FsResult<p2::MetadataHashValue> {
+    let lookup = at.lookup;
+    let target = operations::resolve(caller, at, Intent::Read).await?;
+    operations::hash(caller, &target, lookup).await
 }
 
 async fn remove(store: &Store, fd: Fd, path: String, intent: Intent) -> FilesystemResult<()> {
     let mut call = Call::start(store, path.len()).await?;
     let at = call.at(&fd, PathFlags::empty(), path)?;
-    operations::remove(&mut call, at, intent).await.map_err(convert::error)
+    complete!(call, operations::remove, at, intent)
 }
 
 /// Performs `write-via-stream` or, without an offset, `append-via-stream`.

@@ -47,7 +47,11 @@ impl View<'_> {
     }
 
     /// Like `with_bound`, for work that may open a kernel socket. A waiting `receive` call then has to poll that one too.
-    fn change<R>(&mut self, this: &Resource<UdpSocket>, work: impl FnOnce(&mut DatagramSocket) -> R) -> SocketResult<R> {
+    fn change<R>(
+        &mut self,
+        this: &Resource<UdpSocket>,
+        work: impl FnOnce(&mut DatagramSocket) -> R,
+    ) -> SocketResult<R> {
         self.udp(this)?.receiver.take().into_iter().for_each(Waker::wake);
         self.with_bound(this, work)
     }

@@ -55,7 +55,8 @@ pub(super) fn kind(kind: p2::DescriptorType) -> p3::DescriptorType {
 }
 
 pub(super) fn stat(stat: p2::DescriptorStat) -> p3::DescriptorStat {
-    let instant = |time: Datetime| Some(Instant { seconds: time.seconds.try_into().ok()?, nanoseconds: time.nanoseconds });
+    let instant =
+        |time: Datetime| Some(Instant { seconds: time.seconds.try_into().ok()?, nanoseconds: time.nanoseconds });
     p3::DescriptorStat {
         type_: kind(stat.type_),
         link_count: stat.link_count,

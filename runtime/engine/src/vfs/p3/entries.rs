@@ -44,7 +44,9 @@ pub(super) fn read(
         let (charge, routed) = prepared.await?;
         let entries: Entries = match routed {
             Some(listed) => Box::new(
-                listed.into_iter().map(|entry| Ok(DirectoryEntry { type_: convert::kind(entry.kind), name: entry.name })),
+                listed
+                    .into_iter()
+                    .map(|entry| Ok(DirectoryEntry { type_: convert::kind(entry.kind), name: entry.name })),
             ),
             None => list_plain(dir).await?,
         };

@@ -1,0 +1,78 @@
+//! The order and the cancellation of an instance's file system calls.
+
+use std::pin::Pin;
+
+use tokio::sync::{OwnedMutexGuard, oneshot};
+use wasmtime::component::{Accessor, AccessorTask};
+use wasmtime_wasi::filesystem::{WasiFilesystem, WasiFilesystemView as _};
+use wasmtime_wasi::p2::FsResult;
+use wasmtime_wasi::p3::bindings::filesystem::types::PathFlags;
+use wasmtime_wasi::p3::filesystem::{FilesystemError, FilesystemResult};
+
+use super::{Fd, Filesystem, Store, convert};
+use crate::account::Charge;
+use crate::guest::{Guest, WithGuest};
+use crate::vfs::components;
+use crate::vfs::operations::At;
+
+type Operation<'a, T> = Pin<Box<dyn Future<Output = FsResult<T>> + Send + 'a>>;
+
+/// Access to the instance that makes a call.
+pub(super) struct Caller<'a>(&'a Store);
+
+impl WithGuest for Caller<'_> {
+    fn with<R>(&mut self, work: impl FnOnce(&mut Guest) -> R) -> R {
+        self.0.with(|mut store| work(store.data_mut()))
+    }
+}
+
+/// A call in progress. It holds the instance's file lock and the charge for its arguments.
+pub(super) struct Call<'a> {
+    pub(super) caller: Caller<'a>,
+    guards: (Charge, OwnedMutexGuard<()>),
+}
+
+impl<'a> Call<'a> {
+    /// Charges the `bytes` of a call's arguments, and waits for the instance's earlier calls.
+    pub(super) async fn start(store: &'a Store, bytes: usize) -> FilesystemResult<Self> {
+        let mut caller = Caller(store);
+        let (charge, lock) = caller.with(|guest| (guest.buffers.reserve(bytes as u64), guest.p3.file_lock.clone()));
+        Ok(Self { caller, guards: (charge.map_err(FilesystemError::trap)?, lock.lock_owned().await) })
+    }
+
+    pub(super) fn at(&mut self, dir: &Fd, lookup: PathFlags, path: String) -> FilesystemResult<At> {
+        let at = self.caller.with(|guest| components::at(guest, dir, path)).map_err(convert::error)?;
+        Ok(At { lookup: convert::path_flags(lookup), ..at })
+    }
+
+    /// Returns the accessor for wasmtime-wasi's functions.
+    pub(super) fn inner(&self) -> Accessor<Guest, WasiFilesystem> {
+        self.caller.0.with_getter::<WasiFilesystem>(Guest::filesystem)
+    }
+
+    /// Runs an operation to its end, even if the guest cancels the call. A blocking thread cannot be interrupted, so
+    /// the operation's locks must not be released earlier.
+    pub(super) async fn complete<T: Send + 'static>(
+        self,
+        operation: impl for<'b> FnOnce(Caller<'b>) -> Operation<'b, T> + Send + 'static,
+    ) -> FilesystemResult<T> {
+        let (sender, result) = oneshot::channel();
+        let task = Task { operation: Box::new(operation), sender, _guards: self.guards };
+        self.caller.0.spawn(task).map_err(FilesystemError::trap)?;
+        result.await.map_err(FilesystemError::trap)?.map_err(convert::error)
+    }
+}
+
+struct Task<T> {
+    operation: Box<dyn for<'a> FnOnce(Caller<'a>) -> Operation<'a, T> + Send>,
+    sender: oneshot::Sender<FsResult<T>>,
+    _guards: (Charge, OwnedMutexGuard<()>),
+}
+
+impl<T: Send + 'static> AccessorTask<Guest, Filesystem> for Task<T> {
+    async fn run(self, store: &Store) -> wasmtime::Result<()> {
+        // The guest may have cancelled the call.
+        let _ = self.sender.send((self.operation)(Caller(store)).await);
+        Ok(())
+    }
+}
