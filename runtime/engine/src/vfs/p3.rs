@@ -67,7 +67,6 @@ impl HostDescriptorWithStore<Guest> for Filesystem {
         sync_data() -> ();
         get_flags() -> DescriptorFlags;
         get_type() -> DescriptorType;
-        set_times(accessed: NewTimestamp, modified: NewTimestamp) -> ();
         stat() -> DescriptorStat;
         metadata_hash() -> MetadataHashValue;
     }
@@ -75,6 +74,16 @@ impl HostDescriptorWithStore<Guest> for Filesystem {
     async fn is_same_object(store: &Store, fd: Fd, other: Fd) -> wasmtime::Result<bool> {
         let call = Call::start(store, 0).await?;
         WasiFilesystem::is_same_object(&call.inner(), fd, other).await
+    }
+
+    async fn set_times(store: &Store, fd: Fd, accessed: NewTimestamp, modified: NewTimestamp) -> FilesystemResult<()> {
+        let call = Call::start(store, 0).await?;
+        let inner = call.inner();
+        match WasiFilesystem::get_type(&inner, Resource::new_borrow(fd.rep())).await? {
+            // The times of a device belong to the host.
+            DescriptorType::CharacterDevice => Ok(()),
+            _ => WasiFilesystem::set_times(&inner, fd, accessed, modified).await,
+        }
     }
 
     async fn set_size(store: &Store, fd: Fd, size: u64) -> FilesystemResult<()> {
