@@ -41,8 +41,7 @@ fn collecting_and_throwing_guests_are_preempted() {
         "(loop $grow {KEEP_ONE_MORE} (global.set $n (i32.add (global.get $n) (i32.const 1)))
             (br_if $grow (i32.lt_u (global.get $n) (i32.const 200000))))"
     );
-    let fill =
-        "(array.fill $bytes (ref.cast (ref $bytes) (global.get $kept)) (i32.const 0) (i32.const 7) (i32.const 16000000))";
+    let fill = "(array.fill $bytes (ref.cast (ref $bytes) (global.get $kept)) (i32.const 0) (i32.const 7) (i32.const 16000000))";
     let big_array = "(global.set $kept (array.new_default $bytes (i32.const 16000000)))";
     let deeper = "(func $deeper (block $h (try_table (catch_all $h) (call $deeper))) (call $deeper))";
     assert_contained([

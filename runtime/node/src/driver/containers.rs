@@ -36,7 +36,8 @@ impl Driver {
                 let found = images.ensure(&image, &base, policy, &pull_context).await?;
                 if engine.needs_compilation(&found.image).await {
                     let message = format!("Compiling image \"{image}\"; the container starts when this is done");
-                    let event = Input::Remark { instance: instance.clone(), reason: reasons::COMPILING.into(), message };
+                    let event =
+                        Input::Remark { instance: instance.clone(), reason: reasons::COMPILING.into(), message };
                     let _ = sender.send(TaskResult::Input(event));
                 }
                 match engine.prepare(&found.image).await {
