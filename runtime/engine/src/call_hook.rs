@@ -21,6 +21,9 @@ use crate::{scheduler, signal};
 const COPY_ALLOWANCE: u64 = 1 << 20;
 /// Maximum number of bytes copied for one call, however large the guest. This is wasmtime's default.
 const MAX_COPIED: u64 = 128 << 20;
+/// Maximum number of bytes copied for one call of a component with concurrent calls, of which the host can hold many at
+/// a time. It admits the largest write that a stream of WASI 0.2 permits.
+const MAX_COPIED_CONCURRENTLY: u64 = COPY_ALLOWANCE + (64 << 10);
 
 /// State that an instance checks at each host call.
 pub(crate) struct HostCallHook {
@@ -84,6 +87,7 @@ impl HostCallHook {
             buffers.update_charges(wasi.ctx().table)?;
         }
         let copy_limit = (meter.charged_bytes() + COPY_ALLOWANCE).min(MAX_COPIED);
+        let copy_limit = if store.engine().get_concurrency_support() { MAX_COPIED_CONCURRENTLY } else { copy_limit };
         store.set_hostcall_fuel(copy_limit as usize);
         let signal = *self.stop.borrow();
         let signal = signal.or_else(|| self.ended.borrow().is_some().then_some(signal::KILL));

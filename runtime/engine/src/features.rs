@@ -4,13 +4,17 @@
 //! module is therefore compiled without the garbage collector unless it needs one. Its code then also loads into the
 //! instance pool, and on nodes that run an older version of Husk.
 
-use wasmparser::{Validator, WasmFeatures};
+use wasmparser::{Parser, Payload, Validator, WasmFeatures};
 
 /// The features that allocate from a garbage-collected heap.
 const COLLECTOR: WasmFeatures = WasmFeatures::GC_TYPES.union(WasmFeatures::EXCEPTIONS);
 
 /// The remedy for a proposal that toolchains use only on request.
 const TURN_OFF: &str = "build it without this proposal";
+
+const ASYNC: &str = "WASI 0.3 or the component model's async features";
+const ASYNC_REMEDY: &str =
+    "build it for WASI 0.2, or run it from its .wasm file with a husk that has the feature wasi-p3";
 
 /// The name and the remedy of each proposal that an engine can lack.
 const PROPOSALS: &[(WasmFeatures, &str, &str)] = &[
@@ -24,11 +28,7 @@ const PROPOSALS: &[(WasmFeatures, &str, &str)] = &[
         "legacy exception handling",
         "build it with `-mllvm -wasm-use-legacy-eh=false`, or convert it with `wasm-opt --translate-to-exnref`",
     ),
-    (
-        WasmFeatures::CM_ASYNC,
-        "WASI 0.3 or the component model's async features",
-        "build it for WASI 0.2, or run it from its .wasm file with a husk that has the feature wasi-p3",
-    ),
+    (WasmFeatures::CM_ASYNC, ASYNC, ASYNC_REMEDY),
     (WasmFeatures::SIMD, "SIMD instructions, for which this target has no vector unit", "build it without simd128"),
     (WasmFeatures::SHARED_EVERYTHING_THREADS, "shared-everything threads", TURN_OFF),
     (WasmFeatures::STACK_SWITCHING, "stack switching", TURN_OFF),
@@ -55,6 +55,9 @@ pub(crate) struct UnsupportedFeature {
 pub(crate) fn engine_for(mut config: wasmtime::Config, binary: &[u8]) -> wasmtime::Result<wasmtime::Engine> {
     let engine = wasmtime::Engine::new(&config)?;
     let supported = engine.get_wasm_features();
+    if !supported.cm_async() && imports_p3(binary) {
+        return Err(UnsupportedFeature { name: ASYNC.into(), remedy: ASYNC_REMEDY }.into());
+    }
     if first_error(binary, supported.difference(COLLECTOR)).is_none() {
         return wasmtime::Engine::new(config.wasm_features(COLLECTOR, false));
     }
@@ -73,6 +76,17 @@ fn unsupported_feature(binary: &[u8], supported: WasmFeatures) -> Option<Unsuppo
     let known = PROPOSALS.iter().find(|(feature, ..)| is_cause(*feature));
     let (name, remedy) = known.map_or((&*error.1, TURN_OFF), |(_, name, remedy)| (*name, *remedy));
     Some(UnsupportedFeature { name: name.to_owned(), remedy })
+}
+
+/// Returns whether a component imports an interface of WASI 0.3. Some of them have no asynchronous function.
+pub(crate) fn imports_p3(binary: &[u8]) -> bool {
+    Parser::new(0).parse_all(binary).map_while(Result::ok).any(|payload| match payload {
+        Payload::ComponentImportSection(imports) => imports
+            .into_iter()
+            .map_while(Result::ok)
+            .any(|import| import.name.name.starts_with("wasi:") && import.name.name.contains("@0.3.")),
+        _ => false,
+    })
 }
 
 /// Validates a module or component, and returns the offset and the message of the first error.

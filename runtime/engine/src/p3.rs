@@ -4,6 +4,7 @@
 //! it run on a second wasmtime engine. The file system and the sockets of WASI 0.3 are adapters over this crate's 0.2
 //! implementation (`vfs::p3` and `sockets::p3`), so that one set of checks serves both versions.
 
+mod body_result;
 mod detect;
 pub(crate) mod http;
 mod instance;
@@ -58,6 +59,7 @@ impl Runtime {
         wasmtime_wasi::p3::clocks::add_to_linker(&mut linker)?;
         wasmtime_wasi::p3::random::add_to_linker(&mut linker)?;
         wasmtime_wasi_http::p3::add_to_linker(&mut linker)?;
+        body_result::add_to_linker(&mut linker)?;
         stdio::add_to_linker(&mut linker)?;
         crate::vfs::p3::add_to_linker(&mut linker)?;
         crate::sockets::p3::add_to_linker(&mut linker)?;

@@ -123,8 +123,15 @@ impl Engine {
     async fn check_imports(&self, module: &ModuleFile, binary: &[u8], permit: &Permit) -> Result<(), ImageError> {
         let imports = (binary.len() >= CHECK_IMPORTS_FROM).then(|| crate::preflight::imports_only(binary));
         let Some(imports) = imports.flatten() else { return Ok(()) };
-        // Compiling the whole module reports any other error.
-        let Ok(code) = self.compile(module, imports, permit).await else { return Ok(()) };
+        let code = match self.compile(module, imports, permit).await {
+            Ok(code) => code,
+            Err(error @ ImageError::Compiler { .. }) => {
+                self.remember_failure(module, &error);
+                return Err(error);
+            }
+            // Compiling the whole module reports any other error.
+            Err(_) => return Ok(()),
+        };
         let (inner, module) = (self.0.clone(), module.clone());
         self.blocking(move || Program::check_imports(&inner.linkers, &code, &module)).await
     }

@@ -32,11 +32,13 @@ use crate::http::{self, Outbound};
 use crate::limits::MemoryLimiter;
 use crate::log::{Log, Stream};
 use crate::net::{Egress, HttpClient, HttpClientConfig, Interface, Ports, Protocol, Standalone};
-use crate::proc_fd::ProcFds;
 use crate::scheduler::CpuScheduler;
 use crate::signal::Pending;
 use crate::stdio::{NullSink, Stdio};
+use crate::vfs::{Files, Namespace, Streams};
 use crate::wasi::{self, WasiConfig};
+use crate::working_dir::Support;
+use crate::{ContainerConfig, Image};
 
 /// Creates a pod at `ip`. Each test uses its own addresses, so that tests do not interfere.
 fn pod(ports: &Ports, ip: [u8; 4]) -> Guest {
@@ -55,9 +57,14 @@ fn pod(ports: &Ports, ip: [u8; 4]) -> Guest {
         Outbound::new(client, interface.clone(), Arc::new(Account::for_node(None)), cpu, &[], threads.clone());
     let stdio = Stdio { stdin: None, stdout: Arc::new(NullSink), stderr: Arc::new(NullSink), is_terminal: false };
     let buffers = Buffers::new(Arc::new(Account::for_node(None)), crate::Bounds::default().socket_buffer, &stdio);
-    let wasi =
+    let outputs = [Stream::Stdout, Stream::Stderr].map(|stream| Arc::new(ContainerOutput::new(Log::default(), stream)));
+    let streams = Streams::new(&stdio, outputs);
+    let mut wasi =
         wasi::context(WasiConfig { argv: &[], env: &[], working_dir: None, mounts: &[], stdio }).expect("context");
     Guest {
+        files: Files::new(empty_namespace(), Support::Unneeded, &mut wasi, streams).expect("no directories"),
+        #[cfg(feature = "wasi-p3")]
+        p3: crate::p3::State::new(&Arc::new(Account::for_node(None))),
         wasi,
         buffers,
         meter: MemoryLimiter::new(Arc::new(Account::for_node(None))),
@@ -69,10 +76,14 @@ fn pod(ports: &Ports, ip: [u8; 4]) -> Guest {
         http: http::State::new(outbound),
         threads,
         quotas: Default::default(),
-        proc_fds: ProcFds::new(
-            [Stream::Stdout, Stream::Stderr].map(|stream| Arc::new(ContainerOutput::new(Log::default(), stream))),
-        ),
     }
+}
+
+fn empty_namespace() -> Arc<Namespace> {
+    let module = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&module, b"\0asm\x01\0\0\0").expect("written");
+    let config = ContainerConfig::new(Image::open(&module).expect("an image"));
+    Arc::new(Namespace::new(&config, false).expect("no mounts"))
 }
 
 fn address(text: &str) -> SocketAddr {
@@ -140,7 +151,7 @@ impl Sockets<'_> {
         (socket, input)
     }
 
-    async fn bind_udp(&mut self, to: &str) -> SocketResult<Resource<UdpSocket>> {
+    async fn bound_udp(&mut self, to: &str) -> SocketResult<Resource<UdpSocket>> {
         let (network, socket) = (self.network(), self.create_udp_socket(IpAddressFamily::Ipv4).await?);
         udp::HostUdpSocket::start_bind(self, borrow(socket.rep()), network, address(to).into()).await?;
         udp::HostUdpSocket::finish_bind(self, borrow(socket.rep()))?;
@@ -267,8 +278,8 @@ async fn udp_follows_tcp_rules_and_allows_replies() {
     let ports = Ports::default();
     let (mut one, mut other) = (pod(&ports, [127, 77, 6, 1]), pod(&ports, [127, 77, 6, 2]));
     let (mut one, mut other) = (sockets(&mut one), sockets(&mut other));
-    let server = one.bind_udp("0.0.0.0:5353").await.expect("bound");
-    let client = other.bind_udp("0.0.0.0:5353").await.expect("same port");
+    let server = one.bound_udp("0.0.0.0:5353").await.expect("bound");
+    let client = other.bound_udp("0.0.0.0:5353").await.expect("same port");
     let (input, output) = udp::HostUdpSocket::stream(&mut one, server, None).await.expect("streams");
     let (_, client_output) = udp::HostUdpSocket::stream(&mut other, client, None).await.expect("streams");
 
@@ -349,7 +360,7 @@ async fn unprivileged_node_emulates_low_ports() {
     let (accepted, _) = one.accept_from(&listener).await;
     assert_eq!(one.local(&accepted), address("127.77.8.1:80"));
     one.connect_to("127.0.0.1:80").await.expect("its own localhost");
-    one.bind_udp("0.0.0.0:53").await.expect("datagrams, too");
+    one.bound_udp("0.0.0.0:53").await.expect("datagrams, too");
 
     let SocketAddr::V4(wanted) = address("127.77.8.1:80") else { panic!("IPv4") };
     let at = ports.locate(Protocol::Tcp, wanted).expect("open");

@@ -46,16 +46,33 @@ pub(crate) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
 /// Performs a function of [`operations`] with [`Call::complete`].
 macro_rules! complete {
     ($call:ident, $operation:path, $($argument:expr),*) => {
-        $call.complete(move |mut caller| Box::pin(async move { $operation(&mut caller, $($argument),*).await })).await
+        $call
+            .complete(move |mut caller| Box::pin(async move { $operation(&mut caller, $($argument),*).await }))
+            .await?
+            .map_err(convert::error)
     };
+}
+
+/// Evaluates `$body` with [`Call::complete`], where `$fd` is a copy of the guest's descriptor.
+macro_rules! with_descriptor {
+    ($store:ident, $fd:ident, |$caller:pat_param| $body:expr) => {{
+        let mut call = Call::start($store, 0).await?;
+        let held = call.hold(&$fd)?;
+        call.complete(move |$caller| {
+            Box::pin(async move {
+                let $fd: Fd = held.handle();
+                $body
+            })
+        })
+        .await?
+    }};
 }
 
 /// Defines methods that wasmtime-wasi performs on an open descriptor.
 macro_rules! on_descriptor {
     ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {$(
         async fn $name(store: &Store, fd: Fd, $($argument: $type),*) -> FilesystemResult<$result> {
-            let call = Call::start(store, 0).await?;
-            WasiFilesystem::$name(&call.inner(), fd, $($argument),*).await
+            with_descriptor!(store, fd, |caller| WasiFilesystem::$name(&caller.inner(), fd, $($argument),*).await)
         }
     )*};
 }
@@ -73,23 +90,24 @@ impl HostDescriptorWithStore<Guest> for Filesystem {
 
     async fn is_same_object(store: &Store, fd: Fd, other: Fd) -> wasmtime::Result<bool> {
         let call = Call::start(store, 0).await?;
-        WasiFilesystem::is_same_object(&call.inner(), fd, other).await
+        WasiFilesystem::is_same_object(&call.caller.inner(), fd, other).await
     }
 
     async fn set_times(store: &Store, fd: Fd, accessed: NewTimestamp, modified: NewTimestamp) -> FilesystemResult<()> {
-        let call = Call::start(store, 0).await?;
-        let inner = call.inner();
-        match WasiFilesystem::get_type(&inner, Resource::new_borrow(fd.rep())).await? {
+        match Self::get_type(store, Resource::new_borrow(fd.rep())).await? {
             // The times of a device belong to the host.
             DescriptorType::CharacterDevice => Ok(()),
-            _ => WasiFilesystem::set_times(&inner, fd, accessed, modified).await,
+            _ => with_descriptor!(store, fd, |caller| {
+                WasiFilesystem::set_times(&caller.inner(), fd, accessed, modified).await
+            }),
         }
     }
 
     async fn set_size(store: &Store, fd: Fd, size: u64) -> FilesystemResult<()> {
-        let mut call = Call::start(store, 0).await?;
-        charge_length(&mut call.caller, &fd, size).await.map_err(convert::error)?;
-        WasiFilesystem::set_size(&call.inner(), fd, size).await
+        with_descriptor!(store, fd, |mut caller| {
+            charge_length(&mut caller, &fd, size).await.map_err(convert::error)?;
+            WasiFilesystem::set_size(&caller.inner(), fd, size).await
+        })
     }
 
     fn read_via_stream(

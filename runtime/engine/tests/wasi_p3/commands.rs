@@ -84,7 +84,10 @@ async fn unsupported_imports_and_proposals_are_named() {
 #[test]
 fn cross_compilation_is_refused_by_name() {
     use husk_engine::{Metering, Target, cross_compile};
-    let binary = wat::parse_str(command("", "")).expect("valid");
-    let error = cross_compile(Target::here(), Metering::Fuel, &binary).expect_err("refused").to_string();
-    assert!(error.contains("WASI 0.3"), "{error}");
+    let synchronous = r#"(component (import "wasi:random/random@0.3.0" (instance)))"#;
+    for text in [&*command("", ""), synchronous] {
+        let binary = wat::parse_str(text).expect("valid");
+        let error = cross_compile(Target::here(), Metering::Fuel, &binary).expect_err("refused").to_string();
+        assert!(error.contains("WASI 0.3"), "{error}");
+    }
 }

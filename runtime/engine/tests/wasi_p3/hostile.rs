@@ -6,7 +6,7 @@ use husk_core::cpu::CpuShare;
 use husk_core::io::{Outcome, Trap};
 use husk_engine::{Container, ContainerConfig, Engine, EngineConfig, Log, Metering};
 
-use crate::support::{command, component, engine_config, start, started, tool};
+use crate::support::{command, component, engine_config, output, start, started, tool};
 
 /// Returns a command that starts a task in each of several nested components. Each task blocks in a synchronous call,
 /// and so keeps its stack.
@@ -102,6 +102,11 @@ async fn host_memory_counts_against_the_limit() {
         assert_eq!(container.wait().await, Outcome::Trap(Trap::OutOfMemory), "{name}: {:?}", container.detail());
         assert_eq!(container.memory().used, 0, "{name}");
     }
+}
+
+#[tokio::test]
+async fn error_held_by_the_host_is_cut() {
+    assert_eq!(output(attack("long-error")).await, ["started", "256"]);
 }
 
 #[tokio::test]

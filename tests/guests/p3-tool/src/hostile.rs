@@ -5,7 +5,7 @@ use std::mem::forget;
 
 use wasip3::clocks::monotonic_clock::wait_for;
 use wasip3::filesystem::types::{DescriptorFlags, OpenFlags, PathFlags};
-use wasip3::http::types::{Fields, Request};
+use wasip3::http::types::{ErrorCode, Fields, Request};
 use wasip3::sockets::types::{IpAddressFamily, TcpSocket};
 use wasip3::{wit_bindgen, wit_future, wit_stream};
 
@@ -29,9 +29,21 @@ pub(crate) async fn perform(attack: &str) -> Result {
             writer.write_all(vec![0]).await;
         }
         "pipe" => files::perform(&["copy", "/dev/zero", "/dev/null"]).await?,
+        "long-error" => long_error().await,
         _ => repeat(attack).await?,
     }
     Ok(())
+}
+
+/// Leaves a long error with the host, and prints the length of its text when it comes back.
+async fn long_error() {
+    let (request, transmitted) = Request::new(Fields::new(), None, wit_future::new(|| Ok(None)).1, None);
+    let (writer, result) = wit_future::new(|| Ok(()));
+    let _body = Request::consume_body(request, result);
+    let _ = writer.write(Err(ErrorCode::InternalError(Some("x".repeat(500_000))))).await;
+    if let Err(ErrorCode::InternalError(Some(text))) = transmitted.await {
+        println!("{}", text.len());
+    }
 }
 
 async fn repeat(attack: &str) -> Result {

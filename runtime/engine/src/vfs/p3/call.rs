@@ -5,17 +5,17 @@ use std::pin::Pin;
 use tokio::sync::{OwnedMutexGuard, oneshot};
 use wasmtime::component::{Accessor, AccessorTask};
 use wasmtime_wasi::filesystem::{WasiFilesystem, WasiFilesystemView as _};
-use wasmtime_wasi::p2::FsResult;
 use wasmtime_wasi::p3::bindings::filesystem::types::PathFlags;
 use wasmtime_wasi::p3::filesystem::{FilesystemError, FilesystemResult};
 
 use super::{Fd, Filesystem, Store, convert};
 use crate::account::Charge;
 use crate::guest::{Guest, WithGuest};
+use crate::p3::Held;
 use crate::vfs::components;
 use crate::vfs::operations::At;
 
-type Operation<'a, T> = Pin<Box<dyn Future<Output = FsResult<T>> + Send + 'a>>;
+type Operation<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Access to the instance that makes a call.
 pub(super) struct Caller<'a>(&'a Store);
@@ -23,6 +23,13 @@ pub(super) struct Caller<'a>(&'a Store);
 impl WithGuest for Caller<'_> {
     fn with<R>(&mut self, work: impl FnOnce(&mut Guest) -> R) -> R {
         self.0.with(|mut store| work(store.data_mut()))
+    }
+}
+
+impl Caller<'_> {
+    /// Returns the accessor for wasmtime-wasi's functions.
+    pub(super) fn inner(&self) -> Accessor<Guest, WasiFilesystem> {
+        self.0.with_getter::<WasiFilesystem>(Guest::filesystem)
     }
 }
 
@@ -45,9 +52,12 @@ impl<'a> Call<'a> {
         Ok(At { lookup: convert::path_flags(lookup), ..at })
     }
 
-    /// Returns the accessor for wasmtime-wasi's functions.
-    pub(super) fn inner(&self) -> Accessor<Guest, WasiFilesystem> {
-        self.caller.0.with_getter::<WasiFilesystem>(Guest::filesystem)
+    /// Returns a copy of a descriptor, which stays open if the guest cancels the call and closes the original.
+    pub(super) fn hold(&mut self, fd: &Fd) -> FilesystemResult<Held> {
+        Ok(self.caller.with(|guest| {
+            let descriptor = guest.filesystem().table.get(fd)?.clone();
+            Held::marker(guest, descriptor)
+        })?)
     }
 
     /// Runs an operation to its end, even if the guest cancels the call. A blocking thread cannot be interrupted, so
@@ -59,13 +69,13 @@ impl<'a> Call<'a> {
         let (sender, result) = oneshot::channel();
         let task = Task { operation: Box::new(operation), sender, _guards: self.guards };
         self.caller.0.spawn(task).map_err(FilesystemError::trap)?;
-        result.await.map_err(FilesystemError::trap)?.map_err(convert::error)
+        result.await.map_err(FilesystemError::trap)
     }
 }
 
 struct Task<T> {
     operation: Box<dyn for<'a> FnOnce(Caller<'a>) -> Operation<'a, T> + Send>,
-    sender: oneshot::Sender<FsResult<T>>,
+    sender: oneshot::Sender<T>,
     _guards: (Charge, OwnedMutexGuard<()>),
 }
 

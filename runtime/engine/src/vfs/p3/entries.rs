@@ -7,8 +7,8 @@ use tokio::sync::oneshot;
 use wasmtime::StoreContextMut;
 use wasmtime::component::{Destination, FutureReader, ResourceTable, StreamProducer, StreamReader, StreamResult};
 use wasmtime_wasi::filesystem::{Descriptor, Dir, WasiFilesystemCtx, WasiFilesystemCtxView};
-use wasmtime_wasi::p2::FsResult;
 use wasmtime_wasi::p2::bindings::filesystem::types::{DirectoryEntryStream, HostDescriptor as _};
+use wasmtime_wasi::p2::{FsError, FsResult};
 use wasmtime_wasi::p3::bindings::filesystem::types::{DirectoryEntry, ErrorCode};
 
 use super::{Fd, code, convert};
@@ -39,7 +39,7 @@ pub(super) fn read(
 ) -> wasmtime::Result<(StreamReader<DirectoryEntry>, Completion<ErrorCode>)> {
     let guest = store.data_mut();
     let dir = components::directory(guest, fd).map(|dir| (listing::prepare(guest, &dir), dir));
-    let state = State::Reading(Box::pin(async move {
+    let listing = async move {
         let (prepared, dir) = dir?;
         let (charge, routed) = prepared.await?;
         let entries: Entries = match routed {
@@ -51,6 +51,12 @@ pub(super) fn read(
             None => list_plain(dir).await?,
         };
         Ok(State::Read { entries, _charge: charge })
+    };
+    let file_lock = guest.p3.file_lock.clone();
+    let state = State::Reading(Box::pin(async move {
+        let lock = file_lock.lock_owned().await;
+        // A blocking thread cannot be interrupted, so a task keeps the lock and the charge if the stream is dropped.
+        tokio::spawn(async move { (listing.await, lock).0 }).await.map_err(FsError::trap)?
     }));
     let (sender, error) = oneshot::channel();
     let producer = Producer { state, error: Some(sender), _handle: Held::marker(guest, ())? };
