@@ -2,7 +2,7 @@
 
 mod forecast;
 #[cfg(feature = "compile")]
-mod modules;
+pub(crate) mod modules;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -37,7 +37,7 @@ impl Check {
             warnings.extend(forecast::warnings(&read, path));
             classes.add(&read, &path.display().to_string());
             #[cfg(feature = "compile")]
-            errors.extend(modules::unsupported(&read, path));
+            errors.extend(modules::unsupported(&read, path, None));
             errors.extend(read.errors);
             names.extend(read.entries.iter().map(|entry| match (&entry.pod, &*entry.namespace) {
                 (Some(_), namespace) => format!("{namespace}/{}", entry.name),

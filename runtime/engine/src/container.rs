@@ -363,6 +363,11 @@ impl Container {
         self.0.support.warning(directory)
     }
 
+    /// Returns a warning if the container's `command` names a well-known Linux program that its image lacks.
+    pub fn command_warning(&self) -> Option<String> {
+        self.0.context.command_warning()
+    }
+
     /// Sets the source of the well-known commands, such as `sh` and `cat`, that an [exec](Self::exec) runs if the image
     /// lacks them. Only the first call has an effect.
     pub fn set_toolbox(&self, source: Arc<dyn ToolboxSource>) {

@@ -14,7 +14,7 @@ const TURN_OFF: &str = "build it without this proposal";
 
 const ASYNC: &str = "WASI 0.3 or the component model's async features";
 const ASYNC_REMEDY: &str =
-    "build it for WASI 0.2, or run it from its .wasm file with a husk that has the feature wasi-p3";
+    "build it for WASI 0.2; it cannot be precompiled, and runs only on a node with the feature wasi-p3";
 
 /// The name and the remedy of each proposal that an engine can lack.
 const PROPOSALS: &[(WasmFeatures, &str, &str)] = &[

@@ -78,6 +78,7 @@ mod ticker;
 mod toolbox;
 mod vfs;
 mod wasi;
+mod well_known;
 mod working_dir;
 
 pub use account::{InUse, MemoryUse};

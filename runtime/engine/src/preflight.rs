@@ -1,22 +1,23 @@
 //! Checks of a module's imports and features that do not compile its functions.
 
 use wasm_encoder::{Encode as _, RawSection};
+use wasmparser::{BinaryReader, ComponentExportSectionReader, ExportSectionReader};
 
 use crate::engine::{EngineConfig, linkers, wasmtime_config};
 use crate::image::{Image, ImageError, ModuleFile, sections};
 use crate::precompile::{compile_error, for_this_node, precompiled};
-use crate::program::Program;
+use crate::program::{NO_RUN, NO_START, Program};
 use crate::split::is_component;
 use crate::{Target, features};
 
 /// Length of the magic number and the version, in bytes.
 const HEADER: usize = 8;
 
-/// Checks that this build supports the features and provides the imports of all modules of an image. It takes a fraction
-/// of the time that compiling them does.
+/// Checks that this build supports the features and provides the imports of all modules of an image, and that each has an
+/// entry point. It takes a fraction of the time that compiling them does.
 ///
 /// # Errors
-/// Returns the first problem. A module that passes can still be invalid, or lack an entry point.
+/// Returns the first problem. A module that passes can still be invalid.
 pub fn check_support(image: &Image) -> Result<(), ImageError> {
     image.modules().try_for_each(|module| check_module(module, &module.read()?))
 }
@@ -26,10 +27,29 @@ fn check_module(module: &ModuleFile, binary: &[u8]) -> Result<(), ImageError> {
     let failed = |error| compile_error(module, &error);
     features::engine_for(for_this_node(config.clone(), binary), binary).map_err(failed)?;
     let compile = |imports: Vec<u8>| precompiled(for_this_node(config.clone(), &imports), Target::here(), &imports);
-    let Some(Ok(code)) = imports_only(binary).map(compile) else {
-        return Ok(());
-    };
-    Program::check_imports(&linkers(config).map_err(failed)?, &code, module)
+    if let Some(Ok(code)) = imports_only(binary).map(compile) {
+        Program::check_imports(&linkers(config).map_err(failed)?, &code, module)?;
+    }
+    let wanted = if is_component(binary) { NO_RUN } else { NO_START };
+    if exports_entry_point(binary) { Ok(()) } else { Err(ImageError::NoEntry { path: module.path.clone(), wanted }) }
+}
+
+/// Returns whether a module or component has an export with the name of an entry point.
+fn exports_entry_point(binary: &[u8]) -> bool {
+    const MODULE_EXPORTS: u8 = 7;
+    const EXPORTS: u8 = 11;
+    const INTERFACES: [&str; 3] = ["wasi:cli/run@", "wasi:http/incoming-handler@", "wasi:http/handler@"];
+    sections(binary).any(|(id, data)| match (is_component(binary), id, BinaryReader::new(data, 0)) {
+        (false, MODULE_EXPORTS, reader) => {
+            let mut exports = ExportSectionReader::new(reader).into_iter().flatten().map_while(Result::ok);
+            exports.any(|export| export.name == "_start")
+        }
+        (true, EXPORTS, reader) => {
+            let mut exports = ComponentExportSectionReader::new(reader).into_iter().flatten().map_while(Result::ok);
+            exports.any(|export| INTERFACES.iter().any(|interface| export.name.name.starts_with(interface)))
+        }
+        _ => false,
+    })
 }
 
 /// Returns a module or component with the same imports and no code, or `None` if it imports nothing.

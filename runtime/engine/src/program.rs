@@ -16,6 +16,11 @@ use crate::lifecycle;
 use crate::outcome::Ended;
 use crate::working_dir::Support;
 
+/// Description of a module without an entry point.
+pub(crate) const NO_START: &str = "it exports no function `_start` without parameters and results";
+/// Description of a component without an entry point.
+pub(crate) const NO_RUN: &str = "it exports no `wasi:cli/run` and no `wasi:http/incoming-handler`";
+
 /// The linkers that provide imports to all guests.
 pub(crate) struct Linkers {
     pub(crate) core: wasmtime::Linker<Guest>,
@@ -90,7 +95,7 @@ impl Program {
     #[cfg(feature = "compile")]
     pub(crate) fn check_imports(linkers: &Linkers, code: &[u8], file: &ModuleFile) -> Result<(), ImageError> {
         match linkers.deserialize(|engine| Code::read(engine, code)).map(|code| code.link(linkers, file)) {
-            Ok(Err(error)) if error.is_unsupported() => Err(error),
+            Ok(Err(error @ (ImageError::UnknownImport { .. } | ImageError::WrongImport { .. }))) => Err(error),
             _ => Ok(()),
         }
     }
@@ -239,8 +244,7 @@ impl Code {
                 let pre = linkers.core.instantiate_pre(&module).map_err(|error| core_import_error(&error, file))?;
                 let start = module.get_export("_start").and_then(|export| export.func().cloned());
                 if start.is_none_or(|start| start.params().len() + start.results().len() > 0) {
-                    let wanted = "it exports no function `_start` without parameters and results";
-                    return Err(ImageError::NoEntry { path: file.path.clone(), wanted });
+                    return Err(ImageError::NoEntry { path: file.path.clone(), wanted: NO_START });
                 }
                 let working_dir = Support::from_module(&module);
                 Ok(Program {
@@ -269,8 +273,7 @@ impl Code {
                 #[cfg(feature = "wasi-p3")]
                 let entry = wasmtime_wasi::p3::bindings::CommandPre::new(pre).ok().map(Entry::P3).or(entry);
                 if handler.is_none() && entry.is_none() {
-                    let wanted = "it exports no `wasi:cli/run` and no `wasi:http/incoming-handler`";
-                    return Err(ImageError::NoEntry { path: file.path.clone(), wanted });
+                    return Err(ImageError::NoEntry { path: file.path.clone(), wanted: NO_RUN });
                 }
                 Ok(Program {
                     engine: engine.clone(),

@@ -11,11 +11,8 @@ use crate::container::StartError;
 use crate::context::ExecContext;
 use crate::image::Image;
 use crate::program::Program;
+use crate::well_known;
 use crate::working_dir::Support;
-
-/// Commands that a node without a toolbox rejects. Passed to the entry module, they would start the application again.
-const ESSENTIAL: [&str; 12] =
-    ["ash", "bash", "cat", "curl", "grep", "ls", "sh", "sleep", "tar", "test", "touch", "wget"];
 
 /// The provider of the image that runs well-known commands. See [`Container::set_toolbox`](crate::Container::set_toolbox).
 #[async_trait]
@@ -37,12 +34,16 @@ impl ExecContext {
             Some(source) => source.toolbox().await,
             None => None,
         };
-        let is_essential = name.rsplit('/').next().is_some_and(|name| ESSENTIAL.contains(&name));
+        let is_essential = well_known::is_essential(name);
         let obstacle = match toolbox.as_ref().and_then(|toolbox| toolbox.declared_program(name)) {
             Some(module) => match self.engine.program(module).await {
                 Ok(program) => return Ok((program, argv)),
                 Err(error) => Some(format!("the image `toolbox` cannot run: {error}")),
             },
+            // Passed to the entry module, a well-known command would start the application again.
+            None if argv.len() == command.len() && well_known::is_unavailable(name) => {
+                Some("the toolbox has none; use a probe or a command that needs no Linux program".to_owned())
+            }
             None => (is_essential && toolbox.is_none() && self.toolbox.get().is_some())
                 .then(|| "this node has no image `toolbox`; import a bundle that includes it".to_owned()),
         };
@@ -56,6 +57,19 @@ impl ExecContext {
         }
         let (module, argv) = self.module(command, &[])?;
         Ok((self.engine.program(module).await?, argv))
+    }
+
+    /// Returns a warning if the container's `command` names a Linux program, in whose place the entry module runs.
+    pub(crate) fn command_warning(&self) -> Option<String> {
+        let (image, name) = (&self.config.image, self.config.command.first()?);
+        let is_linux = well_known::is_essential(name) || well_known::is_unavailable(name);
+        (is_linux && !image.is_named_toolbox() && image.own_program(name, self.search()).is_none()).then(|| {
+            format!(
+                "the image has no program `{name}`, so its module `{}` runs with the command as its arguments; \
+                 to run a shell script, use the image busybox",
+                image.entry_name()
+            )
+        })
     }
 
     /// Returns the program that release 1 ran for a command, if the image is from that release. Its bundles have no

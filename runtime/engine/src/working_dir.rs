@@ -93,7 +93,7 @@ impl Support {
             Self::Missing => Some(format!(
                 "workingDir {directory}: this program resolves relative paths against /, so only paths whose first \
                  name does not exist in / go to the working directory, where they cannot remove older files; use \
-                 absolute paths, or rebuild the program without wasm-opt"
+                 absolute paths, or build the program with wasi-libc and without wasm-opt"
             )),
             Self::Released(Lookup::ByName) => Some(format!(
                 "workingDir {directory}: release 1 of husk compiled this program, so its relative paths may start at \

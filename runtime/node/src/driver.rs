@@ -448,13 +448,7 @@ impl Driver {
             local.users.insert(instance.container.to_string(), user);
         }
         self.handle_input(Input::Started { instance: instance.clone(), id });
-        if let Some(message) = container.working_dir_warning() {
-            self.handle_input(Input::Remark {
-                instance: instance.clone(),
-                reason: "WorkingDirUnsupported".into(),
-                message,
-            });
-        }
+        self.report_warnings(&instance, &container);
         let checkpoint = self.checkpoint_before_start(&instance);
         let definition = self.pods.get(&instance.pod).and_then(|local| local.container(&instance.container));
         let policy = definition.map(MessagePolicy::from_container).unwrap_or_default();

@@ -54,6 +54,17 @@ fn every_subcommand_names_threads() {
 }
 
 #[test]
+fn library_is_neither_valid_nor_bundled() {
+    let directory = pod_with("", "");
+    fs::write(directory.path().join("app.wat"), r#"(module (func (export "_initialize")))"#).expect("written");
+    fs::write(directory.path().join("named.yaml"), POD.replace("./app.wat", "app")).expect("written");
+    for args in ["check pod.yaml", "bundle build named.yaml --image app=app.wat -o app.tar"] {
+        let output = husk(directory.path(), args);
+        assert!(output.code == 2 && output.err.contains("has no entry point"), "{args}: {output:?}");
+    }
+}
+
+#[test]
 fn check_reports_unknown_import_at_its_line() {
     let directory = pod_with(r#"(import "env" "lift" (func))"#, "");
     let output = husk(directory.path(), "check pod.yaml");

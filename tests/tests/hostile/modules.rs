@@ -29,11 +29,11 @@ fn invalid_modules_are_rejected() {
         Attack::new("a component with a truncated module", b"\0asm\x0d\0\x01\0\x01\x09\0asm\x01\0\0\0\xff".to_vec())
             .rejected("not valid"),
         Attack::new("invalid opcodes", with_code(&[0xff; 100])).rejected("illegal opcode"),
-        Attack::new("no _start", "(module)".to_owned()).rejected("_start"),
+        Attack::new("no _start", "(module)".to_owned()).not_created("_start"),
         Attack::new("a _start with parameters", "(module (func (export \"_start\") (param i32)))".to_owned())
-            .rejected("_start"),
+            .not_created("_start"),
         Attack::new("a _start that is a memory", "(module (memory (export \"_start\") 1))".to_owned())
-            .rejected("_start"),
+            .not_created("_start"),
         Attack::new(
             "an unknown import",
             "(module (import \"host\" \"system\" (func)) (func (export \"_start\")))".to_owned(),
@@ -68,7 +68,7 @@ fn huge_modules_compile_within_limits_or_are_rejected() {
         Attack::new("a custom section of 32 MB", custom(32 << 20)).exits(0).grows(256),
         Attack::new("100,000 custom sections", customs(100_000)).exits(0),
         Attack::new("200 nested components", components(200)).rejected(""),
-        Attack::new("a component with a thousand instances", instances(1000)).rejected(""),
+        Attack::new("a component with a thousand instances", instances(1000)).not_created("no entry point"),
         Attack::new("a type that doubles thirty times", doubled_types(30)).rejected(""),
     ]);
 }

@@ -71,17 +71,19 @@ impl Build {
         let targets = Vec::from_iter(targets);
         let (mut warnings, mut errors) = (Vec::new(), Vec::new());
         let mut classes = Classes::with_static_pods();
+        let (images, metering) = (ImageTable::new(self.images.clone()), Metering::from(self.metering));
         for ((file, _), path) in pods.iter().zip(&self.files) {
             let read = manifest::reader(Audience::Agent).read(&file.text, &path.display().to_string());
             warnings.extend(read.all_warnings());
             classes.add(&read, &path.display().to_string());
+            #[cfg(feature = "compile")]
+            errors.extend(check::modules::unsupported(&read, path, Some(&images)));
             errors.extend(read.errors);
         }
         classes.remove_warnings(&mut warnings);
         if !errors.is_empty() {
             return Ok(report_problems(&errors));
         }
-        let (images, metering) = (ImageTable::new(self.images.clone()), Metering::from(self.metering));
         let plan = Plan { name: &name, pods, images: &images, targets: &targets, metering, compile: &compile };
         let bundle = match bundle::build(plan, &self.output) {
             Ok(bundle) => bundle,

@@ -1,4 +1,4 @@
-//! Checks the modules that a manifest names by their path.
+//! Checks the modules that a manifest names.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -8,11 +8,16 @@ use husk_api::manifest::{Manifest, template_path};
 use husk_engine::{Image, check_support};
 use husk_images::ImageTable;
 
-/// Returns an error for each container whose module needs a feature or an import that Husk lacks.
+/// Returns an error for each container whose module needs a feature or an import that Husk lacks, or is a library.
 ///
-/// An image that cannot be opened here is skipped, because the path may be valid only on the device.
-pub(super) fn unsupported(manifest: &Manifest, path: &Path) -> Vec<Problem> {
+/// Without `images`, only paths are resolved. An image that cannot be opened here is skipped, because it may exist only
+/// on the device.
+pub(crate) fn unsupported(manifest: &Manifest, path: &Path, images: Option<&ImageTable>) -> Vec<Problem> {
     let (base, file) = (path.parent().unwrap_or(Path::new(".")), path.display().to_string());
+    let resolve = |image: &str| match images {
+        Some(images) => images.resolve(image, base).ok(),
+        None => ImageTable::is_path(image).then(|| base.join(image)),
+    };
     let mut messages: HashMap<&str, Option<String>> = HashMap::new();
     let mut problems = Vec::new();
     for entry in &manifest.entries {
@@ -21,10 +26,8 @@ pub(super) fn unsupported(manifest: &Manifest, path: &Path) -> Vec<Problem> {
         let init_containers = spec.init_containers.as_deref().unwrap_or_default();
         for (list, containers) in [("initContainers", init_containers), ("containers", &spec.containers)] {
             for (index, container) in containers.iter().enumerate() {
-                let Some(image) = container.image.as_deref().filter(|image| ImageTable::is_path(image)) else {
-                    continue;
-                };
-                if let Some(message) = messages.entry(image).or_insert_with(|| check(&base.join(image))) {
+                let Some(image) = container.image.as_deref() else { continue };
+                if let Some(message) = messages.entry(image).or_insert_with(|| check(&resolve(image)?)) {
                     let field = format!("{prefix}.{list}[{index}].image");
                     problems.push(entry.written.problem(&file, &field, message.clone()));
                 }

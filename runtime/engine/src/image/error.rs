@@ -193,8 +193,12 @@ impl ImageError {
         matches!(self, TooCostly { .. } | Compiler { .. } | NoCode { .. } | OtherCode { .. })
     }
 
-    /// Returns whether the module needs a feature or an import that this node lacks.
+    /// Returns whether the module needs a feature or an import that this node lacks, or has no entry point that it can
+    /// call.
     pub fn is_unsupported(&self) -> bool {
-        matches!(self, Self::Unsupported { .. } | Self::UnknownImport { .. } | Self::WrongImport { .. })
+        matches!(
+            self,
+            Self::Unsupported { .. } | Self::UnknownImport { .. } | Self::WrongImport { .. } | Self::NoEntry { .. }
+        )
     }
 }

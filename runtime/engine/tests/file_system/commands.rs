@@ -57,9 +57,19 @@ async fn missing_commands_run_in_the_toolbox() {
         (&["cat", "/never/there"][..], "No such file"),
         (&["/no.sh"], "/no.sh"),
         (&["/tool"], "no interpreter `/bin/perl`"),
+        (&["pgrep", "app"], "no program `pgrep`"),
+        (&["/bin/grpc_health_probe", "-addr=:1"], "no program `/bin/grpc_health_probe`"),
     ] {
         let (code, output) = exec(&container, command).await;
         assert!(code != 0 && output.contains(message), "{command:?}: {code} {output}");
+    }
+}
+
+#[tokio::test]
+async fn shell_as_container_command_warns() {
+    for (guest, program, warns) in [("pause", "/bin/sh", true), ("pause", "serve", false), ("toolbox", "sh", false)] {
+        let container = start(ContainerConfig { command: words(&[program]), ..config(guest) }).await;
+        assert_eq!(container.command_warning().is_some(), warns, "{guest} {program}");
     }
 }
 

@@ -157,6 +157,19 @@ impl Driver {
         });
     }
 
+    /// Records an event for each setting that a started container cannot follow.
+    pub(super) fn report_warnings(&mut self, instance: &InstanceRef, container: &Container) {
+        let warnings = [
+            ("WorkingDirUnsupported", container.working_dir_warning()),
+            ("CommandNotFound", container.command_warning()),
+        ];
+        for (reason, message) in warnings {
+            if let Some(message) = message {
+                self.handle_input(Input::Remark { instance: instance.clone(), reason: reason.into(), message });
+            }
+        }
+    }
+
     /// Applies the allocated resources to a running instance (RES-11).
     pub(super) fn update_resources(&mut self, instance: InstanceRef, revision: u32, resources: &Resources) {
         // A starting instance has the resources that were allocated at its start. The core retries.
