@@ -48,8 +48,8 @@ const FIRST_PREOPEN: u32 = 3;
 /// The file system state of one instance.
 pub(crate) struct Files {
     view: Arc<View>,
-    /// The routed directories that are open.
-    routes: Vec<(Weak<File>, Route)>,
+    /// The routed directories that are open, by address. The weak reference keeps the address from being reused.
+    routes: BTreeMap<usize, (Weak<File>, Route)>,
     /// The preview 1 descriptors of directories and streams. The complete table is private to wasmtime-wasi.
     descriptors: BTreeMap<u32, Opened>,
     /// The remaining entries of each open listing of a routed directory, by handle.
@@ -82,7 +82,7 @@ impl Files {
         let routes = dirs.iter().enumerate();
         let routes = routes.filter_map(|(n, dir)| Some((Arc::downgrade(&dir.dir), route(&namespace, n, support)?)));
         Ok(Self {
-            routes: routes.collect(),
+            routes: routes.map(|entry| (entry.0.as_ptr().addr(), entry)).collect(),
             descriptors: (FIRST_PREOPEN..).zip(dirs.iter().cloned().map(Opened::Dir)).collect(),
             view: Arc::new(View { namespace, dirs }),
             listings: HashMap::new(),
@@ -92,13 +92,15 @@ impl Files {
 
     /// Returns the route of a directory, or `None` if it is plain.
     fn route(&self, dir: &Dir) -> Option<Route> {
-        self.routes.iter().find(|(known, _)| known.as_ptr() == Arc::as_ptr(&dir.dir)).map(|(_, route)| route.clone())
+        self.routes.get(&Arc::as_ptr(&dir.dir).addr()).map(|(_, route)| route.clone())
     }
 
-    /// Records that a directory is routed, and forgets those that have been closed.
+    /// Records that a directory is routed, and from time to time forgets those that have been closed.
     fn add_route(&mut self, dir: &Dir, route: Route) {
-        self.routes.retain(|(known, _)| known.strong_count() > 0);
-        self.routes.push((Arc::downgrade(&dir.dir), route));
+        if self.routes.len().is_power_of_two() {
+            self.routes.retain(|_, (known, _)| known.strong_count() > 0);
+        }
+        self.routes.insert(Arc::as_ptr(&dir.dir).addr(), (Arc::downgrade(&dir.dir), route));
     }
 }
 

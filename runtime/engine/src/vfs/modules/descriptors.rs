@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use wasmtime::Linker;
+use wasmtime::component::Resource;
 use wasmtime_wasi::filesystem::{Descriptor, Dir};
 use wasmtime_wasi::p1::WasiP1Ctx;
 use wasmtime_wasi::p1::types::{Ciovec, Errno, Error, Fd, Fdflags, Filetype, Fstflags, Lookupflags, Oflags, Rights};
@@ -146,18 +147,20 @@ pub(super) async fn adopt(guest: &mut Guest, dir: u32, opened: Descriptor, flags
     let dev = Dir::new(std::fs::File::open("/dev").map_err(FsError::from)?, FsPerms::ReadOnly, OpenMode::READ, true);
     let (original, dev) = (Descriptor::Dir(directory(guest, dir)?), Descriptor::Dir(dev));
     let wasi = &mut guest.wasi;
-    let mut known: Vec<usize> = table(wasi).map(|descriptor| address(descriptor)).collect();
-    known.sort_unstable();
+    // The table reuses the entry that was freed last, so this is where the new descriptor will be.
+    let vacant = wasi.ctx().table.push(()).map_err(FsError::from)?;
+    let slot = Resource::<Descriptor>::new_borrow(vacant.rep());
+    wasi.ctx().table.delete(vacant).map_err(FsError::from)?;
     let mut name = if matches!(opened, Descriptor::Dir(_)) { b".".to_vec() } else { b"null".to_vec() };
     let path = GuestPtr::new((0, name.len() as u32));
     let (lookup, how, rights) = (Lookupflags::empty(), Oflags::empty(), Rights::FD_READ);
     let flags = flags & (Fdflags::APPEND | Fdflags::NONBLOCK);
-    replace(wasi, |known| known == address(&original), dev.clone());
+    replace(wasi, &original, dev.clone());
     let memory = &mut GuestMemory::Unshared(&mut name);
     let fd = wasi.path_open(memory, dir.into(), lookup, path, how, rights, rights, flags).await;
-    replace(wasi, |known| known == address(&dev), original);
+    replace(wasi, &dev, original);
     let fd = fd?;
-    replace(wasi, |new| known.binary_search(&new).is_err(), opened.clone());
+    *wasi.ctx().table.get_mut(&slot).map_err(FsError::from)? = opened.clone();
     match opened {
         Descriptor::Dir(dir) => drop(guest.files.descriptors.insert(fd.into(), Opened::Dir(dir))),
         Descriptor::File(file) => match guest.files.streams.find(&file) {
@@ -168,13 +171,10 @@ pub(super) async fn adopt(guest: &mut Guest, dir: u32, opened: Descriptor, flags
     Ok(fd)
 }
 
-fn table(wasi: &mut WasiP1Ctx) -> impl Iterator<Item = &mut Descriptor> {
-    wasi.ctx().table.iter_mut().filter_map(|entry| entry.downcast_mut())
-}
-
-/// Replaces the first descriptor whose [`address`] matches.
-fn replace(wasi: &mut WasiP1Ctx, matches: impl Fn(usize) -> bool, new: Descriptor) {
-    if let Some(descriptor) = table(wasi).find(|descriptor| matches(address(descriptor))) {
+/// Replaces the first entry of the resource table that is the descriptor `old`.
+fn replace(wasi: &mut WasiP1Ctx, old: &Descriptor, new: Descriptor) {
+    let mut descriptors = wasi.ctx().table.iter_mut().filter_map(|entry| entry.downcast_mut::<Descriptor>());
+    if let Some(descriptor) = descriptors.find(|descriptor| address(descriptor) == address(old)) {
         *descriptor = new;
     }
 }
