@@ -85,6 +85,13 @@ async fn epoch_metering_shares_throttles_and_kills() {
     let limited = start(&engine, config(LOOP, 100, Some(100)).await).await;
     let free = start(&engine, config(LOOP, 100, None).await).await;
     wait_for_cpu_time([&limited], ms(100)).await;
+    // On a busy machine, the guest may get less than its limit in many periods.
+    for _ in 0..500 {
+        if limited.cpu().quota.throttled_periods > 0 {
+            break;
+        }
+        wait_for_cpu_time([&limited], ms(10)).await;
+    }
     let Usage { quota, .. } = limited.cpu();
     assert!(quota.periods >= 9 && quota.throttled_periods > 0, "{quota:?}");
     let four = start(&engine, config(LOOP, 400, None).await).await;
