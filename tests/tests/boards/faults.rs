@@ -110,7 +110,7 @@ fn watchdog_resets_only_a_frozen_board() {
     assert_eq!(board.workstation.debugfs("cat frozen"), "now\n", "the watchdog fired early");
 }
 
-/// Guest code that writes to a file in the first preopened directory until a write fails, then exits with the error
+/// Guest code that writes to a file in its working directory until a write fails, then exits with the error
 /// number.
 const FILL: &str = "(local $error i32) (call $must (call $open {filler} (i32.const 1)))
     (loop $more (br_if $more (i32.eqz (local.tee $error (call $write (i32.load (i32.const 0)) (i32.const 65536) (i32.const 1048576))))))
@@ -120,8 +120,13 @@ const FILL: &str = "(local $error i32) (call $must (call $open {filler} (i32.con
 fn board_survives_oom_full_disk_and_crashes() {
     let workstation = Workstation::new();
     workstation.write("filler.wasm", ::wat::parse_str(guest_with(17, "", FILL)).expect("a module"));
+    let filler_job = |name| {
+        let mut pod = job(name, "filler", &[]);
+        pod["spec"]["containers"][0]["workingDir"] = "/books".into();
+        pod
+    };
     // These pods only put their images into the bundle. The filler's volume is read-only for now.
-    let mut filler = job("brings-filler", "filler", &[]);
+    let mut filler = filler_job("brings-filler");
     filler["spec"]["containers"][0]["volumeMounts"][0]["readOnly"] = true.into();
     let pods =
         [idle_pod("neighbour"), filler, job("brings-vandal", "vandal", &["twice"]), script("shell", "sleep 100000")];
@@ -147,7 +152,7 @@ fn board_survives_oom_full_disk_and_crashes() {
         pod["spec"]["containers"][0]["resources"] = json!({"requests": {"memory": "1Mi"}});
         board.try_request("POST", crate::api::PODS, Some(&pod));
     };
-    create(job("filler", "filler", &[]));
+    create(filler_job("filler"));
     assert_eq!(board.wait_for_exit("filler"), "51 Error", "ENOSPC");
     let big = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"generateName": "big-"}, "data": {"a": "x".repeat(300_000)}});
     let refused = until("a rejection", || {

@@ -36,8 +36,7 @@ const IMPORTS: &[(&str, &str)] = &[
     ("sock_send", "i32 i32 i32 i32 i32"),
 ];
 
-/// Helper functions for common operations. The first preopened directory is descriptor 3: the volume if there is one,
-/// otherwise `/`.
+/// Helper functions for common operations. The first preopened directory is descriptor 3, the root.
 ///
 /// `$open` stores the new descriptor at address 0; its flag is 1 to create a file or 2 to require a directory. `$say`
 /// writes to the log. `$must` exits with 100 plus the error number if a call failed. `$sleep` sleeps for a year.
