@@ -157,6 +157,8 @@ fn estimate_heap(binary: &[u8], types: TypesRef<'_>) -> Result<[usize; 2]> {
 /// Compiles with the settings of the engine in `husk-mcu`, which rejects code compiled with other settings.
 fn compile(binary: &[u8]) -> wasmtime::Result<Vec<u8>> {
     let mut config = Config::new();
+    // The feature `wasi-p3` of husk-engine makes this the default.
+    config.concurrency_support(false);
     config.target("pulley32")?.cranelift_opt_level(OptLevel::SpeedAndSize);
     config.generate_address_map(false).debug_symbols(false);
     config.wasm_features(WasmFeatures::all(), false).wasm_features(FEATURES, true);
