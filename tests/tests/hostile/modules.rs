@@ -62,7 +62,7 @@ fn huge_modules_compile_within_limits_or_are_rejected() {
         Attack::new("a function with a million locals", with_locals(1_000_000, 1)).rejected(""),
         Attack::new("50,000 locals that all live", with_locals(50_000, 1)).exits(0),
         Attack::new("100,000 exports", exports(100_000)).exits(0).grows(256),
-        Attack::new("100,000 imports", imports(100_000)).not_created("nobody::").grows(256),
+        Attack::new("100,000 imports", imports(100_000)).not_created("unknown::").grows(256),
         Attack::new("a name of a megabyte", imports_of(&"n".repeat(1 << 20))).rejected(""),
         Attack::new("names of control characters", imports_of("\u{1b}[2J\r\n\0")).not_created(""),
         Attack::new("a custom section of 32 MB", custom(32 << 20)).exits(0).grows(256),
@@ -120,7 +120,7 @@ fn exports(count: usize) -> Vec<u8> {
 }
 
 fn import(name: &str) -> Vec<u8> {
-    [sized(b"nobody"), sized(name.as_bytes()), vec![0, 0]].concat()
+    [sized(b"unknown"), sized(name.as_bytes()), vec![0, 0]].concat()
 }
 
 fn imports(count: usize) -> Vec<u8> {

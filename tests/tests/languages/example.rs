@@ -33,7 +33,7 @@ impl Example {
         for volume in ["other", "data"] {
             fs::create_dir(host.path().join(volume)).expect("created");
         }
-        fs::create_dir(host.path().join("data/work")).expect("created");
+        fs::create_dir(host.path().join("data/job")).expect("created");
         Some(Self { module, host, _code_cache: CODE_CACHE.lock().unwrap_or_else(PoisonError::into_inner) })
     }
 
@@ -47,7 +47,7 @@ impl Example {
 
     /// Returns the host's path of a file in the working directory.
     pub(crate) fn file(&self, name: &str) -> PathBuf {
-        self.host.path().join("data/work").join(name)
+        self.host.path().join("data/job").join(name)
     }
 
     /// Creates a file in the working directory.
@@ -70,7 +70,7 @@ impl Example {
                 "restartPolicy": "Never",
                 "volumes": [volume("other"), volume("data")],
                 "containers": [{
-                    "name": "app", "image": "example", "args": args, "workingDir": "/data/work",
+                    "name": "app", "image": "example", "args": args, "workingDir": "/data/job",
                     "resources": {"limits": {"memory": memory}},
                     "volumeMounts": [{"name": "other", "mountPath": "/a"}, {"name": "data", "mountPath": "/data"}],
                 }],

@@ -17,7 +17,7 @@ fn manifest_prints_the_report() {
 fn relative_paths_reach_the_volume() {
     let Some(go) = Example::find(MODULE) else { return };
     go.write("log", "b\na\nb\n");
-    assert_exit(&go.run(&["../work/log", "top"], MEMORY), 0, "Completed");
+    assert_exit(&go.run(&["../job/log", "top"], MEMORY), 0, "Completed");
     assert_eq!(go.read("top"), "2 b\n1 a\n");
 }
 

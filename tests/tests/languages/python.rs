@@ -18,7 +18,7 @@ fn manifest_prints_the_summary() {
 fn relative_paths_reach_the_volume() {
     let Some(python) = Example::find(MODULE) else { return };
     python.write("in.csv", "a,1\n");
-    assert_exit(&python.run(&["../work/in.csv", "out.json"], MEMORY), 0, "Completed");
+    assert_exit(&python.run(&["../job/in.csv", "out.json"], MEMORY), 0, "Completed");
     assert_eq!(python.read("out.json"), "{\"a\": {\"count\": 1, \"max\": 1.0, \"median\": 1.0, \"min\": 1.0}}\n");
 }
 

@@ -15,7 +15,7 @@ fn manifest_counts_two_runs() {
 #[test]
 fn relative_and_absolute_paths_reach_the_volume() {
     let Some(zig) = Example::find(MODULE) else { return };
-    for (path, count) in [("runs", "1\n"), ("/data/work/runs", "2\n"), ("../work/runs", "3\n")] {
+    for (path, count) in [("runs", "1\n"), ("/data/job/runs", "2\n"), ("../job/runs", "3\n")] {
         assert_exit(&zig.run(&[path], MEMORY), 0, "Completed");
         assert_eq!(zig.read("runs"), count);
     }
