@@ -38,7 +38,7 @@ use self::pressure::PressureState;
 use self::restore::DeferredRecord;
 use crate::checkpoint::Checkpointer;
 use crate::config::KubeletConfig;
-use crate::container::instance::{self, MessagePolicy};
+use crate::container::instance;
 use crate::container::logs::Logs;
 use crate::hooks::HookWarning;
 use crate::host::clock::Clock;
@@ -416,52 +416,6 @@ impl Driver {
                 self.handle_input(Input::HookDone { instance, hook, result: result.map(|_| ()) });
             }
         }
-    }
-
-    fn handle_create_result(
-        &mut self,
-        instance: InstanceRef,
-        version: u64,
-        result: Result<(Container, LinuxContainerUser), StartError>,
-    ) {
-        let slot = self.instances.remove(&instance);
-        let (container, user) = match result {
-            Ok(created) => created,
-            Err(StartError { reason, message, .. }) => {
-                if let Some(local) = self.pods.get_mut(&instance.pod) {
-                    local.retry_on_reference_change = true;
-                }
-                self.handle_input(Input::StartFailed { instance, reason: reason.into(), message });
-                if version != self.deps.references_version() {
-                    self.references_changed();
-                }
-                return;
-            }
-        };
-        if matches!(slot, Some(Slot::Starting { kill: true })) {
-            container.kill();
-        }
-        self.logs.started(&instance, &container);
-        self.instances.insert(instance.clone(), Slot::Running(container.clone()));
-        let id = container.id().to_owned();
-        if let Some(local) = self.pods.get_mut(&instance.pod) {
-            local.users.insert(instance.container.to_string(), user);
-        }
-        self.handle_input(Input::Started { instance: instance.clone(), id });
-        self.report_warnings(&instance, &container);
-        let checkpoint = self.checkpoint_before_start(&instance);
-        let definition = self.pods.get(&instance.pod).and_then(|local| local.container(&instance.container));
-        let policy = definition.map(MessagePolicy::from_container).unwrap_or_default();
-        let sender = self.result_sender.clone();
-        husk_engine::task::spawn(async move {
-            tokio::select! {
-                () = checkpoint => container.start(),
-                _ = container.wait() => {}
-            }
-            let outcome = container.wait().await;
-            let message = instance::exit_message(&container, outcome, policy);
-            let _ = sender.send(TaskResult::Input(Input::Exited { instance, outcome, message }));
-        });
     }
 
     /// Executes the core's pending actions. Returns `false` if there were none.

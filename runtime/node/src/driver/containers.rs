@@ -10,9 +10,11 @@ use husk_core::spec::{ProbeKind, PullPolicy, Resources};
 use husk_core::{Input, reasons};
 use husk_engine::{Container, StartError};
 use husk_images::{ImageUnavailable, PullContext, PullEvent, exec_programs};
+use k8s_openapi::api::core::v1::LinuxContainerUser;
 use tokio::task::AbortHandle;
 
 use super::{Driver, Slot, TaskResult};
+use crate::container::instance::{self, MessagePolicy};
 use crate::container::toolbox::Toolbox;
 use crate::pod::LocalPod;
 use crate::pod::directory::pod_dir;
@@ -157,8 +159,54 @@ impl Driver {
         });
     }
 
+    pub(super) fn handle_create_result(
+        &mut self,
+        instance: InstanceRef,
+        version: u64,
+        result: Result<(Container, LinuxContainerUser), StartError>,
+    ) {
+        let slot = self.instances.remove(&instance);
+        let (container, user) = match result {
+            Ok(created) => created,
+            Err(StartError { reason, message, .. }) => {
+                if let Some(local) = self.pods.get_mut(&instance.pod) {
+                    local.retry_on_reference_change = true;
+                }
+                self.handle_input(Input::StartFailed { instance, reason: reason.into(), message });
+                if version != self.deps.references_version() {
+                    self.references_changed();
+                }
+                return;
+            }
+        };
+        if matches!(slot, Some(Slot::Starting { kill: true })) {
+            container.kill();
+        }
+        self.logs.started(&instance, &container);
+        self.instances.insert(instance.clone(), Slot::Running(container.clone()));
+        let id = container.id().to_owned();
+        if let Some(local) = self.pods.get_mut(&instance.pod) {
+            local.users.insert(instance.container.to_string(), user);
+        }
+        self.handle_input(Input::Started { instance: instance.clone(), id });
+        self.report_warnings(&instance, &container);
+        let checkpoint = self.checkpoint_before_start(&instance);
+        let definition = self.pods.get(&instance.pod).and_then(|local| local.container(&instance.container));
+        let policy = definition.map(MessagePolicy::from_container).unwrap_or_default();
+        let sender = self.result_sender.clone();
+        husk_engine::task::spawn(async move {
+            tokio::select! {
+                () = checkpoint => container.start(),
+                _ = container.wait() => {}
+            }
+            let outcome = container.wait().await;
+            let message = instance::exit_message(&container, outcome, policy);
+            let _ = sender.send(TaskResult::Input(Input::Exited { instance, outcome, message }));
+        });
+    }
+
     /// Records an event for each setting that a started container cannot follow.
-    pub(super) fn report_warnings(&mut self, instance: &InstanceRef, container: &Container) {
+    fn report_warnings(&mut self, instance: &InstanceRef, container: &Container) {
         let warnings = [
             ("WorkingDirUnsupported", container.working_dir_warning()),
             ("CommandNotFound", container.command_warning()),
