@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde_json::{Value, json};
 
 use crate::client::send_request;
-use crate::world::{World, is_ready, shell};
+use crate::world::{LOOPBACK_ONLY, World, is_ready, shell};
 
 const DEFAULT_KILLS: usize = 20;
 /// Number of concurrent writers. Each uses its own object names.
@@ -285,7 +285,10 @@ fn kills_at_random_moments_lose_nothing() {
     let kills = from_environment("HUSK_KILLS").map_or(DEFAULT_KILLS, |kills| usize::try_from(kills).expect("it fits"));
     println!("HUSK_SEED={seed}");
     let mut rng = Rng(seed);
-    let mut world = World::configured("crashLoopBackOff: {maxContainerRestartPeriod: 1s}\n");
+    let Some(mut world) = World::isolated(LOOPBACK_ONLY) else { return };
+    world.configure("crashLoopBackOff: {maxContainerRestartPeriod: 1s}\n");
+    world.start();
+    world.seed_code_cache();
     let (socket, data) = (world.path("husk.sock"), world.data.clone());
     let mut clients: Vec<_> = (0..CLIENTS).map(|n| Client::new(n, Rng(seed + 1 + n as u64))).collect();
     let mut reader = PodObserver::default();

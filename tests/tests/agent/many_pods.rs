@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use husk_store::{Boot, Options, Store};
 use serde_json::{Value, json};
 
-use crate::world::{PODS, World, is_ready, shell};
+use crate::world::{LOOPBACK_ONLY, PODS, World, is_ready, shell};
 
 const POD_COUNT: usize = 200;
 
@@ -50,7 +50,9 @@ fn typical_pod(n: usize) -> Value {
 
 #[test]
 fn two_hundred_pods_start_and_stop_without_leaks() {
-    let mut world = World::new(&[]);
+    let Some(mut world) = World::isolated(LOOPBACK_ONLY) else { return };
+    world.start();
+    world.seed_code_cache();
     let settings = json!({
         "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "settings"}, "data": {"colour": "red"},
     });

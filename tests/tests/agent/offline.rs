@@ -1,16 +1,11 @@
 //! A node without a network: pods with local images start and are restored.
 
-use std::process::Command;
-
 use serde_json::Value;
 
 use crate::husk::command;
 use crate::static_pods::write_manifest;
-use crate::world::{World, restarts, sleeper};
+use crate::world::{LOOPBACK_ONLY, World, restarts, sleeper};
 
-/// Wrapper that runs a command in a network namespace with only a loopback interface.
-const LOOPBACK_ONLY: &[&str] =
-    &["unshare", "--map-root-user", "--net", "sh", "-c", "ip link set lo up && exec \"$0\" \"$@\""];
 /// Wrapper that runs a command in a network namespace whose loopback interface is down.
 const NO_LOOPBACK: &[&str] = &["unshare", "--map-root-user", "--net"];
 
@@ -39,13 +34,7 @@ spec:
 
 /// Prepares a node with an imported image. Returns `None` if network namespaces are unavailable.
 fn offline_node(wrapper: &'static [&'static str]) -> Option<World> {
-    let mut world = World::without_agent(&[]);
-    world.wrapper = wrapper;
-    let is_isolated =
-        Command::new(wrapper[0]).args(&wrapper[1..]).arg("true").status().is_ok_and(|status| status.success());
-    if !husk_prerequisites::NETWORK_NAMESPACE.check(is_isolated) {
-        return None;
-    }
+    let world = World::isolated(wrapper)?;
     std::fs::write(world.path("sensor.wat"), sleeper("sensor")).expect("written");
     let mut import = command();
     import.args(["image", "import", "--name", "registry.example/sensor:1", "--data-dir"]).arg(&world.data);

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::husk::output;
 use crate::static_pods::{MANIFEST, write_manifest};
-use crate::world::{PODS, World, is_ready, restarts, shell, sleeper};
+use crate::world::{LOOPBACK_ONLY, PODS, World, is_ready, restarts, shell, sleeper};
 
 const POD_COUNT: usize = 30;
 
@@ -126,8 +126,8 @@ fn clean_restart_keeps_uid_restart_count_and_volumes() {
 }
 
 /// Stops and starts an agent with far more pods than `terminatedPodGCThreshold`. Returns the pods before and after.
-fn restart_a_thousand_pods(configuration: &str) -> [Vec<Value>; 2] {
-    let mut world = World::without_agent(&[]);
+fn restart_a_thousand_pods(configuration: &str) -> Option<[Vec<Value>; 2]> {
+    let mut world = World::isolated(LOOPBACK_ONLY)?;
     world.configure(&format!("{configuration}husk: {{terminatedPodGCThreshold: 5}}\n"));
     world.start();
     let image = world.path("sleeper.wat");
@@ -145,13 +145,13 @@ fn restart_a_thousand_pods(configuration: &str) -> [Vec<Value>; 2] {
     world.start();
     let after = all_running(&mut world);
     assert_eq!((before.len(), after.len()), (1000, 1000));
-    [before, after]
+    Some([before, after])
 }
 
 // spec: TERM-10
 #[test]
 fn clean_restart_resumes_a_thousand_pods() {
-    let [before, after] = restart_a_thousand_pods("");
+    let Some([before, after]) = restart_a_thousand_pods("") else { return };
     for (old, new) in before.iter().zip(&after) {
         assert_eq!((&old["metadata"]["uid"], 1), (&new["metadata"]["uid"], restarts(new)));
     }
@@ -160,7 +160,7 @@ fn clean_restart_resumes_a_thousand_pods() {
 // spec: TERM-09, TERM-10
 #[test]
 fn shutdown_with_grace_period_recreates_a_thousand_pods() {
-    let [before, after] = restart_a_thousand_pods("shutdownGracePeriod: 60s\n");
+    let Some([before, after]) = restart_a_thousand_pods("shutdownGracePeriod: 60s\n") else { return };
     for (old, new) in before.iter().zip(&after) {
         assert_eq!(old["metadata"]["name"], new["metadata"]["name"]);
         assert_ne!(old["metadata"]["uid"], new["metadata"]["uid"]);

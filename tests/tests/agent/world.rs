@@ -20,6 +20,9 @@ use crate::husk::command;
 const MAX_POLLS: u32 = 4000;
 const POLL_INTERVAL: Duration = Duration::from_millis(30);
 pub(crate) const PODS: &str = "/api/v1/namespaces/default/pods";
+/// Wrapper that runs a command in a network namespace with only a loopback interface.
+pub(crate) const LOOPBACK_ONLY: &[&str] =
+    &["unshare", "--map-root-user", "--net", "sh", "-c", "ip link set lo up && exec \"$0\" \"$@\""];
 
 /// A temporary directory and the agent that runs in it, if one is running. The node is named `edge-7`, so a static pod
 /// `web` appears in the API as `web-edge-7`.
@@ -57,6 +60,21 @@ impl World {
         std::fs::create_dir(dir.path().join("manifests")).expect("a directory");
         let (data, extra_args) = (dir.path().join("data"), extra_args.iter().map(|arg| (*arg).to_owned()).collect());
         Self { dir, agent: None, extra_args, data, environment: Vec::new(), wrapper: &[] }
+    }
+
+    /// Creates the directory for an agent that `wrapper` starts in a network namespace. Returns `None` if network
+    /// namespaces are unavailable.
+    ///
+    /// Agents that share a loopback interface also share its pod addresses, and one may take those of another while
+    /// that is down. A test that restarts often, or that allocates many addresses, therefore needs a namespace.
+    pub(crate) fn isolated(wrapper: &'static [&'static str]) -> Option<Self> {
+        let status = Command::new(wrapper[0]).args(&wrapper[1..]).arg("true").status();
+        let is_available = husk_prerequisites::NETWORK_NAMESPACE.check(status.is_ok_and(|status| status.success()));
+        is_available.then(|| {
+            let mut world = Self::without_agent(&[]);
+            world.wrapper = wrapper;
+            world
+        })
     }
 
     /// Starts an agent with a configuration file.
