@@ -1,0 +1,62 @@
+//! Exponential back-off with jitter, which keeps a fleet from retrying in step.
+
+use std::time::Duration;
+
+use ring::rand::{SecureRandom as _, SystemRandom};
+
+use crate::Error;
+
+/// Delays that double up to a maximum. Each is drawn from the upper half of the current step.
+#[derive(Clone, Debug)]
+pub struct Backoff {
+    initial: Duration,
+    max: Duration,
+    step: Duration,
+}
+
+impl Default for Backoff {
+    /// Returns a back-off from 0.8 s to 30 s, like that of client-go's reflector.
+    fn default() -> Self {
+        Self::new(Duration::from_millis(800), Duration::from_secs(30))
+    }
+}
+
+impl Backoff {
+    /// Returns a back-off whose first delay is at most `initial`, and whose delays never exceed `max`.
+    pub fn new(initial: Duration, max: Duration) -> Self {
+        let initial = initial.min(max);
+        Self { initial, max, step: initial }
+    }
+
+    /// Returns the next delay.
+    pub fn next_delay(&mut self) -> Duration {
+        let delay = jitter(self.step / 2, 1.0);
+        self.step = self.step.saturating_mul(2).min(self.max);
+        delay
+    }
+
+    /// Returns the delay after `error`, which is at least the error's [`Error::retry_after`].
+    pub fn delay_after(&mut self, error: &Error) -> Duration {
+        let delay = self.next_delay();
+        match (error, error.retry_after()) {
+            // The client backs off between dials. A second back-off on top of it would delay the recovery.
+            (Error::Unreachable { .. }, Some(until_dial)) => until_dial + jitter(self.initial / 2, 1.0),
+            (_, Some(requested)) => delay.max(jitter(requested, 0.25)),
+            (_, None) => delay,
+        }
+    }
+
+    /// Starts again from the first delay.
+    pub fn reset(&mut self) {
+        self.step = self.initial;
+    }
+}
+
+/// Returns a random duration between `base` and `base * (1 + factor)`.
+pub fn jitter(base: Duration, factor: f64) -> Duration {
+    let mut bytes = [0x80; 4];
+    // Without a source of randomness the delay is the middle of the range.
+    let _ = SystemRandom::new().fill(&mut bytes);
+    let fraction = f64::from(u32::from_le_bytes(bytes)) / f64::from(u32::MAX);
+    base.saturating_add(Duration::try_from_secs_f64(base.as_secs_f64() * factor * fraction).unwrap_or_default())
+}
