@@ -37,12 +37,11 @@ impl Backoff {
 
     /// Returns the delay after `error`, which is at least the error's [`Error::retry_after`].
     pub fn delay_after(&mut self, error: &Error) -> Duration {
-        let delay = self.next_delay();
         match (error, error.retry_after()) {
             // The client backs off between dials. A second back-off on top of it would delay the recovery.
             (Error::Unreachable { .. }, Some(until_dial)) => until_dial + jitter(self.initial / 2, 1.0),
-            (_, Some(requested)) => delay.max(jitter(requested, 0.25)),
-            (_, None) => delay,
+            (_, Some(requested)) => self.next_delay().max(jitter(requested, 0.25)),
+            (_, None) => self.next_delay(),
         }
     }
 

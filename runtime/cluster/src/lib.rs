@@ -4,7 +4,20 @@
 //! A [`Watcher`] follows a collection through that client.
 
 mod backoff;
+mod certificates;
+mod client;
+mod discovery;
 mod error;
+mod kubeconfig;
+mod watch;
 
 pub use backoff::{Backoff, jitter};
+pub use certificates::{
+    CertificateInfo, CertificateManager, Identity, JoinConfig, JoinProgress, Membership, maintain_serving_certificate,
+    write_atomically,
+};
+pub use client::{Client, Patch, encode};
+pub use discovery::{Bootstrap, JoinCommand};
 pub use error::Error;
+pub use kubeconfig::{Credentials, Server};
+pub use watch::{WatchEvent, Watcher};

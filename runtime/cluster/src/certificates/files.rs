@@ -1,0 +1,66 @@
+//! File operations that survive a power cut.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::Path;
+
+use crate::Error;
+
+/// Maximum size of a kubeconfig or of a file that it names.
+const MAX_FILE_BYTES: u64 = 1 << 20;
+
+/// Reads a small regular file.
+pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+    // Opening a FIFO would block.
+    let metadata = fs::metadata(path)?;
+    if !metadata.is_file() || metadata.len() > MAX_FILE_BYTES {
+        return Err(io::Error::other("expected a regular file of at most 1 MiB"));
+    }
+    let mut bytes = Vec::new();
+    File::open(path)?.take(MAX_FILE_BYTES).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// Replaces a file with one that only its owner can read, and creates its directory if necessary.
+///
+/// After a power cut the file has either its old or its new content.
+pub fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let dir = parent(path);
+    if !dir.is_dir() {
+        DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+        File::open(parent(dir))?.sync_all()?;
+    }
+    let new = path.with_added_extension("new");
+    // A leftover file could have another mode.
+    let _ = fs::remove_file(&new);
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&new)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    fs::rename(new, path)?;
+    File::open(dir)?.sync_all()
+}
+
+/// Like [`write_atomically`], with an error that names the file.
+pub(super) fn write(path: &Path, text: &[u8]) -> Result<(), Error> {
+    write_atomically(path, text).map_err(|error| unwritable(path, &error))
+}
+
+/// Durably removes a file, if it exists.
+pub(super) fn remove(path: &Path) -> Result<(), Error> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => {
+            removed.and_then(|()| File::open(parent(path))?.sync_all()).map_err(|error| unwritable(path, &error))
+        }
+    }
+}
+
+/// Returns the directory that contains `path`.
+pub(super) fn parent(path: &Path) -> &Path {
+    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+fn unwritable(path: &Path, error: &io::Error) -> Error {
+    Error::Invalid(format!("{}: {error}; check the permissions and the free space", path.display()))
+}

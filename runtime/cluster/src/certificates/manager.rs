@@ -1,0 +1,235 @@
+//! Keeps the node's client certificate valid, and follows `husk join` and `husk leave`.
+
+use std::future::pending;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::changes::Changes;
+use super::request::Request;
+use super::state::{CLIENT_KEY, JOIN_KEY, State};
+use super::timing::{LogOnce, RECHECK_INTERVAL, Retry, until_due};
+use super::{JoinConfig, files};
+use crate::{Backoff, Bootstrap, Client, Credentials, Error};
+
+/// Maximum delay between two certificates, if each is rejected or due for rotation at once.
+const MAX_ISSUE_DELAY: Duration = Duration::from_secs(3600);
+
+/// The relation of a node to a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Membership {
+    /// No cluster is configured. The files may have been lost, so any pods of a cluster must be kept.
+    Standalone,
+    /// A cluster is configured. The node may be offline, or still without a certificate.
+    Member,
+    /// `husk leave` has ended the membership.
+    Left,
+}
+
+/// Provides a [`Client`] with the node's credentials.
+pub struct CertificateManager {
+    config: JoinConfig,
+    client: Client,
+    membership: watch::Sender<Membership>,
+}
+
+impl CertificateManager {
+    /// Reads the stored credentials. It does not use the network.
+    pub fn new(config: JoinConfig) -> Self {
+        let manager =
+            Self { config, client: Client::unjoined(), membership: watch::Sender::new(Membership::Standalone) };
+        manager.publish(&manager.config.load());
+        manager
+    }
+
+    /// Returns the client, which stays valid when the credentials change.
+    pub fn client(&self) -> Client {
+        self.client.clone()
+    }
+
+    /// Returns a receiver of the node's membership.
+    pub fn membership(&self) -> watch::Receiver<Membership> {
+        self.membership.subscribe()
+    }
+
+    /// Obtains, rotates and replaces the certificate. The future never completes.
+    pub async fn run(self) {
+        let config = &self.config;
+        let _lock = config.announce_agent();
+        let configured = config.kubeconfig.iter().chain(&config.bootstrap_kubeconfig).map(|path| files::parent(path));
+        let mut changes = Changes::new(configured.chain([config.dir.as_path()]).map(Into::into).collect());
+        let (mut pace, mut next_issue) = (Backoff::new(Duration::from_secs(2), MAX_ISSUE_DELAY), Instant::now());
+        loop {
+            let state = config.load();
+            self.publish(&state);
+            if let Err(error) = config.tidy(&state) {
+                tracing::warn!("{error}");
+            }
+            let is_member = *self.membership.borrow() == Membership::Member;
+            let changed = async {
+                while config.load() == state {
+                    tokio::select! {
+                        () = changes.next() => {}
+                        () = sleep(RECHECK_INTERVAL), if is_member => {}
+                    }
+                }
+            };
+            // The futures are boxed so that a node outside any cluster does not hold their memory.
+            tokio::select! {
+                biased;
+                () = changed => {}
+                () = async { Box::pin(self.join(&state)).await }, if state.join.is_some() => {}
+                () = async { Box::pin(self.maintain(&state, next_issue)).await }, if is_member => {
+                    if next_issue.elapsed() > MAX_ISSUE_DELAY {
+                        pace.reset();
+                    }
+                    next_issue = Instant::now() + pace.next_delay();
+                }
+            }
+        }
+    }
+
+    fn publish(&self, state: &State) {
+        let is_configured = self.config.kubeconfig.is_some() || self.config.bootstrap_kubeconfig.is_some();
+        let has_source = state.credentials.is_some() || state.join.is_some() || state.bootstrap.is_some();
+        let membership = match state.has_left {
+            true if !has_source => Membership::Left,
+            false if !has_source && !is_configured && state.recovery.is_none() => Membership::Standalone,
+            _ => Membership::Member,
+        };
+        match &state.credentials {
+            // The file may be in the middle of an edit.
+            Some(Err(_)) => {}
+            Some(Ok(credentials)) if self.other_node(credentials).is_none() => {
+                self.client.set_credentials(Some(credentials.clone()));
+            }
+            _ => self.client.set_credentials(None),
+        }
+        let has_changed = self.membership.send_if_modified(|old| std::mem::replace(old, membership) != membership);
+        if has_changed && membership == Membership::Left {
+            tracing::info!("the node has left its cluster; `husk join` or a changed kubeconfig joins it again");
+        }
+    }
+
+    /// Returns the name of the node that the credentials belong to, if that is another node.
+    fn other_node<'a>(&self, credentials: &'a Credentials) -> Option<&'a str> {
+        credentials.identity.as_ref()?.info().node_name().filter(|name| *name != self.config.node_name)
+    }
+
+    /// Fulfils the request of `husk join`.
+    async fn join(&self, state: &State) {
+        let (log, mut retry) = (LogOnce::default(), Retry::new());
+        let waiting = |message: &str| {
+            if log.is_new(message) {
+                tracing::info!("{message}");
+                self.config.report_progress(false, message);
+            }
+        };
+        let Some(source) = &state.join else { return pending().await };
+        loop {
+            let joined = self.bootstrap(source, JOIN_KEY, &waiting).await;
+            let Err(error) = joined.and_then(|()| self.config.finish_join(state)) else { return };
+            let message = error.to_string();
+            if log.is_new(&message) {
+                tracing::warn!("cannot join the cluster: {message}");
+                self.config.report_progress(!error.is_transient(), &message);
+            }
+            retry.wait(&error).await;
+        }
+    }
+
+    /// Waits until the certificate must be replaced, and returns once a new one is stored.
+    async fn maintain(&self, state: &State, not_before: Instant) {
+        let (log, mut retry) = (LogOnce::default(), Retry::new());
+        let current = self.client.credentials().borrow().clone();
+        let name = &self.config.node_name;
+        match &state.credentials {
+            Some(Err(error)) => tracing::warn!("{error}"),
+            Some(Ok(stored)) if let Some(other) = self.other_node(stored) => tracing::warn!(
+                "the certificate belongs to node {other}, but this node is {name}; use --node-name {other}, or join again"
+            ),
+            _ => {}
+        }
+        let mut rejected = self.client.rejected();
+        sleep_until(not_before).await;
+        loop {
+            let outcome = match &current {
+                Some(current) if !*rejected.borrow_and_update() => tokio::select! {
+                    rotated = self.rotate(current, &log) => rotated,
+                    _ = rejected.changed() => continue,
+                },
+                _ if state.join.is_some() => pending().await,
+                _ => tokio::select! {
+                    recovered = self.recover(state, current.as_deref(), &log) => recovered,
+                    _ = rejected.changed() => continue,
+                },
+            };
+            let Err(error) = outcome else { return };
+            log.warn(&format!("cannot obtain a certificate for the node: {error}"));
+            retry.wait(&error).await;
+        }
+    }
+
+    /// Renews a node's certificate with that certificate, when it is due.
+    async fn rotate(&self, current: &Credentials, log: &LogOnce) -> Result<(), Error> {
+        let identity = current.identity.as_ref().filter(|it| self.config.rotate && it.info().node_name().is_some());
+        let Some(identity) = identity else { return pending().await };
+        until_due(&self.client, identity).await;
+        let (node_name, key_file) = (&self.config.node_name, &self.config.dir.join(CLIENT_KEY));
+        let request = Request { node_name, names: &[], key_file, replaces: Some(identity) };
+        let issued = request.obtain(&self.client, &|message| log.info(message)).await?;
+        self.config.store_rotated(&Credentials { identity: Some(issued), ..current.clone() })?;
+        tracing::info!("rotated the node's certificate");
+        files::remove(key_file)
+    }
+
+    /// Obtains a certificate with a token, because there is none or the cluster rejects it.
+    async fn recover(&self, state: &State, current: Option<&Credentials>, log: &LogOnce) -> Result<(), Error> {
+        // After `husk join`, a bootstrap kubeconfig that was configured for an earlier cluster must not undo the move.
+        let is_stale = |source: &Bootstrap| {
+            state.recovery.is_some() && current.is_some_and(|it| !source.trusts(it) && *source.server() != it.server)
+        };
+        let configured = state.bootstrap.as_ref().filter(|source| !source.as_ref().is_ok_and(is_stale));
+        let mut failure = Error::Invalid(match self.config.bootstrap_kubeconfig.as_ref() {
+            Some(path) if state.bootstrap.is_none() => format!("{} does not exist; create it", path.display()),
+            _ => "it has no working kubeconfig and no token; run `husk join`, or set --bootstrap-kubeconfig".into(),
+        });
+        for source in [state.recovery.as_ref(), configured].into_iter().flatten() {
+            match self.bootstrap(source, CLIENT_KEY, &|message| log.info(message)).await {
+                Ok(()) => return files::remove(&self.config.dir.join(CLIENT_KEY)),
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
+    }
+
+    /// Obtains and stores a certificate with the credentials in `source`.
+    async fn bootstrap(
+        &self,
+        source: &Result<Bootstrap, Error>,
+        key_name: &str,
+        waiting: &(dyn Fn(&str) + Sync),
+    ) -> Result<(), Error> {
+        let credentials = source.as_ref().map_err(Error::clone)?.resolve().await?;
+        let current = self.client.credentials().borrow().as_ref().and_then(|current| current.identity.clone());
+        let (node_name, key_file) = (&self.config.node_name, &self.config.dir.join(key_name));
+        let request = Request { node_name, names: &[], key_file, replaces: current.as_ref() };
+        let issued = request.obtain(&Client::quiet(credentials.clone()), waiting).await.map_err(explain)?;
+        let server = credentials.server.clone();
+        self.config.store_bootstrapped(&Credentials { identity: Some(issued), token: None, ..credentials })?;
+        tracing::info!("joined the cluster at {server} as node {node_name}");
+        Ok(())
+    }
+}
+
+/// Adds the remedy to the errors that a bootstrap token causes.
+fn explain(error: Error) -> Error {
+    Error::Invalid(match error.code() {
+        Some(401) => "the cluster rejects the bootstrap token, which is wrong or has expired; create one with \
+            `kubeadm token create --print-join-command`, and pass it to `husk join`"
+            .into(),
+        Some(403) => format!("{error}; bind the ClusterRole system:node-bootstrapper to the token's group"),
+        _ => return error,
+    })
+}

@@ -1,0 +1,20 @@
+//! The node's certificates: requesting, storing and rotating them.
+
+mod changes;
+mod files;
+mod identity;
+mod manager;
+mod request;
+mod serving;
+mod state;
+mod timing;
+mod x509;
+
+pub(crate) use files::read_file;
+pub use files::write_atomically;
+pub use identity::Identity;
+pub(crate) use identity::{digest, pem};
+pub use manager::{CertificateManager, Membership};
+pub use serving::maintain_serving_certificate;
+pub use state::{JoinConfig, JoinProgress};
+pub use x509::CertificateInfo;

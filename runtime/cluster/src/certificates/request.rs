@@ -1,0 +1,122 @@
+//! Obtains a certificate through a CertificateSigningRequest.
+
+use std::path::Path;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
+use serde_json::{Value, json};
+use tokio_rustls::rustls::pki_types::PrivatePkcs8KeyDer;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+
+use super::{Identity, digest, files, pem, read_file};
+use crate::{Client, Error, WatchEvent, Watcher};
+
+const PATH: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
+
+/// A request for a node's client certificate or serving certificate.
+///
+/// The key is stored before the request is submitted, and the request's name is derived from the key. A node that
+/// restarts therefore waits for the same request, and retries create no further ones.
+pub(super) struct Request<'a> {
+    pub(super) node_name: &'a str,
+    /// The DNS names and addresses of a serving certificate. A client certificate has none.
+    pub(super) names: &'a [String],
+    /// The file that holds the key until the caller has stored the certificate.
+    pub(super) key_file: &'a Path,
+    /// The certificate that is being replaced. Its key is never used again.
+    pub(super) replaces: Option<&'a Identity>,
+}
+
+impl Request<'_> {
+    /// Submits the request unless it exists, and waits until it is signed. Calls `pending` with a description of the
+    /// request if it awaits approval.
+    pub(super) async fn obtain(&self, client: &Client, pending: &(dyn Fn(&str) + Sync)) -> Result<Identity, Error> {
+        let key = self.key()?;
+        let token = client.credentials().borrow().as_ref().and_then(|credentials| credentials.token.clone());
+        // Approval depends on the requester, so each token gets its own request. The ID is the public part of a token.
+        let requester = token.as_deref().and_then(|token| token.split_once('.')).map_or("", |(id, _)| id);
+        let inputs =
+            format!("{} {} {requester} {}", digest(key.public_key_raw()), self.node_name, self.names.join(","));
+        let name = format!("node-csr-{}", &digest(inputs.as_bytes())[..32]);
+        match client.create(PATH, &self.object(&name, &key)?).await {
+            Err(error) if !error.is_conflict() => return Err(error),
+            _ => {}
+        }
+        let mut watcher = Watcher::new(client.clone(), PATH, &format!("metadata.name={name}")).metered(true);
+        loop {
+            let object = match watcher.next().await {
+                WatchEvent::Listed(mut objects) => objects.pop(),
+                WatchEvent::Applied(object) => Some(object),
+                WatchEvent::Deleted(_) => None,
+                WatchEvent::Failed(error) => return Err(error),
+            };
+            let object = object.ok_or_else(|| Error::Invalid(format!("certificate request {name} was deleted")))?;
+            let status = &object["status"];
+            let condition = |kind: &str| status["conditions"].as_array()?.iter().find(|found| found["type"] == kind);
+            for (kind, outcome) in [("Denied", "was denied"), ("Failed", "could not be signed")] {
+                if let Some(found) = condition(kind) {
+                    let detail = found["message"].as_str().or(found["reason"].as_str()).unwrap_or("no reason given");
+                    return Err(Error::Invalid(format!(
+                        "certificate request {name} {outcome} ({detail}); to let the node ask again, run \
+                         `kubectl delete csr {name}`"
+                    )));
+                }
+            }
+            match status["certificate"].as_str().filter(|chain| !chain.is_empty()) {
+                Some(chain) => return self.accept(client, &name, chain, &key),
+                None if condition("Approved").is_some() => {
+                    pending(&format!("certificate request {name} is approved and awaits the cluster's signer"));
+                }
+                None => pending(&format!(
+                    "certificate request {name} awaits approval; unless that is automatic, run \
+                     `kubectl certificate approve {name}`"
+                )),
+            }
+        }
+    }
+
+    /// Returns the stored key, or stores a new one.
+    fn key(&self) -> Result<KeyPair, Error> {
+        let stored = read_file(self.key_file).ok().and_then(|text| PrivatePkcs8KeyDer::from_pem_slice(&text).ok());
+        let in_use = self.replaces.map(Identity::key);
+        let stored = stored.filter(|der| in_use.as_ref().is_none_or(|key| key.secret_der() != der.secret_pkcs8_der()));
+        if let Some(key) = stored.and_then(|der| KeyPair::try_from(&der).ok()) {
+            return Ok(key);
+        }
+        let key = KeyPair::generate().map_err(|error| Error::Invalid(format!("cannot generate a key: {error}")))?;
+        files::write(self.key_file, pem("PRIVATE KEY", key.serialized_der()).as_bytes())?;
+        Ok(key)
+    }
+
+    fn object(&self, name: &str, key: &KeyPair) -> Result<Value, Error> {
+        let invalid = |error: rcgen::Error| Error::Invalid(format!("cannot create a certificate request: {error}"));
+        let mut params = CertificateParams::new(self.names.to_vec()).map_err(invalid)?;
+        params.distinguished_name = DistinguishedName::new();
+        params.distinguished_name.push(DnType::OrganizationName, "system:nodes");
+        params.distinguished_name.push(DnType::CommonName, format!("system:node:{}", self.node_name));
+        let request = pem("CERTIFICATE REQUEST", params.serialize_request(key).map_err(invalid)?.der());
+        let (signer, usage) = match self.names {
+            [] => ("kubernetes.io/kube-apiserver-client-kubelet", "client auth"),
+            _ => ("kubernetes.io/kubelet-serving", "server auth"),
+        };
+        Ok(json!({
+            "apiVersion": "certificates.k8s.io/v1", "kind": "CertificateSigningRequest", "metadata": {"name": name},
+            "spec": {
+                "request": BASE64_STANDARD.encode(request), "signerName": signer, "usages": ["digital signature", usage],
+            },
+        }))
+    }
+
+    /// Checks the issued certificate. If it is unusable, the key is discarded, so that the next request is a new one.
+    fn accept(&self, client: &Client, name: &str, chain: &str, key: &KeyPair) -> Result<Identity, Error> {
+        let chain = BASE64_STANDARD.decode(chain).unwrap_or_default();
+        let cause = match Identity::from_pem(&chain, pem("PRIVATE KEY", key.serialized_der()).as_bytes()) {
+            Ok(identity) if identity.info().not_after <= client.now() => "it has expired".to_owned(),
+            Ok(identity) if identity.info().node_name() != Some(self.node_name) => "it names another user".to_owned(),
+            Ok(identity) => return Ok(identity),
+            Err(error) => error.to_string(),
+        };
+        files::remove(self.key_file)?;
+        Err(Error::Invalid(format!("the certificate in request {name} is unusable: {cause}; check the signer")))
+    }
+}

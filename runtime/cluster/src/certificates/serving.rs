@@ -1,0 +1,78 @@
+//! The certificate that the node presents to the API server, for clusters that verify it.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::request::Request;
+use super::state::{SERVING, SERVING_KEY};
+use super::timing::{LogOnce, until_due};
+use super::{Identity, digest, files, read_file};
+use crate::{Backoff, Client, Error};
+
+/// Keeps a certificate from the signer `kubernetes.io/kubelet-serving` in `dir`, and publishes it in `current`.
+///
+/// A new certificate is requested when the old one is due for rotation, or when the DNS names and addresses in `names`
+/// or the cluster change. The future never completes.
+pub async fn maintain_serving_certificate(
+    client: Client,
+    dir: PathBuf,
+    node_name: String,
+    mut names: watch::Receiver<Vec<String>>,
+    current: watch::Sender<Option<Identity>>,
+) {
+    let mut credentials = client.credentials();
+    loop {
+        // The first line of the file identifies the cluster, whose serving CA the node may not know.
+        let cluster = credentials.borrow_and_update().as_ref().and_then(|all| Some(digest(all.authorities.first()?)));
+        let canonical = |name: &String| name.parse::<IpAddr>().map_or_else(|_| name.clone(), |ip| ip.to_string());
+        let mut wanted: Vec<String> = names.borrow_and_update().iter().map(canonical).collect();
+        wanted.sort();
+        wanted.dedup();
+        tokio::select! {
+            () = rotate(&client, &dir, &node_name, cluster, &wanted, &current) => {}
+            Ok(()) = credentials.changed() => {}
+            Ok(()) = names.changed() => {}
+        }
+    }
+}
+
+async fn rotate(
+    client: &Client,
+    dir: &Path,
+    node_name: &str,
+    cluster: Option<String>,
+    names: &[String],
+    current: &watch::Sender<Option<Identity>>,
+) {
+    let (file, key_file, log) = (dir.join(SERVING), dir.join(SERVING_KEY), LogOnce::default());
+    let header = cluster.map(|cluster| format!("# cluster {cluster}\n"));
+    let stored = read_file(&file).ok().filter(|text| header.as_ref().is_some_and(|h| text.starts_with(h.as_bytes())));
+    let stored = stored.and_then(|text| Identity::from_pem(&text, &text).ok());
+    let mut identity = stored.filter(|identity| identity.info().node_name() == Some(node_name));
+    let mut backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(300));
+    loop {
+        current.send_if_modified(|current| std::mem::replace(current, identity.clone()) != identity);
+        let Some(header) = header.as_ref().filter(|_| !names.is_empty()) else { return std::future::pending().await };
+        if let Some(valid) = identity.as_ref().filter(|it| names.iter().all(|name| it.info().names.contains(name))) {
+            until_due(client, valid).await;
+        }
+        // Also after a success, in case the signer issues certificates that are due at once.
+        tokio::time::sleep(backoff.next_delay()).await;
+        let request = Request { node_name, names, key_file: &key_file, replaces: identity.as_ref() };
+        let issued = request.obtain(client, &|message| log.info(message)).await.and_then(|issued| {
+            files::write(&file, format!("{header}{}", issued.to_pem()).as_bytes())?;
+            files::remove(&key_file).map(|()| issued)
+        });
+        match issued {
+            Ok(issued) => {
+                tracing::info!("received a serving certificate");
+                identity = Some(issued);
+            }
+            Err(Error::Unreachable { .. }) => {}
+            Err(error) => log.warn(&format!("cannot obtain a serving certificate: {error}")),
+        }
+    }
+}

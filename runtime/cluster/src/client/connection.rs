@@ -1,0 +1,145 @@
+//! One HTTP/2 connection, and the detection of its silent death.
+
+use std::io;
+use std::net::{IpAddr, Shutdown};
+use std::os::fd::AsFd as _;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::client::conn::http2::{Builder, SendRequest};
+use hyper::{Request, Response};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::client::TlsStream;
+
+use crate::Credentials;
+
+/// Time without received data after which a ping is sent. It exceeds the usual lease intervals, so pings cost nothing
+/// while leases are renewed.
+const PING_INTERVAL: Duration = Duration::from_secs(45);
+const PING_TIMEOUT: Duration = Duration::from_secs(15);
+/// Flow control windows, which limit the memory that unread responses occupy.
+const STREAM_WINDOW: u32 = 128 << 10;
+const CONNECTION_WINDOW: u32 = 4 << 20;
+
+/// A connection to the API server.
+pub(super) struct Connection {
+    pub(super) credentials: Arc<Credentials>,
+    pub(super) local_address: IpAddr,
+    /// The position of this connection among those of its client.
+    pub(super) number: u64,
+    sender: SendRequest<Full<Bytes>>,
+    /// A second handle of the socket, with which all streams can be ended at once.
+    socket: std::net::TcpStream,
+    reads: Arc<AtomicUsize>,
+    is_aborted: AtomicBool,
+}
+
+impl Connection {
+    pub(super) async fn open(credentials: Arc<Credentials>, number: u64) -> io::Result<Self> {
+        let stream = super::dial::dial(&credentials).await?;
+        let socket = std::net::TcpStream::from(stream.get_ref().0.as_fd().try_clone_to_owned()?);
+        let (local_address, reads) = (socket.local_addr()?.ip(), Arc::new(AtomicUsize::new(0)));
+        let mut builder = Builder::new(TokioExecutor::new());
+        builder.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL).keep_alive_timeout(PING_TIMEOUT);
+        builder.initial_stream_window_size(STREAM_WINDOW).initial_connection_window_size(CONNECTION_WINDOW);
+        let io = TokioIo::new(Counted { stream, reads: Arc::clone(&reads) });
+        let (sender, driver) = builder.handshake(io).await.map_err(io::Error::other)?;
+        tokio::spawn(driver);
+        Ok(Self { credentials, local_address, number, sender, socket, reads, is_aborted: AtomicBool::new(false) })
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.sender.is_closed() || self.is_aborted.load(Ordering::Relaxed)
+    }
+
+    /// Closes the connection, and makes its requests and watches fail.
+    pub(super) fn abort(&self) {
+        self.is_aborted.store(true, Ordering::Relaxed);
+        // The peer may have reset the connection already.
+        let _ = self.socket.shutdown(Shutdown::Both);
+    }
+
+    pub(super) fn send(
+        &self,
+        request: Request<Full<Bytes>>,
+    ) -> impl Future<Output = hyper::Result<Response<Incoming>>> + Send + use<> {
+        let mut sender = self.sender.clone();
+        async move { sender.send_request(request).await }
+    }
+
+    /// Waits for `future` for at most `limit`, and aborts the connection if nothing at all was received in that time.
+    ///
+    /// Half-way, a request that the server answers without queueing tells an overloaded server from a dead link.
+    /// Reconnecting to an overloaded server would add to its load.
+    pub(super) async fn within<F: Future>(&self, limit: Duration, future: F) -> Option<F::Output> {
+        let mut future = pin!(future);
+        if let Ok(output) = timeout(limit / 2, &mut future).await {
+            return Some(output);
+        }
+        let reads = self.reads.load(Ordering::Relaxed);
+        let probe = async {
+            let url = format!("{}/livez/ping", self.credentials.server);
+            if let Ok(request) = Request::get(url).body(Full::default()) {
+                let _ = self.send(request).await;
+            }
+            std::future::pending::<()>().await;
+        };
+        let output = tokio::select! {
+            output = timeout(limit / 2, future) => output.ok(),
+            () = probe => None,
+        };
+        if output.is_none() && self.reads.load(Ordering::Relaxed) == reads {
+            self.abort();
+        }
+        output
+    }
+}
+
+/// A stream that counts its completed reads.
+struct Counted {
+    stream: TlsStream<TcpStream>,
+    reads: Arc<AtomicUsize>,
+}
+
+impl AsyncRead for Counted {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let polled = Pin::new(&mut self.stream).poll_read(cx, buf);
+        self.reads.fetch_add(usize::from(polled.is_ready()), Ordering::Relaxed);
+        polled
+    }
+}
+
+impl AsyncWrite for Counted {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, buf)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, bufs)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}

@@ -1,0 +1,73 @@
+//! Opens a TLS connection to the API server, directly or through an HTTP proxy.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::pki_types::ServerName;
+
+use crate::{Credentials, Server};
+
+/// Timeout for each step: the name lookup, the TCP handshake and the TLS handshake.
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum size of a proxy's response.
+const MAX_PROXY_RESPONSE: usize = 8 << 10;
+
+/// Returns a connection on which HTTP/2 has been negotiated.
+pub(super) async fn dial(credentials: &Credentials) -> io::Result<TlsStream<TcpStream>> {
+    let config = credentials.tls_config().map_err(io::Error::other)?;
+    let name = credentials.server_name.as_ref().unwrap_or(&credentials.server.host);
+    let name = ServerName::try_from(name.clone()).map_err(|_| io::Error::other("tls-server-name is not a DNS name"))?;
+    let mut stream = connect(credentials.proxy.as_ref().unwrap_or(&credentials.server)).await?;
+    stream.set_nodelay(true)?;
+    if credentials.proxy.is_some() {
+        timeout(STEP_TIMEOUT, tunnel(&mut stream, &credentials.server)).await.map_err(|_| timed_out("the proxy"))??;
+    }
+    let handshake = timeout(STEP_TIMEOUT, TlsConnector::from(Arc::new(config)).connect(name, stream));
+    let stream = handshake.await.map_err(|_| timed_out("the TLS handshake"))??;
+    match stream.get_ref().1.alpn_protocol() {
+        Some(b"h2") => Ok(stream),
+        _ => Err(io::Error::other("it does not support HTTP/2; make any load balancer pass TLS through")),
+    }
+}
+
+/// Tries the addresses of a host in turn.
+async fn connect(server: &Server) -> io::Result<TcpStream> {
+    let lookup = timeout(STEP_TIMEOUT, lookup_host((server.host.as_str(), server.port)));
+    let addresses: Vec<_> = lookup.await.map_err(|_| timed_out("the name lookup"))??.collect();
+    // An address that drops packets must leave time for the others.
+    let share = STEP_TIMEOUT / addresses.len().clamp(1, 3) as u32;
+    let mut failure = io::Error::other("the name has no address");
+    for address in addresses {
+        match timeout(share, TcpStream::connect(address)).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => failure = error,
+            Err(_) => failure = timed_out("the connection attempt"),
+        }
+    }
+    Err(failure)
+}
+
+/// Sends `CONNECT` and reads the response.
+async fn tunnel(stream: &mut TcpStream, server: &Server) -> io::Result<()> {
+    stream.write_all(format!("CONNECT {0} HTTP/1.1\r\nHost: {0}\r\n\r\n", server.authority()).as_bytes()).await?;
+    let mut response = Vec::new();
+    while !response.ends_with(b"\r\n\r\n") && response.len() < MAX_PROXY_RESPONSE {
+        response.push(stream.read_u8().await?);
+    }
+    let response = String::from_utf8_lossy(&response);
+    let status = response.lines().next().unwrap_or_default();
+    match status.split(' ').nth(1) {
+        Some(code) if code.starts_with('2') => Ok(()),
+        _ => Err(io::Error::other(format!("the proxy responded with {status:?}"))),
+    }
+}
+
+fn timed_out(step: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, format!("{step} timed out"))
+}

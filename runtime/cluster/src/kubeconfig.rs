@@ -1,0 +1,237 @@
+//! Reads and writes kubeconfig files.
+
+use std::fmt;
+use std::path::Path;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use hyper::Uri;
+use serde_json::{Value, json};
+use tokio_rustls::rustls::RootCertStore;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
+
+use crate::certificates::{pem, read_file};
+use crate::{Error, Identity};
+
+/// Name of the cluster, the user and the context in the files that Husk writes.
+pub(crate) const OWN_CONTEXT: &str = "husk-managed";
+
+/// The address of an API server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Server {
+    /// A DNS name or an IP address, without brackets.
+    pub host: String,
+    /// The TCP port.
+    pub port: u16,
+    /// The path under which the API is served, without a trailing slash.
+    pub(crate) prefix: String,
+}
+
+impl Server {
+    /// Parses `https://HOST[:PORT][/PATH]`. The scheme may be omitted.
+    pub fn parse(text: &str) -> Result<Self, Error> {
+        Self::with_scheme(text, "https", 443).ok_or_else(|| {
+            Error::Invalid(format!("{text:?} is not a valid API server address; write it like https://10.0.0.1:6443"))
+        })
+    }
+
+    fn with_scheme(text: &str, scheme: &str, default_port: u16) -> Option<Self> {
+        let url = if text.contains("://") { text.to_owned() } else { format!("{scheme}://{text}") };
+        let url = url.parse::<Uri>().ok().filter(|url| url.scheme_str() == Some(scheme) && url.query().is_none())?;
+        let port = match url.authority()?.as_str().strip_prefix(url.host()?)? {
+            "" => default_port,
+            rest => rest.strip_prefix(':')?.parse().ok().filter(|port| *port != 0)?,
+        };
+        let host = url.host()?.trim_matches(['[', ']']);
+        ServerName::try_from(host).ok()?;
+        Some(Self { host: host.to_owned(), port, prefix: url.path().trim_end_matches('/').to_owned() })
+    }
+
+    /// Returns `HOST:PORT`.
+    pub(crate) fn authority(&self) -> String {
+        let Self { host, port, .. } = self;
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    }
+}
+
+impl fmt::Display for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "https://{}{}", self.authority(), self.prefix)
+    }
+}
+
+/// The current context of a kubeconfig: an API server, its CAs, and the means to authenticate to it.
+#[derive(Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Credentials {
+    /// The address of the API server.
+    pub server: Server,
+    /// The CAs that may sign the API server's certificate.
+    pub authorities: Vec<CertificateDer<'static>>,
+    /// The client certificate and its key.
+    pub identity: Option<Identity>,
+    /// The bearer token.
+    pub token: Option<String>,
+    /// The name that the server's certificate must have, if that is not the host.
+    pub(crate) server_name: Option<String>,
+    /// The HTTP proxy through which the server is reached.
+    pub(crate) proxy: Option<Server>,
+    /// Whether any server certificate is accepted. Only the first request of discovery sets this.
+    pub(crate) unverified: bool,
+}
+
+impl Credentials {
+    /// Returns credentials for anonymous requests.
+    pub fn new(server: Server, authorities: Vec<CertificateDer<'static>>) -> Self {
+        Self { server, authorities, identity: None, token: None, server_name: None, proxy: None, unverified: false }
+    }
+
+    /// Reads a kubeconfig and the files that it names.
+    pub fn read(kubeconfig: &Path) -> Result<Self, Error> {
+        let invalid = |cause: String| Error::Invalid(format!("{}: {cause}", kubeconfig.display()));
+        Self::parse(&read_file(kubeconfig).map_err(|error| invalid(error.to_string()))?, kubeconfig)
+    }
+
+    /// Parses the content of the kubeconfig at `path`.
+    pub(crate) fn parse(bytes: &[u8], path: &Path) -> Result<Self, Error> {
+        let parsed = document(bytes).and_then(|file| Self::from_json(&file, path.parent().unwrap_or(path)));
+        parsed.map_err(|cause| Error::Invalid(format!("{}: {cause}", path.display())))
+    }
+
+    fn from_json(file: &Value, dir: &Path) -> Result<Self, String> {
+        let context = entry(file, "context", text(file, "current-context"))?;
+        let cluster = entry(file, "cluster", text(context, "cluster"))?;
+        let user = entry(file, "user", text(context, "user"))?;
+        let server = Server::parse(text(cluster, "server").unwrap_or_default()).map_err(|error| error.to_string())?;
+        let authorities = embedded_or_file(cluster, "certificate-authority", dir)?
+            .ok_or("the cluster has no CA, and Husk always verifies the API server; set certificate-authority-data")?;
+        let mut credentials = Self::new(server, parse_authorities(&authorities)?);
+        credentials.server_name = text(cluster, "tls-server-name").map(str::to_owned);
+        if let Some(url) = text(cluster, "proxy-url") {
+            let unsupported = "proxy-url is not supported in this form; write it like http://proxy.example:3128";
+            credentials.proxy = Some(Server::with_scheme(url, "http", 80).ok_or(unsupported)?);
+        }
+        credentials.identity =
+            match (embedded_or_file(user, "client-certificate", dir)?, embedded_or_file(user, "client-key", dir)?) {
+                (Some(chain), Some(key)) => Some(Identity::from_pem(&chain, &key).map_err(|error| error.to_string())?),
+                (None, None) => None,
+                _ => return Err("the user has only one of client-certificate and client-key; set both".into()),
+            };
+        credentials.token = match text(user, "tokenFile") {
+            Some(name) => Some(String::from_utf8_lossy(&named_file("tokenFile", name, dir)?).trim().to_owned()),
+            None => text(user, "token").map(|token| token.trim().to_owned()),
+        };
+        match &credentials.token {
+            Some(token) if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) => {
+                Err("the token is empty or contains spaces or special characters; copy it again".into())
+            }
+            None if credentials.identity.is_none() => {
+                Err("the user has neither a client certificate nor a token, and Husk runs no credential plugins; \
+                     set one of them"
+                    .into())
+            }
+            _ => Ok(credentials),
+        }
+    }
+
+    /// Returns the CAs as trust anchors.
+    pub fn roots(&self) -> Result<RootCertStore, Error> {
+        let mut roots = RootCertStore::empty();
+        match roots.add_parsable_certificates(self.authorities.iter().cloned()) {
+            (0, _) => Err(Error::Invalid("the cluster's CA is not a valid X.509 certificate".into())),
+            _ => Ok(roots),
+        }
+    }
+
+    /// Returns whether both credentials trust a common CA.
+    pub fn is_same_cluster(&self, other: &Self) -> bool {
+        self.authorities.iter().any(|authority| other.authorities.contains(authority))
+    }
+
+    /// Returns a kubeconfig that refers to no other file, so that one write replaces all of it.
+    pub fn to_kubeconfig(&self) -> String {
+        let authorities: String = self.authorities.iter().map(|der| pem("CERTIFICATE", der)).collect();
+        let mut cluster = json!({"server": self.server.to_string()});
+        cluster["certificate-authority-data"] = BASE64_STANDARD.encode(authorities).into();
+        if let Some(name) = &self.server_name {
+            cluster["tls-server-name"] = name.as_str().into();
+        }
+        if let Some(proxy) = &self.proxy {
+            cluster["proxy-url"] = format!("http://{}", proxy.authority()).into();
+        }
+        let mut user = json!({});
+        if let Some(identity) = &self.identity {
+            user["client-certificate-data"] = BASE64_STANDARD.encode(identity.chain_pem()).into();
+            user["client-key-data"] = BASE64_STANDARD.encode(identity.key_pem()).into();
+        }
+        if let Some(token) = &self.token {
+            user["token"] = token.as_str().into();
+        }
+        let file = json!({
+            "apiVersion": "v1", "kind": "Config", "current-context": OWN_CONTEXT,
+            "clusters": [{"name": OWN_CONTEXT, "cluster": cluster}],
+            "users": [{"name": OWN_CONTEXT, "user": user}],
+            "contexts": [{"name": OWN_CONTEXT, "context": {"cluster": OWN_CONTEXT, "user": OWN_CONTEXT}}],
+        });
+        format!("{file}\n")
+    }
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "credentials for {}", self.server)
+    }
+}
+
+/// Parses YAML or JSON.
+pub(crate) fn document(bytes: &[u8]) -> Result<Value, String> {
+    match husk_api::json_of_yaml_bytes(bytes) {
+        Ok(file) if file.value.is_object() => Ok(file.value),
+        Ok(_) => Err("not a valid kubeconfig: expected a YAML mapping".into()),
+        Err(problem) => Err(format!("not a valid kubeconfig: {}", problem.message)),
+    }
+}
+
+/// Parses a PEM bundle of CA certificates.
+pub(crate) fn parse_authorities(bundle: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    let all: Vec<_> = CertificateDer::pem_slice_iter(bundle).map_while(Result::ok).collect();
+    match RootCertStore::empty().add_parsable_certificates(all.iter().cloned()) {
+        (0, _) => Err("certificate-authority: expected X.509 certificates in PEM".into()),
+        _ => Ok(all),
+    }
+}
+
+/// Returns the context, cluster or user called `name`, or the only one if there is no name.
+fn entry<'a>(file: &'a Value, kind: &str, name: Option<&str>) -> Result<&'a Value, String> {
+    let all = file[format!("{kind}s").as_str()].as_array().map_or(&[][..], Vec::as_slice);
+    match (name, all) {
+        (Some(name), _) => {
+            let found = all.iter().find(|entry| entry["name"] == name);
+            found.map(|entry| &entry[kind]).ok_or_else(|| format!("{kind} {name:?} is not in the list `{kind}s`"))
+        }
+        (None, [only]) => Ok(&only[kind]),
+        (None, []) if kind != "cluster" => Ok(&Value::Null),
+        (None, _) => Err(format!("no {kind} is selected; set current-context to a context that names one")),
+    }
+}
+
+fn text<'a>(object: &'a Value, field: &str) -> Option<&'a str> {
+    object[field].as_str().filter(|text| !text.is_empty())
+}
+
+/// Returns the content of `FIELD-data`, or else of the file that `FIELD` names.
+pub(crate) fn embedded_or_file(object: &Value, field: &str, dir: &Path) -> Result<Option<Vec<u8>>, String> {
+    match text(object, &format!("{field}-data")) {
+        Some(data) => {
+            let decoded = BASE64_STANDARD.decode(data.split_whitespace().collect::<String>());
+            decoded.map(Some).map_err(|_| format!("{field}-data is not valid base64"))
+        }
+        None => text(object, field).map(|name| named_file(field, name, dir)).transpose(),
+    }
+}
+
+fn named_file(field: &str, name: &str, dir: &Path) -> Result<Vec<u8>, String> {
+    let path = dir.join(name);
+    read_file(&path).map_err(|error| format!("{field}: {}: {error}", path.display()))
+}

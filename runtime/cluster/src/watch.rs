@@ -1,0 +1,262 @@
+//! Follows a collection by listing and then watching it, like client-go's reflector.
+
+use std::pin::Pin;
+use std::time::Duration;
+
+use hyper::Method;
+use serde_json::Value;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::client::{Body, MAX_BODY_BYTES, too_large};
+use crate::{Backoff, Client, Error, encode, jitter};
+
+/// Maximum number of objects in one response to a list request.
+const PAGE_SIZE: u32 = 250;
+/// Minimum duration that is requested for a watch, on an ordinary and on a metered link. The maximum is twice as long.
+const WATCH_DURATION: Duration = Duration::from_secs(300);
+const METERED_WATCH_DURATION: Duration = Duration::from_secs(3600);
+/// Time after the requested duration at which a watch is considered stuck.
+const WATCH_MARGIN: Duration = Duration::from_secs(30);
+/// A watch that has lasted this long resets the back-off.
+const HEALTHY_AFTER: Duration = Duration::from_secs(30);
+
+/// A change in a collection. Objects have their `apiVersion` and `kind`, and no `managedFields`.
+#[derive(Clone, Debug, PartialEq)]
+pub enum WatchEvent {
+    /// The complete collection, which replaces everything that was reported before.
+    Listed(Vec<Value>),
+    /// An object was added or modified.
+    Applied(Value),
+    /// An object was deleted, or no longer matches the selector.
+    Deleted(Value),
+    /// A request failed. The watcher retries by itself, and the objects reported so far remain the best known state.
+    Failed(Error),
+}
+
+/// A stream of the changes in a collection.
+///
+/// Resource versions are reused only on the connection that delivered them. Behind a new connection there may be a
+/// rebuilt or restored cluster, which would accept a watch from an unknown version and then stay silent.
+pub struct Watcher {
+    target: Target,
+    /// The progress towards the next event. It is kept here so that a cancelled call loses nothing.
+    step: Pin<Box<dyn Future<Output = (Box<Reflector>, WatchEvent)> + Send>>,
+}
+
+#[derive(Clone)]
+struct Target {
+    client: Client,
+    /// The path and the start of the query, ending in `?` or `&`.
+    prefix: String,
+    is_metered: bool,
+}
+
+impl Watcher {
+    /// Returns a watcher of the objects at `path` that match `field_selector`, which may be empty.
+    pub fn new(client: Client, path: &str, field_selector: &str) -> Self {
+        let prefix = match field_selector {
+            "" => format!("{path}?"),
+            _ => format!("{path}?fieldSelector={}&", encode(field_selector)),
+        };
+        Self::start(Target { client, prefix, is_metered: false })
+    }
+
+    /// Selects longer watches without bookmarks, which cause less traffic while nothing changes.
+    pub fn metered(self, metered: bool) -> Self {
+        Self::start(Target { is_metered: metered, ..self.target })
+    }
+
+    /// Starts again with a list.
+    pub fn relist(&mut self) {
+        *self = Self::start(self.target.clone());
+    }
+
+    /// Waits for the next event. It is cancel-safe.
+    pub async fn next(&mut self) -> WatchEvent {
+        let (reflector, event) = self.step.as_mut().await;
+        self.step = Box::pin(reflector.step());
+        event
+    }
+
+    fn start(target: Target) -> Self {
+        let (backoff, delay) = (Backoff::default(), Duration::ZERO);
+        let reflector = Reflector { target: target.clone(), backoff, delay, position: None, stream: None };
+        Self { target, step: Box::pin(Box::new(reflector).step()) }
+    }
+}
+
+struct Reflector {
+    target: Target,
+    backoff: Backoff,
+    /// The time to wait before the next request.
+    delay: Duration,
+    /// The last resource version, and the number of the connection that delivered it.
+    position: Option<(String, u64)>,
+    stream: Option<Stream>,
+}
+
+impl Reflector {
+    async fn step(mut self: Box<Self>) -> (Box<Self>, WatchEvent) {
+        loop {
+            let error = match self.advance().await {
+                Ok(Some(event)) => return (self, event),
+                Ok(None) => continue,
+                Err(error) => error,
+            };
+            let was_streaming = self.end_stream().is_some();
+            self.delay = self.backoff.delay_after(&error);
+            // A list would only add to the load of a server that has asked for less.
+            if was_streaming && error.code() != Some(429) || !error.is_transient() {
+                self.position = None;
+            }
+            if error.code() != Some(410) && error != Error::NotJoined {
+                return (self, WatchEvent::Failed(error));
+            }
+        }
+    }
+
+    /// Performs one request, or reads one event.
+    async fn advance(&mut self) -> Result<Option<WatchEvent>, Error> {
+        if let Some(stream) = &mut self.stream {
+            let Some(event) = stream.next().await? else {
+                if self.end_stream() == Some(false) {
+                    self.delay = self.backoff.next_delay();
+                }
+                return Ok(None);
+            };
+            return self.interpret(event);
+        }
+        let client = &self.target.client;
+        let mut credentials = client.credentials();
+        tokio::select! {
+            () = sleep(std::mem::take(&mut self.delay)) => {}
+            _ = credentials.changed() => {}
+        }
+        client.ready().await;
+        let current = *client.connections().borrow();
+        let Some((version, connection)) = self.position.clone().filter(|(_, connection)| *connection == current) else {
+            self.position = None;
+            return self.list().await.map(|objects| Some(WatchEvent::Listed(objects)));
+        };
+        let (duration, bookmarks) = match self.target.is_metered {
+            true => (jitter(METERED_WATCH_DURATION, 1.0), ""),
+            false => (jitter(WATCH_DURATION, 1.0), "&allowWatchBookmarks=true"),
+        };
+        let (prefix, version, seconds) = (&self.target.prefix, encode(&version), duration.as_secs());
+        let path = format!("{prefix}watch=true&resourceVersion={version}&timeoutSeconds={seconds}{bookmarks}");
+        let body = client.send(Method::GET, &path, None).await?;
+        if body.connection() == connection {
+            let (started, buffer) = (Instant::now(), Vec::new());
+            self.stream =
+                Some(Stream { body, buffer, scanned: 0, started, deadline: started + duration + WATCH_MARGIN });
+        }
+        Ok(None)
+    }
+
+    /// Closes the watch, if there is one, and returns whether it lasted long enough to count as healthy.
+    fn end_stream(&mut self) -> Option<bool> {
+        let was_healthy = self.stream.take()?.started.elapsed() >= HEALTHY_AFTER;
+        if was_healthy {
+            self.backoff.reset();
+        }
+        Some(was_healthy)
+    }
+
+    /// Reads all pages. The read is consistent, because a stale cache could bring deleted pods back.
+    async fn list(&mut self) -> Result<Vec<Value>, Error> {
+        let Target { client, prefix, .. } = &self.target;
+        let (mut objects, mut continuation, mut first_connection) = (Vec::new(), String::new(), None);
+        loop {
+            let body = client.send(Method::GET, &format!("{prefix}limit={PAGE_SIZE}{continuation}"), None).await?;
+            let connection = *first_connection.get_or_insert(body.connection());
+            let mut page = client.json(body).await?;
+            let items = page.get_mut("items").map(Value::take);
+            let kind = page["kind"].as_str().and_then(|kind| kind.strip_suffix("List"));
+            let (Some(kind), Some(version), Some(items)) = (kind, resource_version(&page), items) else {
+                return Err(malformed("list"));
+            };
+            let items = match items {
+                Value::Array(items) if items.iter().all(Value::is_object) => items,
+                Value::Null => Vec::new(),
+                _ => return Err(malformed("list")),
+            };
+            for mut object in items {
+                (object["apiVersion"], object["kind"]) = (page["apiVersion"].clone(), kind.into());
+                objects.push(without_managed_fields(object));
+            }
+            match page["metadata"]["continue"].as_str().filter(|token| !token.is_empty()) {
+                Some(token) if continuation.ends_with(&format!("={}", encode(token))) => return Err(malformed("list")),
+                Some(token) => continuation = format!("&continue={}", encode(token)),
+                None => {
+                    self.position = Some((version.to_owned(), connection));
+                    return Ok(objects);
+                }
+            }
+        }
+    }
+
+    fn interpret(&mut self, mut event: Value) -> Result<Option<WatchEvent>, Error> {
+        let object = event.get_mut("object").map(Value::take).unwrap_or_default();
+        if event["type"] == "ERROR" {
+            let code = object["code"].as_u64().and_then(|code| u16::try_from(code).ok());
+            return Err(Error::from_status(code.unwrap_or(500), &object, None));
+        }
+        let version = resource_version(&object).ok_or_else(|| malformed("watch event"))?;
+        if let Some((position, _)) = &mut self.position {
+            version.clone_into(position);
+        }
+        match event["type"].as_str() {
+            Some("ADDED" | "MODIFIED") => Ok(Some(WatchEvent::Applied(without_managed_fields(object)))),
+            Some("DELETED") => Ok(Some(WatchEvent::Deleted(without_managed_fields(object)))),
+            Some("BOOKMARK") => Ok(None),
+            _ => Err(malformed("watch event")),
+        }
+    }
+}
+
+/// The response to a watch request: one JSON object per line.
+struct Stream {
+    body: Body,
+    buffer: Vec<u8>,
+    /// The length of the start of `buffer` that is known to contain no newline.
+    scanned: usize,
+    started: Instant,
+    deadline: Instant,
+}
+
+impl Stream {
+    /// Returns the next event, or `None` when the server ends the watch.
+    async fn next(&mut self) -> Result<Option<Value>, Error> {
+        loop {
+            if let Some(at) = self.buffer[self.scanned..].iter().position(|byte| *byte == b'\n') {
+                // Splitting also releases the memory of a large event.
+                let rest = self.buffer.split_off(std::mem::take(&mut self.scanned) + at + 1);
+                match std::mem::replace(&mut self.buffer, rest).trim_ascii() {
+                    [] => continue,
+                    line => return serde_json::from_slice(line).map(Some).map_err(|_| malformed("watch event")),
+                }
+            }
+            self.scanned = self.buffer.len();
+            let chunk = timeout_at(self.deadline, self.body.chunk()).await;
+            match chunk.map_err(|_| Error::unreachable("the server did not end a watch in time".into()))?? {
+                Some(chunk) if self.buffer.len() + chunk.len() > MAX_BODY_BYTES => return Err(too_large()),
+                Some(chunk) => self.buffer.extend_from_slice(&chunk),
+                // The next watch delivers an incomplete event again.
+                None => return Ok(None),
+            }
+        }
+    }
+}
+
+fn resource_version(object: &Value) -> Option<&str> {
+    object["metadata"]["resourceVersion"].as_str().filter(|version| !version.is_empty())
+}
+
+fn without_managed_fields(mut object: Value) -> Value {
+    object.get_mut("metadata").and_then(Value::as_object_mut).and_then(|metadata| metadata.remove("managedFields"));
+    object
+}
+
+fn malformed(what: &str) -> Error {
+    Error::Invalid(format!("the server sent a malformed {what}; check any proxy in front of the API server"))
+}
