@@ -4,6 +4,7 @@
 //! The doc comments of the fields are the source of `docs/configuration.md`; see `config/reference.rs`.
 
 mod check;
+mod cluster;
 mod eviction;
 mod kubelet_only;
 mod limits;
@@ -34,6 +35,7 @@ use husk_node::{MemoryQos, NodeLimits, Peripherals};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+pub use self::cluster::ClusterSettings;
 pub use self::network::{EgressDefault, NetworkSettings};
 
 /// Default compile timeout. A large module takes a minute on a development machine, and several on a small CPU.
@@ -397,6 +399,18 @@ pub enum InvalidConfiguration {
     Value(String),
 }
 
+/// Returns the text of a configuration file.
+fn read_text(path: &Path) -> Result<String, ConfigurationError> {
+    let unreadable = |error| ConfigurationError::Unreadable { path: path.to_owned(), error };
+    let size = std::fs::metadata(path).map_err(unreadable)?.len();
+    if size > MAX_FILE_BYTES {
+        return Err(unreadable(std::io::Error::other(format!("configuration file is too large: {size} bytes"))));
+    }
+    let bytes = std::fs::read(path).map_err(unreadable)?;
+    let wrong = |error| ConfigurationError::Wrong { path: path.to_owned(), message: format!("the file {error}") };
+    Ok(husk_api::decode_text(&bytes).map_err(wrong)?.into_owned())
+}
+
 impl AgentConfiguration {
     /// Reads and validates a configuration file.
     ///
@@ -408,14 +422,8 @@ impl AgentConfiguration {
 
     /// Like [`read`](Self::read), and also returns warnings about the file's syntax and about fields without effect.
     pub fn read_with_warnings(path: &Path) -> Result<(Self, Vec<String>), ConfigurationError> {
-        let unreadable = |error| ConfigurationError::Unreadable { path: path.to_owned(), error };
-        let size = std::fs::metadata(path).map_err(unreadable)?.len();
-        if size > MAX_FILE_BYTES {
-            return Err(unreadable(std::io::Error::other(format!("configuration file is too large: {size} bytes"))));
-        }
         let wrong = |message| ConfigurationError::Wrong { path: path.to_owned(), message };
-        let bytes = std::fs::read(path).map_err(unreadable)?;
-        let text = husk_api::decode_text(&bytes).map_err(|error| wrong(format!("the file {error}")))?;
+        let text = read_text(path)?;
         let (configuration, warnings) = Self::decode(&text).map_err(|error| wrong(error.to_string()))?;
         Ok((configuration, warnings.iter().map(|warning| format!("{}: {warning}", path.display())).collect()))
     }
@@ -427,9 +435,13 @@ impl AgentConfiguration {
 
     fn decode(text: &str) -> Result<(Self, Vec<String>), InvalidConfiguration> {
         let mut settings = husk_api::Settings::parse(text)?;
-        let ignored = kubelet_only::remove(settings.json_mut());
+        let cluster = ClusterSettings::decode(&settings);
+        settings.json_mut().get_mut("husk").and_then(Value::as_object_mut).and_then(|husk| husk.remove("cluster"));
+        let mut ignored = kubelet_only::remove(settings.json_mut());
         let mut read: Self = settings.decode()?;
+        cluster?;
         read.default_zero_durations(!ignored.is_empty());
+        ignored.retain(|field| !cluster::KUBELET_FIELDS.contains(&field.as_str()));
         read.check().map_err(InvalidConfiguration::Value)?;
         let mut warnings = settings.warnings().to_vec();
         if !ignored.is_empty() {

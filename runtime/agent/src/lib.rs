@@ -28,6 +28,7 @@ mod volumes;
 pub use backend::Containers;
 #[allow(deprecated)]
 pub use compat::*;
+pub use config::ClusterSettings;
 pub use config::paths::{default_data_dir, default_socket};
 pub use config::{
     AgentConfiguration, ConfigurationError, CrashLoopBackOff, EgressDefault, HuskConfiguration, InvalidConfiguration,

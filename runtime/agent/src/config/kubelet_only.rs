@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::AgentConfiguration;
 
-/// The fields of upstream's `KubeletConfiguration` that Husk does not have, separated by spaces.
+/// The fields of upstream's `KubeletConfiguration` that `AgentConfiguration` does not have, separated by spaces.
 const FIELDS: &str = "\
     address allowedUnsafeSysctls authentication authorization cgroupDriver cgroupRoot cgroupsPerQOS clusterDNS \
     clusterDomain configMapAndSecretChangeDetectionStrategy containerLogMaxFiles containerLogMaxWorkers \

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use husk_agent::AgentConfiguration;
+use husk_agent::{AgentConfiguration, ClusterSettings};
 
 const KUBEADM: &str = include_str!("kubeadm.yaml");
 
@@ -17,9 +17,9 @@ fn read(bytes: &[u8]) -> Result<(AgentConfiguration, Vec<String>), String> {
 fn kubeadm_file_gives_one_warning() {
     let (configuration, warnings) = read(KUBEADM.as_bytes()).expect("valid");
     assert_eq!(configuration.static_pod_path.as_deref(), Some(Path::new("/etc/kubernetes/manifests")));
-    let expected = "no effect in Husk: authentication, authorization, cgroupDriver, clusterDNS, clusterDomain, \
+    let expected = "no effect in Husk: authorization, cgroupDriver, clusterDNS, clusterDomain, \
         containerRuntimeEndpoint, cpuManagerReconcilePeriod, healthzBindAddress, healthzPort, httpCheckFrequency, \
-        logging, memorySwap, nodeStatusReportFrequency, nodeStatusUpdateFrequency, rotateCertificates, \
+        logging, memorySwap, nodeStatusUpdateFrequency, \
         runtimeRequestTimeout, streamingConnectionIdleTimeout, syncFrequency, volumeStatsAggPeriod";
     assert!(matches!(warnings.as_slice(), [only] if only.ends_with(expected)), "{warnings:?}");
 }
@@ -57,4 +57,35 @@ fn other_encodings_are_read() {
     }
     let (_, warnings) = read(b"staticPodPath: /T\xfcr").expect("valid");
     assert!(warnings[0].contains("line 1: the string contains U+FFFD"), "{warnings:?}");
+}
+
+#[test]
+fn cluster_fields_are_read() {
+    let text = "port: 10260\nnodeLeaseDurationSeconds: 120\nregisterWithTaints: [{key: a, effect: NoSchedule}]\n\
+        husk: {cluster: {kubeconfig: /k, metered: true, nodeLabels: {kubernetes.io/os: linux, site: a}}}";
+    assert_eq!(read(text.as_bytes()).map(|(_, warnings)| warnings), Ok(Vec::new()));
+    let settings = ClusterSettings::from_yaml(text).expect("valid");
+    assert_eq!((settings.port, settings.lease_interval), (Some(10260), Some(Duration::from_secs(30))));
+    assert_eq!((settings.kubeconfig, settings.metered, settings.node_labels.len()), (Some("/k".into()), true, 2));
+
+    let kubeadm = ClusterSettings::from_yaml(KUBEADM).expect("valid");
+    assert_eq!(kubeadm.client_ca_file, Some("/etc/kubernetes/pki/ca.crt".into()));
+    assert_eq!((kubeadm.rotate_certificates, kubeadm.node_status_report_frequency), (Some(true), None));
+}
+
+#[test]
+fn invalid_cluster_fields_are_errors() {
+    for (text, expected) in [
+        ("husk: {cluster: {kubeconfg: /k}}", "husk.cluster.kubeconfg: unknown field"),
+        ("husk: {cluster: {nodeLabels: {node-role.kubernetes.io/edge: ''}}}", "use `kubectl label node`"),
+        ("husk: {cluster: {nodeLabels: {site: a b}}}", "not a valid label"),
+        ("husk: {cluster: {leaseInterval: 1ms}}", "from 250ms to 24h"),
+        ("husk: {cluster: {relay: relay.example}}", "HOST:PORT"),
+        ("registerWithTaints: [{key: a, effect: Never}]", "`a:Never` is not valid"),
+        ("tlsCertFile: /a", "set both or neither"),
+        ("address: here", "expected an IP address"),
+    ] {
+        let error = read(text.as_bytes()).expect_err(text);
+        assert!(error.contains(expected), "{text}: {error}");
+    }
 }
