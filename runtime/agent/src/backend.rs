@@ -5,6 +5,7 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use husk_apiserver::{ApiError, Attached, Backend, BoxFuture, Exit, LogLine, LogSource, Streams, Target, node_pod_uid};
+use husk_apiserver::{NodeUsage, PodUsage, Usage};
 use husk_core::io::PodUid;
 use husk_engine::{Container, Detached, Line};
 use husk_node::Metrics;
@@ -53,6 +54,22 @@ impl Containers {
 impl Backend for Containers {
     fn metrics(&self) -> Option<husk_apiserver::Metrics> {
         Some(husk_apiserver::Metrics { content_type: Metrics::CONTENT_TYPE, text: self.metrics.text() })
+    }
+
+    fn usage(&self) -> Option<NodeUsage> {
+        let sample = self.metrics.usage()?;
+        let pods = sample.pods.iter().map(|(uid, pod)| {
+            let containers = pod.containers.iter().map(|container| {
+                (container.name.clone(), Usage { cpu: container.cpu.cpu, memory: container.memory.used })
+            });
+            let total = Usage { cpu: pod.cpu.cpu, memory: pod.memory() };
+            PodUsage { uid: uid.to_string(), total, containers: containers.collect() }
+        });
+        Some(NodeUsage {
+            time: Timestamp::try_from(sample.time).ok()?,
+            machine: sample.machine.map(|machine| Usage { cpu: machine.cpu, memory: machine.memory }),
+            pods: pods.collect(),
+        })
     }
 
     fn timeline(&self, namespace: &str, name: &str, previous: bool) -> Option<Value> {

@@ -1,6 +1,7 @@
 //! The interface to the node: container logs, exec, attach, port forwarding, metrics and pod timelines.
 
 use std::pin::Pin;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -37,6 +38,11 @@ pub trait Backend: Send + Sync + 'static {
         None
     }
 
+    /// Returns the latest sample of CPU and memory usage, if the node has taken one.
+    fn usage(&self) -> Option<NodeUsage> {
+        None
+    }
+
     /// Returns the timeline (the recorded lifecycle history) of the named pod or, if `previous` is set, of the earlier
     /// pod with that name. The pod may already be deleted.
     fn timeline(&self, namespace: &str, name: &str, previous: bool) -> Option<Value> {
@@ -63,6 +69,37 @@ pub struct Metrics {
     pub content_type: &'static str,
     /// The response body.
     pub text: String,
+}
+
+/// A sample of the resource usage of a node and its pods.
+#[derive(Clone, Debug)]
+pub struct NodeUsage {
+    /// Time at which the sample was taken.
+    pub time: Timestamp,
+    /// Usage of the whole machine, if it is known.
+    pub machine: Option<Usage>,
+    /// Usage of each pod.
+    pub pods: Vec<PodUsage>,
+}
+
+/// The resource usage of a pod.
+#[derive(Clone, Debug)]
+pub struct PodUsage {
+    /// The uid under which the node runs the pod.
+    pub uid: String,
+    /// Usage of all containers, including the CPU time of those that have exited.
+    pub total: Usage,
+    /// Name and usage of each running container.
+    pub containers: Vec<(String, Usage)>,
+}
+
+/// CPU and memory usage.
+#[derive(Clone, Copy, Debug)]
+pub struct Usage {
+    /// Cumulative CPU time.
+    pub cpu: Duration,
+    /// Working set in bytes.
+    pub memory: u64,
 }
 
 /// The container that a request targets.

@@ -8,7 +8,7 @@
 //! * [`controllers`] finish the deletion of namespaces and maintain disruption budgets.
 //!   They also derive Endpoints, EndpointSlices and load balancer addresses from Services.
 //! * [`serve_connections`] serves an [`Api`] over HTTP. A [`Backend`] provides logs, `exec`, `attach` and
-//!   port forwarding.
+//!   port forwarding. [`serve_kubelet`] serves them under the paths of a kubelet.
 //!
 //! The agent watches [`Objects`] for pods, as a kubelet watches its API server. It writes statuses with
 //! [`Objects::update`] and completes a graceful deletion with [`Objects::end`].
@@ -31,12 +31,14 @@ pub mod websocket;
 pub use access::authority::Authority;
 pub use access::tokens::TokenClaims;
 pub use backend::{Attached, Backend, BoxFuture, Exit, LogLine, LogSource, Metrics, Streams, Target, TerminalSize};
+pub use backend::{NodeUsage, PodUsage, Usage};
 #[allow(deprecated)]
 pub use compat::*;
 pub use http::api::{Api, Check};
 pub use http::credentials::Credentials;
+pub use http::kubelet::KubeletAccess;
 pub use http::respond::{Payload, Response};
-pub use http::serve::{Listener, serve_connections, serve_one};
+pub use http::serve::{Listener, serve_connections, serve_kubelet, serve_one};
 pub use manifests::ManifestKinds;
 pub use objects::Objects;
 pub use objects::event_record::{EventTimes, Involved};

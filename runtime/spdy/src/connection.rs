@@ -44,6 +44,31 @@ pub async fn serve(
     max_streams: usize,
     streams: mpsc::Sender<NewStream>,
 ) -> io::Result<()> {
+    run(reader, writer, max_streams, streams, STALL_TIMEOUT).await
+}
+
+/// Serves a connection like [`serve`], but lets a stream with a full receive queue block it indefinitely.
+///
+/// This suits a connection whose streams all belong to one process, which may read its input at any later time.
+///
+/// # Errors
+/// Returns the same errors as [`serve`].
+pub async fn serve_without_stall_timeout(
+    reader: &mut (dyn AsyncRead + Send + Unpin),
+    writer: &mut (dyn AsyncWrite + Send + Unpin),
+    max_streams: usize,
+    streams: mpsc::Sender<NewStream>,
+) -> io::Result<()> {
+    run(reader, writer, max_streams, streams, Duration::MAX).await
+}
+
+async fn run(
+    reader: &mut (dyn AsyncRead + Send + Unpin),
+    writer: &mut (dyn AsyncWrite + Send + Unpin),
+    max_streams: usize,
+    streams: mpsc::Sender<NewStream>,
+    stall_timeout: Duration,
+) -> io::Result<()> {
     let (commands, mut pending_commands) = mpsc::unbounded_channel();
     let mut connection = Connection {
         session: Session::new(max_streams),
@@ -51,6 +76,7 @@ pub async fn serve(
         new_streams: streams,
         commands,
         send_permits: Arc::new(Semaphore::new(SEND_QUEUE)),
+        stall_timeout,
     };
     let mut input = BytesMut::new();
     let mut delivery: Option<Delivery> = None;
@@ -123,6 +149,7 @@ struct Connection {
     new_streams: mpsc::Sender<NewStream>,
     commands: mpsc::UnboundedSender<(StreamId, Command)>,
     send_permits: Arc<Semaphore>,
+    stall_timeout: Duration,
 }
 
 /// The connection's end of a stream's channels. Dropping it closes the stream's handles.
@@ -151,9 +178,10 @@ impl Connection {
                     let route = self.routes.get_mut(&id);
                     let queue = route.and_then(|route| if fin { route.data.take() } else { route.data.clone() });
                     let Some(queue) = queue.filter(|_| !data.is_empty()) else { continue };
+                    let stall_timeout = self.stall_timeout;
                     return Ok(Some(Box::pin(async move {
                         // If the receiver is gone, the data is discarded.
-                        timeout(STALL_TIMEOUT, queue.send(data)).await.map(drop).map_err(|_| Stalled(id))
+                        timeout(stall_timeout, queue.send(data)).await.map(drop).map_err(|_| Stalled(id))
                     })));
                 }
                 Event::Reset { id } => drop(self.routes.remove(&id)),

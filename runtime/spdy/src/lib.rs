@@ -15,7 +15,7 @@ mod headers;
 mod session;
 mod stream;
 
-pub use connection::{STALL_TIMEOUT, serve};
+pub use connection::{STALL_TIMEOUT, serve, serve_without_stall_timeout};
 pub use frame::{Decoder, Encoder, Frame, MAX_CHUNK, MAX_CONTROL_FRAME, ResetStatus, StreamId};
 pub use headers::{Headers, MAX_HEADER_BLOCK};
 pub use session::{Event, Session};

@@ -53,11 +53,17 @@ pub(crate) fn resolve_name(pod: &Value, name: Option<&str>) -> Result<String, Ap
             }
         };
     };
-    if LISTS.iter().any(|(list, _)| names(list).contains(&name)) {
+    if exists(pod, name) {
         Ok(name.into())
     } else {
         Err(ApiError::bad_request(format!("container {name} is not valid for pod {pod_name}")))
     }
+}
+
+/// Returns whether the pod has a container of any kind with this name.
+pub(crate) fn exists(pod: &Value, name: &str) -> bool {
+    let mut containers = LISTS.iter().flat_map(|(list, _)| pod["spec"][*list].as_array().into_iter().flatten());
+    containers.any(|container| container["name"] == name)
 }
 
 /// Checks that the container has logs to return.
@@ -98,7 +104,8 @@ pub(crate) fn check_running(pod: &Value, name: &str) -> Result<(), ApiError> {
     }
 }
 
-fn status<'a>(pod: &'a Value, name: &str) -> Option<&'a Value> {
+/// Returns the status of a container of any kind.
+pub(crate) fn status<'a>(pod: &'a Value, name: &str) -> Option<&'a Value> {
     let statuses = LISTS.iter().flat_map(|(_, statuses)| pod["status"][*statuses].as_array().into_iter().flatten());
     statuses.into_iter().find(|status| status["name"] == name)
 }

@@ -83,12 +83,21 @@ pub(crate) async fn serve(
 ) -> Result<Response, ApiError> {
     let pod = container::pod(api, location).await?;
     let name = container::resolve_name(&pod, query.get("container"))?;
+    start(api, Target { pod: &pod, container: &name }, query, request).await
+}
+
+/// Starts sending the log of a container.
+pub(crate) async fn start(
+    api: &Api,
+    target: Target<'_>,
+    query: &Query,
+    request: &mut Request<Incoming>,
+) -> Result<Response, ApiError> {
     let options = LogOptions::from_query(query)?;
     let previous = query.flag("previous");
-    container::check_has_log(&pod, &name, previous)?;
+    container::check_has_log(target.pod, target.container, previous)?;
     let handshake = upgrade::is_websocket(request).then(|| Handshake::websocket(request, &websocket::PROTOCOLS));
     let handshake = handshake.transpose()?;
-    let target = Target { pod: &pod, container: &name };
     let source = api.backend().logs(target, previous, query.flag("follow")).await?;
     let (chunks, receiver) = mpsc::channel(QUEUE_LENGTH);
     let server = api.clone();

@@ -4,7 +4,7 @@ use crate::backend::Metrics;
 use crate::http::respond::{self, Response};
 
 const OPENMETRICS: &str = "application/openmetrics-text";
-const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub(crate) const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Serves the metrics. As upstream, the Prometheus text format is the default.
 pub(crate) fn serve(Metrics { content_type, text }: Metrics, accept: Option<&str>) -> Response {

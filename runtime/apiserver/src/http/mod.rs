@@ -9,6 +9,7 @@ mod discovery;
 mod dispatch;
 mod exec;
 mod health;
+pub(crate) mod kubelet;
 mod logs;
 mod metrics;
 mod negotiate;

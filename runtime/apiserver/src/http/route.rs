@@ -127,7 +127,7 @@ fn within_resource(resource: &'static Resource, namespace: Option<String>, parts
 }
 
 /// Percent-decodes a path segment. Unlike in a query, `+` is literal.
-fn decoded(part: &str) -> String {
+pub(crate) fn decoded(part: &str) -> String {
     url_decode(&part.replace('+', "%2B"))
 }
 

@@ -26,6 +26,7 @@ use crate::access::authority::Authority;
 use crate::http::api::Api;
 use crate::http::body::Body;
 use crate::http::credentials::Credentials;
+use crate::http::kubelet::{self, KubeletAccess};
 use crate::http::respond::{self, Payload};
 use crate::status::ApiError;
 
@@ -149,6 +150,18 @@ pub async fn serve_one(api: Api, stream: tokio::net::UnixStream) {
     connection(api, Box::new(stream), Peer::ThisUser).await;
 }
 
+/// Serves the paths of a kubelet on one connection: `/containerLogs`, `/exec`, `/attach`, `/portForward`, `/pods`,
+/// `/metrics`, `/metrics/resource` and `/healthz`.
+///
+/// After an upgrade, the function returns and a separate task owns `stream` until the session ends.
+pub async fn serve_kubelet(
+    api: Api,
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    access: Arc<dyn KubeletAccess>,
+) {
+    connection(api, Box::new(stream), Peer::Cluster(access)).await;
+}
+
 async fn accept(api: Api, listener: Listener, permits: Arc<Semaphore>) {
     let mut connections = JoinSet::new();
     // Each connection holds a clone of its address's `Arc`, so the reference count tracks the connections per address.
@@ -170,7 +183,7 @@ async fn accept(api: Api, listener: Listener, permits: Arc<Semaphore>) {
                 addresses.retain(|_, address_slot| Arc::strong_count(address_slot) > 1);
                 let address_slot = match &peer {
                     Peer::Remote(address, _) => addresses.entry(*address).or_default().clone(),
-                    Peer::ThisUser | Peer::ThisMachine => Arc::default(),
+                    Peer::ThisUser | Peer::ThisMachine | Peer::Cluster(_) => Arc::default(),
                 };
                 let is_pod = matches!(&peer, Peer::Remote(_, credentials) if credentials.is_for_pods);
                 let limit = if is_pod { MAX_CONNECTIONS_PER_POD } else { MAX_CONNECTIONS_PER_ADDRESS };
@@ -201,6 +214,7 @@ trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// The origin of a connection, which determines how it is authenticated.
+#[derive(Clone)]
 enum Peer {
     /// A Unix socket, which file permissions restrict to the current user.
     ThisUser,
@@ -208,6 +222,8 @@ enum Peer {
     ThisMachine,
     /// TLS, which requires a bearer token.
     Remote(IpAddr, Arc<Credentials>),
+    /// A client of the kubelet's paths, on a connection that the caller has secured.
+    Cluster(Arc<dyn KubeletAccess>),
 }
 
 async fn accept_one(listener: &Listener) -> io::Result<(Box<dyn Stream>, Peer)> {
@@ -231,16 +247,13 @@ async fn connection(api: Api, mut stream: Box<dyn Stream>, peer: Peer) {
         stream = Box::new(secured);
     }
     let service = service_fn(|mut request: Request<Incoming>| {
-        let api = api.clone();
-        let (refused, credentials) = match &peer {
-            Peer::ThisUser => (None, None),
-            Peer::ThisMachine => (reject_foreign_origin(&request), None),
-            Peer::Remote(_, credentials) => (None, Some(credentials.clone())),
-        };
+        let (api, peer) = (api.clone(), peer.clone());
         async move {
-            let response: Response<Payload> = match refused {
-                Some(refusal) => respond::error(&refusal),
-                None => api.handle_guarded(credentials.as_deref(), &mut request).await,
+            let response: Response<Payload> = match &peer {
+                Peer::ThisMachine if let Some(refusal) = reject_foreign_origin(&request) => respond::error(&refusal),
+                Peer::ThisUser | Peer::ThisMachine => api.handle_guarded(None, &mut request).await,
+                Peer::Remote(_, credentials) => api.handle_guarded(Some(credentials), &mut request).await,
+                Peer::Cluster(access) => kubelet::handle(&api, &**access, &mut request).await,
             };
             Body::drain(request.body_mut()).await;
             Ok::<_, std::convert::Infallible>(response)

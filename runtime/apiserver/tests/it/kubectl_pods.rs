@@ -2,7 +2,7 @@
 
 use husk_apiserver::{EventTimes, RESOURCES};
 use husk_core::event::{Event, EventKind};
-use husk_kubectl::Kubectl;
+use husk_kubectl::{CommandOutput, Kubectl};
 use husk_prerequisites::kubectl;
 use jiff::Timestamp;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, BufReader, Lines};
@@ -85,6 +85,28 @@ async fn exec_works_with_websocket_kubectl_versions() {
         assert_eq!(echoed, "hello\nworld\n");
         let err = kubectl.run(&["exec", "web", "-c", "other", "--", "true"]).await.failed();
         assert!(err.contains("container other") || err.contains("other is not valid"), "{err}");
+        server.shut_down().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn exec_works_over_spdy() {
+    for program in kubectl::all() {
+        let server = Server::start().await;
+        let kubectl = Kubectl::new(&program, server.address);
+        kubectl.with_input(&["create", "-f", "-"], &pod("web").to_string()).await.ok();
+        wait_until_ready(&kubectl, "web").await;
+        let exec = async |script: &str| {
+            let mut command = tokio::process::Command::from(kubectl.command(&["exec", "-i", "web", "--", "sh", "-c"]));
+            command.arg(script).env("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", "false");
+            CommandOutput::from(within("kubectl exits", command.output()).await.expect("kubectl runs"))
+        };
+        let output = exec("cat; echo out; echo bad >&2; exit 3").await;
+        assert!(
+            output.code == 3 && output.out == "out\n" && output.err.starts_with("bad\n"),
+            "{program:?}: {output:?}"
+        );
+        assert_eq!(exec("head -c 3000000 /dev/zero").await.ok().len(), 3_000_000);
         server.shut_down().await;
     }
 }

@@ -235,7 +235,7 @@ async fn invalid_exec_requests_are_rejected() {
     let spdy = [("connection", "Upgrade"), ("upgrade", "SPDY/3.1")];
     let (code, _, message) = client.send("POST", &format!("{WEB}/exec?command=ls&stdout=1"), &spdy, "").await.error();
     assert_eq!(code, 400);
-    assert!(message.contains("kubectl 1.30"), "{message}");
+    assert!(message.contains("X-Stream-Protocol-Version is required"), "{message}");
     server.shut_down().await;
 }
 

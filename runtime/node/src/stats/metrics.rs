@@ -24,7 +24,7 @@ use self::network::NetworkCollector;
 use self::pods::Pods;
 use self::usage::UsageCollector;
 use crate::net::NodeNetwork;
-use crate::stats::usage::UsageSampler;
+use crate::stats::usage::{UsageSample, UsageSampler};
 use crate::updates::NodeUpdate;
 use crate::volumes::MountedClaims;
 
@@ -35,6 +35,7 @@ pub struct Metrics(Arc<Inner>);
 struct Inner {
     registry: Registry,
     pods: Mutex<Pods>,
+    sampler: UsageSampler,
 }
 
 impl fmt::Debug for Inner {
@@ -58,10 +59,10 @@ impl Metrics {
         let mut registry = Registry::default();
         let pods = Pods::new(&mut registry, node_name, epoch);
         registry.register_collector(Box::new(ThisProcess::new()));
-        registry.register_collector(Box::new(UsageCollector(measures)));
+        registry.register_collector(Box::new(UsageCollector(measures.clone())));
         registry.register_collector(Box::new(NetworkCollector(network)));
         registry.register_collector(Box::new(ClaimCollector::new(claims)));
-        Self(Arc::new(Inner { registry, pods: Mutex::new(pods) }))
+        Self(Arc::new(Inner { registry, pods: Mutex::new(pods), sampler: measures }))
     }
 
     /// Returns all metrics in the OpenMetrics text format.
@@ -70,6 +71,11 @@ impl Metrics {
         // Writing to a string cannot fail.
         let _ = encode(&mut text, &self.0.registry);
         text
+    }
+
+    /// Returns the latest sample of resource usage, or `None` before the first.
+    pub fn usage(&self) -> Option<Arc<UsageSample>> {
+        self.0.sampler.last()
     }
 
     /// Updates the metrics from an update about a pod.

@@ -1,4 +1,4 @@
-//! The versions of the WebSocket subprotocol `channel.k8s.io`.
+//! The versions of the subprotocol `channel.k8s.io`.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::backend::Exit;
 use crate::websocket::{self, Writer};
 
-/// Names of the supported subprotocols. A client that requests none gets `channel.k8s.io`.
+/// Names of the subprotocols for WebSocket. A client that requests none gets `channel.k8s.io`.
 pub(super) const NAMES: [&str; 8] = [
     "v5.channel.k8s.io",
     "v4.channel.k8s.io",
@@ -20,6 +20,10 @@ pub(super) const NAMES: [&str; 8] = [
     "",
 ];
 
+/// Names of the subprotocols for SPDY, in order of preference. Version 5 adds only what SPDY has anyway.
+pub(super) const SPDY_NAMES: [&str; 4] =
+    ["v4.channel.k8s.io", "v3.channel.k8s.io", "v2.channel.k8s.io", "channel.k8s.io"];
+
 /// The properties in which the subprotocols differ.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Protocol {
@@ -27,12 +31,15 @@ pub(super) struct Protocol {
     is_base64: bool,
     /// Whether the error channel carries a `Status`. Before version 4, it carries only the message of a failure.
     has_status: bool,
+    /// Whether a SPDY client with a terminal opens a stream for its size, as it does since version 3.
+    pub(super) has_resize: bool,
 }
 
 impl Protocol {
     /// Returns the protocol with one of the [`NAMES`].
     pub(super) fn new(name: &str) -> Self {
-        Self { is_base64: name.contains("base64."), has_status: name.starts_with("v4.") || name.starts_with("v5.") }
+        let has_status = name.starts_with("v4.") || name.starts_with("v5.");
+        Self { is_base64: name.contains("base64."), has_status, has_resize: has_status || name.starts_with("v3.") }
     }
 
     /// Splits a message into the channel and the data. Returns `None` if the message is empty or malformed.

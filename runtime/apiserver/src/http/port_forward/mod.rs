@@ -52,9 +52,19 @@ pub(crate) async fn respond(
     query: &Query,
     request: &mut Request<Incoming>,
 ) -> Result<Response, ApiError> {
-    let ports = ports(query)?;
+    let ports = ports(query, "ports")?;
     let pod = container::pod(api, location).await?;
-    check_running(&pod)?;
+    start(api, &pod, ports, request)
+}
+
+/// Upgrades the connection to a session for `pod`. Only the subprotocol `v4.channel.k8s.io` uses `ports`.
+pub(crate) fn start(
+    api: &Api,
+    pod: &Value,
+    ports: Vec<u16>,
+    request: &mut Request<Incoming>,
+) -> Result<Response, ApiError> {
+    check_running(pod)?;
     let handshake = if upgrade::is_spdy(request) {
         Handshake::spdy(request, &[SPDY_PROTOCOL])?
     } else {
@@ -70,7 +80,7 @@ pub(crate) async fn respond(
         reserve(&SESSIONS, 1, MAX_SESSIONS, "sessions")?,
         reserve(&CONNECTIONS, channel_count, MAX_CONNECTIONS, "connections")?,
     );
-    let target = PodTarget::new(api, location, &pod);
+    let target = PodTarget::new(api, pod);
     upgrade::spawn(api, request, move |connection| async move {
         let (mut reader, mut writer) = tokio::io::split(connection);
         match protocol {
@@ -93,13 +103,13 @@ fn reserve(semaphore: &'static Semaphore, count: usize, limit: usize, noun: &str
 
 type Permit = SemaphorePermit<'static>;
 
-/// Parses the parameter `ports`, which may repeat and may contain comma-separated lists.
-fn ports(query: &Query) -> Result<Vec<u16>, ApiError> {
-    let texts = query.all("ports").flat_map(|list| list.split(','));
+/// Parses the ports in the parameter `name`, which may repeat and may contain comma-separated lists.
+pub(crate) fn ports(query: &Query, name: &str) -> Result<Vec<u16>, ApiError> {
+    let texts = query.all(name).flat_map(|list| list.split(','));
     let ports: Vec<u16> = texts.map(parse_port).collect::<Result<_, _>>().map_err(ApiError::bad_request)?;
     if ports.len() > MAX_SESSION_CONNECTIONS {
         let message =
-            format!("query parameter ports has more than {MAX_SESSION_CONNECTIONS} ports; use several requests");
+            format!("query parameter {name} has more than {MAX_SESSION_CONNECTIONS} ports; use several requests");
         return Err(ApiError::bad_request(message));
     }
     Ok(ports)

@@ -10,7 +10,7 @@ use serde_json::Value;
 use tokio::net::TcpStream;
 
 use crate::http::api::Api;
-use crate::http::route::Location;
+use crate::resources::PODS;
 use crate::storage::Key;
 
 /// Timeout for connecting to a pod. It is shorter than [`husk_spdy::STALL_TIMEOUT`], so that the client receives the
@@ -30,11 +30,11 @@ pub(super) struct PodTarget {
 }
 
 impl PodTarget {
-    pub(super) fn new(api: &Api, location: &Location, pod: &Value) -> Arc<Self> {
-        let (namespace, name) = (location.namespace(), location.name.as_deref().unwrap_or_default());
+    pub(super) fn new(api: &Api, pod: &Value) -> Arc<Self> {
+        let [namespace, name] = ["namespace", "name"].map(|field| pod["metadata"][field].as_str().unwrap_or_default());
         Arc::new(Self {
             api: api.clone(),
-            key: location.resource.key(namespace, name),
+            key: PODS.key(namespace, name),
             full_name: format!("{name}_{namespace}"),
             uid: pod["metadata"]["uid"].as_str().unwrap_or_default().to_owned(),
         })
