@@ -29,6 +29,8 @@ mod manifest;
 mod new;
 mod out;
 mod pull;
+#[cfg(all(feature = "cluster", feature = "tools"))]
+mod relay;
 #[cfg(feature = "tools")]
 mod run;
 #[cfg(feature = "tools")]
@@ -82,6 +84,10 @@ enum Subcommands {
     /// Run the node agent: static pods and the Kubernetes API
     #[command(after_help = AGENT_HELP)]
     Agent(agent::Agent),
+    /// Make devices behind NAT reachable for a cluster's API server
+    #[command(after_help = relay::HELP)]
+    #[cfg(all(feature = "cluster", feature = "tools"))]
+    Relay(relay::Relay),
     /// Write a systemd unit that starts the agent at boot and supervises it
     #[cfg(feature = "tools")]
     Install(install::Install),
@@ -259,6 +265,8 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         #[cfg(feature = "tools")]
         Subcommands::New(new) => new.run(),
         Subcommands::Agent(agent) => agent.run(),
+        #[cfg(all(feature = "cluster", feature = "tools"))]
+        Subcommands::Relay(relay) => relay.run(),
         #[cfg(feature = "tools")]
         Subcommands::Install(install) => install.run(),
         #[cfg(feature = "tools")]

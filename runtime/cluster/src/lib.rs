@@ -2,6 +2,8 @@
 //!
 //! A [`CertificateManager`] obtains and rotates the node's certificate, and hands out a [`Client`] for the API server.
 //! A [`Watcher`] follows a collection through that client.
+//!
+//! [`serve_kubelet_api`] serves logs, exec and metrics to the cluster, directly or through a [`Relay`].
 
 mod backoff;
 mod certificates;
@@ -9,6 +11,9 @@ mod client;
 mod discovery;
 mod error;
 mod kubeconfig;
+mod kubelet_api;
+mod relay;
+mod tunnel;
 mod watch;
 
 pub use backoff::{Backoff, jitter};
@@ -20,4 +25,6 @@ pub use client::{Client, Patch, encode};
 pub use discovery::{Bootstrap, JoinCommand};
 pub use error::Error;
 pub use kubeconfig::{Credentials, Server};
+pub use kubelet_api::{KUBELET_API_FEATURES, KubeletApiConfig, KubeletEndpoint, serve_kubelet_api};
+pub use relay::{DEFAULT_RELAY_PORT, Relay, RelayConfig};
 pub use watch::{WatchEvent, Watcher};

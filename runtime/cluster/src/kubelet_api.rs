@@ -1,0 +1,219 @@
+//! The node's HTTPS endpoint, which the cluster calls for logs, exec, attach, port forwarding and metrics.
+//!
+//! `husk-apiserver` handles the requests. This module adds the connections, direct or through a relay, TLS and access
+//! control.
+
+mod access;
+mod cache;
+mod linger;
+mod listener;
+pub(crate) mod pending;
+pub(crate) mod server;
+pub(crate) mod socket;
+pub(crate) mod tls;
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use husk_apiserver::Api;
+use serde_json::Value;
+use tokio::sync::watch;
+
+use self::server::Server;
+use self::tls::ServingCertificate;
+use crate::{Backoff, Client, Credentials, Identity, maintain_serving_certificate, tunnel};
+
+/// The entries of a Node's `status.declaredFeatures` that [`serve_kubelet_api`] implements.
+pub const KUBELET_API_FEATURES: &[&str] = &["ExtendWebSocketsToKubelet"];
+
+/// The settings of [`serve_kubelet_api`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct KubeletApiConfig {
+    /// Name of the Node, for which callers must be authorized.
+    pub node_name: String,
+    /// Directory in which a serving certificate from the cluster is stored.
+    pub dir: PathBuf,
+    /// Selects the pods that the cluster may reach. It must exclude pods that were created through the local API.
+    pub is_visible: fn(&Value) -> bool,
+    /// Address to listen on. The default is all addresses.
+    pub address: Option<IpAddr>,
+    /// Port to listen on. The default is 10250, or a free port if that one is in use. With a relay, the node listens
+    /// only if the address or the port is set.
+    pub port: Option<u16>,
+    /// The node's addresses, for its serving certificate. The default is the source address towards the API server.
+    pub node_ip: Vec<IpAddr>,
+    /// PEM file with the serving certificate. The default is a self-signed one.
+    pub tls_cert_file: Option<PathBuf>,
+    /// PEM file with the key of the serving certificate.
+    pub tls_private_key_file: Option<PathBuf>,
+    /// PEM file with the authorities of client certificates. The default is those of the node's kubeconfig.
+    pub client_ca_file: Option<PathBuf>,
+    /// Whether to request the serving certificate from the cluster, unless `tls_cert_file` is set.
+    pub server_tls_bootstrap: bool,
+    /// The relay to connect to, as `HOST` or `HOST:PORT`.
+    pub relay: Option<String>,
+    /// PEM file with the authorities of the relay's certificate. The default is those of the node's kubeconfig.
+    pub relay_ca_file: Option<PathBuf>,
+    /// Whether to check the tunnel less often, to save traffic.
+    pub metered: bool,
+}
+
+impl KubeletApiConfig {
+    /// Returns the default settings.
+    pub fn new(node_name: &str, dir: &Path, is_visible: fn(&Value) -> bool) -> Self {
+        Self {
+            node_name: node_name.into(),
+            dir: dir.into(),
+            is_visible,
+            address: None,
+            port: None,
+            node_ip: Vec::new(),
+            tls_cert_file: None,
+            tls_private_key_file: None,
+            client_ca_file: None,
+            server_tls_bootstrap: false,
+            relay: None,
+            relay_ca_file: None,
+            metered: false,
+        }
+    }
+}
+
+/// The address and the port at which the cluster reaches the node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KubeletEndpoint {
+    /// The address of the relay, if there is one. The Node must then report no other address, because the API server
+    /// might prefer it and reach a different device.
+    pub relay_address: Option<IpAddr>,
+    /// The value of `status.daemonEndpoints.kubeletEndpoint.Port`.
+    pub port: u16,
+}
+
+/// Serves the kubelet's endpoints whenever the node has credentials for a cluster. Never returns.
+///
+/// `endpoint` is `None` until the node can be reached. It keeps its value while the tunnel to a relay is down.
+pub async fn serve_kubelet_api(
+    config: KubeletApiConfig,
+    client: Client,
+    api: Api,
+    endpoint: watch::Sender<Option<KubeletEndpoint>>,
+) {
+    let mut credentials = client.credentials();
+    loop {
+        // `client` keeps the channel open.
+        let current = credentials.wait_for(Option::is_some).await.ok().and_then(|current| current.clone());
+        let Some(current) = current else { return };
+        let is_same_cluster = |new: &Arc<Credentials>| new.is_same_cluster(&current);
+        tokio::select! {
+            () = Box::pin(serve(&config, &client, &api, &endpoint)) => {}
+            // The connections and the cached decisions of one cluster must not carry over to another.
+            () = async { drop(credentials.wait_for(|new| !new.as_ref().is_some_and(is_same_cluster)).await) } => {}
+        }
+        endpoint.send_replace(None);
+    }
+}
+
+async fn serve(
+    config: &KubeletApiConfig,
+    client: &Client,
+    api: &Api,
+    endpoint: &watch::Sender<Option<KubeletEndpoint>>,
+) {
+    let mut failures = FailureLog::default();
+    let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+    let (server, certificate) = loop {
+        match serving_certificate(config).and_then(|own| Ok((Server::new(config, client, api, own.clone())?, own))) {
+            Ok(ready) => break ready,
+            Err(message) => failures.report(format!("cannot serve logs and exec to the cluster: {message}")),
+        }
+        tokio::time::sleep(backoff.next_delay()).await;
+    };
+    let publish = |new: KubeletEndpoint| {
+        endpoint.send_if_modified(|current| current.replace(new) != Some(new));
+    };
+    tokio::join!(
+        async {
+            match &config.relay {
+                None => listener::run(config, &server, &publish).await,
+                Some(_) if config.address.is_some() || config.port.is_some() => {
+                    listener::run(config, &server, &|_| {}).await;
+                }
+                Some(_) => {}
+            }
+        },
+        async {
+            if let Some(relay) = &config.relay {
+                Box::pin(tunnel::run(relay, config, client, &server, &publish)).await;
+            }
+        },
+        async {
+            if config.server_tls_bootstrap && config.tls_cert_file.is_none() {
+                Box::pin(bootstrap_certificate(config, client, endpoint.subscribe(), &certificate)).await;
+            }
+        },
+    );
+}
+
+/// Receives the endpoint at which the node has become reachable.
+pub(crate) type Publish<'a> = &'a (dyn Fn(KubeletEndpoint) + Sync);
+
+fn serving_certificate(config: &KubeletApiConfig) -> Result<Arc<ServingCertificate>, String> {
+    match (&config.tls_cert_file, &config.tls_private_key_file) {
+        (Some(certificate), Some(key)) => ServingCertificate::from_files(certificate, key),
+        (None, None) => ServingCertificate::self_signed(&config.node_name),
+        _ => Err("only one of tlsCertFile and tlsPrivateKeyFile is set; set both or neither".into()),
+    }
+}
+
+/// Keeps `certificate` signed by the cluster, for the addresses at which the node is reached.
+async fn bootstrap_certificate(
+    config: &KubeletApiConfig,
+    client: &Client,
+    mut endpoint: watch::Receiver<Option<KubeletEndpoint>>,
+    certificate: &ServingCertificate,
+) {
+    let (names, name_updates) = watch::channel(Vec::new());
+    let (identity, mut identities) = watch::channel(None::<Identity>);
+    let mut connections = client.connections();
+    let follow = async {
+        loop {
+            let addresses = match *endpoint.borrow_and_update() {
+                None => Vec::new(),
+                Some(KubeletEndpoint { relay_address: Some(address), .. }) => vec![address],
+                Some(_) if config.node_ip.is_empty() => Vec::from_iter(client.local_address()),
+                Some(_) => config.node_ip.clone(),
+            };
+            if !addresses.is_empty() {
+                let new: Vec<_> = addresses.iter().map(IpAddr::to_string).chain([config.node_name.clone()]).collect();
+                names.send_if_modified(|current| std::mem::replace(current, new.clone()) != new);
+            }
+            if let Some(identity) = &*identities.borrow_and_update() {
+                certificate.replace(identity);
+            }
+            tokio::select! {
+                Ok(()) = endpoint.changed() => {}
+                Ok(()) = connections.changed() => {}
+                Ok(()) = identities.changed() => {}
+                else => break,
+            }
+        }
+    };
+    let (dir, node_name) = (config.dir.clone(), config.node_name.clone());
+    tokio::join!(follow, maintain_serving_certificate(client.clone(), dir, node_name, name_updates, identity));
+}
+
+/// Logs a recurring failure only when its message changes.
+#[derive(Default)]
+pub(crate) struct FailureLog(String);
+
+impl FailureLog {
+    pub(crate) fn report(&mut self, message: String) {
+        if message != self.0 {
+            tracing::warn!("{message}");
+            self.0 = message;
+        }
+    }
+}

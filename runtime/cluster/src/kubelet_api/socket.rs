@@ -1,0 +1,52 @@
+//! Listening sockets, for the kubelet API and the relay.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use rustix::net::sockopt;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+
+/// Length of the queue of connections that have not been accepted yet.
+const BACKLOG: u32 = 1024;
+/// Idle time after which TCP probes a peer, which may have disappeared while it followed a quiet log. It is longer than
+/// the interval of a metered tunnel's pings, so that the relay adds no traffic to them.
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(240);
+/// Delay after `accept` has failed, most likely for lack of file descriptors.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// A type-erased connection.
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+/// Binds a listening socket. The address `::` includes IPv4.
+pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    if address.is_ipv6() {
+        sockopt::set_ipv6_v6only(&socket, false)?;
+    }
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}
+
+/// Waits for the next connection, and returns it with the peer's address. Cancelling the call loses no connection.
+pub(crate) async fn accept(listener: &TcpListener) -> (TcpStream, IpAddr) {
+    loop {
+        match listener.accept().await {
+            Ok((stream, from)) => {
+                // The connection also works without these options.
+                let _ = stream.set_nodelay(true);
+                let _ = sockopt::set_socket_keepalive(&stream, true);
+                let _ = sockopt::set_tcp_keepidle(&stream, KEEPALIVE_IDLE);
+                return (stream, from.ip().to_canonical());
+            }
+            Err(error) => {
+                tracing::warn!(%error, "failed to accept a connection");
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+        }
+    }
+}
