@@ -28,6 +28,7 @@ mod printing;
 mod problem;
 mod quote;
 mod raw;
+pub mod replica;
 mod scalar;
 pub mod schedule;
 pub mod scheduling;

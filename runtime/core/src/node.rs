@@ -3,6 +3,7 @@
 //! Decisions that involve several pods, such as admission, preemption and eviction, are in the submodules.
 
 mod allocations;
+mod bound;
 mod collect;
 mod groups;
 mod pods;
@@ -91,6 +92,8 @@ pub struct Node {
     /// The node's resources and scheduling attributes.
     state: NodeState,
     allocations: Allocations,
+    /// The pods that the scheduler of a cluster has bound to the node.
+    bound: BTreeSet<PodUid>,
     groups: Groups,
     /// The disruption budgets, which preemption tries not to violate.
     budgets: Vec<BudgetAllowance>,
@@ -306,8 +309,8 @@ impl Node {
         self.allocations.awaits_node_state = false;
         self.allocations.request_retry();
         if taints_changed {
-            let admitted: Vec<PodUid> =
-                self.pods.iter().filter(|pod| pod.is_admitted()).map(|pod| pod.uid.clone()).collect();
+            let is_subject = |pod: &&Pod| pod.is_admitted() && !self.bound.contains(&pod.uid);
+            let admitted: Vec<PodUid> = self.pods.iter().filter(is_subject).map(|pod| pod.uid.clone()).collect();
             let taints = self.state.taints.clone();
             for uid in admitted {
                 self.with_pod(now, &uid, |pod, context| pod.apply_taints(&taints, context));
@@ -422,7 +425,9 @@ impl Node {
         if ended && let Some(shutdown) = &mut self.shutdown {
             shutdown.mark_stopped(uid);
         }
-        self.gc.track(pod);
+        if !self.bound.contains(uid) {
+            self.gc.track(pod);
+        }
         if is_released {
             self.record_reclaim(now, uid);
         }

@@ -310,6 +310,14 @@ impl Driver {
         self.node.handle(now, input);
     }
 
+    /// Passes the core the attributes of a pod that its record does not hold, or clears them if the pod is gone. Must
+    /// precede the pod's admission.
+    fn declare(&mut self, pod: &PodUid) {
+        self.node.set_bound(pod, self.pods.get(pod).is_some_and(LocalPod::is_replica));
+        self.declare_host_ports(pod);
+        self.declare_claims(pod);
+    }
+
     fn command(&mut self, command: Command) {
         match command {
             Command::Apply(local) => {
@@ -330,8 +338,7 @@ impl Driver {
                     }
                     Entry::Vacant(unknown) => {
                         unknown.insert(*local);
-                        self.declare_host_ports(&PodUid::from(meta.uid.as_str()));
-                        self.declare_claims(&PodUid::from(meta.uid.as_str()));
+                        self.declare(&PodUid::from(meta.uid.as_str()));
                         self.restore_deferred(&PodUid::from(meta.uid.as_str()));
                     }
                 }
@@ -495,8 +502,7 @@ impl Driver {
             Action::Forget { pod } => {
                 self.detach(&pod);
                 self.pods.remove(&pod);
-                self.declare_host_ports(&pod);
-                self.declare_claims(&pod);
+                self.declare(&pod);
                 self.deps.images.release(&pod);
                 self.logs.forget(&pod);
                 self.notify(NodeUpdate::Forgotten { at: self.now(), pod });

@@ -118,6 +118,11 @@ impl LocalPod {
         file(&self.pod)
     }
 
+    /// Returns whether the pod belongs to a cluster that the node has joined.
+    pub(crate) fn is_replica(&self) -> bool {
+        husk_api::replica::is_replica_metadata(&self.pod.metadata)
+    }
+
     /// Sets the pod and host IPs in the object's status, for the downward API. Returns the pod IPs.
     pub(crate) fn set_addresses(&mut self, node: &NodeAddresses) -> Vec<String> {
         let host_ips: Vec<String> = node.internal().iter().map(ToString::to_string).collect();

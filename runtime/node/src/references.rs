@@ -6,8 +6,9 @@ use std::path::Path;
 use std::sync::{Arc, RwLock, RwLockReadGuard};
 
 use husk_api::NetworkObjects;
+use husk_api::replica::is_replica_metadata;
 use husk_core::selector::Labels;
-use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service};
+use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use tokio::sync::watch;
 
@@ -58,6 +59,17 @@ pub trait References: Send + Sync + 'static {
     fn network_changes(&self) -> watch::Receiver<u64> {
         self.changes()
     }
+
+    /// Returns the source for the pods of a cluster that the node has joined. Their objects are separate from the
+    /// node's own, which may have the same names. The receivers of `self` must be notified of changes to them too.
+    fn cluster(&self) -> Option<&dyn References> {
+        None
+    }
+}
+
+/// Returns the source in which a pod's references are resolved.
+pub(crate) fn references_for<'a>(pod: &Pod, references: &'a dyn References) -> &'a dyn References {
+    references.cluster().filter(|_| is_replica_metadata(&pod.metadata)).unwrap_or(references)
 }
 
 /// An in-memory set of objects, initially empty.

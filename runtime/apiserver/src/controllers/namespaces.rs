@@ -102,7 +102,9 @@ async fn delete_all(
     namespace: &str,
 ) -> Result<Option<u64>, ApiError> {
     let page = registry.objects().list(&resource.scope(Some(namespace))).await;
-    let page = page.map_err(|error| api_error(error, resource, ""))?;
+    let mut page = page.map_err(|error| api_error(error, resource, ""))?;
+    // The objects of a joined cluster do not depend on the node's namespace of the same name.
+    page.items.retain(|object| !husk_api::replica::is_replica(object));
     // This policy removes the garbage collector's finalizers. The dependents are deleted with the namespace anyway.
     let options = DeleteOptions { propagation_policy: Some("Background".into()), ..DeleteOptions::default() };
     for object in &page.items {

@@ -63,7 +63,9 @@ pub(crate) async fn delete_collection(api: &Api, req: &ObjectRequest, body: Body
     let scope = resource.scope(req.location.namespace.as_deref());
     let page = api.objects().list(&scope).await.map_err(|error| api_error(error, resource, ""))?;
     let mut deleted = Vec::new();
-    for object in page.items.into_iter().filter(|object| selection.matches(object)) {
+    for object in
+        page.items.into_iter().filter(|object| selection.matches(object) && !husk_api::replica::is_replica(object))
+    {
         let text = |field: &str| object["metadata"][field].as_str().unwrap_or_default();
         match api.registry().delete(ObjectRef::new(resource, text("namespace"), text("name")), &options).await {
             Ok(outcome) => deleted.push(outcome.object),

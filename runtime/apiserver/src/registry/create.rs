@@ -7,7 +7,7 @@ use crate::metadata::{remove_metadata, set_identity};
 use crate::registry::admission::Admission;
 use crate::registry::incoming::{self, FieldValidation, apply_path_identity};
 use crate::registry::patch::Applier;
-use crate::registry::{ObjectRef, Registry, WriteOptions, Written, services};
+use crate::registry::{ObjectRef, Registry, WriteOptions, Written, replicas, services};
 use crate::resource::Resource;
 use crate::resources::NAMESPACES;
 use crate::status::{ApiError, Cause, api_error};
@@ -48,6 +48,7 @@ pub(super) async fn create(
         ],
     );
     set_identity(&mut object);
+    replicas::remove_marks(&mut object);
     let disabled = (resource.strategy.drop_disabled)(None, &mut object, registry.node_info());
     if validation != FieldValidation::Ignore {
         warnings.extend(disabled);

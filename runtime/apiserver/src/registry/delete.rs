@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::metadata::{instant, is_removable, now, timestamp};
-use crate::registry::{Registry, SYSTEM_NAMESPACES};
+use crate::registry::{Registry, SYSTEM_NAMESPACES, replicas};
 use crate::resource::{Removal, Resource};
 use crate::resources::workloads::{JOBS, REPLICATION_CONTROLLERS};
 use crate::resources::{EVENTS, items, put};
@@ -108,6 +108,7 @@ pub(super) async fn remove(
     for _ in 0..ATTEMPTS {
         let current = storage.get(key).await.map_err(failed)?;
         let current = current.ok_or_else(|| ApiError::not_found(resource, &key.name))?;
+        replicas::check_writable(resource, &current)?;
         preconditions(resource, &key.name, &current, options)?;
         let Some(object) = marked(registry, resource, &current, options) else {
             return Ok(Deleted { object: current, is_gone: false });

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::metadata::{instant, labels, now, timestamp};
 use crate::registry::delete::{self, DeleteOptions};
-use crate::registry::{Registry, budgets};
+use crate::registry::{Registry, budgets, replicas};
 use crate::resources::{BUDGETS, PODS};
 use crate::status::{ApiError, Cause, api_error};
 use crate::storage::{Key, Shared};
@@ -14,6 +14,7 @@ use crate::storage::{Key, Shared};
 pub(super) async fn evict(registry: &Registry, key: Key, mut options: DeleteOptions) -> Result<(), ApiError> {
     let found = registry.objects().get(&key).await.map_err(|error| api_error(error, &PODS, &key.name))?;
     let pod = found.ok_or_else(|| ApiError::not_found(&PODS, &key.name))?;
+    replicas::check_writable(&PODS, &pod)?;
     // Check preconditions before charging the budget or changing the status. Then pin the UID, so that a new pod with
     // the same name is not affected.
     delete::preconditions(&PODS, &key.name, &pod, &options)?;

@@ -10,6 +10,7 @@ mod eviction;
 mod incoming;
 mod patch;
 mod priority_classes;
+mod replicas;
 mod scale;
 pub(crate) mod services;
 mod update;

@@ -7,7 +7,7 @@ use crate::metadata::is_removable;
 use crate::registry::admission::Admission;
 use crate::registry::incoming::{self, FieldValidation, apply_path_identity};
 use crate::registry::patch::{Applier, Patch};
-use crate::registry::{ObjectRef, Registry, WriteOptions, Written, create, services};
+use crate::registry::{ObjectRef, Registry, WriteOptions, Written, create, replicas, services};
 use crate::resource::{Endpoint, Resource};
 use crate::resources::workloads::trim_status_write;
 use crate::status::{ApiError, api_error};
@@ -94,6 +94,7 @@ async fn change(
     for _ in 0..ATTEMPTS {
         let current = storage.get(&key).await.map_err(failed)?;
         let current = current.ok_or_else(|| ApiError::not_found(resource, target.name))?;
+        replicas::check_writable(resource, &current)?;
         decoded.value = desired(&current)?;
         trim_status_write(resource, target.subresource, &mut decoded.value);
         let (object, warnings) = candidate(registry, target, &requested, &current, &decoded).await?;
@@ -136,6 +137,7 @@ async fn candidate(
     let mut object = reading.object;
     apply_path_identity(resource, &mut object, target.namespace, target.name)?;
     preconditions(resource, target.name, current, &object)?;
+    replicas::remove_marks(&mut object);
     let has_findings = !warnings.is_empty() || !reading.refused.is_empty();
     let old = has_findings.then(|| (resource.strategy.read)(current).ok()).flatten().unwrap_or_default();
     warnings.retain(|warning| !old.remarks.contains(warning));

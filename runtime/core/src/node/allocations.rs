@@ -247,14 +247,14 @@ impl Node {
         true
     }
 
-    /// Returns whether an admitted or planned pod holds one of the pod's host ports.
-    fn has_port_conflict(&self, pod: &Pod, planned: &[PodUid]) -> bool {
+    /// Returns whether another pod that satisfies `is_holder` has one of the pod's host ports.
+    pub(super) fn has_port_conflict(&self, pod: &Pod, is_holder: &dyn Fn(&Pod) -> bool) -> bool {
         let all = &self.allocations.host_ports;
         let Some((_, wanted)) = all.iter().find(|(uid, _)| *uid == pod.uid) else { return false };
         all.iter().any(|(uid, held)| {
             *uid != pod.uid
                 && held.iter().any(|held| wanted.iter().any(|port| port.conflicts_with(held)))
-                && (planned.contains(uid) || self.pods.get(uid).is_some_and(Pod::holds_resources))
+                && self.pods.get(uid).is_some_and(is_holder)
         })
     }
 
@@ -264,7 +264,7 @@ impl Node {
         if pod.queued && self.allocations.awaits_node_state {
             return;
         }
-        if pod.spec.placement.gates.is_empty() && self.groups.constrains(pod) {
+        if pod.spec.placement.gates.is_empty() && !self.bound.contains(uid) && self.groups.constrains(pod) {
             return self.try_admit_group_of(now, uid);
         }
         match self.unschedulable_reason(pod, &self.allocations.used_or_reserved(pod), &[]) {
@@ -285,7 +285,7 @@ impl Node {
     }
 
     pub(super) fn admit(&mut self, now: Instant, uid: &PodUid) {
-        let taints = self.state.taints.clone();
+        let taints = if self.bound.contains(uid) { Vec::new() } else { self.state.taints.clone() };
         self.with_pod(now, uid, |pod, context| {
             pod.admit(context);
             pod.apply_taints(&taints, context);
@@ -325,8 +325,8 @@ impl Node {
             UnschedulableReason::InsufficientResources(lacking) => {
                 let is_preempting = (!is_static || critical) && self.preempt_for(now, uid);
                 match lacking.first() {
-                    // A static pod bypasses the scheduler, so it is rejected instead of queued.
-                    Some(first) if is_static && !is_preempting => {
+                    // Static and bound pods bypass the scheduler, so they are rejected instead of queued.
+                    Some(first) if (is_static || self.bound.contains(uid)) && !is_preempting => {
                         let (reason, message) = (first.status_reason(), first.message());
                         self.with_pod(now, uid, |pod, context| pod.reject(reason, message, context));
                     }
@@ -359,6 +359,9 @@ impl Node {
             let (reason, message) = (reasons::POD_OS_NOT_SUPPORTED, reasons::POD_OS_NOT_SUPPORTED_MESSAGE);
             return Some(UnschedulableReason::Rejected(reason.into(), message.into()));
         }
+        if self.bound.contains(&pod.uid) {
+            return self.unsuitable_for_bound(pod, used);
+        }
         let unsuitable =
             if pod.meta.is_static { self.unsuitable_for_static(pod) } else { self.unsuitable(pod, planned) };
         unsuitable.or_else(|| {
@@ -367,7 +370,7 @@ impl Node {
             if let Some(problem) = self.allocations.claim_problems.iter().find(|problem| problem.pod == pod.uid) {
                 return Some(UnschedulableReason::Claim(problem.message.clone()));
             }
-            if self.has_port_conflict(pod, planned) {
+            if self.has_port_conflict(pod, &|holder| holder.holds_resources() || planned.contains(&holder.uid)) {
                 return Some(UnschedulableReason::Unsuitable(host_ports::CONFLICT.into()));
             }
             let lacking = admission::insufficient(&self.state, used, &charge_of(pod));
@@ -383,6 +386,11 @@ impl Node {
             let message = format!("Predicate NodeAffinity failed: {reason}");
             return Some(UnschedulableReason::Rejected("NodeAffinity".into(), message));
         }
+        self.pressure_rejection(pod)
+    }
+
+    /// Returns the kubelet's rejection if node pressure blocks the pod.
+    pub(super) fn pressure_rejection(&self, pod: &Pod) -> Option<UnschedulableReason> {
         let condition = self.blocking_pressure(pod).map(|pressure| pressure.condition())?;
         let message = format!("The node had condition: [{condition}]. ");
         Some(UnschedulableReason::Rejected(reasons::EVICTED.into(), message))

@@ -43,10 +43,12 @@ impl Node {
     /// Selects a minimal set of victims: assumes that all lower-priority pods are removed, then keeps as many as fit,
     /// first those that a budget protects and then by priority.
     fn victims(&self, pod: &Pod) -> Option<Victims> {
-        if pod.spec.placement.never_preempts {
+        let (is_bound, is_critical) = (self.bound.contains(&pod.uid), pod.spec.has_critical_priority());
+        if pod.spec.placement.never_preempts && !is_bound {
             return None;
         }
-        let priority = pod.spec.priority();
+        // As on a kubelet, a bound pod preempts only if it is critical. Otherwise it awaits the terminating pods.
+        let priority = if is_bound && !is_critical { i32::MIN } else { pod.spec.priority() };
         let mut used = self.allocations.used_or_reserved(pod);
         let charge = charge_of(pod);
         let fits = |used: &ResourceList| admission::insufficient(&self.state, used, &charge).is_empty();
@@ -56,7 +58,7 @@ impl Node {
         for holder in holders {
             if holder.is_terminating() {
                 terminating.insert(holder.uid.clone());
-            } else if !holder.meta.is_static {
+            } else if !holder.meta.is_static && (is_critical || !self.bound.contains(&holder.uid)) {
                 candidates.push(holder);
             } else {
                 continue;

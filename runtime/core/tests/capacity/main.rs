@@ -1,6 +1,7 @@
 //! Tests of node-level decisions: admission, eviction and resource allocation.
 
 mod admission;
+mod bound;
 mod disruption;
 mod eviction;
 mod eviction_sequence;

@@ -12,7 +12,9 @@ impl Driver {
     /// admission.
     pub(super) fn declare_claims(&mut self, pod: &PodUid) -> bool {
         let dir = pod_dir(&self.config.data_dir, pod);
-        let problem = self.pods.get(pod).and_then(|local| claim_problem(&local.pod, &*self.deps.references, &dir));
+        // The cluster's scheduler has checked the claims of its pods. A problem with one is reported when it is mounted.
+        let local = self.pods.get(pod).filter(|local| !local.is_replica());
+        let problem = local.and_then(|local| claim_problem(&local.pod, &*self.deps.references, &dir));
         self.node.set_claim_problem(pod, problem)
     }
 

@@ -74,7 +74,9 @@ impl Driver {
     pub(super) fn load_network_objects(&mut self) {
         self.network_changes.mark_unchanged();
         let references = &self.deps.references;
-        self.network.set_objects(&references.network_objects(), references.namespace_labels());
+        let mut objects = references.network_objects();
+        objects.extend(references.cluster().map(|cluster| cluster.network_objects()).unwrap_or_default());
+        self.network.set_objects(&objects, references.namespace_labels());
         self.publisher.reconcile();
     }
 

@@ -38,8 +38,7 @@ impl Driver {
             let (meta, spec) = (core_meta(&local.pod), Box::new(core_spec(&local.pod)));
             let is_ending = record.is_ending() || deletion.is_some();
             self.pods.insert(uid.clone(), local);
-            self.declare_host_ports(&uid);
-            self.declare_claims(&uid);
+            self.declare(&uid);
             self.handle_input(Input::Restored { record: Box::new(record), after });
             // The object may be newer than the record. The core gets it before anything is started.
             if !is_ending && self.node.status(&uid).is_some() {

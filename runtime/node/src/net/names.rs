@@ -21,8 +21,9 @@ pub(super) fn in_cluster_domain(name: &str) -> Option<&str> {
 }
 
 impl Table {
-    /// Returns the records of a name, given by its labels before the cluster domain.
-    pub(super) fn record(&self, relative_name: &str) -> Record {
+    /// Returns the records of a name, given by its labels before the cluster domain. `for_replica` is set if a pod of a
+    /// joined cluster looks it up.
+    pub(super) fn record(&self, relative_name: &str, for_replica: bool) -> Record {
         let labels: Vec<&str> = relative_name.split('.').collect();
         let (host, name, namespace) = match labels[..] {
             [name, namespace, "svc"] => (None, name, namespace),
@@ -33,7 +34,7 @@ impl Table {
             }
             _ => return Record::Addresses(Vec::new()),
         };
-        let Some(service) = self.services.get(&(namespace.to_owned(), name.to_owned())) else {
+        let Some(service) = self.service_named(namespace, name, for_replica) else {
             return Record::Addresses(Vec::new());
         };
         match (host, &service.external_name, service.cluster_ip) {
@@ -45,14 +46,17 @@ impl Table {
             let hostname = pod.dns_name.as_ref().filter(|(_, subdomain)| subdomain == name);
             (self.address_of(pod), hostname.map(|(hostname, _)| hostname))
         });
-        let endpoints = pods.chain(service.listed.iter().map(|listed| (listed.ip, listed.hostname.as_ref())));
         let is_named = |ip: IpAddr, hostname: Option<&String>| match (host, hostname) {
             (None, _) => true,
             (Some(host), Some(hostname)) => host == hostname,
             (Some(host), None) => host == ip.to_string().replace(['.', ':'], "-"),
         };
-        let mut addresses: Vec<_> =
-            endpoints.filter(|(ip, hostname)| is_named(*ip, *hostname)).map(|(ip, _)| ip).collect();
+        let mut addresses: Vec<_> = pods.filter(|(ip, hostname)| is_named(*ip, *hostname)).map(|(ip, _)| ip).collect();
+        if addresses.is_empty() {
+            self.record_remote_use(service);
+            let listed = service.listed.iter().filter(|listed| is_named(listed.ip, listed.hostname.as_ref()));
+            addresses.extend(listed.map(|listed| listed.ip));
+        }
         addresses.sort();
         addresses.dedup();
         Record::Addresses(addresses)

@@ -1,6 +1,6 @@
 //! The node's network: the routing table, shared between the kubelet's task and the guests' threads.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::atomic::Ordering;
@@ -101,6 +101,12 @@ impl NodeNetwork {
     /// Returns a receiver for the Service ports on which the node currently cannot listen.
     pub fn service_problems(&self) -> watch::Receiver<Vec<ServiceProblem>> {
         self.0.problems.subscribe()
+    }
+
+    /// Returns the set to which the node adds the namespace and name of a joined cluster's Service whenever a pod uses
+    /// it and it has no endpoint on this node. The caller removes the entries and refreshes their Endpoints.
+    pub fn remote_services(&self) -> watch::Sender<BTreeSet<(String, String)>> {
+        self.table().remote_services.clone()
     }
 
     /// Connects to a TCP port on which a guest of the pod listens, regardless of policies, as `kubectl port-forward`

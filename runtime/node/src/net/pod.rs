@@ -100,7 +100,7 @@ impl Network for PodNetwork {
             let is_open = table.pods.get(&self.ip).is_some_and(|pod| table.has_open_egress(pod));
             (
                 table.config.unauthenticated_api.is_some_and(|api| api.port() == port),
-                host.parse().is_ok_and(|ip| table.service_at(ip).is_some()),
+                host.parse().is_ok_and(|ip| table.service_at(ip, false).is_some()),
                 is_open,
             )
         };

@@ -18,6 +18,9 @@ pub(crate) struct PodInfo {
     /// The pod's loopback address. With `hostNetwork` it is only an identifier, and is never shown.
     pub(super) ip: Ipv4Addr,
     pub(super) is_host_network: bool,
+    /// Whether the pod belongs to a cluster that the node has joined.
+    pub(super) is_replica: bool,
+    pub(super) is_static: bool,
     pub(super) ports: Vec<PodPort>,
     /// `spec.hostname` and `spec.subdomain`, if both are set.
     pub(super) dns_name: Option<(String, String)>,
@@ -52,6 +55,8 @@ impl PodInfo {
             labels: pod.metadata.labels.clone().into_iter().flatten().collect(),
             ip,
             is_host_network: is_host_network(pod),
+            is_replica: husk_api::replica::is_replica_metadata(&pod.metadata),
+            is_static: husk_api::static_pod::file(pod).is_some(),
             ports: declared_ports(pod).filter_map(port).collect(),
             dns_name: spec.and_then(|spec| spec.hostname.clone().zip(spec.subdomain.clone())),
             is_ready,

@@ -79,7 +79,7 @@ impl Table {
         now: Instant,
     ) -> Result<Route, Rejection> {
         let client = SocketAddr::new(source.ip.into(), source_port);
-        let service_port = match self.service_at(destination.ip()) {
+        let service_port = match self.service_at(destination.ip(), source.is_replica) {
             Some(service) => Some((service, destination.port())),
             // Traffic for a published port does not pass through the node's listener, where it would lose its source.
             None => match self.exposure_at(protocol, destination).map(|exposure| exposure.target) {
@@ -93,6 +93,10 @@ impl Table {
         match service.select(port, &self.endpoints(service, port), client, now).ok_or(Rejection::NoEndpoint)? {
             Endpoint::Pod(port) => self.route_to_pod(source, protocol, port),
             Endpoint::Listed(address) => self.route_to_address(source, protocol, address),
+            Endpoint::Api(address) if service.is_replica() => {
+                self.check_egress(source, Peer { ip: address.ip(), pod: None }, protocol, address.port())?;
+                Ok(Route::Host(address))
+            }
             Endpoint::Api(mut address) => {
                 let peer = Peer { ip: self.node.primary(), pod: None };
                 // Policies refer to the Service's target port, not to the free port that the listener for pods has.

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use husk_api::NetworkObjects;
+use husk_api::replica::is_replica_metadata;
 use husk_core::selector::Selector;
 use husk_engine::net::Protocol;
 use ipnet::IpNet;
@@ -22,8 +23,8 @@ const AFFINITY_SECONDS: u64 = 10_800;
 /// Maximum number of clients whose endpoint a Service remembers.
 const MAX_SESSIONS: usize = 1024;
 
-/// The namespace and name of a Service.
-pub(super) type ServiceKey = (String, String);
+/// The namespace and name of a Service, and whether it belongs to a cluster that the node has joined.
+pub(super) type ServiceKey = (String, String, bool);
 
 #[derive(Debug)]
 pub(super) struct Service {
@@ -40,7 +41,8 @@ pub(super) struct Service {
     selector: Option<Selector>,
     /// The addresses of the pods that the selector matches.
     pub(super) members: BTreeSet<Ipv4Addr>,
-    /// The ready endpoints that users have listed for a Service without a selector.
+    /// The ready endpoints that users have listed for a Service without a selector, or that a Service of the cluster
+    /// has on other nodes.
     pub(super) listed: Vec<Listed>,
     affinity: Option<Duration>,
     /// State that outlives updates of the object.
@@ -72,7 +74,7 @@ pub(super) enum Endpoint {
     Pod(SocketAddrV4),
     /// An address that a user has listed.
     Listed(SocketAddr),
-    /// The agent's authenticated API.
+    /// The agent's authenticated API, or the API server of the cluster.
     Api(SocketAddr),
 }
 
@@ -87,7 +89,8 @@ pub(super) struct Balancer {
 
 impl Service {
     pub(super) fn new(service: &k8s::Service, objects: &NetworkObjects) -> Option<Self> {
-        let (spec, key) = (service.spec.as_ref()?, (namespace(&service.metadata), service.metadata.name.clone()?));
+        let (spec, is_replica) = (service.spec.as_ref()?, is_replica_metadata(&service.metadata));
+        let key = (namespace(&service.metadata), service.metadata.name.clone()?, is_replica);
         let kind = spec.type_.as_deref().unwrap_or_default();
         let port = |port: &k8s::ServicePort| {
             Some(ServicePort {
@@ -99,6 +102,9 @@ impl Service {
             })
         };
         let labels = spec.selector.as_ref().filter(|labels| !labels.is_empty());
+        let external_ips = spec.external_ips.iter().flatten().filter(|_| !is_replica);
+        let has_listed =
+            if is_replica { spec.internal_traffic_policy.as_deref() != Some("Local") } else { labels.is_none() };
         let affinity_seconds =
             || spec.session_affinity_config.as_ref()?.client_ip.as_ref()?.timeout_seconds?.try_into().ok();
         Some(Self {
@@ -106,13 +112,14 @@ impl Service {
             cluster_ip: spec.cluster_ip.as_ref().and_then(|ip| ip.parse().ok()),
             external_name: spec.external_name.clone().filter(|_| kind == "ExternalName"),
             ports: spec.ports.iter().flatten().filter_map(port).collect(),
-            is_load_balancer: kind == "LoadBalancer" && spec.load_balancer_class.is_none(),
-            external_ips: spec.external_ips.iter().flatten().filter_map(|ip| ip.parse().ok()).collect(),
+            // The load balancers and external addresses of a cluster's Services are not on this node.
+            is_load_balancer: kind == "LoadBalancer" && spec.load_balancer_class.is_none() && !is_replica,
+            external_ips: external_ips.filter_map(|ip| ip.parse().ok()).collect(),
             source_ranges: source_ranges(service),
             publishes_not_ready: spec.publish_not_ready_addresses.unwrap_or(false),
             selector: labels.map(|labels| Selector::of_labels(&labels.clone().into_iter().collect())),
             members: BTreeSet::new(),
-            listed: if labels.is_some() { Vec::new() } else { listed(&key, objects) },
+            listed: if has_listed { listed(&key, objects) } else { Vec::new() },
             affinity: (spec.session_affinity.as_deref() == Some("ClientIP"))
                 .then(|| Duration::from_secs(affinity_seconds().unwrap_or(AFFINITY_SECONDS))),
             balancer: Arc::default(),
@@ -120,9 +127,16 @@ impl Service {
         })
     }
 
-    /// Adds a pod to the members or removes it, according to the selector.
+    /// Returns whether the Service belongs to a cluster that the node has joined.
+    pub(super) fn is_replica(&self) -> bool {
+        self.key.2
+    }
+
+    /// Adds a pod to the members or removes it, according to the selector. A cluster's Service selects only the pods
+    /// that the cluster knows.
     pub(super) fn update_member(&mut self, pod: &PodInfo) {
-        if self.key.0 == pod.namespace && self.selector.as_ref().is_some_and(|selector| selector.matches(&pod.labels)) {
+        let is_visible = self.key.0 == pod.namespace && (!self.is_replica() || pod.is_replica || pod.is_static);
+        if is_visible && self.selector.as_ref().is_some_and(|selector| selector.matches(&pod.labels)) {
             self.members.insert(pod.ip);
         } else {
             self.members.remove(&pod.ip);
@@ -181,10 +195,10 @@ fn source_ranges(service: &k8s::Service) -> Option<Vec<IpNet>> {
 }
 
 /// Returns the ready addresses in a Service's Endpoints and EndpointSlices.
-fn listed((in_namespace, name): &ServiceKey, objects: &NetworkObjects) -> Vec<Listed> {
+fn listed((in_namespace, name, is_replica): &ServiceKey, objects: &NetworkObjects) -> Vec<Listed> {
     let port = |name: &Option<String>, number: i32| Some((name.clone().unwrap_or_default(), port_number(number)?));
     let mut all = Vec::new();
-    for object in &objects.endpoints {
+    for object in objects.endpoints.iter().filter(|object| is_replica_metadata(&object.metadata) == *is_replica) {
         if namespace(&object.metadata) != *in_namespace || object.metadata.name.as_ref() != Some(name) {
             continue;
         }
@@ -195,7 +209,7 @@ fn listed((in_namespace, name): &ServiceKey, objects: &NetworkObjects) -> Vec<Li
             }));
         }
     }
-    for slice in &objects.endpoint_slices {
+    for slice in objects.endpoint_slices.iter().filter(|_| !is_replica) {
         let service = slice.metadata.labels.as_ref().and_then(|labels| labels.get(SERVICE_NAME));
         if namespace(&slice.metadata) != *in_namespace || service != Some(name) {
             continue;

@@ -1,11 +1,12 @@
 //! The routing table: the pods, Services and policies of the node. It does no I/O and reads no clock.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use husk_api::{DEFAULT_NAMESPACE, NetworkObjects};
 use husk_core::selector::Labels;
 use husk_engine::net::Protocol;
+use tokio::sync::watch;
 
 use super::config::NetworkConfig;
 use super::host_addresses::NodeAddresses;
@@ -19,8 +20,11 @@ pub(super) struct Table {
     pub(super) node: NodeAddresses,
     pub(super) pods: HashMap<Ipv4Addr, PodInfo>,
     pub(super) services: BTreeMap<ServiceKey, Service>,
-    cluster_ips: HashMap<IpAddr, ServiceKey>,
+    /// The Services by address and origin. The node and a cluster allocate their addresses independently.
+    cluster_ips: HashMap<(IpAddr, bool), ServiceKey>,
     pub(super) policies: Policies,
+    /// The namespaces and names of the cluster's Services that were used while they had no endpoint on this node.
+    pub(super) remote_services: watch::Sender<BTreeSet<(String, String)>>,
 }
 
 /// A port of the node on which it listens for pods.
@@ -50,8 +54,8 @@ impl Exposure {
 
 impl Table {
     pub(super) fn new(config: NetworkConfig, node: NodeAddresses) -> Self {
-        let (pods, services, cluster_ips, policies) = Default::default();
-        Self { config, node, pods, services, cluster_ips, policies }
+        let (pods, services, cluster_ips, policies, remote_services) = Default::default();
+        Self { config, node, pods, services, cluster_ips, policies, remote_services }
     }
 
     /// Adds or updates a pod. Returns `false` if nothing changed.
@@ -80,14 +84,30 @@ impl Table {
                 service.balancer = previous.balancer.clone();
             }
             self.pods.values().for_each(|pod| service.update_member(pod));
-            self.cluster_ips.extend(service.cluster_ip.map(|ip| (ip, service.key.clone())));
+            self.cluster_ips.extend(service.cluster_ip.map(|ip| ((ip, service.is_replica()), service.key.clone())));
             self.services.insert(service.key.clone(), service);
         }
         self.policies = Policies::new(&objects.policies, namespaces);
     }
 
-    pub(super) fn service_at(&self, cluster_ip: IpAddr) -> Option<&Service> {
-        self.services.get(self.cluster_ips.get(&cluster_ip)?)
+    /// Returns the Service with this address. If both the node and the cluster have one, `for_replica` selects the
+    /// cluster's.
+    pub(super) fn service_at(&self, cluster_ip: IpAddr, for_replica: bool) -> Option<&Service> {
+        let key = |is_replica| self.cluster_ips.get(&(cluster_ip, is_replica));
+        self.services.get(key(for_replica).or_else(|| key(!for_replica))?)
+    }
+
+    /// Returns the Service with this name, selected like that of [`service_at`](Self::service_at).
+    pub(super) fn service_named(&self, namespace: &str, name: &str, for_replica: bool) -> Option<&Service> {
+        let get = |is_replica| self.services.get(&(namespace.to_owned(), name.to_owned(), is_replica));
+        get(for_replica).or_else(|| get(!for_replica))
+    }
+
+    /// Requests current endpoints for a Service of the cluster, which a node cannot watch.
+    pub(super) fn record_remote_use(&self, service: &Service) {
+        if service.is_replica() {
+            self.remote_services.send_if_modified(|used| used.insert((service.key.0.clone(), service.key.1.clone())));
+        }
     }
 
     /// Returns the address under which a pod is known: `status.podIP`.
@@ -111,16 +131,24 @@ impl Table {
         pods.filter_map(|pod| Some(Endpoint::Pod(SocketAddrV4::new(pod.ip, pod.port(port.protocol, &port.target)?))))
     }
 
-    /// Returns all endpoints that may get new connections for a port of a Service.
+    /// Returns all endpoints that may get new connections for a port of a Service. A cluster's Service leads to other
+    /// nodes only if it has no endpoint on this one.
     pub(super) fn endpoints(&self, service: &Service, port: &ServicePort) -> Vec<Endpoint> {
-        if service.key.0 == DEFAULT_NAMESPACE && service.key.1 == "kubernetes" {
+        let is_api = service.key.0 == DEFAULT_NAMESPACE && service.key.1 == "kubernetes";
+        if is_api && !service.is_replica() {
             return self.config.pod_api.or(self.config.secure_api).map(Endpoint::Api).into_iter().collect();
         }
         let listed = service.listed.iter().filter_map(|listed| {
             let (_, number) = listed.ports.iter().find(|(name, _)| *name == port.name)?;
-            Some(Endpoint::Listed(SocketAddr::new(listed.ip.to_canonical(), *number)))
+            let address = SocketAddr::new(listed.ip.to_canonical(), *number);
+            Some(if is_api { Endpoint::Api(address) } else { Endpoint::Listed(address) })
         });
-        self.pod_endpoints(service, port).chain(listed).collect()
+        let mut endpoints: Vec<_> = self.pod_endpoints(service, port).collect();
+        if endpoints.is_empty() {
+            self.record_remote_use(service);
+            endpoints.extend(listed);
+        }
+        endpoints
     }
 
     /// Returns the node ports, load balancer ports and external addresses of all Services.

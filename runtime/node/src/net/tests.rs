@@ -272,3 +272,32 @@ fn source_range_annotation_restricts_a_load_balancer() {
     assert!(dispatch("192.0.2.9:5000").is_ok());
     assert!(matches!(dispatch("192.0.2.99:5000"), Err(Rejection::Denied(_))));
 }
+
+#[test]
+fn cluster_service_prefers_endpoints_on_this_node() {
+    let mut table = table(NetworkConfig::default(), "", "");
+    let text = service("selector: {app: web}, ports: [{port: 80, targetPort: 8080}]")
+        + "---\n{apiVersion: v1, kind: Endpoints, metadata: {name: s}, \
+           subsets: [{addresses: [{ip: 192.0.2.7}], ports: [{port: 8080}]}]}";
+    let mark = || Some([(husk_api::replica::ANNOTATION.to_owned(), "true".to_owned())].into());
+    let (local, mut objects) = (husk_api::check_manifest(&text, "a").1, husk_api::check_manifest(&text, "b").1);
+    (objects.services[0].metadata.annotations, objects.endpoints[0].metadata.annotations) = (mark(), mark());
+    objects.extend(local);
+    table.set_objects(&objects, BTreeMap::new());
+    let connect = |table: &Table| route(table, Protocol::Tcp, 0, "10.96.0.9:80", Instant::now());
+    assert!(matches!(connect(&table), Ok(Route::Pod(_))), "a local client gets the local Service");
+    assert!(table.remote_services.borrow().is_empty());
+
+    let add_replica = |table: &mut Table, name: &str, ip: Ipv4Addr| {
+        let mut replica = pod(name, "");
+        replica.metadata.annotations = mark();
+        table.set_pod(PodInfo::new(&replica, ip, true, false));
+    };
+    add_replica(&mut table, "client", CLIENT);
+    assert_eq!(connect(&table), Ok(Route::Host("192.0.2.7:8080".parse().expect("an address"))));
+    assert!(table.remote_services.borrow().contains(&("default".to_owned(), "s".to_owned())));
+    add_replica(&mut table, "web", Ipv4Addr::new(127, 40, 0, 9));
+    for _ in 0..3 {
+        assert_eq!(connect(&table), Ok(Route::Pod("127.40.0.9:8080".parse().expect("an address"))));
+    }
+}

@@ -70,11 +70,11 @@ impl<'a> Sources<'a> {
 
 impl EnvSources for Sources<'_> {
     fn config_map(&self, name: &str) -> Option<Arc<ConfigMap>> {
-        self.deps.references.config_map(self.namespace(), name)
+        self.deps.references_for(self.pod).config_map(self.namespace(), name)
     }
 
     fn secret(&self, name: &str) -> Option<Arc<Secret>> {
-        self.deps.references.secret(self.namespace(), name)
+        self.deps.references_for(self.pod).secret(self.namespace(), name)
     }
 
     fn file(&self, volume: &str, path: &str) -> Option<String> {
@@ -82,7 +82,7 @@ impl EnvSources for Sources<'_> {
     }
 
     fn services(&self) -> Arc<[Service]> {
-        self.deps.references.services()
+        self.deps.references_for(self.pod).services()
     }
 
     fn allocatable(&self) -> &ResourceList {

@@ -12,7 +12,7 @@ use crate::host::machine::ThisMachine;
 use crate::host::peripherals::Peripherals;
 use crate::net::addresses::Address;
 use crate::net::node_files::NodeFiles;
-use crate::references::References;
+use crate::references::{References, references_for};
 use crate::security::users::{UserRange, Users, VolumeOwner};
 use crate::service_accounts::{AccountDir, accounts_for, is_automounted};
 use crate::volumes::{MemoryVolumes, MountedClaims, MountedImages, VolumeContext, VolumeError, Volumes};
@@ -54,12 +54,17 @@ pub(crate) struct NodeDeps {
 }
 
 impl NodeDeps {
+    /// Returns the source in which a pod's references are resolved.
+    pub(crate) fn references_for(&self, pod: &Pod) -> &dyn References {
+        references_for(pod, &*self.references)
+    }
+
     /// Returns the inputs from which a pod's volumes are created.
     pub(crate) fn volume_context<'a>(&'a self, pod: &'a Pod, images: &'a MountedImages) -> VolumeContext<'a> {
         VolumeContext {
             pod,
             images,
-            references: &*self.references,
+            references: self.references_for(pod),
             machine: &self.machine,
             memory: &self.memory,
             claims: &self.claims,
@@ -73,11 +78,11 @@ impl NodeDeps {
         let namespace = pod.metadata.namespace.as_deref().unwrap_or(husk_api::DEFAULT_NAMESPACE);
         let own = pod.spec.iter().flat_map(|spec| spec.image_pull_secrets.iter().flatten());
         let mut names: Vec<String> = own.map(|reference| reference.name.clone()).collect();
-        if let Some(accounts) = accounts_for(pod, &*self.references).filter(|_| names.is_empty()) {
+        if let Some(accounts) = accounts_for(pod, self.references_for(pod)).filter(|_| names.is_empty()) {
             names = accounts.pull_secrets(pod);
         }
         for name in names {
-            match self.references.secret(namespace, &name) {
+            match self.references_for(pod).secret(namespace, &name) {
                 Some(secret) => pull_secrets.add_secret(&name, &secret),
                 None => missing.push(name),
             }
@@ -107,7 +112,7 @@ impl Sandbox {
         let (volume_context, owner) = (deps.volume_context(pod, &images), VolumeOwner::of(pod, users));
         let volumes = Volumes::make(volume_context, &dir.join("volumes"), owner).map_err(VolumeError::into_event)?;
         let address = address().map_err(|error| failed(format!("cannot allocate an address for the pod: {error}")))?;
-        let accounts = accounts_for(pod, &*deps.references);
+        let accounts = accounts_for(pod, deps.references_for(pod));
         let is_automounted = is_automounted(pod, accounts.as_deref());
         // A full disk must not keep a pod from being restored, so it then runs without a token.
         let account = accounts.filter(|_| is_automounted).and_then(|accounts| {

@@ -31,7 +31,8 @@ pub(super) async fn namespace(
     if namespace == DEFAULT_NAMESPACE && store.get(&SERVICES, husk_api::KUBERNETES_SERVICE).await?.is_none() {
         result = registry.create_kubernetes_service().await;
     }
-    let services = store.list(&SERVICES).await?;
+    let mut services = store.list(&SERVICES).await?;
+    services.retain(|service| !husk_api::replica::is_replica(service));
     let (endpoints, slices) = (store.list(&ENDPOINTS).await?, store.list(&ENDPOINT_SLICES).await?);
     let needs_pods = services.iter().any(|service| plan::has_selector(service));
     let pods = if needs_pods { store.list(&PODS).await? } else { Vec::new() };

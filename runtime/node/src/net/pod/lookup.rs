@@ -28,6 +28,8 @@ pub(super) struct Names {
     node: NodeNetwork,
     /// The pod's key in the routing table.
     ip: Ipv4Addr,
+    /// Whether the pod belongs to a cluster that the node has joined.
+    is_replica: bool,
     /// The entries of the pod's hosts file, with names in lower case.
     hosts: Vec<(String, IpAddr)>,
     dns: PodDns,
@@ -47,7 +49,8 @@ impl Names {
     pub(super) fn new(node: NodeNetwork, pod: &Pod, ip: Ipv4Addr) -> Self {
         let hosts = node_files::host_entries(&node_files::hosts(pod, ip));
         let (active, pending) = (Semaphore::new(MAX_ACTIVE), Arc::new(Semaphore::new(MAX_PENDING)));
-        Self { node, ip, hosts, dns: PodDns::new(pod), active, pending }
+        let is_replica = husk_api::replica::is_replica_metadata(&pod.metadata);
+        Self { node, ip, is_replica, hosts, dns: PodDns::new(pod), active, pending }
     }
 
     pub(super) fn resolve(self: &Arc<Self>, name: &str) -> Resolution {
@@ -83,7 +86,8 @@ impl Names {
     pub(super) fn is_local(&self, name: &str) -> bool {
         let name = name.to_ascii_lowercase();
         let is_defined = |name: String| {
-            in_cluster_domain(&name).is_some_and(|name| self.node.table().record(name) != Record::Addresses(Vec::new()))
+            in_cluster_domain(&name)
+                .is_some_and(|name| self.node.table().record(name, self.is_replica) != Record::Addresses(Vec::new()))
         };
         self.in_hosts(&name).is_some()
             || in_cluster_domain(name.trim_end_matches('.')).is_some()
@@ -106,7 +110,7 @@ impl Names {
             let Some(relative) = in_cluster_domain(&name).filter(|_| self.dns.is_cluster_first) else {
                 return name.parse().map_or(Step::Query(name), |ip| Step::Found(vec![ip]));
             };
-            match self.node.table().record(relative) {
+            match self.node.table().record(relative, self.is_replica) {
                 Record::Addresses(addresses) if addresses.is_empty() => break,
                 Record::Addresses(addresses) => return Step::Found(addresses),
                 Record::Alias(target) => name = target.trim_end_matches('.').to_ascii_lowercase(),
