@@ -10,6 +10,8 @@
 //! are mirror pods.
 
 mod backend;
+#[cfg(feature = "cluster")]
+mod cluster;
 mod compat;
 mod config;
 #[cfg(feature = "controllers")]
@@ -26,6 +28,8 @@ mod status;
 mod volumes;
 
 pub use backend::Containers;
+#[cfg(feature = "cluster")]
+pub use cluster::ClusterConfig;
 #[allow(deprecated)]
 pub use compat::*;
 pub use config::ClusterSettings;

@@ -1,7 +1,8 @@
 //! Makes a Husk agent a node of a Kubernetes cluster.
 //!
 //! A [`CertificateManager`] obtains and rotates the node's certificate, and hands out a [`Client`] for the API server.
-//! A [`Watcher`] follows a collection through that client.
+//! A [`Watcher`] follows a collection through that client. The [`Replicator`] registers the Node, copies its pods into
+//! the node's store and reports their statuses.
 //!
 //! [`serve_kubelet_api`] serves logs, exec and metrics to the cluster, directly or through a [`Relay`].
 
@@ -12,7 +13,13 @@ mod discovery;
 mod error;
 mod kubeconfig;
 mod kubelet_api;
+mod lease;
+mod mirror;
+mod node;
 mod relay;
+mod replica;
+mod report;
+mod token;
 mod tunnel;
 mod watch;
 
@@ -26,5 +33,8 @@ pub use discovery::{Bootstrap, JoinCommand};
 pub use error::Error;
 pub use kubeconfig::{Credentials, Server};
 pub use kubelet_api::{KUBELET_API_FEATURES, KubeletApiConfig, KubeletEndpoint, serve_kubelet_api};
-pub use relay::{DEFAULT_RELAY_PORT, Relay, RelayConfig};
+pub use relay::{Relay, RelayConfig};
+pub use replica::copies::CopyKind;
+pub use replica::{ReplicaConfig, Replicator};
+pub use token::{stored_token, token_name};
 pub use watch::{WatchEvent, Watcher};

@@ -52,8 +52,10 @@ async fn migrate(objects: &Objects, store: &Store, served: &[ServedKind]) -> Res
 /// Moves an object's references to missing owners into the annotation.
 async fn migrate_object(objects: &Objects, served: &[ServedKind], key: &Key) -> Result<(), StorageError> {
     let Some(object) = objects.get(key).await? else { return Ok(()) };
-    // The garbage collector ignores the owners of a mirror pod.
-    if object["kind"] == "Pod" && !object["metadata"]["annotations"]["kubernetes.io/config.mirror"].is_null() {
+    // The garbage collector ignores the owners of mirror pods and of replicas.
+    let is_mirror =
+        object["kind"] == "Pod" && !object["metadata"]["annotations"]["kubernetes.io/config.mirror"].is_null();
+    if is_mirror || husk_api::replica::is_replica(&object) {
         return Ok(());
     }
     let mut unresolved = Vec::new();

@@ -1,4 +1,5 @@
-//! Lists and watches all resources for the manager.
+//! Lists and watches all resources for the manager. The objects of a joined cluster are left out, because their owners
+//! and controllers are in the cluster.
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -6,6 +7,7 @@ use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use husk_api::replica::is_replica;
 use husk_apiserver::{Change, Objects, PODS, RESOURCES, Resource, Scope, StorageError, Watch};
 use husk_controllers::{Kind, Manager, ServedKind};
 use husk_store::Store;
@@ -133,7 +135,7 @@ impl Source {
                 if let Some(before) = before.filter(|_| before != after) {
                     manager.forget(before);
                 }
-                if let Some(object) = &change.after {
+                if let Some(object) = change.after.as_ref().filter(|object| !is_replica(object)) {
                     manager.observe(self.kind, object);
                 }
             }
@@ -154,6 +156,7 @@ impl Source {
             for stored in store.list(husk_store::Scope { resource: &scope.resource, namespace: None }).objects {
                 listed.insert(stored.uid.to_string());
                 if let Some(object) = objects.get(&self.resource.key(stored.key.namespace(), stored.key.name())).await?
+                    && !is_replica(&object)
                 {
                     manager.observe(self.kind, &object);
                     listed.insert(uid(&object).to_owned());

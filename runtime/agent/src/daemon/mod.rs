@@ -4,6 +4,7 @@ mod config;
 mod error;
 mod listen;
 mod start;
+pub(crate) mod tasks;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,8 +19,8 @@ use husk_node::host::clock::Clock;
 use husk_store::Store;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
+use self::tasks::Tasks;
 use crate::health::Health;
 use crate::node::LocalNode;
 use crate::node_events;
@@ -42,7 +43,9 @@ pub struct Daemon {
     records: Arc<RecordWriter>,
     store: Arc<Store>,
     clock: Clock,
-    tasks: JoinSet<&'static str>,
+    tasks: Tasks,
+    /// The tasks that communicate with a cluster.
+    cluster_tasks: Tasks,
     /// The total shutdown grace period, and the part of it that is reserved for critical pods.
     grace: (Duration, Duration),
     max_pods: watch::Sender<u32>,
@@ -83,7 +86,11 @@ impl Daemon {
 
     /// Resolves with a description when a background task exits, which should never happen.
     pub async fn task_exited(&mut self) -> String {
-        match self.tasks.join_next().await {
+        let exited = tokio::select! {
+            exited = self.tasks.join_next() => exited,
+            Some(exited) = self.cluster_tasks.join_next() => Some(exited),
+        };
+        match exited {
             Some(Ok(name)) => format!("{name} ended"),
             Some(Err(error)) => error.to_string(),
             None => "all background tasks have exited".into(),
@@ -96,10 +103,11 @@ impl Daemon {
     }
 
     /// Shuts the node down gracefully (TERM-10): stops the pods, critical ones last, and writes all state to the disk.
-    pub async fn shut_down(self) -> Result<(), DaemonError> {
+    pub async fn shut_down(mut self) -> Result<(), DaemonError> {
+        // The cluster's pods run again at the next start, so the cluster must not see them fail.
+        self.cluster_tasks.shutdown().await;
         let timeout = self.shutdown_timeout() + SHUTDOWN_MARGIN;
-        let Self { node, api, static_pods, inbox: _, records, store, clock, mut tasks, grace, max_pods: _, health } =
-            self;
+        let Self { node, api, static_pods, records, store, clock, mut tasks, grace, health, .. } = self;
         let (grace, critical) = grace;
         health.is_shutting_down.store(true, Ordering::Relaxed);
         let event = (EventKind::Normal, "Shutdown", "Shutdown manager detected shutdown event".to_owned());

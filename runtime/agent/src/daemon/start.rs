@@ -17,10 +17,12 @@ use husk_node::pod::directory::remove;
 use husk_node::{KubeletConfig, RestoredState, volumes};
 use husk_store::{Opened, Options, Store};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 use super::listen::listen;
+use super::tasks::{Tasks, named};
 use super::{Daemon, DaemonConfig, DaemonError, grace};
+#[cfg(feature = "cluster")]
+use crate::cluster::ClusterConfig;
 use crate::health::Health;
 use crate::node::LocalNode;
 use crate::node_events;
@@ -60,8 +62,9 @@ struct State {
     health: Arc<Health>,
 }
 
-/// Background tasks. Each returns its name if it ends.
-type Tasks = JoinSet<&'static str>;
+/// Stands for the configuration of a cluster in an agent that cannot join one.
+#[cfg(not(feature = "cluster"))]
+type ClusterConfig = std::convert::Infallible;
 
 impl Daemon {
     /// Starts the agent on the current Tokio runtime and restores the pods of its previous run.
@@ -70,7 +73,27 @@ impl Daemon {
     }
 
     /// Like [`start`](Self::start), with the given network settings.
-    pub async fn start_with(config: DaemonConfig, mut network: NetworkConfig) -> Result<Self, DaemonError> {
+    pub async fn start_with(config: DaemonConfig, network: NetworkConfig) -> Result<Self, DaemonError> {
+        Self::start_all(config, network, None).await
+    }
+
+    /// Like [`start_with`](Self::start_with), for an agent that has joined a cluster or may join one later. The start
+    /// does not wait for the cluster.
+    #[cfg(feature = "cluster")]
+    pub async fn start_in_cluster(
+        config: DaemonConfig,
+        network: NetworkConfig,
+        cluster: ClusterConfig,
+    ) -> Result<Self, DaemonError> {
+        Self::start_all(config, network, Some(cluster)).await
+    }
+
+    #[cfg_attr(not(feature = "cluster"), expect(unused_mut, unused_variables))]
+    async fn start_all(
+        config: DaemonConfig,
+        mut network: NetworkConfig,
+        cluster: Option<ClusterConfig>,
+    ) -> Result<Self, DaemonError> {
         let (on_change, version) = watch::channel(0);
         let opened = open_store(&config.node, on_change).await?;
         let mut events = node_events::for_start(&opened, &config.node.node_name, &boot().id);
@@ -126,12 +149,17 @@ impl Daemon {
         let service_events =
             service_events::report(node.network().service_problems(), state.objects.clone(), name.into());
         tasks.spawn(named("the Services", service_events));
+        let mut cluster_tasks = Tasks::new();
+        #[cfg(feature = "cluster")]
+        if let Some(cluster) = cluster {
+            cluster.start(&api, &node, config.gates, &mut recovery.leftovers, &mut cluster_tasks);
+        }
         let inbox = start_bundles(&config, &state.objects, &node, &mut tasks).await;
         let static_pods = start_static_pods(&config, api.registry(), &node, recovery, &mut tasks);
 
         let State { store, records, clock, health, .. } = state;
         let grace = grace(config.shutdown_grace, config.shutdown_grace_critical);
-        Ok(Self { node, api, static_pods, inbox, records, store, clock, tasks, grace, max_pods, health })
+        Ok(Self { node, api, static_pods, inbox, records, store, clock, tasks, cluster_tasks, grace, max_pods, health })
     }
 }
 
@@ -324,17 +352,6 @@ fn start_static_pods(
     let reporter = manifests::report_errors(static_pods.problems(), registry.objects().clone(), name);
     tasks.spawn(named("the manifests", reporter));
     Some(static_pods)
-}
-
-/// Wraps a background task so that it returns `name` when it ends.
-fn named(
-    name: &'static str,
-    work: impl Future<Output = ()> + Send + 'static,
-) -> husk_apiserver::BoxFuture<&'static str> {
-    Box::pin(async move {
-        work.await;
-        name
-    })
 }
 
 /// Opens the store, creating the data directory with access for this user only.

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use husk_api::WallClockEpoch;
+use husk_api::replica::is_replica;
 use husk_api::static_pod::FILE_ANNOTATION;
 use husk_apiserver::{Objects, PODS, Shared};
 use husk_core::Instant;
@@ -94,7 +95,7 @@ pub(crate) async fn gather(
             continue;
         };
         let is_deleted = is_terminating(&object) && !is_mirror_pod(&object);
-        if record.awaits_recreation() && !is_deleted && !belongs_to_job(&object) {
+        if record.awaits_recreation() && !is_deleted && may_be_recreated(&object) {
             recovery.recreate(object).await;
         } else if is_admitted_again(&record) {
             recovery.discard(record.uid());
@@ -118,6 +119,12 @@ pub(crate) async fn gather(
 fn is_admitted_again(record: &PodRecord) -> bool {
     let may_run = record.spec().restart_policy != RestartPolicy::Never || record.status().container_statuses.is_empty();
     record.meta().is_static && !record.is_deleting() && record.ended_by_node().is_some() && may_run
+}
+
+/// Returns whether a pod that a shutdown terminated may run again. The controller of a cluster's pod may be out of
+/// reach, so such a pod runs again under its uid, provided that it is meant to run continuously.
+fn may_be_recreated(pod: &Value) -> bool {
+    if is_replica(pod) { pod["spec"]["restartPolicy"] == "Always" } else { !belongs_to_job(pod) }
 }
 
 /// Returns true for a pod that a Job controls. The Job counts such a pod as failed and replaces it, so a recreated copy
@@ -156,7 +163,8 @@ impl Recovery<'_> {
         self.recovered.objects.push(object);
     }
 
-    /// Replaces a pod that a shutdown terminated, as a controller would in a cluster. A static pod keeps its uid.
+    /// Replaces a pod that a shutdown terminated, as a controller would in a cluster. Static pods and replicas
+    /// keep their uids.
     ///
     /// The object is replaced in one write, so neither a power cut nor a full disk can lose the pod: until that write
     /// it is an object without a record, which is started under its old uid.
@@ -164,7 +172,7 @@ impl Recovery<'_> {
         self.discard(&uid_of(&old));
         let key = key_of(&old);
         let replaced = self.objects.update(&key, |object| {
-            if !is_mirror_pod(object) {
+            if !is_mirror_pod(object) && !is_replica(object) {
                 renew_identity(object);
             }
             pod_object::set_initial_status(object);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use husk_api::replica::is_replica;
 use husk_api::{NetworkObjects, from_json};
 use husk_apiserver::{
     Authority, CONFIG_MAPS, Change, ENDPOINT_SLICES, ENDPOINTS, NAMESPACES, NETWORK_POLICIES, Objects, Resource,
@@ -22,6 +23,8 @@ use tokio::task::JoinSet;
 
 use super::accounts::StoredAccounts;
 use super::volatile::is_derived;
+#[cfg(feature = "cluster")]
+use crate::cluster::references::{ClusterReferences, FILE_KINDS, NETWORK_KINDS};
 
 /// Resolves references from the store.
 pub(crate) struct StoredReferences {
@@ -33,12 +36,16 @@ pub(crate) struct StoredReferences {
     /// them.
     services: Mutex<(Vec<u64>, Arc<[Service]>)>,
     accounts: OnceLock<Arc<StoredAccounts>>,
+    #[cfg(feature = "cluster")]
+    cluster: ClusterReferences,
 }
 
 impl StoredReferences {
     pub(crate) fn new(store: Arc<Store>, data_dir: &Path) -> Self {
         let (changes, network_changes) = (watch::Sender::new(0), watch::Sender::new(0));
         Self {
+            #[cfg(feature = "cluster")]
+            cluster: ClusterReferences::new(store.clone(), data_dir, changes.clone()),
             store,
             data_dir: data_dir.to_owned(),
             changes,
@@ -63,7 +70,14 @@ impl StoredReferences {
         for (resource, subscribers) in
             files.into_iter().chain(network.map(|resource| (resource, &self.network_changes)))
         {
-            watches.spawn(notify_of_changes(objects.clone(), resource, subscribers.clone()));
+            watches.spawn(notify_of_changes(objects.clone(), resource.scope(None), subscribers.clone()));
+        }
+        #[cfg(feature = "cluster")]
+        for (kinds, subscribers) in [(&FILE_KINDS[..], &self.changes), (&NETWORK_KINDS[..], &self.network_changes)] {
+            for kind in kinds {
+                let scope = husk_apiserver::Scope { resource: kind.hidden_resource().into(), namespace: None };
+                watches.spawn(notify_of_changes(objects.clone(), scope, subscribers.clone()));
+            }
         }
         if let Some(accounts) = self.accounts.get() {
             watches.spawn(accounts.clone().follow(objects));
@@ -80,21 +94,20 @@ impl StoredReferences {
         self.store.list(Scope { resource: &resource.qualified(), namespace: None }).objects
     }
 
-    /// Returns the objects of a resource, except for those that a controller has derived.
+    /// Returns the objects of a resource, except for replicas and those that a controller has derived.
     fn list<T: DeserializeOwned>(&self, resource: &Resource) -> Vec<T> {
         let decode = |object: &Arc<Object>| {
-            decode(object, &parse(object).filter(|json| !is_derived(object.key.resource(), json))?)
+            decode(object, &parse(object).filter(|json| !is_derived(object.key.resource(), json) && !is_replica(json))?)
         };
         self.stored(resource).iter().filter_map(decode).collect()
     }
 }
 
 /// Notifies subscribers of each change of a resource. Never returns.
-async fn notify_of_changes(objects: Objects, resource: &'static Resource, subscribers: watch::Sender<u64>) {
+async fn notify_of_changes(objects: Objects, scope: husk_apiserver::Scope, subscribers: watch::Sender<u64>) {
     let notify = || subscribers.send_modify(|count| *count += 1);
     loop {
         // Start the watch before notifying, so that a change made while subscribers read triggers another notification.
-        let scope = resource.scope(None);
         let watch = objects.watch(scope.clone(), objects.storage(&scope.resource).revision());
         notify();
         if let Ok(mut watch) = watch {
@@ -110,11 +123,11 @@ async fn notify_of_changes(objects: Objects, resource: &'static Resource, subscr
     }
 }
 
-fn parse(object: &Object) -> Option<Value> {
+pub(crate) fn parse(object: &Object) -> Option<Value> {
     serde_json::from_slice(&object.body).inspect_err(|error| log_corrupt(object, error)).ok()
 }
 
-fn decode<T: DeserializeOwned>(object: &Object, json: &Value) -> Option<T> {
+pub(crate) fn decode<T: DeserializeOwned>(object: &Object, json: &Value) -> Option<T> {
     from_json(json).inspect_err(|error| log_corrupt(object, error)).ok()
 }
 
@@ -177,5 +190,10 @@ impl References for StoredReferences {
 
     fn network_changes(&self) -> watch::Receiver<u64> {
         self.network_changes.subscribe()
+    }
+
+    #[cfg(feature = "cluster")]
+    fn cluster(&self) -> Option<&dyn References> {
+        Some(&self.cluster)
     }
 }

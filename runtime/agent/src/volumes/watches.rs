@@ -81,7 +81,7 @@ impl Watches {
 
     /// Updates the summary of a pod, and returns whether it has changed.
     fn set_pod(&mut self, key: &Key, pod: Option<&Value>) -> bool {
-        match pod.and_then(Consumer::from_pod).map(Arc::new) {
+        match pod.filter(|pod| !husk_api::replica::is_replica(pod)).and_then(Consumer::from_pod).map(Arc::new) {
             Some(consumer) => self.consumers.insert(key.clone(), consumer.clone()) != Some(consumer),
             None => self.consumers.remove(key).is_some(),
         }

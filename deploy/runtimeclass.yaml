@@ -1,0 +1,27 @@
+# Apply this once per cluster. A pod that names one of these classes is scheduled to Husk nodes, and only to them.
+#
+#   kubectl apply -f deploy/runtimeclass.yaml
+apiVersion: node.k8s.io/v1
+kind: RuntimeClass
+metadata:
+  name: husk
+handler: husk
+scheduling:
+  nodeSelector:
+    husk.dev/runtime: wasm
+  tolerations:
+  - {key: husk.dev/runtime, operator: Exists, effect: NoSchedule}
+---
+# The control plane does not evict pods of this class, however long their node is unreachable. See docs/offline.md.
+apiVersion: node.k8s.io/v1
+kind: RuntimeClass
+metadata:
+  name: husk-offline
+handler: husk
+scheduling:
+  nodeSelector:
+    husk.dev/runtime: wasm
+  tolerations:
+  - {key: husk.dev/runtime, operator: Exists, effect: NoSchedule}
+  - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute}
+  - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute}

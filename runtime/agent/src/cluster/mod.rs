@@ -1,0 +1,90 @@
+//! Connects the agent to a Kubernetes cluster: the node's certificate, the replication and the kubelet API.
+
+mod leftovers;
+pub(crate) mod references;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use husk_api::Gates;
+use husk_api::replica::is_replica;
+use husk_apiserver::Api;
+use husk_cluster::{
+    CertificateManager, JoinConfig, KubeletApiConfig, Membership, ReplicaConfig, Replicator, serve_kubelet_api,
+};
+use tokio::sync::watch;
+
+use crate::ClusterSettings;
+use crate::daemon::tasks::{Tasks, named};
+use crate::node::LocalNode;
+use crate::status::pod_object::is_mirror_pod;
+
+/// How the agent takes part in a cluster. It may join one, or leave it, while it runs.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ClusterConfig {
+    /// The location of the node's credentials.
+    pub join: JoinConfig,
+    /// How the node presents itself to the cluster.
+    pub settings: ClusterSettings,
+}
+
+impl ClusterConfig {
+    /// Creates the configuration.
+    pub fn new(join: JoinConfig, settings: ClusterSettings) -> Self {
+        Self { join, settings }
+    }
+
+    fn replica_config(&self, node_name: &str, gates: Gates) -> ReplicaConfig {
+        let (settings, mut config) = (self.settings.clone(), ReplicaConfig::new(node_name));
+        // The API server must be sent to an address on which the kubelet API listens.
+        let bound = settings.address.filter(|address| !address.is_unspecified());
+        config.node_ip = if settings.node_ip.is_empty() { bound.into_iter().collect() } else { settings.node_ip };
+        config.node_labels = settings.node_labels;
+        config.register_with_taints = settings.register_with_taints;
+        config.provider_id = settings.provider_id;
+        config.is_relayed = settings.relay.is_some();
+        config.metered = settings.metered;
+        config.lease_interval = settings.lease_interval;
+        config.node_status_report_frequency = settings.node_status_report_frequency;
+        config.gates = gates;
+        config
+    }
+
+    fn kubelet_api_config(&self, node_name: &str) -> KubeletApiConfig {
+        let mut config = KubeletApiConfig::new(node_name, &self.join.dir, |pod| is_replica(pod) || is_mirror_pod(pod));
+        let settings = self.settings.clone();
+        (config.address, config.port, config.node_ip) = (settings.address, settings.port, settings.node_ip);
+        (config.tls_cert_file, config.tls_private_key_file) = (settings.tls_cert_file, settings.tls_private_key_file);
+        config.client_ca_file = settings.client_ca_file;
+        config.server_tls_bootstrap = settings.server_tls_bootstrap;
+        (config.relay, config.relay_ca_file) = (settings.relay, settings.relay_ca_file);
+        config.metered = settings.metered;
+        config
+    }
+
+    /// Starts the tasks. They take over those of the `leftovers` that may belong to the cluster's pods.
+    pub(crate) fn start(
+        &self,
+        api: &Api,
+        node: &Arc<LocalNode>,
+        gates: Gates,
+        leftovers: &mut Vec<PathBuf>,
+        tasks: &mut Tasks,
+    ) {
+        let manager = CertificateManager::new(self.join.clone());
+        let (client, membership, name) = (manager.client(), manager.membership(), node.node_name());
+        let (endpoint_sender, endpoint) = watch::channel(None);
+        let (config, services) = (self.replica_config(name, gates), node.network().remote_services());
+        let replicator = Replicator::new(config, client.clone(), api.registry().clone(), endpoint, services);
+        if *membership.borrow() == Membership::Member {
+            let kept = leftovers.extract_if(.., |dir| leftovers::may_be_of_cluster(dir)).collect();
+            let removal = leftovers::remove_unclaimed(kept, replicator.first_list(), node.clone());
+            tasks.spawn(named("the removal of unknown pods", removal));
+        }
+        tasks.spawn(named("the node's certificate", manager.run()));
+        tasks.spawn(named("the replication", replicator.run(membership)));
+        let kubelet_api = serve_kubelet_api(self.kubelet_api_config(name), client, api.clone(), endpoint_sender);
+        tasks.spawn(named("the kubelet API", kubelet_api));
+    }
+}

@@ -1,0 +1,131 @@
+//! Provides the stored copies of the cluster's objects to the kubelet, for the cluster's pods.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use husk_api::NetworkObjects;
+use husk_api::replica::is_replica;
+use husk_cluster::{CopyKind, stored_token, token_name};
+use husk_node::volumes::{BoundClaim, ClaimError};
+use husk_node::{References, ServiceAccounts};
+use husk_store::{Object, ObjectKey, Scope, Store};
+use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, Service, ServiceAccountTokenProjection};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::sync::watch;
+
+use crate::state::references::{decode, parse};
+
+/// The copies whose changes affect the volumes and the environment of pods.
+pub(crate) const FILE_KINDS: [CopyKind; 4] = [CopyKind::ConfigMap, CopyKind::Secret, CopyKind::Claim, CopyKind::Token];
+/// The copies whose changes affect routing.
+pub(crate) const NETWORK_KINDS: [CopyKind; 2] = [CopyKind::Service, CopyKind::Endpoints];
+
+/// Resolves references from the copies in the store, and never from the node's own objects.
+pub(crate) struct ClusterReferences {
+    copies: Arc<Copies>,
+    data_dir: PathBuf,
+    changes: watch::Sender<u64>,
+    /// The decoded Services, and the versions of the objects that they were decoded from.
+    services: Mutex<(Vec<u64>, Arc<[Service]>)>,
+}
+
+struct Copies(Arc<Store>);
+
+impl ClusterReferences {
+    pub(crate) fn new(store: Arc<Store>, data_dir: &Path, changes: watch::Sender<u64>) -> Self {
+        Self { copies: Arc::new(Copies(store)), data_dir: data_dir.to_owned(), changes, services: Mutex::default() }
+    }
+}
+
+impl Copies {
+    fn get(&self, kind: CopyKind, namespace: &str, name: &str) -> Option<(Arc<Object>, Value)> {
+        kind.resources().find_map(|resource| {
+            let object = self.0.object(&ObjectKey::new(resource, namespace, name))?;
+            parse(&object).filter(is_replica).map(|json| (object, json))
+        })
+    }
+
+    /// Returns the objects of the resources that may hold copies.
+    fn candidates(&self, kind: CopyKind) -> Vec<Arc<Object>> {
+        kind.resources().flat_map(|resource| self.0.list(Scope { resource, namespace: None }).objects).collect()
+    }
+}
+
+fn decode_copies<T: DeserializeOwned>(objects: &[Arc<Object>]) -> Vec<T> {
+    objects.iter().filter_map(|object| decode(object, &parse(object).filter(is_replica)?)).collect()
+}
+
+impl References for ClusterReferences {
+    fn config_map(&self, namespace: &str, name: &str) -> Option<Arc<ConfigMap>> {
+        let (object, json) = self.copies.get(CopyKind::ConfigMap, namespace, name)?;
+        decode(&object, &json).map(Arc::new)
+    }
+
+    fn secret(&self, namespace: &str, name: &str) -> Option<Arc<Secret>> {
+        let (object, json) = self.copies.get(CopyKind::Secret, namespace, name)?;
+        decode(&object, &json).map(Arc::new)
+    }
+
+    fn services(&self) -> Arc<[Service]> {
+        let mut cached = self.services.lock().unwrap_or_else(PoisonError::into_inner);
+        let objects = self.copies.candidates(CopyKind::Service);
+        let versions: Vec<u64> = objects.iter().map(|object| object.version).collect();
+        if cached.0 != versions {
+            *cached = (versions, decode_copies::<Service>(&objects).into());
+        }
+        cached.1.clone()
+    }
+
+    fn changes(&self) -> watch::Receiver<u64> {
+        self.changes.subscribe()
+    }
+
+    fn network_objects(&self) -> NetworkObjects {
+        let mut objects = NetworkObjects::default();
+        objects.services = self.services().to_vec();
+        objects.endpoints = decode_copies(&self.copies.candidates(CopyKind::Endpoints));
+        objects
+    }
+
+    fn claim(&self, namespace: &str, name: &str) -> Result<BoundClaim, ClaimError> {
+        let (_, copy) = self.copies.get(CopyKind::Claim, namespace, name).ok_or(ClaimError::NotFound)?;
+        BoundClaim::new(&copy["claim"], &copy["volume"], &self.data_dir)
+    }
+
+    fn creates_ephemeral_claims(&self) -> bool {
+        true
+    }
+
+    fn service_accounts(&self) -> Option<Arc<dyn ServiceAccounts>> {
+        Some(self.copies.clone())
+    }
+}
+
+/// The cluster's admission has already added the token volume and the account's pull secrets to each pod.
+impl ServiceAccounts for Copies {
+    fn version(&self) -> u64 {
+        0
+    }
+
+    fn ca_certificate(&self) -> &str {
+        ""
+    }
+
+    fn disables_automount(&self, _: &Pod) -> bool {
+        true
+    }
+
+    fn pull_secrets(&self, _: &Pod) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn token(&self, pod: &Pod, projection: Option<&ServiceAccountTokenProjection>) -> Option<String> {
+        let (metadata, projection) = (&pod.metadata, projection?);
+        let audience = projection.audience.as_deref().unwrap_or_default();
+        let name = token_name(metadata.uid.as_deref()?, audience, projection.expiration_seconds);
+        let (object, mut copy) = self.get(CopyKind::Token, metadata.namespace.as_deref()?, &name)?;
+        copy["status"] = object.status.as_ref().and_then(|part| serde_json::from_slice(part).ok()).unwrap_or_default();
+        stored_token(&copy).map(str::to_owned)
+    }
+}

@@ -1,0 +1,208 @@
+//! Registers the Node and keeps its status up to date.
+//!
+//! The status is compared with the watched Node, not with the last one sent. It is therefore restored whenever the
+//! control plane has marked the node as unready, and the Node is created again whenever it is missing.
+
+mod object;
+pub(crate) mod reservation;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use husk_apiserver::{NODES, StorageError};
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use self::reservation::Reservation;
+use crate::replica::json::{fields, is_outdated, now, pick, uid_of};
+use crate::replica::{Context, log_failure, publish, sleep_until, store_error};
+use crate::report::pacing::{Pace, Pacer};
+use crate::{Backoff, Error, Patch, WatchEvent, Watcher, encode, jitter};
+
+/// Time for which the resources of an ended local pod stay withheld on a metered link.
+const METERED_RELEASE_DELAY: Duration = Duration::from_secs(600);
+/// Delay before the node's own Node is watched again after a failure.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Returns the path of a Node.
+pub(crate) fn path(name: &str) -> String {
+    format!("/api/v1/nodes/{}", encode(name))
+}
+
+struct NodeLoop {
+    context: Arc<Context>,
+    /// The cluster's Node, if it exists. It is meaningless until `is_listed` is set.
+    remote: Option<Value>,
+    is_listed: bool,
+    /// The uid of the Node whose labels have been set. Administrators may change them afterwards.
+    labelled: String,
+    reservation: Reservation,
+    pacer: Pacer,
+    backoff: Backoff,
+    /// The time at which an unchanged status is sent again.
+    heartbeat: Option<Instant>,
+}
+
+/// Maintains the Node. Never returns.
+pub(crate) async fn maintain(context: Arc<Context>) {
+    let mut watcher = context.watcher("/api/v1/nodes", &format!("metadata.name={}", context.config.node_name));
+    let mut state = NodeLoop {
+        context,
+        remote: None,
+        is_listed: false,
+        labelled: String::new(),
+        reservation: Reservation::default(),
+        pacer: Pacer::default(),
+        backoff: Backoff::default(),
+        heartbeat: None,
+    };
+    loop {
+        if let Err(error) = state.follow(&mut watcher).await {
+            tracing::debug!(%error, "watching the node's own Node again");
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+}
+
+impl NodeLoop {
+    async fn follow(&mut self, watcher: &mut Watcher) -> Result<(), StorageError> {
+        let context = self.context.clone();
+        let mut local = context.watch_local(&NODES)?;
+        let (mut requests, mut endpoint) = (context.local_requests.subscribe(), context.endpoint.clone());
+        let mut connections = context.client.connections();
+        loop {
+            let wake = if self.is_listed { self.reconcile_or_back_off().await } else { None };
+            tokio::select! {
+                event = watcher.next() => self.observe(event).await,
+                change = local.next() => drop(change?),
+                Ok(()) = requests.changed() => {}
+                Ok(()) = endpoint.changed() => {}
+                Ok(()) = connections.changed() => {}
+                () = sleep_until(wake) => {}
+            }
+        }
+    }
+
+    async fn observe(&mut self, event: WatchEvent) {
+        match event {
+            WatchEvent::Listed(nodes) => {
+                self.is_listed = true;
+                self.set_remote(nodes.first());
+            }
+            WatchEvent::Applied(node) if self.remote.as_ref().is_some_and(|known| is_outdated(&node, known)) => {}
+            WatchEvent::Applied(node) => self.set_remote(Some(&node)),
+            WatchEvent::Deleted(node) if self.remote.as_ref().is_some_and(|known| uid_of(known) != uid_of(&node)) => {}
+            WatchEvent::Deleted(_) => {
+                tracing::warn!("the Node was deleted and is registered again; use `husk leave` to remove this node");
+                self.set_remote(None);
+            }
+            WatchEvent::Failed(error) => {
+                log_failure("read the Node; check that the node's name matches its certificate", &error);
+                if self.remote.is_none() {
+                    self.context.record_connection(Some(&error)).await;
+                }
+            }
+        }
+    }
+
+    fn set_remote(&mut self, node: Option<&Value>) {
+        let identity = node.map(|node| {
+            let (metadata, spec) = (pick(&node["metadata"], &["uid", "labels"]), pick(&node["spec"], &["taints"]));
+            Arc::new(json!({"metadata": metadata, "spec": spec}))
+        });
+        publish(&self.context.node, identity);
+        self.remote = node.map(|node| {
+            json!({"metadata": pick(&node["metadata"], &["uid", "resourceVersion", "labels"]), "status": node["status"]})
+        });
+    }
+
+    /// Reconciles the Node, and returns when to do so again if nothing changes.
+    async fn reconcile_or_back_off(&mut self) -> Option<Instant> {
+        match self.reconcile().await {
+            Ok(wake) => {
+                self.backoff.reset();
+                wake.into_iter().chain(self.reservation.release_at).min()
+            }
+            Err(error) => {
+                log_failure(if self.remote.is_some() { "update the Node" } else { "register the Node" }, &error);
+                Some(Instant::now() + self.backoff.delay_after(&error))
+            }
+        }
+    }
+
+    async fn reconcile(&mut self) -> Result<Option<Instant>, Error> {
+        let context = self.context.clone();
+        let config = &context.config;
+        let delay = if config.metered { METERED_RELEASE_DELAY } else { Duration::ZERO };
+        self.reservation.update(&context.local_requests.borrow(), delay, Instant::now());
+        let local = context.objects().get(&NODES.key("", &config.node_name)).await.map_err(store_error)?;
+        let Some(local) = local.filter(|local| local["status"].is_object()) else { return Ok(None) };
+        let endpoint = *context.endpoint.borrow();
+        let desired = object::status(config, &local["status"], &self.reservation.held, endpoint);
+        let remote = match self.remote.clone() {
+            Some(remote) => remote,
+            None => self.register(&desired).await?,
+        };
+        let wake = self.update_status(&desired, &remote).await?;
+        self.update_labels(&desired, &remote).await?;
+        Ok(wake)
+    }
+
+    async fn register(&mut self, status: &Value) -> Result<Value, Error> {
+        let (client, config) = (&self.context.client, &self.context.config);
+        let node = match client.create("/api/v1/nodes", &object::registration(config, status, &now())).await {
+            Err(error) if error.is_conflict() => client.get(&path(&config.node_name)).await?,
+            created => created?,
+        };
+        tracing::info!(node = config.node_name, "registered the Node in the cluster");
+        self.set_remote(Some(&node));
+        Ok(node)
+    }
+
+    /// Sends the status if it differs or a heartbeat is due. Returns when to check again.
+    async fn update_status(&mut self, desired: &Value, remote: &Value) -> Result<Option<Instant>, Error> {
+        let (context, current) = (self.context.clone(), &remote["status"]);
+        let next_heartbeat = || Instant::now().checked_add(jitter(context.config.report_interval()?, 0.04));
+        self.heartbeat = self.heartbeat.or_else(next_heartbeat);
+        let changes = object::patch(desired, current);
+        let changes = match changes.map(|changes| (self.pacer.check(&changes, Instant::now()), changes)) {
+            Some((Pace::Send, changes)) => changes,
+            Some((Pace::Wait(time), _)) => return Ok(Some(time)),
+            _ if self.heartbeat.is_some_and(|due| due <= Instant::now()) => pick(desired, &["conditions"]),
+            _ => return Ok(self.heartbeat),
+        };
+        let mut status = changes.clone();
+        object::stamp(&mut status, current, &now());
+        let path = format!("{}/status", path(&context.config.node_name));
+        let node = match context.client.patch(&path, Patch::Strategic, &json!({"status": status})).await {
+            Err(error) if error.is_not_found() => {
+                self.set_remote(None);
+                return Err(error);
+            }
+            patched => patched?,
+        };
+        self.pacer.sent(&changes, object::patch(desired, &node["status"]).as_ref(), Instant::now());
+        self.heartbeat = next_heartbeat();
+        self.set_remote(Some(&node));
+        Ok(self.heartbeat)
+    }
+
+    /// Sets the configured labels on a Node that existed before, once per run of the agent.
+    async fn update_labels(&mut self, status: &Value, remote: &Value) -> Result<(), Error> {
+        let (context, labels) = (self.context.clone(), object::labels(&self.context.config, status));
+        if self.labelled != uid_of(remote)
+            && fields(&labels).any(|(key, value)| remote["metadata"]["labels"][key] != *value)
+        {
+            let patch = json!({"metadata": {"labels": labels}});
+            match context.client.patch(&path(&context.config.node_name), Patch::Merge, &patch).await {
+                Ok(node) => self.set_remote(Some(&node)),
+                Err(error) if error.is_transient() => return Err(error),
+                Err(error) => tracing::warn!(%error, "cannot set the Node's labels; correct --node-labels"),
+            }
+        }
+        self.labelled = uid_of(remote).to_owned();
+        Ok(())
+    }
+}

@@ -1,0 +1,159 @@
+//! Keeps the copies of the objects that the cluster's pods refer to up to date, with one task per object.
+//!
+//! A node may read such an object only by name, and only while one of its pods refers to it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::Value;
+use tokio::sync::watch;
+
+use super::copies::{self, CopyKind};
+use super::json::{Name, collection_path, object_path, pick, text};
+use super::references::Reference;
+use super::{Context, Task, log_failure};
+use crate::{Backoff, Error, WatchEvent, encode, token};
+
+/// Number of failures that are not reported, because the Node authorizer learns of a new pod with a delay.
+const TOLERATED_FAILURES: u32 = 3;
+
+/// Whether a pod's references are stored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Readiness {
+    /// Each object is stored, or is known not to exist.
+    Ready,
+    Pending,
+    /// An object cannot be read, for the given reason.
+    Failed(String),
+}
+
+/// The tasks and their progress.
+#[derive(Default)]
+pub(super) struct Dependencies {
+    tasks: BTreeMap<Reference, Task>,
+    /// The references that are ready or have failed.
+    pub(super) states: watch::Sender<BTreeMap<Reference, Readiness>>,
+}
+
+/// The handle through which a task reports whether its object is stored.
+pub(crate) struct Progress {
+    reference: Reference,
+    states: watch::Sender<BTreeMap<Reference, Readiness>>,
+    failures: u32,
+}
+
+impl Dependencies {
+    /// Starts and stops tasks, so that there is one for each wanted reference. Returns whether any was stopped.
+    pub(super) fn set(&mut self, context: &Arc<Context>, wanted: BTreeSet<Reference>) -> bool {
+        let before = self.tasks.len();
+        self.tasks.retain(|reference, _| wanted.contains(reference));
+        let has_stopped = self.tasks.len() < before;
+        self.states.send_if_modified(|states| {
+            states.retain(|reference, _| self.tasks.contains_key(reference));
+            false
+        });
+        for reference in wanted {
+            self.tasks.entry(reference).or_insert_with_key(|reference| {
+                let progress = Progress { reference: reference.clone(), states: self.states.clone(), failures: 0 };
+                let context = context.clone();
+                Task::spawn(match reference.clone() {
+                    Reference::Token(request) => Box::pin(token::maintain(context, request, progress)),
+                    Reference::Object(CopyKind::Claim, name) => Box::pin(fetch_claim(context, name, progress)),
+                    Reference::Object(kind, name) => Box::pin(follow(context, kind, name, progress)),
+                })
+            });
+        }
+        has_stopped
+    }
+
+    /// Returns the references that have a task.
+    pub(super) fn wanted(&self) -> impl Iterator<Item = &Reference> {
+        self.tasks.keys()
+    }
+
+    /// Returns the combined state of a pod's references.
+    pub(super) fn readiness(&self, references: &BTreeSet<Reference>) -> Readiness {
+        let (states, mut combined) = (self.states.borrow(), Readiness::Ready);
+        for reference in references {
+            match states.get(reference) {
+                Some(Readiness::Ready) => {}
+                Some(failed @ Readiness::Failed(_)) => return failed.clone(),
+                Some(Readiness::Pending) | None => combined = Readiness::Pending,
+            }
+        }
+        combined
+    }
+}
+
+impl Progress {
+    pub(crate) fn ready(&mut self) {
+        self.failures = 0;
+        self.set(Readiness::Ready);
+    }
+
+    /// Records that `action` has failed. A copy that was stored earlier stays in use.
+    pub(crate) fn failed(&mut self, action: &str, error: &Error) {
+        self.failures = self.failures.saturating_add(u32::from(!error.is_transient()));
+        if self.failures == TOLERATED_FAILURES + 1 && !error.is_transient() {
+            log_failure(action, error);
+            self.set(Readiness::Failed(format!("cannot {action}: {error}")));
+        }
+    }
+
+    fn set(&self, state: Readiness) {
+        self.states.send_if_modified(|states| states.insert(self.reference.clone(), state.clone()) != Some(state));
+    }
+}
+
+/// Watches a ConfigMap or a Secret.
+async fn follow(context: Arc<Context>, kind: CopyKind, name: Name, mut progress: Progress) {
+    let plural = kind.visible_resource().unwrap_or_default();
+    let mut watcher = context.watcher(&collection_path(plural, &name.0), &format!("metadata.name={}", name.1));
+    loop {
+        let copy = match watcher.next().await {
+            WatchEvent::Listed(objects) => objects.first().map(copies::copy_of),
+            WatchEvent::Applied(object) => Some(copies::copy_of(&object)),
+            WatchEvent::Deleted(_) => None,
+            WatchEvent::Failed(error) => {
+                progress.failed(&format!("read {plural} {}/{}", name.0, name.1), &error);
+                continue;
+            }
+        };
+        copies::set_eventually(context.objects(), kind, &name, copy.as_ref()).await;
+        progress.ready();
+    }
+}
+
+/// Fetches a claim and its volume, which a node cannot watch, once the two are bound.
+async fn fetch_claim(context: Arc<Context>, name: Name, mut progress: Progress) {
+    let mut backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(120));
+    loop {
+        match bound_claim(&context, &name).await {
+            Ok(copy) => {
+                copies::set_eventually(context.objects(), CopyKind::Claim, &name, Some(&copy)).await;
+                return progress.ready();
+            }
+            Err(error) => {
+                progress.failed(&format!("use persistentvolumeclaim {}/{}", name.0, name.1), &error);
+                tokio::time::sleep(backoff.delay_after(&error)).await;
+            }
+        }
+    }
+}
+
+async fn bound_claim(context: &Context, name: &Name) -> Result<Value, Error> {
+    let claim = context.client.get(&object_path("persistentvolumeclaims", name)).await?;
+    let volume_name = text(&claim["spec"]["volumeName"]);
+    if volume_name.is_empty() || claim["status"]["phase"] != "Bound" {
+        return Err(Error::Invalid("PVC is not bound".into()));
+    }
+    let volume = context.client.get(&format!("/api/v1/persistentvolumes/{}", encode(volume_name))).await?;
+    let mut copy = copies::empty_copy(name);
+    for (field, object) in [("claim", &claim), ("volume", &volume)] {
+        // Without its annotations, a volume cannot pass for one that the node has provisioned.
+        copy[field] = pick(object, &["spec"]);
+        copy[field]["metadata"] = pick(&object["metadata"], &["name", "namespace", "uid", "ownerReferences"]);
+    }
+    Ok(copy)
+}

@@ -1,0 +1,204 @@
+//! Copies the cluster's pods, and the objects that they refer to, into the node's own store.
+//!
+//! The agent runs these *replicas* like any other pod, so it needs no connection to restart or restore them. Nothing is
+//! removed from the store before a complete list of the cluster's pods has arrived.
+
+mod admission;
+mod config;
+pub(crate) mod copies;
+pub(crate) mod dependencies;
+pub(crate) mod json;
+mod namespaces;
+mod plan;
+mod pods;
+mod queue;
+mod references;
+mod services;
+mod steps;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use husk_apiserver::{BoxFuture, Involved, Objects, Registry, Resource, StorageError, Watch};
+use husk_core::event::EventKind;
+use husk_core::spec::ResourceList;
+use serde_json::Value;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+pub use self::config::ReplicaConfig;
+use self::json::Name;
+use self::pods::PodLoop;
+use crate::report::events::{self, EventQueue};
+use crate::{Client, Error, KubeletEndpoint, Membership, Watcher, lease, node};
+
+/// Keeps the node's store and the cluster in step: the Node, its lease, pods, statuses and events.
+pub struct Replicator {
+    config: ReplicaConfig,
+    client: Client,
+    registry: Registry,
+    endpoint: watch::Receiver<Option<KubeletEndpoint>>,
+    remote_services: watch::Sender<BTreeSet<Name>>,
+    listed: watch::Sender<Option<BTreeSet<String>>>,
+}
+
+/// The state that the tasks share while the node is a member of a cluster.
+pub(crate) struct Context {
+    pub(crate) config: ReplicaConfig,
+    pub(crate) client: Client,
+    registry: Registry,
+    pub(crate) endpoint: watch::Receiver<Option<KubeletEndpoint>>,
+    /// The Services whose Endpoints are to be fetched.
+    remote_services: watch::Sender<BTreeSet<Name>>,
+    /// The uid, labels and taints of the Node, or `None` while it is not registered.
+    pub(crate) node: watch::Sender<Option<Arc<Value>>>,
+    /// The sum of the requests of the pods that the cluster does not know.
+    pub(crate) local_requests: watch::Sender<ResourceList>,
+    /// The namespaces of the cluster's active pods on this node.
+    namespaces: watch::Sender<BTreeSet<String>>,
+    /// Those of the `namespaces` whose Services are stored.
+    namespaces_with_services: watch::Sender<BTreeSet<String>>,
+    pub(crate) events: EventQueue,
+    is_connected: watch::Sender<Option<bool>>,
+}
+
+impl Replicator {
+    /// Creates a replicator that writes to the objects of `registry`.
+    ///
+    /// `endpoint` holds the port of the kubelet API. The node's routing adds to `remote_services` the namespace and name
+    /// of each Service whose endpoints on other nodes it needs.
+    pub fn new(
+        config: ReplicaConfig,
+        client: Client,
+        registry: Registry,
+        endpoint: watch::Receiver<Option<KubeletEndpoint>>,
+        remote_services: watch::Sender<BTreeSet<(String, String)>>,
+    ) -> Self {
+        Self { config, client, registry, endpoint, remote_services, listed: watch::Sender::default() }
+    }
+
+    /// Returns a receiver for the uids in the first complete list of the cluster's pods. It holds `None` until then.
+    pub fn first_list(&self) -> watch::Receiver<Option<BTreeSet<String>>> {
+        self.listed.subscribe()
+    }
+
+    /// Runs until the future is dropped. The statuses of restored pods must have been published.
+    pub async fn run(self, mut membership: watch::Receiver<Membership>) {
+        loop {
+            let current = *membership.borrow_and_update();
+            let _tasks = self.start(current);
+            if membership.wait_for(|new| *new != current).await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    fn start(&self, membership: Membership) -> Vec<Task> {
+        if membership == Membership::Standalone {
+            return Vec::new();
+        }
+        let context = Arc::new(Context {
+            config: self.config.clone(),
+            client: self.client.clone(),
+            registry: self.registry.clone(),
+            endpoint: self.endpoint.clone(),
+            remote_services: self.remote_services.clone(),
+            node: watch::Sender::default(),
+            local_requests: watch::Sender::default(),
+            namespaces: watch::Sender::default(),
+            namespaces_with_services: watch::Sender::default(),
+            events: EventQueue::default(),
+            is_connected: watch::Sender::default(),
+        });
+        let pods = PodLoop::new(context.clone(), self.listed.clone());
+        if membership == Membership::Left {
+            return vec![Task::spawn(Box::pin(pods.remove_all()))];
+        }
+        vec![
+            Task::spawn(Box::pin(node::maintain(context.clone()))),
+            Task::spawn(Box::pin(lease::maintain(context.clone()))),
+            Task::spawn(Box::pin(pods.run())),
+            Task::spawn(Box::pin(services::replicate(context.clone()))),
+            Task::spawn(Box::pin(services::fetch_endpoints(context.clone()))),
+            Task::spawn(Box::pin(events::collect(context.clone()))),
+            Task::spawn(Box::pin(events::send(context))),
+        ]
+    }
+}
+
+impl Context {
+    pub(crate) fn objects(&self) -> &Objects {
+        self.registry.objects()
+    }
+
+    /// Watches a collection of the cluster.
+    pub(crate) fn watcher(&self, path: &str, field_selector: &str) -> Watcher {
+        Watcher::new(self.client.clone(), path, field_selector).metered(self.config.metered)
+    }
+
+    /// Watches a resource of the node's store from now on.
+    pub(crate) fn watch_local(&self, resource: &Resource) -> Result<Watch, StorageError> {
+        let scope = resource.scope(None);
+        let revision = self.objects().storage(&scope.resource).revision();
+        self.objects().watch(scope, revision)
+    }
+
+    /// Records an event for the Node when the cluster becomes reachable or unreachable.
+    pub(crate) async fn record_connection(&self, failure: Option<&Error>) {
+        if self.is_connected.send_replace(Some(failure.is_none())) == Some(failure.is_none()) {
+            return;
+        }
+        let (kind, reason, message) = match failure {
+            None => (EventKind::Normal, "ClusterConnected", "The node is connected to the cluster".to_owned()),
+            Some(error) => (EventKind::Warning, "ClusterUnreachable", format!("Pods keep running: {error}")),
+        };
+        let recorded = self.objects().record_occurrence(Involved::Node, &self.config.node_name, kind, reason, &message);
+        if let Err(error) = recorded.await {
+            tracing::debug!(%error, reason, "cannot record a node event");
+        }
+    }
+}
+
+/// A spawned task that is aborted when this handle is dropped.
+pub(crate) struct Task(JoinHandle<()>);
+
+impl Task {
+    pub(crate) fn spawn(work: BoxFuture<()>) -> Self {
+        Self(tokio::spawn(work))
+    }
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// Converts an error of the node's store.
+pub(crate) fn store_error(error: StorageError) -> Error {
+    Error::Invalid(format!("cannot update the node's copy: {error}"))
+}
+
+/// Logs a failed action, unless the client has already logged the cause.
+pub(crate) fn log_failure(action: &str, error: &Error) {
+    if error.is_transient() {
+        tracing::debug!(%error, "cannot {action}; retrying");
+    } else {
+        tracing::warn!(%error, "cannot {action}; retrying");
+    }
+}
+
+/// Waits until `deadline`, or forever if there is none.
+pub(crate) async fn sleep_until(deadline: Option<tokio::time::Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Replaces the value of a channel, and notifies its receivers only if it differs.
+pub(crate) fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
+    sender.send_if_modified(|known| std::mem::replace(known, value) != *known);
+}

@@ -1,0 +1,160 @@
+//! Decides what to do about one pod name, from the cluster's object and the node's. It does no I/O and reads no clock.
+
+use husk_api::replica::{ANNOTATION, FINALIZER, is_replica};
+use husk_apiserver::PODS;
+use serde_json::{Value, json};
+
+use super::json::{condition, fields, has_finished, is_terminating, items, pick, text, uid_of};
+use crate::mirror;
+use crate::report::status::{self, Refusal};
+
+/// Grace period of a pod that specifies none.
+const DEFAULT_GRACE_SECONDS: i64 = 30;
+
+/// An action on the node's store or in the cluster.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Step {
+    /// Creates the replica, once the pod has passed admission and its references are stored.
+    Start,
+    /// Copies changes of the cluster's pod to the replica.
+    Update,
+    /// Marks the replica as deleted, with this grace period in seconds.
+    Stop(i64),
+    /// Removes the replica of a pod that has ended.
+    Remove,
+    /// Sends a status to the cluster.
+    Report(Value),
+    /// Reports why the pod does not run.
+    Refuse(Refusal),
+    /// Deletes the cluster's pod without a grace period.
+    Delete,
+    /// Creates the mirror of a static pod in the cluster.
+    CreateMirror,
+}
+
+/// Returns the steps for one name. `remote` must stem from a complete list, because its absence stops the replica.
+pub(super) fn plan(remote: Option<&Value>, local: Option<&Value>, node_uid: Option<&str>) -> Vec<Step> {
+    match (remote, local) {
+        (Some(remote), Some(local)) if is_replica(local) && uid_of(remote) == uid_of(local) => follow(remote, local),
+        // A successor with the same name starts after this.
+        (_, Some(local)) if is_replica(local) && has_ended(local) => vec![Step::Remove],
+        (_, Some(local)) if is_replica(local) => stop(local, &Value::Null).into_iter().collect(),
+        (Some(remote), _) if mirror::is_mirror(remote) => match local.filter(|local| mirror::is_static(local)) {
+            Some(local) if mirror::is_current(remote, local, node_uid) => vec![Step::Report(local["status"].clone())],
+            _ => delete(remote).into_iter().collect(),
+        },
+        (Some(remote), _) => without_replica(remote, local.is_some()),
+        (None, Some(local)) if mirror::is_static(local) && node_uid.is_some() => vec![Step::CreateMirror],
+        (None, _) => Vec::new(),
+    }
+}
+
+fn follow(remote: &Value, local: &Value) -> Vec<Step> {
+    let mut steps = Vec::new();
+    // The control plane fails the pods of a node that was declared out of service.
+    if is_terminating(remote) || (has_finished(remote) && !has_finished(local)) {
+        steps.extend(stop(local, remote));
+    } else if update_replica(&mut local.clone(), remote) {
+        steps.push(Step::Update);
+    }
+    // Before its admission a replica has no status of its own.
+    let is_admitted = !local["status"]["startTime"].is_null();
+    if is_admitted && (has_finished(local) || !has_finished(remote)) {
+        steps.push(Step::Report(local["status"].clone()));
+    } else if has_finished(local) && !has_finished(remote) {
+        steps.push(Step::Report(status::lost(&remote["status"])));
+    }
+    if is_terminating(remote) && has_ended(local) {
+        steps.extend(delete(remote));
+    }
+    steps
+}
+
+fn without_replica(remote: &Value, is_name_taken: bool) -> Vec<Step> {
+    let mut steps = Vec::new();
+    if !has_finished(remote) && (is_terminating(remote) || must_not_run_again(remote)) {
+        steps.push(Step::Report(status::lost(&remote["status"])));
+    } else if !has_finished(remote) && is_name_taken {
+        let message = "The node has a local pod with this namespace and name; delete or rename one of the two";
+        steps.push(Step::Refuse(Refusal::pending("PodNameConflict", message.into())));
+    } else if !has_finished(remote) {
+        steps.push(Step::Start);
+    }
+    if is_terminating(remote) {
+        steps.extend(delete(remote));
+    }
+    steps
+}
+
+/// Returns whether a pod that runs at most once was started before the node lost its state.
+fn must_not_run_again(pod: &Value) -> bool {
+    let mut containers =
+        ["initContainerStatuses", "containerStatuses"].into_iter().flat_map(|list| items(&pod["status"][list]));
+    pod["spec"]["restartPolicy"] == "Never"
+        && containers
+            .any(|container| container["state"]["running"].is_object() || container["state"]["terminated"].is_object())
+}
+
+/// Returns whether the node has terminated a deleted replica. Only the node sets its grace period to zero.
+fn has_ended(local: &Value) -> bool {
+    grace_period(local) == Some(0) && has_finished(local)
+}
+
+fn grace_period(pod: &Value) -> Option<i64> {
+    pod["metadata"]["deletionGracePeriodSeconds"].as_i64().filter(|_| is_terminating(pod))
+}
+
+/// Begins or shortens the termination of a replica. As on a kubelet, a pod that was deleted by force gets its own
+/// grace period.
+fn stop(local: &Value, remote: &Value) -> Option<Step> {
+    let own = local["spec"]["terminationGracePeriodSeconds"].as_i64().unwrap_or(DEFAULT_GRACE_SECONDS);
+    let seconds = grace_period(remote).filter(|seconds| *seconds > 0).unwrap_or(own).max(1);
+    grace_period(local).is_none_or(|current| seconds < current).then_some(Step::Stop(seconds))
+}
+
+/// Deletes the cluster's pod, unless only its finalizers keep it.
+fn delete(remote: &Value) -> Option<Step> {
+    (grace_period(remote) != Some(0) || items(&remote["metadata"]["finalizers"]).is_empty()).then_some(Step::Delete)
+}
+
+/// Returns the replica of a pod that has been decoded successfully.
+pub(super) fn new_replica(remote: &Value) -> Value {
+    let identity = pick(&remote["metadata"], &["name", "generateName", "namespace", "uid", "creationTimestamp"]);
+    let mut replica = json!({"apiVersion": "v1", "kind": "Pod", "metadata": identity, "spec": remote["spec"]});
+    replica["metadata"]["finalizers"] = json!([FINALIZER]);
+    (PODS.strategy.prepare_create)(&mut replica);
+    update_replica(&mut replica, remote);
+    replica
+}
+
+/// Copies the mutable fields of the cluster's pod to its replica. Returns whether the replica has changed.
+pub(super) fn update_replica(replica: &mut Value, remote: &Value) -> bool {
+    if is_terminating(replica) {
+        return false;
+    }
+    let before = replica.clone();
+    // These annotations would make the node treat the pod as static.
+    let is_reserved = |key: &str| key.starts_with("kubernetes.io/config.") || key.starts_with("husk.dev/config.");
+    let annotations = fields(&remote["metadata"]["annotations"]).filter(|(key, _)| !is_reserved(key));
+    replica["metadata"]["annotations"] = annotations.map(|(key, value)| (key.clone(), value.clone())).collect();
+    replica["metadata"]["annotations"][ANNOTATION] = "true".into();
+    if let Some(metadata) = replica["metadata"].as_object_mut() {
+        for field in ["labels", "generation", "ownerReferences"] {
+            match &remote["metadata"][field] {
+                Value::Null => metadata.remove(field),
+                value => metadata.insert(field.into(), value.clone()),
+            };
+        }
+    }
+    replica["spec"] = remote["spec"].clone();
+    for gate in items(&remote["spec"]["readinessGates"]) {
+        let kind = text(&gate["conditionType"]);
+        let (new, old) = (condition(&remote["status"], kind), condition(&before["status"], kind));
+        if new.is_object() && new["status"] != old["status"] && !status::is_node_condition(kind) {
+            let others = items(&replica["status"]["conditions"]).iter().filter(|other| other["type"] != kind);
+            let conditions: Value = others.chain([new]).cloned().collect();
+            replica["status"]["conditions"] = conditions;
+        }
+    }
+    *replica != before
+}

@@ -1,0 +1,240 @@
+//! The loop that follows the pods of the cluster and of the node, and reconciles each name that has changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use husk_api::replica::is_replica;
+use husk_apiserver::{PODS, StorageError};
+use husk_core::spec::ResourceList;
+use serde_json::Value;
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+use super::copies::{self, CopyKind};
+use super::dependencies::Dependencies;
+use super::json::{Name, has_finished, is_outdated, is_terminating, name_of, uid_of};
+use super::queue::WorkQueue;
+use super::references::references;
+use super::{Context, Task, log_failure, namespaces, publish, sleep_until};
+use crate::node::reservation;
+use crate::report::pacing::Pacer;
+use crate::{WatchEvent, mirror};
+
+/// Delay before the node's pods are listed again after a failure.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+pub(super) struct PodLoop {
+    pub(super) context: Arc<Context>,
+    /// The cluster's pods on this node. It is meaningless until `is_listed` is set.
+    pub(super) remote: BTreeMap<Name, Value>,
+    is_listed: bool,
+    first_list: watch::Sender<Option<BTreeSet<String>>>,
+    is_leaving: bool,
+    pub(super) queue: WorkQueue,
+    /// The pods that wait for their references, the Services or the Node.
+    pub(super) waiting: BTreeSet<Name>,
+    pub(super) pacers: BTreeMap<Name, Pacer>,
+    pub(super) dependencies: Dependencies,
+    /// Whether `dependencies` may not match `remote`.
+    has_new_references: bool,
+    /// Whether stored copies may have become unused.
+    pub(super) needs_pruning: bool,
+    /// Whether unused namespaces have been removed. This is done once, so that short-lived pods cause no churn.
+    has_pruned_namespaces: bool,
+    /// The requests of the node's pods that the cluster does not know.
+    local_requests: BTreeMap<Name, ResourceList>,
+}
+
+impl PodLoop {
+    pub(super) fn new(context: Arc<Context>, first_list: watch::Sender<Option<BTreeSet<String>>>) -> Self {
+        Self {
+            context,
+            remote: BTreeMap::new(),
+            is_listed: false,
+            first_list,
+            is_leaving: false,
+            queue: WorkQueue::default(),
+            waiting: BTreeSet::new(),
+            pacers: BTreeMap::new(),
+            dependencies: Dependencies::default(),
+            has_new_references: false,
+            needs_pruning: true,
+            has_pruned_namespaces: false,
+            local_requests: BTreeMap::new(),
+        }
+    }
+
+    /// Follows the cluster. Never returns.
+    pub(super) async fn run(self) {
+        let selector = format!("spec.nodeName={}", self.context.config.node_name);
+        let mut watcher = self.context.watcher("/api/v1/pods", &selector);
+        // The watch has its own task, because an unread stream could stall the requests on the same connection.
+        let (sender, events) = mpsc::unbounded_channel();
+        let _watching = Task::spawn(Box::pin(async move { while sender.send(watcher.next().await).is_ok() {} }));
+        self.follow(events).await;
+    }
+
+    /// Terminates the cluster's pods gracefully and removes all copies, without sending a request. Never returns.
+    pub(super) async fn remove_all(mut self) {
+        self.is_leaving = true;
+        self.observe_remote(WatchEvent::Listed(Vec::new()));
+        self.follow(mpsc::unbounded_channel().1).await;
+    }
+
+    async fn follow(mut self, mut events: mpsc::UnboundedReceiver<WatchEvent>) {
+        loop {
+            if let Err(error) = self.follow_local(&mut events).await {
+                tracing::debug!(%error, "listing the node's pods again");
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn follow_local(&mut self, events: &mut mpsc::UnboundedReceiver<WatchEvent>) -> Result<(), StorageError> {
+        let context = self.context.clone();
+        let (mut node, mut connections) = (context.node.subscribe(), context.client.connections());
+        let mut services = context.namespaces_with_services.subscribe();
+        let mut references = self.dependencies.states.subscribe();
+        let mut changes = context.watch_local(&PODS)?;
+        self.queue_all().await?;
+        loop {
+            let has_work = self.is_listed && (self.queue.is_due(Instant::now()) || self.is_untidy());
+            // Changes come first, so that each decision is based on the latest state.
+            tokio::select! {
+                biased;
+                Some(event) = events.recv() => self.observe_remote(event),
+                change = changes.next() => {
+                    let change = change?;
+                    self.observe_local((change.key.namespace.clone(), change.key.name.clone()), change.after.as_deref());
+                }
+                Ok(()) = node.changed() => self.queue_all().await?,
+                Ok(()) = connections.changed() => self.queue_all().await?,
+                Ok(()) = services.changed() => self.queue_waiting(),
+                Ok(()) = references.changed() => self.queue_waiting(),
+                () = std::future::ready(()), if has_work => self.work().await?,
+                () = sleep_until(self.queue.next_wake()), if self.is_listed => {}
+            }
+        }
+    }
+
+    fn is_untidy(&self) -> bool {
+        self.has_new_references || self.needs_pruning
+    }
+
+    async fn work(&mut self) -> Result<(), StorageError> {
+        if std::mem::take(&mut self.has_new_references) {
+            self.update_dependencies();
+        }
+        if let Some(name) = self.queue.pop(Instant::now()) {
+            let result = self.reconcile(&name).await;
+            if let Err(error) = &result {
+                log_failure(&format!("synchronize pod {}/{}", name.0, name.1), error);
+            }
+            self.queue.finish(name, result.err().as_ref(), Instant::now());
+        } else if self.needs_pruning {
+            self.prune().await?;
+            self.needs_pruning = false;
+        }
+        tokio::task::yield_now().await;
+        Ok(())
+    }
+
+    pub(super) fn observe_remote(&mut self, event: WatchEvent) {
+        match event {
+            WatchEvent::Listed(pods) => {
+                if !std::mem::replace(&mut self.is_listed, true) {
+                    self.first_list.send_replace(Some(pods.iter().map(|pod| uid_of(pod).to_owned()).collect()));
+                }
+                std::mem::take(&mut self.remote).into_keys().for_each(|name| self.queue.add(name));
+                pods.into_iter().for_each(|pod| self.observe_remote(WatchEvent::Applied(pod)));
+            }
+            WatchEvent::Applied(pod) => {
+                let name = name_of(&pod);
+                if self.remote.get(&name).is_none_or(|known| *known != pod && !is_outdated(&pod, known)) {
+                    self.remote.insert(name.clone(), pod);
+                    self.queue.add(name);
+                }
+            }
+            WatchEvent::Deleted(pod) => {
+                let name = name_of(&pod);
+                if self.remote.get(&name).is_some_and(|known| uid_of(known) == uid_of(&pod)) {
+                    self.remote.remove(&name);
+                    self.queue.add(name);
+                }
+            }
+            WatchEvent::Failed(error) => return log_failure("list the cluster's pods", &error),
+        }
+        self.has_new_references = true;
+    }
+
+    fn observe_local(&mut self, name: Name, pod: Option<&Value>) {
+        let requests = pod.and_then(reservation::requests_of);
+        if requests.as_ref() != self.local_requests.get(&name) {
+            match requests {
+                Some(requests) => self.local_requests.insert(name.clone(), requests),
+                None => self.local_requests.remove(&name),
+            };
+            publish(&self.context.local_requests, reservation::sum(self.local_requests.values()));
+        }
+        if pod.is_some_and(|pod| is_replica(pod) || mirror::is_static(pod)) || self.remote.contains_key(&name) {
+            self.queue.add(name);
+        }
+    }
+
+    async fn queue_all(&mut self) -> Result<(), StorageError> {
+        let pods = self.context.objects().list(&PODS.scope(None)).await?.items;
+        let mut removed: BTreeSet<Name> = self.local_requests.keys().chain(self.remote.keys()).cloned().collect();
+        for pod in pods {
+            removed.remove(&name_of(&pod));
+            self.observe_local(name_of(&pod), Some(&pod));
+        }
+        removed.into_iter().for_each(|name| self.observe_local(name, None));
+        Ok(())
+    }
+
+    fn queue_waiting(&mut self) {
+        std::mem::take(&mut self.waiting).into_iter().for_each(|name| self.queue.add(name));
+    }
+
+    fn update_dependencies(&mut self) {
+        let is_active = |pod: &&Value| {
+            !mirror::is_mirror(pod)
+                && !has_finished(pod)
+                && (!is_terminating(pod) || pod["status"]["phase"] == "Running")
+        };
+        let active = || self.remote.values().filter(is_active);
+        publish(&self.context.namespaces, active().map(|pod| name_of(pod).0).collect());
+        let wanted = active().flat_map(references).collect();
+        self.needs_pruning |= self.dependencies.set(&self.context, wanted);
+    }
+
+    /// Removes the copies that no pod needs.
+    async fn prune(&mut self) -> Result<(), StorageError> {
+        let objects = self.context.objects();
+        let mut needed: BTreeSet<_> = self.dependencies.wanted().map(|reference| reference.copy()).collect();
+        let mut replicas = objects.list(&PODS.scope(None)).await?.items;
+        replicas.retain(|pod| is_replica(pod));
+        for pod in replicas.iter().filter(|pod| !has_finished(pod)) {
+            needed.extend(references(pod).iter().map(|reference| reference.copy()));
+        }
+        let mut kinds = vec![CopyKind::ConfigMap, CopyKind::Secret, CopyKind::Claim, CopyKind::Token];
+        let has_left = self.is_leaving && replicas.is_empty();
+        if has_left {
+            kinds.extend([CopyKind::Endpoints, CopyKind::Service]);
+        }
+        for kind in kinds {
+            for name in copies::names(objects, kind).await? {
+                if !needed.contains(&(kind, name.clone())) {
+                    copies::set(objects, kind, &name, None).await?;
+                }
+            }
+        }
+        if has_left || !self.has_pruned_namespaces {
+            let used = self.remote.keys().map(|name| name.0.clone()).collect();
+            namespaces::prune(&self.context.registry, &used).await?;
+            self.has_pruned_namespaces = true;
+        }
+        Ok(())
+    }
+}

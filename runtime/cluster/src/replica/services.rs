@@ -1,0 +1,193 @@
+//! Copies the cluster's Services, and fetches their Endpoints on demand, because a node may not watch those.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::copies::{self, CopyKind};
+use super::json::{Name, items, name_of, object_path, pick};
+use super::{Context, log_failure, publish, store_error};
+use crate::{Error, WatchEvent};
+
+/// Number of stored Services beyond which only those in the namespaces of the node's pods are added.
+const MAX_SERVICES: usize = 256;
+/// Maximum number of addresses that are stored per subset of a Service's Endpoints.
+const MAX_ADDRESSES: usize = 32;
+/// Minimum time between two fetches of the Endpoints of a Service that is in use.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+const METERED_REFRESH_INTERVAL: Duration = Duration::from_secs(120);
+
+/// The Services that the node stores.
+#[derive(Default)]
+pub(super) struct Selection {
+    pub(super) kept: BTreeSet<Name>,
+    /// Whether no Service has been left out since the last list.
+    pub(super) is_complete: bool,
+}
+
+impl Selection {
+    /// Selects from a complete list.
+    pub(super) fn from_list(services: &[Value], namespaces: &BTreeSet<String>) -> Self {
+        let mut selection = Self { kept: BTreeSet::new(), is_complete: true };
+        for name in services.iter().map(name_of) {
+            selection.add(&name, namespaces);
+        }
+        selection
+    }
+
+    /// Returns whether a new or changed Service is stored.
+    pub(super) fn add(&mut self, name: &Name, namespaces: &BTreeSet<String>) -> bool {
+        if self.kept.len() < MAX_SERVICES || namespaces.contains(&name.0) || is_api(name) {
+            self.kept.insert(name.clone());
+        }
+        let is_kept = self.kept.contains(name);
+        self.is_complete &= is_kept;
+        is_kept
+    }
+}
+
+fn is_api((namespace, name): &Name) -> bool {
+    namespace == "default" && name == "kubernetes"
+}
+
+/// Keeps the Services stored. Never returns.
+pub(super) async fn replicate(context: Arc<Context>) {
+    let mut watcher = context.watcher("/api/v1/services", "");
+    let (mut changes, mut namespaces) = (context.namespaces.subscribe(), BTreeSet::new());
+    let mut selection: Option<Selection> = None;
+    changes.mark_changed();
+    loop {
+        let event = tokio::select! {
+            biased;
+            _ = changes.changed() => None,
+            event = watcher.next() => Some(event),
+        };
+        match (event, &mut selection) {
+            (None, current) => {
+                let before = std::mem::replace(&mut namespaces, changes.borrow_and_update().clone());
+                match current {
+                    Some(partial) if !partial.is_complete && !namespaces.is_subset(&before) => {
+                        watcher.relist();
+                        *current = None;
+                    }
+                    Some(selection) => declare_stored(&context, selection, &namespaces).await,
+                    None => {}
+                }
+            }
+            (Some(WatchEvent::Listed(services)), current) => {
+                let selected = Selection::from_list(&services, &namespaces);
+                replace_all(&context, &services, &selected).await;
+                declare_stored(&context, &selected, &namespaces).await;
+                *current = Some(selected);
+            }
+            (Some(WatchEvent::Applied(service)), Some(selection)) => {
+                let name = name_of(&service);
+                if selection.add(&name, &namespaces) {
+                    store(&context, &name, Some(&service)).await;
+                    if !namespaces.is_empty() {
+                        context.remote_services.send_if_modified(|wanted| wanted.insert(name));
+                    }
+                }
+            }
+            (Some(WatchEvent::Deleted(service)), Some(selection)) => {
+                selection.kept.remove(&name_of(&service));
+                store(&context, &name_of(&service), None).await;
+            }
+            (Some(WatchEvent::Failed(error)), _) => log_failure("list the Services", &error),
+            (Some(_), None) => {}
+        }
+    }
+}
+
+async fn replace_all(context: &Context, services: &[Value], selection: &Selection) {
+    let stored = copies::names(context.objects(), CopyKind::Service).await.unwrap_or_default();
+    for name in stored.difference(&selection.kept) {
+        store(context, name, None).await;
+    }
+    for service in services {
+        let name = name_of(service);
+        if selection.kept.contains(&name) {
+            store(context, &name, Some(service)).await;
+        }
+        if is_api(&name)
+            && let Err(error) = refresh(context, &name).await
+        {
+            log_failure("find the API server's address for pods", &error);
+        }
+    }
+    if !selection.is_complete {
+        tracing::warn!(
+            "the cluster has more than {MAX_SERVICES} Services; outside the namespaces of this node's pods, some do not resolve"
+        );
+    }
+}
+
+async fn store(context: &Context, name: &Name, service: Option<&Value>) {
+    if service.is_none() {
+        copies::set_eventually(context.objects(), CopyKind::Endpoints, name, None).await;
+    }
+    copies::set_eventually(context.objects(), CopyKind::Service, name, service.map(copies::copy_of).as_ref()).await;
+}
+
+/// Lets the pods of `namespaces` start, and requests the Endpoints that were never fetched.
+async fn declare_stored(context: &Context, selection: &Selection, namespaces: &BTreeSet<String>) {
+    if !namespaces.is_empty() {
+        let fetched = copies::names(context.objects(), CopyKind::Endpoints).await.unwrap_or_default();
+        context.remote_services.send_modify(|wanted| wanted.extend(selection.kept.difference(&fetched).cloned()));
+    }
+    publish(&context.namespaces_with_services, namespaces.clone());
+}
+
+/// Fetches the requested Endpoints. A failure is not retried, because the next use repeats the request. Never returns.
+pub(super) async fn fetch_endpoints(context: Arc<Context>) {
+    let mut requests = context.remote_services.subscribe();
+    while requests.wait_for(|wanted| !wanted.is_empty()).await.is_ok() {
+        for name in context.remote_services.send_replace(BTreeSet::new()) {
+            if let Err(error) = refresh(&context, &name).await {
+                tracing::debug!(namespace = name.0, service = name.1, %error, "cannot fetch the Endpoints");
+            }
+        }
+        tokio::time::sleep(if context.config.metered { METERED_REFRESH_INTERVAL } else { REFRESH_INTERVAL }).await;
+    }
+}
+
+async fn refresh(context: &Context, name: &Name) -> Result<(), Error> {
+    let own = if is_api(name) { api_endpoints(context).await } else { None };
+    let endpoints = match own {
+        Some(endpoints) => endpoints,
+        None => match context.client.get(&object_path("endpoints", name)).await {
+            Err(error) if error.is_not_found() => Value::Null,
+            fetched => fetched?,
+        },
+    };
+    let mut copy = copies::empty_copy(name);
+    copy["subsets"] = remote_subsets(&endpoints, &context.config.node_name);
+    // The Service may have been deleted during the request.
+    let service = copies::get(context.objects(), CopyKind::Service, name).await.map_err(store_error)?;
+    let copy = service.is_some().then_some(&copy);
+    copies::set(context.objects(), CopyKind::Endpoints, name, copy).await.map_err(store_error)
+}
+
+/// Returns Endpoints with the address at which the node reaches the API server. The address that the server advertises
+/// is often private to the cluster's network.
+async fn api_endpoints(context: &Context) -> Option<Value> {
+    let credentials = context.client.credentials().borrow().clone()?;
+    let host = credentials.server.host.trim_matches(['[', ']']).to_owned();
+    let addresses = tokio::net::lookup_host((host, credentials.server.port)).await.ok()?;
+    let is_ipv4 = context.client.local_address().is_none_or(|address| address.is_ipv4());
+    let address = addresses.min_by_key(|address| (address.is_ipv4() != is_ipv4, *address))?;
+    let ports = json!([{"name": "https", "port": address.port()}]);
+    Some(json!({"subsets": [{"addresses": [{"ip": address.ip().to_string()}], "ports": ports}]}))
+}
+
+/// Returns the subsets of an Endpoints object with only the ready addresses of other nodes.
+pub(super) fn remote_subsets(endpoints: &Value, node_name: &str) -> Value {
+    let subset = |subset: &Value| {
+        let remote = items(&subset["addresses"]).iter().filter(|address| address["nodeName"] != node_name);
+        let addresses: Value = remote.take(MAX_ADDRESSES).map(|address| pick(address, &["ip", "hostname"])).collect();
+        (!items(&addresses).is_empty()).then(|| json!({"addresses": addresses, "ports": items(&subset["ports"])}))
+    };
+    items(&endpoints["subsets"]).iter().filter_map(subset).collect()
+}

@@ -1,0 +1,192 @@
+//! Performs the steps that [`plan`] returns for a pod.
+
+use husk_api::replica::is_replica;
+use husk_apiserver::{PODS, StorageError};
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::dependencies::Readiness;
+use super::json::{self, Name, collection_path, items, object_path, uid_of, without_managed_fields};
+use super::plan::{Step, new_replica, plan, update_replica};
+use super::pods::PodLoop;
+use super::references::references;
+use super::{admission, namespaces, store_error};
+use crate::report::events;
+use crate::report::pacing::Pace;
+use crate::report::status::{self, Refusal};
+use crate::{Error, Patch, WatchEvent, encode, mirror, node};
+
+impl PodLoop {
+    /// Brings the node's and the cluster's pod of one name into agreement.
+    pub(super) async fn reconcile(&mut self, name: &Name) -> Result<(), Error> {
+        let local = self.context.objects().get(&PODS.key(&name.0, &name.1)).await.map_err(store_error)?;
+        let (remote, node) = (self.remote.get(name).cloned(), self.context.node.borrow().clone());
+        if remote.is_none() {
+            self.pacers.remove(name);
+        }
+        let steps = plan(remote.as_ref(), local.as_deref(), node.as_deref().map(uid_of));
+        let (remote, local) = (remote.unwrap_or_default(), local.unwrap_or_default());
+        if is_replica(&local) && !json::is_terminating(&local) {
+            // A local client may have deleted the namespace.
+            namespaces::ensure(&self.context.registry, &name.0).await;
+        }
+        let mut result = Ok(());
+        for step in steps {
+            match self.perform(step, name, &remote, &local).await {
+                // The final status must arrive before the pod is deleted.
+                Err(error) if error.is_transient() => return Err(error),
+                // A status that the server rejects must not keep a deleted pod forever.
+                outcome => result = result.and(outcome),
+            }
+        }
+        result
+    }
+
+    async fn perform(&mut self, step: Step, name: &Name, remote: &Value, local: &Value) -> Result<(), Error> {
+        let (context, key) = (self.context.clone(), PODS.key(&name.0, &name.1));
+        let is_same = |pod: &Value| is_replica(pod) && uid_of(pod) == uid_of(local);
+        match step {
+            Step::Start => self.start(name, remote).await,
+            Step::Update => {
+                admission::decode(remote).map_err(|refusal| Error::Invalid(refusal.message))?;
+                let updated = context.objects().update(&key, |pod| is_same(pod) && update_replica(pod, remote));
+                updated.await.map(drop).map_err(store_error)
+            }
+            Step::Stop(seconds) => {
+                let marked = context.objects().update(&key, |pod| is_same(pod) && mark_deleted(pod, seconds));
+                marked.await.map(drop).map_err(store_error)
+            }
+            Step::Remove => {
+                self.needs_pruning = true;
+                context.objects().remove(&key, uid_of(local)).await.map_err(store_error)
+            }
+            Step::Report(status) => self.report(name, remote, &status).await.map(drop),
+            Step::Refuse(refusal) => self.refuse(name, remote, &refusal).await,
+            Step::Delete => self.delete(name, remote).await,
+            Step::CreateMirror => {
+                let Some(node) = context.node.borrow().clone() else { return Ok(()) };
+                let object = mirror::mirror_of(local, &context.config.node_name, uid_of(&node));
+                let created = context.client.create(&collection_path("pods", &name.0), &object).await?;
+                self.observe_remote(WatchEvent::Applied(without_managed_fields(created)));
+                Ok(())
+            }
+        }
+    }
+
+    async fn start(&mut self, name: &Name, remote: &Value) -> Result<(), Error> {
+        let context = self.context.clone();
+        let pod = match admission::decode(remote) {
+            Ok(pod) => pod,
+            Err(refusal) => return self.refuse(name, remote, &refusal).await,
+        };
+        let node = context.node.borrow().clone();
+        let readiness = self.dependencies.readiness(&references(remote));
+        let has_services = context.namespaces_with_services.borrow().contains(&name.0);
+        let Some(node) = node.filter(|_| has_services && readiness == Readiness::Ready) else {
+            self.waiting.insert(name.clone());
+            let Readiness::Failed(message) = readiness else { return Ok(()) };
+            return self.refuse(name, remote, &Refusal::pending("FailedMount", message)).await;
+        };
+        if !self.is_latest(name, remote).await? {
+            return Ok(());
+        }
+        // A pod that was admitted before the node lost its state is not judged again.
+        let node_name = &context.config.node_name;
+        if remote["status"]["startTime"].is_null() && admission::check_node(&pod, node_name, &node).is_err() {
+            // The watch of the Node may lag behind the change that made the scheduler choose it.
+            let node = context.client.get(&node::path(node_name)).await?;
+            if let Err(refusal) = admission::check_node(&pod, node_name, &node) {
+                return self.refuse(name, remote, &refusal).await;
+            }
+        }
+        namespaces::ensure(&context.registry, &name.0).await;
+        match context.objects().create(&PODS.key(&name.0, &name.1), new_replica(remote)).await {
+            // After a conflict, the change that caused it queues the name again.
+            Ok(_) | Err(StorageError::Conflict) => Ok(()),
+            Err(error) => Err(store_error(error)),
+        }
+    }
+
+    /// Returns whether the cluster still has this version of the pod, and otherwise observes the change. The known
+    /// version may predate an outage, and a pod that was deleted since then must not start.
+    async fn is_latest(&mut self, name: &Name, remote: &Value) -> Result<bool, Error> {
+        // Unlike a get, a list distinguishes a deleted pod from one that the Node authorizer has not seen yet.
+        let selector = format!("spec.nodeName={},metadata.name={}", self.context.config.node_name, name.1);
+        let path = format!("{}?fieldSelector={}", collection_path("pods", &name.0), encode(&selector));
+        let list = self.context.client.get(&path).await?;
+        let version = |pod: &Value| pod["metadata"]["resourceVersion"].clone();
+        let event = match items(&list["items"]).iter().find(|pod| uid_of(pod) == uid_of(remote)) {
+            Some(latest) if version(latest) == version(remote) => return Ok(true),
+            Some(latest) => {
+                let mut latest = without_managed_fields(latest.clone());
+                (latest["apiVersion"], latest["kind"]) = ("v1".into(), "Pod".into());
+                // A server that was restored from a backup has older versions, which must replace the known one.
+                self.remote.remove(name);
+                WatchEvent::Applied(latest)
+            }
+            None => WatchEvent::Deleted(remote.clone()),
+        };
+        self.observe_remote(event);
+        Ok(false)
+    }
+
+    /// Patches the status of the cluster's pod if it differs. Returns whether it did.
+    async fn report(&mut self, name: &Name, remote: &Value, status: &Value) -> Result<bool, Error> {
+        let desired = status::for_cluster(status, remote, self.context.config.is_relayed);
+        let Some(patch) = status::patch(&desired, &remote["status"]) else { return Ok(false) };
+        let request = json!({"metadata": {"uid": uid_of(remote)}, "status": patch});
+        match self.pacers.entry(name.clone()).or_default().check(&request, Instant::now()) {
+            Pace::Send => {}
+            Pace::Skip => return Ok(false),
+            Pace::Wait(time) => {
+                self.queue.add_at(name.clone(), time);
+                return Ok(false);
+            }
+        }
+        let path = format!("{}/status", object_path("pods", name));
+        let patched = match self.context.client.patch(&path, Patch::Strategic, &request).await {
+            Err(error) if error.is_not_found() => return Ok(false),
+            patched => without_managed_fields(patched?),
+        };
+        let residue = status::patch(&desired, &patched["status"]);
+        let residue = residue.map(|patch| json!({"metadata": {"uid": uid_of(remote)}, "status": patch}));
+        self.pacers.entry(name.clone()).or_default().sent(&request, residue.as_ref(), Instant::now());
+        self.observe_remote(WatchEvent::Applied(patched));
+        Ok(true)
+    }
+
+    async fn refuse(&mut self, name: &Name, remote: &Value, refusal: &Refusal) -> Result<(), Error> {
+        if self.report(name, remote, &refusal.status(&remote["status"])).await? {
+            let Refusal { reason, message, .. } = refusal;
+            tracing::warn!(namespace = name.0, pod = name.1, reason, "a pod of the cluster does not run: {message}");
+            self.context.events.push(events::warning(remote, &self.context.config.node_name, reason, message).into());
+        }
+        Ok(())
+    }
+
+    async fn delete(&mut self, name: &Name, remote: &Value) -> Result<(), Error> {
+        let options = json!({"gracePeriodSeconds": 0, "preconditions": {"uid": uid_of(remote)}});
+        let deleted = match self.context.client.delete(&object_path("pods", name), &options).await {
+            Err(error) if error.is_not_found() || error.is_conflict() => Value::Null,
+            deleted => deleted?,
+        };
+        if items(&deleted["metadata"]["finalizers"]).is_empty() {
+            self.observe_remote(WatchEvent::Deleted(remote.clone()));
+        } else {
+            self.observe_remote(WatchEvent::Applied(without_managed_fields(deleted)));
+        }
+        Ok(())
+    }
+}
+
+/// Marks a replica as deleted, unless it already has a shorter grace period. Returns whether it has changed.
+fn mark_deleted(pod: &mut Value, seconds: i64) -> bool {
+    let metadata = &mut pod["metadata"];
+    if metadata["deletionGracePeriodSeconds"].as_i64().is_some_and(|current| current <= seconds) {
+        return false;
+    }
+    let deadline = jiff::Timestamp::now().checked_add(jiff::SignedDuration::from_secs(seconds));
+    metadata["deletionTimestamp"] = deadline.map_or_else(|_| json::now(), |deadline| format!("{deadline:.0}")).into();
+    metadata["deletionGracePeriodSeconds"] = seconds.into();
+    true
+}
