@@ -2,6 +2,7 @@
 
 mod bench;
 mod boards;
+mod cluster;
 mod compat;
 mod conformance;
 mod debian;
@@ -39,6 +40,7 @@ struct Task {
 /// The subcommands, in the order in which a newcomer needs them.
 const TASKS: &[Task] = &[
     demo::TASK,
+    cluster::TASK,
     test::TASK,
     setup::TASK,
     guests::TASK,

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use husk_prerequisites::{PYTHON_CLIENT, find_program, is_ci, kubectl, python_client};
+use husk_prerequisites::{CONTROL_PLANE, PYTHON_CLIENT, find_program, is_ci, kubectl, python_client};
 
 use crate::guests::Clang;
 use crate::run::{cache_dir, cargo, output, run, which};
@@ -40,7 +40,8 @@ Tests: cargo-nextest, kubectl 1.30 or newer and docker-registry are used from th
 or else placed in ~/.cache/husk; Debian's iproute2, e2fsprogs, mount, util-linux, bsdutils,
 procps, systemd, bash, busybox, curl, dnsmasq-base, mosquitto, mosquitto-clients and tmux are installed if a
 program of theirs is missing. pip installs the Kubernetes client for Python into a virtual
-environment in ~/.cache/husk. Tests that need a program which cannot be obtained are
+environment in ~/.cache/husk. etcd and the Kubernetes servers come from the PATH, or from
+micromamba, mamba or conda. Tests that need a program which cannot be obtained are
 skipped; under CI=true that is an error.",
     run: |arguments| {
         reject_extra_args(arguments)?;
@@ -88,9 +89,16 @@ pub(crate) fn install_all() -> Result<()> {
     optional("kubectl", kubectl())?;
     optional(PYTHON_CLIENT.name, python_client())?;
     optional(REGISTRY, registry())?;
+    optional(CONTROL_PLANE.name, control_plane())?;
     TEST_PROGRAMS
         .iter()
         .try_for_each(|(program, package)| optional(program, debian::program(program, package).map(drop)))
+}
+
+/// Installs etcd and the Kubernetes servers into the cache, unless they are available.
+pub(crate) fn control_plane() -> Result<()> {
+    conda::install("etcd", "etcd=3.4.16")?;
+    conda::install("kube-apiserver", "kubernetes-server=1.34.3 kubernetes-client=1.34.3")
 }
 
 /// Installs the programs that only the step `clients` needs.

@@ -23,12 +23,12 @@ pub(super) fn install(program: &str, package: &str) -> Result<()> {
     find_program(program).map(drop).with_context(|| format!("{package} was installed but does not contain {program}"))
 }
 
-/// Creates an environment with one package.
+/// Creates an environment with one package, or several that are separated by spaces.
 pub(super) fn create(prefix: &Path, package: &str) -> Result<()> {
     let installer = ["micromamba", "mamba", "conda"].into_iter().find_map(which);
     let installer = installer.context("put micromamba, mamba or conda on the PATH")?;
     eprintln!("setup: installing {package} into {}", prefix.display());
     let mut create = Command::new(installer);
     create.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge", "--prefix"]);
-    run(create.arg(prefix).arg(package))
+    run(create.arg(prefix).args(package.split(' ')))
 }

@@ -1,0 +1,105 @@
+//! The program behind `cargo xtask cluster`: a control plane with agents whose links and power can be cut.
+
+use std::fs::{self, DirBuilder, File};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode};
+use std::{env, io, thread};
+
+use husk_control_plane::{ControlPlane, Link, Options, Process, free_port, wait_for};
+
+const COMMANDS: &str = "\
+Commands, for example `cut edge-1`:
+  cut NODE      drop all traffic from the node to the API server
+  restore NODE  bring the link back
+  kill NODE     kill the agent, like a power cut
+  start NODE    start the agent again
+  quit          stop everything (or press Ctrl-C)";
+
+/// An agent with its own link to the API server.
+struct Agent {
+    name: String,
+    dir: PathBuf,
+    port: u16,
+    link: Link,
+    process: Option<Process>,
+}
+
+impl Agent {
+    fn join(plane: &ControlPlane, husk: &str, token: &str, name: String) -> Self {
+        let (dir, link) = (plane.dir().join(&name), Link::to(plane.port()));
+        let mut join = Command::new(husk);
+        join.args(["join", &link.server(), "--token", token, "--discovery-token-ca-cert-hash", &plane.ca_hash()]);
+        run(join.env_remove("HUSK_CONFIG").arg("--data-dir").arg(&dir));
+        Self { name, dir, port: free_port(), link, process: None }
+    }
+
+    fn start(&mut self, husk: &str) {
+        let mut agent = Command::new(husk);
+        agent.env_remove("HUSK_CONFIG").args(["agent", "--node-name", &self.name, "--port", &self.port.to_string()]);
+        agent.args(["--address", "127.0.0.1", "--node-ip", "127.0.0.1", "--data-dir"]).arg(&self.dir);
+        agent.arg("--socket").arg(self.dir.join("husk.sock"));
+        self.process.get_or_insert_with(|| Process::spawn(agent, &self.dir.with_extension("log")));
+    }
+
+    fn wait_until_ready(&mut self, plane: &ControlPlane) {
+        wait_for(&format!("{} to be ready; see {}.log", self.name, self.dir.display()), || {
+            self.process.as_mut()?.assert_running();
+            let (_, node) = plane.request("GET", &format!("/api/v1/nodes/{}", self.name), None);
+            let mut conditions = node["status"]["conditions"].as_array()?.iter();
+            conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True").then_some(())
+        });
+    }
+}
+
+fn main() -> ExitCode {
+    let arguments: Vec<String> = env::args().skip(1).collect();
+    let [dir, husk, manifests, count] = arguments.as_slice() else {
+        eprintln!("usage: local-cluster DIR HUSK MANIFESTS AGENTS; `cargo xtask cluster` supplies the arguments");
+        return ExitCode::FAILURE;
+    };
+    let lock = File::create(Path::new(dir).with_extension("lock")).expect("a lock file");
+    if lock.try_lock().is_err() {
+        eprintln!("a cluster is already running in {dir}; stop it first");
+        return ExitCode::FAILURE;
+    }
+    let _ = fs::remove_dir_all(dir);
+    DirBuilder::new().mode(0o700).create(dir).expect("a new directory");
+    eprintln!("cluster: starting the control plane");
+    let plane = ControlPlane::start(Options { dir: Some(dir.into()), ..Options::default() });
+    run(plane.kubectl().args(["apply", "-f", manifests]));
+    let token = plane.create_token();
+    let names = (1..=count.parse::<u32>().expect("a number of agents")).map(|number| format!("edge-{number}"));
+    let mut agents: Vec<Agent> = names.map(|name| Agent::join(&plane, husk, &token, name)).collect();
+    agents.iter_mut().for_each(|agent| agent.start(husk));
+    agents.iter_mut().for_each(|agent| agent.wait_until_ready(&plane));
+    println!(
+        "\nThe cluster is ready, with {count} agents. Logs are in {dir}. In another terminal:\n\n  \
+         export KUBECONFIG={}\n  kubectl get nodes\n\n\
+         An agent's own API is at {dir}/NODE/husk.sock. To add an agent with its own --data-dir:\n\n  \
+         husk join 127.0.0.1:{} --token {token} --discovery-token-ca-cert-hash {}\n\n{COMMANDS}",
+        plane.admin_kubeconfig().display(),
+        plane.port(),
+        plane.ca_hash(),
+    );
+    for line in io::stdin().lines().map_while(Result::ok) {
+        let (command, name) = line.trim().split_once(' ').unwrap_or((line.trim(), ""));
+        match (command, agents.iter_mut().find(|agent| agent.name == name.trim())) {
+            ("quit", _) => return ExitCode::SUCCESS,
+            ("cut", Some(agent)) => agent.link.silence(),
+            ("restore", Some(agent)) => agent.link.restore(),
+            ("kill", Some(agent)) => agent.process = None,
+            ("start", Some(agent)) => agent.start(husk),
+            _ => println!("{COMMANDS}"),
+        }
+    }
+    // Without a terminal, the cluster runs until a signal ends this process.
+    loop {
+        thread::park();
+    }
+}
+
+fn run(command: &mut Command) {
+    let output = command.output().expect("the program starts");
+    assert!(output.status.success(), "{:?}: {}", command.get_program(), String::from_utf8_lossy(&output.stderr));
+}
