@@ -10,8 +10,8 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
 use husk_agent::{
-    AgentConfiguration, BundlesConfig, Daemon, DaemonConfig, LocalNode, StaticPodsConfig, default_data_dir,
-    default_socket,
+    AgentConfiguration, BundlesConfig, ClusterSettings, Daemon, DaemonConfig, LocalNode, StaticPodsConfig,
+    default_data_dir, default_socket,
 };
 use husk_images::bundle::trusted_keys;
 use husk_images::{CAN_PULL, ImageTable, ImagesConfig};
@@ -52,8 +52,8 @@ pub(crate) struct Agent {
     /// Directory of static pod manifests; a pod runs as long as its manifest is there
     #[arg(long, value_name = "DIR")]
     static_pods: Option<PathBuf>,
-    /// Name of the node (default: the hostname)
-    #[arg(long, value_name = "NAME")]
+    /// Name of the node (default: the name in its cluster certificate, or else the hostname)
+    #[arg(long, value_name = "NAME", alias = "hostname-override")]
     node_name: Option<String>,
     /// Map an image name to a .wasm file or to a directory that contains one
     #[arg(short, long = "image", value_name = "NAME=PATH", value_parser = crate::alias::parse)]
@@ -61,6 +61,9 @@ pub(crate) struct Agent {
     /// Format of the agent's log
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
     log_format: LogFormat,
+    #[cfg(feature = "cluster")]
+    #[command(flatten)]
+    cluster: crate::cluster_flags::ClusterFlags,
 }
 
 /// Format of the agent's log.
@@ -118,6 +121,12 @@ impl Agent {
         let data_dir =
             std::path::absolute(&data_dir).with_context(|| format!("{}: invalid path", data_dir.display()))?;
         let node_name = self.node_name.clone().or_else(|| husk_config.node_name.clone());
+        // A host name from DHCP may change, but the cluster knows the node by the name in its certificate.
+        #[cfg(feature = "cluster")]
+        let node_name = node_name.or_else(|| {
+            let settings = self.cluster.settings(self.config.as_deref(), file).ok()?;
+            crate::join::certified_name(&crate::join::join_config(&settings, &data_dir))
+        });
         let images = husk_config.images.clone().into_iter().chain(self.images.clone());
         let static_pods = self.static_pods.as_ref().or(file.static_pod_path.as_ref()).map(|dir| {
             let mut pods_config = StaticPodsConfig::new(dir.clone());
@@ -159,7 +168,8 @@ impl Agent {
         let mut interrupt = signal(SignalKind::interrupt()).context("cannot install signal handler")?;
         let mut hang_up = signal(SignalKind::hangup()).context("cannot install signal handler")?;
         let socket = config.socket.clone();
-        let mut daemon = Daemon::start_with(config, file.network()).await?;
+        let mut daemon = self.start(&file, config).await?;
+        let cluster = self.cluster_settings();
         tracing::info!(socket = %socket.display(), "ready");
         notify_systemd(NotifyState::Ready);
         tokio::spawn(feed_watchdog(Arc::downgrade(daemon.node())));
@@ -167,7 +177,7 @@ impl Agent {
             tokio::select! {
                 _ = terminate.recv() => break None,
                 _ = interrupt.recv() => break None,
-                _ = hang_up.recv() => self.reload(&mut file, &mut daemon),
+                _ = hang_up.recv() => self.reload(&mut file, cluster.as_ref(), &mut daemon),
                 cause = daemon.task_exited() => break Some(cause),
             }
         };
@@ -185,14 +195,40 @@ impl Agent {
         }
     }
 
+    #[cfg(feature = "cluster")]
+    async fn start(&self, file: &AgentConfiguration, config: DaemonConfig) -> Result<Daemon> {
+        let settings = self.cluster.settings(self.config.as_deref(), file)?;
+        let mut join = crate::join::join_config(&settings, &config.node.data_dir);
+        join.node_name = config.node.node_name.clone();
+        let mut network = file.network();
+        network.node_ip = settings.node_ip.first().copied();
+        Ok(Daemon::start_in_cluster(config, network, husk_agent::ClusterConfig::new(join, settings)).await?)
+    }
+
+    #[cfg(not(feature = "cluster"))]
+    async fn start(&self, file: &AgentConfiguration, config: DaemonConfig) -> Result<Daemon> {
+        if self.cluster_settings().is_some_and(|it| it.kubeconfig.is_some() || it.bootstrap_kubeconfig.is_some()) {
+            tracing::warn!("husk.cluster is ignored: this build of husk cannot join a cluster");
+        }
+        Ok(Daemon::start_with(config, file.network()).await?)
+    }
+
+    /// Returns the cluster settings in the configuration file, without the flags.
+    fn cluster_settings(&self) -> Option<ClusterSettings> {
+        ClusterSettings::read(self.config.as_ref()?).ok()
+    }
+
     /// Reloads the configuration and rescans the static pod directory.
-    fn reload(&self, file: &mut AgentConfiguration, daemon: &mut Daemon) {
+    fn reload(&self, file: &mut AgentConfiguration, cluster: Option<&ClusterSettings>, daemon: &mut Daemon) {
         daemon.rescan();
         let (new, config) = match self.read_config_file().and_then(|new| Ok((self.daemon_config(&new)?, new))) {
             Ok((config, new)) => (new, config),
             Err(error) => return tracing::error!("reload failed, keeping the current configuration: {error:#}"),
         };
-        let differences = file.differences(&new);
+        let mut differences = file.differences(&new);
+        if self.cluster_settings().as_ref() != cluster {
+            differences.push(("cluster settings".into(), false));
+        }
         for (field, takes_effect) in &differences {
             match takes_effect {
                 true => tracing::info!(field, "configuration field changed and applied"),

@@ -15,6 +15,8 @@ mod bundle;
 mod cells;
 mod check;
 mod client;
+#[cfg(feature = "cluster")]
+mod cluster_flags;
 mod compile;
 mod config;
 #[cfg(feature = "tools")]
@@ -22,6 +24,8 @@ mod image;
 mod init;
 #[cfg(feature = "tools")]
 mod install;
+#[cfg(feature = "cluster")]
+mod join;
 #[cfg(feature = "tools")]
 mod kubeconfig;
 mod manifest;
@@ -88,6 +92,13 @@ enum Subcommands {
     #[command(after_help = relay::HELP)]
     #[cfg(all(feature = "cluster", feature = "tools"))]
     Relay(relay::Relay),
+    /// Make this machine's agent a node of a Kubernetes cluster
+    #[command(after_help = join::HELP)]
+    #[cfg(feature = "cluster")]
+    Join(join::Join),
+    /// Leave the cluster: stop its pods and remove the node's credentials
+    #[cfg(feature = "cluster")]
+    Leave(join::Leave),
     /// Write a systemd unit that starts the agent at boot and supervises it
     #[cfg(feature = "tools")]
     Install(install::Install),
@@ -167,7 +178,8 @@ HUP reloads the configuration and rescans the directory of static pods.
 
 Examples:
   husk agent --static-pods ./pods --listen 127.0.0.1:8001
-  husk agent --config /etc/husk/config.yaml --log-format json";
+  husk agent --config /etc/husk/config.yaml --log-format json
+  husk agent --bootstrap-kubeconfig bootstrap.conf --kubeconfig kubelet.conf";
 
 const CHECK_HELP: &str = "\
 Each problem is printed as `file:line: error: field: message`. Warnings point out Kubernetes fields that
@@ -265,6 +277,10 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         #[cfg(feature = "tools")]
         Subcommands::New(new) => new.run(),
         Subcommands::Agent(agent) => agent.run(),
+        #[cfg(feature = "cluster")]
+        Subcommands::Join(join) => join.run(),
+        #[cfg(feature = "cluster")]
+        Subcommands::Leave(leave) => leave.run(),
         #[cfg(all(feature = "cluster", feature = "tools"))]
         Subcommands::Relay(relay) => relay.run(),
         #[cfg(feature = "tools")]

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
+use crate::join::UsbJoin;
 use crate::logging::log;
 
 /// Board configuration from the image's `/etc/husk/board.yaml`. A `board.yaml` on the data partition overrides it.
@@ -17,6 +18,8 @@ pub(crate) struct Board {
     pub(crate) data: Data,
     pub(crate) network: Option<Network>,
     watchdog: Option<Watchdog>,
+    /// The join files that are accepted from USB drives.
+    pub(crate) usb_join: Option<UsbJoin>,
 }
 
 /// The partition that holds persistent data.
@@ -95,6 +98,7 @@ impl Board {
                 self.hostname = overrides.hostname.or(self.hostname.take());
                 self.network = overrides.network.or(self.network.take());
                 self.watchdog = overrides.watchdog.or(self.watchdog.take());
+                self.usb_join = overrides.usb_join.or(self.usb_join);
             }
             Err(error) => log(format_args!("{}: {error}; ignoring the file", path.display())),
         }
@@ -137,6 +141,7 @@ mod tests {
         assert_eq!(board.hostname.as_deref(), Some("pump-3"));
         assert_eq!(board.data, Data { device: "/dev/mmcblk0p2".into(), ..Data::default() });
         assert_eq!(board.network.expect("a network").gateway, Some(Ipv4Addr::new(10, 0, 0, 1)));
+        assert_eq!(parse("usbJoin: Never").map(|board| board.usb_join), Ok(Some(UsbJoin::Never)));
         assert_eq!(parse("# nothing\n").unwrap_or_default(), Board::default());
         for invalid in ["hostnam: x", "data: {size: 3}", "network: {}", "network: {address: dhcp, gateway: here}"] {
             assert!(parse(invalid).is_err(), "{invalid}");

@@ -9,6 +9,7 @@ mod clock;
 mod console;
 mod dhcp;
 mod disks;
+mod join;
 mod journal;
 mod link;
 mod logging;
@@ -73,7 +74,9 @@ pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
     mounts::save_crash_logs();
     network::start(&board);
     journal::start();
-    let power = supervise::run(&board, &config(), data, &watchdog);
+    let config = config();
+    join::from_data_partition(&config);
+    let power = supervise::run(&board, &config, data, &watchdog);
     journal::write();
     clock::save();
     mounts::close(data);

@@ -79,7 +79,7 @@ pub(crate) fn run(board: &Board, config: &Path, data: Mounted, watchdog: &Watchd
             Ok(Event::Ready) => {
                 (agent.last_heartbeat, agent.is_healthy) = (Instant::now(), true);
                 // Wait until the agent is ready, because it creates the data directory.
-                usb_watch_started.call_once(|| usb::watch(config.to_owned()));
+                usb_watch_started.call_once(|| usb::watch(config.to_owned(), board.usb_join.unwrap_or_default()));
                 log("the agent is ready; press Enter for status, or type `help`");
             }
             Ok(Event::Heartbeat) => agent.last_heartbeat = Instant::now(),

@@ -1,4 +1,4 @@
-//! Imports bundles from the `husk` directory of a USB drive when it is plugged in or found at boot.
+//! Imports bundles and a join file from the `husk` directory of a USB drive when it is plugged in or found at boot.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
+use crate::join::{self, UsbJoin};
 use crate::logging::log;
 use crate::{DATA, child, disks, modules};
 
@@ -24,7 +25,7 @@ const MAX_SEEN: usize = 100;
 
 /// Starts a thread that watches for drives. Anyone can plug one in, so bundles must be signed by a key that `config`
 /// trusts.
-pub(crate) fn watch(config: PathBuf) {
+pub(crate) fn watch(config: PathBuf, usb_join: UsbJoin) {
     thread::spawn(move || {
         // Let the pods start first.
         thread::sleep(POLL_INTERVAL);
@@ -38,7 +39,7 @@ pub(crate) fn watch(config: PathBuf) {
             present
                 .iter()
                 .filter(|disk| !known.contains(*disk))
-                .for_each(|(_, disk)| import_from(disk, &config, started.elapsed() < BOOT_WINDOW));
+                .for_each(|(_, disk)| import_from(disk, &config, usb_join, started.elapsed() < BOOT_WINDOW));
             known = present;
             thread::sleep(POLL_INTERVAL);
         }
@@ -50,7 +51,7 @@ fn is_on_usb(disk: &Path) -> bool {
     link.is_ok_and(|link| link.to_string_lossy().contains("/usb"))
 }
 
-fn import_from(disk: &Path, config: &Path, present_at_boot: bool) {
+fn import_from(disk: &Path, config: &Path, usb_join: UsbJoin, present_at_boot: bool) {
     let _ = fs::create_dir_all(MOUNT_POINT);
     let flags = MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC | MountFlags::SILENT;
     // A partitioned disk has no file system of its own.
@@ -71,7 +72,10 @@ fn import_from(disk: &Path, config: &Path, present_at_boot: bool) {
             log(format_args!("{}: seen before; plug the drive in again to re-import it", bundle.display()));
             continue;
         }
-        child::run(child::husk_with_config(&["bundle", "import", "--signed-only"], config).arg(bundle));
+        match bundle.file_name().is_some_and(|name| name.eq_ignore_ascii_case(join::FILE)) {
+            true => join::from_usb(bundle, config, usb_join),
+            false => child::run(child::husk_with_config(&["bundle", "import", "--signed-only"], config).arg(bundle)),
+        }
         let lines: Vec<_> = [stamp.as_str()].into_iter().chain(seen.lines()).take(MAX_SEEN).collect();
         let _ = fs::write(seen_path, lines.join("\n"));
         rustix::fs::sync();

@@ -31,6 +31,7 @@ mod finished_pods;
 mod flags;
 mod full_disk;
 mod images;
+mod joining;
 mod limits;
 mod manifest_objects;
 mod many_crashes;

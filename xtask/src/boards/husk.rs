@@ -28,8 +28,8 @@ pub(super) fn build(board: &Board, flavour: Flavour) -> Result<PathBuf> {
     // The Cargo feature `terse` compiles out log messages below `info`, to save space. `compile` adds the Wasm compiler
     // and `pull` the registry client.
     let (features, budget) = match flavour {
-        Flavour::RunOnly => ("terse,controllers,network", board.budget.run_only),
-        Flavour::WithCompiler => ("terse,controllers,network,compile,pull", board.budget.with_compiler),
+        Flavour::RunOnly => ("terse,cluster,controllers,network", board.budget.run_only),
+        Flavour::WithCompiler => ("terse,cluster,controllers,network,compile,pull", board.budget.with_compiler),
     };
     // Use one target directory per target: Cargo locks the whole directory, and boards are built in parallel.
     let build_dir = target_dir().join("boards").join(&board.target);

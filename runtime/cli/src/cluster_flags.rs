@@ -1,0 +1,78 @@
+//! The flags of `husk agent` for a node in a cluster. They have the kubelet's names.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use clap::Args;
+use husk_agent::{AgentConfiguration, ClusterSettings};
+use husk_api::k8s::Taint;
+
+/// Flags that override [`ClusterSettings`].
+#[derive(Args)]
+#[command(next_help_heading = "Cluster")]
+pub(crate) struct ClusterFlags {
+    /// Kubeconfig with the node's credentials; written after bootstrapping
+    #[arg(long, value_name = "FILE")]
+    kubeconfig: Option<PathBuf>,
+    /// Kubeconfig or join command with which the node requests a certificate
+    #[arg(long, value_name = "FILE")]
+    bootstrap_kubeconfig: Option<PathBuf>,
+    /// Labels of the Node, separated by commas
+    #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', value_parser = label)]
+    node_labels: Vec<(String, String)>,
+    /// Taints that the Node is created with, separated by commas; "" for none
+    #[arg(long, value_name = "KEY=VALUE:EFFECT", value_delimiter = ',')]
+    register_with_taints: Option<Vec<String>>,
+    /// Addresses that the Node reports, separated by commas
+    #[arg(long, value_name = "IP", value_delimiter = ',')]
+    node_ip: Vec<IpAddr>,
+    /// Address of the kubelet API (default: 0.0.0.0)
+    #[arg(long, value_name = "IP")]
+    address: Option<IpAddr>,
+    /// Port of the kubelet API (default: 10250)
+    #[arg(long)]
+    port: Option<u16>,
+    /// Relay through which the API server reaches a node behind NAT
+    #[arg(long, value_name = "HOST:PORT")]
+    relay: Option<String>,
+    /// Reduce the idle traffic to the cluster
+    #[arg(long)]
+    metered: bool,
+}
+
+impl ClusterFlags {
+    /// Merges the flags and the configuration file at `path`, whose other fields are in `file`.
+    pub(crate) fn settings(&self, path: Option<&Path>, file: &AgentConfiguration) -> Result<ClusterSettings> {
+        let mut settings = path.map(ClusterSettings::read).transpose()?.unwrap_or_default();
+        settings.kubeconfig = self.kubeconfig.clone().or(settings.kubeconfig);
+        settings.bootstrap_kubeconfig = self.bootstrap_kubeconfig.clone().or(settings.bootstrap_kubeconfig);
+        settings.node_labels.extend(self.node_labels.iter().cloned());
+        if let Some(taints) = &self.register_with_taints {
+            settings.register_with_taints =
+                Some(taints.iter().filter(|text| !text.is_empty()).map(|text| taint(text)).collect());
+        }
+        settings.node_ip = match self.node_ip.is_empty() {
+            true => Vec::from_iter(file.husk.network.node_ip),
+            false => self.node_ip.clone(),
+        };
+        settings.address = self.address.or(settings.address);
+        settings.port = self.port.or(settings.port);
+        settings.relay = self.relay.clone().or(settings.relay);
+        settings.metered |= self.metered;
+        settings.check().map_err(anyhow::Error::msg)?;
+        Ok(settings)
+    }
+}
+
+fn label(text: &str) -> Result<(String, String), &'static str> {
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
+    Ok((key.trim().to_owned(), value.trim().to_owned()))
+}
+
+/// Splits `KEY[=VALUE]:EFFECT`. [`ClusterSettings::check`] validates the parts.
+fn taint(text: &str) -> Taint {
+    let (rest, effect) = text.rsplit_once(':').unwrap_or((text, ""));
+    let (key, value) = rest.split_once('=').map_or((rest, None), |(key, value)| (key, Some(value.to_owned())));
+    Taint { key: key.to_owned(), value, effect: effect.to_owned(), time_added: None }
+}
