@@ -106,7 +106,7 @@ impl Reflector {
             let was_streaming = self.end_stream().is_some();
             self.delay = self.backoff.delay_after(&error);
             // A list would only add to the load of a server that has asked for less.
-            if was_streaming && error.code() != Some(429) || !error.is_transient() {
+            if error.code() != Some(429) && (was_streaming || !matches!(error, Error::Unreachable { .. })) {
                 self.position = None;
             }
             if error.code() != Some(410) && error != Error::NotJoined {

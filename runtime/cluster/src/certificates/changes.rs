@@ -21,7 +21,8 @@ impl Changes {
     /// Starts to watch `dirs`.
     pub(super) fn new(dirs: Vec<PathBuf>) -> Self {
         let inotify = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).ok();
-        let inotify = inotify.and_then(|fd| AsyncFd::with_interest(fd, Interest::READABLE).ok());
+        // SAFETY: an `OwnedFd` keeps the same open descriptor until it is dropped.
+        let inotify = inotify.and_then(|fd| unsafe { AsyncFd::register_with_interest(fd, Interest::READABLE) }.ok());
         let mut changes = Self { dirs, inotify };
         changes.add_watches();
         changes

@@ -56,11 +56,12 @@ impl CertificateManager {
     /// Obtains, rotates and replaces the certificate. The future never completes.
     pub async fn run(self) {
         let config = &self.config;
-        let _lock = config.announce_agent();
+        let mut lock = None;
         let configured = config.kubeconfig.iter().chain(&config.bootstrap_kubeconfig).map(|path| files::parent(path));
         let mut changes = Changes::new(configured.chain([config.dir.as_path()]).map(Into::into).collect());
         let (mut pace, mut next_issue) = (Backoff::new(Duration::from_secs(2), MAX_ISSUE_DELAY), Instant::now());
         loop {
+            lock = lock.or_else(|| config.announce_agent());
             let state = config.load();
             self.publish(&state);
             if let Err(error) = config.tidy(&state) {

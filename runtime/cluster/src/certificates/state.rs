@@ -129,7 +129,9 @@ impl JoinConfig {
 
     /// Takes the lock that [`Self::is_agent_running`] tests.
     pub(super) fn announce_agent(&self) -> Option<File> {
-        File::open(files::parent(&self.dir)).ok().filter(|dir| flock(dir, FlockOperation::LockShared).is_ok())
+        File::open(files::parent(&self.dir))
+            .ok()
+            .filter(|dir| flock(dir, FlockOperation::NonBlockingLockShared).is_ok())
     }
 
     pub(super) fn load(&self) -> State {

@@ -18,7 +18,6 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tokio_rustls::client::TlsStream;
 
 use crate::Credentials;
 
@@ -46,13 +45,12 @@ pub(super) struct Connection {
 impl Connection {
     pub(super) async fn open(credentials: Arc<Credentials>, number: u64) -> io::Result<Self> {
         let stream = super::dial::dial(&credentials).await?;
-        let socket = std::net::TcpStream::from(stream.get_ref().0.as_fd().try_clone_to_owned()?);
-        let (local_address, reads) = (socket.local_addr()?.ip(), Arc::new(AtomicUsize::new(0)));
+        let socket = std::net::TcpStream::from(stream.get_ref().0.stream.as_fd().try_clone_to_owned()?);
+        let (local_address, reads) = (socket.local_addr()?.ip(), Arc::clone(&stream.get_ref().0.reads));
         let mut builder = Builder::new(TokioExecutor::new());
         builder.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL).keep_alive_timeout(PING_TIMEOUT);
         builder.initial_stream_window_size(STREAM_WINDOW).initial_connection_window_size(CONNECTION_WINDOW);
-        let io = TokioIo::new(Counted { stream, reads: Arc::clone(&reads) });
-        let (sender, driver) = builder.handshake(io).await.map_err(io::Error::other)?;
+        let (sender, driver) = builder.handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
         tokio::spawn(driver);
         Ok(Self { credentials, local_address, number, sender, socket, reads, is_aborted: AtomicBool::new(false) })
     }
@@ -104,10 +102,16 @@ impl Connection {
     }
 }
 
-/// A stream that counts its completed reads.
-struct Counted {
-    stream: TlsStream<TcpStream>,
+/// A socket that counts its completed reads. It lies below TLS, because one record can take seconds on a slow link.
+pub(super) struct Counted {
+    stream: TcpStream,
     reads: Arc<AtomicUsize>,
+}
+
+impl Counted {
+    pub(super) fn new(stream: TcpStream) -> Self {
+        Self { stream, reads: Arc::default() }
+    }
 }
 
 impl AsyncRead for Counted {

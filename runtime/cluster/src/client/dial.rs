@@ -11,6 +11,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 
+use super::connection::Counted;
 use crate::{Credentials, Server};
 
 /// Timeout for each step: the name lookup, the TCP handshake and the TLS handshake.
@@ -19,7 +20,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_PROXY_RESPONSE: usize = 8 << 10;
 
 /// Returns a connection on which HTTP/2 has been negotiated.
-pub(super) async fn dial(credentials: &Credentials) -> io::Result<TlsStream<TcpStream>> {
+pub(super) async fn dial(credentials: &Credentials) -> io::Result<TlsStream<Counted>> {
     let config = credentials.tls_config().map_err(io::Error::other)?;
     let name = credentials.server_name.as_ref().unwrap_or(&credentials.server.host);
     let name = ServerName::try_from(name.clone()).map_err(|_| io::Error::other("tls-server-name is not a DNS name"))?;
@@ -28,7 +29,7 @@ pub(super) async fn dial(credentials: &Credentials) -> io::Result<TlsStream<TcpS
     if credentials.proxy.is_some() {
         timeout(STEP_TIMEOUT, tunnel(&mut stream, &credentials.server)).await.map_err(|_| timed_out("the proxy"))??;
     }
-    let handshake = timeout(STEP_TIMEOUT, TlsConnector::from(Arc::new(config)).connect(name, stream));
+    let handshake = timeout(STEP_TIMEOUT, TlsConnector::from(Arc::new(config)).connect(name, Counted::new(stream)));
     let stream = handshake.await.map_err(|_| timed_out("the TLS handshake"))??;
     match stream.get_ref().1.alpn_protocol() {
         Some(b"h2") => Ok(stream),
