@@ -31,7 +31,7 @@ impl Bootstrap {
 
     pub(crate) fn parse(bytes: &[u8], path: &Path) -> Result<Self, Error> {
         let text = husk_api::decode_text(bytes).unwrap_or_default();
-        let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+        let lines = text.trim_start_matches('\u{feff}').lines().filter(|line| !line.trim_start().starts_with('#'));
         let words: Vec<&str> = lines.flat_map(str::split_whitespace).filter(|word| *word != "\\").collect();
         match words.iter().take(3).position(|word| *word == "join") {
             Some(at) => match JoinCommand::from_arguments(&words[at + 1..]) {

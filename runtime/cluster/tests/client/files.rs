@@ -14,7 +14,7 @@ use serde_json::json;
 use crate::server::{credentials, soon};
 
 const SERVER: &str = "https://127.0.0.1:1";
-const TOKEN: &str = "abcdef.0123456789abcdef";
+const TOKEN: &str = "k3x9q2.7h1m4t8w0z5b6c2d";
 
 fn bootstrap(text: &[u8]) -> Result<Bootstrap, String> {
     let file = tempfile::NamedTempFile::new().expect("a file");
