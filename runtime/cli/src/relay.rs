@@ -16,7 +16,7 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::prelude::*;
 
 pub(crate) const HELP: &str = "\
-Run the relay where the API server and the devices can both reach it, and start each agent with --relay HOST[:PORT]. A device
+Run the relay where the API server and the devices can both reach it, and start each agent with --relay HOST:PORT. A device
 authenticates with its node certificate, and keeps its port for as long as the data directory exists.
 
 Example, on a control plane host that kubeadm has set up:

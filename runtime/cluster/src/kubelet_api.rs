@@ -4,6 +4,7 @@
 //! control.
 
 mod access;
+mod bootstrap;
 mod cache;
 mod linger;
 mod listener;
@@ -23,7 +24,7 @@ use tokio::sync::watch;
 
 use self::server::Server;
 use self::tls::ServingCertificate;
-use crate::{Backoff, Client, Credentials, Identity, maintain_serving_certificate, tunnel};
+use crate::{Backoff, Client, Credentials, tunnel};
 
 /// The entries of a Node's `status.declaredFeatures` that [`serve_kubelet_api`] implements.
 pub const KUBELET_API_FEATURES: &[&str] = &["ExtendWebSocketsToKubelet"];
@@ -43,7 +44,7 @@ pub struct KubeletApiConfig {
     /// Port to listen on. The default is 10250, or a free port if that one is in use. With a relay, the node listens
     /// only if the address or the port is set.
     pub port: Option<u16>,
-    /// The node's addresses, for its serving certificate. The default is the source address towards the API server.
+    /// The node's addresses, for its serving certificate. The default is those of the Node in the local API.
     pub node_ip: Vec<IpAddr>,
     /// PEM file with the serving certificate. The default is a self-signed one.
     pub tls_cert_file: Option<PathBuf>,
@@ -53,7 +54,7 @@ pub struct KubeletApiConfig {
     pub client_ca_file: Option<PathBuf>,
     /// Whether to request the serving certificate from the cluster, unless `tls_cert_file` is set.
     pub server_tls_bootstrap: bool,
-    /// The relay to connect to, as `HOST` or `HOST:PORT`.
+    /// The relay to connect to, as `HOST:PORT`.
     pub relay: Option<String>,
     /// PEM file with the authorities of the relay's certificate. The default is those of the node's kubeconfig.
     pub relay_ca_file: Option<PathBuf>,
@@ -151,7 +152,7 @@ async fn serve(
         },
         async {
             if config.server_tls_bootstrap && config.tls_cert_file.is_none() {
-                Box::pin(bootstrap_certificate(config, client, endpoint.subscribe(), &certificate)).await;
+                Box::pin(bootstrap::run(config, client, api, endpoint.subscribe(), &certificate)).await;
             }
         },
     );
@@ -166,43 +167,6 @@ fn serving_certificate(config: &KubeletApiConfig) -> Result<Arc<ServingCertifica
         (None, None) => ServingCertificate::self_signed(&config.node_name),
         _ => Err("only one of tlsCertFile and tlsPrivateKeyFile is set; set both or neither".into()),
     }
-}
-
-/// Keeps `certificate` signed by the cluster, for the addresses at which the node is reached.
-async fn bootstrap_certificate(
-    config: &KubeletApiConfig,
-    client: &Client,
-    mut endpoint: watch::Receiver<Option<KubeletEndpoint>>,
-    certificate: &ServingCertificate,
-) {
-    let (names, name_updates) = watch::channel(Vec::new());
-    let (identity, mut identities) = watch::channel(None::<Identity>);
-    let mut connections = client.connections();
-    let follow = async {
-        loop {
-            let addresses = match *endpoint.borrow_and_update() {
-                None => Vec::new(),
-                Some(KubeletEndpoint { relay_address: Some(address), .. }) => vec![address],
-                Some(_) if config.node_ip.is_empty() => Vec::from_iter(client.local_address()),
-                Some(_) => config.node_ip.clone(),
-            };
-            if !addresses.is_empty() {
-                let new: Vec<_> = addresses.iter().map(IpAddr::to_string).chain([config.node_name.clone()]).collect();
-                names.send_if_modified(|current| std::mem::replace(current, new.clone()) != new);
-            }
-            if let Some(identity) = &*identities.borrow_and_update() {
-                certificate.replace(identity);
-            }
-            tokio::select! {
-                Ok(()) = endpoint.changed() => {}
-                Ok(()) = connections.changed() => {}
-                Ok(()) = identities.changed() => {}
-                else => break,
-            }
-        }
-    };
-    let (dir, node_name) = (config.dir.clone(), config.node_name.clone());
-    tokio::join!(follow, maintain_serving_certificate(client.clone(), dir, node_name, name_updates, identity));
 }
 
 /// Logs a recurring failure only when its message changes.

@@ -19,12 +19,13 @@ use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
 use self::ports::PortTable;
-pub use self::protocol::DEFAULT_RELAY_PORT;
 use crate::Error;
 use crate::kubelet_api::pending::PendingConnections;
 use crate::kubelet_api::socket;
 use crate::kubelet_api::tls::{self, ServingCertificate};
 
+/// Port on which devices connect by default.
+const DEFAULT_PORT: u16 = 10270;
 /// Maximum number of devices that are connected but not authenticated yet.
 const MAX_PENDING: usize = 512;
 /// Maximum number of forwarded connections in all tunnels.
@@ -56,7 +57,7 @@ impl RelayConfig {
     /// Returns the default settings. The files are `tls.crt`, `tls.key` and `ca.crt` in `data_dir`.
     pub fn new(advertise_address: IpAddr, data_dir: PathBuf) -> Self {
         Self {
-            listen: (Ipv4Addr::UNSPECIFIED, DEFAULT_RELAY_PORT).into(),
+            listen: (Ipv4Addr::UNSPECIFIED, DEFAULT_PORT).into(),
             advertise_address,
             bind_address: advertise_address,
             ports: 20000..=29999,

@@ -33,8 +33,8 @@ pub(crate) async fn run(
     server: &Arc<Server>,
     publish: Publish<'_>,
 ) {
-    let Some(address) = dial::parse_address(relay) else {
-        tracing::error!("--relay: {relay:?} is not a valid address; use HOST or HOST:PORT");
+    let Ok(address) = crate::Server::parse(relay) else {
+        tracing::error!("--relay: {relay:?} is not a valid address; write it as HOST:PORT");
         return std::future::pending().await;
     };
     let mut credentials = client.credentials();

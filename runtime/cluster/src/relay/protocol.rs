@@ -11,9 +11,6 @@
 
 use std::net::IpAddr;
 
-/// Port on which a relay accepts devices by default.
-pub const DEFAULT_RELAY_PORT: u16 = 10270;
-
 /// Path of the request that opens a tunnel.
 pub(crate) const TUNNEL_PATH: &str = "/v1/tunnel";
 /// Header with the address that the Node must report.

@@ -16,7 +16,7 @@ use tokio_rustls::rustls;
 use tokio_rustls::rustls::pki_types::ServerName;
 
 use crate::kubelet_api::tls;
-use crate::relay::protocol::{self, CONNECTION_WINDOW, DEFAULT_RELAY_PORT, STREAM_WINDOW, TUNNEL_PATH};
+use crate::relay::protocol::{self, CONNECTION_WINDOW, STREAM_WINDOW, TUNNEL_PATH};
 use crate::{CertificateInfo, Client, Credentials, KubeletApiConfig, KubeletEndpoint, Server};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -45,15 +45,6 @@ pub(super) enum Failure {
     Unreachable(String),
     /// A later step failed.
     Refused(String),
-}
-
-/// Parses `HOST` or `HOST:PORT`. An IPv6 address is enclosed in brackets.
-pub(super) fn parse_address(text: &str) -> Option<Server> {
-    let mut server = Server::parse(text).ok().filter(|server| server.prefix.is_empty())?;
-    if !text.trim_end_matches('/').ends_with(&format!(":{}", server.port)) {
-        server.port = DEFAULT_RELAY_PORT;
-    }
-    Some(server)
 }
 
 /// Opens a tunnel with the node's current certificate.
