@@ -1,5 +1,6 @@
 //! A device whose pods are local processes, and a relay.
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
@@ -91,6 +92,9 @@ pub(crate) fn listen_on_loopback(config: &mut KubeletApiConfig) {
 pub(crate) fn relay_config(dir: &Path, identity: &Identity, authority: &str) -> RelayConfig {
     let mut config = RelayConfig::new(Ipv4Addr::LOCALHOST.into(), dir.into());
     config.listen = (Ipv4Addr::LOCALHOST, 0).into();
+    // Concurrent tests use the same node names. In the same range, they would compete for the same ports.
+    let first = 20_000 + (RandomState::new().hash_one(dir) % 10_000) as u16;
+    config.ports = first..=first + 999;
     std::fs::write(&config.tls_cert_file, identity.to_pem()).expect("a file");
     std::fs::write(&config.tls_private_key_file, identity.to_pem()).expect("a file");
     std::fs::write(&config.client_ca_file, authority).expect("a file");
