@@ -181,7 +181,7 @@ impl ControlPlane {
             "--etcd-servers={etcd} --bind-address=127.0.0.1 --secure-port={port} --advertise-address=127.0.0.1 \
              --endpoint-reconciler-type=none --service-cluster-ip-range=10.96.0.0/16 --client-ca-file=ca.crt \
              --tls-cert-file=apiserver.crt --tls-private-key-file=apiserver.key --service-account-issuer={server} \
-             --service-account-key-file=service-accounts.key --service-account-signing-key-file=service-accounts.key \
+             --service-account-key-file=service-accounts.crt --service-account-signing-key-file=service-accounts.key \
              --authorization-mode=Node,RBAC --enable-admission-plugins=NodeRestriction --enable-bootstrap-token-auth \
              --kubelet-client-certificate=kubelet-client.crt --kubelet-client-key=kubelet-client.key \
              --kubelet-preferred-address-types=InternalIP --allow-privileged"
