@@ -2,6 +2,7 @@
 
 mod agent;
 mod end_to_end;
+mod fleet;
 mod limits;
 mod memory;
 mod network;
@@ -23,9 +24,9 @@ pub(crate) const TASK: Task = Task {
     name: "bench",
     summary: "Benchmark core events, start-up, memory per pod and the cost of fuel, with a release build",
     help: "\
-Usage: cargo xtask bench [--runs N] [--husk FILE] [SECTION...]
+Usage: cargo xtask bench [--runs N] [--husk FILE] [--minutes N] [--agents N] [SECTION...]
 
-Measures the named sections, or all of them in one run:
+Measures the named sections, or all except fleet in one run:
 
   core     time per event and memory per pod in the lifecycle engine, with 10,
            1,000 and 10,000 idle pods; needs only its own short build
@@ -47,12 +48,15 @@ Measures the named sections, or all of them in one run:
            routing; uses haproxy, wrk and wasmtime from the PATH, and skips those that are missing
   workloads
            time and disk writes of a rolling update of 10 and 100 replicas, and of 100 and 1,000 Jobs
+  fleet    nodes of a real control plane: idle traffic over --minutes (default: 15), then joining,
+           rollouts and reconnection of --agents (default: 200); 0 skips either part. The first
+           needs ip, unshare, nsenter and the right to create user and network namespaces
 
 All sections except core need a release build, which is slow. With --husk, the sections start, memory,
-limits, load, agent, network and workloads measure that binary instead, and nothing is built for them.
+limits, load, agent, network, workloads and fleet measure that binary instead, and it is not built.
 
-Results are medians with their spread; for core, the minimum of several runs. Compare results within
-one run only, not across machines or days.",
+Results are medians with their spread; for core, the minimum of several runs; for fleet, one run.
+Compare results within one run only, not across machines or days.",
     run: bench,
 };
 
@@ -72,9 +76,10 @@ enum Section {
     Agent,
     Network,
     Workloads,
+    Fleet,
 }
 
-const SECTIONS: [(&str, Section); 10] = [
+const SECTIONS: [(&str, Section); 11] = [
     ("core", Section::Core),
     ("start", Section::Start),
     ("memory", Section::Memory),
@@ -85,11 +90,13 @@ const SECTIONS: [(&str, Section); 10] = [
     ("agent", Section::Agent),
     ("network", Section::Network),
     ("workloads", Section::Workloads),
+    ("fleet", Section::Fleet),
 ];
 
 fn bench(mut arguments: Arguments) -> Result<()> {
     let runs = arguments.opt_value_from_str("--runs")?.unwrap_or(RUNS);
     let husk_override: Option<PathBuf> = arguments.opt_value_from_str("--husk")?;
+    let fleet = fleet::Settings::parse(&mut arguments)?;
     let mut selected = Vec::new();
     while let Some(name) = arguments.subcommand()? {
         let Some((_, section)) = SECTIONS.iter().find(|(known, _)| *known == name) else {
@@ -111,8 +118,8 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     if husk_override.is_none() || [Section::Engine, Section::Probes, Section::Limits].into_iter().any(is_selected) {
         // Build everything in one invocation: a different package set would change the features and rebuild wasmtime.
         let examples = ["density", "probes", "shares", "fuel", "kill"].map(|example| ["--example", example]);
-        // Each example takes minutes to link, and the sections network and workloads use none.
-        let needs_none = matches!(selected[..], [Section::Network | Section::Workloads]);
+        // Each example takes minutes to link, and the sections network, workloads and fleet use none.
+        let needs_none = matches!(selected[..], [Section::Network | Section::Workloads | Section::Fleet]);
         let examples = if needs_none { Vec::new() } else { examples.concat() };
         run_quietly(cargo().args(["build", "--release", "--workspace", "--bin", "husk"]).args(examples))?;
     }
@@ -145,6 +152,9 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     }
     if is_selected(Section::Workloads) {
         workloads::measure(&husk)?;
+    }
+    if selected.contains(&Section::Fleet) {
+        fleet.measure(&husk)?;
     }
     Ok(())
 }

@@ -50,7 +50,19 @@ impl Authority {
 
     /// Issues a certificate for a client, and for a server on loopback. Without `validity` it never expires.
     pub fn issue(&self, common_name: &str, organizations: &[&str], validity: Option<Range<SystemTime>>) -> Issued {
-        let mut params = CertificateParams::new(["127.0.0.1".into(), "localhost".into()]).expect("valid names");
+        self.issue_for(&["127.0.0.1", "localhost"], common_name, organizations, validity)
+    }
+
+    /// Like [`issue`](Self::issue), but for a server with the given host names or addresses.
+    pub fn issue_for(
+        &self,
+        hosts: &[&str],
+        common_name: &str,
+        organizations: &[&str],
+        validity: Option<Range<SystemTime>>,
+    ) -> Issued {
+        let hosts: Vec<String> = hosts.iter().map(ToString::to_string).collect();
+        let mut params = CertificateParams::new(hosts).expect("valid names");
         params.distinguished_name = DistinguishedName::new();
         // rcgen keeps one value per type, but treats the type's numeric form as another.
         let types = [DnType::OrganizationName, DnType::CustomDnType(vec![2, 5, 4, 10])];

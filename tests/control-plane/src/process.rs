@@ -36,6 +36,11 @@ impl Process {
         Self { child, log: log.to_owned(), _parent: parent }
     }
 
+    /// Returns the process ID.
+    pub fn id(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Panics with the end of the log if the program has exited.
     pub fn assert_running(&mut self) {
         if let Ok(Some(status)) = self.child.try_wait() {
