@@ -350,8 +350,8 @@ pub struct HuskConfiguration {
     ///
     /// Default: `trust.d` in the data directory.
     pub trusted_keys: Option<Vec<PathBuf>>,
-    /// Whether only images from bundles signed by a trusted key are imported and run. Cannot be combined with
-    /// `husk.imageSources` or `husk.registries`.
+    /// Whether only images from bundles signed by a trusted key are imported and run. They are pulled only from
+    /// `husk.registries`. Cannot be combined with `husk.imageSources`.
     ///
     /// Default: `false`.
     pub require_signed_bundles: Option<bool>,

@@ -1,8 +1,8 @@
 //! Precompiled code that ships with an image: one layer per module, target and metering mode (how the engine preempts a
 //! running module: by fuel or by epochs).
 //!
-//! Native code cannot be validated. It is therefore accepted only from bundles signed by a key that this node trusts,
-//! and only if this node can run it.
+//! Native code cannot be validated. It is therefore accepted only if a key that this node trusts has signed the
+//! bundle that it was built in, and only if this node can run it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -134,7 +134,8 @@ impl CodeSelection {
             (true, _) => None,
             (false, true) => Some(format!("code for {kinds} is ignored: this is {here} with engine {ENGINE_VERSION}")),
             (false, false) => Some(format!(
-                "code for {kinds} is ignored: only `husk bundle import` of a bundle signed by a trusted key accepts code"
+                "code for {kinds} is ignored: only `husk bundle import` of a bundle signed by a trusted key, \
+                 or a pull of its images after `husk bundle push`, accepts code"
             )),
         };
         let unrunnable = (unrunnable > 0).then(|| {

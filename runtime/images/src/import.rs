@@ -253,7 +253,11 @@ impl ImageStore {
 impl Staged {
     /// Returns whether every module has precompiled code for this metering mode.
     pub(crate) fn has_code(&self, metering: Metering) -> bool {
-        let metering = metering_name(metering);
+        self.has_code_named(metering_name(metering))
+    }
+
+    /// Like [`has_code`](Self::has_code), for the name of a metering mode.
+    pub(crate) fn has_code_named(&self, metering: &str) -> bool {
         self.modules
             .iter()
             .all(|module| self.code.iter().any(|code| code.module == *module && code.metering == metering))

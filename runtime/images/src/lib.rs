@@ -42,6 +42,8 @@ pub use layout::is_layout;
 pub use names::{ImageTable, ResolveError};
 pub use pull::{ImageUnavailable, Images, PullContext, PullEvent, ResolvedImage};
 pub use reference::{InvalidName, Reference};
+#[cfg(feature = "pull")]
+pub use registry::push;
 pub use registry::{
     CAN_PULL, Keyring, Progress, Pull, PullErrorKind, PullFailure, Puller, Registries, RegistryConfig, run_pull_worker,
 };

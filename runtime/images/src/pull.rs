@@ -45,6 +45,8 @@ struct Inner {
     data_dir: PathBuf,
     /// `requireSignedBundles`, as configured when the agent started.
     signed_only: bool,
+    /// Paths of the keys that are trusted to sign the images in registries.
+    trusted_keys: sync::Mutex<Vec<PathBuf>>,
     image_locks: ImageLocks,
     backoff: RegistryBackoff,
     rate_limits: RateLimits,
@@ -115,7 +117,28 @@ impl Images {
         let (store, reserved) = (ImageStore::of(data_dir).for_metering(metering), sync::Mutex::default());
         let (image_locks, backoff) = (ImageLocks::default(), RegistryBackoff::default());
         let (data_dir, rate_limits) = (data_dir.to_owned(), RateLimits::default());
-        Self(Arc::new(Inner { settings, store, data_dir, signed_only, image_locks, backoff, rate_limits, reserved }))
+        let trusted_keys = sync::Mutex::default();
+        Self(Arc::new(Inner {
+            settings,
+            store,
+            data_dir,
+            signed_only,
+            trusted_keys,
+            image_locks,
+            backoff,
+            rate_limits,
+            reserved,
+        }))
+    }
+
+    /// Sets the keys that are trusted to sign pulled images: PEM files, or directories of them. Each pull reads them.
+    pub fn set_trusted_keys(&self, paths: Vec<PathBuf>) {
+        *self.0.trusted_keys.lock().unwrap_or_else(PoisonError::into_inner) = paths;
+    }
+
+    /// Opens a stored image, unless it lacks a signature that the node requires.
+    fn open_permitted(&self, reference: &Reference) -> Result<Option<LeasedImage>, StoreError> {
+        Ok(self.0.store.open_leased(reference)?.filter(|held| held.is_signed || !self.0.signed_only))
     }
 
     /// Replaces the name table and the configuration. Pulls in progress keep the previous ones.
@@ -136,6 +159,18 @@ impl Images {
         base: &Path,
         policy: PullPolicy,
         context: &PullContext,
+    ) -> Result<ResolvedImage, ImageUnavailable> {
+        self.ensure_with_cause(name, base, policy, context, &mut None).await
+    }
+
+    /// Like [`ensure`](Self::ensure), but also sets `cause` if a pull from the registry fails.
+    pub async fn ensure_with_cause(
+        &self,
+        name: &str,
+        base: &Path,
+        policy: PullPolicy,
+        context: &PullContext,
+        cause: &mut Option<PullErrorKind>,
     ) -> Result<ResolvedImage, ImageUnavailable> {
         let request = PullRequest { name: name.to_owned(), base: base.to_owned(), policy };
         let (images, settings, owned_request) = (self.clone(), self.settings(), request.clone());
@@ -166,6 +201,7 @@ impl Images {
         match self.pull_from_registry(&reference, registries, &lookup, context).await {
             Ok(found) => Ok(found),
             Err(failure) => {
+                *cause = Some(failure.why);
                 if lookup.present.is_some() {
                     (context.on_event)(PullEvent::FailedWithFallback(failure.message.clone()));
                 }
@@ -179,7 +215,15 @@ impl Images {
         let PullRequest { name, base, policy } = request;
         let here = |found| Ok(LocalLookup::Found(Box::new(found)));
         if self.0.signed_only {
-            return signed_only::find(name, base, &settings.table, &self.0.store).and_then(here);
+            let found = signed_only::find(name, base, &settings.table, &self.0.store);
+            let wants_pull = *policy == PullPolicy::Always || *policy == PullPolicy::IfNotPresent && found.is_err();
+            let registries = settings.config.registries.as_ref().filter(|_| wants_pull);
+            return match registries
+                .and_then(|registries| signed_only::pullable(name, base, &settings.table, registries))
+            {
+                Some(reference) => Ok(LocalLookup::NeedsPull(reference)),
+                None => found.and_then(here),
+            };
         }
         let reference = match settings.table.classify(name, base) {
             Resolution::File(path) => return here(open(path)?),
@@ -206,10 +250,14 @@ impl Images {
         }
     }
 
-    /// Like [`ImageTable::guest`], but never returns the agent's own state.
+    /// Like [`ImageTable::guest`], but never returns the agent's own state, or a file where signatures are required.
     fn guest(&self, request: &PullRequest, table: &ImageTable) -> Result<PathBuf, String> {
         let PullRequest { name, base, .. } = request;
-        if is_agent_state(name, base, &self.0.data_dir) { table.guest_of_node(name) } else { table.guest(name, base) }
+        if self.0.signed_only || is_agent_state(name, base, &self.0.data_dir) {
+            table.guest_of_node(name)
+        } else {
+            table.guest(name, base)
+        }
     }
 
     /// Tries to pull from the local sources, and otherwise collects the available fallbacks.
@@ -219,9 +267,8 @@ impl Images {
         reference: &Reference,
         settings: &Settings,
     ) -> Result<SourceLookup, ImageUnavailable> {
-        let hold = || {
-            self.0.store.open_leased(reference).map(|held| held.map(|held| (present(reference, held.clone()), held)))
-        };
+        let hold =
+            || self.open_permitted(reference).map(|held| held.map(|held| (present(reference, held.clone()), held)));
         let guest = self.guest(request, &settings.table);
         let lookup = SourceLookup {
             policy: request.policy,
@@ -275,6 +322,7 @@ impl Images {
         let (store, named, settings, keys) =
             (self.0.store.clone(), reference.clone(), registries.clone(), context.keys.clone());
         let pull = blocking(move || Pull::new(&store, &named, &settings, &keys)).await?;
+        let pull = pull.with_trusted_keys(&self.0.trusted_keys.lock().unwrap_or_else(PoisonError::into_inner));
         let pull = if lookup.present.is_some() { pull.with_response_timeout(UPDATE_CHECK_TIMEOUT) } else { pull };
         let account = (host.to_owned(), pull.users());
         self.0.rate_limits.check(&account)?;
@@ -303,7 +351,7 @@ impl Images {
         digest: Digest,
         policy: PullPolicy,
     ) -> Result<ResolvedImage, ImageUnavailable> {
-        let held = self.0.store.open_leased(&reference.with_digest(digest)).map_err(|error| damaged(&error))?;
+        let held = self.open_permitted(&reference.with_digest(digest)).map_err(|error| damaged(&error))?;
         let gone = || missing(policy, format!("{digest} was removed while it was pulled"));
         held.map(|held| fetched(reference, held)).ok_or_else(gone)
     }

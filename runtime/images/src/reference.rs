@@ -55,7 +55,7 @@ impl Reference {
 
     /// Returns whether the image is in `docker.io/library`. Those images are named without a registry and are built
     /// only for Linux.
-    pub(crate) fn is_official(&self) -> bool {
+    pub fn is_official(&self) -> bool {
         let path = self.repository.strip_prefix(DEFAULT_DOMAIN).and_then(|rest| rest.strip_prefix('/'));
         path.is_some_and(|rest| rest.strip_prefix(OFFICIAL_NAMESPACE).is_some_and(|rest| rest.starts_with('/')))
     }

@@ -1,5 +1,6 @@
 //! Image resolution on a node with `requireSignedBundles`. A name may resolve only to an image from a signed bundle, to
-//! a mapping in the node's own configuration, or to a guest that ships with this program. Nothing is pulled.
+//! a mapping in the node's own configuration, or to a guest that ships with this program.
+//! Images are pulled only from the registries in `husk.registries`, and must carry the signature of their bundle.
 
 use std::path::Path;
 
@@ -7,6 +8,8 @@ use husk_core::reasons;
 
 use crate::names::{ImageTable, Resolution};
 use crate::pull::{ImageUnavailable, ResolvedImage, damaged, open, present};
+use crate::reference::Reference;
+use crate::registry::Registries;
 use crate::store::ImageStore;
 
 /// Returns the named image if it is from one of the permitted sources.
@@ -34,10 +37,20 @@ pub(super) fn find(
     }
 }
 
+/// Returns the reference of the named image if its registry is listed.
+pub(super) fn pullable(name: &str, base: &Path, table: &ImageTable, registries: &Registries) -> Option<Reference> {
+    match table.classify(name, base) {
+        Resolution::Name(reference) if table.user_mapping(name).is_none() => {
+            registries.is_configured(reference.registry()).then_some(reference)
+        }
+        _ => None,
+    }
+}
+
 fn refused(name: &str, why: &str) -> ImageUnavailable {
     let message = format!(
         "`{name}` {why}, and this node runs images of signed bundles only (husk.requireSignedBundles): create one with \
-         `husk bundle build` and `husk bundle sign`"
+         `husk bundle build` and `husk bundle sign`, and import it, or push it to a registry in husk.registries"
     );
     ImageUnavailable { reason: reasons::SIGNATURE_VALIDATION_FAILED, message }
 }

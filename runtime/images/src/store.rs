@@ -108,6 +108,11 @@ impl ImageStore {
         Self::metered(self.0.folder.clone(), metering)
     }
 
+    /// Returns the metering mode that precompiled code must match to be used.
+    pub(crate) fn metering(&self) -> Metering {
+        self.0.metering
+    }
+
     /// Returns the directory of the store.
     pub fn folder(&self) -> &Path {
         &self.0.folder

@@ -17,18 +17,17 @@ const PROFILE: &str = "board";
 /// Feature set of a board's husk binary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Flavour {
-    /// Runs only precompiled code from signed bundles.
+    /// Runs only precompiled code with a trusted signature.
     RunOnly,
-    /// Also compiles modules and pulls images.
+    /// Also compiles modules.
     WithCompiler,
 }
 
 /// Builds the binary, checks it against the size budget, and returns its path.
 pub(super) fn build(board: &Board, flavour: Flavour) -> Result<PathBuf> {
-    // The Cargo feature `terse` compiles out log messages below `info`, to save space. `compile` adds the Wasm compiler
-    // and `pull` the registry client.
+    // The Cargo feature `terse` compiles out log messages below `info`, to save space. `compile` adds the Wasm compiler.
     let (features, budget) = match flavour {
-        Flavour::RunOnly => ("terse,cluster,controllers,network", board.budget.run_only),
+        Flavour::RunOnly => ("terse,cluster,controllers,network,pull", board.budget.run_only),
         Flavour::WithCompiler => ("terse,cluster,controllers,network,compile,pull", board.budget.with_compiler),
     };
     // Use one target directory per target: Cargo locks the whole directory, and boards are built in parallel.

@@ -70,13 +70,9 @@ impl AgentConfiguration {
         if let Some(problem) = self.images().problems().into_iter().chain(self.registries().problems()).next() {
             return Err(problem);
         }
-        let others = [("imageSources", self.husk.image_sources.len()), ("registries", self.husk.registries.len())];
-        if let Some((field, _)) = others.iter().find(|(_, count)| *count > 0)
-            && self.husk.require_signed_bundles == Some(true)
-        {
-            return Err(format!(
-                "husk.{field}: provides unsigned images, which husk.requireSignedBundles rejects; remove one of them"
-            ));
+        if !self.husk.image_sources.is_empty() && self.husk.require_signed_bundles == Some(true) {
+            let problem = "provides unsigned images, which husk.requireSignedBundles rejects";
+            return Err(format!("husk.imageSources: {problem}; remove one of them"));
         }
         for (field, text) in [
             ("husk.compiledCodeLimit", &self.husk.compiled_code_limit),

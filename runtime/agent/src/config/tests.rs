@@ -143,7 +143,6 @@ fn errors_name_the_invalid_field() {
             "husk: {requireSignedBundles: true, imageSources: [/media/stick]}",
             "husk.imageSources: provides unsigned images",
         ),
-        ("husk: {requireSignedBundles: true, registries: [{host: a.b}]}", "husk.registries: provides unsigned images"),
         ("husk: {compiledCodeLimit: much}", "husk.compiledCodeLimit"),
         ("husk: {registries: [{host: 'http://a.b'}]}", "husk.registries[0].host: `http://a.b` is not a valid registry"),
         ("husk: {registries: [{host: a.b, insecur: true}]}", "insecur"),

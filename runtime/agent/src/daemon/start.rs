@@ -316,6 +316,7 @@ async fn start_bundles(
     tasks: &mut Tasks,
 ) -> Option<RescanHandle> {
     let source = config.bundles.clone()?;
+    node.images().set_trusted_keys(source.keys.clone());
     let (name, metering) = (node.node_name().to_owned(), config.node.limits.metering);
     let target = ForNode { name, gates: config.gates, metering, ..ForNode::default() };
     let (inbox, importer) = bundles::start(source, &config.node.data_dir, target, objects).await;

@@ -21,8 +21,11 @@ use crate::{BAD_INPUT, check, manifest};
 #[derive(Args)]
 pub(crate) struct Build {
     /// Manifests in YAML or JSON with pods, workloads and any other served kinds
-    #[arg(required = true, value_name = "FILE")]
+    #[arg(required_unless_present = "added", value_name = "FILE")]
     files: Vec<PathBuf>,
+    /// Include an image that no manifest uses, such as one for the pods of a cluster
+    #[arg(long = "add", value_name = "NAME")]
+    added: Vec<String>,
     /// Output path: a tar archive if the name ends in .tar, otherwise a directory
     #[arg(short, long, value_name = "PATH")]
     output: PathBuf,
@@ -85,7 +88,7 @@ impl Build {
             return Ok(report_problems(&errors));
         }
         let plan = Plan { name: &name, pods, images: &images, targets: &targets, metering, compile: &compile };
-        let bundle = match bundle::build(plan, &self.output) {
+        let bundle = match bundle::build_with_images(plan, &self.added, &self.output) {
             Ok(bundle) => bundle,
             Err(BundleError::Pods(mut problems)) => {
                 for problem in &mut problems {
@@ -107,6 +110,7 @@ impl Build {
         let board = husk_mcu_wire::Board::named(board).filter(|_| self.target.len() == 1);
         let board = board
             .with_context(|| format!("--target: an MCU bundle needs exactly one of {}", known_targets.join(", ")))?;
+        anyhow::ensure!(self.added.is_empty(), "--add: an MCU bundle holds only the images that its pods use");
         anyhow::ensure!(bundle::is_bundle_name(name), "--name: up to 100 lower case letters, digits, `-` and `.`");
         anyhow::ensure!(
             Metering::from(self.metering) == Metering::Fuel,

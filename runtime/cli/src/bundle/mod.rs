@@ -7,6 +7,8 @@ mod keys;
 #[cfg(feature = "mcu")]
 pub(crate) mod mcu;
 mod node;
+#[cfg(all(feature = "tools", feature = "pull"))]
+mod push;
 mod text;
 mod verify;
 
@@ -41,6 +43,10 @@ enum BundleCommand {
     #[command(after_help = SIGN_HELP)]
     #[cfg(feature = "tools")]
     Sign(keys::Sign),
+    /// Push the images of a signed bundle, with their precompiled code, to the registries in their names
+    #[command(after_help = push::HELP)]
+    #[cfg(all(feature = "tools", feature = "pull"))]
+    Push(push::Push),
     /// Generate a signing key pair: NAME.pem (private) and NAME.pub.pem (public, for nodes)
     #[command(after_help = KEYGEN_HELP)]
     #[cfg(feature = "tools")]
@@ -65,6 +71,7 @@ Builds are reproducible: the same input gives the same bytes.
 Examples:
   husk bundle build pods/*.yaml --image sensor=./sensor.wasm -o edge.tar
   husk bundle build pods/*.yaml --image sensor=./sensor.wasm --target aarch64,riscv64 -o edge.tar   (with precompiled code)
+  husk bundle build --add sensor --add busybox --image sensor=./sensor.wasm --target aarch64 -o images.tar   (without pods)
   husk bundle build pods/*.yaml --image sensor=./sensor.wasm --target mcu:netduinoplus2 -o edge.husk   (see `husk board --help`)";
 
 const VERIFY_HELP: &str = "\
@@ -108,6 +115,8 @@ impl Bundle {
             BundleCommand::Sign(sign) => sign.run(),
             #[cfg(feature = "tools")]
             BundleCommand::Keygen(keygen) => keygen.run(),
+            #[cfg(all(feature = "tools", feature = "pull"))]
+            BundleCommand::Push(push) => push.run(),
             BundleCommand::Import(import) => import.run(),
             BundleCommand::Ls(ls) => ls.run(),
             BundleCommand::Rm(rm) => rm.run(),

@@ -2,7 +2,7 @@
 
 mod builtin;
 mod list;
-mod pull;
+pub(crate) mod pull;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

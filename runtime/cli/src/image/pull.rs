@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
+use husk_agent::AgentConfiguration;
+use husk_images::bundle::trusted_keys;
 use husk_images::{ImageStore, Imported, Keyring, Progress, Reference, Registries, RegistryConfig};
 
 use crate::cells::bytes;
@@ -24,6 +26,13 @@ pub(super) struct Pull {
     /// Image references, such as registry.example.com/web:1.0 or web@sha256:…
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
+    #[command(flatten)]
+    registry: RegistryArgs,
+}
+
+/// Flags that specify how registries are reached.
+#[derive(Args)]
+pub(crate) struct RegistryArgs {
     /// Registry credentials in the format of `docker login` (default: Docker's config.json, if it exists)
     #[arg(long, value_name = "FILE")]
     creds_file: Option<PathBuf>,
@@ -42,10 +51,12 @@ impl Pull {
     /// Pulls the images in order. A failure does not stop the remaining ones.
     pub(super) fn run(&self, store: &ImageStore) -> Result<ExitCode> {
         let names: Vec<Reference> = self.names.iter().map(|name| name.parse()).collect::<Result<_, _>>()?;
-        let (registries, keys) = (self.registries(&names)?, self.keyring()?);
+        let (registries, keys) = (self.registry.registries(&names)?, self.registry.keyring()?);
+        let data_dir = store.folder().parent().unwrap_or(store.folder());
+        let trusted = trusted_keys(self.registry.configuration()?.husk.trusted_keys.as_deref(), data_dir);
         let mut code = ExitCode::SUCCESS;
         for name in &names {
-            match self.pull_one(store, name, &registries, &keys) {
+            match Self::pull_one(store, name, &registries, &keys, &trusted) {
                 Ok(Imported { digest, notes, .. }) => {
                     out(format_args!("pulled {name} {digest}"));
                     notes.iter().for_each(|note| err(format_args!("{}: {note}", style::yellow("warning"))));
@@ -60,13 +71,13 @@ impl Pull {
     }
 
     fn pull_one(
-        &self,
         store: &ImageStore,
         name: &Reference,
         registries: &Registries,
         keys: &Keyring,
+        trusted: &[PathBuf],
     ) -> Result<Imported> {
-        let pull = husk_images::Pull::new(store, name, registries, keys)?;
+        let pull = husk_images::Pull::new(store, name, registries, keys)?.with_trusted_keys(trusted);
         let mut progress_line = ProgressLine::new(name);
         let mut progress = |progress| progress_line.progress(progress);
         let pulled = match puller() {
@@ -76,10 +87,16 @@ impl Pull {
         drop(progress_line);
         Ok(pulled?)
     }
+}
 
-    fn registries(&self, names: &[Reference]) -> Result<Registries> {
-        let configuration = self.config.as_deref().map(crate::config::read).transpose()?;
-        let mut registries = configuration.unwrap_or_default().registries();
+impl RegistryArgs {
+    fn configuration(&self) -> Result<AgentConfiguration> {
+        Ok(self.config.as_deref().map(crate::config::read).transpose()?.unwrap_or_default())
+    }
+
+    /// Returns the settings for the registries of these images.
+    pub(crate) fn registries(&self, names: &[Reference]) -> Result<Registries> {
+        let mut registries = self.configuration()?.registries();
         if self.insecure || self.ca_file.is_some() {
             for host in names.iter().map(Reference::registry) {
                 registries.known.retain(|known| known.host != host);
@@ -90,7 +107,8 @@ impl Pull {
         Ok(registries)
     }
 
-    fn keyring(&self) -> Result<Keyring> {
+    /// Returns the credentials from `--creds-file`, or else from Docker's file.
+    pub(crate) fn keyring(&self) -> Result<Keyring> {
         let mut keys = Keyring::default();
         match &self.creds_file {
             Some(file) => {

@@ -49,14 +49,22 @@ pub struct Plan<'a> {
 /// # Errors
 /// Returns all problems with the manifests and image names, or the error of the first invalid image. Nothing is written
 /// in that case.
-pub fn build(mut plan: Plan<'_>, to: &Path) -> Result<Bundle, BundleError> {
+pub fn build(plan: Plan<'_>, to: &Path) -> Result<Bundle, BundleError> {
+    build_with_images(plan, &[], to)
+}
+
+/// Like [`build`], but also includes the named images, which no manifest of the plan needs to use.
+///
+/// # Errors
+/// Returns the errors of [`build`].
+pub fn build_with_images(mut plan: Plan<'_>, added: &[String], to: &Path) -> Result<Bundle, BundleError> {
     if !is_bundle_name(plan.name) {
         let name = plan.name.escape_debug();
         let detail = format!("`{name}` is not a valid bundle name: use only lower case letters, digits, `-` and `.`");
         return Err(BundleError::refused(to, detail));
     }
     plan.pods.sort_by(|a, b| a.0.name.cmp(&b.0.name));
-    let images = plan.resolve_images()?;
+    let images = plan.resolve_images(added)?;
     let staging = StagingStore::open().map_err(io_error_at(to))?;
     let mut contents = Contents::new();
     contents.insert("oci-layout".into(), Content::Bytes(br#"{"imageLayoutVersion":"1.0.0"}"#.to_vec()));
@@ -86,8 +94,8 @@ struct ResolvedImage {
 }
 
 impl Plan<'_> {
-    /// Validates the pods and returns the images they reference, keyed by full name.
-    fn resolve_images(&self) -> Result<BTreeMap<String, ResolvedImage>, BundleError> {
+    /// Validates the pods and returns the images they reference and the added ones, keyed by full name.
+    fn resolve_images(&self, added: &[String]) -> Result<BTreeMap<String, ResolvedImage>, BundleError> {
         let files: Vec<PodFile> = self.pods.iter().map(|(file, _)| file.clone()).collect();
         let duplicate = files.windows(2).find(|pair| pair[0].name == pair[1].name).map(|pair| &pair[0].name);
         if let Some(name) = duplicate {
@@ -99,15 +107,18 @@ impl Plan<'_> {
         check(&files, &node).map_err(BundleError::Pods)?;
         join(self.name, Digest::of(b""), "", &files, &node).map_err(BundleError::Pods)?;
         let (mut images, mut problems) = (BTreeMap::new(), Vec::new());
+        let mut uses = Vec::new();
         for (file, base) in &self.pods {
             let pods = check(std::slice::from_ref(file), &node).map_err(BundleError::Pods)?;
-            for image_use in pods.images {
-                match self.find(&image_use, base) {
-                    Ok((reference, path)) => {
-                        self.add_image(ResolvedImage { reference, path, image_use }, &mut images, &mut problems)
-                    }
-                    Err(problem) => problems.push(problem),
+            uses.extend(pods.images.into_iter().map(|image_use| (image_use, base.as_path())));
+        }
+        uses.extend(added.iter().map(|image| (ImageUse::added(image), Path::new("."))));
+        for (image_use, base) in uses {
+            match self.find(&image_use, base) {
+                Ok((reference, path)) => {
+                    self.add_image(ResolvedImage { reference, path, image_use }, &mut images, &mut problems)
                 }
+                Err(problem) => problems.push(problem),
             }
         }
         if problems.is_empty() { Ok(images) } else { Err(BundleError::Pods(problems)) }

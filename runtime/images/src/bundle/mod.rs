@@ -15,6 +15,8 @@
 //! directory. Both change together. The store's index is authoritative and the file is updated to match it, at the next
 //! start if power was lost.
 
+#[cfg(feature = "pull")]
+mod attestation;
 mod build;
 mod error;
 mod import;
@@ -27,7 +29,9 @@ mod summary;
 mod trust;
 mod write;
 
-pub use build::{CompileFor, Plan, build};
+#[cfg(feature = "pull")]
+pub(crate) use attestation::SignedImage;
+pub use build::{CompileFor, Plan, build, build_with_images};
 pub use error::BundleError;
 pub use import::{InstalledBundle, TakenBundle, installed, remove, take};
 pub use import::{finish_interrupted_import, pods_dir};

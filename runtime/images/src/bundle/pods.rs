@@ -65,6 +65,13 @@ pub(crate) struct ImageUse {
 }
 
 impl ImageUse {
+    /// Describes an image that is added to a bundle by name, without a manifest that uses it.
+    pub(crate) fn added(image: &str) -> Self {
+        let location =
+            Problem { file: image.to_owned(), document: 1, line: None, path: String::new(), message: String::new() };
+        Self { image: image.to_owned(), pod: String::new(), location }
+    }
+
     /// Creates a problem located at this reference in its manifest.
     pub(crate) fn problem(&self, message: impl Into<String>) -> Problem {
         Problem { message: message.into(), ..self.location.clone() }

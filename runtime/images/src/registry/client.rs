@@ -26,7 +26,7 @@ pub(super) const MAX_WAIT: Duration = Duration::from_secs(5);
 
 /// A client for the repository of one image.
 pub(super) struct Registry<'a> {
-    session: Session<'a>,
+    pub(super) session: Session<'a>,
     /// Maximum time without received data during a download.
     pub(super) idle: Duration,
 }
@@ -138,7 +138,7 @@ impl<'a> Registry<'a> {
         Failure::new(why, format!("{}: {detail}", self.session.image))
     }
 
-    fn url(&self, kind: &str, name: &str) -> Url {
+    pub(super) fn url(&self, kind: &str, name: &str) -> Url {
         let mut url = self.session.transport.base.clone();
         url.set_path(&format!("/v2/{}/{kind}/{name}", self.session.image.path()));
         url

@@ -1,8 +1,10 @@
 //! The steps of a pull: resolve the manifest through any multi-platform indexes, download the blobs that the store
 //! lacks, and import the image.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
+use husk_engine::{HAS_COMPILER, Target};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -12,14 +14,19 @@ use super::failure::{Failure, PullErrorKind, PullFailure};
 use super::finished;
 use super::pull::{Progress, Pull};
 use super::transport::Transport;
+use crate::bundle::Trust;
+use crate::code::CodeSelection;
 use crate::digest::Digest;
 use crate::gc::Disk;
 use crate::layout::{MAX_DOCUMENT, MAX_NESTING, Resolved};
 use crate::message::json_error;
 use crate::oci::{Descriptor, Index, MANIFEST, Manifest};
 use crate::staging::Staging;
-use crate::store::layer_limit;
+use crate::store::{LeasedImage, layer_limit};
 use crate::{ImageStore, Imported, Reference};
+
+/// The remedy for an image without a trusted signature.
+const SIGN_AND_PUSH: &str = "publish it with `husk bundle build`, `husk bundle sign` and `husk bundle push`";
 
 /// The top-level manifest that a name currently refers to.
 enum Top {
@@ -35,16 +42,19 @@ pub(super) async fn pull(request: &Pull, progress: &mut dyn FnMut(Progress)) -> 
     let store = ImageStore::at(&request.store);
     let transport = Transport::new(request, image.registry())?;
     let (registry, top) = connect(request, &transport, &image, &store).await?;
-    let (top, Resolved { digest, text, indexes }) = match top {
+    let (top, (Resolved { digest, text, indexes }, annotations)) = match top {
         Top::Stored { top, manifest } => return add_names(&store, manifest, names(&image, top, manifest), &[]),
         Top::Fetched(top, text) => (top, select_platform(&registry, top, text).await?),
     };
     let (names, index_names) = (names(&image, top, digest), image.image_ids(&indexes));
-    if stored(&store, &image, digest).is_some() {
+    let signed_by = signer(request, &store, &annotations, &image, digest).map_err(|detail| registry.refused(detail))?;
+    if signed_by.is_none() && stored(&store, &image, digest).is_some() {
         return add_names(&store, digest, names, &index_names);
     }
     let manifest = Manifest::parse(&text).map_err(|detail| registry.refused(detail))?;
-    let (partials, missing_blobs) = (store.partials(), missing(&store, &registry, &manifest)?);
+    let code = CodeSelection::new(&manifest, signed_by.is_some()).map_err(|detail| registry.refused(detail))?;
+    let blobs: Vec<_> = manifest.blobs().chain(manifest.code().filter(|layer| code.keeps(layer.digest))).collect();
+    let (partials, missing_blobs) = (store.partials(), missing(&store, &registry, &blobs)?);
     let import = async {
         finished::touch(&partials, &missing_blobs);
         let staging = Staging::begin(&store)?;
@@ -62,7 +72,15 @@ pub(super) async fn pull(request: &Pull, progress: &mut dyn FnMut(Progress)) -> 
             fetch(&registry, &store, &staging, blob, is_layer, &mut report).await?;
             report(blob.size);
         }
-        let mut staged = store.validate(staging, digest, Path::new(&request.image), &names, None)?;
+        let mut staged = store.validate(staging, digest, Path::new(&request.image), &names, signed_by)?;
+        // An image that cannot run here must not replace one that does.
+        if !HAS_COMPILER && !staged.has_code_named(&request.metering) {
+            let flags = format!("--target {} --metering {}", Target::here(), request.metering);
+            let remedy = format!("build it with `{flags}` and this version of husk");
+            return Err(
+                registry.refused(format!("this node has no compiler, and the image has no code for it; {remedy}"))
+            );
+        }
         staged.index_names = index_names;
         let imported = staged.imported();
         store.commit(vec![staged], |_| Ok(()), || Ok(()))?;
@@ -71,9 +89,30 @@ pub(super) async fn pull(request: &Pull, progress: &mut dyn FnMut(Progress)) -> 
     let result = import.await;
     match &result {
         Err(failure) if failure.why() != PullErrorKind::NoRoom => finished::touch(&partials, &missing_blobs),
-        _ => finished::remove(&partials, manifest.blobs()),
+        _ => finished::remove(&partials, blobs.iter().copied()),
     }
     result
+}
+
+/// Returns the trusted key that signed the image, if any. Fails if there is none and the node cannot do without.
+fn signer(
+    request: &Pull,
+    store: &ImageStore,
+    annotations: &BTreeMap<String, String>,
+    image: &Reference,
+    manifest: Digest,
+) -> Result<Option<Digest>, String> {
+    let (trust, problems) = Trust::read(&request.trusted_keys);
+    let (cause, rule) = match trust.check_image(annotations, image, manifest) {
+        Ok(key) => return Ok(Some(key)),
+        Err(cause) if store.is_signed_only() => {
+            (cause, "this node runs only signed images (husk.requireSignedBundles)")
+        }
+        Err(cause) if !HAS_COMPILER => (cause, "this node has no compiler and runs only signed code"),
+        Err(_) => return Ok(None),
+    };
+    let problems = problems.iter().map(ToString::to_string);
+    Err([format!("{cause}, and {rule}; {SIGN_AND_PUSH}")].into_iter().chain(problems).collect::<Vec<_>>().join("; "))
 }
 
 /// Tries each login in turn. Returns the client that the registry accepts, and the image's top-level manifest.
@@ -83,14 +122,10 @@ async fn connect<'a>(
     image: &'a Reference,
     store: &ImageStore,
 ) -> Result<(Registry<'a>, Top), Failure> {
-    let logins: Vec<_> = match request.logins.as_slice() {
-        [] => vec![None],
-        logins => logins.iter().map(Some).collect(),
-    };
     let mut denials: Vec<String> = Vec::new();
-    for login in logins {
+    for login in request.logins_to_try() {
         let registry = Registry::new(transport, image, login, request.idle);
-        match top_manifest(&registry, image, store).await {
+        match top_manifest(request, &registry, image, store).await {
             Ok(top) => return Ok((registry, top)),
             Err(failure) if failure.why() == PullErrorKind::Denied => denials.push(failure.reported.message),
             Err(failure) => return Err(failure),
@@ -101,21 +136,35 @@ async fn connect<'a>(
 }
 
 /// Looks up the image's name in the registry. If the store has that name, a HEAD request is tried first.
-async fn top_manifest(registry: &Registry<'_>, image: &Reference, store: &ImageStore) -> Result<Top, Failure> {
+async fn top_manifest(
+    request: &Pull,
+    registry: &Registry<'_>,
+    image: &Reference,
+    store: &ImageStore,
+) -> Result<Top, Failure> {
     registry.authenticate().await?;
-    if !store.digests([image.clone()])?.is_empty()
+    let current = store.digests([image.clone()])?;
+    if !current.is_empty()
         && let Some(top) = registry.head().await?
-        && let Some(manifest) = stored(store, image, top)
+        && let Some(held) = stored(store, image, top)
     {
-        return Ok(Top::Stored { top, manifest });
+        // A signature is bound to a name, and an index may have one that was not trusted at the last pull.
+        let needs_signature_check = match (held.is_signed, store.is_signed_only()) {
+            (true, signed_only) => signed_only && !current.contains(&held.digest),
+            (false, true) => true,
+            (false, false) => top != held.digest && !Trust::read(&request.trusted_keys).0.is_empty(),
+        };
+        if !needs_signature_check {
+            return Ok(Top::Stored { top, manifest: held.digest });
+        }
     }
     let (top, text) = registry.manifest(None).await?;
     Ok(Top::Fetched(top, text))
 }
 
-/// Returns the manifest digest of the stored image that has this manifest or index, unless it is missing or damaged.
-fn stored(store: &ImageStore, image: &Reference, digest: Digest) -> Option<Digest> {
-    Some(store.open_leased(&image.with_digest(digest)).ok()??.digest)
+/// Returns the stored image that has this manifest or index, unless it is missing or damaged.
+fn stored(store: &ImageStore, image: &Reference, digest: Digest) -> Option<LeasedImage> {
+    store.open_leased(&image.with_digest(digest)).ok()?
 }
 
 /// Completes the pull of an image that is already stored.
@@ -129,17 +178,22 @@ fn add_names(
     Ok(Imported { digest, names, notes: Vec::new() })
 }
 
-/// Resolves a multi-platform image to the manifest for Wasm.
-async fn select_platform(registry: &Registry<'_>, mut digest: Digest, mut text: Vec<u8>) -> Result<Resolved, Failure> {
-    let mut indexes = Vec::new();
+/// Resolves a multi-platform image to the manifest for Wasm. Also returns the annotations of its indexes.
+async fn select_platform(
+    registry: &Registry<'_>,
+    mut digest: Digest,
+    mut text: Vec<u8>,
+) -> Result<(Resolved, BTreeMap<String, String>), Failure> {
+    let (mut indexes, mut annotations) = (Vec::new(), BTreeMap::new());
     for _ in 0..MAX_NESTING {
         if !is_index(&text) {
-            return Ok(Resolved { digest, text, indexes });
+            return Ok((Resolved { digest, text, indexes }, annotations));
         }
         indexes.push(digest);
         let index: Index = serde_json::from_slice(&text)
             .map_err(|error| registry.refused(format!("invalid OCI index: {}", json_error(&error))))?;
         let chosen = index.choose().map_err(|detail| registry.refused(detail))?.digest;
+        annotations.extend(index.annotations);
         (digest, text) = registry.manifest(Some(chosen)).await?;
     }
     Err(registry.refused("image indexes are nested too deeply"))
@@ -172,10 +226,10 @@ fn names(image: &Reference, top: Digest, digest: Digest) -> Vec<String> {
 fn missing<'m>(
     store: &ImageStore,
     registry: &Registry<'_>,
-    manifest: &'m Manifest,
+    blobs: &[&'m Descriptor],
 ) -> Result<Vec<&'m Descriptor>, Failure> {
     let mut missing_blobs: Vec<&Descriptor> = Vec::new();
-    for (n, blob) in manifest.blobs().enumerate() {
+    for (n, blob) in blobs.iter().enumerate() {
         // The first blob is the config, and the others are layers.
         let limit = if n == 0 { MAX_DOCUMENT } else { layer_limit(blob).map_err(|detail| registry.refused(detail))? };
         if blob.size > limit {

@@ -19,6 +19,8 @@ mod partial;
 mod process;
 mod pull;
 #[cfg(feature = "pull")]
+mod push;
+#[cfg(feature = "pull")]
 mod rejection;
 #[cfg(feature = "pull")]
 mod session;
@@ -33,3 +35,5 @@ pub use failure::{PullErrorKind, PullFailure};
 pub use keyring::Keyring;
 pub use process::{Puller, run_pull_worker};
 pub use pull::{Progress, Pull};
+#[cfg(feature = "pull")]
+pub use push::push;

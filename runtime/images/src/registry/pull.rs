@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 use super::config::Registries;
 use super::failure::{Failure, PullErrorKind, PullFailure};
 use super::keyring::{Keyring, Login};
+use crate::code::metering_name;
 use crate::{ImageStore, Imported, Reference, files};
 
 /// Maximum size of a CA file in bytes. A full set of public root certificates is about a quarter of this.
@@ -35,6 +36,10 @@ pub struct Pull {
     pub(super) answer: Duration,
     /// Maximum time without received data during a download.
     pub(super) idle: Duration,
+    /// Absolute paths of the keys whose signatures make precompiled code acceptable.
+    pub(super) trusted_keys: Vec<PathBuf>,
+    /// Name of the metering mode that precompiled code must have.
+    pub(super) metering: String,
 }
 
 /// Progress of a pull.
@@ -50,18 +55,30 @@ impl Pull {
     /// Creates a request from the settings of the image's registry. Blocks on disk I/O.
     ///
     /// # Errors
-    /// Fails if a configured file is unusable, or if this node accepts only images from signed bundles.
+    /// Fails if a configured file is unusable, or if this node requires signatures and the registry is not listed.
     pub fn new(
         store: &ImageStore,
         image: &Reference,
         registries: &Registries,
         keys: &Keyring,
     ) -> Result<Self, PullFailure> {
-        store.check_signed(Path::new(&image.to_string()), None)?;
-        let config = registries.config_for(image.registry());
-        let node = |message: String| PullFailure::new(PullErrorKind::Node, message);
+        if !registries.is_configured(image.registry()) {
+            store.check_signed(Path::new(&image.to_string()), None)?;
+        }
         let dir = std::path::absolute(store.folder());
         let dir = dir.map_err(|error| PullFailure::from_io(store.folder(), &error))?;
+        let metering = metering_name(store.metering()).to_owned();
+        Ok(Self { store: dir, metering, ..Self::without_store(image, registries, keys)? })
+    }
+
+    /// Creates a request that has only the settings for reaching the registry.
+    pub(super) fn without_store(
+        image: &Reference,
+        registries: &Registries,
+        keys: &Keyring,
+    ) -> Result<Self, PullFailure> {
+        let config = registries.config_for(image.registry());
+        let node = |message: String| PullFailure::new(PullErrorKind::Node, message);
         let ca = config.ca_file.as_ref().map(|path| {
             let wrong = |what: String| node(format!("caFile of registry {}: {}: {what}", config.host, path.display()));
             let text = files::read(path, MAX_CA_FILE_BYTES).map_err(|error| wrong(error.to_string()))?;
@@ -73,14 +90,33 @@ impl Pull {
         registries.credentials.iter().for_each(|path| keys.add_file(path));
         Ok(Self {
             image: image.to_string(),
-            store: dir,
+            store: PathBuf::new(),
             insecure: config.insecure,
             ca: ca.transpose()?,
             logins: keys.lookup(image),
             problems: keys.problems().to_vec(),
             answer: registries.patience,
             idle: registries.patience,
+            trusted_keys: Vec::new(),
+            metering: String::new(),
         })
+    }
+
+    /// Accepts the precompiled code of an image that one of these keys has signed. A path is a PEM file, or a directory
+    /// of them.
+    #[must_use]
+    pub fn with_trusted_keys(mut self, paths: &[PathBuf]) -> Self {
+        self.trusted_keys = paths.iter().filter_map(|path| std::path::absolute(path).ok()).collect();
+        self
+    }
+
+    /// Returns the logins in the order in which they are tried. `None` stands for anonymous access.
+    #[cfg(feature = "pull")]
+    pub(super) fn logins_to_try(&self) -> Vec<Option<&Login>> {
+        match self.logins.as_slice() {
+            [] => vec![None],
+            logins => logins.iter().map(Some).collect(),
+        }
     }
 
     /// Limits the time that the registry may take to respond to a request.

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use http_auth::ChallengeParser;
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue, LOCATION, WWW_AUTHENTICATE};
 use reqwest::{Method, Response, StatusCode, Url};
@@ -29,6 +30,8 @@ pub(super) struct Session<'a> {
     pub(super) transport: &'a Transport,
     pub(super) image: &'a Reference,
     login: Option<&'a Login>,
+    /// The actions on the repository for which tokens are requested.
+    pub(super) actions: &'static str,
     /// The last challenge of each origin, and the `Authorization` header that answers it.
     authorizations: RefCell<BTreeMap<String, (Challenge, HeaderValue)>>,
 }
@@ -50,22 +53,34 @@ enum Challenge {
 
 impl<'a> Session<'a> {
     pub(super) fn new(transport: &'a Transport, image: &'a Reference, login: Option<&'a Login>) -> Self {
-        Self { transport, image, login, authorizations: RefCell::default() }
+        Self { transport, image, login, actions: "pull", authorizations: RefCell::default() }
     }
 
     /// Authenticates if the API's base URL asks for it. Some registries send no challenge for a private repository.
     pub(super) async fn authenticate(&self) -> Result<(), Failure> {
-        let response =
-            self.follow(&Method::GET, self.transport.base.clone(), &HeaderMap::new(), Credentials::Stored).await?;
+        let response = self
+            .follow(&Method::GET, self.transport.base.clone(), &HeaderMap::new(), &Bytes::new(), Credentials::Stored)
+            .await?;
         // The scope of this challenge is a placeholder, if there is one.
         self.answer_challenge(&response, false).await.map(drop)
     }
 
     /// Sends a request. If it is rejected with a challenge, authenticates and sends it once more.
     pub(super) async fn send(&self, method: Method, url: &Url, headers: &HeaderMap) -> Result<Response, Failure> {
-        let response = self.follow(&method, url.clone(), headers, Credentials::Stored).await?;
+        self.send_body(method, url, headers, &Bytes::new()).await
+    }
+
+    /// Like [`send`](Self::send), for a request with a body.
+    pub(super) async fn send_body(
+        &self,
+        method: Method,
+        url: &Url,
+        headers: &HeaderMap,
+        body: &Bytes,
+    ) -> Result<Response, Failure> {
+        let response = self.follow(&method, url.clone(), headers, body, Credentials::Stored).await?;
         match self.answer_challenge(&response, true).await? {
-            true => self.follow(&method, url.clone(), headers, Credentials::Stored).await,
+            true => self.follow(&method, url.clone(), headers, body, Credentials::Stored).await,
             false => Ok(response),
         }
     }
@@ -76,6 +91,7 @@ impl<'a> Session<'a> {
         method: &Method,
         mut url: Url,
         headers: &HeaderMap,
+        body: &Bytes,
         credentials: Credentials,
     ) -> Result<Response, Failure> {
         let first_origin = origin(&url);
@@ -86,7 +102,7 @@ impl<'a> Session<'a> {
             };
             let mut headers = headers.clone();
             headers.extend(authorization.map(|value| (AUTHORIZATION, value)));
-            let response = self.transport.send(method.clone(), &url, headers).await?;
+            let response = self.transport.send(method.clone(), &url, headers, body).await?;
             let location = response.headers().get(LOCATION).filter(|_| response.status().is_redirection());
             let Some(location) = location else { return Ok(response) };
             url = http_url(&url, location.to_str().ok())
@@ -123,7 +139,7 @@ impl<'a> Session<'a> {
 
     fn token_url(&self, from: &Url, realm: &str, service: Option<&str>, scope: Option<&str>) -> Result<Url, Failure> {
         let mut url = http_url(from, Some(realm)).ok_or_else(|| self.invalid(from, "names an invalid token server"))?;
-        let own_scope = format!("repository:{}:pull", self.image.path());
+        let own_scope = format!("repository:{}:{}", self.image.path(), self.actions);
         let other_scopes = scope.iter().flat_map(|scope| scope.split_whitespace()).filter(|scope| *scope != own_scope);
         url.query_pairs_mut()
             .append_pair("scope", &own_scope)
@@ -140,8 +156,9 @@ impl<'a> Session<'a> {
             let message = format!("{}: {} {detail}", self.image, self.transport.server(&url));
             return Err(Failure::new(PullErrorKind::Denied, message));
         }
-        let mut response =
-            self.follow(&Method::GET, url.clone(), &HeaderMap::new(), Credentials::Password(password)).await?;
+        let mut response = self
+            .follow(&Method::GET, url.clone(), &HeaderMap::new(), &Bytes::new(), Credentials::Password(password))
+            .await?;
         if !response.status().is_success() {
             let rejection = Rejection::read(self.transport, response, true).await;
             let explanation = match rejection.status {

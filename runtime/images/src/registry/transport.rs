@@ -22,6 +22,8 @@ pub(super) struct Transport {
     pub(super) base: Url,
     /// Maximum time to wait for a response.
     pub(super) timeout: Duration,
+    /// Maximum time to send a request with a body and to wait for the response.
+    pub(super) upload_timeout: Duration,
     registry: (Client, Trust),
     /// The client for token servers and the targets of redirects.
     others: (Client, Trust),
@@ -46,7 +48,8 @@ impl Transport {
         };
         let authority = if host == "docker.io" { "index.docker.io" } else { host };
         let base = Url::parse(&format!("{scheme}://{authority}/v2/")).map_err(|error| failed(error.to_string()))?;
-        Ok(Self { host: host.into(), base, timeout: pull.answer, registry: client(registry)?, others: client(others)? })
+        let (registry, others) = (client(registry)?, client(others)?);
+        Ok(Self { host: host.into(), base, timeout: pull.answer, upload_timeout: pull.answer, registry, others })
     }
 
     /// Returns whether a URL has the scheme, host and port of the registry.
@@ -64,13 +67,21 @@ impl Transport {
     }
 
     /// Sends a request and waits for the headers of the response. Redirects are not followed.
-    pub(super) async fn send(&self, method: Method, url: &Url, headers: HeaderMap) -> Result<Response, Failure> {
+    pub(super) async fn send(
+        &self,
+        method: Method,
+        url: &Url,
+        headers: HeaderMap,
+        body: &Bytes,
+    ) -> Result<Response, Failure> {
         let (client, trust) = if self.is_registry(url) { &self.registry } else { &self.others };
-        let request = client.request(method, url.clone()).headers(headers).send();
-        let error = match tokio::time::timeout(self.timeout, request).await {
+        let request = client.request(method, url.clone()).headers(headers);
+        let (request, timeout) =
+            if body.is_empty() { (request, self.timeout) } else { (request.body(body.clone()), self.upload_timeout) };
+        let error = match tokio::time::timeout(timeout, request.send()).await {
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(error)) => error,
-            Err(_) => return Err(self.unreachable(url, &format!("no response within {:?}", self.timeout))),
+            Err(_) => return Err(self.unreachable(url, &format!("no response within {timeout:?}"))),
         };
         let is_connect = error.is_connect();
         let error = error.without_url();

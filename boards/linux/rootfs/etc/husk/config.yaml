@@ -7,6 +7,7 @@ systemReserved: {memory: 32Mi}
 husk:
   bundlesPath: /data/bundles
   trustedKeys: [/data/trust.d]
+  # Signed images are pulled only from the registries that a config.yaml on the data partition lists in `registries`.
   requireSignedBundles: true
   # The listener starts only if the credentials directory exists.
   secureListen: 0.0.0.0:6443
