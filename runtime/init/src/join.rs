@@ -1,9 +1,12 @@
 //! Passes a join file from the data partition or a USB drive to the agent.
 
+use std::ffi::CStr;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use husk_agent::AgentConfiguration;
+use husk_images::bundle::pods_dir;
 use serde::Deserialize;
 
 use crate::logging::log;
@@ -11,14 +14,20 @@ use crate::{DATA, child};
 
 /// Name of the file, which holds a join command or a bootstrap kubeconfig.
 pub(crate) const FILE: &str = "join.txt";
+/// The credentials of a node that has joined, relative to the agent's data directory.
+const CREDENTIALS: &str = "cluster/kubeconfig";
+/// The host name in the image's `board.yaml`.
+const DEFAULT_HOSTNAME: &CStr = c"husk";
 
 /// The join files that are accepted from USB drives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 pub(crate) enum UsbJoin {
     /// None.
     Never,
-    /// Any file until the board has joined a cluster, and afterwards only those for the same CA.
+    /// Like `FirstCluster`, except that a board with pods or API credentials of its own joins no first cluster.
     #[default]
+    Unused,
+    /// Any file until the board has joined a cluster, and afterwards only those for the same CA.
     FirstCluster,
     /// Any file.
     Always,
@@ -36,21 +45,75 @@ pub(crate) fn from_data_partition(config: &Path) {
     if status.is_some_and(|status| status.success()) {
         // A file that cannot be removed only causes another certificate request at the next boot.
         let _ = fs::remove_file(file);
+        rustix::fs::sync();
     }
+}
+
+/// Returns whether a board is in service without a cluster: it has manifests, bundled pods or API credentials.
+///
+/// Its owner relies on USB drives needing a signature, which a join file does not have.
+fn is_standalone(config: &Path, data_dir: &Path) -> bool {
+    let Ok(config) = AgentConfiguration::read(config) else { return true };
+    let has_files = |dir: &Path| {
+        let mut entries = fs::read_dir(dir).into_iter().flatten().flatten();
+        entries.any(|entry| !entry.file_name().to_string_lossy().starts_with('.'))
+    };
+    let credentials = config.husk.credentials_path.unwrap_or_else(|| data_dir.join("credentials"));
+    let is_in_service = has_files(&pods_dir(data_dir))
+        || has_files(&credentials)
+        || config.static_pod_path.is_some_and(|dir| has_files(&dir));
+    is_in_service && !data_dir.join(CREDENTIALS).exists()
 }
 
 /// Submits a file on a USB drive, if the policy allows it.
 pub(crate) fn from_usb(file: &Path, config: &Path, policy: UsbJoin) {
     match policy {
         UsbJoin::Never => log(format_args!("{}: ignored, because board.yaml has `usbJoin: Never`", file.display())),
-        UsbJoin::FirstCluster => child::run(command(file, config).arg("--keep-cluster")),
+        UsbJoin::Unused if is_standalone(config, &Path::new(DATA).join("husk")) => log(format_args!(
+            "{}: ignored, because the board has pods or API credentials of its own; put the file on the data \
+             partition, or set `usbJoin: FirstCluster` in board.yaml",
+            file.display()
+        )),
+        UsbJoin::Unused | UsbJoin::FirstCluster => child::run(command(file, config).arg("--keep-cluster")),
         UsbJoin::Always => child::run(&mut command(file, config)),
     }
 }
 
-/// The network may not be up yet, so the agent does the discovery.
+/// Returns the command that submits a file. The network may not be up yet, so the agent does the discovery.
 fn command(file: &Path, config: &Path) -> Command {
+    if rustix::system::uname().nodename() == DEFAULT_HOSTNAME {
+        log("the board has the default host name; set `hostname` in board.yaml, because each node needs its own name");
+    }
     let mut command = child::husk_with_config(&["join", "--no-wait"], config);
     command.arg("--file").arg(file);
     command
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn board_in_service_is_standalone_until_it_joins() {
+        for (file, expected) in [
+            ("pods/pump.yaml", true),
+            ("credentials/tokens", true),
+            ("bundle-pods/edge.yaml", true),
+            ("bundle-pods/.turn", false),
+            ("trust.d/release.pem", false),
+            ("images/index.json", false),
+        ] {
+            let dir = tempfile::tempdir().expect("a directory");
+            let write = |name: &str, text: &str| {
+                let path = dir.path().join(name);
+                fs::create_dir_all(path.parent().expect("a parent")).and_then(|()| fs::write(path, text)).expect(name);
+            };
+            let config = dir.path().join("config.yaml");
+            write("config.yaml", &format!("staticPodPath: {}/pods", dir.path().display()));
+            write(file, "");
+            assert_eq!(is_standalone(&config, dir.path()), expected, "{file}");
+            write(CREDENTIALS, "");
+            assert!(!is_standalone(&config, dir.path()), "{file}");
+        }
+    }
 }

@@ -51,6 +51,10 @@ fn is_on_usb(disk: &Path) -> bool {
     link.is_ok_and(|link| link.to_string_lossy().contains("/usb"))
 }
 
+fn is_join_file(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| name.eq_ignore_ascii_case(join::FILE))
+}
+
 fn import_from(disk: &Path, config: &Path, usb_join: UsbJoin, present_at_boot: bool) {
     let _ = fs::create_dir_all(MOUNT_POINT);
     let flags = MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC | MountFlags::SILENT;
@@ -61,7 +65,8 @@ fn import_from(disk: &Path, config: &Path, usb_join: UsbJoin, present_at_boot: b
     let entries = fs::read_dir(Path::new(MOUNT_POINT).join(BUNDLE_DIR)).into_iter().flatten().flatten();
     let visible = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
     let mut bundles: Vec<_> = visible.map(|entry| entry.path()).collect();
-    bundles.sort();
+    // The join file comes first, because the pods of a bundle on the same drive would make the board reject it.
+    bundles.sort_by_key(|path| (!is_join_file(path), path.clone()));
     // Import each bundle in its own process, so that a bad one can neither crash PID 1 nor block the others.
     for bundle in &bundles {
         let meta = fs::metadata(bundle).ok().map(|meta| (meta.len(), meta.mtime()));
@@ -72,7 +77,7 @@ fn import_from(disk: &Path, config: &Path, usb_join: UsbJoin, present_at_boot: b
             log(format_args!("{}: seen before; plug the drive in again to re-import it", bundle.display()));
             continue;
         }
-        match bundle.file_name().is_some_and(|name| name.eq_ignore_ascii_case(join::FILE)) {
+        match is_join_file(bundle) {
             true => join::from_usb(bundle, config, usb_join),
             false => child::run(child::husk_with_config(&["bundle", "import", "--signed-only"], config).arg(bundle)),
         }
