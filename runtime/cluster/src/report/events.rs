@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use husk_api::replica::is_replica;
 use husk_apiserver::{PODS, Scope, Shared, StorageError};
+use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use crate::replica::Context;
-use crate::replica::json::{collection_path, name_of, now, object_path, pick, text, uid_of};
+use crate::replica::json::{Name, collection_path, name_of, now, object_path, pick, text, uid_of};
 use crate::{Backoff, Error, Patch, mirror};
 
 /// Maximum number of event series that wait to be sent.
@@ -41,10 +42,31 @@ impl EventQueue {
     }
 }
 
+/// The names in the cluster of the most recently sent series, by their local names.
+///
+/// kubectl lists the events of one second by name. A local name ends in a hash, so it is replaced by one that ends in the
+/// time, as a kubelet's does.
+#[derive(Default)]
+pub(super) struct EventNames(VecDeque<(String, String)>);
+
+impl EventNames {
+    /// Returns the name of a series in the cluster. A new series is named after `now`.
+    pub(super) fn get(&mut self, local: &str, now: Timestamp) -> String {
+        let known = self.0.iter().position(|(known, _)| known == local).and_then(|index| self.0.remove(index));
+        let (local, name) = known.unwrap_or_else(|| {
+            let object = local.rsplit_once('.').map_or(local, |(object, _)| object);
+            (local.to_owned(), format!("{object}.{:016x}", now.as_nanosecond()))
+        });
+        self.0.truncate(MAX_QUEUED - 1);
+        self.0.push_front((local, name.clone()));
+        name
+    }
+}
+
 /// Returns a warning event about a pod that has no replica.
 pub(crate) fn warning(pod: &Value, node_name: &str, reason: &str, message: &str) -> Value {
     let ((namespace, name), now) = (name_of(pod), now());
-    let event_name = format!("{}.{:x}", uid_of(pod), jiff::Timestamp::now().as_nanosecond());
+    let event_name = format!("{}.{:x}", uid_of(pod), Timestamp::now().as_nanosecond());
     json!({
         "metadata": {"namespace": namespace, "name": event_name},
         "involvedObject": {"apiVersion": "v1", "kind": "Pod", "namespace": namespace, "name": name, "uid": uid_of(pod)},
@@ -102,11 +124,13 @@ async fn offer(context: &Context, event: Shared) -> Result<(), StorageError> {
 /// Sends the queued events. Never returns.
 pub(crate) async fn send(context: Arc<Context>) {
     let (mut queue, mut backoff) = (context.events.0.subscribe(), Backoff::default());
+    let mut names = EventNames::default();
     context.client.ready().await;
     loop {
         let next = queue.wait_for(|queue| !queue.is_empty()).await.ok().and_then(|queue| queue.front().cloned());
         let Some(event) = next else { return };
-        match post(&context, &event).await {
+        let (namespace, local_name) = name_of(&event);
+        match post(&context, &event, (namespace, names.get(&local_name, Timestamp::now()))).await {
             Err(error) if error.is_transient() => {
                 tokio::time::sleep(backoff.delay_after(&error)).await;
                 continue;
@@ -121,8 +145,8 @@ pub(crate) async fn send(context: Arc<Context>) {
 }
 
 /// Creates or updates the series of an event.
-async fn post(context: &Context, event: &Value) -> Result<(), Error> {
-    let (client, name) = (context.client.metadata_only(), name_of(event));
+async fn post(context: &Context, event: &Value, name: Name) -> Result<(), Error> {
+    let client = context.client.metadata_only();
     let (path, update) = (object_path("events", &name), pick(event, &["count", "message", "lastTimestamp"]));
     if event["count"] != 1 {
         match client.patch(&path, Patch::Merge, &update).await {
@@ -131,7 +155,7 @@ async fn post(context: &Context, event: &Value) -> Result<(), Error> {
         }
     }
     let mut object = event.clone();
-    object["metadata"] = pick(&event["metadata"], &["namespace", "name"]);
+    object["metadata"] = json!({"namespace": name.0, "name": name.1});
     match client.create(&collection_path("events", &name.0), &object).await {
         Err(error) if error.is_conflict() => client.patch(&path, Patch::Merge, &update).await.map(drop),
         created => created.map(drop),
