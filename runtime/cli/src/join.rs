@@ -2,6 +2,8 @@
 //!
 //! Both only write to the data directory. The agent requests the certificate, because only it knows the node's name.
 
+use std::io::Read as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -17,6 +19,8 @@ use crate::out::{err, out};
 /// Time for which an unknown token or an unreachable server is retried. A new token takes a moment to be published.
 const DISCOVERY_RETRY: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Maximum size of a join file on standard input.
+const MAX_INPUT_BYTES: u64 = 1 << 20;
 
 pub(crate) const HELP: &str = "\
 Takes the arguments that `kubeadm token create --print-join-command` prints, and verifies the cluster with them. A running agent then
@@ -24,6 +28,7 @@ joins at once, and any other when it starts. The node keeps its current cluster 
 
 Examples:
   husk join 10.0.0.1:6443 --token abcdef.0123456789abcdef --discovery-token-ca-cert-hash sha256:…
+  husk join $(ssh control-plane kubeadm token create --print-join-command)
   husk join --file join.txt --no-wait";
 
 /// Flags that locate the agent's files.
@@ -40,9 +45,9 @@ struct Location {
 /// Arguments of `husk join`.
 #[derive(Args)]
 pub(crate) struct Join {
-    /// Address of the API server, such as 10.0.0.1:6443
-    #[arg(required_unless_present = "file", requires = "token")]
-    server: Option<String>,
+    /// Address of the API server, such as 10.0.0.1:6443; it may follow the words `kubeadm join`
+    #[arg(required_unless_present = "file")]
+    server: Vec<String>,
     /// Bootstrap token
     #[arg(long)]
     token: Option<String>,
@@ -52,7 +57,7 @@ pub(crate) struct Join {
     /// Accept any CA that a holder of the token presents
     #[arg(long)]
     discovery_token_unsafe_skip_ca_verification: bool,
-    /// Read a join command or a bootstrap kubeconfig from a file
+    /// Read a join command or a bootstrap kubeconfig from a file, or from standard input with -
     #[arg(long, value_name = "FILE", conflicts_with_all = ["server", "token", "discovery_token_ca_cert_hash"])]
     file: Option<PathBuf>,
     /// Only store the request, without using the network; the agent joins when it can
@@ -104,21 +109,37 @@ impl Join {
     /// Verifies the cluster, stores the request, and waits for a running agent to fulfil it.
     pub(crate) fn run(self) -> Result<ExitCode> {
         let config = self.location.join_config()?;
-        let bootstrap = match &self.file {
-            Some(path) => Bootstrap::read(path)?,
-            None => Bootstrap::Command(JoinCommand::new(
-                self.server.as_deref().unwrap_or_default(),
-                self.token.as_deref().unwrap_or_default(),
-                &self.discovery_token_ca_cert_hash,
-                self.discovery_token_unsafe_skip_ca_verification,
-            )?),
-        };
+        let bootstrap = self.bootstrap()?;
         if let Some(current) = config.credentials().filter(|current| self.keep_cluster && !bootstrap.trusts(current)) {
             bail!("the node belongs to the cluster at {}, which has another CA; it stays there", current.server);
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         runtime.context("cannot start the async runtime")?.block_on(self.join(&config, &bootstrap))?;
         Ok(ExitCode::SUCCESS)
+    }
+
+    fn bootstrap(&self) -> Result<Bootstrap> {
+        let words: Vec<&str> = self.server.iter().map(String::as_str).collect();
+        Ok(match (&self.file, words.as_slice()) {
+            (Some(path), _) if path == "-" => {
+                let mut bytes = Vec::new();
+                std::io::stdin().take(MAX_INPUT_BYTES).read_to_end(&mut bytes).context("cannot read standard input")?;
+                Bootstrap::parse(&bytes, Path::new("standard input"))?
+            }
+            (Some(path), _) => Bootstrap::read(path)?,
+            // The whole command is in quotes.
+            (None, [command]) if self.token.is_none() && command.contains("--token") => {
+                Bootstrap::parse(command.as_bytes(), Path::new("the join command"))?
+            }
+            (None, [server] | ["join", server] | ["kubeadm", "join", server]) => Bootstrap::Command(JoinCommand::new(
+                server,
+                self.token.as_deref().unwrap_or_default(),
+                &self.discovery_token_ca_cert_hash,
+                self.discovery_token_unsafe_skip_ca_verification,
+            )?),
+            // The words are not repeated, because one may be a token.
+            (None, _) => bail!("expected one address of an API server; see `husk join --help`"),
+        })
     }
 
     async fn join(&self, config: &JoinConfig, bootstrap: &Bootstrap) -> Result<()> {
@@ -129,8 +150,9 @@ impl Join {
             ensure!(may_pass && started.elapsed() < DISCOVERY_RETRY.min(self.timeout), error);
             sleep(backoff.next_delay()).await;
         }
+        become_owner(config)?;
         config.request_join(bootstrap)?;
-        if self.no_wait || !config.is_agent_running() {
+        if self.no_wait || !config.wake_agent() {
             let dir = config.dir.parent().unwrap_or(&config.dir).display();
             let when = if self.no_wait { "when it can reach it" } else { "when you start it" };
             out(format_args!("the agent with the data directory {dir} will join the cluster at {server} {when}"));
@@ -140,7 +162,7 @@ impl Join {
         loop {
             match config.join_progress() {
                 JoinProgress::Joined => break,
-                JoinProgress::Failed(message) => bail!("{message}"),
+                JoinProgress::Failed(message) => bail!("{message}; the agent keeps trying"),
                 JoinProgress::Pending(message) if message != last && !message.is_empty() => {
                     err(&message);
                     last = message;
@@ -160,16 +182,27 @@ impl Leave {
     pub(crate) fn run(self) -> Result<ExitCode> {
         let config = self.location.join_config()?;
         let name = certified_name(&config).unwrap_or_else(|| "NAME".into());
+        become_owner(&config)?;
         if !config.leave()? {
             let dir = config.dir.parent().unwrap_or(&config.dir).display();
             out(format_args!("the agent with the data directory {dir} has not joined a cluster"));
             return Ok(ExitCode::SUCCESS);
         }
-        let when = if config.is_agent_running() { "now" } else { "when it starts" };
+        let when = if config.wake_agent() { "now" } else { "when it starts" };
         out(format_args!("left the cluster; the agent stops the cluster's pods {when}"));
         out(format_args!("a node cannot delete its own object: run `kubectl delete node {name}`"));
         Ok(ExitCode::SUCCESS)
     }
+}
+
+/// Makes root act as the owner of the agent's files, because the agent could not read the private files of root.
+fn become_owner(config: &JoinConfig) -> Result<()> {
+    let dir = config.dir.ancestors().take(2).find_map(|dir| dir.metadata().ok());
+    let Some(dir) = dir.filter(|dir| dir.uid() != 0 && rustix::process::geteuid().is_root()) else { return Ok(()) };
+    // SAFETY: both calls take only integers.
+    let has_changed = unsafe { libc::setegid(dir.gid()) == 0 && libc::seteuid(dir.uid()) == 0 };
+    ensure!(has_changed, "{}: it belongs to user {}; run the command as that user", config.dir.display(), dir.uid());
+    Ok(())
 }
 
 fn parse_timeout(text: &str) -> Result<Duration, String> {

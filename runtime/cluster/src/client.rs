@@ -1,7 +1,7 @@
 //! A thin client for the Kubernetes API: JSON over one HTTP/2 connection.
 
 mod connection;
-mod dial;
+pub(crate) mod dial;
 mod session;
 mod tls;
 
@@ -12,9 +12,9 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
+use hyper::Method;
 use hyper::body::Incoming;
-use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, DATE, RETRY_AFTER, USER_AGENT};
-use hyper::{Method, Request};
+use hyper::header::{ACCEPT, CONTENT_TYPE, DATE, RETRY_AFTER, USER_AGENT};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
@@ -165,11 +165,8 @@ impl Client {
     pub(crate) async fn send(&self, method: Method, path: &str, body: Option<(&str, &Value)>) -> Result<Body, Error> {
         self.session.check_throttle(path)?;
         let connection = self.session.connection().await?;
-        let mut request = Request::builder().method(method).uri(format!("{}{path}", connection.credentials.server));
-        request = request.header(ACCEPT, self.accept).header(USER_AGENT, concat!("husk/", env!("CARGO_PKG_VERSION")));
-        if let Some(token) = &connection.credentials.token {
-            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
-        }
+        let request = connection.request(path).method(method).header(ACCEPT, self.accept);
+        let request = request.header(USER_AGENT, concat!("husk/", env!("CARGO_PKG_VERSION")));
         let request = match body {
             Some((kind, value)) => request.header(CONTENT_TYPE, kind).body(Full::from(value.to_string())),
             None => request.body(Full::default()),

@@ -13,6 +13,8 @@ use crate::{CertificateInfo, Client, Credentials, Error, Server};
 
 const CLUSTER_INFO: &str = "/api/v1/namespaces/kube-public/configmaps/cluster-info";
 const NEW_COMMAND: &str = "get a join command with `kubeadm token create --print-join-command`";
+/// The quotation marks of shells and of word processors.
+const QUOTES: [char; 6] = ['"', '\'', '“', '”', '‘', '’'];
 
 /// The means to request a node's first certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,12 +31,10 @@ impl Bootstrap {
         Self::parse(&read_file(path).map_err(|error| Error::Invalid(format!("{}: {error}", path.display())))?, path)
     }
 
-    pub(crate) fn parse(bytes: &[u8], path: &Path) -> Result<Self, Error> {
-        let text = husk_api::decode_text(bytes).unwrap_or_default();
-        let lines = text.trim_start_matches('\u{feff}').lines().filter(|line| !line.trim_start().starts_with('#'));
-        let words: Vec<&str> = lines.flat_map(str::split_whitespace).filter(|word| *word != "\\").collect();
-        match words.iter().take(3).position(|word| *word == "join") {
-            Some(at) => match JoinCommand::from_arguments(&words[at + 1..]) {
+    /// Parses either format. `path` names the source in errors, and locates the files that a kubeconfig refers to.
+    pub fn parse(bytes: &[u8], path: &Path) -> Result<Self, Error> {
+        match command_arguments(&husk_api::decode_text(bytes).unwrap_or_default()) {
+            Some(words) => match JoinCommand::from_arguments(&words) {
                 Ok(command) => Ok(Self::Command(command)),
                 Err(error) => Err(Error::Invalid(format!("{}: {error}", path.display()))),
             },
@@ -115,12 +115,16 @@ impl JoinCommand {
 
     fn from_arguments(words: &[&str]) -> Result<Self, Error> {
         let (mut server, mut token, mut hashes, mut skip) = ("", "", Vec::new(), false);
-        let mut words = words.iter().flat_map(|word| word.splitn(2, '=')).map(|word| word.trim_matches(['"', '\'']));
+        let mut words =
+            words.iter().flat_map(|word| word.splitn(2, '=')).map(|word| word.trim_matches(QUOTES)).peekable();
         while let Some(word) = words.next() {
             match word {
                 "--token" => token = words.next().unwrap_or_default(),
                 "--discovery-token-ca-cert-hash" => hashes.push(words.next().unwrap_or_default().to_owned()),
-                "--discovery-token-unsafe-skip-ca-verification" => skip = true,
+                "--discovery-token-unsafe-skip-ca-verification" => {
+                    skip = words.next_if(|value| ["true", "false"].contains(value)) != Some("false");
+                }
+                "--node-name" => return Err(Error::Invalid("--node-name: pass it to `husk agent` instead".into())),
                 _ if word.starts_with('-') => {
                     return Err(Error::Invalid(format!("{word} is not supported; remove it")));
                 }
@@ -175,6 +179,25 @@ impl fmt::Debug for JoinCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "join {}", self.server)
     }
+}
+
+/// Returns the arguments of the join command in `text`, or `None` if there is no command.
+///
+/// The words `kubeadm join` may be missing, or may follow other text, such as a prompt or kubeadm's warnings.
+fn command_arguments(text: &str) -> Option<Vec<&str>> {
+    let lines = text.trim_start_matches('\u{feff}').split(['\n', '\r', '\u{1a}']);
+    let words = lines.flat_map(|line| line.split_whitespace().take_while(|word| !word.starts_with('#')));
+    let mut words: Vec<_> = words.map(|word| word.trim_end_matches('\\')).filter(|word| !word.is_empty()).collect();
+    let is_command = |pair: &[&str]| pair[1] == "join" && (pair[0].ends_with("kubeadm") || pair[0].ends_with("husk"));
+    let is_flag = |word: &&str| word.starts_with("--token") || word.starts_with("--discovery-token");
+    let start = match words.windows(2).position(is_command) {
+        Some(at) => at + 2,
+        None if words.first() == Some(&"join") => 1,
+        // A credential plugin in a kubeconfig may have the same flags.
+        None if words.iter().any(is_flag) && !words.iter().any(|word| word.contains("clusters:")) => 0,
+        None => return None,
+    };
+    Some(words.split_off(start))
 }
 
 /// Verifies a JSON Web Signature with detached content (RFC 7515, appendix F). The algorithm is always HS256.

@@ -6,6 +6,8 @@ use serde_json::Value;
 
 /// Longest `Retry-After` that is honoured, so that one bad response cannot keep a node away for days.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
+/// Maximum number of characters that are kept of a server's message.
+const MAX_MESSAGE_CHARS: usize = 4096;
 
 /// Why a request failed, or why credentials cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -83,10 +85,12 @@ impl Error {
     /// Converts a `Status` object. `retry_after` is the value of the header, which takes precedence.
     pub(crate) fn from_status(code: u16, status: &Value, retry_after: Option<Duration>) -> Self {
         let retry_after = retry_after.or(status["details"]["retryAfterSeconds"].as_u64().map(Duration::from_secs));
+        // During discovery the server is unverified, and its message reaches the terminal and the log.
+        let message = status["message"].as_str().unwrap_or("the server rejected the request").chars();
         Self::Status {
             code,
             reason: status["reason"].as_str().unwrap_or_default().to_owned(),
-            message: status["message"].as_str().unwrap_or("the server rejected the request").to_owned(),
+            message: message.take(MAX_MESSAGE_CHARS).map(|char| if char.is_control() { ' ' } else { char }).collect(),
             retry_after: retry_after.map(|delay| delay.min(MAX_RETRY_AFTER)),
         }
     }

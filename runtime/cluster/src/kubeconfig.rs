@@ -186,10 +186,15 @@ impl fmt::Debug for Credentials {
 
 /// Parses YAML or JSON.
 pub(crate) fn document(bytes: &[u8]) -> Result<Value, String> {
-    match husk_api::json_of_yaml_bytes(bytes) {
+    // A comment may be in another encoding, such as Latin-1.
+    let text = husk_api::decode_text(bytes).map_err(|error| format!("not a valid kubeconfig: it {error}"))?;
+    match husk_api::json_of_yaml_bytes(text.as_bytes()) {
         Ok(file) if file.value.is_object() => Ok(file.value),
         Ok(_) => Err("not a valid kubeconfig: expected a YAML mapping".into()),
-        Err(problem) => Err(format!("not a valid kubeconfig: {}", problem.message)),
+        Err(problem) => Err(match problem.line {
+            Some(line) => format!("not a valid kubeconfig: line {line}: {}", problem.message),
+            None => format!("not a valid kubeconfig: {}", problem.message),
+        }),
     }
 }
 
@@ -233,5 +238,7 @@ pub(crate) fn embedded_or_file(object: &Value, field: &str, dir: &Path) -> Resul
 
 fn named_file(field: &str, name: &str, dir: &Path) -> Result<Vec<u8>, String> {
     let path = dir.join(name);
-    read_file(&path).map_err(|error| format!("{field}: {}: {error}", path.display()))
+    let bytes = read_file(&path).map_err(|error| format!("{field}: {}: {error}", path.display()))?;
+    let text = husk_api::decode_text(&bytes).map_err(|_| format!("{field}: {} is not a text file", path.display()))?;
+    Ok(text.trim_start_matches('\u{feff}').into())
 }

@@ -135,7 +135,11 @@ impl Reflector {
         client.ready().await;
         let current = *client.connections().borrow();
         let Some((version, connection)) = self.position.clone().filter(|(_, connection)| *connection == current) else {
-            self.position = None;
+            // A server that closes every connection must not cause an unbroken series of lists.
+            if self.position.take().is_some() {
+                self.delay = self.backoff.next_delay();
+                return Ok(None);
+            }
             return self.list().await.map(|objects| Some(WatchEvent::Listed(objects)));
         };
         let (duration, bookmarks) = match self.target.is_metered {

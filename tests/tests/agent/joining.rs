@@ -132,5 +132,23 @@ fn bad_join_arguments_change_nothing() {
     assert_fails(&run(&world, &["join", &closed, "--token", token, pin, &hash, "--timeout", "0s"]), "cannot connect");
     assert_fails(&run(&world, &["join", "--file", "/no/join.txt"]), "/no/join.txt: No such file");
     assert_fails(&run(&world, &["agent", "--register-with-taints", "a=b"]), "write it like site=a:NoSchedule");
+    assert_fails(&run(&world, &["join", &closed, token, pin, &hash]), "expected one address");
     assert!(run(&world, &["leave"]).status.success() && !world.data.exists());
+}
+
+#[test]
+fn printed_command_is_accepted_in_any_form() {
+    let (world, token, hash) = (world(&[]), "abcdef.0123456789abcdef", Authority::generate().hash());
+    let printed = format!("kubeadm join 127.0.0.1:1 --token {token} --discovery-token-ca-cert-hash {hash} \n");
+    let (words, file): (Vec<_>, _) = (printed.split_whitespace().collect(), world.path("join.txt"));
+    std::fs::write(&file, &printed).expect("written");
+    for arguments in [&words[..], &words[1..], &words[2..], &[&printed], &["--file", "-"]] {
+        let mut command = world.husk(&[&["join", "--no-wait"], arguments].concat());
+        command.arg("--data-dir").arg(&world.data).stdin(std::fs::File::open(&file).expect("readable"));
+        let output = command.output().expect("husk starts");
+        assert!(output.status.success(), "{output:?}");
+        let request = std::fs::read_to_string(world.data.join("cluster/join")).expect("stored");
+        assert!(request.contains(&words[2..].join(" ")), "{request}");
+        assert!(run(&world, &["leave"]).status.success());
+    }
 }

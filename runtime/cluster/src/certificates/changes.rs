@@ -1,40 +1,62 @@
-//! Waits for changes in directories, without a thread or a timer.
+//! Waits for changes of the files that record a node's membership.
 
+use std::future::pending;
 use std::os::fd::OwnedFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
+use tokio::net::UnixDatagram;
+use tokio::time::sleep;
 
-/// Interval of polling if inotify is unavailable, for example because the user has too many instances.
+use super::timing::RECHECK_INTERVAL;
+use super::{JoinConfig, doorbell, files};
+
+/// Interval of polling if events are unavailable, for example because the user has too many inotify instances.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Delay after an event, which limits the work that a busy directory causes.
+const DEBOUNCE: Duration = Duration::from_millis(100);
 
-/// A set of directories, which need not exist yet.
+/// The sources of events.
+#[derive(Default)]
 pub(super) struct Changes {
+    doorbell: Option<UnixDatagram>,
+    /// The watched directories, which need not exist yet. There are none outside a cluster.
     dirs: Vec<PathBuf>,
     inotify: Option<AsyncFd<OwnedFd>>,
 }
 
 impl Changes {
-    /// Starts to watch `dirs`.
-    pub(super) fn new(dirs: Vec<PathBuf>) -> Self {
-        let inotify = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).ok();
-        // SAFETY: an `OwnedFd` keeps the same open descriptor until it is dropped.
-        let inotify = inotify.and_then(|fd| unsafe { AsyncFd::register_with_interest(fd, Interest::READABLE) }.ok());
-        let mut changes = Self { dirs, inotify };
-        changes.add_watches();
-        changes
+    /// Opens the sources that are missing. Directories are watched only for a member, or for configured files.
+    pub(super) fn update(&mut self, config: &JoinConfig, is_member: bool) {
+        self.doorbell = self.doorbell.take().or_else(|| doorbell::listen(files::parent(&config.dir)).ok());
+        let configured = config.kubeconfig.iter().chain(&config.bootstrap_kubeconfig).map(|path| files::parent(path));
+        self.dirs = configured.chain(is_member.then_some(config.dir.as_path())).map(Path::to_owned).collect();
+        self.inotify = if self.dirs.is_empty() { None } else { self.inotify.take().or_else(open_inotify) };
+        self.add_watches();
     }
 
-    /// Returns when a file may have changed since the last call. It is cancel-safe.
+    /// Returns when a file may have changed since the last call.
     pub(super) async fn next(&mut self) {
-        let Some(inotify) = &self.inotify else { return tokio::time::sleep(POLL_INTERVAL).await };
-        let read = |fd: &OwnedFd| Ok(rustix::io::read(fd, &mut [0_u8; 1024][..])?);
-        if inotify.async_io(Interest::READABLE, read).await.is_err() {
-            self.inotify = None;
+        let rung = async {
+            let Some(socket) = &self.doorbell else { return pending().await };
+            let _ = socket.recv(&mut [0]).await;
+        };
+        let notified = async {
+            let Some(inotify) = &self.inotify else { return pending().await };
+            let read = |fd: &OwnedFd| Ok(rustix::io::read(fd, &mut [0_u8; 1024][..])?);
+            let _ = inotify.async_io(Interest::READABLE, read).await;
+        };
+        let has_files = !self.dirs.is_empty();
+        let must_poll = self.doorbell.is_none() || (has_files && self.inotify.is_none());
+        tokio::select! {
+            () = rung => {}
+            () = notified => {}
+            () = sleep(if must_poll { POLL_INTERVAL } else { RECHECK_INTERVAL }), if must_poll || has_files => {}
         }
+        sleep(DEBOUNCE).await;
         self.add_watches();
     }
 
@@ -55,4 +77,10 @@ impl Changes {
             self.inotify = None;
         }
     }
+}
+
+fn open_inotify() -> Option<AsyncFd<OwnedFd>> {
+    let inotify = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).ok()?;
+    // SAFETY: an `OwnedFd` keeps the same open descriptor until it is dropped.
+    unsafe { AsyncFd::register_with_interest(inotify, Interest::READABLE) }.ok()
 }

@@ -9,6 +9,8 @@ use crate::Error;
 
 /// Maximum size of a kubeconfig or of a file that it names.
 const MAX_FILE_BYTES: u64 = 1 << 20;
+/// Extension of a file that is being written.
+const TEMPORARY: &str = "husk-tmp";
 
 /// Reads a small regular file.
 pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
@@ -31,7 +33,7 @@ pub fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
         File::open(parent(dir))?.sync_all()?;
     }
-    let new = path.with_added_extension("new");
+    let new = path.with_added_extension(TEMPORARY);
     // A leftover file could have another mode.
     let _ = fs::remove_file(&new);
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(&new)?;
@@ -46,8 +48,9 @@ pub(super) fn write(path: &Path, text: &[u8]) -> Result<(), Error> {
     write_atomically(path, text).map_err(|error| unwritable(path, &error))
 }
 
-/// Durably removes a file, if it exists.
+/// Durably removes a file, if it exists, and any copy that an interrupted write has left.
 pub(super) fn remove(path: &Path) -> Result<(), Error> {
+    let _ = fs::remove_file(path.with_added_extension(TEMPORARY));
     match fs::remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => {

@@ -9,12 +9,14 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::changes::Changes;
 use super::request::Request;
 use super::state::{CLIENT_KEY, JOIN_KEY, State};
-use super::timing::{LogOnce, RECHECK_INTERVAL, Retry, until_due};
+use super::timing::{LogOnce, Retry, until_due};
 use super::{JoinConfig, files};
 use crate::{Backoff, Bootstrap, Client, Credentials, Error};
 
 /// Maximum delay between two certificates, if each is rejected or due for rotation at once.
 const MAX_ISSUE_DELAY: Duration = Duration::from_secs(3600);
+/// Time for which a request to join delays the use of older tokens.
+const JOIN_HEAD_START: Duration = Duration::from_secs(10);
 
 /// The relation of a node to a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,24 +58,19 @@ impl CertificateManager {
     /// Obtains, rotates and replaces the certificate. The future never completes.
     pub async fn run(self) {
         let config = &self.config;
-        let mut lock = None;
-        let configured = config.kubeconfig.iter().chain(&config.bootstrap_kubeconfig).map(|path| files::parent(path));
-        let mut changes = Changes::new(configured.chain([config.dir.as_path()]).map(Into::into).collect());
+        let mut changes = Changes::default();
         let (mut pace, mut next_issue) = (Backoff::new(Duration::from_secs(2), MAX_ISSUE_DELAY), Instant::now());
         loop {
-            lock = lock.or_else(|| config.announce_agent());
             let state = config.load();
             self.publish(&state);
             if let Err(error) = config.tidy(&state) {
                 tracing::warn!("{error}");
             }
             let is_member = *self.membership.borrow() == Membership::Member;
+            changes.update(config, is_member);
             let changed = async {
                 while config.load() == state {
-                    tokio::select! {
-                        () = changes.next() => {}
-                        () = sleep(RECHECK_INTERVAL), if is_member => {}
-                    }
+                    changes.next().await;
                 }
             };
             // The futures are boxed so that a node outside any cluster does not hold their memory.
@@ -124,17 +121,17 @@ impl CertificateManager {
         let waiting = |message: &str| {
             if log.is_new(message) {
                 tracing::info!("{message}");
-                self.config.report_progress(false, message);
+                self.config.report_progress(state, false, message);
             }
         };
         let Some(source) = &state.join else { return pending().await };
         loop {
-            let joined = self.bootstrap(source, JOIN_KEY, &waiting).await;
-            let Err(error) = joined.and_then(|()| self.config.finish_join(state)) else { return };
+            let joined = self.bootstrap(state, source, JOIN_KEY, &waiting).await;
+            let Err(error) = joined.and_then(|bootstrap| self.config.finish_join(&bootstrap)) else { return };
             let message = error.to_string();
             if log.is_new(&message) {
                 tracing::warn!("cannot join the cluster: {message}");
-                self.config.report_progress(!error.is_transient(), &message);
+                self.config.report_progress(state, !error.is_transient(), &message);
             }
             retry.wait(&error).await;
         }
@@ -157,10 +154,10 @@ impl CertificateManager {
         loop {
             let outcome = match &current {
                 Some(current) if !*rejected.borrow_and_update() => tokio::select! {
-                    rotated = self.rotate(current, &log) => rotated,
+                    rotated = self.rotate(state, current, &log) => rotated,
                     _ = rejected.changed() => continue,
                 },
-                _ if state.join.is_some() => pending().await,
+                None if state.join.is_some() => pending().await,
                 _ => tokio::select! {
                     recovered = self.recover(state, current.as_deref(), &log) => recovered,
                     _ = rejected.changed() => continue,
@@ -173,13 +170,19 @@ impl CertificateManager {
     }
 
     /// Renews a node's certificate with that certificate, when it is due.
-    async fn rotate(&self, current: &Credentials, log: &LogOnce) -> Result<(), Error> {
+    async fn rotate(&self, state: &State, current: &Credentials, log: &LogOnce) -> Result<(), Error> {
         let identity = current.identity.as_ref().filter(|it| self.config.rotate && it.info().node_name().is_some());
         let Some(identity) = identity else { return pending().await };
         until_due(&self.client, identity).await;
+        // The local clock may be ahead, and any response reports the cluster's.
+        if self.client.server_time().is_none() {
+            self.client.get("/version").await.map(drop).or_else(|error| error.code().map(drop).ok_or(error))?;
+            until_due(&self.client, identity).await;
+        }
         let (node_name, key_file) = (&self.config.node_name, &self.config.dir.join(CLIENT_KEY));
         let request = Request { node_name, names: &[], key_file, replaces: Some(identity) };
         let issued = request.obtain(&self.client, &|message| log.info(message)).await?;
+        self.check_unchanged(state)?;
         self.config.store_rotated(&Credentials { identity: Some(issued), ..current.clone() })?;
         tracing::info!("rotated the node's certificate");
         files::remove(key_file)
@@ -187,40 +190,54 @@ impl CertificateManager {
 
     /// Obtains a certificate with a token, because there is none or the cluster rejects it.
     async fn recover(&self, state: &State, current: Option<&Credentials>, log: &LogOnce) -> Result<(), Error> {
+        // A request with a wrong token is never fulfilled, and must not keep the node out of its cluster.
+        if state.join.is_some() {
+            sleep(JOIN_HEAD_START).await;
+        }
         // After `husk join`, a bootstrap kubeconfig that was configured for an earlier cluster must not undo the move.
         let is_stale = |source: &Bootstrap| {
             state.recovery.is_some() && current.is_some_and(|it| !source.trusts(it) && *source.server() != it.server)
         };
         let configured = state.bootstrap.as_ref().filter(|source| !source.as_ref().is_ok_and(is_stale));
-        let mut failure = Error::Invalid(match self.config.bootstrap_kubeconfig.as_ref() {
-            Some(path) if state.bootstrap.is_none() => format!("{} does not exist; create it", path.display()),
-            _ => "it has no working kubeconfig and no token; run `husk join`, or set --bootstrap-kubeconfig".into(),
+        let missing = self.config.bootstrap_kubeconfig.as_ref().or(self.config.kubeconfig.as_ref());
+        let mut failure = Error::Invalid(match missing.filter(|path| !path.exists()) {
+            Some(path) => format!("{} does not exist; create it, or run `husk join`", path.display()),
+            None => "it has no working kubeconfig and no token; run `husk join`, or set --bootstrap-kubeconfig".into(),
         });
         for source in [state.recovery.as_ref(), configured].into_iter().flatten() {
-            match self.bootstrap(source, CLIENT_KEY, &|message| log.info(message)).await {
-                Ok(()) => return files::remove(&self.config.dir.join(CLIENT_KEY)),
+            match self.bootstrap(state, source, CLIENT_KEY, &|message| log.info(message)).await {
+                Ok(_) => return files::remove(&self.config.dir.join(CLIENT_KEY)),
                 Err(error) => failure = error,
             }
         }
         Err(failure)
     }
 
-    /// Obtains and stores a certificate with the credentials in `source`.
+    /// Obtains and stores a certificate with the credentials in `source`, and returns those credentials.
     async fn bootstrap(
         &self,
+        state: &State,
         source: &Result<Bootstrap, Error>,
         key_name: &str,
         waiting: &(dyn Fn(&str) + Sync),
-    ) -> Result<(), Error> {
+    ) -> Result<Credentials, Error> {
         let credentials = source.as_ref().map_err(Error::clone)?.resolve().await?;
         let current = self.client.credentials().borrow().as_ref().and_then(|current| current.identity.clone());
         let (node_name, key_file) = (&self.config.node_name, &self.config.dir.join(key_name));
         let request = Request { node_name, names: &[], key_file, replaces: current.as_ref() };
         let issued = request.obtain(&Client::quiet(credentials.clone()), waiting).await.map_err(explain)?;
-        let server = credentials.server.clone();
-        self.config.store_bootstrapped(&Credentials { identity: Some(issued), token: None, ..credentials })?;
-        tracing::info!("joined the cluster at {server} as node {node_name}");
-        Ok(())
+        self.check_unchanged(state)?;
+        self.config.store_bootstrapped(&Credentials { identity: Some(issued), token: None, ..credentials.clone() })?;
+        tracing::info!("joined the cluster at {} as node {node_name}", credentials.server);
+        Ok(credentials)
+    }
+
+    /// Fails if the files have changed, because storing a certificate could then undo `husk leave` or `husk join`.
+    fn check_unchanged(&self, state: &State) -> Result<(), Error> {
+        match self.config.load() == *state {
+            true => Ok(()),
+            false => Err(Error::unreachable("the node's credentials changed during the request".into())),
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! The node's certificates: requesting, storing and rotating them.
 
 mod changes;
+mod doorbell;
 mod files;
 mod identity;
 mod manager;

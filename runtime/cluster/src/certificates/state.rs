@@ -2,14 +2,11 @@
 //!
 //! Every file is replaced atomically, and each sequence of writes is ordered so that it can stop after any of them.
 
-use std::fs::File;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::fs::{FlockOperation, flock};
-
-use super::{Identity, digest, files, read_file};
+use super::{Identity, digest, doorbell, files, read_file};
 use crate::kubeconfig::OWN_CONTEXT;
 use crate::{Bootstrap, Credentials, Error, jitter};
 
@@ -19,7 +16,7 @@ const KUBECONFIG: &str = "kubeconfig";
 const JOIN: &str = "join";
 /// The state of that request, for `husk join`.
 const PROGRESS: &str = "join-progress";
-/// The last successful request, whose token can replace an expired certificate.
+/// The verified CA and the token of the last successful request, which can replace an expired certificate.
 const RECOVERY: &str = "recovery";
 /// The digests of the configured kubeconfig and bootstrap kubeconfig.
 const SOURCES: &str = "sources";
@@ -90,16 +87,21 @@ impl JoinConfig {
     /// The node keeps its current credentials until it has new ones.
     pub fn request_join(&self, bootstrap: &Bootstrap) -> Result<(), Error> {
         // Without its key, an earlier request that was denied is not found again.
-        [JOIN, JOIN_KEY, PROGRESS].iter().try_for_each(|name| files::remove(&self.dir.join(name)))?;
+        files::remove(&self.dir.join(JOIN_KEY))?;
         // The comment makes a repeated request differ from the last, so that the agent starts again at once.
         let nonce = jitter(Duration::from_secs(1), 1.0).subsec_nanos();
-        files::write(&self.dir.join(JOIN), format!("# request {nonce}\n{}", bootstrap.to_text()).as_bytes())
+        files::write(&self.dir.join(JOIN), format!("# request {nonce}\n{}", bootstrap.to_text()).as_bytes())?;
+        self.wake_agent();
+        Ok(())
     }
 
     /// Returns the state of the last request to join.
     pub fn join_progress(&self) -> JoinProgress {
-        let text = read_file(&self.dir.join(PROGRESS)).unwrap_or_default();
-        match (self.dir.join(JOIN).exists(), String::from_utf8_lossy(&text).split_once(' ')) {
+        let text = String::from_utf8_lossy(&read_file(&self.dir.join(PROGRESS)).unwrap_or_default()).into_owned();
+        let request = read(&self.dir.join(JOIN)).map(|request| digest(&request.unwrap_or_default()));
+        // The file may still describe an earlier request.
+        let progress = request.as_ref().and_then(|request| text.strip_prefix(request)?.trim_start().split_once(' '));
+        match (request.is_some(), progress) {
             (false, _) if self.dir.join(LEFT).exists() => JoinProgress::Failed("the node has left the cluster".into()),
             (false, _) => JoinProgress::Joined,
             (true, Some(("failed", message))) => JoinProgress::Failed(message.to_owned()),
@@ -118,20 +120,14 @@ impl JoinConfig {
         ignored.extend([SOURCES, LEFT].iter().flat_map(|name| read_file(&self.dir.join(name)).unwrap_or_default()));
         files::remove(&self.dir.join(JOIN))?;
         files::write(&self.dir.join(LEFT), &ignored)?;
-        self.remove_credentials().map(|()| true)
+        let removed = self.remove_credentials();
+        self.wake_agent();
+        removed.map(|()| true)
     }
 
-    /// Returns whether an agent is using the data directory.
-    pub fn is_agent_running(&self) -> bool {
-        let dir = File::open(files::parent(&self.dir));
-        dir.is_ok_and(|dir| flock(dir, FlockOperation::NonBlockingLockExclusive) == Err(rustix::io::Errno::WOULDBLOCK))
-    }
-
-    /// Takes the lock that [`Self::is_agent_running`] tests.
-    pub(super) fn announce_agent(&self) -> Option<File> {
-        File::open(files::parent(&self.dir))
-            .ok()
-            .filter(|dir| flock(dir, FlockOperation::NonBlockingLockShared).is_ok())
+    /// Makes the agent reread its files, and returns whether one is running in this network namespace.
+    pub fn wake_agent(&self) -> bool {
+        doorbell::ring(files::parent(&self.dir))
     }
 
     pub(super) fn load(&self) -> State {
@@ -200,14 +196,16 @@ impl JoinConfig {
     }
 
     /// Marks the request to join as fulfilled.
-    pub(super) fn finish_join(&self, state: &State) -> Result<(), Error> {
-        files::write(&self.dir.join(RECOVERY), &state.request)?;
+    ///
+    /// The outcome of discovery is kept instead of the command, so that a token alone never selects a CA a second time.
+    pub(super) fn finish_join(&self, bootstrap: &Credentials) -> Result<(), Error> {
+        files::write(&self.dir.join(RECOVERY), bootstrap.to_kubeconfig().as_bytes())?;
         [JOIN, JOIN_KEY, PROGRESS].iter().try_for_each(|name| files::remove(&self.dir.join(name)))
     }
 
     /// Publishes the state of the request to join.
-    pub(super) fn report_progress(&self, has_failed: bool, message: &str) {
-        let text = format!("{} {message}", if has_failed { "failed" } else { "pending" });
+    pub(super) fn report_progress(&self, state: &State, has_failed: bool, message: &str) {
+        let text = format!("{} {} {message}", digest(&state.request), if has_failed { "failed" } else { "pending" });
         // The message is also in the log.
         let _ = files::write(&self.dir.join(PROGRESS), text.as_bytes());
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::Identity;
-use crate::{Backoff, Client, Error};
+use crate::{Backoff, Client, Error, jitter};
 
 /// Interval at which a member rereads its files and the time, because not every change of them causes an event.
 pub(super) const RECHECK_INTERVAL: Duration = Duration::from_secs(300);
@@ -36,7 +36,7 @@ impl Retry {
 
     pub(super) async fn wait(&mut self, error: &Error) {
         let backoff = if error.is_transient() { &mut self.transient } else { &mut self.lasting };
-        sleep(backoff.next_delay().max(error.retry_after().unwrap_or_default())).await;
+        sleep(backoff.next_delay().max(jitter(error.retry_after().unwrap_or_default(), 0.25))).await;
     }
 }
 

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
+use hyper::header::AUTHORIZATION;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -66,6 +67,15 @@ impl Connection {
         let _ = self.socket.shutdown(Shutdown::Both);
     }
 
+    /// Starts a request with the credentials. The server closes a connection that carries an anonymous request.
+    pub(super) fn request(&self, path: &str) -> hyper::http::request::Builder {
+        let request = Request::get(format!("{}{path}", self.credentials.server));
+        match &self.credentials.token {
+            Some(token) => request.header(AUTHORIZATION, format!("Bearer {token}")),
+            None => request,
+        }
+    }
+
     pub(super) fn send(
         &self,
         request: Request<Full<Bytes>>,
@@ -85,8 +95,7 @@ impl Connection {
         }
         let reads = self.reads.load(Ordering::Relaxed);
         let probe = async {
-            let url = format!("{}/livez/ping", self.credentials.server);
-            if let Ok(request) = Request::get(url).body(Full::default()) {
+            if let Ok(request) = self.request("/livez/ping").body(Full::default()) {
                 let _ = self.send(request).await;
             }
             std::future::pending::<()>().await;

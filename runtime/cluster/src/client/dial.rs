@@ -24,17 +24,23 @@ pub(super) async fn dial(credentials: &Credentials) -> io::Result<TlsStream<Coun
     let config = credentials.tls_config().map_err(io::Error::other)?;
     let name = credentials.server_name.as_ref().unwrap_or(&credentials.server.host);
     let name = ServerName::try_from(name.clone()).map_err(|_| io::Error::other("tls-server-name is not a DNS name"))?;
-    let mut stream = connect(credentials.proxy.as_ref().unwrap_or(&credentials.server)).await?;
-    stream.set_nodelay(true)?;
-    if credentials.proxy.is_some() {
-        timeout(STEP_TIMEOUT, tunnel(&mut stream, &credentials.server)).await.map_err(|_| timed_out("the proxy"))??;
-    }
+    let stream = dial_tcp(credentials).await?;
     let handshake = timeout(STEP_TIMEOUT, TlsConnector::from(Arc::new(config)).connect(name, Counted::new(stream)));
     let stream = handshake.await.map_err(|_| timed_out("the TLS handshake"))??;
     match stream.get_ref().1.alpn_protocol() {
         Some(b"h2") => Ok(stream),
         _ => Err(io::Error::other("it does not support HTTP/2; make any load balancer pass TLS through")),
     }
+}
+
+/// Returns a TCP connection to the server, which leads through the proxy if there is one.
+pub(crate) async fn dial_tcp(credentials: &Credentials) -> io::Result<TcpStream> {
+    let mut stream = connect(credentials.proxy.as_ref().unwrap_or(&credentials.server)).await?;
+    stream.set_nodelay(true)?;
+    if credentials.proxy.is_some() {
+        timeout(STEP_TIMEOUT, tunnel(&mut stream, &credentials.server)).await.map_err(|_| timed_out("the proxy"))??;
+    }
+    Ok(stream)
 }
 
 /// Tries the addresses of a host in turn.

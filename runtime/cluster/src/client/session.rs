@@ -143,22 +143,29 @@ impl Session {
     /// Records a response to a request for `path`.
     pub(super) fn observe(&self, connection: &Connection, path: &str, date: Option<SystemTime>, error: Option<&Error>) {
         let mut state = self.state();
-        if !state.connection.as_deref().is_some_and(|current| std::ptr::eq(current, connection)) {
+        if !self.credentials.borrow().as_ref().is_some_and(|current| Arc::ptr_eq(current, &connection.credentials)) {
             return;
         }
-        (state.backoff, state.next_dial) = Default::default();
         if let Some(date) = date {
             self.observe_time(&mut state, date);
         }
         let (server, code) = (&connection.credentials.server, error.and_then(Error::code));
         self.set_rejected(code == Some(401));
+        // The server closes the connection after a 401, so without the back-off each request would cost a handshake.
+        if code != Some(401) {
+            (state.backoff, state.next_dial) = Default::default();
+        }
         match code {
             Some(401) => {
                 let identity = connection.credentials.identity.as_ref();
                 let has_expired = identity.zip(date).is_some_and(|(identity, now)| identity.info().not_after <= now);
                 let cause = if has_expired { "have expired" } else { "are not accepted" };
                 let remedy = "unless the node has a valid bootstrap token, run `husk join` again";
-                self.report(&mut state, &format!("the node's credentials for {server} {cause}; {remedy}"));
+                let problem = format!("the node's credentials for {server} {cause}; {remedy}");
+                self.report(&mut state, &problem);
+                if let Some((_, message)) = &mut state.next_dial {
+                    *message = problem;
+                }
             }
             Some(429) => {
                 let delay = error.and_then(Error::retry_after).unwrap_or(Duration::from_secs(1));

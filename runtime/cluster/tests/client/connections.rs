@@ -84,6 +84,34 @@ async fn failed_dials_are_paced() {
 }
 
 #[tokio::test]
+async fn rejected_credentials_pace_the_dials() {
+    let mut server = Server::start().await;
+    let (client, mut rejections) = (server.client(), 0);
+    for _ in 0..100 {
+        tokio::select! {
+            result = client.get("/a") => assert!(result.is_err_and(|error| error.is_transient())),
+            () = async {
+                server.next().await.respond(401, &[], &json!({}));
+                rejections += 1;
+                std::future::pending().await
+            } => {}
+        }
+        client.disconnect();
+    }
+    assert!((1..10).contains(&rejections), "{rejections} dials");
+}
+
+#[tokio::test]
+async fn server_message_is_made_printable() {
+    let mut server = Server::start().await;
+    let status = json!({"kind": "Status", "message": format!("a\n\u{1b}b{}", "c".repeat(100_000))});
+    let client = server.client();
+    let (result, ()) = tokio::join!(client.get("/a"), async { server.next().await.respond(403, &[], &status) });
+    let message = result.expect_err("forbidden").to_string();
+    assert!(message.starts_with("a  bc") && message.len() < 5000);
+}
+
+#[tokio::test]
 async fn retry_after_holds_back_all_but_leases() {
     let mut server = Server::start().await;
     let client = server.client();

@@ -46,7 +46,7 @@ fn server_addresses_are_parsed() {
 fn kubelet_conf_with_relative_paths_is_read() {
     let (dir, authority) = (tempfile::tempdir().expect("a directory"), Authority::generate());
     let user = authority.issue("system:node:a", &["system:nodes"], None);
-    fs::write(dir.path().join("ca.crt"), authority.own().certificate).expect("written");
+    fs::write(dir.path().join("ca.crt"), format!("\u{feff}{}", authority.own().certificate)).expect("written");
     fs::write(dir.path().join("current.pem"), user.certificate + &user.key).expect("written");
     let text = "current-context: b\n\
         contexts: [{name: a, context: {cluster: x}}, {name: b, context: {cluster: c, user: u}}]\n\
@@ -78,6 +78,8 @@ fn bad_files_name_the_cause() {
         (format!("kubeadm join a:1 --token {TOKEN}"), "cannot be verified"),
         (format!("kubeadm join a:1 --token {TOKEN} --discovery-token-ca-cert-hash sha256:00"), "64 hexadecimal"),
         (format!("kubeadm join a:1 --token {TOKEN} --control-plane"), "--control-plane is not supported"),
+        (format!("a:1 --token {TOKEN} --discovery-token-unsafe-skip-ca-verification=false"), "cannot be verified"),
+        (format!("a:1 --token {TOKEN} --node-name b"), "pass it to `husk agent`"),
         (format!("kubeadm join a:1 {TOKEN}"), "too many arguments"),
     ] {
         let error = bootstrap(text.as_bytes()).expect_err(expected);
@@ -95,6 +97,16 @@ fn join_command_is_read_as_editors_save_it() {
     let read = bootstrap(text.as_bytes()).expect("valid");
     assert_eq!(bootstrap(&text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()), Ok(read.clone()));
     assert_eq!(bootstrap(read.to_text().as_bytes()), Ok(read.clone()));
+    let arguments = format!("a:1 --token {TOKEN} --discovery-token-ca-cert-hash {hash}");
+    for text in [
+        arguments.clone(),
+        format!("join {arguments} # plant 3"),
+        format!("# plant 3\rkubeadm join {arguments}\r\u{1a}"),
+        format!("W0101 warning: you can join later\n$ sudo -E /usr/bin/kubeadm join {arguments}"),
+        format!("husk join --token “{TOKEN}”\\\n a:1 --discovery-token-ca-cert-hash={hash}"),
+    ] {
+        assert_eq!(bootstrap(text.as_bytes()), Ok(read.clone()), "{text}");
+    }
     assert!(read.trusts(&credentials(&node_kubeconfig(&authority, "a"))));
     assert!(!read.trusts(&credentials(&node_kubeconfig(&Authority::generate(), "a"))));
 }
@@ -146,10 +158,10 @@ async fn leave_disables_a_kubeconfig_until_it_changes() {
     fs::write(&path, node_kubeconfig(&authority, "a")).expect("written");
     let manager = CertificateManager::new(config.clone());
     let (client, mut state) = (manager.client(), manager.membership());
-    assert!(!outside.is_agent_running());
+    assert!(!outside.wake_agent());
     tokio::spawn(manager.run());
     tokio::task::yield_now().await;
-    assert!(outside.is_agent_running());
+    assert!(outside.wake_agent());
 
     assert_eq!(outside.leave(), Ok(true));
     soon(state.wait_for(|state| *state == Membership::Left)).await.expect("running");
@@ -159,6 +171,23 @@ async fn leave_disables_a_kubeconfig_until_it_changes() {
     fs::write(&path, node_kubeconfig(&authority, "a")).expect("written");
     soon(client.ready()).await;
     assert_eq!(*state.borrow(), Membership::Member);
+}
+
+#[tokio::test(start_paused = true)]
+async fn standalone_node_sleeps_until_it_is_woken() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let config = JoinConfig::new("a", dir.path());
+    let manager = CertificateManager::new(config.clone());
+    let mut state = manager.membership();
+    tokio::spawn(manager.run());
+    tokio::task::yield_now().await;
+    let kubeconfig = node_kubeconfig(&Authority::generate(), "a");
+    husk_cluster::write_atomically(&config.dir.join("kubeconfig"), kubeconfig.as_bytes()).expect("written");
+    tokio::time::sleep(Duration::from_secs(86_400)).await;
+    assert_eq!(*state.borrow(), Membership::Standalone);
+    tokio::time::resume();
+    assert!(config.wake_agent());
+    soon(state.wait_for(|state| *state == Membership::Member)).await.expect("running");
 }
 
 #[tokio::test]
@@ -171,8 +200,10 @@ async fn interrupted_leave_is_completed() {
     let mode = |path: &Path| fs::metadata(path).expect("exists").permissions().mode() & 0o777;
     assert_eq!((mode(&config.dir), mode(&kubeconfig), membership(&config)), (0o700, 0o600, Membership::Member));
     fs::write(config.dir.join("left"), "").expect("written");
+    let interrupted = config.dir.join("kubeconfig.husk-tmp");
+    fs::write(&interrupted, "a key").expect("written");
     assert_eq!(membership(&config), Membership::Left);
     tokio::spawn(CertificateManager::new(config).run());
     tokio::task::yield_now().await;
-    assert!(!kubeconfig.exists());
+    assert!(!kubeconfig.exists() && !interrupted.exists());
 }

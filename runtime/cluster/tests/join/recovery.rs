@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use husk_cluster::{WatchEvent, Watcher};
+use husk_cluster::{Bootstrap, JoinCommand, WatchEvent, Watcher};
 use husk_control_plane::{ControlPlane, Link, wait_for};
 
 use crate::node::{Node, command, control_plane, requests};
@@ -43,11 +43,13 @@ fn expired_certificate_is_replaced_with_a_token() {
     let mut node = Node::new("edge");
     node.config.kubeconfig = Some(aged_kubeconfig(&plane, 101));
     node.start();
-    assert_eq!(node.user().expect_err("expired").code(), Some(401));
+    wait_for("the remedy", || node.user().expect_err("expired").to_string().contains("have expired").then_some(()));
     node.config.request_join(&command(&plane, &plane.server())).expect("stored");
     node.wait_until_accepted();
 
-    // The token of the last join is still valid, so the next expiry needs no help.
+    // The token of the last join is still valid, so the next expiry needs no help, and a bad request is no obstacle.
+    let wrong = JoinCommand::new(&plane.server(), "zzzzzz.0000000000000000", &[plane.ca_hash()], false);
+    node.config.request_join(&Bootstrap::Command(wrong.expect("well-formed"))).expect("stored");
     node.config.kubeconfig = Some(aged_kubeconfig(&plane, 101));
     node.start();
     node.wait_until_accepted();
@@ -68,7 +70,8 @@ fn rebuilt_cluster_is_joined_with_its_new_ca() {
     let bootstrap = configured.dir.path().join("bootstrap.conf");
     fs::copy(old.bootstrap_kubeconfig_via(&link.server()), &bootstrap).expect("copied");
     configured.config.bootstrap_kubeconfig = Some(bootstrap.clone());
-    commanded.config.request_join(&command(&old, &link.server())).expect("stored");
+    let unpinned = JoinCommand::new(&link.server(), &old.create_token(), &[], true).expect("valid");
+    commanded.config.request_join(&Bootstrap::Command(unpinned)).expect("stored");
     [&mut commanded, &mut configured].into_iter().for_each(Node::start);
     [&commanded, &configured].into_iter().for_each(Node::wait_until_accepted);
     let (runtime, client) = commanded.running();
@@ -82,6 +85,9 @@ fn rebuilt_cluster_is_joined_with_its_new_ca() {
         })
     };
     let (old_uid, old_credentials) = (next_list(), commanded.config.credentials().expect("joined"));
+    // Even without a hash, the token that is kept for recovery is tied to the CA.
+    let recovery = Bootstrap::read(&commanded.config.dir.join("recovery")).expect("kept");
+    assert!(recovery.trusts(&old_credentials));
 
     drop(old);
     let Some(new) = control_plane() else { return };
