@@ -118,7 +118,7 @@ pub enum Input {
     ImageFailed {
         /// The instance that needs the image.
         instance: InstanceRef,
-        /// `ErrImagePull`, `InvalidImageName`, `ErrImageNeverPull` or `ImageInspectError`.
+        /// `ErrImagePull`, `InvalidImageName`, `ErrImageNeverPull`, `ImageInspectError` or `ImageRefused`.
         reason: CowStr,
         /// Human-readable message.
         message: String,

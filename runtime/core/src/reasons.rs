@@ -61,6 +61,9 @@ pub const CRASH_LOOP_BACK_OFF: &str = "CrashLoopBackOff";
 pub const COMPILING: &str = "Compiling";
 /// Waiting reason: the image could not be fetched.
 pub const ERR_IMAGE_PULL: &str = "ErrImagePull";
+/// Cause of a failed pull: the registry's image cannot run on this node. The container waits with [`ERR_IMAGE_PULL`],
+/// and the back-off grows to hours.
+pub const IMAGE_REFUSED: &str = "ImageRefused";
 /// Waiting reason: the image could not be fetched and will be tried again later.
 pub const IMAGE_PULL_BACK_OFF: &str = "ImagePullBackOff";
 /// Waiting reason: the image name is invalid.

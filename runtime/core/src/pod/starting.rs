@@ -5,19 +5,23 @@ use alloc::string::String;
 
 use super::slot::{Hold, Pulling, SlotState};
 use super::{Pod, SyncContext};
-use crate::backoff::{self, GoDuration};
+use crate::backoff::{self, BackoffConfig, GoDuration};
 use crate::event::EventKind;
 use crate::io::{Action, InstanceRef};
 use crate::reasons;
 use crate::spec::{ContainerSpec, PullPolicy};
 use crate::status::CowStr;
-use crate::time::Duration;
+use crate::time::{Duration, Instant};
 
 /// Delay before retrying a container whose configuration or creation failed: upstream's pod back-off.
 const CREATE_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// How long a failed pull is reported as `ErrImagePull` before it becomes `ImagePullBackOff`: upstream's sync period.
 const PULL_ERROR_DURATION: Duration = Duration::from_secs(1);
+
+/// Maximum delay between pulls of an image that cannot run on this node. Downloaded layers are kept for longer, so they
+/// are not fetched again.
+const MAX_REFUSED_DELAY: Duration = Duration::from_secs(12 * 3600);
 
 impl Pod {
     /// Starts a container, unless it has a pending action or an instance or is waiting for a retry.
@@ -131,6 +135,8 @@ impl Pod {
         if attempt != instance.attempt {
             return;
         }
+        let is_refused = reason == reasons::IMAGE_REFUSED;
+        let reason = if is_refused { CowStr::Borrowed(reasons::ERR_IMAGE_PULL) } else { reason };
         let image = self.container(index).image.clone();
         let is_recorded =
             fetched_since.is_some() || self.container(index).image_pull_policy != PullPolicy::IfNotPresent;
@@ -157,7 +163,13 @@ impl Pod {
         self.event(context, Some(index), EventKind::Warning, "Failed", format!("Error: {reason}"));
         let slot = &mut self.slots[index];
         slot.state = SlotState::Idle;
-        slot.image_backoff.next(context.now, context.now, &context.config.image_pull);
+        if is_refused {
+            // The earliest time keeps a long delay from resetting the back-off.
+            let config = BackoffConfig { max: MAX_REFUSED_DELAY, ..context.config.image_pull };
+            slot.image_backoff.next(Instant::ZERO, context.now, &config);
+        } else {
+            slot.image_backoff.next(context.now, context.now, &context.config.image_pull);
+        }
         let delay = slot.image_backoff.delay().unwrap_or_default();
         // Permanent errors keep their reason. A failed pull turns into a back-off.
         let then = (reason == reasons::ERR_IMAGE_PULL).then(|| {

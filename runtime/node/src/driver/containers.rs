@@ -9,7 +9,7 @@ use husk_core::memory::Throttle;
 use husk_core::spec::{ProbeKind, PullPolicy, Resources};
 use husk_core::{Input, reasons};
 use husk_engine::{Container, StartError};
-use husk_images::{ImageUnavailable, PullContext, PullEvent, exec_programs};
+use husk_images::{ImageUnavailable, PullContext, PullErrorKind, PullEvent, exec_programs};
 use k8s_openapi::api::core::v1::LinuxContainerUser;
 use tokio::task::AbortHandle;
 
@@ -32,10 +32,11 @@ impl Driver {
         let pull_context = self.pull_context(&instance, &image, local);
         let programs = local.container(&instance.container).map(exec_programs).unwrap_or_default();
         let (key, toolbox) = (instance.clone(), self.toolbox());
-        let sender = self.result_sender.clone();
+        let (sender, is_replica) = (self.result_sender.clone(), local.is_replica());
         let task = self.spawn_task(async move {
+            let mut cause = None;
             let found = async {
-                let found = images.ensure(&image, &base, policy, &pull_context).await?;
+                let found = images.ensure_with_cause(&image, &base, policy, &pull_context, &mut cause).await?;
                 if engine.needs_compilation(&found.image).await {
                     let message = format!("Compiling image \"{image}\"; the container starts when this is done");
                     let event =
@@ -54,6 +55,9 @@ impl Driver {
             match found {
                 Ok(found) => TaskResult::Image { instance, found },
                 Err(ImageUnavailable { reason, message }) => {
+                    // A cluster's DaemonSet may put a Linux image on every device, where nobody corrects it.
+                    let is_refused = is_replica && cause == Some(PullErrorKind::Refused);
+                    let reason = if is_refused { reasons::IMAGE_REFUSED } else { reason };
                     TaskResult::Input(Input::ImageFailed { instance, reason: reason.into(), message })
                 }
             }
