@@ -94,6 +94,8 @@ pub struct Node {
     allocations: Allocations,
     /// The pods that the scheduler of a cluster has bound to the node.
     bound: BTreeSet<PodUid>,
+    /// Those of the bound pods that the node accepted before its restart.
+    resumed: BTreeSet<PodUid>,
     groups: Groups,
     /// The disruption budgets, which preemption tries not to violate.
     budgets: Vec<BudgetAllowance>,

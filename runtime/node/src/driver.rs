@@ -314,6 +314,9 @@ impl Driver {
     /// precede the pod's admission.
     fn declare(&mut self, pod: &PodUid) {
         self.node.set_bound(pod, self.pods.get(pod).is_some_and(LocalPod::is_replica));
+        if self.pods.get(pod).and_then(|local| local.pod.status.as_ref()?.start_time.as_ref()).is_some() {
+            self.node.set_resumed(pod);
+        }
         self.declare_host_ports(pod);
         self.declare_claims(pod);
     }

@@ -186,9 +186,12 @@ impl Recovery<'_> {
                 old
             }
         };
-        let Some(pod) = pod_object::pod_of(&object) else { return };
+        let Some(mut pod) = pod_object::pod_of(&object) else { return };
         if is_mirror_pod(&object) {
             self.recovered.static_pods.push(pod.clone());
+        } else if is_replica(&object) {
+            // The node does not reject a pod of the cluster that has started before.
+            pod.status.get_or_insert_default().start_time = pod.metadata.creation_timestamp.clone();
         }
         self.with_volumes.insert(uid_of(&object));
         self.recovered.recreated.push((pod, self.bases.base_for(&object)));

@@ -4,15 +4,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_agent::{ClusterConfig, ClusterSettings, Daemon, DaemonConfig, StaticPodsConfig};
+use husk_agent::{AgentConfiguration, ClusterConfig, ClusterSettings, Daemon, DaemonConfig, StaticPodsConfig};
 use husk_api::{Gates, RawObject};
 use husk_apiserver::{ObjectRef, PODS, Registry, Resource, WriteOptions};
 use husk_cluster::JoinConfig;
 use husk_control_plane::{ControlPlane, Link, wait_for};
 use husk_core::backoff::BackoffConfig;
-use husk_images::{ImageTable, ImagesConfig};
+use husk_images::ImageTable;
 use husk_node::net::NetworkConfig;
-use husk_node::{KubeletConfig, MemoryReferences, NodeLimits, Peripherals};
+use husk_node::{KubeletConfig, MemoryReferences, NodeLimits};
 use husk_store::Store;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -20,6 +20,7 @@ use tokio::runtime::Runtime;
 
 pub(crate) const NODE: &str = "/api/v1/nodes/device";
 pub(crate) const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/device";
+pub(crate) const DEFAULT: &str = "/api/v1/namespaces/default";
 pub(crate) const CLUSTER_PODS: &str = "/api/v1/namespaces/default/pods";
 /// A script that runs until it is signalled, and then leaves a file.
 pub(crate) const IDLE: &str = "trap 'echo yes > /out/$HOSTNAME.stopped; exit 0' TERM; while true; do sleep 1; done";
@@ -28,6 +29,8 @@ pub(crate) struct Device {
     running: Option<(Daemon, Runtime)>,
     pub(crate) link: Link,
     pub(crate) cluster: ClusterConfig,
+    /// The field `husk` of the configuration file, from which the peripherals and registries are taken.
+    pub(crate) husk: Value,
     pub(crate) dir: TempDir,
 }
 
@@ -45,19 +48,20 @@ impl Device {
         join.bootstrap_kubeconfig = Some(plane.bootstrap_kubeconfig_via(&link.server()));
         let mut settings = ClusterSettings::default();
         (settings.address, settings.port) = ("127.0.0.1".parse().ok(), Some(husk_control_plane::free_port()));
-        Self { running: None, link, cluster: ClusterConfig::new(join, settings), dir }
+        Self { running: None, link, cluster: ClusterConfig::new(join, settings), husk: json!({}), dir }
     }
 
     pub(crate) fn start(&mut self) {
         let (target, dir) = (Path::new(env!("CARGO_TARGET_TMPDIR")), self.dir.path());
         let crash_loop = BackoffConfig::standard(Some(Duration::from_secs(1)));
+        let file = AgentConfiguration::from_yaml(&json!({"husk": self.husk}).to_string()).expect("a configuration");
         let config = DaemonConfig {
             node: KubeletConfig {
                 data_dir: dir.join("data"),
                 cache_dir: Some(target.join("modules")),
                 images: ImageTable::new([("toolbox".into(), target.with_file_name("guests").join("toolbox.wasm"))]),
-                images_config: ImagesConfig::default(),
-                devices: Peripherals::default(),
+                images_config: file.images(),
+                devices: file.devices(),
                 references: Arc::new(MemoryReferences::default()),
                 node_name: "device".into(),
                 limits: NodeLimits { crash_loop, ..NodeLimits::default() },
@@ -67,7 +71,7 @@ impl Device {
             secure_listen: None,
             static_pods: Some(StaticPodsConfig::new(dir.join("manifests"))),
             bundles: None,
-            shutdown_grace: Duration::ZERO,
+            shutdown_grace: Duration::from_secs(30),
             shutdown_grace_critical: Duration::ZERO,
             max_pods: 110,
             gates: Gates::default(),
@@ -83,6 +87,13 @@ impl Device {
     pub(crate) fn kill(&mut self) {
         let (daemon, _runtime) = self.running.take().expect("the agent runs");
         drop(daemon);
+        wait_for("the store to close", || (!Store::is_in_use(&self.store())).then_some(()));
+    }
+
+    /// Shuts the agent down gracefully, which terminates its pods.
+    pub(crate) fn shut_down(&mut self) {
+        let (daemon, runtime) = self.running.take().expect("the agent runs");
+        runtime.block_on(daemon.shut_down()).expect("the agent stops");
         wait_for("the store to close", || (!Store::is_in_use(&self.store())).then_some(()));
     }
 

@@ -2,6 +2,9 @@
 #![cfg(feature = "cluster")]
 
 mod device;
+mod images;
 mod node;
 mod offline;
 mod pods;
+mod resources;
+mod services;

@@ -25,6 +25,10 @@ fn node_is_registered_and_repaired() {
         (&node["metadata"]["labels"]["site"], &node["status"]["allocatable"]["pods"]),
         (&json!("a"), &json!("110"))
     );
+    let features = node["status"]["declaredFeatures"].as_array();
+    let minor = plane.get("/version")["minor"].as_str().and_then(|minor| minor.parse::<u32>().ok());
+    // An older API server drops the field.
+    assert!(minor < Some(36) || features.is_some_and(|all| all.contains(&json!("ExtendWebSocketsToKubelet"))));
     let is_owned_by =
         |lease: &Value, node: &Value| lease["metadata"]["ownerReferences"][0]["uid"] == node["metadata"]["uid"];
     let lease =

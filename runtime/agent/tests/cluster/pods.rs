@@ -1,24 +1,33 @@
 //! The lifecycle of the cluster's pods, next to local ones.
 
-use husk_apiserver::{CONFIG_MAPS, DeleteOptions, ObjectRef, PODS, SECRETS, SERVICES};
+use husk_apiserver::{CONFIG_MAPS, DeleteOptions, ObjectRef, PODS, RESOURCES, SECRETS};
 use husk_control_plane::{ControlPlane, Options};
 use serde_json::{Value, json};
 
-use crate::device::{CLUSTER_PODS, Device, IDLE, NODE, has_event, is_gone, is_ready, mount, observe, pod_path, until};
-
-const DEFAULT: &str = "/api/v1/namespaces/default";
+use crate::device::{
+    CLUSTER_PODS, DEFAULT, Device, IDLE, NODE, has_event, is_gone, is_ready, mount, observe, pod_path, until,
+};
+use crate::images::Registry;
+use crate::{images, resources, services};
 
 #[test]
 fn cluster_pods_get_the_whole_lifecycle() {
     let Some(plane) = ControlPlane::try_start(Options::default()) else { return };
     let mut device = Device::new(&plane);
+    let registry = Registry::start();
+    device.husk["registries"] = json!([{"host": registry.host, "insecure": true}]);
+    resources::add_sensor(&mut device);
     device.start();
     observe(&plane, NODE, is_ready);
     references_are_those_of_the_cluster(&plane, &device);
     pod_is_changed_only_through_the_cluster(&plane, &device);
-    service_leads_to_the_local_endpoint(&plane, &device);
+    services::local_endpoints_come_first(&plane, &device);
+    images::pull_secret_is_used(&plane, &device, &registry);
+    images::linux_image_stays_pending(&plane, &device, &registry);
+    resources::replaced_claim_is_fetched_again(&plane, &device);
     unfit_pods_do_not_run(&plane, &device);
     job_completes(&plane, &device);
+    local_controllers_ignore_cluster_pods(&device);
 
     plane.delete(&pod_path("app"));
     observe(&plane, &pod_path("app"), is_gone);
@@ -26,6 +35,7 @@ fn cluster_pods_get_the_whole_lifecycle() {
     until("the replica's removal", || device.get(&PODS, "app"), Value::is_null);
     until("the Secret's removal", || device.get(&SECRETS, "password"), Value::is_null);
     assert_eq!(device.get(&CONFIG_MAPS, "settings")["data"]["mode"], "local");
+    resources::pod_awaits_its_peripheral_after_a_reboot(&plane, &mut device);
 }
 
 fn references_are_those_of_the_cluster(plane: &ControlPlane, device: &Device) {
@@ -34,10 +44,13 @@ fn references_are_those_of_the_cluster(plane: &ControlPlane, device: &Device) {
     plane.create(&format!("{DEFAULT}/configmaps"), &settings("first"));
     plane
         .create(&format!("{DEFAULT}/secrets"), &json!({"metadata": {"name": "password"}, "stringData": {"WORD": "w"}}));
-    let script = "trap 'echo yes > /out/app.stopped; exit 0' TERM; cp /var/run/secrets/kubernetes.io/serviceaccount/token /out; \
-        while true; do echo $WORD $(cat /settings/mode) > /out/seen; sleep 1; done";
+    let script = "trap 'echo yes > /out/app.stopped; exit 0' TERM; cp /var/run/secrets/kubernetes.io/serviceaccount/token /more/vault /out; \
+        while true; do echo $WORD $(cat /settings/mode) $(cat /more/WORD) > /out/seen; sleep 1; done";
     let mut pod = device.pod("app", script);
     mount(&mut pod, "settings", json!({"configMap": {"name": "settings"}}));
+    let token = json!({"path": "vault", "audience": "vault", "expirationSeconds": 600});
+    let sources = json!([{"secret": {"name": "password"}}, {"serviceAccountToken": token}]);
+    mount(&mut pod, "more", json!({"projected": {"sources": sources}}));
     (pod["spec"]["nodeName"], pod["spec"]["runtimeClassName"]) = (Value::Null, "husk".into());
     pod["spec"]["containers"][0]["envFrom"] = json!([{"secretRef": {"name": "password"}}]);
     pod["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "100m"}});
@@ -45,12 +58,15 @@ fn references_are_those_of_the_cluster(plane: &ControlPlane, device: &Device) {
 
     let pod = observe(plane, &pod_path("app"), is_ready);
     assert!(pod["status"]["podIP"].is_null() && !pod["status"].to_string().contains("\"127."), "{pod}");
-    until("the first setting", || device.output("seen"), |seen| seen == "w first");
+    until("the first setting", || device.output("seen"), |seen| seen == "w first w");
     plane.patch(&format!("{DEFAULT}/configmaps/settings"), &settings("second"));
-    until("the second setting", || device.output("seen"), |seen| seen == "w second");
-    let review = json!({"spec": {"token": device.output("token")}});
-    let review = plane.create("/apis/authentication.k8s.io/v1/tokenreviews", &review);
-    assert_eq!(review["status"]["user"]["username"], "system:serviceaccount:default:default");
+    plane.patch(&format!("{DEFAULT}/secrets/password"), &json!({"stringData": {"WORD": "v"}}));
+    until("the second setting", || device.output("seen"), |seen| seen == "w second v");
+    for (file, audiences) in [("token", json!([])), ("vault", json!(["vault"]))] {
+        let review = json!({"spec": {"token": device.output(file), "audiences": audiences}});
+        let review = plane.create("/apis/authentication.k8s.io/v1/tokenreviews", &review);
+        assert_eq!(review["status"]["user"]["username"], "system:serviceaccount:default:default", "{file}");
+    }
     observe(plane, &format!("{DEFAULT}/events"), |events| has_event(events, "app", "Started"));
 }
 
@@ -72,16 +88,6 @@ fn pod_is_changed_only_through_the_cluster(plane: &ControlPlane, device: &Device
         pod["status"]["ephemeralContainerStatuses"][0]["state"]["terminated"]["exitCode"] == 7
     });
     assert_eq!(pod["status"]["containerStatuses"][0]["restartCount"], 0);
-}
-
-fn service_leads_to_the_local_endpoint(plane: &ControlPlane, device: &Device) {
-    let spec = json!({"selector": {"app": "server"}, "ports": [{"port": 80, "targetPort": 8080}]});
-    plane.create(&format!("{DEFAULT}/services"), &json!({"metadata": {"name": "server"}, "spec": spec}));
-    until("the Service", || device.get(&SERVICES, "server"), Value::is_object);
-    plane.create(CLUSTER_PODS, &device.pod("server", "while true; do echo hello | nc -l -p 8080; done"));
-    let script = format!("until nc server 80 < /dev/null | grep hello > /out/reply; do sleep 1; done; {IDLE}");
-    plane.create(CLUSTER_PODS, &device.pod("client", &script));
-    until("the reply", || device.output("reply"), |reply| reply == "hello");
 }
 
 fn unfit_pods_do_not_run(plane: &ControlPlane, device: &Device) {
@@ -109,12 +115,30 @@ fn unfit_pods_do_not_run(plane: &ControlPlane, device: &Device) {
         observe(plane, &format!("{DEFAULT}/events"), |events| has_event(events, name, reason));
     }
 
-    // A pod whose image this node cannot use waits. If it failed, its controller would create it again and again.
-    let mut linux = device.pod("linux", IDLE);
-    linux["spec"]["containers"][0]["image"] = "postgres".into();
-    plane.create(CLUSTER_PODS, &linux);
-    let waiting = |pod: &Value| pod["status"]["containerStatuses"][0]["state"]["waiting"]["message"].is_string();
-    assert_eq!(observe(plane, &pod_path("linux"), waiting)["status"]["phase"], "Pending");
+    // A pod that Husk cannot run waits. If it failed, its controller would create it again and again.
+    let mut odd = device.pod("odd", IDLE);
+    mount(&mut odd, "share", json!({"csi": {"driver": "example.com"}}));
+    plane.create(CLUSTER_PODS, &odd);
+    let odd = observe(plane, &pod_path("odd"), |pod| pod["status"]["reason"] == "UnsupportedPod");
+    assert_eq!(odd["status"]["phase"], "Pending");
+    assert!(odd["status"]["message"].as_str().is_some_and(|message| message.contains("spec.volumes[1]")), "{odd}");
+    plane.delete(&pod_path("odd"));
+    observe(plane, &pod_path("odd"), is_gone);
+}
+
+/// A local ReplicaSet neither adopts nor counts the cluster's pod `app`, which its selector matches.
+fn local_controllers_ignore_cluster_pods(device: &Device) {
+    let template = json!({"metadata": {"labels": {"app": "app"}}, "spec": device.pod("app", IDLE)["spec"]});
+    let spec = json!({"replicas": 1, "selector": {"matchLabels": {"app": "app"}}, "template": template});
+    let sets = RESOURCES.iter().find(|resource| resource.kind == "ReplicaSet").expect("a resource");
+    device.create(
+        sets,
+        json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "metadata": {"name": "own"}, "spec": spec}),
+    );
+    until("the local ReplicaSet", || device.get(sets, "own"), |set| set["status"]["readyReplicas"] == 1);
+    let pods = device.local(async |api| api.objects().list(&PODS.scope(None)).await).expect("listed").items;
+    let owned: Vec<_> = pods.iter().filter(|pod| pod["metadata"]["ownerReferences"][0]["name"] == "own").collect();
+    assert!(owned.len() == 1 && owned[0]["metadata"]["name"] != "app", "{owned:?}");
 }
 
 fn job_completes(plane: &ControlPlane, device: &Device) {

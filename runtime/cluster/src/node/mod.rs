@@ -3,7 +3,7 @@
 //! The status is compared with the watched Node, not with the last one sent. It is therefore restored whenever the
 //! control plane has marked the node as unready, and the Node is created again whenever it is missing.
 
-mod object;
+pub(crate) mod object;
 pub(crate) mod reservation;
 #[cfg(test)]
 mod tests;
@@ -139,8 +139,8 @@ impl NodeLoop {
         self.reservation.update(&context.local_requests.borrow(), delay, Instant::now());
         let local = context.objects().get(&NODES.key("", &config.node_name)).await.map_err(store_error)?;
         let Some(local) = local.filter(|local| local["status"].is_object()) else { return Ok(None) };
-        let endpoint = *context.endpoint.borrow();
-        let desired = object::status(config, &local["status"], &self.reservation.held, endpoint);
+        let (endpoint, source) = (*context.endpoint.borrow(), context.client.local_address());
+        let desired = object::status(config, &local["status"], &self.reservation.held, endpoint, source);
         let remote = match self.remote.clone() {
             Some(remote) => remote,
             None => self.register(&desired).await?,

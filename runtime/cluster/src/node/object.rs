@@ -9,6 +9,7 @@ use husk_core::spec::ResourceList;
 use serde_json::{Map, Value, json};
 
 use crate::replica::json::{condition, fields, is_equivalent, items, pick, replacing, text};
+use crate::report::status::is_global;
 use crate::{KUBELET_API_FEATURES, KubeletEndpoint, ReplicaConfig};
 
 /// The key of the label that the RuntimeClass selects, and of the taint that it tolerates.
@@ -53,12 +54,14 @@ pub(super) fn registration(config: &ReplicaConfig, status: &Value, now: &str) ->
     })
 }
 
-/// Returns the status that the cluster should have, without times. `local` is the status of the node's own Node.
+/// Returns the status that the cluster should have, without times. `local` is the status of the node's own Node, and
+/// `source` is the address from which the node reaches the API server.
 pub(super) fn status(
     config: &ReplicaConfig,
     local: &Value,
     reserved: &ResourceList,
     endpoint: Option<KubeletEndpoint>,
+    source: Option<IpAddr>,
 ) -> Value {
     let mut status = pick(local, &["capacity", "nodeInfo"]);
     let remaining = |(resource, amount): (&String, &Value)| {
@@ -81,7 +84,7 @@ pub(super) fn status(
         Some(relay) => vec![relay],
         None if config.is_relayed => Vec::new(),
         None if !config.node_ip.is_empty() => config.node_ip.clone(),
-        None => items(&local["addresses"]).iter().filter_map(|each| text(&each["address"]).parse().ok()).collect(),
+        None => detected_addresses(local, source),
     };
     // There is no `Hostname` address. The API server would prefer it, and can rarely resolve the name of a device.
     if !addresses.is_empty() {
@@ -89,6 +92,14 @@ pub(super) fn status(
         status["addresses"] = addresses.iter().map(entry).collect();
     }
     status
+}
+
+/// Returns the routable addresses that the agent has found, or else `source`, which is a loopback address only if the
+/// API server's is.
+pub(crate) fn detected_addresses(local: &Value, source: Option<IpAddr>) -> Vec<IpAddr> {
+    let all = items(&local["addresses"]).iter().filter_map(|each| text(&each["address"]).parse().ok());
+    let routable: Vec<IpAddr> = all.filter(|ip| is_global(*ip)).collect();
+    if routable.is_empty() { source.into_iter().collect() } else { routable }
 }
 
 /// Returns `status.declaredFeatures`, which must be sorted.

@@ -37,7 +37,7 @@ fn os_and_arch_labels_are_independent() {
 
 #[test]
 fn patch_touches_only_own_fields() {
-    let desired = status(&ReplicaConfig::new("n"), &local(), &cpu("500m"), None);
+    let desired = status(&ReplicaConfig::new("n"), &local(), &cpu("500m"), None, None);
     assert_eq!(desired["allocatable"]["cpu"], "1500m");
     let mut current = desired.clone();
     (current["capacity"]["cpu"], current["capacity"]["example.com/dongle"]) = ("2000m".into(), "1".into());
@@ -52,14 +52,24 @@ fn patch_touches_only_own_fields() {
 #[test]
 fn relayed_node_has_only_the_relay_address() {
     let mut config = ReplicaConfig::new("n");
-    let direct = status(&config, &local(), &ResourceList::new(), None);
+    let direct = status(&config, &local(), &ResourceList::new(), None, None);
     assert_eq!(direct["addresses"], json!([{"type": "InternalIP", "address": "192.0.2.1"}]));
     config.is_relayed = true;
-    assert!(status(&config, &local(), &ResourceList::new(), None)["addresses"].is_null());
+    assert!(status(&config, &local(), &ResourceList::new(), None, None)["addresses"].is_null());
     let endpoint = KubeletEndpoint { relay_address: "198.51.100.1".parse().ok(), port: 20_001 };
-    let changes = patch(&status(&config, &local(), &ResourceList::new(), Some(endpoint)), &direct).expect("a patch");
+    let changes =
+        patch(&status(&config, &local(), &ResourceList::new(), Some(endpoint), None), &direct).expect("a patch");
     assert_eq!(changes["addresses"], json!([{"type": "InternalIP", "address": "198.51.100.1"}, {"$patch": "replace"}]));
     assert_eq!(changes["daemonEndpoints"]["kubeletEndpoint"]["Port"], 20_001);
+}
+
+#[test]
+fn detected_loopback_address_is_not_reported() {
+    let (config, mut local) = (ReplicaConfig::new("n"), local());
+    local["addresses"][0]["address"] = "127.0.0.1".into();
+    let addresses = |source| status(&config, &local, &ResourceList::new(), None, source)["addresses"].clone();
+    assert!(addresses(None).is_null());
+    assert_eq!(addresses("192.0.2.9".parse().ok()), json!([{"type": "InternalIP", "address": "192.0.2.9"}]));
 }
 
 #[test]

@@ -8,15 +8,18 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::copies::{self, CopyKind};
 use super::json::{Name, collection_path, object_path, pick, text};
 use super::references::Reference;
-use super::{Context, Task, log_failure};
+use super::{Context, Task, log_failure, sleep_until};
 use crate::{Backoff, Error, WatchEvent, encode, token};
 
 /// Number of failures that are not reported, because the Node authorizer learns of a new pod with a delay.
 const TOLERATED_FAILURES: u32 = 3;
+/// Time after a failure at which a watch that has resumed without an event is confirmed by a list.
+const CONFIRM_AFTER: Duration = Duration::from_secs(60);
 
 /// Whether a pod's references are stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,7 +62,7 @@ impl Dependencies {
                 let context = context.clone();
                 Task::spawn(match reference.clone() {
                     Reference::Token(request) => Box::pin(token::maintain(context, request, progress)),
-                    Reference::Object(CopyKind::Claim, name) => Box::pin(fetch_claim(context, name, progress)),
+                    Reference::Claim(name, _) => Box::pin(fetch_claim(context, name, progress)),
                     Reference::Object(kind, name) => Box::pin(follow(context, kind, name, progress)),
                 })
             });
@@ -110,17 +113,31 @@ impl Progress {
 async fn follow(context: Arc<Context>, kind: CopyKind, name: Name, mut progress: Progress) {
     let plural = kind.visible_resource().unwrap_or_default();
     let mut watcher = context.watcher(&collection_path(plural, &name.0), &format!("metadata.name={}", name.1));
+    // Whether the copy is known to be current. After an outage, a new pod must not start with the data from before it.
+    let (mut is_current, mut confirm_at) = (false, None);
     loop {
-        let copy = match watcher.next().await {
+        let event = tokio::select! {
+            event = watcher.next() => event,
+            () = sleep_until(confirm_at.take()) => {
+                watcher.relist();
+                continue;
+            }
+        };
+        let copy = match event {
             WatchEvent::Listed(objects) => objects.first().map(copies::copy_of),
             WatchEvent::Applied(object) => Some(copies::copy_of(&object)),
             WatchEvent::Deleted(_) => None,
             WatchEvent::Failed(error) => {
+                if std::mem::take(&mut is_current) {
+                    progress.set(Readiness::Pending);
+                }
+                confirm_at = Some(Instant::now() + CONFIRM_AFTER + error.retry_after().unwrap_or_default());
                 progress.failed(&format!("read {plural} {}/{}", name.0, name.1), &error);
                 continue;
             }
         };
         copies::set_eventually(context.objects(), kind, &name, copy.as_ref()).await;
+        is_current = true;
         progress.ready();
     }
 }

@@ -2,6 +2,7 @@
 
 use husk_api::replica::{ANNOTATION, FINALIZER, is_replica};
 use husk_apiserver::PODS;
+use husk_core::reasons::POD_SCHEDULED;
 use serde_json::{Value, json};
 
 use super::json::{condition, fields, has_finished, is_terminating, items, pick, text, uid_of};
@@ -58,11 +59,14 @@ fn follow(remote: &Value, local: &Value) -> Vec<Step> {
         steps.push(Step::Update);
     }
     // Before its admission a replica has no status of its own.
+    let scheduled = condition(&local["status"], POD_SCHEDULED);
     let is_admitted = !local["status"]["startTime"].is_null();
     if is_admitted && (has_finished(local) || !has_finished(remote)) {
         steps.push(Step::Report(local["status"].clone()));
     } else if has_finished(local) && !has_finished(remote) {
         steps.push(Step::Report(status::lost(&remote["status"])));
+    } else if !is_admitted && scheduled["status"] == "False" && !has_finished(remote) {
+        steps.push(Step::Refuse(Refusal::pending("WaitingForResources", text(&scheduled["message"]).into())));
     }
     if is_terminating(remote) && has_ended(local) {
         steps.extend(delete(remote));

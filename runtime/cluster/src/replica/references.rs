@@ -5,14 +5,16 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::copies::CopyKind;
-use super::json::{Name, items, name_of, text};
+use super::json::{Name, items, name_of, text, uid_of};
 use crate::token::TokenRequest;
 
 /// An object that must be stored before a pod starts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Reference {
-    /// A ConfigMap, a Secret or a claim.
+    /// A ConfigMap or a Secret.
     Object(CopyKind, Name),
+    /// A claim, and the uid of the pod. It is fetched for each pod, because it may have been replaced since the last.
+    Claim(Name, String),
     Token(TokenRequest),
 }
 
@@ -21,6 +23,7 @@ impl Reference {
     pub(super) fn copy(&self) -> (CopyKind, Name) {
         match self {
             Self::Object(kind, name) => (*kind, name.clone()),
+            Self::Claim(name, _) => (CopyKind::Claim, name.clone()),
             Self::Token(request) => (CopyKind::Token, request.copy_name()),
         }
     }
@@ -32,7 +35,11 @@ pub(super) fn references(pod: &Value) -> BTreeSet<Reference> {
     let (mut all, mut tokens) = (BTreeSet::new(), Vec::new());
     let mut add = |kind: CopyKind, name: &Value| {
         if !text(name).is_empty() {
-            all.insert(Reference::Object(kind, (namespace.clone(), text(name).to_owned())));
+            let name = (namespace.clone(), text(name).to_owned());
+            all.insert(match kind {
+                CopyKind::Claim => Reference::Claim(name, uid_of(pod).to_owned()),
+                _ => Reference::Object(kind, name),
+            });
         }
     };
     for secret in items(&spec["imagePullSecrets"]) {

@@ -118,7 +118,8 @@ pub(crate) fn for_cluster(status: &Value, remote: &Value, is_relayed: bool) -> V
     new
 }
 
-fn is_global(ip: IpAddr) -> bool {
+/// Returns whether other machines may be able to route to an address.
+pub(crate) fn is_global(ip: IpAddr) -> bool {
     let is_link_local = match ip.to_canonical() {
         IpAddr::V4(ip) => ip.is_link_local(),
         IpAddr::V6(ip) => ip.is_unicast_link_local(),

@@ -301,7 +301,11 @@ impl Node {
         }
         let Some(pod) = self.pods.get(uid) else { return };
         let (is_static, critical) = (pod.meta.is_static, pod.spec.has_critical_priority());
+        let is_resumed = self.resumed.contains(uid);
         match cause {
+            UnschedulableReason::Rejected(_, message) if is_resumed => {
+                self.mark_pending(now, uid, reasons::UNSCHEDULABLE, message);
+            }
             UnschedulableReason::Rejected(reason, message) => {
                 self.with_pod(now, uid, |pod, context| pod.reject(reason, message, context))
             }
@@ -326,7 +330,7 @@ impl Node {
                 let is_preempting = (!is_static || critical) && self.preempt_for(now, uid);
                 match lacking.first() {
                     // Static and bound pods bypass the scheduler, so they are rejected instead of queued.
-                    Some(first) if (is_static || self.bound.contains(uid)) && !is_preempting => {
+                    Some(first) if (is_static || self.bound.contains(uid)) && !is_preempting && !is_resumed => {
                         let (reason, message) = (first.status_reason(), first.message());
                         self.with_pod(now, uid, |pod, context| pod.reject(reason, message, context));
                     }

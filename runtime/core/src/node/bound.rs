@@ -22,6 +22,15 @@ impl Node {
             self.bound.insert(pod.clone());
         } else {
             self.bound.remove(pod);
+            self.resumed.remove(pod);
+        }
+    }
+
+    /// Marks a bound pod that the node accepted before its restart. It waits instead of being rejected, for example for
+    /// a peripheral that appears late, because its controller may be out of reach.
+    pub fn set_resumed(&mut self, pod: &PodUid) {
+        if self.bound.contains(pod) {
+            self.resumed.insert(pod.clone());
         }
     }
 

@@ -1,7 +1,9 @@
 //! Admission of pods that the scheduler of a cluster has bound to the node (RES-14).
 
+use husk_core::Action;
 use husk_core::admission::NodeState;
 use husk_core::host_ports::HostPort;
+use husk_core::reasons::IMAGE_REFUSED;
 use husk_core::scheduling::Taint;
 use husk_core::spec::{PodSpec, SYSTEM_CRITICAL_PRIORITY};
 use husk_core::status::Phase;
@@ -78,4 +80,29 @@ fn bound_pod_with_a_used_host_port_is_rejected() {
         bind(&mut world, uid, pod_requesting(&[]));
     }
     assert_eq!((world.running_of("u1"), &*world.status_of("u2").reason), (1, "NodePorts"));
+}
+
+#[test]
+fn resumed_pod_waits_instead_of_failing() {
+    let mut world = world();
+    world.apply("local", "u1", whole_cpu());
+    world.node.set_bound(&"u2".into(), true);
+    world.node.set_resumed(&"u2".into());
+    bind(&mut world, "u2", whole_cpu());
+    assert_eq!(world.status_of("u2").phase, Phase::Pending);
+    set_node_state(&mut world, node(&[("cpu", "2")]));
+    world.run_for(1.0);
+    assert_eq!(world.status_of("u2").phase, Phase::Running);
+}
+
+#[test]
+fn refused_image_is_pulled_twice_a_day() {
+    const DAY: f64 = 86_400.0;
+    let mut world = world();
+    world.script("a0", Script { image_failures: u32::MAX, image_reason: IMAGE_REFUSED, ..Script::default() });
+    bind(&mut world, "u1", pod_requesting(&[]));
+    world.run_for(11.0 * DAY);
+    let pulls = world.times_of_actions(|action| matches!(action, Action::PullImage { .. }));
+    assert_eq!(pulls.iter().filter(|at| **at > DAY).count(), 20);
+    assert_eq!(world.waiting("a0").0, "ImagePullBackOff");
 }

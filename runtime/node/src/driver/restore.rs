@@ -39,6 +39,7 @@ impl Driver {
             let is_ending = record.is_ending() || deletion.is_some();
             self.pods.insert(uid.clone(), local);
             self.declare(&uid);
+            self.node.set_resumed(&uid);
             self.handle_input(Input::Restored { record: Box::new(record), after });
             // The object may be newer than the record. The core gets it before anything is started.
             if !is_ending && self.node.status(&uid).is_some() {

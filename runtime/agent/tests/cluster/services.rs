@@ -1,0 +1,40 @@
+//! The cluster's Services, as its pods on the device see them.
+
+use husk_apiserver::SERVICES;
+use husk_control_plane::ControlPlane;
+use serde_json::{Value, json};
+
+use crate::device::{CLUSTER_PODS, DEFAULT, Device, IDLE, is_ready, observe, pod_path, until};
+
+/// The address of a pod on another node. It is only resolved, and nothing is sent to it.
+const REMOTE: &str = "192.0.2.7";
+
+pub(crate) fn local_endpoints_come_first(plane: &ControlPlane, device: &Device) {
+    plane.create("/api/v1/nodes", &json!({"metadata": {"name": "other"}}));
+    let mut remote = device.pod("server", IDLE);
+    (remote["metadata"]["name"], remote["spec"]["nodeName"]) = ("remote".into(), "other".into());
+    plane.create(CLUSTER_PODS, &remote);
+    let status = json!({"phase": "Running", "podIP": REMOTE, "podIPs": [{"ip": REMOTE}]});
+    plane.patch(&format!("{}/status", pod_path("remote")), &json!({"status": status}));
+    let mut spec = json!({"selector": {"app": "server"}, "ports": [{"port": 80, "targetPort": 8080}]});
+    plane.create(&format!("{DEFAULT}/services"), &json!({"metadata": {"name": "server"}, "spec": spec}));
+    (spec["clusterIP"], spec["publishNotReadyAddresses"]) = ("None".into(), true.into());
+    plane.create(&format!("{DEFAULT}/services"), &json!({"metadata": {"name": "all"}, "spec": spec}));
+    until("the Service", || device.get(&SERVICES, "all"), Value::is_object);
+
+    let lookups = "while true; do nslookup all > /out/lookup; mv /out/lookup /out/addresses; sleep 1; done";
+    plane.create(CLUSTER_PODS, &device.pod("resolver", lookups));
+    let resolves_to = |start: &'static str| move |found: &Value| found.as_str().is_some_and(|all| all.contains(start));
+    until("the remote endpoint", || device.output("addresses"), resolves_to(REMOTE));
+    plane.create(CLUSTER_PODS, &device.pod("server", "while true; do echo hello | nc -l -p 8080; done"));
+    let found = until("the local endpoint", || device.output("addresses"), resolves_to("127."));
+    assert!(!resolves_to(REMOTE)(&found), "{found}");
+
+    let script = format!("until nc server 80 < /dev/null | grep hello > /out/reply; do sleep 1; done; {IDLE}");
+    plane.create(CLUSTER_PODS, &device.pod("client", &script));
+    until("the reply", || device.output("reply"), |reply| reply == "hello");
+
+    observe(plane, &pod_path("server"), is_ready);
+    let slices = plane.get("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices").to_string();
+    assert!(slices.contains(REMOTE) && !slices.contains("\"127."), "{slices}");
+}
