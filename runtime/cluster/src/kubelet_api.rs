@@ -11,6 +11,7 @@ mod listener;
 pub(crate) mod pending;
 pub(crate) mod server;
 pub(crate) mod socket;
+pub(crate) mod throttle;
 pub(crate) mod tls;
 
 use std::net::IpAddr;

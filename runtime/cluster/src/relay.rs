@@ -12,6 +12,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
 
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, oneshot};
@@ -22,6 +23,7 @@ use self::ports::PortTable;
 use crate::Error;
 use crate::kubelet_api::pending::PendingConnections;
 use crate::kubelet_api::socket;
+use crate::kubelet_api::throttle::Throttle;
 use crate::kubelet_api::tls::{self, ServingCertificate};
 
 /// Port on which devices connect by default.
@@ -30,6 +32,8 @@ const DEFAULT_PORT: u16 = 10270;
 const MAX_PENDING: usize = 512;
 /// Maximum number of forwarded connections in all tunnels.
 const MAX_FORWARDED: usize = 4096;
+/// Minimum time between two warnings about peers that are not nodes, so that they cannot flood the log.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The settings of a [`Relay`].
 #[derive(Clone, Debug)]
@@ -82,6 +86,7 @@ struct Shared {
     tls: TlsAcceptor,
     forwarded: Arc<Semaphore>,
     nodes: Mutex<Nodes>,
+    warnings: Throttle,
 }
 
 struct Nodes {
@@ -128,6 +133,7 @@ impl Relay {
             tls: tls::acceptor(certificate, b"h2")?,
             forwarded: Arc::new(Semaphore::new(MAX_FORWARDED)),
             nodes: Mutex::new(Nodes { ports, tunnels: HashMap::new() }),
+            warnings: Throttle::new(WARNING_INTERVAL),
         };
         Ok(Self { listener, address, shared: Arc::new(shared) })
     }

@@ -133,8 +133,9 @@ impl Access {
                 }
                 Err(cause) => {
                     advice = Some(format!(
-                        "{cause}; if another CA issues the cluster's client certificates, set --client-ca-file"
-                    ))
+                        "{cause}; if another CA issues the cluster's client certificates, set \
+                         authentication.x509.clientCAFile"
+                    ));
                 }
             }
         }

@@ -1,4 +1,5 @@
-//! A connection that keeps its place among the authorized ones until the peer has closed it too.
+//! A connection that keeps its place among the authorized ones until the peer has closed it too, and that does not
+//! outlive its server.
 
 use std::io;
 use std::pin::Pin;
@@ -6,9 +7,10 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use husk_apiserver::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::runtime::Handle;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, watch};
 
 use super::socket::Stream;
 
@@ -23,8 +25,22 @@ pub(super) type Slot = Arc<OnceLock<OwnedSemaphorePermit>>;
 /// Closing a TCP connection or an HTTP/2 stream on which the peer still sends causes a reset, which discards the
 /// output that is in transit.
 pub(super) struct Lingering {
-    pub(super) stream: Box<dyn Stream>,
-    pub(super) slot: Slot,
+    stream: Box<dyn Stream>,
+    slot: Slot,
+    /// Resolves when the server has stopped, and is `None` afterwards.
+    stopped: Option<BoxFuture<()>>,
+}
+
+impl Lingering {
+    /// Wraps a stream, whose reads and writes fail once the channel `server` is closed.
+    pub(super) fn new(stream: Box<dyn Stream>, slot: Slot, mut server: watch::Receiver<()>) -> Self {
+        Self { stream, slot, stopped: Some(Box::pin(async move { while server.changed().await.is_ok() {} })) }
+    }
+
+    fn check_server(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        self.stopped.take_if(|stopped| stopped.as_mut().poll(cx).is_ready());
+        self.stopped.as_ref().map(drop).ok_or_else(|| io::ErrorKind::ConnectionAborted.into())
+    }
 }
 
 impl Drop for Lingering {
@@ -45,12 +61,14 @@ impl Drop for Lingering {
 
 impl AsyncRead for Lingering {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        self.check_server(cx)?;
         Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }
 
 impl AsyncWrite for Lingering {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.check_server(cx)?;
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 

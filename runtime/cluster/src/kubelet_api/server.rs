@@ -3,15 +3,14 @@
 use std::io;
 use std::net::IpAddr;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use husk_apiserver::{Api, ApiError, KubeletAccess, serve_kubelet};
 use hyper::{HeaderMap, Method};
 use serde_json::Value;
-use tokio::sync::{Notify, Semaphore};
-use tokio::time::Instant;
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::{self, pki_types::CertificateDer};
 
@@ -20,6 +19,7 @@ use super::access::{Access, Refusal};
 use super::linger::{Lingering, Slot};
 use super::pending::{PendingConnections, Ticket};
 use super::socket::Stream;
+use super::throttle::Throttle;
 use super::tls::{self, ServingCertificate};
 use crate::Client;
 
@@ -38,7 +38,9 @@ pub(crate) struct Server {
     access: Access,
     pending: PendingConnections,
     authorized: Arc<Semaphore>,
-    last_warning: Mutex<Option<Instant>>,
+    warnings: Throttle,
+    /// Ends all connections when it is dropped, including upgraded ones, which run in tasks of their own.
+    lifetime: watch::Sender<()>,
 }
 
 impl Server {
@@ -57,7 +59,8 @@ impl Server {
             access: Access::new(config, client),
             pending: PendingConnections::new(MAX_PENDING),
             authorized: Arc::new(Semaphore::new(MAX_AUTHORIZED)),
-            last_warning: Mutex::default(),
+            warnings: Throttle::new(WARNING_INTERVAL),
+            lifetime: watch::Sender::new(()),
         }))
     }
 
@@ -70,7 +73,8 @@ impl Server {
     pub(crate) async fn serve(self: Arc<Self>, stream: Box<dyn Stream>, mut ticket: Ticket) {
         let (from, slot, authorized) = (ticket.from, Slot::default(), Arc::new(Notify::new()));
         let mut session = pin!(async {
-            let stream = match self.tls.accept(Lingering { stream, slot: slot.clone() }).await {
+            let stream = Lingering::new(stream, slot.clone(), self.lifetime.subscribe());
+            let stream = match self.tls.accept(stream).await {
                 Ok(stream) => stream,
                 Err(error) => return self.handshake_failed(from, &error),
             };
@@ -90,20 +94,19 @@ impl Server {
     }
 
     fn handshake_failed(&self, from: IpAddr, error: &io::Error) {
-        let remedy = match error.get_ref().and_then(|error| error.downcast_ref()) {
-            Some(rustls::Error::InvalidCertificate(_)) => "the caller needs an X.509 version 3 certificate",
-            Some(rustls::Error::AlertReceived(_)) => {
-                "if the caller verifies the node's certificate, set serverTLSBootstrap and approve the request"
-            }
-            _ => return tracing::debug!(%from, %error, "TLS handshake failed"),
-        };
-        self.warn(from, &format!("TLS handshake failed: {error}; {remedy}"));
+        if let Some(message) = tls::rejected_client(error) {
+            self.warn(from, &message);
+        } else if let Some(rustls::Error::AlertReceived(_)) = error.get_ref().and_then(|error| error.downcast_ref()) {
+            let remedy =
+                "if the caller verifies the node's certificate, set serverTLSBootstrap and approve the request";
+            self.warn(from, &format!("TLS handshake failed: {error}; {remedy}"));
+        } else {
+            tracing::debug!(%from, %error, "TLS handshake failed");
+        }
     }
 
     fn warn(&self, from: IpAddr, message: &str) {
-        let mut last = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
-        if last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
-            *last = Some(Instant::now());
+        if self.warnings.allow() {
             tracing::warn!(%from, "a call to the kubelet API failed: {message}");
         }
     }

@@ -1,5 +1,6 @@
 //! The server side of TLS, for the kubelet API and the relay.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
@@ -18,6 +19,9 @@ use tokio_rustls::rustls::{
 use crate::certificates::read_file;
 use crate::kubeconfig::parse_authorities;
 use crate::{CertificateInfo, Client, Identity};
+
+/// Maximum number of characters of an unverified name in a message.
+const MAX_NAME_LENGTH: usize = 128;
 
 /// Returns an acceptor for one application protocol that requests a client certificate.
 ///
@@ -51,7 +55,8 @@ pub(crate) fn verify_client(
     match verifier.build().map_err(|error| error.to_string())?.verify_client_cert(leaf, intermediates, now) {
         Ok(_) => Ok(info),
         Err(error) => {
-            Err(format!("the client certificate of {:?} is not accepted: {}", info.common_name, cause(&error)))
+            let name: String = info.common_name.chars().take(MAX_NAME_LENGTH).collect();
+            Err(format!("the client certificate of {name:?} is not accepted: {}", cause(&error)))
         }
     }
 }
@@ -61,8 +66,28 @@ pub(crate) fn cause(error: &rustls::Error) -> String {
     match error {
         rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { .. }) => "it has expired".into(),
         rustls::Error::InvalidCertificate(CertificateError::NotValidYetContext { .. }) => "it is not valid yet".into(),
+        error if is_version_1(error) => {
+            "it is an X.509 version 1 certificate; issue a version 3 certificate by adding \
+            an extension, for example with `openssl x509 -req -extfile`"
+                .into()
+        }
         error => error.to_string(),
     }
+}
+
+/// Returns whether a certificate was rejected for its version. `openssl x509 -req` may issue version 1 unless
+/// it is given an extension.
+pub(crate) fn is_version_1(error: &rustls::Error) -> bool {
+    // `rustls` has no variant for this error of `webpki`.
+    matches!(error, rustls::Error::InvalidCertificate(CertificateError::Other(error))
+        if error.to_string().contains("UnsupportedCertVersion"))
+}
+
+/// Returns the cause and the remedy if a handshake failed because of the client's certificate.
+pub(crate) fn rejected_client(error: &io::Error) -> Option<String> {
+    let error = error.get_ref()?.downcast_ref::<rustls::Error>()?;
+    matches!(error, rustls::Error::InvalidCertificate(_))
+        .then(|| format!("the client certificate is not accepted: {}", cause(error)))
 }
 
 /// Returns the authorities in `file` or, without a file, those of the node's kubeconfig.
@@ -173,5 +198,20 @@ impl ClientCertVerifier for KeyPossession {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.0.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn version_1_is_named() {
+        let generated = rcgen::generate_simple_self_signed(["client".to_owned()]).expect("a certificate");
+        let mut der = generated.cert.der().to_vec();
+        let version = der.windows(5).position(|bytes| bytes == [0xa0, 3, 2, 1, 2]).expect("a version");
+        der[version + 4] = 0;
+        let error = verify_client(&[der.into()], vec![generated.cert.der().clone()], SystemTime::now());
+        assert!(error.is_err_and(|message| message.contains("X.509 version 1")));
     }
 }

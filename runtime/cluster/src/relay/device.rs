@@ -1,5 +1,6 @@
 //! The connection of one device to the relay: TLS, HTTP/2, authentication and the request that opens the tunnel.
 
+use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -41,7 +42,7 @@ pub(super) async fn serve(relay: Arc<Shared>, stream: TcpStream, mut ticket: Tic
     let stream = tokio::select! {
         accepted = relay.tls.accept(stream) => match accepted {
             Ok(stream) => stream,
-            Err(error) => return tracing::debug!(%from, %error, "TLS handshake failed"),
+            Err(error) => return handshake_failed(&relay, from, &error),
         },
         () = ticket.revoked() => return,
     };
@@ -77,6 +78,14 @@ pub(super) async fn serve(relay: Arc<Shared>, stream: TcpStream, mut ticket: Tic
     }
 }
 
+fn handshake_failed(relay: &Shared, from: IpAddr, error: &io::Error) {
+    if let Some(message) = tls::rejected_client(error).filter(|_| relay.warnings.allow()) {
+        tracing::warn!(%from, "refused a tunnel: {message}");
+    } else {
+        tracing::debug!(%from, %error, "TLS handshake failed");
+    }
+}
+
 fn authenticate(relay: &Shared, chain: &[CertificateDer<'_>]) -> Result<Node, (StatusCode, String)> {
     let authorities = tls::read_authorities(&relay.config.client_ca_file);
     let verified = authorities.and_then(|authorities| tls::verify_client(chain, authorities, SystemTime::now()));
@@ -100,7 +109,7 @@ async fn run(
     mut requests: mpsc::Receiver<Exchange>,
     mut ticket: Ticket,
 ) -> &'static str {
-    let from = ticket.from;
+    let (from, is_node) = (ticket.from, node.is_ok());
     let (request, respond) = tokio::select! {
         Some(exchange) = requests.recv() => exchange,
         () = ticket.revoked() => return "the device sent no request",
@@ -109,7 +118,9 @@ async fn run(
     let (node, port) = match open(relay, node, is_tunnel_request).await {
         Ok(opened) => opened,
         Err((status, message)) => {
-            tracing::warn!(%from, "refused a tunnel: {message}");
+            if is_node || relay.warnings.allow() {
+                tracing::warn!(%from, "refused a tunnel: {message}");
+            }
             let _ = respond.send(response(status, Payload::Whole(Some(message.into()))));
             // The device closes the connection when it has read the response.
             drop(requests);

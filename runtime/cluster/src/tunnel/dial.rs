@@ -15,11 +15,11 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls;
 use tokio_rustls::rustls::pki_types::ServerName;
 
+use crate::client::dial::dial_tcp;
 use crate::kubelet_api::tls;
 use crate::relay::protocol::{self, CONNECTION_WINDOW, STREAM_WINDOW, TUNNEL_PATH};
 use crate::{CertificateInfo, Client, Credentials, KubeletApiConfig, KubeletEndpoint, Server};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for the handshakes and the response. It allows for a poor network and a slow CPU.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(45);
 /// Interval of pings on an idle tunnel. They detect a dead connection and keep a NAT's mapping alive.
@@ -49,24 +49,26 @@ pub(super) enum Failure {
 
 /// Opens a tunnel with the node's current certificate.
 pub(super) async fn open(relay: &Server, config: &KubeletApiConfig, client: &Client) -> Result<Tunnel, Failure> {
-    let connector = connector(relay, config, client).map_err(Failure::Unreachable)?;
-    let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect((relay.host.as_str(), relay.port))).await;
-    let stream = connected.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| {
-        Failure::Unreachable(format!("cannot connect: {error}; check that `husk relay` runs and can be reached"))
+    let credentials = credentials(relay, config, client).map_err(Failure::Unreachable)?;
+    let tls = credentials.tls_config().map_err(|error| Failure::Unreachable(error.to_string()))?;
+    let stream = dial_tcp(&credentials).await.map_err(|error| {
+        let route = if credentials.proxy.is_some() { " through the kubeconfig's proxy-url" } else { "" };
+        Failure::Unreachable(format!("cannot connect: {error}; check that `husk relay` runs and can be reached{route}"))
     })?;
-    // The tunnel also works without this option.
-    let _ = stream.set_nodelay(true);
-    let opened = timeout(OPEN_TIMEOUT, request(relay, connector, stream, config.metered)).await;
+    let opened = timeout(OPEN_TIMEOUT, request(relay, Arc::new(tls).into(), stream, config.metered)).await;
     opened.unwrap_or_else(|_| Err("the request for a tunnel timed out".into())).map_err(Failure::Refused)
 }
 
-fn connector(relay: &Server, config: &KubeletApiConfig, client: &Client) -> Result<TlsConnector, String> {
+/// Returns the node's certificate and proxy, with the address and the authorities of the relay.
+fn credentials(relay: &Server, config: &KubeletApiConfig, client: &Client) -> Result<Credentials, String> {
     let mut credentials = Credentials::new(relay.clone(), tls::authorities(config.relay_ca_file.as_deref(), client)?);
-    credentials.identity = client.credentials().borrow().as_ref().and_then(|own| own.identity.clone());
+    if let Some(own) = &*client.credentials().borrow() {
+        (credentials.identity, credentials.proxy) = (own.identity.clone(), own.proxy.clone());
+    }
     if credentials.identity.is_none() {
         return Err("the node has no client certificate, which a relay requires".into());
     }
-    Ok(Arc::new(credentials.tls_config().map_err(|error| error.to_string())?).into())
+    Ok(credentials)
 }
 
 async fn request(
@@ -78,6 +80,9 @@ async fn request(
     let name = ServerName::try_from(relay.host.clone()).map_err(|error| error.to_string())?;
     let stream = connector.connect(name, stream).await.map_err(|error| {
         match error.get_ref().and_then(|error| error.downcast_ref()) {
+            Some(error) if tls::is_version_1(error) => {
+                format!("its certificate is not accepted: {}", tls::cause(error))
+            }
             Some(error @ rustls::Error::InvalidCertificate(_)) => format!(
                 "its certificate is not accepted: {}; it needs one for this address from the cluster's CA, or from \
                  the one in husk.cluster.relayCAFile",

@@ -141,6 +141,17 @@ async fn idle_connections_lock_nobody_out() {
 }
 
 #[tokio::test]
+async fn sessions_end_with_the_server() {
+    let (cluster, device, port) = start().await;
+    device.run(device.pod("web")).await;
+    let caller = Caller::connect(port, Some(&cluster.admin())).await;
+    let mut session = caller.websocket("/portForward/default/web", "SPDY/3.1+portforward.k8s.io").await;
+    drop(device);
+    // The connection may end with or without a TLS alert.
+    let _ = within("the session ends", session.read_to_end(&mut Vec::new())).await;
+}
+
+#[tokio::test]
 async fn upgraded_connections_count_against_the_limit() {
     let (cluster, device, port) = start().await;
     device.run(device.pod("web")).await;

@@ -5,15 +5,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Empty};
-use husk_cluster::{Identity, Relay, RelayConfig};
+use husk_cluster::{Client, Credentials, Identity, Relay, RelayConfig};
 use husk_control_plane::Link;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use serde_json::Value;
 use tempfile::TempDir;
-use tokio::io::AsyncReadExt as _;
-use tokio::net::TcpStream;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
 
@@ -203,6 +204,28 @@ async fn silent_tunnel_is_replaced() {
     };
     until("the device reconnects", reconnected).await;
     assert_eq!(log(port, &fleet.cluster.admin()).await, "on n1\n");
+}
+
+#[tokio::test]
+async fn tunnel_uses_the_proxy() {
+    let (fleet, proxy) = (Fleet::start().await, TcpListener::bind("127.0.0.1:0").await.expect("a port"));
+    let credentials = fleet.cluster.client(fleet.cluster.authority.node("n1")).credentials().borrow().clone();
+    let mut kubeconfig: Value = serde_json::from_str(&credentials.expect("credentials").to_kubeconfig()).expect("JSON");
+    kubeconfig["clusters"][0]["cluster"]["proxy-url"] = format!("http://{}", proxy.local_addr().expect("bound")).into();
+    let file = fleet.config.data_dir.join("kubeconfig");
+    std::fs::write(&file, kubeconfig.to_string()).expect("a file");
+    let device =
+        Device::behind(fleet.address, "n1", Client::new(Credentials::read(&file).expect("a kubeconfig"))).await;
+
+    let (mut socket, _) = within("a connection", proxy.accept()).await.expect("a connection");
+    let expected = format!("CONNECT {0} HTTP/1.1\r\nHost: {0}\r\n\r\n", fleet.address);
+    let mut request = vec![0; expected.len()];
+    within("a request", socket.read_exact(&mut request)).await.expect("a request");
+    assert_eq!(request, expected.as_bytes());
+    socket.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.expect("a connection");
+    let mut upstream = TcpStream::connect(fleet.address).await.expect("a connection");
+    tokio::spawn(async move { tokio::io::copy_bidirectional(&mut socket, &mut upstream).await });
+    assert_eq!(Caller::connect(device.port().await, None).await.text("GET", "/pods", &[]).await.0, 401);
 }
 
 #[tokio::test]
