@@ -37,7 +37,7 @@ wasi-libc and libclang-rt-14-dev-wasm32. The fuzz targets: any C++ compiler, els
 Debian's g++.
 
 Tests: cargo-nextest, kubectl 1.30 or newer and docker-registry are used from the PATH
-or else placed in ~/.cache/husk; Debian's iproute2, e2fsprogs, mount, util-linux, bsdutils,
+or else placed in ~/.cache/husk; Debian's iproute2, iptables, e2fsprogs, mount, util-linux, bsdutils,
 procps, systemd, bash, busybox, curl, dnsmasq-base, mosquitto, mosquitto-clients and tmux are installed if a
 program of theirs is missing. pip installs the Kubernetes client for Python into a virtual
 environment in ~/.cache/husk. etcd and the Kubernetes servers come from the PATH, or from
@@ -66,6 +66,7 @@ const TEST_PROGRAMS: &[(&str, &str)] = &[
     ("curl", "curl"),
     ("dnsmasq", "dnsmasq-base"),
     ("ip", "iproute2"),
+    ("iptables", "iptables"),
     ("kill", "procps"),
     ("mkfs.ext4", "e2fsprogs"),
     ("mosquitto", "mosquitto"),
@@ -207,7 +208,7 @@ fn install_from_debian(targets: &[&str]) -> Result<()> {
 }
 
 /// Unpacks a registry into the cache unless there is one. Installing the package would start a service at boot.
-fn registry() -> Result<()> {
+pub(crate) fn registry() -> Result<()> {
     match find_program(REGISTRY) {
         Some(_) => Ok(()),
         None => debian::unpack(REGISTRY, None, "main", &cache_dir()?.join(REGISTRY)),

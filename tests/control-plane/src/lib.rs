@@ -40,6 +40,10 @@ pub struct Options {
     pub signing_duration: Option<Duration>,
     /// Further arguments for kube-apiserver.
     pub apiserver_args: Vec<String>,
+    /// Further arguments for kube-controller-manager.
+    pub controller_args: Vec<String>,
+    /// A further address of the API server, for a test in a network namespace. It then listens on all addresses.
+    pub address: Option<String>,
     /// An existing, empty directory for the data and the logs. The default is a temporary one.
     pub dir: Option<PathBuf>,
 }
@@ -52,6 +56,8 @@ impl Default for Options {
             scheduler: true,
             signing_duration: None,
             apiserver_args: Vec::new(),
+            controller_args: Vec::new(),
+            address: None,
             dir: None,
         }
     }
@@ -86,9 +92,10 @@ impl ControlPlane {
         let (tls, etcd_url) = (api::tls_config(&authority, &admin), format!("http://127.0.0.1:{}", free_port()));
         let (processes, port) = (Mutex::default(), free_port());
         let plane = Self { processes, options, authority, tls, port, etcd_url, dir, _temporary: temporary };
+        let hosts: Vec<_> = ["127.0.0.1", "localhost"].into_iter().chain(plane.options.address.as_deref()).collect();
         for (name, Issued { certificate, key }) in [
             ("ca", plane.authority.own()),
-            ("apiserver", plane.issue(APISERVER, &[])),
+            ("apiserver", plane.authority.issue_for(&hosts, APISERVER, &[], None)),
             ("kubelet-client", plane.issue(KUBELET_CLIENT, &[])),
             ("service-accounts", plane.issue("service-accounts", &[])),
         ] {
@@ -189,6 +196,9 @@ impl ControlPlane {
         if self.options.fast_eviction {
             args += " --default-unreachable-toleration-seconds=5 --default-not-ready-toleration-seconds=5";
         }
+        if self.options.address.is_some() {
+            args += " --bind-address=0.0.0.0";
+        }
         if self.options.verify_kubelets {
             args += " --kubelet-certificate-authority=ca.crt";
         }
@@ -219,7 +229,7 @@ impl ControlPlane {
         }
         let duration =
             self.options.signing_duration.map(|span| format!("--cluster-signing-duration={}s", span.as_secs()));
-        self.spawn("kube-controller-manager", &args, duration.as_slice());
+        self.spawn("kube-controller-manager", &args, &[duration.as_slice(), &self.options.controller_args].concat());
         if self.options.scheduler {
             self.spawn("kube-scheduler", &common("kube-scheduler"), &[]);
         }

@@ -75,6 +75,11 @@ pub const MOUNT_NAMESPACE: Prerequisite =
 /// A network namespace created by `unshare --map-root-user --net`, and `ip` to configure it.
 pub const NETWORK_NAMESPACE: Prerequisite =
     Prerequisite { name: "a network namespace", remedy: "run `cargo xtask setup` and enable user namespaces" };
+/// The device with which TUN interfaces are created.
+pub const TUN: Prerequisite =
+    Prerequisite { name: "access to /dev/net/tun", remedy: "load the module tun, or run the tests as root" };
+/// `iptables`, and a kernel with the target `MASQUERADE`.
+pub const NAT: Prerequisite = Prerequisite { name: "iptables with NAT", remedy: RUN_SETUP };
 /// A writable tmpfs at `/dev/shm`.
 pub const SHARED_MEMORY: Prerequisite = Prerequisite { name: "a tmpfs at /dev/shm", remedy: "mount one there" };
 /// A temporary directory that is not in memory.
