@@ -19,8 +19,8 @@ pub(crate) const NORMAL_CLOSURE: u16 = 1000;
 
 /// Constant of the opening handshake (RFC 6455, section 1.3).
 const HANDSHAKE_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
-/// Maximum size of a client's message. Kubernetes clients send less than 64 KiB.
-const MAX_CLIENT_MESSAGE: usize = 1 << 20;
+/// Maximum size of a client's message. The client for Python forwards up to 1 MiB after the channel's number.
+const MAX_CLIENT_MESSAGE: usize = (1 << 20) + 1;
 /// Maximum size of a server's message.
 const MAX_SERVER_MESSAGE: usize = 16 << 20;
 /// Size of the read buffer. The default of 128 KiB is too much for a small board.
@@ -244,6 +244,13 @@ mod tests {
         assert_eq!(reader.next().await.expect("in parts"), Message::Data("ab".into()));
         assert_eq!(reader.next().await.expect("an end"), Message::Close);
         assert!(reader.next().await.is_err());
+    }
+
+    #[tokio::test]
+    async fn channel_may_carry_a_mebibyte() {
+        let mut written = Vec::new();
+        Writer::new(&mut written, Role::Client).await.channel(0, &vec![0; 1 << 20]).await.expect("memory");
+        assert!(matches!(read(&written).await[0], Ok(Message::Data(_))));
     }
 
     #[tokio::test]

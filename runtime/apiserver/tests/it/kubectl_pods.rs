@@ -102,10 +102,9 @@ async fn exec_works_over_spdy() {
             CommandOutput::from(within("kubectl exits", command.output()).await.expect("kubectl runs"))
         };
         let output = exec("cat; echo out; echo bad >&2; exit 3").await;
-        assert!(
-            output.code == 3 && output.out == "out\n" && output.err.starts_with("bad\n"),
-            "{program:?}: {output:?}"
-        );
+        // Old versions first warn about the missing kubeconfig.
+        let has_stderr = output.err.lines().any(|line| line == "bad");
+        assert!(output.code == 3 && output.out == "out\n" && has_stderr, "{program:?}: {output:?}");
         assert_eq!(exec("head -c 3000000 /dev/zero").await.ok().len(), 3_000_000);
         server.shut_down().await;
     }

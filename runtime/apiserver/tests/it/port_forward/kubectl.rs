@@ -130,6 +130,8 @@ async fn session_survives_a_pod_that_never_reads() {
     let flood = async {
         for _ in 0..1024 {
             stalled.write_all(&chunk).await?;
+            // After the reset, kubectl may accept data for some seconds more, which must not exhaust this loop.
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         }
         std::io::Result::Ok(())
     };
