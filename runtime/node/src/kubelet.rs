@@ -38,8 +38,20 @@ use crate::volumes::MemoryVolumes;
 /// Delay after startup before the files left by the containers of a killed agent are removed.
 const LEFTOVERS_AFTER: Duration = Duration::from_secs(60);
 
-/// Maximum number of updates that are buffered for a subscriber.
+/// Limits of the number of updates that are buffered for a subscriber.
+const MIN_BUFFERED_UPDATES: usize = 512;
 const MAX_BUFFERED_UPDATES: usize = 8192;
+/// Bytes of the machine's memory for each buffered update.
+const MEMORY_PER_BUFFERED_UPDATE: u128 = 256 << 10;
+
+/// Returns the number of updates that are buffered for a subscriber.
+///
+/// The channel allocates about 100 bytes for each in advance, so a machine that holds few pods gets a small one.
+fn update_capacity() -> usize {
+    let info = rustix::system::sysinfo();
+    let updates = u128::from(info.totalram) * u128::from(info.mem_unit) / MEMORY_PER_BUFFERED_UPDATE;
+    usize::try_from(updates).unwrap_or(usize::MAX).clamp(MIN_BUFFERED_UPDATES, MAX_BUFFERED_UPDATES)
+}
 
 /// An error from starting or stopping a kubelet.
 #[derive(Debug, thiserror::Error)]
@@ -126,7 +138,7 @@ impl Kubelet {
         })?;
         let addresses = Addresses::for_current_user().map_err(KubeletError::Addresses)?;
         let (commands, command_receiver) = mpsc::unbounded_channel();
-        let (updates, _) = broadcast::channel(MAX_BUFFERED_UPDATES);
+        let (updates, _) = broadcast::channel(update_capacity());
         let images =
             Images::new(config.images.clone(), config.images_config.clone(), &config.data_dir, config.limits.metering);
         let machine = ThisMachine::new(path, config.limits.reserved.clone(), config.limits.evictions.clone());
