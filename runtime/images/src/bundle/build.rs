@@ -105,7 +105,9 @@ impl Plan<'_> {
         }
         let node = ForNode::default();
         check(&files, &node).map_err(BundleError::Pods)?;
-        join(self.name, Digest::of(b""), "", &files, &node).map_err(BundleError::Pods)?;
+        if !files.is_empty() || added.is_empty() {
+            join(self.name, Digest::of(b""), "", &files, &node).map_err(BundleError::Pods)?;
+        }
         let (mut images, mut problems) = (BTreeMap::new(), Vec::new());
         let mut uses = Vec::new();
         for (file, base) in &self.pods {
