@@ -1,6 +1,7 @@
 //! Follows a collection by listing and then watching it, like client-go's reflector.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::Method;
@@ -49,7 +50,11 @@ struct Target {
     /// The path and the start of the query, ending in `?` or `&`.
     prefix: String,
     is_metered: bool,
+    filter: Option<Arc<ListFilter>>,
 }
+
+/// Decides whether a listed object is kept, given the number of objects that have been kept before it.
+type ListFilter = dyn Fn(&Value, usize) -> bool + Send + Sync;
 
 impl Watcher {
     /// Returns a watcher of the objects at `path` that match `field_selector`, which may be empty.
@@ -58,12 +63,17 @@ impl Watcher {
             "" => format!("{path}?"),
             _ => format!("{path}?fieldSelector={}&", encode(field_selector)),
         };
-        Self::start(Target { client, prefix, is_metered: false })
+        Self::start(Target { client, prefix, is_metered: false, filter: None })
     }
 
     /// Selects longer watches without bookmarks, which cause less traffic while nothing changes.
     pub fn metered(self, metered: bool) -> Self {
         Self::start(Target { is_metered: metered, ..self.target })
+    }
+
+    /// Omits objects from lists while their pages arrive, which limits the memory that a large collection needs.
+    pub(crate) fn filtered(self, filter: Arc<ListFilter>) -> Self {
+        Self::start(Target { filter: Some(filter), ..self.target })
     }
 
     /// Starts again with a list.
@@ -168,7 +178,7 @@ impl Reflector {
 
     /// Reads all pages. The read is consistent, because a stale cache could bring deleted pods back.
     async fn list(&mut self) -> Result<Vec<Value>, Error> {
-        let Target { client, prefix, .. } = &self.target;
+        let Target { client, prefix, filter, .. } = &self.target;
         let (mut objects, mut continuation, mut first_connection) = (Vec::new(), String::new(), None);
         loop {
             let body = client.send(Method::GET, &format!("{prefix}limit={PAGE_SIZE}{continuation}"), None).await?;
@@ -186,7 +196,9 @@ impl Reflector {
             };
             for mut object in items {
                 (object["apiVersion"], object["kind"]) = (page["apiVersion"].clone(), kind.into());
-                objects.push(without_managed_fields(object));
+                if filter.as_ref().is_none_or(|is_kept| is_kept(&object, objects.len())) {
+                    objects.push(without_managed_fields(object));
+                }
             }
             match page["metadata"]["continue"].as_str().filter(|token| !token.is_empty()) {
                 Some(token) if continuation.ends_with(&format!("={}", encode(token))) => return Err(malformed("list")),

@@ -28,6 +28,8 @@ fn cluster_pods_get_the_whole_lifecycle() {
     unfit_pods_do_not_run(&plane, &device);
     job_completes(&plane, &device);
     local_controllers_ignore_cluster_pods(&device);
+    many_references_do_not_block_the_connection(&plane, &device);
+    services::own_namespace_resolves_in_a_large_cluster(&plane, &device);
 
     plane.delete(&pod_path("app"));
     observe(&plane, &pod_path("app"), is_gone);
@@ -68,6 +70,20 @@ fn references_are_those_of_the_cluster(plane: &ControlPlane, device: &Device) {
         assert_eq!(review["status"]["user"]["username"], "system:serviceaccount:default:default", "{file}");
     }
     observe(plane, &format!("{DEFAULT}/events"), |events| has_event(events, "app", "Started"));
+}
+
+/// The API server allows only 100 streams on a connection.
+fn many_references_do_not_block_the_connection(plane: &ControlPlane, device: &Device) {
+    plane.create(&format!("{DEFAULT}/configmaps"), &json!({"metadata": {"name": "map-119"}, "data": {"last": "l"}}));
+    let source = |n| json!({"configMap": {"name": format!("map-{n}"), "optional": true}});
+    let mut pod = device.pod("greedy", &format!("cp /maps/last /out; {IDLE}"));
+    mount(&mut pod, "maps", json!({"projected": {"sources": (0..120).map(source).collect::<Value>()}}));
+    plane.create(CLUSTER_PODS, &pod);
+    until("the last ConfigMap", || device.output("last"), |last| last == "l");
+    observe(plane, &pod_path("greedy"), is_ready);
+    plane.delete(&pod_path("greedy"));
+    observe(plane, &pod_path("greedy"), is_gone);
+    until("the ConfigMap's removal", || device.get(&CONFIG_MAPS, "map-119"), Value::is_null);
 }
 
 fn pod_is_changed_only_through_the_cluster(plane: &ControlPlane, device: &Device) {

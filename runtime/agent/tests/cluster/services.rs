@@ -38,3 +38,18 @@ pub(crate) fn local_endpoints_come_first(plane: &ControlPlane, device: &Device) 
     let slices = plane.get("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices").to_string();
     assert!(slices.contains(REMOTE) && !slices.contains("\"127."), "{slices}");
 }
+
+/// The device stores a limited number of Services, but all that are in the namespaces of its pods.
+pub(crate) fn own_namespace_resolves_in_a_large_cluster(plane: &ControlPlane, device: &Device) {
+    let service = |name: &str, target: &str| json!({"metadata": {"name": name}, "spec": {"type": "ExternalName", "externalName": target}});
+    for n in 0..260 {
+        plane.create("/api/v1/namespaces/kube-public/services", &service(&format!("s{n}"), "unused.invalid"));
+    }
+    let namespace = "/api/v1/namespaces/kube-system";
+    plane.create(&format!("{namespace}/services"), &service("alias", "server.default.svc.cluster.local"));
+    let script = format!("until nc alias 80 < /dev/null | grep hello > /out/alias; do sleep 1; done; {IDLE}");
+    plane.create(&format!("{namespace}/pods"), &device.pod("late", &script));
+    until("the reply", || device.output("alias"), |reply| reply == "hello");
+    let stored = device.local(async |api| api.objects().list(&SERVICES.scope(Some("kube-public"))).await);
+    assert!(stored.expect("listed").items.len() < 260);
+}

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use super::object::{labels, patch, status};
 use super::reservation::Reservation;
+use crate::replica::json::{items, text};
 use crate::{KubeletEndpoint, ReplicaConfig};
 
 fn local() -> Value {
@@ -61,6 +62,13 @@ fn relayed_node_has_only_the_relay_address() {
         patch(&status(&config, &local(), &ResourceList::new(), Some(endpoint), None), &direct).expect("a patch");
     assert_eq!(changes["addresses"], json!([{"type": "InternalIP", "address": "198.51.100.1"}, {"$patch": "replace"}]));
     assert_eq!(changes["daemonEndpoints"]["kubeletEndpoint"]["Port"], 20_001);
+}
+
+#[test]
+fn declared_features_are_sorted() {
+    let status = status(&ReplicaConfig::new("n"), &local(), &ResourceList::new(), None, None);
+    let features: Vec<&str> = items(&status["declaredFeatures"]).iter().map(text).collect();
+    assert!(features.is_sorted() && features.contains(&"ExtendWebSocketsToKubelet"), "{features:?}");
 }
 
 #[test]

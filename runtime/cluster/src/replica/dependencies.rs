@@ -14,12 +14,18 @@ use super::copies::{self, CopyKind};
 use super::json::{Name, collection_path, object_path, pick, text};
 use super::references::Reference;
 use super::{Context, Task, log_failure, sleep_until};
-use crate::{Backoff, Error, WatchEvent, encode, token};
+use crate::{Backoff, Error, WatchEvent, encode, jitter, token};
 
 /// Number of failures that are not reported, because the Node authorizer learns of a new pod with a delay.
 const TOLERATED_FAILURES: u32 = 3;
 /// Time after a failure at which a watch that has resumed without an event is confirmed by a list.
 const CONFIRM_AFTER: Duration = Duration::from_secs(60);
+/// Maximum number of ConfigMaps and Secrets that are watched. The others are polled, because the API server allows 100
+/// streams on a connection, and the lease and the statuses need some of them.
+pub(super) const MAX_WATCHES: usize = 64;
+/// Interval at which an object that is not watched is read again, like the TTL of a kubelet's cache.
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
+const METERED_POLL_INTERVAL: Duration = Duration::from_secs(1800);
 
 /// Whether a pod's references are stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -109,13 +115,30 @@ impl Progress {
     }
 }
 
-/// Watches a ConfigMap or a Secret.
+/// Watches or polls a ConfigMap or a Secret.
 async fn follow(context: Arc<Context>, kind: CopyKind, name: Name, mut progress: Progress) {
     let plural = kind.visible_resource().unwrap_or_default();
     let mut watcher = context.watcher(&collection_path(plural, &name.0), &format!("metadata.name={}", name.1));
     // Whether the copy is known to be current. After an outage, a new pod must not start with the data from before it.
     let (mut is_current, mut confirm_at) = (false, None);
+    let (mut permit, mut connections) = (None, context.client.connections());
+    let interval = if context.config.metered { METERED_POLL_INTERVAL } else { POLL_INTERVAL };
     loop {
+        // After a list, the watcher opens its stream only when it is polled again.
+        if is_current && permit.is_none() {
+            tokio::select! {
+                biased;
+                acquired = context.watches.acquire() => permit = acquired.ok(),
+                _ = connections.changed() => {
+                    is_current = false;
+                    progress.set(Readiness::Pending);
+                }
+                () = tokio::time::sleep(jitter(interval, 0.25)) => {}
+            }
+            if permit.is_none() {
+                watcher.relist();
+            }
+        }
         let event = tokio::select! {
             event = watcher.next() => event,
             () = sleep_until(confirm_at.take()) => {
@@ -123,6 +146,7 @@ async fn follow(context: Arc<Context>, kind: CopyKind, name: Name, mut progress:
                 continue;
             }
         };
+        connections.mark_unchanged();
         let copy = match event {
             WatchEvent::Listed(objects) => objects.first().map(copies::copy_of),
             WatchEvent::Applied(object) => Some(copies::copy_of(&object)),

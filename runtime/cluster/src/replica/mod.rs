@@ -25,7 +25,7 @@ use husk_apiserver::{BoxFuture, Involved, Objects, Registry, Resource, StorageEr
 use husk_core::event::EventKind;
 use husk_core::spec::ResourceList;
 use serde_json::Value;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 
 pub use self::config::ReplicaConfig;
@@ -60,6 +60,8 @@ pub(crate) struct Context {
     namespaces: watch::Sender<BTreeSet<String>>,
     /// Those of the `namespaces` whose Services are stored.
     namespaces_with_services: watch::Sender<BTreeSet<String>>,
+    /// The permits to watch a ConfigMap or a Secret.
+    watches: Semaphore,
     pub(crate) events: EventQueue,
     is_connected: watch::Sender<Option<bool>>,
 }
@@ -109,6 +111,7 @@ impl Replicator {
             local_requests: watch::Sender::default(),
             namespaces: watch::Sender::default(),
             namespaces_with_services: watch::Sender::default(),
+            watches: Semaphore::new(dependencies::MAX_WATCHES),
             events: EventQueue::default(),
             is_connected: watch::Sender::default(),
         });

@@ -28,9 +28,9 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    /// Selects from a complete list.
+    /// Selects from a list, which may lack Services if it is longer than the limit.
     pub(super) fn from_list(services: &[Value], namespaces: &BTreeSet<String>) -> Self {
-        let mut selection = Self { kept: BTreeSet::new(), is_complete: true };
+        let mut selection = Self { kept: BTreeSet::new(), is_complete: services.len() <= MAX_SERVICES };
         for name in services.iter().map(name_of) {
             selection.add(&name, namespaces);
         }
@@ -54,7 +54,12 @@ fn is_api((namespace, name): &Name) -> bool {
 
 /// Keeps the Services stored. Never returns.
 pub(super) async fn replicate(context: Arc<Context>) {
-    let mut watcher = context.watcher("/api/v1/services", "");
+    let used = context.namespaces.subscribe();
+    let is_kept = move |service: &Value, kept: usize| {
+        let name = name_of(service);
+        kept <= MAX_SERVICES || is_api(&name) || used.borrow().contains(&name.0)
+    };
+    let mut watcher = context.watcher("/api/v1/services", "").filtered(Arc::new(is_kept));
     let (mut changes, mut namespaces) = (context.namespaces.subscribe(), BTreeSet::new());
     let mut selection: Option<Selection> = None;
     changes.mark_changed();
@@ -68,12 +73,14 @@ pub(super) async fn replicate(context: Arc<Context>) {
             (None, current) => {
                 let before = std::mem::replace(&mut namespaces, changes.borrow_and_update().clone());
                 match current {
-                    Some(partial) if !partial.is_complete && !namespaces.is_subset(&before) => {
+                    Some(selection) if selection.is_complete || namespaces.is_subset(&before) => {
+                        declare_stored(&context, selection, &namespaces).await;
+                    }
+                    // A list that is in progress may already have omitted the Services of a new namespace.
+                    _ => {
                         watcher.relist();
                         *current = None;
                     }
-                    Some(selection) => declare_stored(&context, selection, &namespaces).await,
-                    None => {}
                 }
             }
             (Some(WatchEvent::Listed(services)), current) => {

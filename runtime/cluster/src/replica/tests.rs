@@ -97,6 +97,13 @@ fn lost_store_reruns_only_restartable_pods() {
 }
 
 #[test]
+fn waiting_replica_reports_the_cause() {
+    let mut waiting = new_replica(&pod("a"));
+    waiting["status"]["conditions"] = json!([{"type": "PodScheduled", "status": "False", "message": "m"}]);
+    assert_eq!(steps(Some(&pod("a")), Some(&waiting)), ["Refuse WaitingForResources"]);
+}
+
+#[test]
 fn local_pods_are_left_alone() {
     assert!(steps(None, Some(&pod("local"))).is_empty());
     assert_eq!(steps(Some(&pod("a")), Some(&pod("local"))), ["Refuse PodNameConflict"]);
