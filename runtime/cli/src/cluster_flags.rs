@@ -8,6 +8,9 @@ use clap::Args;
 use husk_agent::{AgentConfiguration, ClusterSettings};
 use husk_api::k8s::Taint;
 
+/// A key and a value, or `None` for an empty item.
+type Label = Option<(String, String)>;
+
 /// Flags that override [`ClusterSettings`].
 #[derive(Args)]
 #[command(next_help_heading = "Cluster")]
@@ -20,7 +23,7 @@ pub(crate) struct ClusterFlags {
     bootstrap_kubeconfig: Option<PathBuf>,
     /// Labels of the Node, separated by commas
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', value_parser = label)]
-    node_labels: Vec<(String, String)>,
+    node_labels: Vec<Label>,
     /// Taints that the Node is created with, separated by commas; "" for none
     #[arg(long, value_name = "KEY=VALUE:EFFECT", value_delimiter = ',')]
     register_with_taints: Option<Vec<String>>,
@@ -47,7 +50,7 @@ impl ClusterFlags {
         let mut settings = path.map(ClusterSettings::read).transpose()?.unwrap_or_default();
         settings.kubeconfig = self.kubeconfig.clone().or(settings.kubeconfig);
         settings.bootstrap_kubeconfig = self.bootstrap_kubeconfig.clone().or(settings.bootstrap_kubeconfig);
-        settings.node_labels.extend(self.node_labels.iter().cloned());
+        settings.node_labels.extend(self.node_labels.iter().flatten().cloned());
         if let Some(taints) = &self.register_with_taints {
             settings.register_with_taints =
                 Some(taints.iter().filter(|text| !text.is_empty()).map(|text| taint(text)).collect());
@@ -65,9 +68,13 @@ impl ClusterFlags {
     }
 }
 
-fn label(text: &str) -> Result<(String, String), &'static str> {
+/// Splits `KEY=VALUE`. Like the kubelet, it skips an empty item.
+fn label(text: &str) -> Result<Label, &'static str> {
+    if text.is_empty() {
+        return Ok(None);
+    }
     let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
-    Ok((key.trim().to_owned(), value.trim().to_owned()))
+    Ok(Some((key.trim().to_owned(), value.trim().to_owned())))
 }
 
 /// Splits `KEY[=VALUE]:EFFECT`. [`ClusterSettings::check`] validates the parts.

@@ -23,8 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_INPUT_BYTES: u64 = 1 << 20;
 
 pub(crate) const HELP: &str = "\
-Takes the arguments that `kubeadm token create --print-join-command` prints, and verifies the cluster with them. A running agent then
-joins at once, and any other when it starts. The node keeps its current cluster until it has a certificate for the new one.
+Takes the arguments that `kubeadm token create --print-join-command` prints, and verifies the cluster with them. A running agent \
+then joins at once, and any other when it starts. The node keeps its current cluster until it has a certificate for the new one.
 
 Examples:
   husk join 10.0.0.1:6443 --token abcdef.0123456789abcdef --discovery-token-ca-cert-hash sha256:…

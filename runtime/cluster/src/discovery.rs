@@ -95,10 +95,7 @@ impl JoinCommand {
     pub fn new(server: &str, token: &str, ca_hashes: &[String], skip_ca_verification: bool) -> Result<Self, Error> {
         let invalid = |cause: &str| Err(Error::Invalid(format!("{cause}; {NEW_COMMAND}")));
         let server = Server::parse(server)?;
-        let is_part = |part: &str, length| {
-            part.len() == length && part.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
-        };
-        if !token.split_once('.').is_some_and(|(id, secret)| is_part(id, 6) && is_part(secret, 16)) {
+        if !is_bootstrap_token(token) {
             return invalid("--token: expected a bootstrap token such as abcdef.0123456789abcdef");
         }
         let ca_hashes: Vec<_> =
@@ -179,6 +176,14 @@ impl fmt::Debug for JoinCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "join {}", self.server)
     }
+}
+
+/// Returns whether `token` has the form `ID.SECRET` of a bootstrap token.
+pub(crate) fn is_bootstrap_token(token: &str) -> bool {
+    let is_part = |part: &str, length| {
+        part.len() == length && part.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
+    };
+    token.split_once('.').is_some_and(|(id, secret)| is_part(id, 6) && is_part(secret, 16))
 }
 
 /// Returns the arguments of the join command in `text`, or `None` if there is no command.

@@ -188,6 +188,9 @@ impl fmt::Debug for Credentials {
 pub(crate) fn document(bytes: &[u8]) -> Result<Value, String> {
     // A comment may be in another encoding, such as Latin-1.
     let text = husk_api::decode_text(bytes).map_err(|error| format!("not a valid kubeconfig: it {error}"))?;
+    if text.trim().is_empty() {
+        return Err("the file is empty; copy it again".into());
+    }
     match husk_api::json_of_yaml_bytes(text.as_bytes()) {
         Ok(file) if file.value.is_object() => Ok(file.value),
         Ok(_) => Err("not a valid kubeconfig: expected a YAML mapping".into()),

@@ -3,7 +3,7 @@
 use std::process::Output;
 use std::time::{Duration, SystemTime};
 
-use husk_control_plane::{Authority, ControlPlane, Options, free_port, wait_for};
+use husk_control_plane::{Authority, ControlPlane, Link, Options, free_port, wait_for};
 use serde_json::json;
 
 use crate::clocks::clock_library;
@@ -50,7 +50,7 @@ fn wait_for_log(world: &World, text: &str) {
 #[test]
 fn running_agent_joins_and_leaves() {
     let Some(plane) = control_plane() else { return };
-    let mut world = world(&["--node-labels", "site=a"]);
+    let mut world = world(&["--node-labels", "site=a,"]);
     world.start();
     world.seed_code_cache();
     world.create("local", &shell(SCRIPT));
@@ -106,9 +106,11 @@ fn pods_outlive_an_expired_certificate() {
 }
 
 #[test]
-fn agent_with_a_clock_in_1970_joins() {
+fn agent_survives_1970_and_a_silent_connection() {
     let Some(plane) = control_plane() else { return };
-    let mut world = world(&["--bootstrap-kubeconfig", &plane.bootstrap_kubeconfig().display().to_string()]);
+    let link = Link::to(plane.port());
+    let bootstrap = plane.bootstrap_kubeconfig_via(&link.server());
+    let mut world = world(&["--bootstrap-kubeconfig", &bootstrap.display().to_string()]);
     let (wall, boot) = (world.path("wall"), world.path("boot"));
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("after 1970").as_secs();
     std::fs::write(&wall, format!("-{}", now - 3600)).expect("written");
@@ -119,6 +121,15 @@ fn agent_with_a_clock_in_1970_joins() {
     create_pod(&plane, "early");
     wait_for_log(&world, "behind the cluster's; set it");
     world.wait_until_running("early");
+
+    // The clock is corrected, and a NAT forgets the connection.
+    std::fs::write(world.path("wall"), "0").expect("written");
+    link.silence();
+    link.restore();
+    create_pod(&plane, "late");
+    wait_for_log(&world, "is silent; reconnecting");
+    world.wait_until_running("late");
+    assert_eq!(restarts(&world.wait_until_running("early")), 0);
     let requests = plane.get("/apis/certificates.k8s.io/v1/certificatesigningrequests");
     assert_eq!(requests["items"].as_array().map(Vec::len), Some(1));
 }

@@ -1,10 +1,12 @@
 //! Obtains a certificate through a CertificateSigningRequest.
 
 use std::path::Path;
+use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use serde_json::{Value, json};
+use tokio::time::sleep;
 use tokio_rustls::rustls::pki_types::PrivatePkcs8KeyDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 
@@ -12,6 +14,8 @@ use super::{Identity, digest, files, pem, read_file};
 use crate::{Client, Error, WatchEvent, Watcher};
 
 const PATH: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
+/// Time after which a pending request is reported. Automatic approval and signing take less.
+const REPORT_DELAY: Duration = Duration::from_secs(2);
 
 /// A request for a node's client certificate or serving certificate.
 ///
@@ -43,8 +47,16 @@ impl Request<'_> {
             _ => {}
         }
         let mut watcher = Watcher::new(client.clone(), PATH, &format!("metadata.name={name}")).metered(true);
+        let mut unreported: Option<String> = None;
         loop {
-            let object = match watcher.next().await {
+            let event = tokio::select! {
+                event = watcher.next() => event,
+                () = sleep(REPORT_DELAY), if unreported.is_some() => {
+                    pending(&unreported.take().unwrap_or_default());
+                    continue;
+                }
+            };
+            let object = match event {
                 WatchEvent::Listed(mut objects) => objects.pop(),
                 WatchEvent::Applied(object) => Some(object),
                 WatchEvent::Deleted(_) => None,
@@ -62,16 +74,16 @@ impl Request<'_> {
                     )));
                 }
             }
-            match status["certificate"].as_str().filter(|chain| !chain.is_empty()) {
+            unreported = Some(match status["certificate"].as_str().filter(|chain| !chain.is_empty()) {
                 Some(chain) => return self.accept(client, &name, chain, &key),
                 None if condition("Approved").is_some() => {
-                    pending(&format!("certificate request {name} is approved and awaits the cluster's signer"));
+                    format!("certificate request {name} is approved and awaits the cluster's signer")
                 }
-                None => pending(&format!(
+                None => format!(
                     "certificate request {name} awaits approval; unless that is automatic, run \
                      `kubectl certificate approve {name}`"
-                )),
-            }
+                ),
+            });
         }
     }
 

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::{Identity, digest, doorbell, files, read_file};
+use crate::discovery::is_bootstrap_token;
 use crate::kubeconfig::OWN_CONTEXT;
 use crate::{Bootstrap, Credentials, Error, jitter};
 
@@ -141,7 +142,7 @@ impl JoinConfig {
             sources.push_str(&line);
             left.as_ref().is_none_or(|ignored| !ignored.contains(&line)).then_some(content)
         };
-        let external = self
+        let mut external = self
             .kubeconfig
             .as_deref()
             .and_then(|path| Some(configured(path)?.and_then(|bytes| Credentials::parse(&bytes, path))));
@@ -149,6 +150,9 @@ impl JoinConfig {
             .bootstrap_kubeconfig
             .as_deref()
             .and_then(|path| Some(configured(path)?.and_then(|bytes| Bootstrap::parse(&bytes, path))));
+        // Like the kubelet, the node requests a certificate if `--kubeconfig` has only a bootstrap token.
+        let token = external.take_if(|external| external.as_ref().is_ok_and(is_for_bootstrap));
+        let bootstrap = bootstrap.or(token.map(|token| token.map(Bootstrap::Kubeconfig)));
         let stored = |name: &str| {
             let path = self.dir.join(name);
             Some(read(&path)?.and_then(|bytes| Bootstrap::parse(&bytes, &path)))
@@ -181,7 +185,9 @@ impl JoinConfig {
     /// Stores credentials that a token has obtained.
     pub(super) fn store_bootstrapped(&self, credentials: &Credentials) -> Result<(), Error> {
         let own = self.dir.join(KUBECONFIG);
-        let path = self.kubeconfig.as_ref().unwrap_or(&own);
+        // A file with a token may serve other nodes, and serves this one when its certificate has expired.
+        let has_token = |path: &PathBuf| Credentials::read(path).is_ok_and(|it| is_for_bootstrap(&it));
+        let path = self.kubeconfig.as_ref().filter(|path| !has_token(path)).unwrap_or(&own);
         if *path != own {
             files::remove(&own)?;
         }
@@ -229,6 +235,10 @@ fn read(path: &Path) -> Option<Result<Vec<u8>, Error>> {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => None,
         content => Some(content.map_err(|error| Error::Invalid(format!("{}: {error}", path.display())))),
     }
+}
+
+fn is_for_bootstrap(credentials: &Credentials) -> bool {
+    credentials.identity.is_none() && credentials.token.as_deref().is_some_and(is_bootstrap_token)
 }
 
 /// Replaces the certificate of a configured kubeconfig with its successor, unless the kubeconfig has a newer one.

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use husk_cluster::{Backoff, Client, Error};
+use husk_cluster::{Backoff, CertificateManager, Client, Error, JoinConfig};
 use husk_control_plane::Authority;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -139,6 +139,25 @@ async fn clock_in_the_past_still_connects() {
     let client = server.client();
     exchange(&mut server, &client, 200, &[("date", &httpdate::fmt_http_date(future))]).await.expect("a response");
     assert!(client.server_time().expect("a time") > future - Duration::from_secs(2));
+}
+
+#[tokio::test]
+async fn rotation_follows_the_server_clock() {
+    let (mut server, dir) = (Server::start().await, tempfile::tempdir().expect("a directory"));
+    let (start, mut config) = (SystemTime::now() - YEAR, JoinConfig::new("a", dir.path()));
+    let user = server.authority.issue("system:node:a", &["system:nodes"], Some(start..start + YEAR));
+    let path = config.kubeconfig.insert(dir.path().join("kubelet.conf"));
+    std::fs::write(path, server.authority.kubeconfig(&server.link.server(), &user)).expect("written");
+    let manager = CertificateManager::new(config);
+    let client = manager.client();
+    tokio::spawn(manager.run());
+    let request = server.next().await;
+    assert_eq!(request.target, "/version");
+    request.respond(200, &[("date", &httpdate::fmt_http_date(start))], &json!({}));
+    for _ in 0..20 {
+        exchange(&mut server, &client, 200, &[]).await.expect("a response");
+    }
+    assert!(server.is_idle() && !dir.path().join("cluster/client-pending.key").exists());
 }
 
 #[tokio::test]

@@ -65,8 +65,8 @@ fn bad_files_name_the_cause() {
     mismatched.key = authority.own().key;
     let insecure = "clusters: [{cluster: {server: a, insecure-skip-tls-verify: true}}]";
     for (text, expected) in [
-        (String::new(), "not a valid kubeconfig"),
-        ("a: [".into(), "not a valid kubeconfig"),
+        (String::new(), "the file is empty"),
+        ("a: b\n\tc: d".into(), "not a valid kubeconfig: line 2"),
         ("current-context: x".into(), "context \"x\" is not in the list"),
         (insecure.into(), "set certificate-authority-data"),
         (user(json!({"exec": {"command": "aws"}})), "no credential plugins"),

@@ -25,6 +25,11 @@ pub(crate) fn requests(plane: &ControlPlane) -> Vec<Value> {
     plane.get(REQUESTS)["items"].as_array().expect("a list").clone()
 }
 
+/// Deletes all CertificateSigningRequests, so that the next part of a test can count its own.
+pub(crate) fn forget_requests(plane: &ControlPlane) {
+    plane.delete(REQUESTS);
+}
+
 /// Sets the condition `Approved` or `Denied`.
 pub(crate) fn decide(plane: &ControlPlane, request: &Value, decision: &str) {
     let name = request["metadata"]["name"].as_str().expect("a name");

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use husk_cluster::{Bootstrap, JoinCommand, WatchEvent, Watcher};
 use husk_control_plane::{ControlPlane, Link, wait_for};
 
-use crate::node::{Node, command, control_plane, requests};
+use crate::node::{Node, command, control_plane, forget_requests, requests};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -19,13 +19,29 @@ fn aged_kubeconfig(plane: &ControlPlane, age: u32) -> PathBuf {
 }
 
 #[test]
-fn certificate_is_rotated_when_due() {
+fn certificates_are_rotated_and_recovered() {
     let Some(plane) = control_plane() else { return };
+    certificate_is_rotated_when_due(&plane);
+    forget_requests(&plane);
+    expired_certificate_is_replaced_with_a_token(&plane);
+    token_in_kubeconfig_obtains_a_certificate(&plane);
+}
+
+fn token_in_kubeconfig_obtains_a_certificate(plane: &ControlPlane) {
+    let (mut node, path) = (Node::new("edge"), plane.bootstrap_kubeconfig());
+    let text = fs::read(&path).expect("readable");
+    node.config.kubeconfig = Some(path.clone());
+    node.start();
+    node.wait_until_accepted();
+    assert_eq!(fs::read(path).expect("readable"), text);
+}
+
+fn certificate_is_rotated_when_due(plane: &ControlPlane) {
     let (mut young, mut fixed, mut node) = (Node::new("edge"), Node::new("edge"), Node::new("edge"));
     (young.config.kubeconfig, fixed.config.kubeconfig) =
-        (Some(aged_kubeconfig(&plane, 69)), Some(aged_kubeconfig(&plane, 91)));
+        (Some(aged_kubeconfig(plane, 69)), Some(aged_kubeconfig(plane, 91)));
     fixed.config.rotate = false;
-    let path = aged_kubeconfig(&plane, 91);
+    let path = aged_kubeconfig(plane, 91);
     node.config.kubeconfig = Some(path.clone());
     let (old, text) = (node.config.credentials().and_then(|it| it.identity), fs::read(&path).expect("readable"));
     [&mut young, &mut fixed, &mut node].into_iter().for_each(Node::start);
@@ -33,33 +49,31 @@ fn certificate_is_rotated_when_due() {
     [&young, &fixed, &node].into_iter().for_each(Node::wait_until_accepted);
     node.start();
     assert_eq!((node.identity(), fs::read(&path).expect("readable")), (Some(new), text));
-    let all = requests(&plane);
+    let all = requests(plane);
     assert!(all.len() == 1 && all[0]["spec"]["username"] == "system:node:edge", "{all:?}");
 }
 
-#[test]
-fn expired_certificate_is_replaced_with_a_token() {
-    let Some(plane) = control_plane() else { return };
+fn expired_certificate_is_replaced_with_a_token(plane: &ControlPlane) {
     let mut node = Node::new("edge");
-    node.config.kubeconfig = Some(aged_kubeconfig(&plane, 101));
+    node.config.kubeconfig = Some(aged_kubeconfig(plane, 101));
     node.start();
     wait_for("the remedy", || node.user().expect_err("expired").to_string().contains("have expired").then_some(()));
-    node.config.request_join(&command(&plane, &plane.server())).expect("stored");
+    node.config.request_join(&command(plane, &plane.server())).expect("stored");
     node.wait_until_accepted();
 
     // The token of the last join is still valid, so the next expiry needs no help, and a bad request is no obstacle.
     let wrong = JoinCommand::new(&plane.server(), "zzzzzz.0000000000000000", &[plane.ca_hash()], false);
     node.config.request_join(&Bootstrap::Command(wrong.expect("well-formed"))).expect("stored");
-    node.config.kubeconfig = Some(aged_kubeconfig(&plane, 101));
+    node.config.kubeconfig = Some(aged_kubeconfig(plane, 101));
     node.start();
     node.wait_until_accepted();
 
     let mut node = Node::new("edge");
-    node.config.kubeconfig = Some(aged_kubeconfig(&plane, 101));
+    node.config.kubeconfig = Some(aged_kubeconfig(plane, 101));
     node.config.bootstrap_kubeconfig = Some(plane.bootstrap_kubeconfig());
     node.start();
     node.wait_until_accepted();
-    assert_eq!(requests(&plane).len(), 3);
+    assert_eq!(requests(plane).len(), 3);
 }
 
 #[test]

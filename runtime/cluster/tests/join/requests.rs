@@ -3,11 +3,11 @@
 use std::fs;
 
 use husk_cluster::{Bootstrap, Credentials, JoinCommand, JoinProgress, maintain_serving_certificate};
-use husk_control_plane::{Authority, wait_for};
+use husk_control_plane::{Authority, ControlPlane, wait_for};
 use serde_json::json;
 use tokio::sync::watch;
 
-use crate::node::{Node, REQUESTS, command, control_plane, decide, requests};
+use crate::node::{Node, REQUESTS, command, control_plane, decide, forget_requests, requests};
 
 #[test]
 fn joins_with_the_command_from_kubeadm() {
@@ -53,53 +53,59 @@ fn joins_with_the_command_from_kubeadm() {
 }
 
 #[test]
-fn restart_while_awaiting_approval_completes_the_join() {
+fn requests_await_manual_approval() {
     let Some(plane) = control_plane() else { return };
     plane.delete("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/approve-bootstrap");
+    restart_while_awaiting_approval_completes_the_join(&plane);
+    forget_requests(&plane);
+    denied_request_is_reported_and_not_repeated(&plane);
+    serving_certificate_follows_the_addresses(&plane);
+}
+
+fn restart_while_awaiting_approval_completes_the_join(plane: &ControlPlane) {
     let mut node = Node::new("edge");
     let kubeconfig = node.dir.path().join("etc/kubelet.conf");
     node.config.kubeconfig = Some(kubeconfig.clone());
     node.config.bootstrap_kubeconfig = Some(plane.bootstrap_kubeconfig());
     node.start();
-    let request = wait_for("a request", || requests(&plane).pop());
+    let request = wait_for("a request", || requests(plane).pop());
 
     // Neither a restart nor a lost watch stores anything in place of the certificate.
     node.start();
     plane.stop_apiserver();
     plane.start_apiserver();
     assert!(!kubeconfig.exists() && node.identity().is_none());
-    decide(&plane, &request, "Approved");
+    decide(plane, &request, "Approved");
     node.wait_until_accepted();
-    assert_eq!(requests(&plane).len(), 1);
+    assert_eq!(requests(plane).len(), 1);
     assert_eq!(Credentials::read(&kubeconfig).map(|read| (read.identity, read.token)), Ok((node.identity(), None)));
     let own = plane.kubectl().args(["auth", "whoami", "--kubeconfig"]).arg(&kubeconfig).output().expect("kubectl");
     assert!(String::from_utf8_lossy(&own.stdout).contains("system:node:edge"), "{own:?}");
 }
 
-#[test]
-fn denied_request_is_reported_and_not_repeated() {
-    let Some(plane) = control_plane() else { return };
-    plane.delete("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/approve-bootstrap");
+fn denied_request_is_reported_and_not_repeated(plane: &ControlPlane) {
     let mut node = Node::new("edge");
-    node.config.request_join(&command(&plane, &plane.server())).expect("stored");
+    node.config.request_join(&command(plane, &plane.server())).expect("stored");
     node.start();
-    let denied = wait_for("a request", || requests(&plane).pop());
-    decide(&plane, &denied, "Denied");
+    let denied = wait_for("a request", || requests(plane).pop());
+    let is_reported = |message: &str| message.contains("kubectl certificate approve");
+    wait_for("the remedy", || {
+        matches!(node.config.join_progress(), JoinProgress::Pending(it) if is_reported(&it)).then_some(())
+    });
+    decide(plane, &denied, "Denied");
     let (message, name) = (node.wait_for_failure(), denied["metadata"]["name"].as_str().expect("a name"));
     assert!(
         message.contains("was denied (by the test)") && message.contains(&format!("delete csr {name}")),
         "{message}"
     );
-    assert!(node.config.credentials().is_none() && requests(&plane).len() == 1);
+    assert!(node.config.credentials().is_none() && requests(plane).len() == 1);
 
     plane.delete(&format!("{REQUESTS}/{name}"));
-    decide(&plane, &wait_for("another request", || requests(&plane).pop()), "Approved");
+    decide(plane, &wait_for("another request", || requests(plane).pop()), "Approved");
     node.wait_until_accepted();
 }
 
-#[test]
-fn serving_certificate_follows_the_addresses() {
-    let Some(plane) = control_plane() else { return };
+fn serving_certificate_follows_the_addresses(plane: &ControlPlane) {
     let mut node = Node::new("edge");
     node.config.kubeconfig = Some(plane.node_kubeconfig("edge"));
     node.start();
@@ -108,8 +114,8 @@ fn serving_certificate_follows_the_addresses() {
     runtime.spawn(maintain_serving_certificate(client.clone(), dir.clone(), "edge".into(), wanted, publish));
     for name in ["127.0.0.1", "edge.example"] {
         names.send_replace(vec![name.to_owned()]);
-        let pending = || requests(&plane).into_iter().find(|request| request["status"]["conditions"].is_null());
-        decide(&plane, &wait_for("a request", pending), "Approved");
+        let pending = || requests(plane).into_iter().find(|request| request["status"]["conditions"].is_null());
+        decide(plane, &wait_for("a request", pending), "Approved");
         wait_for(name, || current.borrow().clone().filter(|identity| identity.info().names == [name]));
     }
 
