@@ -54,12 +54,14 @@ impl Device {
     pub(crate) fn start(&mut self) {
         let (target, dir) = (Path::new(env!("CARGO_TARGET_TMPDIR")), self.dir.path());
         let crash_loop = BackoffConfig::standard(Some(Duration::from_secs(1)));
+        let images = [("toolbox", "toolbox.wasm"), ("busybox", "toolbox.wasm"), ("nginx", "web.wasm")];
+        let images = images.map(|(name, file)| (name.into(), target.with_file_name("guests").join(file)));
         let file = AgentConfiguration::from_yaml(&json!({"husk": self.husk}).to_string()).expect("a configuration");
         let config = DaemonConfig {
             node: KubeletConfig {
                 data_dir: dir.join("data"),
                 cache_dir: Some(target.join("modules")),
-                images: ImageTable::new([("toolbox".into(), target.with_file_name("guests").join("toolbox.wasm"))]),
+                images: ImageTable::new(images),
                 images_config: file.images(),
                 devices: file.devices(),
                 references: Arc::new(MemoryReferences::default()),

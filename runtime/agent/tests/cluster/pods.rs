@@ -27,6 +27,7 @@ fn cluster_pods_get_the_whole_lifecycle() {
     resources::replaced_claim_is_fetched_again(&plane, &device);
     unfit_pods_do_not_run(&plane, &device);
     job_completes(&plane, &device);
+    example_runs_and_tolerates_outages(&plane);
     local_controllers_ignore_cluster_pods(&device);
     many_references_do_not_block_the_connection(&plane, &device);
     services::own_namespace_resolves_in_a_large_cluster(&plane, &device);
@@ -155,6 +156,27 @@ fn local_controllers_ignore_cluster_pods(device: &Device) {
     let pods = device.local(async |api| api.objects().list(&PODS.scope(None)).await).expect("listed").items;
     let owned: Vec<_> = pods.iter().filter(|pod| pod["metadata"]["ownerReferences"][0]["name"] == "own").collect();
     assert!(owned.len() == 1 && owned[0]["metadata"]["name"] != "app", "{owned:?}");
+}
+
+// spec: PHASE-11
+fn example_runs_and_tolerates_outages(plane: &ControlPlane) {
+    let documents = include_str!("../../../../examples/cluster/outlives-outages.yaml").split("\n---\n");
+    for (document, plural) in documents.zip(["daemonsets", "deployments"]) {
+        let workload = husk_api::json_of_yaml(document).expect("YAML").value;
+        let (collection, name) = (format!("/apis/apps/v1/namespaces/default/{plural}"), &workload["metadata"]["name"]);
+        let name = name.as_str().expect("a name");
+        plane.create(&collection, &workload);
+        let pods = format!("{CLUSTER_PODS}?labelSelector=app%3D{name}");
+        let pod = observe(plane, &pods, |list| is_ready(&list["items"][0]))["items"][0].take();
+        for key in ["node.kubernetes.io/unreachable", "node.kubernetes.io/not-ready"] {
+            let tolerations = pod["spec"]["tolerations"].as_array().into_iter().flatten();
+            let limits: Vec<_> =
+                tolerations.filter(|each| each["key"] == key).map(|each| &each["tolerationSeconds"]).collect();
+            assert_eq!(limits, [&Value::Null], "{name}: {key}");
+        }
+        plane.delete(&format!("{collection}/{name}"));
+        observe(plane, &pods, |list| list["items"] == json!([]));
+    }
 }
 
 fn job_completes(plane: &ControlPlane, device: &Device) {
