@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use husk_api::replica::is_replica;
 use husk_apiserver::{PODS, Scope, Shared, StorageError};
-use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
@@ -20,6 +19,8 @@ pub(super) const MAX_QUEUED: usize = 256;
 const PAUSE: Duration = Duration::from_millis(20);
 /// Delay before the node's events are listed again after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Reasons that often occur within one second, in their usual order.
+const SEQUENCE: [&str; 6] = ["Starting", "Pulling", "Compiling", "Pulled", "Created", "Started"];
 
 /// The events that have not been sent, oldest first.
 #[derive(Default)]
@@ -42,31 +43,10 @@ impl EventQueue {
     }
 }
 
-/// The names in the cluster of the most recently sent series, by their local names.
-///
-/// kubectl lists the events of one second by name. A local name ends in a hash, so it is replaced by one that ends in the
-/// time, as a kubelet's does.
-#[derive(Default)]
-pub(super) struct EventNames(VecDeque<(String, String)>);
-
-impl EventNames {
-    /// Returns the name of a series in the cluster. A new series is named after `now`.
-    pub(super) fn get(&mut self, local: &str, now: Timestamp) -> String {
-        let known = self.0.iter().position(|(known, _)| known == local).and_then(|index| self.0.remove(index));
-        let (local, name) = known.unwrap_or_else(|| {
-            let object = local.rsplit_once('.').map_or(local, |(object, _)| object);
-            (local.to_owned(), format!("{object}.{:016x}", now.as_nanosecond()))
-        });
-        self.0.truncate(MAX_QUEUED - 1);
-        self.0.push_front((local, name.clone()));
-        name
-    }
-}
-
 /// Returns a warning event about a pod that has no replica.
 pub(crate) fn warning(pod: &Value, node_name: &str, reason: &str, message: &str) -> Value {
     let ((namespace, name), now) = (name_of(pod), now());
-    let event_name = format!("{}.{:x}", uid_of(pod), Timestamp::now().as_nanosecond());
+    let event_name = format!("{}.{:x}", uid_of(pod), jiff::Timestamp::now().as_nanosecond());
     json!({
         "metadata": {"namespace": namespace, "name": event_name},
         "involvedObject": {"apiVersion": "v1", "kind": "Pod", "namespace": namespace, "name": name, "uid": uid_of(pod)},
@@ -124,13 +104,11 @@ async fn offer(context: &Context, event: Shared) -> Result<(), StorageError> {
 /// Sends the queued events. Never returns.
 pub(crate) async fn send(context: Arc<Context>) {
     let (mut queue, mut backoff) = (context.events.0.subscribe(), Backoff::default());
-    let mut names = EventNames::default();
     context.client.ready().await;
     loop {
         let next = queue.wait_for(|queue| !queue.is_empty()).await.ok().and_then(|queue| queue.front().cloned());
         let Some(event) = next else { return };
-        let (namespace, local_name) = name_of(&event);
-        match post(&context, &event, (namespace, names.get(&local_name, Timestamp::now()))).await {
+        match post(&context, &event).await {
             Err(error) if error.is_transient() => {
                 tokio::time::sleep(backoff.delay_after(&error)).await;
                 continue;
@@ -144,9 +122,19 @@ pub(crate) async fn send(context: Arc<Context>) {
     }
 }
 
+/// Returns the name of an event in the cluster. It is the same after a restart of the agent, so that the series continues.
+///
+/// kubectl lists the events of one second by name, so the rank of the reason precedes the hash that ends the local name.
+pub(super) fn cluster_name(event: &Value) -> Name {
+    let (namespace, mut name) = name_of(event);
+    let rank = SEQUENCE.iter().position(|reason| event["reason"] == *reason).unwrap_or(SEQUENCE.len());
+    name.insert_str(name.rfind('.').map_or(0, |dot| dot + 1), &rank.to_string());
+    (namespace, name)
+}
+
 /// Creates or updates the series of an event.
-async fn post(context: &Context, event: &Value, name: Name) -> Result<(), Error> {
-    let client = context.client.metadata_only();
+async fn post(context: &Context, event: &Value) -> Result<(), Error> {
+    let (client, name) = (context.client.metadata_only(), cluster_name(event));
     let (path, update) = (object_path("events", &name), pick(event, &["count", "message", "lastTimestamp"]));
     if event["count"] != 1 {
         match client.patch(&path, Patch::Merge, &update).await {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::events::{EventNames, EventQueue, MAX_QUEUED};
+use super::events::{EventQueue, MAX_QUEUED, cluster_name};
 use super::pacing::{Pace, Pacer};
 use super::status::{for_cluster, lost, patch};
 
@@ -99,13 +99,8 @@ fn full_event_queue_keeps_warnings() {
 }
 
 #[test]
-fn event_names_sort_by_first_occurrence() {
-    let (mut names, at) = (EventNames::default(), |second| jiff::Timestamp::from_second(second).expect("a time"));
-    let (first, second) = (names.get("web.v1.ff", at(1)), names.get("web.v1.00", at(9)));
-    assert_eq!((&*first, &*second), ("web.v1.000000003b9aca00", "web.v1.0000000218711a00"));
-    for number in 0..MAX_QUEUED {
-        names.get(&format!("other.{number}"), at(10));
-        assert_eq!(names.get("web.v1.ff", at(10)), first, "a recurring series keeps its name");
-    }
-    assert_ne!(names.get("web.v1.00", at(11)), second, "the oldest series is forgotten");
+fn event_names_sort_in_lifecycle_order() {
+    let name = |reason, name| cluster_name(&json!({"metadata": {"name": name}, "reason": reason})).1;
+    let names = [name("Pulled", "web.v1.ff"), name("Started", "web.v1.80"), name("Unhealthy", "web.v1.00")];
+    assert_eq!(names, ["web.v1.3ff", "web.v1.580", "web.v1.600"]);
 }
