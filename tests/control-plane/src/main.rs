@@ -42,6 +42,29 @@ impl Agent {
         self.process.get_or_insert_with(|| Process::spawn(agent, &self.dir.with_extension("log")));
     }
 
+    /// Applies a command and describes its effect, or returns `None` if the command is unknown.
+    fn execute(&mut self, command: &str, husk: &str) -> Option<&'static str> {
+        match command {
+            "cut" => {
+                self.link.silence();
+                Some("the link is down; the Node becomes NotReady within a minute")
+            }
+            "restore" => {
+                self.link.restore();
+                Some("the link is up; the agent reconnects within a minute")
+            }
+            "kill" => {
+                self.process = None;
+                Some("the agent was killed")
+            }
+            "start" => {
+                self.start(husk);
+                Some("the agent is running")
+            }
+            _ => None,
+        }
+    }
+
     fn wait_until_ready(&mut self, plane: &ControlPlane) {
         wait_for(&format!("{} to be ready; see {}.log", self.name, self.dir.display()), || {
             self.process.as_mut()?.assert_running();
@@ -75,22 +98,29 @@ fn main() -> ExitCode {
     agents.iter_mut().for_each(|agent| agent.wait_until_ready(&plane));
     println!(
         "\nThe cluster is ready, with {count} agents. Logs are in {dir}. In another terminal:\n\n  \
-         export KUBECONFIG={}\n  kubectl get nodes\n\n\
-         An agent's own API is at {dir}/NODE/husk.sock. To add an agent with its own --data-dir:\n\n  \
+         export KUBECONFIG={}\n  {} get nodes\n\n\
+         To use an agent's own API, which also works offline:\n\n  \
+         {husk} get pods --socket {dir}/edge-1/husk.sock\n\n\
+         To add an agent with its own --data-dir:\n\n  \
          husk join 127.0.0.1:{} --token {token} --discovery-token-ca-cert-hash {}\n\n{COMMANDS}",
         plane.admin_kubeconfig().display(),
+        plane.kubectl().get_program().display(),
         plane.port(),
         plane.ca_hash(),
     );
     for line in io::stdin().lines().map_while(Result::ok) {
         let (command, name) = line.trim().split_once(' ').unwrap_or((line.trim(), ""));
         match (command, agents.iter_mut().find(|agent| agent.name == name.trim())) {
+            ("", _) => {}
             ("quit", _) => return ExitCode::SUCCESS,
-            ("cut", Some(agent)) => agent.link.silence(),
-            ("restore", Some(agent)) => agent.link.restore(),
-            ("kill", Some(agent)) => agent.process = None,
-            ("start", Some(agent)) => agent.start(husk),
-            _ => println!("{COMMANDS}"),
+            (_, Some(agent)) => match agent.execute(command, husk) {
+                Some(outcome) => println!("{}: {outcome}", agent.name),
+                None => println!("{COMMANDS}"),
+            },
+            ("cut" | "restore" | "kill" | "start", None) => {
+                println!("unknown node {name:?}; the nodes are edge-1 to edge-{count}");
+            }
+            (_, None) => println!("{COMMANDS}"),
         }
     }
     // Without a terminal, the cluster runs until a signal ends this process.
