@@ -69,9 +69,15 @@ fn import_from(disk: &Path, config: &Path, usb_join: UsbJoin, present_at_boot: b
     bundles.sort_by_key(|path| (!is_join_file(path), path.clone()));
     // Import each bundle in its own process, so that a bad one can neither crash PID 1 nor block the others.
     for bundle in &bundles {
-        let meta = fs::metadata(bundle).ok().map(|meta| (meta.len(), meta.mtime()));
-        let (stamp, seen_path) = (format!("{bundle:?} {meta:?}"), Path::new(DATA).join(SEEN_FILE));
-        let seen = fs::read_to_string(&seen_path).unwrap_or_default();
+        // Board builds omit the fields from derived `Debug` output, so the numbers are formatted one by one.
+        let (size, modified) = fs::metadata(bundle).map_or((0, 0), |meta| (meta.len(), meta.mtime()));
+        let (stamp, seen_path) = (format!("{bundle:?} {size} {modified}"), Path::new(DATA).join(SEEN_FILE));
+        let stored = fs::read_to_string(&seen_path).unwrap_or_default();
+        // Earlier versions recorded only the name. That entry is taken to be for the present file.
+        let seen = stored.replace(&format!("{bundle:?} Some"), &stamp);
+        if seen != stored {
+            let _ = fs::write(&seen_path, &seen);
+        }
         // A drive left plugged in would otherwise undo every later update at the next reboot.
         if present_at_boot && seen.lines().any(|line| line == stamp) {
             log(format_args!("{}: seen before; plug the drive in again to re-import it", bundle.display()));
