@@ -144,8 +144,9 @@ impl Join {
 
     async fn join(&self, config: &JoinConfig, bootstrap: &Bootstrap) -> Result<()> {
         let (started, server, mut backoff) = (Instant::now(), bootstrap.server(), Backoff::default());
-        while !self.no_wait {
-            let Err(error) = bootstrap.resolve().await else { break };
+        while !self.no_wait
+            && let Err(error) = bootstrap.resolve().await
+        {
             let may_pass = error.is_transient() || error.is_not_found();
             ensure!(may_pass && started.elapsed() < DISCOVERY_RETRY.min(self.timeout), error);
             sleep(backoff.next_delay()).await;

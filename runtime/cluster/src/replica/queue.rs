@@ -54,7 +54,10 @@ impl WorkQueue {
 
     /// Records the result of a reconciliation, and schedules the retry of a failed one.
     pub(super) fn finish(&mut self, name: Name, failure: Option<&Error>, now: Instant) {
-        let Some(error) = failure else { return drop(self.backoffs.remove(&name)) };
+        let Some(error) = failure else {
+            self.backoffs.remove(&name);
+            return;
+        };
         let backoff = self.backoffs.entry(name.clone()).or_insert_with(|| Backoff::new(FIRST_DELAY, MAX_DELAY));
         let mut delay = backoff.delay_after(error);
         if error.is_transient() {
