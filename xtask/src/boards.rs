@@ -52,7 +52,7 @@ test    builds the board and runs its tests: power cuts, peripherals, hostile gu
         budgets. With NAMEs, runs only the tests whose names contain one of them.
 prepare builds the boards that `cargo xtask test [--all]` tests, and installs their emulators.
 
---compiler   build a husk that can compile modules and pull images, instead of the run-only one
+--compiler   build a husk that can compile modules, instead of the run-only one
 --data       contents of the data partition: bundles/, trust.d/, credentials/, board.yaml, config.yaml
 --pods       fill the data partition with a signed bundle of these manifests, and with credentials
              for kubectl; the keys are generated locally, for testing only
@@ -121,6 +121,8 @@ fn boards(mut arguments: Arguments) -> Result<()> {
         "test" => {
             machine::prepare(&board, &image::build(&board, flavour)?)?;
             setup::kubectl()?;
+            setup::control_plane()?;
+            setup::registry()?;
             guests::build_all()?;
             run_tests(&board.name, "boards", &arguments.finish())
         }

@@ -71,6 +71,12 @@ impl Suite {
         Self { name: name.to_owned(), board: Some(description), ..Self::target(target) }
     }
 
+    /// Restricts the selection with a nextest filter expression.
+    pub(crate) fn filtered(mut self, expression: &str) -> Self {
+        self.arguments.extend(["--filterset".into(), expression.into()]);
+        self
+    }
+
     /// Builds and runs the tests.
     pub(crate) fn run(&self) -> Result<Report> {
         self.run_with(tool(setup::nextest()?))

@@ -51,6 +51,7 @@ mod resize;
 mod run_once;
 mod service;
 mod shutdown;
+mod signed_pulls;
 mod static_pods;
 mod storage;
 mod unwritable;

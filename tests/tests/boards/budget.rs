@@ -1,9 +1,11 @@
 //! Runtime limits that `budget.toml` sets for a board's run-only `husk`. Use `--nocapture` to print the measurements.
 
 use husk_prerequisites::not_applicable;
+use serde_json::Value;
 
 use crate::board::Board;
 use crate::kind::BOARD_SPEC;
+use crate::site::{self, Site};
 use crate::workstation::{Workstation, job, script};
 
 fn numbers(text: &str) -> Vec<f64> {
@@ -22,20 +24,43 @@ fn applicable<T>(budget: Option<T>, key: &str) -> Option<T> {
     budget
 }
 
+/// Returns a pod that idles for 12 s and then prints the agent's memory statistics. Guests run inside the agent's process.
+fn scales() -> Value {
+    job("scales", "scribe", &["show", "12", "/proc/self/smaps_rollup"])
+}
+
+fn assert_idle_memory(log: &str, budget: u64) {
+    let bytes = numbers(log.split_once("Pss:").expect("it was waited for").1)[0] as u64 * 1024;
+    println!("the agent idles with {bytes} bytes\n{log}");
+    assert!(bytes <= budget);
+}
+
 #[test]
 fn idle_memory_is_within_budget() {
     let Some(budget) = applicable(BOARD_SPEC.budget.idle, "idle") else { return };
-    // Guests run inside the agent's process, so this small one reads the agent's own memory statistics.
-    let mut board =
-        Board::new(Workstation::with(&[job("scales", "scribe", &["show", "12", "/proc/self/smaps_rollup"])]));
+    let mut board = Board::new(Workstation::with(&[scales()]));
     board.power_on();
     // Send no requests, because they would keep the agent from idling.
     board.wait_for_console("1 image, 1 pod");
     std::thread::sleep(std::time::Duration::from_secs(14));
-    let log = board.wait_for_log("scales-husk", "Pss:");
-    let bytes = numbers(log.split_once("Pss:").expect("it was waited for").1)[0] as u64 * 1024;
-    println!("the agent idles with {bytes} bytes\n{log}");
-    assert!(bytes <= budget);
+    assert_idle_memory(&board.wait_for_log("scales-husk", "Pss:"), budget);
+}
+
+#[test]
+fn joined_idle_memory_is_within_budget() {
+    let Some(budget) = applicable(BOARD_SPEC.budget.idle, "idle") else { return };
+    let Some(site) = Site::enter("budget::joined_idle_memory_is_within_budget") else { return };
+    let workstation = Workstation::new();
+    workstation.image_bundle("data/bundles/images.tar", "key.pem", &["--add", "scribe", "--image=scribe=scribe.wasm"]);
+    workstation.write("data/join.txt", site.join_command());
+    let mut board = site::board(workstation);
+    board.power_on();
+    board.wait_for_console("1 image, 0 pods");
+    site.wait_for_node();
+    // The pod comes from the cluster, so the node has joined before it starts. Only the API server is polled.
+    site.create(scales());
+    let pod = site.wait_for_pod("scales", |pod| pod["status"]["phase"] == "Succeeded");
+    assert_idle_memory(&site.wait_for_log(&pod, "app", "Pss:"), budget);
 }
 
 /// With `-icount`, the board's clock counts instructions, so the result does not depend on the speed or load of the

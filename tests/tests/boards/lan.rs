@@ -10,6 +10,7 @@ use std::process::{Child, Command};
 use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use husk_control_plane::Issued;
 use husk_prerequisites::{DNSMASQ, MOSQUITTO, Prerequisite, find_program};
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
@@ -49,9 +50,10 @@ pub(crate) fn enter(test: &str) -> bool {
         && TAP_IN_NAMESPACE.check(in_namespace("true".as_ref()).status().is_ok_and(|status| status.success()))
     {
         let mut rerun = in_namespace(&env::current_exe().expect("tests have a path"));
-        let output = rerun.args([test, "--exact"]).env(ENTERED, "1").output().expect("unshare starts");
+        let output = rerun.args([test, "--exact", "--nocapture"]).env(ENTERED, "1").output().expect("unshare starts");
         let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         assert!(output.status.success() && stdout.contains("1 passed"), "{stdout}{stderr}");
+        print!("{stdout}");
     }
     false
 }
@@ -90,6 +92,20 @@ impl Peer {
         let config = format!("user root\nlistener 1883 {ROUTER}\nallow_anonymous true\nlog_type all\n");
         fs::write(dir.join("mosquitto.conf"), config).expect("written");
         Self::start(dir, "mosquitto", "-c mosquitto.conf").after(" running")
+    }
+
+    /// Starts an image registry on port 5000 of the router. Returns `None` if the program is not installed.
+    pub(crate) fn registry(dir: &Path, tls: &Issued) -> Option<Self> {
+        husk_prerequisites::registry()?;
+        let config = format!(
+            "version: 0.1\nstorage: {{filesystem: {{rootdirectory: registry}}}}\n\
+             http: {{addr: '{ROUTER}:5000', tls: {{certificate: registry.crt, key: registry.key}}}}\n"
+        );
+        for (name, text) in [("registry.yml", &config), ("registry.crt", &tls.certificate), ("registry.key", &tls.key)]
+        {
+            fs::write(dir.join(name), text).expect("written");
+        }
+        Some(Self::start(dir, "docker-registry", "serve registry.yml").after("listening on"))
     }
 
     /// Subscribes to a topic of this broker. The output of the returned peer has one message per line.

@@ -35,6 +35,11 @@ impl Monitor {
     pub(crate) fn power_on_and_connect(board: &mut Board) -> Self {
         board.add_args("-qmp unix:monitor,server=on,wait=off");
         board.power_on();
+        Self::connect(board)
+    }
+
+    /// Connects to the monitor of a board that has been powered on again.
+    pub(crate) fn connect(board: &Board) -> Self {
         let mut monitor = Self(LineSocket::connect(&board.workstation.path("monitor")));
         monitor.0.line();
         monitor.execute(&json!({"execute": "qmp_capabilities"}));

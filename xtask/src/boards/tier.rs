@@ -20,6 +20,11 @@ use crate::test::Tier;
 /// The Linux board and the microcontroller of the default tier.
 const DEFAULT_BOARDS: [&str; 2] = ["virt-aarch64", "netduinoplus2"];
 
+/// The board that joins a cluster in the full tier.
+const CLUSTER_BOARD: &str = "virt-aarch64";
+/// Selects the board tests that do not join a cluster.
+const WITHOUT_CLUSTER: &str = "not test(/^cluster::|^budget::joined_/)";
+
 /// Returns whether the tier includes the board.
 pub(super) fn includes(tier: Tier, board: &str) -> bool {
     tier == Tier::All || DEFAULT_BOARDS.contains(&board)
@@ -112,7 +117,8 @@ pub(crate) fn suites(tier: Tier) -> Result<Vec<Result<Suite>>> {
     let suite = |(name, target): (String, &str)| {
         let file = description(&name);
         ensure!(file.is_file(), "{name} was not tested, because its image did not build");
-        Ok(Suite::board(&name, target, file))
+        let suite = Suite::board(&name, target, file);
+        Ok(if tier == Tier::All && name == CLUSTER_BOARD { suite } else { suite.filtered(WITHOUT_CLUSTER) })
     };
     Ok(testable(tier)?.into_iter().map(suite).collect())
 }

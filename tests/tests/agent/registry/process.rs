@@ -156,11 +156,23 @@ impl Registry {
         assert_eq!(done.code, 201, "{done:?}\n{}", self.log());
     }
 
-    /// Corrupts a blob directly in the registry's storage.
-    pub(crate) fn corrupt(&self, blob: &str) {
+    /// Gives the image index with this digest another tag.
+    pub(crate) fn tag_index(&self, repository: &str, index: &str, tag: &str) {
+        let (path, text) =
+            (format!("/v2/{repository}/manifests/{tag}"), fs::read(self.blob_file(index)).expect("pushed"));
+        let done = self.send("PUT", &path, "application/vnd.oci.image.index.v1+json", &text);
+        assert_eq!(done.code, 201, "{done:?}");
+    }
+
+    fn blob_file(&self, blob: &str) -> PathBuf {
         let hex = blob.strip_prefix("sha256:").expect("a digest");
         let blobs = self.dir.path().join("storage/docker/registry/v2/blobs/sha256");
-        let file = blobs.join(&hex[..2]).join(hex).join("data");
+        blobs.join(&hex[..2]).join(hex).join("data")
+    }
+
+    /// Corrupts a blob directly in the registry's storage.
+    pub(crate) fn corrupt(&self, blob: &str) {
+        let file = self.blob_file(blob);
         let mut bytes = fs::read(&file).expect("it was pushed");
         let last = bytes.last_mut().expect("it is not empty");
         *last ^= 1;

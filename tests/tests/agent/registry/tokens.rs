@@ -80,7 +80,8 @@ fn serve(mut stream: TcpStream, key: &KeyPair, certificate: &[u8]) -> Option<Str
 
 /// Creates a token for a query such as `?scope=repository:team/app:pull`.
 fn token(path: &str, key: &KeyPair, certificate: &[u8]) -> String {
-    let query = path.split_once('?').map_or("", |(_, query)| query).replace("%3A", ":").replace("%2F", "/");
+    let query = path.split_once('?').map_or("", |(_, query)| query);
+    let query = query.replace("%3A", ":").replace("%2F", "/").replace("%2C", ",");
     let scope = query.split('&').find_map(|pair| pair.strip_prefix("scope=")).unwrap_or_default();
     let parts: Vec<&str> = scope.split(':').collect();
     let access: Value = match parts.as_slice() {
