@@ -175,6 +175,10 @@ impl Recovery<'_> {
             if !is_mirror_pod(object) && !is_replica(object) {
                 renew_identity(object);
             }
+            // Ephemeral containers run once, in the pod that they were added to.
+            if let Some(spec) = object["spec"].as_object_mut() {
+                spec.remove("ephemeralContainers");
+            }
             pod_object::set_initial_status(object);
             true
         });
@@ -281,10 +285,6 @@ fn renew_identity(object: &mut Value) {
     let now = Timestamp::from_second(Timestamp::now().as_second()).unwrap_or(Timestamp::UNIX_EPOCH);
     object["metadata"]["uid"] = uuid::Uuid::new_v4().to_string().into();
     object["metadata"]["creationTimestamp"] = now.to_string().into();
-    // Ephemeral containers run once, in the pod that they were added to.
-    if let Some(spec) = object["spec"].as_object_mut() {
-        spec.remove("ephemeralContainers");
-    }
 }
 
 /// Returns the directories that belong to none of these pods.

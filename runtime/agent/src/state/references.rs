@@ -87,7 +87,7 @@ impl StoredReferences {
 
     fn object<T: DeserializeOwned>(&self, resource: &str, namespace: &str, name: &str) -> Option<Arc<T>> {
         let object = self.store.object(&ObjectKey::new(resource, namespace, name))?;
-        decode(&object, &parse(&object)?).map(Arc::new)
+        decode(&object, &parse(&object).filter(|json| !is_replica(json))?).map(Arc::new)
     }
 
     fn stored(&self, resource: &Resource) -> Vec<Arc<Object>> {

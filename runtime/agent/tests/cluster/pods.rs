@@ -26,7 +26,10 @@ fn cluster_pods_get_the_whole_lifecycle() {
     images::linux_image_stays_pending(&plane, &device, &registry);
     resources::replaced_claim_is_fetched_again(&plane, &device);
     unfit_pods_do_not_run(&plane, &device);
+    static_pod_without_a_mirror_is_withheld(&plane, &device);
+    local_pod_gets_no_cluster_secret(&device);
     job_completes(&plane, &device);
+    finished_replicas_are_limited(&plane, &device);
     example_runs_and_tolerates_outages(&plane);
     local_controllers_ignore_cluster_pods(&device);
     many_references_do_not_block_the_connection(&plane, &device);
@@ -186,4 +189,37 @@ fn job_completes(plane: &ControlPlane, device: &Device) {
     plane.create(jobs, &json!({"metadata": {"name": "job"}, "spec": {"template": template}}));
     observe(plane, &format!("{jobs}/job"), |job| job["status"]["succeeded"] == 1);
     assert_eq!(device.output("runs"), "run");
+}
+
+fn static_pod_without_a_mirror_is_withheld(plane: &ControlPlane, device: &Device) {
+    let (mut pod, file) = (device.pod("hidden", IDLE), device.dir.path().join("manifests/hidden.json"));
+    pod["metadata"]["namespace"] = "only-local".into();
+    observe(plane, NODE, |node| node["status"]["allocatable"]["pods"] == "110");
+    std::fs::write(&file, pod.to_string()).expect("written");
+    observe(plane, NODE, |node| node["status"]["allocatable"]["pods"] == "109");
+    std::fs::remove_file(file).expect("removed");
+    observe(plane, NODE, |node| node["status"]["allocatable"]["pods"] == "110");
+}
+
+fn local_pod_gets_no_cluster_secret(device: &Device) {
+    let mut pod = device.pod("curious", "echo x$WORD > /out/curious");
+    pod["spec"]["restartPolicy"] = "Never".into();
+    pod["spec"]["containers"][0]["envFrom"] = json!([{"secretRef": {"name": "password", "optional": true}}]);
+    device.create(&PODS, pod);
+    until("the output without the Secret", || device.output("curious"), |word| word == "x");
+}
+
+/// The device drops rejected pods first, and the cluster keeps their status.
+fn finished_replicas_are_limited(plane: &ControlPlane, device: &Device) {
+    for n in 0..64 {
+        let mut pod = device.pod(&format!("huge-{n}"), IDLE);
+        pod["spec"]["automountServiceAccountToken"] = false.into();
+        pod["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "9999"}});
+        plane.create(CLUSTER_PODS, &pod);
+    }
+    observe(plane, &pod_path("huge-63"), |pod| pod["status"]["phase"] == "Failed");
+    until("the oldest replica's removal", || device.get(&PODS, "large"), Value::is_null);
+    assert_eq!(plane.get(&pod_path("large"))["status"]["reason"], "OutOfcpu");
+    plane.delete(&pod_path("large"));
+    observe(plane, &pod_path("large"), is_gone);
 }

@@ -29,6 +29,14 @@ pub(crate) fn pod_awaits_its_peripheral_after_a_reboot(plane: &ControlPlane, dev
     pod["spec"]["containers"][0]["resources"] = json!({"limits": {SENSOR: "1"}});
     plane.create(CLUSTER_PODS, &pod);
     let uid = observe(plane, &pod_path("meter"), is_ready)["metadata"]["uid"].take();
+    let command = ["sh", "-c", "echo -n x >> /out/debugged"];
+    let mut debugger = json!({"name": "debug", "image": "toolbox", "imagePullPolicy": "Never", "command": command});
+    debugger["volumeMounts"] = json!([{"name": "out", "mountPath": "/out"}]);
+    let patch = json!({"spec": {"ephemeralContainers": [debugger]}});
+    plane.patch(&format!("{}/ephemeralcontainers", pod_path("meter")), &patch);
+    let has_debugged =
+        |pod: &Value| pod["status"]["ephemeralContainerStatuses"][0]["state"]["terminated"]["exitCode"] == 0;
+    observe(plane, &pod_path("meter"), has_debugged);
     for name in ["resolver", "server"] {
         // They ignore the signal, and would delay the shutdown.
         plane.delete(&format!("{}?gracePeriodSeconds=1", pod_path(name)));
@@ -47,6 +55,9 @@ pub(crate) fn pod_awaits_its_peripheral_after_a_reboot(plane: &ControlPlane, dev
     );
     fs::write(sensor_file(device), "1\n").expect("written");
     assert_eq!(observe(plane, &pod_path("meter"), is_ready)["metadata"]["uid"], uid);
+    assert!(has_debugged(&plane.get(&pod_path("meter"))));
+    assert_eq!(device.ready("meter")["spec"]["ephemeralContainers"][0], Value::Null);
+    assert_eq!(device.output("debugged"), "x");
 }
 
 /// A pod and its claim are replaced under the same names while the link is down.

@@ -11,12 +11,11 @@ use husk_core::spec::ResourceList;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use crate::mirror;
 use crate::replica::json::{has_finished, pick};
 
-/// Returns the requests of an admitted pod that the cluster does not know.
+/// Returns the requests of an admitted pod that is not a replica.
 pub(crate) fn requests_of(pod: &Value) -> Option<ResourceList> {
-    if is_replica(pod) || mirror::is_static(pod) || has_finished(pod) || pod["status"]["startTime"].is_null() {
+    if is_replica(pod) || has_finished(pod) || pod["status"]["startTime"].is_null() {
         return None;
     }
     let pod: Pod = husk_api::from_json(&pick(pod, &["metadata", "spec"])).ok()?;

@@ -11,6 +11,8 @@ use crate::report::status::{self, Refusal};
 
 /// Grace period of a pod that specifies none.
 const DEFAULT_GRACE_SECONDS: i64 = 30;
+/// Maximum number of replicas that are kept, for their logs, after the cluster has received their final status.
+pub(super) const MAX_FINISHED: usize = 64;
 
 /// An action on the node's store or in the cluster.
 #[derive(Clone, Debug, PartialEq)]
@@ -70,8 +72,19 @@ fn follow(remote: &Value, local: &Value) -> Vec<Step> {
     }
     if is_terminating(remote) && has_ended(local) {
         steps.extend(delete(remote));
+    } else if has_finished(remote) && has_ended(local) {
+        steps.push(Step::Remove);
     }
     steps
+}
+
+/// Returns the finished replicas beyond the limit. Those that have logs are kept first, and of these the newest.
+pub(super) fn surplus(mut finished: Vec<&Value>) -> Vec<&Value> {
+    finished.sort_by_key(|pod| {
+        (!items(&pod["status"]["containerStatuses"]).is_empty(), text(&pod["metadata"]["creationTimestamp"]))
+    });
+    finished.truncate(finished.len().saturating_sub(MAX_FINISHED));
+    finished
 }
 
 fn without_replica(remote: &Value, is_name_taken: bool) -> Vec<Step> {
@@ -94,9 +107,7 @@ fn without_replica(remote: &Value, is_name_taken: bool) -> Vec<Step> {
 fn must_not_run_again(pod: &Value) -> bool {
     let mut containers =
         ["initContainerStatuses", "containerStatuses"].into_iter().flat_map(|list| items(&pod["status"][list]));
-    pod["spec"]["restartPolicy"] == "Never"
-        && containers
-            .any(|container| container["state"]["running"].is_object() || container["state"]["terminated"].is_object())
+    pod["spec"]["restartPolicy"] == "Never" && containers.any(status::has_started)
 }
 
 /// Returns whether the node has terminated a deleted replica. Only the node sets its grace period to zero.
@@ -126,6 +137,7 @@ pub(super) fn new_replica(remote: &Value) -> Value {
     let identity = pick(&remote["metadata"], &["name", "generateName", "namespace", "uid", "creationTimestamp"]);
     let mut replica = json!({"apiVersion": "v1", "kind": "Pod", "metadata": identity, "spec": remote["spec"]});
     replica["metadata"]["finalizers"] = json!([FINALIZER]);
+    remove_past_ephemeral_containers(&mut replica, &Value::Null, remote);
     (PODS.strategy.prepare_create)(&mut replica);
     update_replica(&mut replica, remote);
     replica
@@ -151,6 +163,7 @@ pub(super) fn update_replica(replica: &mut Value, remote: &Value) -> bool {
         }
     }
     replica["spec"] = remote["spec"].clone();
+    remove_past_ephemeral_containers(replica, &before, remote);
     for gate in items(&remote["spec"]["readinessGates"]) {
         let kind = text(&gate["conditionType"]);
         let (new, old) = (condition(&remote["status"], kind), condition(&before["status"], kind));
@@ -161,4 +174,15 @@ pub(super) fn update_replica(replica: &mut Value, remote: &Value) -> bool {
         }
     }
     *replica != before
+}
+
+/// Removes the ephemeral containers that started before the replica was created, because they run at most once.
+fn remove_past_ephemeral_containers(replica: &mut Value, before: &Value, remote: &Value) {
+    let Some(Value::Array(containers)) = replica["spec"].get_mut("ephemeralContainers") else { return };
+    containers.retain(|container| {
+        let is_same = |other: &&Value| other["name"] == container["name"];
+        let reported = items(&remote["status"]["ephemeralContainerStatuses"]).iter().find(is_same);
+        items(&before["spec"]["ephemeralContainers"]).iter().any(|known| is_same(&known))
+            || !reported.is_some_and(status::has_started)
+    });
 }

@@ -14,8 +14,10 @@ use tokio::time::Instant;
 use super::copies::{self, CopyKind};
 use super::dependencies::Dependencies;
 use super::json::{Name, has_finished, is_outdated, is_terminating, name_of, uid_of};
+use super::plan::surplus;
 use super::queue::WorkQueue;
 use super::references::references;
+use super::steps::mark_deleted;
 use super::{Context, Task, log_failure, namespaces, publish, sleep_until};
 use crate::node::reservation;
 use crate::report::pacing::Pacer;
@@ -152,6 +154,7 @@ impl PodLoop {
             WatchEvent::Applied(pod) => {
                 let name = name_of(&pod);
                 if self.remote.get(&name).is_none_or(|known| *known != pod && !is_outdated(&pod, known)) {
+                    self.needs_pruning |= has_finished(&pod);
                     self.remote.insert(name.clone(), pod);
                     self.queue.add(name);
                 }
@@ -169,16 +172,24 @@ impl PodLoop {
     }
 
     fn observe_local(&mut self, name: Name, pod: Option<&Value>) {
-        let requests = pod.and_then(reservation::requests_of);
-        if requests.as_ref() != self.local_requests.get(&name) {
-            match requests {
-                Some(requests) => self.local_requests.insert(name.clone(), requests),
-                None => self.local_requests.remove(&name),
-            };
-            publish(&self.context.local_requests, reservation::sum(self.local_requests.values()));
+        // The requests of a static pod depend on its mirror, so they are set when the name is reconciled.
+        if !pod.is_some_and(mirror::is_static) {
+            self.withhold(&name, pod);
         }
         if pod.is_some_and(|pod| is_replica(pod) || mirror::is_static(pod)) || self.remote.contains_key(&name) {
             self.queue.add(name);
+        }
+    }
+
+    /// Sets the pod of this name whose requests are withheld from the cluster's scheduler.
+    pub(super) fn withhold(&mut self, name: &Name, pod: Option<&Value>) {
+        let requests = pod.and_then(reservation::requests_of);
+        if requests.as_ref() != self.local_requests.get(name) {
+            match requests {
+                Some(requests) => self.local_requests.insert(name.clone(), requests),
+                None => self.local_requests.remove(name),
+            };
+            publish(&self.context.local_requests, reservation::sum(self.local_requests.values()));
         }
     }
 
@@ -209,12 +220,21 @@ impl PodLoop {
         self.needs_pruning |= self.dependencies.set(&self.context, wanted);
     }
 
-    /// Removes the copies that no pod needs.
+    /// Removes the copies that no pod needs, and the finished replicas beyond the limit.
     async fn prune(&mut self) -> Result<(), StorageError> {
         let objects = self.context.objects();
         let mut needed: BTreeSet<_> = self.dependencies.wanted().map(|reference| reference.copy()).collect();
         let mut replicas = objects.list(&PODS.scope(None)).await?.items;
         replicas.retain(|pod| is_replica(pod));
+        let is_reported = |pod: &&Value| {
+            let remote = self.remote.get(&name_of(pod)).filter(|remote| uid_of(remote) == uid_of(pod));
+            has_finished(pod) && !is_terminating(pod) && remote.is_some_and(has_finished)
+        };
+        for old in surplus(replicas.iter().map(|pod| &**pod).filter(is_reported).collect()) {
+            let (namespace, name) = name_of(old);
+            let mark = |pod: &mut Value| uid_of(pod) == uid_of(old) && mark_deleted(pod, 1);
+            objects.update(&PODS.key(&namespace, &name), mark).await?;
+        }
         for pod in replicas.iter().filter(|pod| !has_finished(pod)) {
             needed.extend(references(pod).iter().map(|reference| reference.copy()));
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use tokio::sync::watch;
 
 use super::copies::{self, CopyKind};
 use super::json::{Name, items, name_of, object_path, pick};
@@ -13,6 +14,10 @@ use crate::{Error, WatchEvent};
 
 /// Number of stored Services beyond which only those in the namespaces of the node's pods are added.
 const MAX_SERVICES: usize = 256;
+/// Maximum number of namespaces whose Services stay stored although they may no longer have a pod on the node.
+const MAX_NAMESPACES: usize = 16;
+/// Number of stored Services beyond which Endpoints are fetched ahead of use only in the namespaces of the node's pods.
+const MAX_PREFETCHED: usize = 32;
 /// Maximum number of addresses that are stored per subset of a Service's Endpoints.
 const MAX_ADDRESSES: usize = 32;
 /// Minimum time between two fetches of the Endpoints of a Service that is in use.
@@ -46,6 +51,25 @@ impl Selection {
         self.is_complete &= is_kept;
         is_kept
     }
+
+    /// Returns whether the Endpoints of a Service are fetched before a pod uses it.
+    pub(super) fn is_prefetched(&self, name: &Name, active: &BTreeSet<String>) -> bool {
+        active.contains(&name.0) || (!active.is_empty() && self.kept.len() <= MAX_PREFETCHED)
+    }
+}
+
+/// Adds the namespaces of the node's pods to those whose Services are all stored. Returns whether one is new.
+///
+/// Earlier namespaces stay, so that a CronJob does not cause a list of all Services for each run.
+pub(super) fn cover(covered: &mut BTreeSet<String>, active: &BTreeSet<String>) -> bool {
+    if active.is_subset(covered) {
+        return false;
+    }
+    covered.extend(active.iter().cloned());
+    if covered.len() > MAX_NAMESPACES {
+        covered.clone_from(active);
+    }
+    true
 }
 
 fn is_api((namespace, name): &Name) -> bool {
@@ -54,7 +78,7 @@ fn is_api((namespace, name): &Name) -> bool {
 
 /// Keeps the Services stored. Never returns.
 pub(super) async fn replicate(context: Arc<Context>) {
-    let used = context.namespaces.subscribe();
+    let (covered, used) = watch::channel(BTreeSet::<String>::new());
     let is_kept = move |service: &Value, kept: usize| {
         let name = name_of(service);
         kept <= MAX_SERVICES || is_api(&name) || used.borrow().contains(&name.0)
@@ -71,9 +95,10 @@ pub(super) async fn replicate(context: Arc<Context>) {
         };
         match (event, &mut selection) {
             (None, current) => {
-                let before = std::mem::replace(&mut namespaces, changes.borrow_and_update().clone());
+                namespaces.clone_from(&changes.borrow_and_update());
+                let has_new = covered.send_if_modified(|covered| cover(covered, &namespaces));
                 match current {
-                    Some(selection) if selection.is_complete || namespaces.is_subset(&before) => {
+                    Some(selection) if selection.is_complete || !has_new => {
                         declare_stored(&context, selection, &namespaces).await;
                     }
                     // A list that is in progress may already have omitted the Services of a new namespace.
@@ -84,16 +109,18 @@ pub(super) async fn replicate(context: Arc<Context>) {
                 }
             }
             (Some(WatchEvent::Listed(services)), current) => {
-                let selected = Selection::from_list(&services, &namespaces);
+                let selected = Selection::from_list(&services, &covered.borrow());
                 replace_all(&context, &services, &selected).await;
                 declare_stored(&context, &selected, &namespaces).await;
                 *current = Some(selected);
             }
             (Some(WatchEvent::Applied(service)), Some(selection)) => {
                 let name = name_of(&service);
-                if selection.add(&name, &namespaces) {
+                if selection.add(&name, &covered.borrow()) {
+                    let stored = copies::get(context.objects(), CopyKind::Service, &name).await.ok().flatten();
+                    let has_new_spec = stored.is_none_or(|(_, stored)| stored["spec"] != service["spec"]);
                     store(&context, &name, Some(&service)).await;
-                    if !namespaces.is_empty() {
+                    if has_new_spec && selection.is_prefetched(&name, &namespaces) {
                         context.remote_services.send_if_modified(|wanted| wanted.insert(name));
                     }
                 }
@@ -142,7 +169,8 @@ async fn store(context: &Context, name: &Name, service: Option<&Value>) {
 async fn declare_stored(context: &Context, selection: &Selection, namespaces: &BTreeSet<String>) {
     if !namespaces.is_empty() {
         let fetched = copies::names(context.objects(), CopyKind::Endpoints).await.unwrap_or_default();
-        context.remote_services.send_modify(|wanted| wanted.extend(selection.kept.difference(&fetched).cloned()));
+        let missing = selection.kept.difference(&fetched).filter(|name| selection.is_prefetched(name, namespaces));
+        context.remote_services.send_modify(|wanted| wanted.extend(missing.cloned()));
     }
     publish(&context.namespaces_with_services, namespaces.clone());
 }

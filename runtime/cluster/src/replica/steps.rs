@@ -39,6 +39,17 @@ impl PodLoop {
                 outcome => result = result.and(outcome),
             }
         }
+        if mirror::is_static(&local) && node.is_some() {
+            // The scheduler sees a static pod only through its mirror, which the cluster may refuse.
+            let is_mirrored = mirror::is_mirror(&remote) || self.remote.get(name).is_some_and(mirror::is_mirror);
+            self.withhold(name, (!is_mirrored).then_some(&*local));
+        } else if local.is_null()
+            && let Some(pod) =
+                self.remote.get_mut(name).filter(|pod| json::has_finished(pod) && !mirror::is_mirror(pod))
+        {
+            // The cluster may keep thousands of finished pods.
+            *pod = json!({"metadata": pod["metadata"], "status": {"phase": pod["status"]["phase"]}});
+        }
         result
     }
 
@@ -180,7 +191,7 @@ impl PodLoop {
 }
 
 /// Marks a replica as deleted, unless it already has a shorter grace period. Returns whether it has changed.
-fn mark_deleted(pod: &mut Value, seconds: i64) -> bool {
+pub(super) fn mark_deleted(pod: &mut Value, seconds: i64) -> bool {
     let metadata = &mut pod["metadata"];
     if metadata["deletionGracePeriodSeconds"].as_i64().is_some_and(|current| current <= seconds) {
         return false;

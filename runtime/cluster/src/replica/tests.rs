@@ -11,10 +11,11 @@ use tokio::time::Instant;
 use super::admission;
 use super::copies::{self, CopyKind};
 use super::json::{Name, name_of};
-use super::plan::{Step, new_replica, plan, update_replica};
+use super::plan::{MAX_FINISHED, Step, new_replica, plan, surplus, update_replica};
 use super::queue::WorkQueue;
 use super::references::references;
-use super::services::{Selection, remote_subsets};
+use super::services::{Selection, cover, remote_subsets};
+use crate::report::status;
 use crate::{Error, mirror};
 
 fn pod(uid: &str) -> Value {
@@ -235,4 +236,51 @@ fn failures_back_off_without_blocking_other_pods() {
         }
         assert!(attempts.contains(&count), "{error}: {count} attempts in an hour");
     }
+}
+
+#[test]
+fn finished_replicas_are_limited() {
+    let finished = |n: usize| {
+        let statuses = if n == 5 { json!([]) } else { json!([{"name": "c"}]) };
+        json!({"metadata": {"creationTimestamp": format!("{n:03}")}, "status": {"containerStatuses": statuses}})
+    };
+    let all: Vec<Value> = (0..MAX_FINISHED + 2).map(finished).collect();
+    assert_eq!(surplus(all.iter().rev().collect()), [&all[5], &all[0]]);
+    let remote = in_phase(pod("a"), "Failed");
+    assert_eq!(steps(Some(&remote), Some(&replica("Failed"))), ["Report Failed"]);
+    assert_eq!(steps(Some(&remote), Some(&deleted(replica("Failed"), 0))), ["Report Failed", "Remove"]);
+}
+
+#[test]
+fn ephemeral_containers_run_once() {
+    let mut remote = in_phase(pod("a"), "Running");
+    remote["spec"]["ephemeralContainers"] = json!([{"name": "old"}, {"name": "new"}]);
+    let mut first = new_replica(&remote);
+    remote["status"]["ephemeralContainerStatuses"] =
+        json!([{"name": "old", "state": {"running": {}}}, {"name": "new", "state": {"waiting": {}}}]);
+    assert!(!update_replica(&mut first, &remote));
+
+    let mut second = in_phase(new_replica(&remote), "Running");
+    assert_eq!(second["spec"]["ephemeralContainers"], json!([{"name": "new"}]));
+    remote["status"] = status::for_cluster(&second["status"], &remote, false);
+    assert!(remote["status"]["ephemeralContainerStatuses"][0]["state"]["terminated"].is_object());
+    assert!(!update_replica(&mut second, &remote));
+}
+
+#[test]
+fn returning_namespace_needs_no_list() {
+    let (mut covered, jobs) = (BTreeSet::new(), BTreeSet::from(["jobs".to_owned()]));
+    assert!(cover(&mut covered, &jobs));
+    assert!(!cover(&mut covered, &BTreeSet::new()) && !cover(&mut covered, &jobs));
+    assert!((0..100).all(|n| cover(&mut covered, &BTreeSet::from([n.to_string()]))));
+    assert!(covered.len() < 100 && covered.contains("99"));
+}
+
+#[test]
+fn large_cluster_prefetches_only_own_namespaces() {
+    let selection =
+        |count: usize| Selection { kept: (0..count).map(|n| name(&n.to_string())).collect(), is_complete: true };
+    let (own, other) = (BTreeSet::from(["ns".to_owned()]), BTreeSet::from(["other".to_owned()]));
+    assert!(selection(3).is_prefetched(&name("0"), &other) && selection(200).is_prefetched(&name("0"), &own));
+    assert!(!selection(200).is_prefetched(&name("0"), &other));
 }

@@ -104,6 +104,9 @@ pub(crate) fn for_cluster(status: &Value, remote: &Value, is_relayed: bool) -> V
         };
         new[list] = items(&status[list]).iter().map(reported).collect();
     }
+    if let Value::Array(containers) = &mut new["ephemeralContainerStatuses"] {
+        add_past_containers(containers, items(&current["ephemeralContainerStatuses"]));
+    }
     let is_reported = |kind: &str| kind != POD_SCHEDULED && is_node_condition(kind);
     let conditions = items(&status["conditions"]).iter().filter(|condition| is_reported(text(&condition["type"])));
     let mut conditions: Vec<Value> = conditions.map(|condition| pick(condition, &CONDITION_FIELDS)).collect();
@@ -116,6 +119,21 @@ pub(crate) fn for_cluster(status: &Value, remote: &Value, is_relayed: bool) -> V
     });
     new["conditions"] = conditions.into();
     new
+}
+
+/// Returns whether a container's status shows that it runs or has run.
+pub(crate) fn has_started(container: &Value) -> bool {
+    container["state"]["running"].is_object() || container["state"]["terminated"].is_object()
+}
+
+/// Adds the statuses of the ephemeral containers that the node no longer has, as terminated. They are the only record
+/// that these containers have run.
+fn add_past_containers(containers: &mut Vec<Value>, known: &[Value]) {
+    for past in known.iter().filter(|past| has_started(past)) {
+        if containers.iter().all(|container| container["name"] != past["name"]) {
+            containers.push(terminated(past.clone()));
+        }
+    }
 }
 
 /// Returns whether other machines may be able to route to an address.

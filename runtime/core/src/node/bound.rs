@@ -42,8 +42,10 @@ impl Node {
         if let Some(rejection) = self.pressure_rejection(pod) {
             return Some(rejection);
         }
-        // The cluster's scheduler no longer counts a pod that was deleted or has completed, so its ports are awaited.
-        if self.has_port_conflict(pod, &|holder| holder.holds_resources() && !holder.is_terminating()) {
+        // The cluster's scheduler does not count local, deleted or completed pods, so their ports are awaited.
+        let is_counted =
+            |holder: &Pod| self.bound.contains(&holder.uid) && holder.holds_resources() && !holder.is_terminating();
+        if self.has_port_conflict(pod, &is_counted) {
             let message = format!("Predicate NodePorts failed: {}", host_ports::CONFLICT);
             return Some(UnschedulableReason::Rejected("NodePorts".into(), message));
         }

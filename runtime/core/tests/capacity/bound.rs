@@ -83,6 +83,20 @@ fn bound_pod_with_a_used_host_port_is_rejected() {
 }
 
 #[test]
+fn bound_pod_awaits_the_port_of_a_local_pod() {
+    let mut world = world();
+    for uid in ["u1", "u2"] {
+        world.node.set_host_ports(&uid.into(), vec![HostPort { protocol: "TCP".into(), ip: None, port: 80 }]);
+    }
+    world.apply("local", "u1", pod_requesting(&[]));
+    bind(&mut world, "u2", pod_requesting(&[]));
+    assert_eq!(world.status_of("u2").phase, Phase::Pending);
+    world.delete(Some(5));
+    world.run_for(10.0);
+    assert_eq!(world.status_of("u2").phase, Phase::Running);
+}
+
+#[test]
 fn resumed_pod_waits_instead_of_failing() {
     let mut world = world();
     world.apply("local", "u1", whole_cpu());
