@@ -1,11 +1,15 @@
 //! A device loses its link and its power, and returns.
 
+use std::io::Write as _;
+use std::net::TcpListener;
+use std::thread;
+
 use husk_control_plane::{Options, wait_for};
 use serde_json::{Value, json};
 
 use crate::fleet::{Device, Fleet};
-use crate::network::Host;
-use crate::world::{is_ready, restarts, shell};
+use crate::network::{CLUSTER, Host};
+use crate::world::{PODS, is_ready, restarts, shell};
 
 /// Prints one line for each time that the container has started in this pod.
 const SCRIPT: &str =
@@ -36,6 +40,22 @@ fn wait_for_starts(device: &mut Device, pod: &str, count: usize) -> Value {
     device.world.wait_until_running(pod)
 }
 
+/// A pod connects through a Service to a listener on the cluster's host.
+fn pod_reaches_a_remote_endpoint(fleet: &Fleet, device: &mut Device) {
+    let listener = TcpListener::bind((CLUSTER, 0)).expect("a listener");
+    let port = listener.local_addr().expect("an address").port();
+    thread::spawn(move || listener.incoming().flatten().for_each(|mut stream| drop(stream.write_all(b"hello\n"))));
+    let (namespace, metadata) = ("/api/v1/namespaces/default", json!({"name": "remote"}));
+    let subsets = json!([{"addresses": [{"ip": CLUSTER}], "ports": [{"port": port}]}]);
+    fleet.plane.create(&format!("{namespace}/endpoints"), &json!({"metadata": metadata, "subsets": subsets}));
+    let service = json!({"metadata": metadata, "spec": {"ports": [{"port": 80}]}});
+    fleet.plane.create(&format!("{namespace}/services"), &service);
+    let mut spec = shell("until nc remote 80 < /dev/null | grep hello; do sleep 1; done");
+    (spec["nodeName"], spec["restartPolicy"]) = (device.name.as_str().into(), "Never".into());
+    fleet.plane.create(PODS, &json!({"metadata": {"name": "caller"}, "spec": spec}));
+    device.world.until("the reply", |world| world.container_log("caller", "app").filter(|log| log.contains("hello")));
+}
+
 #[test]
 fn device_outlives_a_partition_and_a_crash() {
     // With a shorter grace period, a loaded machine would make healthy nodes lose their pods too.
@@ -59,6 +79,8 @@ fn device_outlives_a_partition_and_a_crash() {
     for pod in [&panel, &report] {
         wait_for_starts(device, name(pod), 1);
     }
+
+    pod_reaches_a_remote_endpoint(&fleet, device);
 
     device.link.cut();
     device.world.kill();
