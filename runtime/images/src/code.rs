@@ -134,8 +134,8 @@ impl CodeSelection {
             (true, _) => None,
             (false, true) => Some(format!("code for {kinds} is ignored: this is {here} with engine {ENGINE_VERSION}")),
             (false, false) => Some(format!(
-                "code for {kinds} is ignored: only `husk bundle import` of a bundle signed by a trusted key, \
-                 or a pull of its images after `husk bundle push`, accepts code"
+                "code for {kinds} is ignored: only `husk bundle import` of a bundle signed by a trusted key accepts \
+                 code, as does a pull of its images after `husk bundle push`"
             )),
         };
         let unrunnable = (unrunnable > 0).then(|| {
