@@ -56,6 +56,7 @@ fn pod_reaches_a_remote_endpoint(fleet: &Fleet, device: &mut Device) {
     device.world.until("the reply", |world| world.container_log("caller", "app").filter(|log| log.contains("hello")));
 }
 
+// spec: PHASE-11
 #[test]
 fn device_outlives_a_partition_and_a_crash() {
     // With a shorter grace period, a loaded machine would make healthy nodes lose their pods too.

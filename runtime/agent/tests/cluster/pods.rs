@@ -161,7 +161,6 @@ fn local_controllers_ignore_cluster_pods(device: &Device) {
     assert!(owned.len() == 1 && owned[0]["metadata"]["name"] != "app", "{owned:?}");
 }
 
-// spec: PHASE-11
 fn example_runs_and_tolerates_outages(plane: &ControlPlane) {
     let documents = include_str!("../../../../examples/cluster/outlives-outages.yaml").split("\n---\n");
     for (document, plural) in documents.zip(["daemonsets", "deployments"]) {
