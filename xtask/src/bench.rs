@@ -113,7 +113,9 @@ fn bench(mut arguments: Arguments) -> Result<()> {
         return Ok(());
     }
     setup::targets(&[WASIP2, WASIP1])?;
-    guests::build_all_rust()?;
+    if selected != [Section::Fleet] {
+        guests::build_all_rust()?;
+    }
     let release = target_dir().join("release");
     if husk_override.is_none() || [Section::Engine, Section::Probes, Section::Limits].into_iter().any(is_selected) {
         // Build everything in one invocation: a different package set would change the features and rebuild wasmtime.

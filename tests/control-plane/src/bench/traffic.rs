@@ -16,6 +16,8 @@ const NODES: [(&str, &[&str]); 3] =
     [("default", &[]), ("metered", &["--metered"]), ("metered-relay", &["--metered", "--relay", "192.0.2.1:10270"])];
 /// Time for the traffic of a start to end. It is shorter than a metered node's lease interval.
 const SETTLE: Duration = Duration::from_secs(20);
+/// Time for all watches to resume, which exceeds their longest back-off.
+const RECONNECT: Duration = Duration::from_secs(40);
 const MONTH: Duration = Duration::from_hours(30 * 24);
 
 pub(crate) fn measure(husk: &Path, manifests: &Path, window: Duration) {
@@ -41,6 +43,12 @@ pub(crate) fn measure(husk: &Path, manifests: &Path, window: Duration) {
     // A node that misses its heartbeats would be cheap, but the control plane would then mark its pod as not ready.
     assert_eq!(cluster.plane.get(PODS)["items"], pods, "the pods changed during the measurement");
 
+    // A reconnection lists and watches everything again, so it bounds the cost of watches that outlast the window.
+    let reconnection = count(&uplinks, || {
+        cluster.plane.stop_apiserver();
+        cluster.plane.start_apiserver();
+        thread::sleep(RECONNECT);
+    });
     let restart = count(&uplinks, || {
         agents.clear();
         agents = start_agents();
@@ -48,14 +56,14 @@ pub(crate) fn measure(husk: &Path, manifests: &Path, window: Duration) {
     });
     agents.iter_mut().for_each(Process::assert_running);
 
-    println!(
-        "\n| Node | Sent, kB/h | Received, kB/h | MB per 30 days | Restart of the agent, kB |\n|---|---|---|---|---|"
-    );
+    println!("\n| Node | Sent, kB/h | Received, kB/h | MB per 30 days | Reconnection, kB | Restart of the agent, kB |");
+    println!("|---|---|---|---|---|---|");
     let (hours, months) = (window.as_secs_f64() / 3600.0, window.div_duration_f64(MONTH));
-    for (((name, _), [sent, received]), restart) in NODES.iter().zip(idle).zip(restart) {
-        let (monthly, restart) = ((sent + received) / months / 1e6, (restart[0] + restart[1]) / 1e3);
-        let (sent, received) = (sent / hours / 1e3, received / hours / 1e3);
-        println!("| {name} | {sent:.1} | {received:.1} | {monthly:.0} | {restart:.1} |");
+    for (node, (name, _)) in NODES.iter().enumerate() {
+        let [total, reconnection, restart] =
+            [idle, reconnection, restart].map(|bytes| bytes[node].iter().sum::<f64>() / 1e3);
+        let ([sent, received], monthly) = (idle[node].map(|bytes| bytes / 1e3 / hours), total / 1e3 / months);
+        println!("| {name} | {sent:.1} | {received:.1} | {monthly:.0} | {reconnection:.0} | {restart:.0} |");
     }
 }
 
