@@ -31,6 +31,7 @@ const AGENT_STATE: &[&str] = &[
     "memory-id",
     "modules",
     "pods",
+    "state.key",
     "state.redb",
     "trust.d",
     "volumes",

@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use redb::{Database, DatabaseError, ReadableDatabase, ReadableTable, StorageError, TableDefinition, TableError};
 
+use crate::cipher::ENCRYPTED_VERSION;
 use crate::error::{DiskError, OpenError, is_full};
 use crate::key::ObjectKey;
 use crate::medium::{Medium, RawFile};
 use crate::meter::{Meter, Metered};
 use crate::object::Object;
 use crate::overlay::Overlay;
+use crate::secrets::{ENCRYPTED_FACT, Secrets};
 
 /// Format version of the store. A newer agent reads all earlier versions; an older one quarantines the store.
 const FORMAT: u8 = 1;
@@ -58,6 +60,8 @@ pub(crate) struct Loaded {
     /// Size of the file in bytes.
     pub(crate) size: u64,
     pub(crate) objects: Vec<Arc<Object>>,
+    /// The stored bytes of the objects that are still encrypted.
+    pub(crate) encrypted: Vec<(ObjectKey, Vec<u8>)>,
     pub(crate) records: Vec<(Arc<str>, Arc<[u8]>)>,
     pub(crate) facts: Vec<(Arc<str>, Arc<[u8]>)>,
 }
@@ -98,11 +102,12 @@ pub(crate) struct Disk {
     database: Option<Database>,
     medium: Box<dyn Medium>,
     meter: Arc<Meter>,
+    pub(crate) secrets: Secrets,
 }
 
 impl Disk {
     pub(crate) fn new(medium: Box<dyn Medium>, meter: Arc<Meter>) -> Self {
-        Self { database: None, medium, meter }
+        Self { database: None, medium, meter, secrets: Secrets::default() }
     }
 
     pub(crate) fn medium(&self) -> &dyn Medium {
@@ -149,8 +154,11 @@ impl Disk {
         let Some(database) = &self.database else {
             return Err(self.error(io::Error::other("it is closed").into()));
         };
-        match write(database, rows) {
+        // This failure leaves the file untouched, so the database stays open.
+        self.secrets.prepare(&*self.medium, rows).map_err(|error| self.error(error.into()))?;
+        match write(database, rows, &self.secrets, false) {
             Ok(()) => {
+                self.secrets.written(rows);
                 self.meter.transaction();
                 self.renew_reserve();
                 Ok(())
@@ -168,11 +176,36 @@ impl Disk {
     /// lacks, and a later sync does not report that. The rebuild therefore uses nothing from the old file.
     pub(crate) fn rebuild(&mut self, rows: &[Row]) -> Result<(), DiskError> {
         self.database = None;
-        let built = self.build(rows);
+        self.replace(rows, false)
+    }
+
+    /// Replaces the file by one in which the current key encrypts all Secrets, and erases the old file. Does nothing
+    /// but complete an interrupted erasure if the file already is such a one.
+    pub(crate) fn encrypt(&mut self, rows: impl FnOnce() -> Vec<Row>) -> Result<(), DiskError> {
+        let was_encrypted = self.secrets.is_encrypted;
+        if !was_encrypted || self.secrets.uses_old_key {
+            // Only a transaction may reopen the database, because it also reserves versions.
+            if !self.is_open() {
+                return Err(self.error(io::Error::other("an earlier write failed").into()));
+            }
+            self.secrets.is_encrypted = true;
+            if let Err(error) = self.replace(&rows(), true) {
+                self.secrets.is_encrypted = was_encrypted;
+                return Err(error);
+            }
+        }
+        self.medium.erase_retired().map_err(|error| self.error(error.into()))
+    }
+
+    /// Writes a new file with these rows and publishes it. If writing it fails, the old database stays as it is.
+    fn replace(&mut self, rows: &[Row], retires_old: bool) -> Result<(), DiskError> {
+        let built = self.build(rows, retires_old);
         if built.is_err() {
             self.medium.discard();
         }
         self.database = Some(built.map_err(|error| self.error(error))?);
+        self.secrets.written(rows);
+        self.secrets.uses_old_key = false;
         self.meter.transaction();
         self.renew_reserve();
         Ok(())
@@ -225,9 +258,14 @@ impl Disk {
         Ok((database, loaded))
     }
 
-    fn build(&self, rows: &[Row]) -> Result<Database, redb::Error> {
+    fn build(&mut self, rows: &[Row], retires_old: bool) -> Result<Database, redb::Error> {
+        self.secrets.prepare(&*self.medium, rows)?;
         let database = self.open_database(self.medium.create()?)?;
-        write(&database, rows)?;
+        write(&database, rows, &self.secrets, true)?;
+        if retires_old {
+            self.medium.retire()?;
+        }
+        self.database = None;
         self.medium.publish()?;
         Ok(database)
     }
@@ -290,17 +328,22 @@ fn read(database: &Database) -> Result<Loaded, LoadError> {
     let records = records.iter().map_err(redb::Error::from)?;
     let records = records.map(|row| row.map(|(uid, record)| (uid.value().into(), record.value().into())));
     let records = records.collect::<Result<_, _>>().map_err(redb::Error::from)?;
-    let mut objects = Vec::new();
+    let (mut objects, mut encrypted) = (Vec::new(), Vec::new());
     for row in transaction.open_table(OBJECTS).map_err(redb::Error::from)?.iter().map_err(redb::Error::from)? {
         let (key, value) = row.map_err(redb::Error::from)?;
-        let object = ObjectKey::from_bytes(key.value()).and_then(|key| Object::from_bytes(key, value.value()));
         let unreadable = || damaged(format!("its object {} is unreadable", String::from_utf8_lossy(key.value())));
-        objects.push(Arc::new(object.ok_or_else(unreadable)?));
+        let name = ObjectKey::from_bytes(key.value()).ok_or_else(unreadable)?;
+        if value.value().first() == Some(&ENCRYPTED_VERSION) {
+            encrypted.push((name, value.value().to_vec()));
+        } else {
+            objects.push(Arc::new(Object::from_bytes(name, value.value()).ok_or_else(unreadable)?));
+        }
     }
-    Ok(Loaded { size: 0, objects, records, facts })
+    Ok(Loaded { size: 0, objects, encrypted, records, facts })
 }
 
-fn write(database: &Database, rows: &[Row]) -> Result<(), redb::Error> {
+/// Writes one transaction. That of a new file also has the marker of encryption and the locked objects.
+fn write(database: &Database, rows: &[Row], secrets: &Secrets, is_new_file: bool) -> Result<(), redb::Error> {
     // One sync per transaction suffices: a page that did not reach the disk fails its checksum, and the previous
     // transaction is used. Quick repair would add 50 % to every write, and the whole file is read and checked at
     // startup anyway.
@@ -309,9 +352,17 @@ fn write(database: &Database, rows: &[Row]) -> Result<(), redb::Error> {
         let mut objects = transaction.open_table(OBJECTS)?;
         let mut records = transaction.open_table(RECORDS)?;
         let mut meta = transaction.open_table(META)?;
+        if is_new_file {
+            if secrets.is_encrypted {
+                meta.insert(ENCRYPTED_FACT, &[ENCRYPTED_VERSION][..])?;
+            }
+            for (key, bytes) in &secrets.locked {
+                objects.insert(&*key.to_bytes(), bytes.as_slice())?;
+            }
+        }
         for row in rows {
             match row {
-                Row::Object(key, Some(object)) => drop(objects.insert(&*key.to_bytes(), &*object.to_bytes())?),
+                Row::Object(key, Some(object)) => drop(objects.insert(&*key.to_bytes(), &*secrets.encode(object)?)?),
                 Row::Object(key, None) => drop(objects.remove(&*key.to_bytes())?),
                 Row::Record(uid, Some(record)) => drop(records.insert(&**uid, &**record)?),
                 Row::Record(uid, None) => drop(records.remove(&**uid)?),

@@ -22,6 +22,10 @@
 //! they are not written. Their versions are reserved on disk in blocks of a million, so a version is still never issued
 //! twice.
 //!
+//! # Encryption
+//! An encrypted store encrypts [Secrets and tokens](is_secret_resource) with a device key, which it creates when it
+//! first needs one. [`Store::open_encrypted`] creates such a store, and [`Store::encrypt`] converts an existing one.
+//!
 //! # Usage by the agent
 //! 1. Call [`Store::open`] first, and log and report its findings. Node time resumes from [`Opened::now`], using the
 //!    clock of [`Boot::uptime`]. Pass [`Opened::records`] to the node with [`Opened::interruption`], then compare them
@@ -61,8 +65,10 @@
 //! ```
 
 mod batch;
+mod cipher;
 mod compat;
 mod disk;
+mod erase;
 mod error;
 mod history;
 mod key;
@@ -72,6 +78,7 @@ mod object;
 mod opening;
 mod overlay;
 mod pending;
+mod secrets;
 mod state;
 mod store;
 
@@ -84,6 +91,7 @@ pub use meter::Written;
 pub use object::{Change, ChangeKind, Object};
 pub use opening::{Boot, Opened, Options, Quarantined, Unreadable};
 pub use pending::Limits;
+pub use secrets::{LockedSecrets, is_secret_resource};
 pub use store::{Changes, Committed, List, Scope, Store};
 
 #[allow(deprecated)]

@@ -9,10 +9,14 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 
+use crate::erase::erase;
 use crate::error::OpenError;
 
 /// Number of quarantined stores to keep. The newest are kept.
 const MAX_QUARANTINED: usize = 3;
+
+/// Suffix of the second name under which a file waits to be erased.
+const RETIRED: &str = ".retired";
 
 /// Bytes that are reserved in addition to twice the length of the file.
 const RESERVE_MARGIN: u64 = 1 << 20;
@@ -49,6 +53,27 @@ pub trait Medium: Debug + Send + Sync {
     fn set_aside_number(&self) -> io::Result<u64>;
     /// Allocates disk space for the store's file and for its next growth. The default reserves nothing.
     fn reserve(&self) -> io::Result<()> {
+        Ok(())
+    }
+    /// Returns the name of the key file for use in messages.
+    fn key_name(&self) -> String {
+        format!("of {}", self.name())
+    }
+    /// Returns the contents of the key file, if it exists. The default has none.
+    fn read_key(&self) -> io::Result<Option<String>> {
+        Ok(None)
+    }
+    /// Atomically and durably creates the key file. The default fails.
+    fn create_key(&self, _contents: &str) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+    /// Durably marks the store's file to be erased once it has been replaced. The default does nothing.
+    fn retire(&self) -> io::Result<()> {
+        Ok(())
+    }
+    /// Overwrites and removes the retired file if it has been replaced, and otherwise removes the mark. The default
+    /// does nothing.
+    fn erase_retired(&self) -> io::Result<()> {
         Ok(())
     }
 }
@@ -108,6 +133,10 @@ impl FileMedium {
         let mut numbers: Vec<u64> = names.filter_map(|name| name.strip_prefix(&prefix)?.parse().ok()).collect();
         numbers.sort_unstable();
         Ok(numbers)
+    }
+
+    fn key_path(&self) -> PathBuf {
+        self.path.with_extension("key")
     }
 
     fn quarantine_path(&self, number: u64) -> PathBuf {
@@ -182,6 +211,52 @@ impl Medium for FileMedium {
             Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
             Err(error) => Err(error.into()),
         }
+    }
+
+    fn key_name(&self) -> String {
+        self.key_path().display().to_string()
+    }
+
+    fn read_key(&self) -> io::Result<Option<String>> {
+        let path = self.key_path();
+        match fs::read_to_string(&path) {
+            // A dangling symlink is an error, because its target may be on a disk that is not mounted yet.
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !path.is_symlink() => Ok(None),
+            read => read.map(Some),
+        }
+    }
+
+    fn create_key(&self, contents: &str) -> io::Result<()> {
+        let new = with_suffix(&self.key_path(), ".new");
+        let mut file = options().truncate(true).open(&new)?;
+        file.write_all(contents.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(new, self.key_path())?;
+        // The caller does not use a key that may not be durable, so a later attempt must not find it.
+        self.sync_directory().inspect_err(|_| drop(fs::remove_file(self.key_path())))
+    }
+
+    /// A hard link keeps the file's blocks allocated when it is replaced, even across a power cut.
+    fn retire(&self) -> io::Result<()> {
+        self.erase_retired()?;
+        match fs::hard_link(&self.path, with_suffix(&self.path, RETIRED)) {
+            Ok(()) => self.sync_directory(),
+            // Some file systems, such as FAT, have no hard links. Encrypting without erasing is still an improvement.
+            Err(error) if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::Unsupported) => {
+                Ok(())
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn erase_retired(&self) -> io::Result<()> {
+        let path = with_suffix(&self.path, RETIRED);
+        if fs::symlink_metadata(&path).is_err() {
+            return Ok(());
+        }
+        // The replacement must be durable first, or a power cut could bring back the erased file as the store.
+        self.sync_directory()?;
+        erase(&path)
     }
 }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::key::ObjectKey;
 
-/// Format version of a stored object.
+/// Format version of an object in plain text. The module `cipher` defines version 2.
 const VERSION: u8 = 1;
 
 /// An API object. The store treats its JSON as opaque bytes.

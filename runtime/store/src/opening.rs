@@ -15,6 +15,7 @@ use crate::history::History;
 use crate::medium::Medium;
 use crate::meter::Meter;
 use crate::pending::{Limits, Pending};
+use crate::secrets::Secrets;
 use crate::state::{RESERVE, RESERVED_FACT, State, reserve_row};
 use crate::store::Store;
 
@@ -122,10 +123,11 @@ impl std::fmt::Debug for Options {
     }
 }
 
-pub(crate) fn open(medium: Box<dyn Medium>, options: Options) -> Result<Opened, OpenError> {
+/// Opens a store. `encrypts_new` determines whether a store that has to be created is encrypted.
+pub(crate) fn open(medium: Box<dyn Medium>, options: Options, encrypts_new: bool) -> Result<Opened, OpenError> {
     let meter = Arc::new(Meter::default());
     let mut disk = Disk::new(medium, meter.clone());
-    let (loaded, set_aside) = match disk.load()? {
+    let (mut loaded, set_aside) = match disk.load()? {
         Ok(loaded) => (loaded, None),
         Err(Corruption(why)) => {
             let name = disk.medium().name();
@@ -133,6 +135,10 @@ pub(crate) fn open(medium: Box<dyn Medium>, options: Options) -> Result<Opened, 
             (None, Some(Quarantined { name, kept_as, why }))
         }
     };
+    match &mut loaded {
+        Some(loaded) => disk.secrets = Secrets::unlock(disk.medium(), loaded),
+        None => disk.secrets.is_encrypted = encrypts_new,
+    }
     let first_version = match &loaded {
         Some(loaded) => loaded.number(RESERVED_FACT).unwrap_or(0),
         None => {

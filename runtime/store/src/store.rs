@@ -17,6 +17,7 @@ use crate::meter::{Meter, Written};
 use crate::object::{Change, Object};
 use crate::opening::{self, Opened, Options};
 use crate::pending::{Due, Pending};
+use crate::secrets::LockedSecrets;
 use crate::state::{Plan, RESERVE, State, reserve_row};
 
 /// The agent's state: all of it in memory, and the durable part also on disk.
@@ -72,10 +73,38 @@ pub struct Scope<'a> {
 impl Store {
     /// Opens the store in this file, or creates it. An unusable file is quarantined next to it as `NAME.corrupt-N`.
     ///
+    /// The key file of an encrypted store has the same path with the extension `key`.
+    ///
     /// # Errors
     /// Fails if another agent has the store open, or if the directory is unusable.
     pub fn open(path: &Path, options: Options) -> Result<Opened, OpenError> {
         Self::open_on(Box::new(FileMedium::new(path)?), options)
+    }
+
+    /// Like [`Store::open`], except that a new store is encrypted. An existing one still needs [`Store::encrypt`].
+    ///
+    /// # Errors
+    /// Fails if another agent has the store open, or if the directory is unusable.
+    pub fn open_encrypted(path: &Path, options: Options) -> Result<Opened, OpenError> {
+        opening::open(Box::new(FileMedium::new(path)?), options, true)
+    }
+
+    /// Encrypts all Secrets with the first key of the key file, and all later ones too. It writes a new file and
+    /// overwrites the old one with zeros, unless that has been done. Must be called on a thread that may block.
+    ///
+    /// After a power loss at any moment the store is complete, and the next call finishes the work. Versions of this
+    /// crate without encryption cannot open a store that holds an encrypted object.
+    ///
+    /// # Errors
+    /// Fails if the key file is unusable or the disk write fails. The store remains usable, and the call can be
+    /// repeated.
+    pub fn encrypt(&self) -> Result<(), DiskError> {
+        self.disk().encrypt(|| self.read().all_rows())
+    }
+
+    /// Returns the objects that the key file cannot decrypt, if there are any. Waits for a running transaction.
+    pub fn locked_secrets(&self) -> Option<LockedSecrets> {
+        self.disk().secrets.locked_secrets()
     }
 
     /// Returns whether another agent currently has this store open. Returns `false` if that cannot be determined.
@@ -88,7 +117,7 @@ impl Store {
     /// # Errors
     /// Fails if the medium cannot be read or written.
     pub fn open_on(medium: Box<dyn Medium>, options: Options) -> Result<Opened, OpenError> {
-        opening::open(medium, options)
+        opening::open(medium, options, false)
     }
 
     pub(crate) fn new(disk: Disk, state: State, meter: Arc<Meter>, on_change: Box<dyn Fn(u64) + Send + Sync>) -> Self {

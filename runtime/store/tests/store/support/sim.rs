@@ -9,6 +9,7 @@ use husk_store::{Medium, RawFile};
 
 const STORE: &str = "store";
 const NEW: &str = "new";
+const KEY: &str = "key";
 
 /// An injected fault. It lasts until it is cleared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -258,6 +259,17 @@ impl Medium for Handle {
     fn set_aside_number(&self) -> io::Result<u64> {
         let inner = self.inner()?;
         Ok(inner.names.keys().filter(|name| name.starts_with("corrupt-")).count() as u64)
+    }
+
+    fn read_key(&self) -> io::Result<Option<String>> {
+        Ok(self.machine.file(KEY).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
+    }
+
+    fn create_key(&self, contents: &str) -> io::Result<()> {
+        let file = self.create()?;
+        file.write(0, contents.as_bytes())?;
+        file.sync()?;
+        self.rename(NEW, KEY)
     }
 }
 

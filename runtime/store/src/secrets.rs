@@ -1,0 +1,135 @@
+//! Decides which objects are encrypted, and keeps those that the device key cannot decrypt.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::{fmt, io};
+
+use crate::cipher::DeviceKey;
+use crate::disk::{Loaded, Row};
+use crate::key::ObjectKey;
+use crate::medium::Medium;
+use crate::object::Object;
+
+/// Name of the metadata entry that marks a file to which no Secret was written in plain text.
+pub(crate) const ENCRYPTED_FACT: &str = "store.encrypted";
+
+/// Returns whether an encrypted store encrypts the objects of a resource. It does so for `secrets` and `tokens` of any
+/// API group.
+pub fn is_secret_resource(resource: &str) -> bool {
+    matches!(resource.split('.').next(), Some("secrets" | "tokens"))
+}
+
+/// The objects that cannot be decrypted. The store does not return them, but keeps them until they are replaced.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LockedSecrets {
+    /// The keys of the objects.
+    pub objects: Vec<ObjectKey>,
+    /// The reason why they cannot be decrypted.
+    pub reason: String,
+}
+
+impl fmt::Display for LockedSecrets {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const MAX_NAMES: usize = 5;
+        let mut names: Vec<String> = self.objects.iter().take(MAX_NAMES).map(ObjectKey::to_string).collect();
+        if self.objects.len() > MAX_NAMES {
+            names.push(format!("and {} more", self.objects.len() - MAX_NAMES));
+        }
+        let remedy = "add the original key to the key file and restart the agent, or create the Secrets again";
+        write!(f, "cannot decrypt {}: {}; {remedy}", names.join(", "), self.reason)
+    }
+}
+
+/// The encryption state of a store's file.
+#[derive(Debug, Default)]
+pub(crate) struct Secrets {
+    /// Whether Secrets are encrypted when they are written.
+    pub(crate) is_encrypted: bool,
+    /// Whether the file has objects that were encrypted with a key other than the first.
+    pub(crate) uses_old_key: bool,
+    /// The stored bytes of the objects that cannot be decrypted.
+    pub(crate) locked: BTreeMap<ObjectKey, Vec<u8>>,
+    lock_reason: String,
+    /// The device keys, once they were needed. The first one encrypts, and all of them decrypt.
+    keys: Vec<DeviceKey>,
+}
+
+impl Secrets {
+    /// Decrypts the encrypted objects of a file, and adds them to its other objects.
+    pub(crate) fn unlock(medium: &dyn Medium, loaded: &mut Loaded) -> Self {
+        // An older agent keeps the marker, but writes plain text.
+        let has_plain = loaded.objects.iter().any(|object| is_secret_resource(object.key.resource()));
+        let is_encrypted = loaded.fact(ENCRYPTED_FACT).is_some() && !has_plain;
+        let mut secrets = Self { is_encrypted, ..Self::default() };
+        if loaded.encrypted.is_empty() {
+            return secrets;
+        }
+        let problem = match medium.read_key().and_then(|text| text.as_deref().map(DeviceKey::parse_file).transpose()) {
+            Ok(Some(keys)) => {
+                secrets.keys = keys;
+                "it has no matching key".to_owned()
+            }
+            Ok(None) => "it is missing".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        secrets.lock_reason = format!("key file {}: {problem}", medium.key_name());
+        for (name, bytes) in std::mem::take(&mut loaded.encrypted) {
+            let found = secrets.keys.iter().enumerate().find_map(|(n, key)| Some((n, key.decrypt(&name, &bytes)?)));
+            if let Some((n, object)) = found {
+                secrets.uses_old_key |= n > 0;
+                loaded.objects.push(Arc::new(object));
+            } else {
+                secrets.locked.insert(name, bytes);
+            }
+        }
+        secrets
+    }
+
+    /// Reads or creates the device key if one of the rows needs it. A key file that exists is never replaced.
+    pub(crate) fn prepare(&mut self, medium: &dyn Medium, rows: &[Row]) -> io::Result<()> {
+        let needs_key = |row: &Row| matches!(row, Row::Object(key, Some(_)) if self.encrypts(key));
+        if self.keys.is_empty() && rows.iter().any(needs_key) {
+            // The error kind is dropped, because a full disk would let an essential batch succeed without a key.
+            let failed = |error: io::Error| io::Error::other(format!("key file {}: {error}", medium.key_name()));
+            self.keys = read_or_create(medium).map_err(failed)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the bytes to store for an object. Call [`prepare`](Self::prepare) first.
+    pub(crate) fn encode(&self, object: &Object) -> io::Result<Vec<u8>> {
+        if !self.encrypts(&object.key) {
+            return Ok(object.to_bytes());
+        }
+        self.keys.first().ok_or_else(|| io::Error::other("the device key is not loaded"))?.encrypt(object)
+    }
+
+    /// Forgets the locked objects that the written rows have replaced or deleted.
+    pub(crate) fn written(&mut self, rows: &[Row]) {
+        for row in rows {
+            if let Row::Object(key, _) = row {
+                self.locked.remove(key);
+            }
+        }
+    }
+
+    /// Returns the objects that cannot be decrypted, if there are any.
+    pub(crate) fn locked_secrets(&self) -> Option<LockedSecrets> {
+        let objects: Vec<ObjectKey> = self.locked.keys().cloned().collect();
+        (!objects.is_empty()).then(|| LockedSecrets { objects, reason: self.lock_reason.clone() })
+    }
+
+    fn encrypts(&self, key: &ObjectKey) -> bool {
+        self.is_encrypted && is_secret_resource(key.resource())
+    }
+}
+
+fn read_or_create(medium: &dyn Medium) -> io::Result<Vec<DeviceKey>> {
+    if let Some(text) = medium.read_key()? {
+        return DeviceKey::parse_file(&text);
+    }
+    let text = DeviceKey::generate_file()?;
+    medium.create_key(&text)?;
+    DeviceKey::parse_file(&text)
+}
