@@ -71,6 +71,11 @@ impl Files {
         Some(Self { default_mode: default_mode.unwrap_or(DEFAULT_MODE), default_user, sources })
     }
 
+    /// Returns whether any of the files comes from a Secret or is a token.
+    pub(super) fn has_secrets(&self) -> bool {
+        self.sources.iter().any(|source| source.secret.is_some() || source.service_account_token.is_some())
+    }
+
     /// Returns the current content of the files, or upstream's message for a missing object or key.
     pub(super) fn collect(&self, context: VolumeContext<'_>) -> Result<FilesByPath, String> {
         let mut files = FilesByPath::new();

@@ -6,6 +6,8 @@
 //! of one of these directories could choose what gets removed. All creation, sweeping and removal goes through open,
 //! verified directory descriptors.
 
+mod shared;
+
 use std::collections::HashSet;
 use std::env;
 use std::ffi::OsStr;
@@ -22,19 +24,28 @@ use rustix::fs::{CWD, Dir, Mode, OFlags};
 use rustix::io::Errno;
 use uuid::Uuid;
 
+use self::shared::SharedDir;
+
 /// The `statfs` magic number of tmpfs.
 const TMPFS: u32 = 0x0102_1994;
 /// Name of the directory, in the runtime directory, that holds the directories of all agents.
 const AGENTS_DIR: &str = "husk-memory";
 /// Name of the file, in the data directory, that holds the name of this agent's directory.
 const ID_FILE: &str = "memory-id";
+/// The tmpfs that holds Secret volumes if there is no runtime directory in memory.
+const SHARED_MEMORY: &str = "/dev/shm";
 
 /// Flags that open a directory but not a symlink in its place.
 const DIR_FLAGS: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
-/// The location of an agent's memory-backed volumes, or the reason that there is none.
+/// The location of an agent's memory-backed volumes.
 #[derive(Clone, Debug)]
-pub struct MemoryVolumes(Result<Arc<AgentDir>, Arc<str>>);
+pub struct MemoryVolumes {
+    /// The agent's directory, or the reason that there is none.
+    own: Result<Arc<AgentDir>, Arc<str>>,
+    /// The location of Secret volumes if there is no such directory.
+    shared: Arc<SharedDir>,
+}
 
 /// The agent's directory, with one subdirectory per pod.
 #[derive(Debug)]
@@ -55,7 +66,7 @@ struct RuntimeDir {
 impl MemoryVolumes {
     /// Returns no location, for an agent without persistent state. If it were killed, its files would never be removed.
     pub(crate) fn none() -> Self {
-        Self(Err("memory-backed volumes need an agent with its own data directory".into()))
+        Self::new(Err("memory-backed volumes need an agent with its own data directory".into()))
     }
 
     /// Opens the location for the agent with this data directory.
@@ -66,26 +77,37 @@ impl MemoryVolumes {
     fn at(place: Option<RuntimeDir>, data_dir: &Path) -> Self {
         let place = place.ok_or_else(|| io::Error::other("this user has no XDG_RUNTIME_DIR"));
         let own = place.and_then(|place| AgentDir::open(&place, data_dir));
-        Self(own.map(Arc::new).map_err(|error| error.to_string().into()))
+        Self::new(own.map(Arc::new).map_err(|error| error.to_string().into()))
+    }
+
+    fn new(own: Result<Arc<AgentDir>, Arc<str>>) -> Self {
+        Self { own, shared: Arc::new(SharedDir::new(SHARED_MEMORY)) }
     }
 
     /// Creates and returns the directory for a pod's volumes.
     pub(crate) fn create(&self, pod: &str) -> io::Result<PathBuf> {
-        let own = self.0.as_ref().map_err(|why| io::Error::other(&**why))?;
+        let own = self.own.as_ref().map_err(|why| io::Error::other(&**why))?;
         open_private_dir(&own.dir, pod)?;
         Ok(own.path.join(pod))
     }
 
+    /// Like `create`, for volumes that must stay off the disk and need not survive a restart of the agent.
+    pub(crate) fn create_for_secrets(&self, pod: &str) -> io::Result<PathBuf> {
+        self.create(pod)
+            .or_else(|first| self.shared.create(pod).map_err(|second| io::Error::other(format!("{first}; {second}"))))
+    }
+
     /// Removes a pod's directory.
     pub fn remove(&self, pod: &PodUid) {
-        if let Ok(own) = &self.0 {
+        self.shared.remove(OsStr::new(&*pod.0));
+        if let Ok(own) = &self.own {
             own.remove(OsStr::new(&*pod.0));
         }
     }
 
     /// Returns the directories of all pods except the given ones.
     pub fn leftovers(&self, used: &HashSet<&OsStr>) -> Vec<PathBuf> {
-        let Ok(own) = &self.0 else { return Vec::new() };
+        let Ok(own) = &self.own else { return Vec::new() };
         let mut left = Vec::new();
         for entry in Dir::read_from(&own.dir).into_iter().flatten().flatten() {
             let name = OsStr::from_bytes(entry.file_name().to_bytes());
@@ -200,7 +222,7 @@ mod tests {
     }
 
     /// Returns a directory on a tmpfs and a data directory, or `None` if there is no tmpfs.
-    fn places() -> Option<(TempDir, TempDir)> {
+    pub(super) fn places() -> Option<(TempDir, TempDir)> {
         let place = private_in(Path::new("/dev/shm")).ok();
         let place = place.filter(|place| is_in_memory(File::open(place.path()).expect("open")).expect("statfs"));
         Some((husk_prerequisites::SHARED_MEMORY.check_some(place)?, tempfile::tempdir().expect("a directory")))

@@ -18,6 +18,7 @@ mod files;
 mod host_path;
 mod image;
 mod memory;
+mod secrets;
 mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -308,6 +309,7 @@ fn make(
             Ok(CreatedVolume { path: context.images.dir(volume)?, disk: None, read_only: true, tracks_objects: false })
         }
         Kind::Files(files) => {
+            let own_dir = if files.has_secrets() { secrets::location(own_dir, &volume.name, context) } else { own_dir };
             let files = files.collect(context).map_err(|why| ("", why))?;
             if let Err(why) = write(&own_dir, &files, owner) {
                 if !atomic::is_populated(&own_dir) {
