@@ -6,6 +6,7 @@ use std::time::Duration;
 use husk_core::Instant;
 
 use crate::change::Change;
+use crate::runs::Runs;
 
 /// Encoded changes in the order of recording. Times are in microseconds.
 #[derive(Clone, Debug, Default)]
@@ -17,6 +18,8 @@ pub(crate) struct Log {
     limit: Option<usize>,
     /// Time before which entries may have been discarded.
     complete_since: Option<Instant>,
+    /// Set if the log continues one that an earlier run of the agent saved.
+    runs: Option<Box<Runs>>,
 }
 
 impl Log {
@@ -25,8 +28,26 @@ impl Log {
         Self { limit, ..Self::default() }
     }
 
+    /// Fills an empty log with saved changes.
+    pub(crate) fn load(&mut self, changes: &[(Instant, Change)], complete_since: Option<Instant>, runs: Runs) {
+        self.complete_since = complete_since;
+        changes.iter().for_each(|(at, change)| self.push(*at, change));
+        self.runs = Some(Box::new(runs));
+    }
+
+    /// Returns the relation between the log's times and those of the clocks.
+    pub(crate) fn runs(&self) -> Runs {
+        self.runs.as_deref().cloned().unwrap_or_default()
+    }
+
+    /// Converts node time to the time of the log.
+    pub(crate) fn time_of(&self, at: Instant) -> Instant {
+        truncate_to_micros(self.runs.as_ref().map_or(at, |runs| at + runs.offset))
+    }
+
+    /// Appends a change that occurred at the given node time.
     pub(crate) fn push(&mut self, at: Instant, change: &Change) {
-        self.write(micros(at), change);
+        self.write(micros(self.time_of(at)), change);
         if self.limit.is_some_and(|limit| self.bytes.len() > limit) {
             self.compact();
         }
@@ -38,7 +59,7 @@ impl Log {
     }
 
     pub(crate) fn set_complete_since(&mut self, at: Instant) {
-        self.complete_since = self.complete_since.max(Some(truncate_to_micros(at)));
+        self.complete_since = self.complete_since.max(Some(self.time_of(at)));
     }
 
     /// Returns the allocated size in bytes.
@@ -106,7 +127,7 @@ impl Log {
                 self.complete_since = self.complete_since.max(Some(*at));
             }
         }
-        let mut log = Self { bytes: Vec::new(), last_micros: 0, ..*self };
+        let mut log = Self { bytes: Vec::new(), last_micros: 0, runs: self.runs.take(), ..*self };
         let newer = newer.iter().map(|(at, change, _)| (*at, change));
         kept.into_iter().rev().chain(newer).for_each(|(at, change)| log.write(micros(at), change));
         *self = log;

@@ -1,13 +1,18 @@
 //! Recording of one pod's changes.
 
+mod saved;
+
 use husk_core::event::{Event, EventKind};
 use husk_core::io::ProbeOutcome;
 use husk_core::spec::{PodMeta, PodSpec, ProbeKind};
 use husk_core::status::{ConditionStatus, ContainerState, ContainerStatus, CowStr, Phase, PodStatus, Terminated};
 use husk_core::{Action, Input, Instant};
+use jiff::Timestamp;
 
+pub use self::saved::SavedTimeline;
 use crate::change::{Change, LaneState, Role};
 use crate::log::{Log, truncate_to_micros};
+use crate::runs::Runs;
 use crate::stretches::Stretches;
 use crate::timeline::{Lane, Timeline};
 
@@ -108,6 +113,19 @@ impl Recorder {
 
     /// Returns the timeline recorded up to `now`.
     pub fn timeline(&self, now: Instant) -> Timeline {
+        self.render(now, &Runs::default())
+    }
+
+    /// Returns the timeline recorded up to `now`, whose wall-clock time is `wall`. It includes the time for which the
+    /// node was off after the timeline was saved.
+    pub fn timeline_at(&self, now: Instant, wall: Timestamp) -> Timeline {
+        let mut runs = self.log.runs();
+        runs.add_reading(now, wall);
+        let age = runs.display(self.log.time_of(now)).saturating_since(self.origin);
+        Timeline { start: wall.checked_sub(age).ok(), ..self.render(now, &runs) }
+    }
+
+    fn render(&self, now: Instant, runs: &Runs) -> Timeline {
         let lane = |lane: &LaneTracker| Lane {
             name: lane.name.to_string(),
             role: lane.role,
@@ -121,18 +139,28 @@ impl Recorder {
             pod: self.name.to_string(),
             origin: self.origin,
             begin: self.origin,
-            complete_since: self.log.complete_since(),
+            complete_since: self.log.complete_since().map(|at| runs.display(at)),
             lanes: self.lanes.iter().map(lane).collect(),
             ..Timeline::default()
         };
-        let mut changes = self.log.changes();
-        changes.extend(self.stretches.open().map(|(at, change)| (truncate_to_micros(at), change)));
-        changes.sort_by_key(|(at, _)| *at);
-        changes.into_iter().for_each(|(at, change)| timeline.add_change(at, change));
+        self.changes().into_iter().for_each(|(at, change)| timeline.add_change(runs.display(at), change));
         match self.gone {
-            Some(gone) => timeline.finished(gone),
-            None => timeline.cut(truncate_to_micros(now)),
+            Some(gone) => timeline.finished(runs.display(gone)),
+            None => timeline.cut(runs.display(self.log.time_of(now))),
         }
+    }
+
+    /// Returns all changes in chronological order, including the open runs of probe results.
+    fn changes(&self) -> Vec<(Instant, Change)> {
+        let mut changes = self.log.changes();
+        changes.extend(self.stretches.open().map(|(at, change)| (self.log.time_of(at), change)));
+        changes.sort_by_key(|(at, _)| *at);
+        changes
+    }
+
+    fn mark_gone(&mut self, now: Instant) {
+        self.gone = Some(self.log.time_of(now));
+        self.log.push(now, &Change::Gone);
     }
 
     /// Records an input to the core.
@@ -181,8 +209,7 @@ impl Recorder {
                 self.event(now, event);
             }
             Action::Gone { .. } => {
-                self.gone = Some(truncate_to_micros(now));
-                self.log.push(now, &Change::Gone);
+                self.mark_gone(now);
                 return false;
             }
             Action::StatusChanged { .. } => {}
@@ -237,17 +264,8 @@ impl Recorder {
     fn add_lanes(&mut self, spec: &PodSpec) {
         for (kind, container) in spec.all_containers() {
             if self.lanes.len() < MAX_LANES && self.lane(&container.name).is_none() {
-                self.lanes.push(LaneTracker {
-                    name: container.name.as_str().into(),
-                    state: None,
-                    last_exit: None,
-                    restarts: 0,
-                    role: Role::from_spec(kind, container),
-                    probes: PROBES.map(|kind| container.probe(kind).is_some()),
-                    is_pulling: false,
-                    is_starting: false,
-                    is_stopping: false,
-                });
+                let probes = PROBES.map(|kind| container.probe(kind).is_some());
+                self.lanes.push(LaneTracker::new(&container.name, Role::from_spec(kind, container), probes));
             }
         }
         self.lanes.shrink_to_fit();
@@ -317,6 +335,20 @@ impl Recorder {
 }
 
 impl LaneTracker {
+    fn new(name: &str, role: Role, probes: [bool; 3]) -> Self {
+        Self {
+            name: name.into(),
+            state: None,
+            last_exit: None,
+            restarts: 0,
+            role,
+            probes,
+            is_pulling: false,
+            is_starting: false,
+            is_stopping: false,
+        }
+    }
+
     fn state_of(&self, container: &ContainerStatus) -> LaneState {
         match &container.state {
             ContainerState::Waiting { reason, .. } if reason.ends_with("BackOff") || reason.starts_with("Err") => {

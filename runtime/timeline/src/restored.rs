@@ -6,12 +6,17 @@ use husk_core::record::{Interruption as After, PodRecord};
 use husk_core::status::{ConditionStatus, ContainerState, ContainerStatus, Phase, Terminated};
 
 use crate::change::{Change, Interruption, LaneState};
-use crate::recorder::{Recorder, containers, terminated_state};
+use crate::recorder::{Recorder, SavedTimeline, containers, terminated_state};
 
 impl Recorder {
     /// Creates a recorder for a restored pod. It starts with the history that the record implies, followed by the
     /// restart or reboot, if any.
     pub fn restored(now: Instant, record: &PodRecord, after: After, bytes: usize) -> Self {
+        Self::resumed(now, record, after, bytes, None)
+    }
+
+    /// Like [`restored`](Self::restored), but continues a saved timeline. The record supplies the changes since the save.
+    pub fn resumed(now: Instant, record: &PodRecord, after: After, bytes: usize, saved: Option<SavedTimeline>) -> Self {
         let status = record.status();
         let conditions = status.conditions.iter();
         let first_seen =
@@ -24,9 +29,12 @@ impl Recorder {
         );
         // Push in chronological order, because the log discards entries from its front.
         let mut changes = recorder.recorded_changes(record);
+        let saved_at = saved.and_then(|saved| recorder.load(saved, now));
+        let is_unsaved = |at: Instant| saved_at.is_none_or(|saved_at| at > saved_at);
+        changes.retain(|(at, _)| is_unsaved(*at));
         changes.sort_by_key(|(at, _)| *at);
         changes.iter().for_each(|(at, change)| recorder.log.push(*at, change));
-        let mut events: Vec<_> = record.events().collect();
+        let mut events: Vec<_> = record.events().filter(|event| is_unsaved(event.last_seen)).collect();
         events.sort_by_key(|event| event.last_seen);
         events.into_iter().for_each(|event| recorder.event(event.last_seen, event));
         recorder.adopt_status(record.status());

@@ -4,7 +4,7 @@ use husk_core::reasons as known;
 use husk_core::status::CowStr;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Common reasons and condition types. The order is arbitrary, because the indices never leave this process.
+/// Common reasons and condition types. Saved timelines contain the indices, so new strings go at the end.
 const COMMON_STRINGS: &[&str] = &[
     known::POD_SCHEDULED,
     known::POD_READY_TO_START_CONTAINERS,

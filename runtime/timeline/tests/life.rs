@@ -7,7 +7,8 @@ use husk_core::io::{InstanceRef, Outcome, PodUid, ProbeOutcome};
 use husk_core::record::Interruption as After;
 use husk_core::spec::{ContainerSpec, Handler, PodMeta, PodSpec, Probe, ProbeKind};
 use husk_core::{Action, Input, Instant, Node, NodeConfig};
-use husk_timeline::{Document, Interruption, Kind, LaneState, Recorder, Timeline, rows};
+use husk_timeline::{Document, Interruption, Kind, LaneState, Recorder, SavedTimeline, Timeline, rows};
+use jiff::Timestamp;
 
 const RECORDER_LIMIT_BYTES: usize = 8 << 10;
 const UID: &str = "0b1c6f0e-6a3e-4a55-9d8b-2f7f7f0d0a11";
@@ -241,6 +242,80 @@ fn restored_timeline_starts_from_the_record() {
             events.map(|row| row.what).collect::<std::collections::BTreeSet<_>>()
         };
         assert_eq!(reasons(&timeline), reasons(&before));
+    }
+}
+
+fn wall(seconds: i64) -> Timestamp {
+    Timestamp::from_second(1_800_000_000 + seconds).expect("a time")
+}
+
+/// Returns a pod that has crashed several times, and its timeline as saved at `wall(0)`.
+fn saved_after_crashes() -> (World, Vec<u8>) {
+    let mut world = World::with_exiting_instances(&spec(), 20, 3);
+    world.wait(Duration::from_secs(200));
+    let bytes = world.recorder.save(world.now, wall(0));
+    (world, bytes)
+}
+
+/// Returns the wall-clock time of each exit, in seconds.
+fn exit_times(timeline: &Timeline) -> Vec<i64> {
+    let millis = timeline.lanes[0].exits.iter().map(|exit| timeline.wall(exit.at).expect("a time").as_millisecond());
+    millis.map(|millis| (millis + 500) / 1000).collect()
+}
+
+#[test]
+fn saved_exits_keep_their_wall_clock_times() {
+    let (world, bytes) = saved_after_crashes();
+    let record = world.node.record(&UID.into()).expect("a record");
+    let before = exit_times(&world.recorder.timeline_at(world.now, wall(0)));
+    assert!(before.len() > 2, "{before:?}");
+    // Node time may resume before or after the save.
+    for now in [record.saved_at().min(Instant::from_secs(5)), world.now + Duration::from_secs(30)] {
+        let saved = SavedTimeline::from_bytes(&bytes);
+        let recorder = Recorder::resumed(now, &record, After::Reboot, RECORDER_LIMIT_BYTES, saved);
+        let timeline = recorder.timeline_at(now, wall(36_000));
+        assert_eq!(exit_times(&timeline), before);
+        let [(at, Interruption::NodeRebooted)] = timeline.interruptions[..] else { panic!("{timeline:?}") };
+        assert_eq!(timeline.wall(at), Some(wall(36_000)));
+
+        let saved = SavedTimeline::from_bytes(&recorder.save(now, wall(36_000)));
+        let again = Recorder::resumed(now, &record, After::Reboot, RECORDER_LIMIT_BYTES, saved);
+        let timeline = again.timeline_at(now, wall(72_000));
+        assert_eq!((&exit_times(&timeline)[..before.len()], timeline.interruptions.len()), (&before[..], 2));
+    }
+}
+
+#[test]
+fn record_supplies_exits_after_the_save() {
+    let (mut world, bytes) = saved_after_crashes();
+    let saved_exits = world.timeline().lanes[0].exits.len();
+    for _ in 0..400 {
+        if world.timeline().lanes[0].exits.len() == saved_exits {
+            world.wait(Duration::from_secs(1));
+        }
+    }
+    let (record, saved) = (world.node.record(&UID.into()).expect("a record"), SavedTimeline::from_bytes(&bytes));
+    let resumed = Recorder::resumed(world.now, &record, After::AgentRestart, RECORDER_LIMIT_BYTES, saved);
+    let exits = resumed.timeline(world.now).lanes[0].exits.clone();
+    assert_eq!((exits.len(), &exits), (saved_exits + 1, &world.timeline().lanes[0].exits));
+}
+
+#[test]
+fn saved_timeline_of_removed_pod_is_finished() {
+    let (world, bytes) = saved_after_crashes();
+    let timeline = SavedTimeline::from_bytes(&bytes).expect("intact").into_timeline();
+    assert!(timeline.gone.is_some());
+    assert_eq!(timeline.lanes, world.timeline().lanes);
+}
+
+#[test]
+fn damaged_saved_timeline_is_rejected() {
+    let (_, bytes) = saved_after_crashes();
+    for index in 0..bytes.len() {
+        let mut damaged = bytes.clone();
+        damaged[index] ^= 1;
+        assert!(SavedTimeline::from_bytes(&damaged).is_none(), "byte {index}");
+        assert!(SavedTimeline::from_bytes(&bytes[..index]).is_none(), "length {index}");
     }
 }
 
