@@ -1,26 +1,23 @@
 //! The API server's backend for container logs, exec, attach, port forwarding, metrics and pod timelines.
-//!
-//! An instance is one run of a container: every restart creates a new one. All instances of a container share one log.
+
+mod logs;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use husk_apiserver::{ApiError, Attached, Backend, BoxFuture, Exit, LogLine, LogSource, Streams, Target, node_pod_uid};
+use husk_apiserver::{ApiError, Attached, Backend, BoxFuture, Exit, LogSource, Streams, Target, node_pod_uid};
 use husk_apiserver::{NodeUsage, PodUsage, Usage};
 use husk_core::io::PodUid;
-use husk_engine::{Container, Detached, Line};
+use husk_engine::{Container, Detached};
 use husk_node::Metrics;
 use husk_node::container::instance;
-use husk_node::container::logs::{Instance, Instances, Logs, Output};
+use husk_node::container::logs::{Logs, Output};
 use husk_node::net::NodeNetwork;
 use husk_node::stats::histories::Histories;
 use husk_timeline::Document;
 use jiff::Timestamp;
 use serde_json::Value;
 use tokio::net::TcpStream;
-use tokio::sync::{mpsc, watch};
-
-/// Number of lines buffered for a client that follows a log. A slower client misses lines.
-const FOLLOW_BUFFER_LINES: usize = 64;
+use tokio::sync::mpsc;
 
 /// Exit code for a command that cannot be started, as in a shell.
 const NOT_STARTED: i32 = 126;
@@ -56,6 +53,14 @@ impl Backend for Containers {
         Some(husk_apiserver::Metrics { content_type: Metrics::CONTENT_TYPE, text: self.metrics.text() })
     }
 
+    fn time(&self) -> Option<Value> {
+        crate::status::time::document()
+    }
+
+    fn set_time(&self, now: Timestamp) -> Result<(), ApiError> {
+        crate::status::time::set(now)
+    }
+
     fn usage(&self) -> Option<NodeUsage> {
         let sample = self.metrics.usage()?;
         let pods = sample.pods.iter().map(|(uid, pod)| {
@@ -78,24 +83,7 @@ impl Backend for Containers {
     }
 
     async fn logs(&self, target: Target<'_>, previous: bool, follow: bool) -> Result<LogSource, ApiError> {
-        let output = self.output(target);
-        let requested = output.as_ref().and_then(|output| {
-            let instances = output.instances.borrow();
-            if previous { instances.previous.clone() } else { instances.last.clone() }
-        });
-        let (Some(output), Some(instance)) = (output, requested) else {
-            return Err(no_output(target, previous));
-        };
-        let end = output.instances.borrow().end_of(&instance);
-        let is_from_instance = |line: &Line| line.seq >= instance.first && end.is_none_or(|end| line.seq < end);
-        let lines: Vec<Line> = output.log.lines().into_iter().filter(is_from_instance).collect();
-        let next = lines.last().map_or(instance.first, |line| line.seq + 1);
-        let more = (follow && end.is_none()).then(|| {
-            let (sender, receiver) = mpsc::channel(FOLLOW_BUFFER_LINES);
-            husk_engine::task::spawn(forward_log(output, instance, next, sender));
-            receiver
-        });
-        Ok(LogSource { lines: lines.into_iter().map(log_line).collect(), more })
+        logs::read(&self.logs, target, previous, follow).await
     }
 
     async fn exec(
@@ -170,52 +158,4 @@ async fn exit_with_message(error_stream: Option<mpsc::Sender<Bytes>>, mut messag
         let _ = error_stream.send(message.into()).await;
     }
     Exit::Code(code)
-}
-
-/// Forwards an instance's log from line `next` until the instance has ended and all its lines are sent.
-async fn forward_log(output: Output, instance: Instance, next: u64, lines: mpsc::Sender<LogLine>) {
-    let mut follower = output.log.follow_from(next);
-    let mut instances = output.instances.subscribe();
-    let mut end = None;
-    let mut next_seq = next;
-    while end.is_none_or(|end| next_seq < end) {
-        tokio::select! {
-            biased;
-            // Poll only until the end is known. Later lines belong to another instance.
-            known = wait_for_end(&mut instances, &instance), if end.is_none() => end = known,
-            () = lines.closed() => return,
-            line = follower.next() => match line {
-                Some(line) if end.is_none_or(|end| line.seq < end) => {
-                    next_seq = line.seq + 1;
-                    if lines.send(log_line(line)).await.is_err() {
-                        return;
-                    }
-                }
-                _ => return,
-            },
-        }
-    }
-}
-
-/// Waits for an instance to end and returns the sequence number of the first line after it.
-async fn wait_for_end(instances: &mut watch::Receiver<Instances>, instance: &Instance) -> Option<u64> {
-    let known = instances.wait_for(|current| current.end_of(instance).is_some()).await;
-    known.ok().and_then(|current| current.end_of(instance))
-}
-
-fn log_line(line: Line) -> LogLine {
-    let time = Timestamp::try_from(line.time).unwrap_or_default();
-    LogLine { time, text: line.text.as_bytes().to_vec().into(), partial: line.partial }
-}
-
-/// Returns the error for an instance without a log. Logs are kept only in memory, so an instance that ended before this
-/// agent started has none.
-fn no_output(target: Target<'_>, previous: bool) -> ApiError {
-    let (name, pod) = (target.container, target.pod["metadata"]["name"].as_str().unwrap_or_default());
-    ApiError::bad_request(match previous {
-        true => format!("previous terminated container \"{name}\" in pod \"{pod}\" not found"),
-        false => format!(
-            "the output of container \"{name}\" in pod \"{pod}\" is not kept: it ended before this agent was started"
-        ),
-    })
 }

@@ -8,6 +8,7 @@ mod cluster;
 mod eviction;
 mod kubelet_only;
 mod limits;
+mod logs;
 mod network;
 pub(crate) mod paths;
 
@@ -436,10 +437,13 @@ impl AgentConfiguration {
     fn decode(text: &str) -> Result<(Self, Vec<String>), InvalidConfiguration> {
         let mut settings = husk_api::Settings::parse(text)?;
         let cluster = ClusterSettings::decode(&settings);
+        let log_policy = logs::decode(&settings);
         settings.json_mut().get_mut("husk").and_then(Value::as_object_mut).and_then(|husk| husk.remove("cluster"));
+        settings.json_mut().get_mut("husk").and_then(Value::as_object_mut).and_then(|husk| husk.remove("logs"));
         let mut ignored = kubelet_only::remove(settings.json_mut());
         let mut read: Self = settings.decode()?;
         cluster?;
+        log_policy?;
         read.default_zero_durations(!ignored.is_empty());
         ignored.retain(|field| !cluster::KUBELET_FIELDS.contains(&field.as_str()));
         read.check().map_err(InvalidConfiguration::Value)?;

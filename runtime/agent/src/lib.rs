@@ -18,6 +18,7 @@ mod config;
 mod controllers;
 mod daemon;
 mod health;
+mod inspector;
 mod node;
 mod node_events;
 mod pod_sync;
@@ -38,7 +39,8 @@ pub use config::{
     AgentConfiguration, ConfigurationError, CrashLoopBackOff, EgressDefault, HuskConfiguration, InvalidConfiguration,
     MemoryReservationPolicy, Metering, NetworkSettings, UserNamespaces,
 };
-pub use daemon::{Daemon, DaemonConfig, DaemonError, Reconfiguration};
+pub use daemon::{Daemon, DaemonConfig, DaemonError, DaemonOptions, Reconfiguration};
+pub use inspector::files::diagnostic_files;
 pub use node::LocalNode;
 pub use sources::bundles::inbox::BundlesConfig;
 pub use sources::static_pods::{ManifestProblem, StaticPods, StaticPodsConfig};

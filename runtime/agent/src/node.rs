@@ -41,6 +41,12 @@ impl LocalNode {
     }
 }
 
+impl From<Kubelet> for LocalNode {
+    fn from(kubelet: Kubelet) -> Self {
+        Self(kubelet)
+    }
+}
+
 impl Deref for LocalNode {
     type Target = Kubelet;
 

@@ -10,11 +10,12 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
 use husk_agent::{
-    AgentConfiguration, BundlesConfig, ClusterSettings, Daemon, DaemonConfig, LocalNode, StaticPodsConfig,
-    default_data_dir, default_socket,
+    AgentConfiguration, BundlesConfig, ClusterSettings, Daemon, DaemonConfig, DaemonOptions, LocalNode,
+    StaticPodsConfig, default_data_dir, default_socket,
 };
 use husk_images::bundle::trusted_keys;
 use husk_images::{CAN_PULL, ImageTable, ImagesConfig};
+use husk_node::container::log_store::LogPolicy;
 use husk_node::{KubeletConfig, MemoryReferences, check_open_files};
 use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
@@ -169,7 +170,10 @@ impl Agent {
         let mut hang_up = signal(SignalKind::hangup()).context("cannot install signal handler")?;
         let socket = config.socket.clone();
         let mut daemon = self.start(&file, config).await?;
-        let cluster = self.cluster_settings();
+        if let Some(path) = &self.config {
+            daemon.set_config_file(path.clone());
+        }
+        let (cluster, logs) = (self.cluster_settings(), self.log_policy().ok());
         tracing::info!(socket = %socket.display(), "ready");
         notify_systemd(NotifyState::Ready);
         tokio::spawn(feed_watchdog(Arc::downgrade(daemon.node())));
@@ -177,7 +181,7 @@ impl Agent {
             tokio::select! {
                 _ = terminate.recv() => break None,
                 _ = interrupt.recv() => break None,
-                _ = hang_up.recv() => self.reload(&mut file, cluster.as_ref(), &mut daemon),
+                _ = hang_up.recv() => self.reload(&mut file, cluster.as_ref(), logs, &mut daemon),
                 cause = daemon.task_exited() => break Some(cause),
             }
         };
@@ -200,9 +204,10 @@ impl Agent {
         let settings = self.cluster.settings(self.config.as_deref(), file)?;
         let mut join = crate::join::join_config(&settings, &config.node.data_dir);
         join.node_name = config.node.node_name.clone();
-        let mut network = file.network();
-        network.node_ip = settings.node_ip.first().copied();
-        Ok(Daemon::start_in_cluster(config, network, husk_agent::ClusterConfig::new(join, settings)).await?)
+        let mut options = self.daemon_options(file)?;
+        options.network.node_ip = settings.node_ip.first().copied();
+        options.cluster = Some(husk_agent::ClusterConfig::new(join, settings));
+        Ok(Daemon::start_with_options(config, options).await?)
     }
 
     #[cfg(not(feature = "cluster"))]
@@ -210,7 +215,18 @@ impl Agent {
         if self.cluster_settings().is_some_and(|it| it.kubeconfig.is_some() || it.bootstrap_kubeconfig.is_some()) {
             tracing::warn!("husk.cluster is ignored: this build of husk cannot join a cluster");
         }
-        Ok(Daemon::start_with(config, file.network()).await?)
+        Ok(Daemon::start_with_options(config, self.daemon_options(file)?).await?)
+    }
+
+    fn daemon_options(&self, file: &AgentConfiguration) -> Result<DaemonOptions> {
+        let mut options = DaemonOptions::default();
+        (options.network, options.logs) = (file.network(), self.log_policy()?);
+        Ok(options)
+    }
+
+    /// Returns the settings under `husk.logs` in the configuration file.
+    fn log_policy(&self) -> Result<LogPolicy> {
+        Ok(self.config.as_deref().map(AgentConfiguration::read_log_policy).transpose()?.unwrap_or_default())
     }
 
     /// Returns the cluster settings in the configuration file, without the flags.
@@ -219,7 +235,13 @@ impl Agent {
     }
 
     /// Reloads the configuration and rescans the static pod directory.
-    fn reload(&self, file: &mut AgentConfiguration, cluster: Option<&ClusterSettings>, daemon: &mut Daemon) {
+    fn reload(
+        &self,
+        file: &mut AgentConfiguration,
+        cluster: Option<&ClusterSettings>,
+        logs: Option<LogPolicy>,
+        daemon: &mut Daemon,
+    ) {
         daemon.rescan();
         let (new, config) = match self.read_config_file().and_then(|new| Ok((self.daemon_config(&new)?, new))) {
             Ok((config, new)) => (new, config),
@@ -228,6 +250,9 @@ impl Agent {
         let mut differences = file.differences(&new);
         if self.cluster_settings().as_ref() != cluster {
             differences.push(("cluster settings".into(), false));
+        }
+        if self.log_policy().ok() != logs {
+            differences.push(("husk.logs".into(), false));
         }
         for (field, takes_effect) in &differences {
             match takes_effect {

@@ -13,6 +13,7 @@ mod network;
 mod pressure;
 mod restore;
 mod sandboxes;
+mod saved_logs;
 mod views;
 
 use std::collections::hash_map::Entry;
@@ -36,6 +37,7 @@ use self::disk_usage::Measuring;
 use self::disks::Disks;
 use self::pressure::PressureState;
 use self::restore::DeferredRecord;
+use self::saved_logs::SavedLogs;
 use crate::checkpoint::Checkpointer;
 use crate::config::KubeletConfig;
 use crate::container::instance;
@@ -165,6 +167,8 @@ pub(crate) struct Driver {
     clock: Clock,
     /// The checkpointer, or `None` if no state outlives the agent.
     checkpointer: Option<Arc<dyn Checkpointer>>,
+    /// The writer of logs and timelines, or `None` if no state outlives the agent.
+    saved_logs: Option<SavedLogs>,
     /// Records that are restored when their pod is applied.
     deferred: HashMap<PodUid, DeferredRecord>,
     shutdown_reported: bool,
@@ -225,6 +229,7 @@ impl Driver {
             addresses: Arc::new(addresses),
             clock,
             checkpointer: None,
+            saved_logs: None,
             deferred: HashMap::new(),
             shutdown_reported: false,
             pods: HashMap::new(),
@@ -380,7 +385,8 @@ impl Driver {
     fn handle_task_result(&mut self, task_result: TaskResult) {
         match task_result {
             TaskResult::Input(input) => {
-                if let Input::Exited { instance, .. } = &input {
+                if let Input::Exited { instance, outcome, message } = &input {
+                    self.note_exit(instance, *outcome, message);
                     self.logs.ended(instance);
                     self.instances.remove(instance);
                 }
@@ -445,6 +451,7 @@ impl Driver {
             }
         }
         self.histories.settled(self.now(), &self.node);
+        self.save_exits();
         let any_steps = !steps.is_empty();
         for step in steps {
             match step {
@@ -508,9 +515,13 @@ impl Driver {
                 self.declare(&pod);
                 self.deps.images.release(&pod);
                 self.logs.forget(&pod);
+                self.delete_saved_logs(&pod);
                 self.notify(NodeUpdate::Forgotten { at: self.now(), pod });
             }
-            Action::Record { event } => self.notify(NodeUpdate::Event { at: self.now(), event: Arc::new(event) }),
+            Action::Record { event } => {
+                self.log_failure(&event);
+                self.notify(NodeUpdate::Event { at: self.now(), event: Arc::new(event) });
+            }
         }
     }
 
@@ -555,6 +566,7 @@ impl Driver {
         if tokio::time::timeout(SHUTDOWN_TIMEOUT, idle).await.is_err() {
             tracing::warn!("guests are still running after being killed");
         }
+        self.close_saved_logs().await;
         // Keep the volumes if the pods will be restored.
         if self.checkpointer.is_none() {
             for pod in self.pods.keys() {

@@ -17,6 +17,7 @@ use tokio::task::JoinHandle;
 
 use crate::checkpoint::RestoredState;
 use crate::config::KubeletConfig;
+use crate::container::log_store::{LogPolicy, LogStore};
 use crate::container::logs::Logs;
 use crate::driver::{Command, Driver, DriverDeps};
 use crate::host::clock::Clock;
@@ -121,6 +122,17 @@ impl Kubelet {
         network: NetworkConfig,
         restored: Option<RestoredState>,
     ) -> Result<Self, KubeletError> {
+        Self::start_with_logs(config, network, restored, LogPolicy::default())
+    }
+
+    /// Like [`start_with`](Self::start_with), with the given limits for saved logs. A kubelet without a restored state
+    /// saves no logs.
+    pub fn start_with_logs(
+        config: KubeletConfig,
+        network: NetworkConfig,
+        restored: Option<RestoredState>,
+        log_policy: LogPolicy,
+    ) -> Result<Self, KubeletError> {
         let path = &config.data_dir;
         std::fs::create_dir_all(path).map_err(|error| KubeletError::Data { path: path.clone(), error })?;
         let defaults = EngineConfig::default();
@@ -150,8 +162,9 @@ impl Kubelet {
         let node_name = config.node_name.clone();
         let clock = Clock::starting_at(restored.as_ref().map_or(Instant::ZERO, |state| state.now));
         let epoch = SystemTime::now() - clock.now().since_epoch();
-        let (logs, weak_sender) = (Logs::new(config.limits.log), updates.downgrade());
-        let (measures, histories) = (UsageSampler::new(clock.now()), Histories::new(clock));
+        let log_store = restored.is_some().then(|| LogStore::new(path, log_policy, config.limits.log, clock));
+        let (logs, weak_sender) = (Logs::new(config.limits.log, log_store.clone()), updates.downgrade());
+        let (measures, histories) = (UsageSampler::new(clock.now()), Histories::new(clock, log_store));
         let (event_sender, network_events) = mpsc::unbounded_channel();
         let unauthenticated_api = network.unauthenticated_api;
         let network = NodeNetwork::new(network, engine.clone(), clock, event_sender);

@@ -49,6 +49,7 @@ mod references;
 mod registry;
 mod resize;
 mod run_once;
+mod saved_logs;
 mod service;
 mod shutdown;
 mod signed_pulls;

@@ -9,6 +9,8 @@ use husk_core::eviction::EvictionConfig;
 use husk_core::spec::ResourceList;
 use husk_images::{ImageTable, ImagesConfig};
 use husk_node::KubeletConfig;
+use husk_node::container::log_store::LogPolicy;
+use husk_node::net::NetworkConfig;
 
 use crate::sources::bundles::inbox::BundlesConfig;
 use crate::sources::static_pods::StaticPodsConfig;
@@ -37,6 +39,19 @@ pub struct DaemonConfig {
     pub max_pods: u32,
     /// Enabled feature gates.
     pub gates: Gates,
+}
+
+/// Further settings of the agent, all of which have defaults. Start from `DaemonOptions::default()`.
+#[derive(Default)]
+#[non_exhaustive]
+pub struct DaemonOptions {
+    /// The network settings.
+    pub network: NetworkConfig,
+    /// The limits of saved logs.
+    pub logs: LogPolicy,
+    /// The cluster that the agent has joined or may join later. The start does not wait for it.
+    #[cfg(feature = "cluster")]
+    pub cluster: Option<crate::cluster::ClusterConfig>,
 }
 
 /// The settings that can change while the agent runs.

@@ -6,6 +6,7 @@ mod listen;
 mod start;
 pub(crate) mod tasks;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -22,13 +23,14 @@ use tokio::sync::watch;
 
 use self::tasks::Tasks;
 use crate::health::Health;
+use crate::inspector::NodeInspector;
 use crate::node::LocalNode;
 use crate::node_events;
 use crate::sources::bundles::inbox::RescanHandle;
 use crate::sources::static_pods::StaticPods;
 use crate::state::records::RecordWriter;
 
-pub use self::config::{DaemonConfig, Reconfiguration};
+pub use self::config::{DaemonConfig, DaemonOptions, Reconfiguration};
 pub use self::error::DaemonError;
 
 /// Time that a shutdown waits beyond the pods' grace period.
@@ -50,6 +52,7 @@ pub struct Daemon {
     grace: (Duration, Duration),
     max_pods: watch::Sender<u32>,
     health: Arc<Health>,
+    inspector: Arc<NodeInspector>,
 }
 
 impl Daemon {
@@ -61,6 +64,11 @@ impl Daemon {
     /// Returns the API server.
     pub fn api(&self) -> &Api {
         &self.api
+    }
+
+    /// Sets the configuration file that `/husk/diagnostics` returns. Only the first call has an effect.
+    pub fn set_config_file(&self, path: PathBuf) {
+        let _ = self.inspector.config_file.set(path);
     }
 
     /// Triggers an immediate scan of the static pod and bundle directories.

@@ -14,16 +14,17 @@ use husk_images::bundle::{ForNode, pods_dir};
 use husk_node::host::clock::Clock;
 use husk_node::net::NetworkConfig;
 use husk_node::pod::directory::remove;
-use husk_node::{KubeletConfig, RestoredState, volumes};
+use husk_node::{Kubelet, KubeletConfig, RestoredState, volumes};
 use husk_store::{Opened, Options, Store};
 use tokio::sync::watch;
 
 use super::listen::listen;
 use super::tasks::{Tasks, named};
-use super::{Daemon, DaemonConfig, DaemonError, grace};
+use super::{Daemon, DaemonConfig, DaemonError, DaemonOptions, grace};
 #[cfg(feature = "cluster")]
 use crate::cluster::ClusterConfig;
 use crate::health::Health;
+use crate::inspector::NodeInspector;
 use crate::node::LocalNode;
 use crate::node_events;
 use crate::pod_sync::PodSync;
@@ -62,10 +63,6 @@ struct State {
     health: Arc<Health>,
 }
 
-/// Stands for the configuration of a cluster in an agent that cannot join one.
-#[cfg(not(feature = "cluster"))]
-type ClusterConfig = std::convert::Infallible;
-
 impl Daemon {
     /// Starts the agent on the current Tokio runtime and restores the pods of its previous run.
     pub async fn start(config: DaemonConfig) -> Result<Self, DaemonError> {
@@ -74,7 +71,7 @@ impl Daemon {
 
     /// Like [`start`](Self::start), with the given network settings.
     pub async fn start_with(config: DaemonConfig, network: NetworkConfig) -> Result<Self, DaemonError> {
-        Self::start_all(config, network, None).await
+        Self::start_with_options(config, DaemonOptions { network, ..DaemonOptions::default() }).await
     }
 
     /// Like [`start_with`](Self::start_with), for an agent that has joined a cluster or may join one later. The start
@@ -85,15 +82,14 @@ impl Daemon {
         network: NetworkConfig,
         cluster: ClusterConfig,
     ) -> Result<Self, DaemonError> {
-        Self::start_all(config, network, Some(cluster)).await
+        let options = DaemonOptions { network, cluster: Some(cluster), ..DaemonOptions::default() };
+        Self::start_with_options(config, options).await
     }
 
-    #[cfg_attr(not(feature = "cluster"), expect(unused_mut, unused_variables))]
-    async fn start_all(
-        config: DaemonConfig,
-        mut network: NetworkConfig,
-        cluster: Option<ClusterConfig>,
-    ) -> Result<Self, DaemonError> {
+    /// Like [`start`](Self::start), with the given options.
+    #[cfg_attr(not(feature = "cluster"), expect(unused_mut))]
+    pub async fn start_with_options(config: DaemonConfig, options: DaemonOptions) -> Result<Self, DaemonError> {
+        let mut network = options.network;
         let (on_change, version) = watch::channel(0);
         let opened = open_store(&config.node, on_change).await?;
         let mut events = node_events::for_start(&opened, &config.node.node_name, &boot().id);
@@ -109,9 +105,11 @@ impl Daemon {
         state.references.set_authority(authority.clone());
 
         let node_config = KubeletConfig { references: state.references.clone(), ..config.node.clone() };
-        let node = Arc::new(LocalNode::start_with(node_config, network, Some(restored))?);
+        let kubelet = Kubelet::start_with_logs(node_config, network, Some(restored), options.logs)?;
+        let node = Arc::new(LocalNode::from(kubelet));
         state.objects = with_resource_metrics(state.objects, &node);
-        let api = new_api(&config, &state, &node, services).with_authority(authority);
+        let inspector = Arc::new(NodeInspector::new(&node, state.clock, &config.node.data_dir));
+        let api = new_api(&config, &state, &node, services).with_authority(authority).with_inspector(inspector.clone());
         if cfg!(feature = "controllers") {
             api.registry().expect_garbage_collector();
         }
@@ -151,15 +149,30 @@ impl Daemon {
         tasks.spawn(named("the Services", service_events));
         let mut cluster_tasks = Tasks::new();
         #[cfg(feature = "cluster")]
-        if let Some(cluster) = cluster {
-            cluster.start(&api, &node, config.gates, &mut recovery.leftovers, &mut cluster_tasks);
+        if let Some(cluster) = options.cluster {
+            let report = cluster.start(&api, &node, config.gates, &mut recovery.leftovers, &mut cluster_tasks);
+            let _ = inspector.cluster.set(report);
         }
         let inbox = start_bundles(&config, &state.objects, &node, &mut tasks).await;
         let static_pods = start_static_pods(&config, api.registry(), &node, recovery, &mut tasks);
 
         let State { store, records, clock, health, .. } = state;
         let grace = grace(config.shutdown_grace, config.shutdown_grace_critical);
-        Ok(Self { node, api, static_pods, inbox, records, store, clock, tasks, cluster_tasks, grace, max_pods, health })
+        Ok(Self {
+            node,
+            api,
+            static_pods,
+            inbox,
+            records,
+            store,
+            clock,
+            tasks,
+            cluster_tasks,
+            grace,
+            max_pods,
+            health,
+            inspector,
+        })
     }
 }
 

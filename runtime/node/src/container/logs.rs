@@ -10,10 +10,13 @@ use husk_engine::{Container, Log, LogConfig};
 use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::watch;
 
+use super::log_store::LogStore;
+
 /// The logs by pod and container. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct Logs {
     config: LogConfig,
+    store: Option<LogStore>,
     outputs: Arc<Mutex<HashMap<PodUid, BTreeMap<String, Output>>>>,
 }
 
@@ -40,6 +43,7 @@ pub struct Instances {
 pub struct Instance {
     /// The instance's number, counted from 0 per container.
     number: u64,
+    id: Arc<str>,
     /// Sequence number of the instance's first line.
     pub first: u64,
     /// Whether the instance is running.
@@ -53,6 +57,13 @@ pub enum State {
     Running(Container),
     /// The instance has exited. The value is the sequence number of the first line after its output.
     Ended(u64),
+}
+
+impl Instance {
+    /// Returns the instance's `containerID`.
+    pub fn id(&self) -> &str {
+        &self.id
+    }
 }
 
 impl Instances {
@@ -80,8 +91,13 @@ impl Instances {
 
 impl Logs {
     /// Creates an empty set of logs, each of which will have these limits.
-    pub(crate) fn new(config: LogConfig) -> Self {
-        Self { config, outputs: Arc::default() }
+    pub(crate) fn new(config: LogConfig, store: Option<LogStore>) -> Self {
+        Self { config, store, outputs: Arc::default() }
+    }
+
+    /// Returns the logs on disk, or `None` if the kubelet saves none.
+    pub fn store(&self) -> Option<&LogStore> {
+        self.store.as_ref()
     }
 
     /// Returns the logs of a pod's containers, creating the missing ones.
@@ -109,7 +125,8 @@ impl Logs {
         let Some(output) = self.output(&instance.pod, &instance.container) else { return };
         output.instances.send_modify(|instances| {
             let number = instances.last.as_ref().map_or(0, |last| last.number + 1);
-            let new = Instance { number, first: container.first_line(), state: State::Running(container.clone()) };
+            let (id, state) = (container.id().into(), State::Running(container.clone()));
+            let new = Instance { number, id, first: container.first_line(), state };
             instances.previous = instances.last.replace(new);
         });
     }

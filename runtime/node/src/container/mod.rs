@@ -2,5 +2,6 @@
 
 pub(crate) mod ephemeral;
 pub mod instance;
+pub mod log_store;
 pub mod logs;
 pub(crate) mod toolbox;

@@ -187,6 +187,7 @@ impl Driver {
             container.kill();
         }
         self.logs.started(&instance, &container);
+        self.note_start(&instance, &container);
         self.instances.insert(instance.clone(), Slot::Running(container.clone()));
         let id = container.id().to_owned();
         if let Some(local) = self.pods.get_mut(&instance.pod) {

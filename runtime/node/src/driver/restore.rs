@@ -6,6 +6,7 @@ use husk_core::io::PodUid;
 use husk_core::record::{Interruption, PodRecord};
 
 use super::Driver;
+use super::saved_logs::SavedLogs;
 use crate::checkpoint::{Restored, RestoredState};
 use crate::pod::LocalPod;
 use crate::updates::NodeUpdate;
@@ -23,6 +24,8 @@ impl Driver {
         self.checkpointer = Some(checkpointer);
         self.deferred =
             deferred.into_iter().map(|record| (record.uid().clone(), DeferredRecord { record, after })).collect();
+        let known = pods.iter().map(|pod| pod.record.uid()).chain(self.deferred.keys()).cloned().collect();
+        self.saved_logs = self.logs.store().map(|store| SavedLogs::start(store.clone(), self.histories.clone(), known));
         if !pods.is_empty() {
             self.node.spread_probes(self.now());
         }
@@ -65,6 +68,7 @@ impl Driver {
     pub(super) fn forget_unclaimed(&mut self) {
         let unclaimed: Vec<_> = self.deferred.extract_if(|_, deferred| deferred.record.meta().is_static).collect();
         for (pod, _) in unclaimed {
+            self.delete_saved_logs(&pod);
             self.notify(NodeUpdate::Forgotten { at: self.now(), pod });
         }
     }

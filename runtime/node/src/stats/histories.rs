@@ -1,4 +1,4 @@
-//! Size-limited in-memory timelines of pods, for users who want to know what happened to a pod.
+//! Size-limited timelines of pods. They are recorded in memory, and the log store saves them when a container fails.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet, VecDeque};
@@ -7,18 +7,21 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use husk_core::io::PodUid;
 use husk_core::{Action, Input, Instant, Node};
 use husk_timeline::{Recorder, Timeline};
+use jiff::Timestamp;
 
+use crate::container::log_store::LogStore;
 use crate::host::clock::Clock;
 
 /// Maximum size of one pod's timeline, in bytes. An idle pod needs a few hundred.
 const MAX_BYTES_PER_POD: usize = 8 << 10;
 /// Number of most recently removed pods whose timelines are kept.
-const MAX_REMOVED_PODS: usize = 64;
+pub(crate) const MAX_REMOVED_PODS: usize = 64;
 
 /// The timelines of a node's pods. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct Histories {
     clock: Clock,
+    store: Option<LogStore>,
     state: Arc<Mutex<State>>,
 }
 
@@ -32,9 +35,9 @@ struct State {
 }
 
 impl Histories {
-    /// Creates empty timelines that use the node's clock.
-    pub(crate) fn new(clock: Clock) -> Self {
-        Self { clock, state: Arc::default() }
+    /// Creates empty timelines that use the node's clock. Restored pods continue their timelines in `store`.
+    pub(crate) fn new(clock: Clock, store: Option<LogStore>) -> Self {
+        Self { clock, store, state: Arc::default() }
     }
 
     /// Records an input to the core.
@@ -46,7 +49,9 @@ impl Histories {
                 Entry::Vacant(new) => drop(new.insert(Recorder::bounded(now, meta, spec, MAX_BYTES_PER_POD))),
             },
             Input::Restored { record, after } => {
-                state.pods.insert(record.uid().clone(), Recorder::restored(now, record, *after, MAX_BYTES_PER_POD));
+                let saved = self.store.as_ref().and_then(|store| store.timeline(record.uid()));
+                let recorder = Recorder::resumed(now, record, *after, MAX_BYTES_PER_POD, saved);
+                state.pods.insert(record.uid().clone(), recorder);
             }
             _ => {
                 let pod = input.pod();
@@ -88,20 +93,35 @@ impl Histories {
         }
     }
 
-    /// Returns the timeline of the named pod or, if `previous` is set, of the preceding pod with that name.
+    /// Returns the timeline of the named pod or, if `previous` is set, of the preceding pod with that name. For a pod
+    /// that an earlier run of the agent removed, it reads a few small files.
     pub fn find(&self, namespace: &str, name: &str, previous: bool) -> Option<Timeline> {
         let state = self.state();
         let name = format!("{namespace}/{name}");
-        let removed = state.removed.iter().map(|(uid, recorder)| (uid, recorder));
-        let mut found: Vec<(&PodUid, &Recorder)> =
-            state.pods.iter().chain(removed).filter(|(_, recorder)| recorder.name() == name).collect();
-        found.sort_by_key(|(_, recorder)| recorder.origin());
-        let (uid, recorder) = found[found.len().checked_sub(1 + usize::from(previous))?];
-        let now = self.clock.now();
-        let mut timeline = recorder.timeline(now);
-        timeline.uid = uid.to_string();
-        timeline.start = jiff::Timestamp::now().checked_sub(now - timeline.origin).ok();
-        Some(timeline)
+        let mut current: Vec<_> = state.pods.iter().filter(|(_, recorder)| recorder.name() == name).collect();
+        current.sort_by_key(|(_, recorder)| recorder.origin());
+        let removed = state.removed.iter().filter(|(_, recorder)| recorder.name() == name);
+        let removed_uids: Vec<String> = removed.clone().map(|(uid, _)| uid.to_string()).collect();
+        let all: Vec<(&PodUid, &Recorder)> = removed.map(|(uid, recorder)| (uid, recorder)).chain(current).collect();
+        if let Some((uid, recorder)) = all.iter().rev().nth(usize::from(previous)) {
+            return Some(Timeline { uid: uid.to_string(), ..recorder.timeline_at(self.clock.now(), Timestamp::now()) });
+        }
+        let skipped = usize::from(previous) - all.len();
+        drop(state);
+        let saved = self.store.as_ref()?.removed_timelines(&name);
+        saved.into_iter().rev().filter(|timeline| !removed_uids.contains(&timeline.uid)).nth(skipped)
+    }
+
+    /// Encodes the timeline of a pod for the log store.
+    pub(crate) fn save(&self, pod: &PodUid) -> Option<Vec<u8>> {
+        Some(self.state().pods.get(pod)?.save(self.clock.now(), Timestamp::now()))
+    }
+
+    /// Encodes the timeline of a removed pod for the log store.
+    pub(crate) fn save_removed(&self, pod: &PodUid) -> Option<Vec<u8>> {
+        let state = self.state();
+        let (_, recorder) = state.removed.iter().rev().find(|(uid, _)| uid == pod)?;
+        Some(recorder.save(self.clock.now(), Timestamp::now()))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

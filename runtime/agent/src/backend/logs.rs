@@ -1,0 +1,160 @@
+//! Selects the log for a request, from memory and from disk.
+//!
+//! An instance is one run of a container: every restart creates a new one. All instances of a container share one log
+//! in memory, and each has its own on disk.
+
+use husk_apiserver::{ApiError, LogLine, LogSource, Target};
+use husk_core::io::PodUid;
+use husk_engine::Line;
+use husk_node::container::log_store::{LogStore, SavedExit, SavedLog};
+use husk_node::container::logs::{Instance, Instances, Logs, Output};
+use jiff::Timestamp;
+use serde_json::Value;
+use tokio::sync::{mpsc, watch};
+
+/// Number of lines buffered for a client that follows a log. A slower client misses lines.
+const FOLLOW_BUFFER_LINES: usize = 64;
+const STATUS_LISTS: [&str; 3] = ["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"];
+
+/// Returns the log of the current or the previous instance of a container.
+pub(super) async fn read(logs: &Logs, target: Target<'_>, previous: bool, follow: bool) -> Result<LogSource, ApiError> {
+    let output = logs.output(&PodUid::from(target.uid()), target.container).unwrap_or_default();
+    let Instances { last, previous: before_last } = output.instances.borrow().clone();
+    let id = requested_id(target, previous).unwrap_or_default().to_owned();
+    let exact = last.iter().chain(&before_last).find(|instance| instance.id() == id).cloned();
+    // The status may lag behind the node, so the instances in memory take precedence.
+    if let Some(instance) = if previous { exact.or(before_last) } else { last.clone() } {
+        return Ok(from_memory(logs, target, output, instance, follow).await);
+    }
+    if let Some(log) = from_disk(logs, target, move |store, pod, name| store.read(pod, name, &id)).await {
+        return Ok(LogSource { lines: log.lines.iter().map(log_line).collect(), more: None });
+    }
+    if !previous {
+        return Err(no_output(target, previous));
+    }
+    // An instance that ended with the agent has no saved tail, and must not hide the failure before it.
+    let running = status(target)["containerID"].as_str().filter(|_| status(target)["state"]["waiting"].is_null());
+    let current: Vec<String> = last.iter().map(Instance::id).chain(running).map(str::to_owned).collect();
+    let earlier = from_disk(logs, target, move |store, pod, name| store.read_newest(pod, name, &current)).await;
+    let earlier = earlier.ok_or_else(|| no_output(target, previous))?;
+    let mut lines: Vec<LogLine> = earlier.lines.iter().map(log_line).collect();
+    if let Some(last) = lines.last_mut() {
+        last.partial = false;
+    }
+    lines.push(substitution_note(&earlier));
+    Ok(LogSource { lines, more: None })
+}
+
+/// Returns the status of the container, or null.
+fn status(target: Target<'_>) -> &Value {
+    let mut all = STATUS_LISTS.iter().flat_map(|list| target.pod["status"][*list].as_array().into_iter().flatten());
+    all.find(|status| status["name"] == target.container).unwrap_or(&Value::Null)
+}
+
+/// Returns the `containerID` that the kubelet would select. During a back-off, both requests select the last exit.
+fn requested_id(target: Target<'_>, previous: bool) -> Option<&str> {
+    let status = status(target);
+    match previous || !status["state"]["waiting"].is_null() {
+        true => status["lastState"]["terminated"]["containerID"].as_str(),
+        false => status["containerID"].as_str(),
+    }
+}
+
+/// Returns the log of an instance of this run of the agent. Lines that no longer fit in memory come from disk.
+async fn from_memory(logs: &Logs, target: Target<'_>, output: Output, instance: Instance, follow: bool) -> LogSource {
+    let end = output.instances.borrow().end_of(&instance);
+    let is_from_instance = |line: &Line| line.seq >= instance.first && end.is_none_or(|end| line.seq < end);
+    let lines: Vec<Line> = output.log.lines().into_iter().filter(is_from_instance).collect();
+    let mut older = Vec::new();
+    if lines.first().map(|line| line.seq).or(end).is_some_and(|first| first > instance.first) {
+        let id = instance.id().to_owned();
+        let saved = from_disk(logs, target, move |store, pod, name| store.read(pod, name, &id)).await;
+        older = saved.map(|saved| lines_before(saved.lines, lines.first())).unwrap_or_default();
+    }
+    let next = lines.last().map_or(instance.first, |line| line.seq + 1);
+    let more = (follow && end.is_none()).then(|| {
+        let (sender, receiver) = mpsc::channel(FOLLOW_BUFFER_LINES);
+        husk_engine::task::spawn(forward_log(output, instance, next, sender));
+        receiver
+    });
+    LogSource { lines: older.iter().chain(&lines).map(log_line).collect(), more }
+}
+
+/// Returns the saved lines that precede the first line in memory.
+fn lines_before(mut saved: Vec<Line>, first: Option<&Line>) -> Vec<Line> {
+    if let Some(first) = first {
+        let same = saved.iter().position(|line| line.time == first.time && line.text == first.text);
+        let end = same.or_else(|| saved.iter().position(|line| line.time >= first.time));
+        saved.truncate(end.unwrap_or(usize::MAX));
+    }
+    saved
+}
+
+async fn from_disk(
+    logs: &Logs,
+    target: Target<'_>,
+    read: impl FnOnce(&LogStore, &PodUid, &str) -> Option<SavedLog> + Send + 'static,
+) -> Option<SavedLog> {
+    let (store, pod, name) = (logs.store()?.clone(), PodUid::from(target.uid()), target.container.to_owned());
+    husk_engine::task::spawn_blocking(move || read(&store, &pod, &name)).await.ok()?
+}
+
+/// Returns the line that follows the log of an earlier instance than the requested one.
+fn substitution_note(log: &SavedLog) -> LogLine {
+    let time = log.exit.as_ref().map(|exit| exit.time).or(log.lines.last().map(|line| line.time));
+    let time = time.and_then(|time| Timestamp::try_from(time).ok()).unwrap_or_default();
+    let end = match &log.exit {
+        Some(SavedExit { summary, .. }) => format!("exited at {time:.0} with {summary}"),
+        None => "ended with the agent".to_owned(),
+    };
+    let text = format!("husk: the previous instance has no saved log; this log is of an earlier one, which {end}");
+    LogLine { time, text: text.into(), partial: false }
+}
+
+/// Forwards an instance's log from line `next` until the instance has ended and all its lines are sent.
+async fn forward_log(output: Output, instance: Instance, next: u64, lines: mpsc::Sender<LogLine>) {
+    let mut follower = output.log.follow_from(next);
+    let mut instances = output.instances.subscribe();
+    let mut end = None;
+    let mut next_seq = next;
+    while end.is_none_or(|end| next_seq < end) {
+        tokio::select! {
+            biased;
+            // Poll only until the end is known. Later lines belong to another instance.
+            known = wait_for_end(&mut instances, &instance), if end.is_none() => end = known,
+            () = lines.closed() => return,
+            line = follower.next() => match line {
+                Some(line) if end.is_none_or(|end| line.seq < end) => {
+                    next_seq = line.seq + 1;
+                    if lines.send(log_line(line)).await.is_err() {
+                        return;
+                    }
+                }
+                _ => return,
+            },
+        }
+    }
+}
+
+/// Waits for an instance to end and returns the sequence number of the first line after it.
+async fn wait_for_end(instances: &mut watch::Receiver<Instances>, instance: &Instance) -> Option<u64> {
+    let known = instances.wait_for(|current| current.end_of(instance).is_some()).await;
+    known.ok().and_then(|current| current.end_of(instance))
+}
+
+fn log_line(line: Line) -> LogLine {
+    let time = Timestamp::try_from(line.time).unwrap_or_default();
+    LogLine { time, text: line.text.as_bytes().to_vec().into(), partial: line.partial }
+}
+
+/// Returns the error for an instance that has a log neither in memory nor on disk.
+fn no_output(target: Target<'_>, previous: bool) -> ApiError {
+    let (name, pod) = (target.container, target.pod["metadata"]["name"].as_str().unwrap_or_default());
+    ApiError::bad_request(match previous {
+        true => format!("previous terminated container \"{name}\" in pod \"{pod}\" not found"),
+        false => format!(
+            "the output of container \"{name}\" in pod \"{pod}\" is not kept: it was not saved before the agent \
+             restarted; with `husk.logs.persist: All`, output is saved while a container runs"
+        ),
+    })
+}

@@ -1,0 +1,297 @@
+//! The directory of saved logs. All functions block.
+//!
+//! ```text
+//! UID/CONTAINER.NUMBER.ID.log    output of the instance ID; NUMBER counts the container's files
+//! UID/timeline                   the pod's timeline
+//! removed/UID                    the timeline of a removed pod
+//! ```
+//!
+//! Log files are only appended to, and timelines are replaced atomically, so the power may fail at any time.
+
+use std::collections::HashSet;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use husk_core::io::PodUid;
+use husk_engine::{Line, Stream};
+
+use super::format::{self, SavedLog};
+use super::policy::{LogPersistence, LogPolicy};
+use super::queue::{Chunk, MAX_INSTANCES};
+use crate::stats::histories::MAX_REMOVED_PODS;
+
+const TIMELINE: &str = "timeline";
+const NEW_TIMELINE: &str = "timeline.new";
+const REMOVED: &str = "removed";
+/// Size of a block on disk and of a page of flash.
+const PAGE: u64 = 4096;
+/// Estimate of the bytes that a file system writes to its journal and metadata for each synced file.
+const SYNC_OVERHEAD: u64 = 4 * PAGE;
+/// Free space that logs leave to pods and to the agent's state.
+const MIN_FREE: u64 = 1 << 20;
+
+/// The location of the saved logs.
+#[derive(Clone, Debug)]
+pub(super) struct Directory(pub(super) PathBuf);
+
+/// A log file and the parts of its name.
+struct LogFile {
+    path: PathBuf,
+    container: String,
+    number: u64,
+    id: String,
+}
+
+/// Changes the directory, and limits its size.
+#[derive(Debug)]
+pub(super) struct Writer {
+    directory: Directory,
+    policy: LogPolicy,
+    /// An upper bound of the disk space in use, once it has been measured.
+    used: Option<u64>,
+    /// Estimate of the bytes that were written to flash and have not been charged to the budget.
+    pub(super) cost: u64,
+}
+
+impl Directory {
+    fn of_pod(&self, pod: &PodUid) -> PathBuf {
+        self.0.join(&*pod.0)
+    }
+
+    /// Returns the files of a container, oldest first.
+    fn files(&self, pod: &PodUid, container: &str) -> Vec<LogFile> {
+        let mut files = log_files(&self.of_pod(pod));
+        files.retain(|file| file.container == container);
+        files
+    }
+
+    /// Reads the log of the instance with this `containerID`.
+    pub(super) fn read(&self, pod: &PodUid, container: &str, id: &str) -> Option<SavedLog> {
+        let (mut log, id) = (None, file_id(id));
+        for file in self.files(pod, container).iter().filter(|file| file.id == id) {
+            // The file may have been rotated out since it was listed.
+            if let Ok(bytes) = fs::read(&file.path) {
+                log.get_or_insert_with(SavedLog::default).append_file(&bytes);
+            }
+        }
+        log
+    }
+
+    /// Reads the log of the newest instance that has none of the given IDs.
+    pub(super) fn read_newest(&self, pod: &PodUid, container: &str, except: &[String]) -> Option<SavedLog> {
+        let files = self.files(pod, container);
+        let newest = files.iter().rev().find(|file| except.iter().all(|id| file_id(id) != file.id))?;
+        self.read(pod, container, &newest.id)
+    }
+
+    pub(super) fn timeline(&self, pod: &PodUid) -> Option<Vec<u8>> {
+        fs::read(self.of_pod(pod).join(TIMELINE)).ok()
+    }
+
+    /// Returns the paths of the timelines of removed pods, oldest first.
+    pub(super) fn removed_timelines(&self) -> Vec<PathBuf> {
+        let mut paths = entries(&self.0.join(REMOVED));
+        paths.sort_by_cached_key(|path| stat(path).0);
+        paths
+    }
+}
+
+impl Writer {
+    pub(super) fn new(directory: Directory, policy: LogPolicy) -> Self {
+        Self { directory, policy, used: None, cost: 0 }
+    }
+
+    /// Writes a chunk, rotating as necessary. After an error, the chunk holds the part that was not written.
+    pub(super) fn append(&mut self, pod: &PodUid, chunk: &mut Chunk) -> io::Result<()> {
+        let dir = self.directory.of_pod(pod);
+        self.create_dir(&dir)?;
+        let id = file_id(&chunk.id);
+        while !chunk.lines.is_empty() || chunk.exit.is_some() {
+            let last = self.directory.files(pod, &chunk.container).pop();
+            let size = last.as_ref().filter(|last| last.id == id).map(|last| stat(&last.path).1);
+            let size = size.filter(|size| *size < self.policy.max_file_size);
+            let number = last.map_or(0, |last| last.number.saturating_add(u64::from(size.is_none())));
+            let (bytes, count) = self.encode(chunk, self.policy.max_file_size - size.unwrap_or(0));
+            self.write(&dir.join(format!("{}.{number}.{id}.log", chunk.container)), &bytes)?;
+            chunk.lines.drain(..count);
+            chunk.skipped = 0;
+            if chunk.lines.is_empty() {
+                chunk.exit = None;
+            }
+            if size.is_none() {
+                self.remove_old_files(pod, &chunk.container);
+                sync_dir(&dir)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Encodes lines until they fill `space`, and the exit after the last line. Also returns the number of lines.
+    fn encode(&self, chunk: &Chunk, space: u64) -> (Vec<u8>, usize) {
+        let (mut bytes, mut count) = (Vec::new(), 0);
+        if self.policy.persist == LogPersistence::All
+            && chunk.skipped > 0
+            && let Some(first) = chunk.lines.front()
+        {
+            let text = format!("husk: {} lines were not saved", chunk.skipped).into();
+            format::write_line(&mut bytes, &Line { stream: Stream::Stderr, text, partial: false, ..first.clone() });
+        }
+        for line in &chunk.lines {
+            if count > 0 && bytes.len() as u64 >= space {
+                return (bytes, count);
+            }
+            format::write_line(&mut bytes, line);
+            count += 1;
+        }
+        if let Some(exit) = &chunk.exit {
+            format::write_exit(&mut bytes, exit);
+        }
+        (bytes, count)
+    }
+
+    /// Replaces a pod's timeline.
+    pub(super) fn save_timeline(&mut self, pod: &PodUid, bytes: &[u8]) -> io::Result<()> {
+        let dir = self.directory.of_pod(pod);
+        self.create_dir(&dir)?;
+        let new = dir.join(NEW_TIMELINE);
+        ignore_missing(fs::remove_file(&new))?;
+        self.write(&new, bytes)?;
+        fs::rename(new, dir.join(TIMELINE))?;
+        sync_dir(&dir)
+    }
+
+    /// Deletes a pod's logs. If it has a saved timeline, that is updated with `timeline` and kept.
+    pub(super) fn remove(&mut self, pod: &PodUid, timeline: Option<&[u8]>) -> io::Result<()> {
+        let (dir, removed) = (self.directory.of_pod(pod), self.directory.0.join(REMOVED));
+        if dir.join(TIMELINE).exists() {
+            // Errors are ignored, because the deletion must also work on a full disk.
+            let _ = timeline.map(|bytes| self.save_timeline(pod, bytes));
+            let _ = self.create_dir(&removed).and_then(|()| fs::rename(dir.join(TIMELINE), removed.join(&*pod.0)));
+            for path in self.directory.removed_timelines().iter().rev().skip(MAX_REMOVED_PODS) {
+                let _ = fs::remove_file(path);
+            }
+        }
+        ignore_missing(fs::remove_dir_all(dir))
+    }
+
+    /// Deletes the logs of all pods except the given ones.
+    pub(super) fn remove_others(&mut self, pods: &HashSet<PodUid>) {
+        for dir in entries(&self.directory.0) {
+            let name = dir.file_name().and_then(|name| name.to_str()).filter(|name| *name != REMOVED);
+            if let Some(pod) = name.map(PodUid::from).filter(|pod| !pods.contains(pod)) {
+                // The size limit removes any files that remain.
+                let _ = self.remove(&pod, None);
+            }
+        }
+    }
+
+    /// Appends to a file and syncs it. After an error, the file has its previous contents.
+    fn write(&mut self, path: &Path, bytes: &[u8]) -> io::Result<()> {
+        let length = bytes.len() as u64;
+        self.make_space(length.next_multiple_of(PAGE), path);
+        let disk = rustix::fs::statvfs(&self.directory.0)?;
+        // A file system without a size limit reports no blocks.
+        if disk.f_blocks > 0 && disk.f_bavail.saturating_mul(disk.f_frsize) < MIN_FREE + length {
+            return Err(io::Error::new(ErrorKind::StorageFull, "less than 1 MiB is free"));
+        }
+        let mut file = File::options().create(true).append(true).mode(0o600).open(path)?;
+        let before = file.metadata()?.len();
+        self.cost += (before % PAGE + length).next_multiple_of(PAGE) + SYNC_OVERHEAD;
+        let growth = (before + length).next_multiple_of(PAGE) - before.next_multiple_of(PAGE);
+        self.used = self.used.map(|used| used + growth);
+        file.write_all(bytes).and_then(|()| file.sync_data()).inspect_err(|_| {
+            let _ = if before == 0 { fs::remove_file(path) } else { file.set_len(before) };
+        })
+    }
+
+    fn create_dir(&mut self, dir: &Path) -> io::Result<()> {
+        if dir.is_dir() {
+            return Ok(());
+        }
+        DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+        self.cost += PAGE;
+        self.used = self.used.map(|used| used + PAGE);
+        dir.ancestors().skip(1).take(2).try_for_each(sync_dir)
+    }
+
+    /// Deletes the files of a container's oldest instances, and the oldest files of its other instances.
+    fn remove_old_files(&self, pod: &PodUid, container: &str) {
+        let mut files = self.directory.files(pod, container);
+        files.reverse();
+        for (age, instance) in files.chunk_by(|one, other| one.id == other.id).enumerate() {
+            let kept = if age < MAX_INSTANCES { self.policy.max_files.max(1) as usize } else { 0 };
+            for file in instance.iter().skip(kept) {
+                let _ = fs::remove_file(&file.path);
+            }
+        }
+    }
+
+    /// Deletes files if `needed` more bytes would exceed the size limit. The newest file of each container and the
+    /// timelines are deleted last, and `open` never.
+    fn make_space(&mut self, needed: u64, open: &Path) {
+        let limit = self.policy.max_size.saturating_sub(needed);
+        if self.used.is_some_and(|used| used <= limit) {
+            return;
+        }
+        let (mut used, mut candidates) = (0, Vec::new());
+        for dir in entries(&self.directory.0) {
+            used += PAGE;
+            let logs = log_files(&dir);
+            let containers = logs.chunk_by(|one, other| one.container == other.container);
+            let older: Vec<_> = containers.flat_map(|files| files.iter().rev().skip(1)).collect();
+            for path in entries(&dir) {
+                let (modified, size) = stat(&path);
+                let size = size.next_multiple_of(PAGE);
+                used += size;
+                candidates.push((older.iter().all(|file| file.path != path), modified, size, path));
+            }
+        }
+        // Free an eighth more than necessary, so that the next write does not scan again.
+        let target = if used > limit { limit - limit / 8 } else { limit };
+        candidates.sort_unstable();
+        for (_, _, size, path) in candidates {
+            if used > target && path != open && fs::remove_file(&path).is_ok() {
+                let dir = path.parent().filter(|dir| Some(*dir) != open.parent());
+                used -= size + if dir.is_some_and(|dir| fs::remove_dir(dir).is_ok()) { PAGE } else { 0 };
+            }
+        }
+        self.used = Some(used);
+    }
+}
+
+/// Returns the part of a `containerID` that appears in file names.
+fn file_id(id: &str) -> String {
+    id.rsplit('/').next().unwrap_or(id).chars().filter(char::is_ascii_alphanumeric).collect()
+}
+
+/// Returns the log files in a pod's directory, ordered by container and number.
+fn log_files(dir: &Path) -> Vec<LogFile> {
+    let parse = |path: PathBuf| {
+        let mut parts = path.file_name()?.to_str()?.strip_suffix(".log")?.split('.');
+        let (container, number, id) = (parts.next()?.to_owned(), parts.next()?.parse().ok()?, parts.next()?.to_owned());
+        Some(LogFile { path, container, number, id })
+    };
+    let mut files: Vec<LogFile> = entries(dir).into_iter().filter_map(parse).collect();
+    files.sort_unstable_by(|one, other| (&one.container, one.number).cmp(&(&other.container, other.number)));
+    files
+}
+
+fn entries(dir: &Path) -> Vec<PathBuf> {
+    fs::read_dir(dir).into_iter().flatten().map_while(Result::ok).map(|entry| entry.path()).collect()
+}
+
+/// Returns the modification time and the size of a file.
+fn stat(path: &Path) -> (Option<SystemTime>, u64) {
+    fs::metadata(path).map_or((None, 0), |metadata| (metadata.modified().ok(), metadata.len()))
+}
+
+fn sync_dir(dir: &Path) -> io::Result<()> {
+    File::open(dir)?.sync_all()
+}
+
+fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}

@@ -1,0 +1,82 @@
+//! The lines of a log file, in the kubelet's CRI format: `2026-03-01T02:00:00.000000000Z stdout F text`.
+//!
+//! The tag is `F` for a full line and `P` for a partial one. A line with the stream `exit` ends an instance.
+
+use std::io::Write as _;
+use std::time::SystemTime;
+
+use husk_engine::{Line, Stream};
+use jiff::Timestamp;
+
+const EXIT: &str = "exit";
+/// Length of the time, the stream, the tag and the separators of a line.
+const FRAMING: u64 = 41;
+
+/// The saved output of one instance of a container.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SavedLog {
+    /// The lines, oldest first. Their sequence numbers are not saved, and count from 0.
+    pub lines: Vec<Line>,
+    /// The exit of the instance, unless it ended with the agent.
+    pub exit: Option<SavedExit>,
+}
+
+/// The exit of an instance.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SavedExit {
+    /// Time of the exit.
+    pub time: SystemTime,
+    /// The exit code, the reason and the termination message on one line, such as `code 137 (OOMKilled)`.
+    pub summary: String,
+}
+
+impl SavedExit {
+    pub(crate) fn new(time: SystemTime, code: i32, reason: &str, message: &str) -> Self {
+        let message = message.trim_end().replace(char::is_control, " ");
+        let separator = if message.is_empty() { "" } else { ": " };
+        Self { time, summary: format!("code {code} ({reason}){separator}{message}") }
+    }
+}
+
+/// Returns the number of bytes that a line takes in a file.
+pub(super) fn size(line: &Line) -> u64 {
+    FRAMING + line.text.len() as u64
+}
+
+pub(super) fn write_line(out: &mut Vec<u8>, line: &Line) {
+    write(out, line.time, line.stream.name(), line.partial, &line.text);
+}
+
+pub(super) fn write_exit(out: &mut Vec<u8>, exit: &SavedExit) {
+    write(out, exit.time, EXIT, false, &exit.summary);
+}
+
+fn write(out: &mut Vec<u8>, time: SystemTime, stream: &str, partial: bool, text: &str) {
+    let (time, tag) = (Timestamp::try_from(time).unwrap_or_default(), if partial { 'P' } else { 'F' });
+    // Writing to a vector cannot fail.
+    let _ = writeln!(out, "{time:.9} {stream} {tag} {text}");
+}
+
+impl SavedLog {
+    /// Appends the contents of a file. Lines that a power failure has cut or damaged are skipped.
+    pub(super) fn append_file(&mut self, bytes: &[u8]) {
+        for line in bytes.split_inclusive(|byte| *byte == b'\n') {
+            let _ = self.append_line(line);
+        }
+    }
+
+    fn append_line(&mut self, line: &[u8]) -> Option<()> {
+        let mut fields = std::str::from_utf8(line).ok()?.strip_suffix('\n')?.splitn(4, ' ');
+        let time = SystemTime::from(fields.next()?.parse::<Timestamp>().ok()?);
+        let (stream, partial, text) = (fields.next()?, fields.next()? == "P", fields.next()?);
+        if stream == EXIT {
+            self.exit = Some(SavedExit { time, summary: text.to_owned() });
+            return Some(());
+        }
+        let stream = [Stream::Stdout, Stream::Stderr].into_iter().find(|known| known.name() == stream)?;
+        self.lines.push(Line { seq: self.lines.len() as u64, stream, time, text: text.into(), partial });
+        Some(())
+    }
+}

@@ -1,0 +1,213 @@
+//! Container logs and pod timelines on disk, which outlive the agent.
+//!
+//! The kubelet adds writes to a queue and never waits for the disk. One task performs them within a daily budget. It
+//! has no timer unless a write is waiting.
+
+mod budget;
+mod files;
+mod format;
+mod policy;
+mod queue;
+#[cfg(test)]
+mod tests;
+mod writing;
+
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use husk_core::io::{InstanceRef, PodUid};
+use husk_engine::{Log, LogConfig};
+use husk_timeline::{SavedTimeline, Timeline};
+use tokio::sync::Notify;
+use tokio::task::{AbortHandle, JoinHandle};
+
+use self::budget::Priority;
+use self::files::Directory;
+pub use self::format::{SavedExit, SavedLog};
+pub use self::policy::{LogPersistence, LogPolicy};
+use self::queue::{Chunk, Queue};
+use crate::host::clock::Clock;
+use crate::stats::histories::Histories;
+
+/// Name of the directory in the data directory.
+const LOGS_DIR: &str = "pod-logs";
+
+/// The saved logs and timelines of a node's pods. Clones share the same state.
+#[derive(Clone, Debug)]
+pub struct LogStore(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    directory: Directory,
+    policy: LogPolicy,
+    /// Amount of unsaved output at which it is collected before the flush interval ends, in bytes.
+    high_water: u64,
+    clock: Clock,
+    state: Mutex<State>,
+    /// Wakes the writer.
+    wake: Notify,
+}
+
+#[derive(Debug)]
+struct State {
+    queue: Queue,
+    running: HashMap<InstanceRef, Source>,
+    is_closing: bool,
+}
+
+/// The output of an instance that has not been added to the queue.
+#[derive(Debug)]
+struct Source {
+    id: String,
+    log: Log,
+    /// Sequence number of the first such line.
+    next: u64,
+    /// The task that collects the output while the instance runs.
+    collector: Option<AbortHandle>,
+}
+
+impl Source {
+    fn take(&mut self, container: &Arc<str>, exit: Option<SavedExit>) -> Chunk {
+        let lines: VecDeque<_> = self.log.lines().into_iter().filter(|line| line.seq >= self.next).collect();
+        let skipped = lines.front().map_or(0, |first| first.seq - self.next);
+        self.next = lines.back().map_or(self.next, |last| last.seq + 1);
+        Chunk { container: container.clone(), id: self.id.clone(), lines, skipped, exit }
+    }
+}
+
+impl Drop for Source {
+    fn drop(&mut self) {
+        if let Some(collector) = &self.collector {
+            collector.abort();
+        }
+    }
+}
+
+impl LogStore {
+    /// Creates the store without accessing the disk. `memory` holds the limits of the logs in memory.
+    pub(crate) fn new(data_dir: &Path, policy: LogPolicy, memory: LogConfig, clock: Clock) -> Self {
+        let in_memory = memory.max_bytes as u64;
+        let chunk_limit = match policy.persist {
+            LogPersistence::Tail => policy.tail_size,
+            // One write must not spend more than an hour's budget, or it could delay the tail of a failed container.
+            LogPersistence::All => (2 * in_memory).min(policy.writes_per_day / 24).max(policy.tail_size),
+        };
+        let queue = Queue::new(policy.writes_per_day, chunk_limit);
+        Self(Arc::new(Shared {
+            directory: Directory(data_dir.join(LOGS_DIR)),
+            policy,
+            high_water: in_memory.min(chunk_limit) / 4,
+            clock,
+            state: Mutex::new(State { queue, running: HashMap::new(), is_closing: false }),
+            wake: Notify::new(),
+        }))
+    }
+
+    /// Reads the saved log of the instance with this `containerID`. Blocks on disk I/O.
+    pub fn read(&self, pod: &PodUid, container: &str, id: &str) -> Option<SavedLog> {
+        self.0.directory.read(pod, container, id)
+    }
+
+    /// Reads the newest saved log of a container, ignoring the instances with the given IDs. Blocks on disk I/O.
+    pub fn read_newest(&self, pod: &PodUid, container: &str, except: &[String]) -> Option<SavedLog> {
+        self.0.directory.read_newest(pod, container, except)
+    }
+
+    /// Reads the saved timeline of a pod of the previous run.
+    pub(crate) fn timeline(&self, pod: &PodUid) -> Option<SavedTimeline> {
+        let saved = SavedTimeline::from_bytes(&self.0.directory.timeline(pod)?);
+        if saved.is_none() {
+            tracing::warn!(%pod, "the saved timeline is damaged or from a newer version; using the pod's record");
+        }
+        saved
+    }
+
+    /// Reads the timelines of the removed pods with this `namespace/name`, oldest first.
+    pub(crate) fn removed_timelines(&self, name: &str) -> Vec<Timeline> {
+        let read = |path: &Path| {
+            let saved = SavedTimeline::from_bytes(&std::fs::read(path).ok()?).filter(|saved| saved.name() == name)?;
+            Some(Timeline { uid: path.file_name()?.to_str()?.to_owned(), ..saved.into_timeline() })
+        };
+        self.0.directory.removed_timelines().iter().filter_map(|path| read(path)).collect()
+    }
+
+    /// Starts the writer, which first deletes the logs of all pods except `restored`. It exits after
+    /// [`close`](Self::close).
+    pub(crate) fn spawn_writer(&self, histories: Histories, restored: HashSet<PodUid>) -> JoinHandle<()> {
+        husk_engine::task::spawn(writing::run(self.clone(), histories, restored))
+    }
+
+    /// Records the start of an instance whose output begins at line `first` of the log.
+    pub(crate) fn started(&self, instance: &InstanceRef, id: &str, log: &Log, first: u64) {
+        let mut state = self.state();
+        let collector = (self.0.policy.persist == LogPersistence::All).then(|| {
+            husk_engine::task::spawn(self.clone().collect_output(instance.clone(), log.clone(), first)).abort_handle()
+        });
+        state.running.insert(instance.clone(), Source { id: id.to_owned(), log: log.clone(), next: first, collector });
+    }
+
+    /// Saves the remaining output of an instance. Unless its first run has succeeded, also saves the pod's timeline.
+    pub(crate) fn exited(&self, instance: &InstanceRef, exit: SavedExit, has_failed: bool) {
+        let (now, mut state) = (self.0.clock.now(), self.state());
+        let Some(mut source) = state.running.remove(instance) else { return };
+        let priority = if has_failed { state.queue.failure_priority(now, &instance.pod) } else { Priority::Exit };
+        let chunk = source.take(&instance.container, Some(exit));
+        state.queue.push(now, &instance.pod, chunk, priority, has_failed || instance.attempt > 0);
+        self.0.wake.notify_one();
+    }
+
+    /// Records the exit of an instance without saving its output.
+    pub(crate) fn discard(&self, instance: &InstanceRef) {
+        self.state().running.remove(instance);
+    }
+
+    /// Deletes the logs of a removed pod.
+    pub(crate) fn forget(&self, pod: &PodUid) {
+        self.state().queue.remove(self.0.clock.now(), pod);
+        self.0.wake.notify_one();
+    }
+
+    /// Makes the writer perform all pending writes, regardless of the budget, and exit.
+    pub(crate) fn close(&self) {
+        let mut state = self.state();
+        state.is_closing = true;
+        state.running.clear();
+        self.0.wake.notify_one();
+    }
+
+    /// Adds the output of a running instance to the queue, at most one flush interval after it was written.
+    async fn collect_output(self, instance: InstanceRef, log: Log, mut next: u64) {
+        loop {
+            let mut follower = log.follow_from(next);
+            let Some(first) = follower.next().await else { return };
+            let filled = async {
+                let mut size = format::size(&first);
+                while size < self.0.high_water
+                    && let Some(line) = follower.next().await
+                {
+                    size += format::size(&line);
+                }
+            };
+            let _ = tokio::time::timeout(self.0.policy.flush_interval, filled).await;
+            let Some(end) = self.enqueue_output(&instance) else { return };
+            next = end;
+            // A follower never yields while lines are available.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Adds the output of a running instance to the queue, and returns the sequence number of its next line.
+    fn enqueue_output(&self, instance: &InstanceRef) -> Option<u64> {
+        let mut state = self.state();
+        let source = state.running.get_mut(instance)?;
+        let (chunk, next) = (source.take(&instance.container, None), source.next);
+        state.queue.push(self.0.clock.now(), &instance.pod, chunk, Priority::Output, false);
+        self.0.wake.notify_one();
+        Some(next)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
