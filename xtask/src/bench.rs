@@ -4,6 +4,7 @@ mod agent;
 mod end_to_end;
 mod fleet;
 mod limits;
+mod logs;
 mod memory;
 mod network;
 mod running_agent;
@@ -43,6 +44,7 @@ Measures the named sections, or all except fleet in one run:
            and resource use after a day's worth of pod churn
   agent    `husk agent` with its API: start, memory with 0 to 1,000 pods, recovery after kill -9,
            latency with 200 watching clients, and disk writes per hour
+  logs     disk writes per day with saved logs: an idle pod, a pod that logs, and a crash loop
   network  TCP through hostPort and ClusterIP compared with haproxy, wasi:http under wrk compared
            with `wasmtime serve`, memory per idle connection, and the delay from readiness to
            routing; uses haproxy, wrk and wasmtime from the PATH, and skips those that are missing
@@ -53,7 +55,7 @@ Measures the named sections, or all except fleet in one run:
            needs ip, unshare, nsenter and the right to create user and network namespaces
 
 All sections except core need a release build, which is slow. With --husk, the sections start, memory,
-limits, load, agent, network, workloads and fleet measure that binary instead, and it is not built.
+limits, load, agent, logs, network, workloads and fleet measure that binary instead, and it is not built.
 
 Results are medians with their spread; for core, the minimum of several runs; for fleet, one run.
 Compare results within one run only, not across machines or days.",
@@ -74,12 +76,13 @@ enum Section {
     Limits,
     Load,
     Agent,
+    Logs,
     Network,
     Workloads,
     Fleet,
 }
 
-const SECTIONS: [(&str, Section); 11] = [
+const SECTIONS: [(&str, Section); 12] = [
     ("core", Section::Core),
     ("start", Section::Start),
     ("memory", Section::Memory),
@@ -88,6 +91,7 @@ const SECTIONS: [(&str, Section); 11] = [
     ("limits", Section::Limits),
     ("load", Section::Load),
     ("agent", Section::Agent),
+    ("logs", Section::Logs),
     ("network", Section::Network),
     ("workloads", Section::Workloads),
     ("fleet", Section::Fleet),
@@ -120,8 +124,9 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     if husk_override.is_none() || [Section::Engine, Section::Probes, Section::Limits].into_iter().any(is_selected) {
         // Build everything in one invocation: a different package set would change the features and rebuild wasmtime.
         let examples = ["density", "probes", "shares", "fuel", "kill"].map(|example| ["--example", example]);
-        // Each example takes minutes to link, and the sections network, workloads and fleet use none.
-        let needs_none = matches!(selected[..], [Section::Network | Section::Workloads | Section::Fleet]);
+        // Each example takes minutes to link, and the sections logs, network, workloads and fleet use none.
+        let needs_none =
+            matches!(selected[..], [Section::Logs | Section::Network | Section::Workloads | Section::Fleet]);
         let examples = if needs_none { Vec::new() } else { examples.concat() };
         run_quietly(cargo().args(["build", "--release", "--workspace", "--bin", "husk"]).args(examples))?;
     }
@@ -148,6 +153,9 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     }
     if is_selected(Section::Agent) {
         agent::measure(&husk, runs)?;
+    }
+    if is_selected(Section::Logs) {
+        logs::measure(&husk)?;
     }
     if is_selected(Section::Network) {
         network::measure(&husk)?;

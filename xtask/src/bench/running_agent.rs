@@ -28,6 +28,8 @@ pub(super) struct BenchAgent {
     agent: Option<Child>,
     /// The `husk` section of the configuration.
     settings: Value,
+    /// Further top-level lines of the configuration, for the next start.
+    pub(super) kubelet_settings: &'static str,
 }
 
 impl BenchAgent {
@@ -39,11 +41,11 @@ impl BenchAgent {
         }
         fs::create_dir_all(dir.join("manifests"))?;
         let settings = json!({"cacheDir": target_dir().join("bench").join("modules").to_string_lossy()});
-        Ok(Self { husk: husk.to_owned(), dir, agent: None, settings })
+        Ok(Self { husk: husk.to_owned(), dir, agent: None, settings, kubelet_settings: "" })
     }
 
     /// Sets a field in the `husk` section of the configuration, for the next start.
-    pub(super) fn configure(&mut self, field: &str, value: &str) {
+    pub(super) fn configure(&mut self, field: &str, value: impl Into<Value>) {
         self.settings[field] = value.into();
     }
 
@@ -189,8 +191,8 @@ impl BenchAgent {
         let path = self.dir.join("config.yaml");
         let text = format!(
             "apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\nmaxPods: 2000\nresolvConf: ''\n\
-             husk: {}\n",
-            self.settings
+             husk: {}\n{}",
+            self.settings, self.kubelet_settings
         );
         fs::write(&path, text)?;
         Ok(path)
