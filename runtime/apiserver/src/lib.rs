@@ -29,6 +29,7 @@ mod storage;
 pub mod websocket;
 
 pub use access::authority::Authority;
+pub use access::token_file::{ListedToken, TokenFile};
 pub use access::tokens::TokenClaims;
 pub use backend::{Attached, Backend, BoxFuture, Exit, LogLine, LogSource, Metrics, Streams, Target, TerminalSize};
 pub use backend::{NodeUsage, PodUsage, Usage};
@@ -39,10 +40,11 @@ pub use http::credentials::Credentials;
 pub use http::kubelet::KubeletAccess;
 pub use http::respond::{Payload, Response};
 pub use http::serve::{Listener, serve_connections, serve_kubelet, serve_one};
+pub use http::status_page::Inspector;
 pub use manifests::ManifestKinds;
 pub use objects::Objects;
 pub use objects::event_record::{EventTimes, Involved};
-pub use objects::node_object::NodeReport;
+pub use objects::node_object::{NodeCondition, NodeReport};
 pub use registry::services::ServiceConfig;
 pub use registry::{
     DeleteOptions, Deleted, FieldValidation, ObjectRef, Preconditions, Registry, WriteOptions, Written,

@@ -11,6 +11,7 @@ pub(crate) mod namespace_defaults;
 pub(crate) mod pod_security;
 pub(crate) mod rbac;
 mod roles;
+pub(crate) mod token_file;
 pub(crate) mod tokens;
 pub(crate) mod user;
 

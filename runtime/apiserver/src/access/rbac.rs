@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::access::attributes::Attributes;
-use crate::access::user::{MASTERS, User, service_account_user};
+use crate::access::user::{MASTERS, ROLE_GROUP_PREFIX, User, service_account_user};
 use crate::access::{list, text};
 use crate::objects::Objects;
 use crate::resource::Resource;
@@ -50,6 +50,14 @@ impl Grants {
                     }
                     None => grants.errors.push(format!("{}.{} {name:?} not found", roles.singular, roles.group)),
                 }
+            }
+        }
+        for group in &user.groups {
+            let Some(name) = group.strip_prefix(ROLE_GROUP_PREFIX) else { continue };
+            let roles = &CLUSTER_ROLES;
+            match objects.get(&roles.key("", name)).await.map_err(|error| api_error(error, roles, name))? {
+                Some(role) => grants.roles.push((role, format!("the token's {} {name:?}", roles.kind))),
+                None => grants.errors.push(format!("{}.{} {name:?} not found", roles.singular, roles.group)),
             }
         }
         Ok(grants)

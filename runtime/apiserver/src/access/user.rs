@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
+use crate::access::token_file::{ListedToken, TokenUse};
+
 /// The group whose members may do everything, regardless of RBAC objects.
 pub(crate) const MASTERS: &str = "system:masters";
 /// The group of all users except the anonymous one.
@@ -13,6 +15,9 @@ pub(crate) const AUTHENTICATED: &str = "system:authenticated";
 pub(crate) const UNAUTHENTICATED: &str = "system:unauthenticated";
 /// User name of local clients, and of tokens that name no owner.
 pub(crate) const ADMIN: &str = "admin";
+
+/// Prefix of the groups that have the ClusterRole of the same name without a binding.
+pub(crate) const ROLE_GROUP_PREFIX: &str = "husk:role:";
 
 const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
 
@@ -23,12 +28,20 @@ pub(crate) struct User {
     pub(crate) uid: String,
     pub(crate) groups: Vec<String>,
     pub(crate) extra: BTreeMap<String, Vec<String>>,
+    /// The entry of the token file that authenticated the user, if one did.
+    pub(crate) token: Option<TokenUse>,
 }
 
 impl User {
     /// Returns a member of `system:masters`.
     pub(crate) fn administrator(name: &str) -> Self {
         Self { name: name.into(), groups: vec![MASTERS.into(), AUTHENTICATED.into()], ..Self::default() }
+    }
+
+    /// Returns the user of a token in a token file.
+    pub(crate) fn from_listed(token: &ListedToken) -> Self {
+        let group = token.role.as_ref().map_or_else(|| MASTERS.to_owned(), |role| format!("{ROLE_GROUP_PREFIX}{role}"));
+        Self { name: token.user.clone(), groups: vec![group, AUTHENTICATED.into()], ..Self::default() }
     }
 
     /// Returns the user of a ServiceAccount.

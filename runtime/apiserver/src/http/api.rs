@@ -6,8 +6,10 @@ use tokio::sync::watch;
 
 use crate::access::authority::Authority;
 use crate::access::controller;
+use crate::access::token_file::TokenFile;
 use crate::backend::{Backend, BoxFuture};
 use crate::http::credentials::Credentials;
+use crate::http::status_page::Inspector;
 use crate::objects::Objects;
 use crate::registry::Registry;
 use crate::registry::services::ServiceConfig;
@@ -23,6 +25,7 @@ struct Inner {
     shutdown: watch::Sender<bool>,
     checks: OnceLock<Vec<Check>>,
     authority: OnceLock<Arc<Authority>>,
+    inspector: OnceLock<Arc<dyn Inspector>>,
     /// The credentials of the TLS listeners, for token reviews.
     credentials: OnceLock<Vec<Arc<Credentials>>>,
 }
@@ -31,8 +34,16 @@ impl Api {
     /// Creates the API over an object store and the backend that runs the pods.
     pub fn new(objects: Objects, backend: Arc<dyn Backend>, node_info: NodeInfo) -> Self {
         let registry = Registry::new(objects, node_info);
-        let (checks, authority, credentials) = Default::default();
-        Self(Arc::new(Inner { registry, backend, shutdown: watch::Sender::new(false), checks, authority, credentials }))
+        let (checks, authority, inspector, credentials) = Default::default();
+        Self(Arc::new(Inner {
+            registry,
+            backend,
+            shutdown: watch::Sender::new(false),
+            checks,
+            authority,
+            inspector,
+            credentials,
+        }))
     }
 
     /// Adds checks to the health endpoints. Only the first call has an effect.
@@ -57,6 +68,17 @@ impl Api {
         self
     }
 
+    /// Sets the source of the node's facts for the status page. Only the first call has an effect.
+    #[must_use]
+    pub fn with_inspector(self, inspector: Arc<dyn Inspector>) -> Self {
+        let _ = self.0.inspector.set(inspector);
+        self
+    }
+
+    pub(crate) fn inspector(&self) -> Option<&Arc<dyn Inspector>> {
+        self.0.inspector.get()
+    }
+
     /// Maintains the built-in and the aggregated ClusterRoles, and in each namespace the ServiceAccount `default` and
     /// the ConfigMap `kube-root-ca.crt`, until the future is dropped. Returns at once if there is no authority.
     pub async fn run_access_controller(self) {
@@ -73,8 +95,9 @@ impl Api {
         let _ = self.0.credentials.set(credentials);
     }
 
-    pub(crate) fn credentials(&self) -> &[Arc<Credentials>] {
-        self.0.credentials.get().map(Vec::as_slice).unwrap_or_default()
+    /// Returns the token files of the TLS listeners.
+    pub(crate) fn token_files(&self) -> impl Iterator<Item = &TokenFile> {
+        self.0.credentials.get().into_iter().flatten().filter_map(|credentials| credentials.tokens.as_ref())
     }
 
     pub(crate) fn checks(&self) -> &[Check] {

@@ -18,7 +18,7 @@ use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::{self, ServerConfig};
 
 use crate::access::authority::{Authority, SERVICE_NAMES};
-use crate::access::user::ADMIN;
+use crate::access::token_file::TokenFile;
 
 /// The contents of a credentials directory.
 pub struct Credentials {
@@ -26,8 +26,8 @@ pub struct Credentials {
     /// Whether these are the credentials of the listener behind the Service `kubernetes`.
     pub(crate) is_for_pods: bool,
     certificate: Arc<CertifiedKey>,
-    /// The digest and the owner of each administrator's token.
-    tokens: Vec<(String, String)>,
+    /// The tokens that the listener accepts besides those of service accounts.
+    pub(crate) tokens: Option<TokenFile>,
 }
 
 /// Selects a listener's certificate by the server name that the client requests.
@@ -51,8 +51,8 @@ impl Credentials {
     pub const CERTIFICATE: &str = "tls.crt";
     /// Name of the PEM file with the private key.
     pub const KEY: &str = "tls.key";
-    /// Name of the file with one line per token: its [digest](Self::digest) and its owner. The tokens cannot be
-    /// recovered from a stolen node.
+    /// Name of the [`TokenFile`]. It holds only [digests](Self::digest), so the tokens cannot be recovered from a
+    /// stolen node.
     pub const TOKENS: &str = "tokens";
 
     /// Loads the credentials from a directory.
@@ -68,12 +68,10 @@ impl Credentials {
         let chain = chain.ok_or_else(|| file_error(Self::CERTIFICATE, &"no certificate in PEM"))?;
         let key = PrivateKeyDer::from_pem_slice(read(Self::KEY)?.as_bytes())
             .map_err(|_| file_error(Self::KEY, &"no key in PEM"))?;
-        let token = |line: &str| {
-            let (digest, owner) = line.trim().split_once(char::is_whitespace).unwrap_or((line.trim(), ADMIN));
-            (digest.to_owned(), owner.trim().to_owned())
-        };
         let credentials = Self::new(chain, key, None).map_err(|error| file_error(Self::KEY, &error))?;
-        Ok(Self { tokens: read(Self::TOKENS)?.lines().map(token).collect(), ..credentials })
+        let tokens = TokenFile::new(&dir.join(Self::TOKENS));
+        tokens.list()?;
+        Ok(Self { tokens: Some(tokens), ..credentials })
     }
 
     /// Creates the credentials for the Service `kubernetes` at the given cluster IPs.
@@ -84,11 +82,7 @@ impl Credentials {
         let (certificate, key) = authority.serving_certificate(addresses).map_err(io::Error::other)?;
         let for_other_names = remote.map(|remote| remote.certificate.clone());
         let credentials = Self::new(vec![certificate], key, for_other_names).map_err(io::Error::other)?;
-        Ok(Self {
-            is_for_pods: true,
-            tokens: remote.map(|remote| remote.tokens.clone()).unwrap_or_default(),
-            ..credentials
-        })
+        Ok(Self { is_for_pods: true, tokens: remote.and_then(|remote| remote.tokens.clone()), ..credentials })
     }
 
     fn new(
@@ -102,19 +96,13 @@ impl Credentials {
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_cert_resolver(Arc::new(Certificates { own: certificate.clone(), for_other_names }));
-        Ok(Self { tls: Arc::new(config).into(), is_for_pods: false, certificate, tokens: Vec::new() })
+        Ok(Self { tls: Arc::new(config).into(), is_for_pods: false, certificate, tokens: None })
     }
 
-    /// Returns the stored form of a token: its SHA-256 digest in hexadecimal.
+    /// Returns the stored form of a token: its SHA-256 digest in hexadecimal. Only digests are compared, so timing
+    /// reveals nothing about the tokens.
     pub fn digest(token: &str) -> String {
         format!("{:x}", Sha256::digest(token))
-    }
-
-    /// Returns the owner of an administrator's token. Only digests are compared, so timing reveals nothing about the
-    /// tokens.
-    pub(crate) fn owner(&self, token: &str) -> Option<&str> {
-        let digest = Self::digest(token);
-        self.tokens.iter().find(|(known, _)| *known == digest).map(|(_, owner)| owner.as_str())
     }
 }
 

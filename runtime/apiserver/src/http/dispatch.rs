@@ -29,6 +29,12 @@ impl Api {
                 let result = health::serve(self, question, check.as_deref(), &query).await;
                 result.ok_or_else(ApiError::no_such_path)
             }
+            Some(Route::Time) => super::time::serve(self, request).await,
+            Some(Route::StatusPage(route)) if request.method() == Method::GET => {
+                let query = Query::parse(request.uri().query().unwrap_or_default());
+                super::status_page::serve(self, route, &query).await
+            }
+            Some(Route::Tokens(selector)) => super::tokens::serve(self, selector, request).await,
             Some(route) if request.method() == Method::GET => Ok(self.static_route(&route, request)),
             Some(_) => Err(ApiError::method_not_allowed()),
             None => Err(ApiError::no_such_path()),
@@ -52,7 +58,9 @@ impl Api {
             Route::OpenApiIndex => openapi::index(),
             Route::OpenApi { group, version } => openapi::document(group, version, request.uri().query()),
             Route::OpenApiV2 => openapi::v2(),
-            Route::Objects(_) | Route::Health { .. } => respond::error(&ApiError::no_such_path()),
+            Route::StatusPage(_) | Route::Objects(_) | Route::Time | Route::Tokens(_) | Route::Health { .. } => {
+                respond::error(&ApiError::no_such_path())
+            }
         }
     }
 

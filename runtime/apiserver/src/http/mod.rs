@@ -2,6 +2,7 @@
 
 pub(crate) mod api;
 mod auth;
+mod bind;
 mod body;
 mod container;
 pub(crate) mod credentials;
@@ -24,8 +25,11 @@ mod route;
 mod scale;
 mod selection;
 pub(crate) mod serve;
+pub(crate) mod status_page;
 mod stream;
 mod table;
+mod time;
 mod timeline;
+mod tokens;
 mod upgrade;
 mod write;

@@ -2,6 +2,7 @@
 
 use crate::http::health::HealthEndpoint;
 use crate::http::query::url_decode;
+use crate::http::status_page::PageRoute;
 use crate::resource::{Resource, Subresource};
 use crate::resources;
 
@@ -19,6 +20,12 @@ pub(crate) enum Route {
     },
     /// `/metrics`
     Metrics,
+    /// `/husk/time`
+    Time,
+    /// `/ui`, `/ui/status` or `/husk/diagnostics`
+    StatusPage(PageRoute),
+    /// `/husk/tokens`, optionally followed by the ID or the user of a token.
+    Tokens(Option<String>),
     /// `/api`
     CoreVersions,
     /// `/apis`
@@ -80,6 +87,12 @@ pub(crate) fn route(path: &str) -> Option<Route> {
     Some(match parts.as_slice() {
         ["version"] => Route::Version,
         ["metrics"] => Route::Metrics,
+        ["husk", "time"] => Route::Time,
+        ["ui"] => Route::StatusPage(PageRoute::Page),
+        ["ui", "status"] => Route::StatusPage(PageRoute::Status),
+        ["husk", "diagnostics"] => Route::StatusPage(PageRoute::Diagnostics),
+        ["husk", "tokens"] => Route::Tokens(None),
+        ["husk", "tokens", selector] => Route::Tokens(Some((*selector).into())),
         ["api"] => Route::CoreVersions,
         ["apis"] => Route::Groups,
         ["apis", group] => Route::Group((*group).into()),

@@ -24,6 +24,8 @@ use tokio::task::JoinSet;
 
 use crate::access::authority::Authority;
 use crate::http::api::Api;
+use crate::http::auth::session::Session;
+use crate::http::bind::bind;
 use crate::http::body::Body;
 use crate::http::credentials::Credentials;
 use crate::http::kubelet::{self, KubeletAccess};
@@ -93,10 +95,11 @@ impl Listener {
         TcpListener::bind(address).await.map(Self::Tcp)
     }
 
-    /// Binds a TLS listener on any address, with the [`Credentials`] in a directory.
+    /// Binds a TLS listener on any address, with the [`Credentials`] in a directory. The address may be one that the
+    /// machine gets later.
     pub async fn tls(address: SocketAddr, credentials: &Path) -> io::Result<Self> {
         let credentials = Arc::new(Credentials::read(credentials)?);
-        Ok(Self::Tls(TcpListener::bind(address).await?, credentials))
+        Ok(Self::Tls(bind(address)?, credentials))
     }
 
     /// Binds the TLS listener behind the Service `kubernetes` to a free loopback port. Its certificate is valid for the
@@ -240,21 +243,23 @@ async fn accept_one(listener: &Listener) -> io::Result<(Box<dyn Stream>, Peer)> 
 }
 
 async fn connection(api: Api, mut stream: Box<dyn Stream>, peer: Peer) {
+    let session = Session::default();
     if let Peer::Remote(_, credentials) = &peer {
         let Ok(Ok(secured)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, credentials.tls.accept(stream)).await else {
             return;
         };
-        stream = Box::new(secured);
+        stream = Box::new(session.guard(secured));
     }
     let service = service_fn(|mut request: Request<Incoming>| {
-        let (api, peer) = (api.clone(), peer.clone());
+        let (api, peer, session) = (api.clone(), peer.clone(), session.clone());
         async move {
-            let response: Response<Payload> = match &peer {
+            let mut response: Response<Payload> = match &peer {
                 Peer::ThisMachine if let Some(refusal) = reject_foreign_origin(&request) => respond::error(&refusal),
                 Peer::ThisUser | Peer::ThisMachine => api.handle_guarded(None, &mut request).await,
                 Peer::Remote(_, credentials) => api.handle_guarded(Some(credentials), &mut request).await,
                 Peer::Cluster(access) => kubelet::handle(&api, &**access, &mut request).await,
             };
+            session.follow(&mut response);
             Body::drain(request.body_mut()).await;
             Ok::<_, std::convert::Infallible>(response)
         }

@@ -1,8 +1,10 @@
 //! Applies access control to requests: authentication, impersonation and authorization, in that order.
 
+mod audit;
 mod impersonation;
 mod request_info;
 pub(super) mod reviews;
+pub(super) mod session;
 mod token_request;
 
 use std::sync::Arc;
@@ -11,6 +13,7 @@ use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, CONNECTION, HeaderValue};
 use hyper::{Method, Request};
 
+use self::audit::AuditEntry;
 use self::request_info::RequestInfo;
 use crate::access::rbac;
 use crate::access::tokens::API_AUDIENCE;
@@ -20,6 +23,9 @@ use crate::http::credentials::Credentials;
 use crate::http::respond::{self, Response};
 use crate::status::ApiError;
 
+/// Upstream's reason and message for a request without valid credentials.
+const UNAUTHORIZED: &str = "Unauthorized";
+
 impl Api {
     /// Handles a request if its user may make it. `credentials` are those of a TLS listener, or `None` for a local
     /// listener, whose clients are administrators.
@@ -28,7 +34,22 @@ impl Api {
         credentials: Option<&Credentials>,
         request: &mut Request<Incoming>,
     ) -> Response {
-        let Some(user) = self.authenticate(credentials, request).await else { return unauthorized() };
+        let user = match self.authenticate(credentials, request).await {
+            Ok(user) => user,
+            Err(message) => return unauthorized(message),
+        };
+        let (entry, token) = (AuditEntry::new(&user, request), user.token.clone());
+        let mut response = self.handle_authenticated(user, request).await;
+        if let Some(entry) = entry {
+            entry.finish(&response);
+        }
+        if let Some(token) = token {
+            response.extensions_mut().insert(token);
+        }
+        response
+    }
+
+    async fn handle_authenticated(&self, user: User, request: &mut Request<Incoming>) -> Response {
         let user = match self.authorize(user, request).await {
             Ok(user) => user,
             Err(error) => return respond::error(&error),
@@ -37,19 +58,36 @@ impl Api {
         REQUESTER.scope(Arc::new(Requester { user, is_patch, has_authority }), self.handle(request)).await
     }
 
-    async fn authenticate(&self, credentials: Option<&Credentials>, request: &Request<Incoming>) -> Option<User> {
+    /// Returns the user of a request, or the message of its 401 response.
+    async fn authenticate(
+        &self,
+        credentials: Option<&Credentials>,
+        request: &Request<Incoming>,
+    ) -> Result<User, String> {
         let header = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok()?.split_once(' '));
         let token = header.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, token)| token.trim());
-        // A service account token is honoured on local listeners too, so that it never has more rights than its account.
+        // A known token is honoured on local listeners too, so that it never has more rights than its user.
         if let Some((authority, token)) = self.authority().zip(token)
             && let Some(claims) = authority.verify(token)
         {
             let result = authority.authenticate(self.objects(), &claims, &[API_AUDIENCE]).await;
-            return result.inspect_err(|reason| tracing::debug!(reason, "token rejected")).ok().map(|(user, _)| user);
+            let result = result.inspect_err(|reason| tracing::debug!(reason, "token rejected"));
+            return result.map(|(user, _)| user).map_err(|_| UNAUTHORIZED.to_owned());
         }
+        match token.and_then(|token| self.listed_user(credentials, token)) {
+            Some(user) => user.map_err(|reason| format!("{UNAUTHORIZED}: {reason}")),
+            None if credentials.is_some() => Err(UNAUTHORIZED.to_owned()),
+            None => Ok(User::administrator(ADMIN)),
+        }
+    }
+
+    /// Looks up a token in the token file of a listener or, without one, in those of all listeners. Returns its user or
+    /// the reason for rejecting it, or `None` if it is not listed.
+    fn listed_user(&self, credentials: Option<&Credentials>, token: &str) -> Option<Result<User, String>> {
+        let digest = Credentials::digest(token);
         match credentials {
-            Some(credentials) => credentials.owner(token?).map(User::administrator),
-            None => Some(User::administrator(ADMIN)),
+            Some(credentials) => credentials.tokens.as_ref()?.authenticate(&digest),
+            None => self.token_files().find_map(|file| file.authenticate(&digest)),
         }
     }
 
@@ -65,8 +103,8 @@ impl Api {
 }
 
 /// Returns the 401 response, which also closes the connection.
-fn unauthorized() -> Response {
-    let mut response = respond::error(&ApiError::new(401, "Unauthorized", "Unauthorized"));
+fn unauthorized(message: String) -> Response {
+    let mut response = respond::error(&ApiError::new(401, UNAUTHORIZED, message));
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     response
 }

@@ -103,9 +103,8 @@ async fn review_token(api: &Api, spec: &Value) -> Result<Value, ApiError> {
     let result = match api.authority().and_then(|authority| Some((authority, authority.verify(token)?))) {
         Some((authority, claims)) => authority.authenticate(api.objects(), &claims, &audiences).await,
         None => {
-            let owner = api.credentials().iter().find_map(|credentials| credentials.owner(token));
-            let owner = owner.filter(|_| audiences.contains(&API_AUDIENCE));
-            owner.map(|name| (User::administrator(name), vec![API_AUDIENCE])).ok_or("invalid bearer token".to_owned())
+            let user = api.listed_user(None, token).filter(|_| audiences.contains(&API_AUDIENCE));
+            user.unwrap_or_else(|| Err("invalid bearer token".to_owned())).map(|user| (user, vec![API_AUDIENCE]))
         }
     };
     Ok(match result {
