@@ -9,23 +9,32 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use clap::Args;
-use husk_apiserver::Credentials;
+use husk_api::duration::parse_signed;
+use husk_apiserver::{Credentials, ListedToken, TokenFile};
+use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 use uuid::Uuid;
 
-use crate::out::out;
+use crate::out::{err, out};
+use crate::style;
 
 /// Server name in a node's certificate. The kubeconfig pins that certificate, so the node's address may change.
 const SERVER_NAME: &str = "husk";
 
+/// The built-in ClusterRoles that are meant for people.
+const BUILT_IN_ROLES: [&str; 4] = ["view", "edit", "admin", "cluster-admin"];
+
 pub(crate) const HELP: &str = "\
-Adds the digest of a new token to the directory, plus a key and a certificate if it has none. Use it as the node's husk.credentialsPath,
-which the agent reads at startup. The kubeconfig is printed to standard output. It grants full access to the node until its line is
-removed from the file `tokens`.
+Adds the digest of a new token to the directory, plus a key and a certificate if it has none. Use it as the node's husk.credentialsPath.
+The kubeconfig is printed to standard output. Without --role and --duration, it grants full access to the node until it is revoked.
+A running agent applies new and revoked tokens at once.
 
 Examples:
   husk kubeconfig --credentials pump-3/credentials --server https://pump-3:6443 > pump-3.kubeconfig
-  kubectl --kubeconfig pump-3.kubeconfig get pods";
+  kubectl --kubeconfig pump-3.kubeconfig get pods
+  husk kubeconfig --credentials pump-3/credentials --server https://pump-3:6443 --user ada --role view --duration 720h
+  husk kubeconfig --credentials pump-3/credentials --revoke ada
+  kubectl --kubeconfig pump-3.kubeconfig delete --raw /husk/tokens/ada";
 
 /// Arguments of `husk kubeconfig`.
 #[derive(Args)]
@@ -34,24 +43,83 @@ pub(crate) struct Kubeconfig {
     #[arg(long, value_name = "DIR")]
     credentials: PathBuf,
     /// URL at which kubectl reaches the node's husk.secureListen, such as `https://pump-3:6443`
-    #[arg(long, value_name = "URL")]
-    server: String,
-    /// Name of the token's user
-    #[arg(long, value_name = "NAME", default_value = "admin")]
-    user: String,
+    #[arg(long, value_name = "URL", required_unless_present = "existing")]
+    server: Option<String>,
+    /// Name of the token's user (default: the name of the role, or else `admin`)
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+    /// ClusterRole that the token has in all namespaces, such as `view` or `edit` (default: full access)
+    #[arg(long, value_name = "NAME")]
+    role: Option<String>,
+    /// Time after which the token expires, such as `8h` or `720h` (default: never)
+    #[arg(long, value_name = "DURATION", value_parser = parse_signed)]
+    duration: Option<SignedDuration>,
+    /// List the tokens instead of creating one
+    #[arg(long, group = "existing", conflicts_with_all = ["server", "user", "role", "duration"])]
+    list: bool,
+    /// Revoke the token with this ID, or all tokens of this user, instead of creating one
+    #[arg(long, value_name = "ID|USER", group = "existing", conflicts_with_all = ["server", "user", "role", "duration"])]
+    revoke: Option<String>,
 }
 
 impl Kubeconfig {
-    /// Adds a token and writes the kubeconfig.
+    /// Lists, revokes or creates tokens.
     pub(crate) fn run(self) -> Result<ExitCode> {
-        let Self { credentials, server, user } = self;
+        let file = TokenFile::new(&self.credentials.join(Credentials::TOKENS));
+        if self.list {
+            print_tokens(&file.list()?);
+        } else if let Some(selector) = &self.revoke {
+            let revoked = file.revoke(selector)?;
+            ensure!(!revoked.is_empty(), "--revoke {selector}: no token has this ID or user; --list shows the tokens");
+            for token in revoked {
+                out(format_args!("revoked token {} of {}", token.id(), token.user));
+            }
+        } else {
+            self.create()?;
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+
+    /// Returns the entry of the token file for a new token.
+    fn entry(&self, token: &str) -> Result<ListedToken> {
+        let user = self.user.as_deref().or(self.role.as_deref()).unwrap_or("admin");
+        let mut entry = ListedToken::new(Credentials::digest(token), "admin".to_owned());
+        if let Some(role) = &self.role {
+            entry.role = Some(role.clone());
+            ensure!(entry.is_valid(), "--role {role:?}: must be the name of one ClusterRole, without spaces or commas");
+            if !BUILT_IN_ROLES.contains(&role.as_str()) {
+                let warning = style::yellow("warning");
+                err(format_args!("{warning}: the token has no rights unless the node has a ClusterRole {role:?}"));
+            }
+        }
+        ensure!(!user.contains(char::is_control), "--user {user:?}: must be one line");
+        if !user.trim().is_empty() {
+            user.trim().clone_into(&mut entry.user);
+        }
+        ensure!(entry.is_valid(), "--user {user:?}: looks like a restriction; use --role or --duration");
+        if let Some(duration) = self.duration {
+            ensure!(
+                duration.as_secs() > 0,
+                "--duration: must be at least 1s; omit it for a token that does not expire"
+            );
+            let now = Timestamp::now().as_second();
+            entry.issued = Some(Timestamp::from_second(now)?);
+            entry.expires = Some(Timestamp::from_second(now.saturating_add(duration.as_secs())).context("--duration")?);
+        }
+        Ok(entry)
+    }
+
+    /// Adds a token and writes the kubeconfig.
+    fn create(&self) -> Result<()> {
+        let (credentials, server) = (&self.credentials, self.server.as_deref().unwrap_or_default());
         let host = server.strip_prefix("https://").filter(|host| !host.is_empty());
         let host = host.with_context(|| format!("--server {server}: expected a URL such as https://pump-3:6443"))?;
-        ensure!(!user.contains(char::is_control), "--user {user:?}: must be one line");
+        let token = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
+        let entry = self.entry(&token)?;
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
-            .create(&credentials)
+            .create(credentials)
             .with_context(|| credentials.display().to_string())?;
         let [certificate, key, tokens] =
             [Credentials::CERTIFICATE, Credentials::KEY, Credentials::TOKENS].map(|file| credentials.join(file));
@@ -62,18 +130,28 @@ impl Kubeconfig {
         }
         append(&tokens, "")?;
         // Report invalid credentials here, rather than later on an unattended node.
-        Credentials::read(&credentials)?;
-        let token = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
+        Credentials::read(credentials)?;
         let lacks_newline = fs::read(&tokens)?.last().is_some_and(|last| *last != b'\n');
-        append(&tokens, &format!("{}{} {user}\n", if lacks_newline { "\n" } else { "" }, Credentials::digest(&token)))?;
-        let (authority, user) = (BASE64_STANDARD.encode(fs::read(&certificate)?), format!("{user}@{host}"));
+        append(&tokens, &format!("{}{entry}\n", if lacks_newline { "\n" } else { "" }))?;
+        let (authority, user) = (BASE64_STANDARD.encode(fs::read(&certificate)?), format!("{}@{host}", entry.user));
         out(serde_json::to_string_pretty(&json!({
             "apiVersion": "v1", "kind": "Config", "current-context": host,
             "clusters": [{"name": host, "cluster": {"server": server, "tls-server-name": SERVER_NAME, "certificate-authority-data": authority}}],
             "users": [{"name": user, "user": {"token": token}}],
             "contexts": [{"name": host, "context": {"cluster": host, "user": user}}],
         }))?);
-        Ok(ExitCode::SUCCESS)
+        Ok(())
+    }
+}
+
+fn print_tokens(tokens: &[ListedToken]) {
+    let width = tokens.iter().map(|token| token.user.chars().count()).fold("USER".len(), usize::max);
+    let row =
+        |[id, user, expires, role]: [&str; 4]| out(format_args!("{id:12}   {user:width$}   {expires:20}   {role}"));
+    row(["ID", "USER", "EXPIRES", "ROLE"]);
+    for token in tokens {
+        let expires = token.expires.map_or_else(|| "never".to_owned(), |time| time.to_string());
+        row([token.id(), token.user.as_str(), expires.as_str(), token.role.as_deref().unwrap_or("<full access>")]);
     }
 }
 
