@@ -1,5 +1,7 @@
 //! `husk install`: writes a systemd unit that starts the agent at boot and supervises it.
 
+mod service_user;
+
 use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,6 +10,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 
+use self::service_user::ServiceUser;
 use crate::out::out;
 
 /// Name of the unit.
@@ -29,6 +32,12 @@ pub(crate) struct Install {
     /// Print the unit instead of writing it
     #[arg(long)]
     print: bool,
+    /// Create this unprivileged system user and run the agent as it, instead of as root (recommended)
+    #[arg(long, alias = "user", value_name = "NAME", num_args = 0..=1, default_missing_value = "husk")]
+    service_user: Option<String>,
+    /// Give the service this supplementary group, such as `gpio` or `dialout`; may be repeated
+    #[arg(long = "group", value_name = "NAME", requires = "service_user")]
+    groups: Vec<String>,
 }
 
 impl Install {
@@ -38,37 +47,57 @@ impl Install {
         let config = self.config.as_deref().map(validated_config).transpose()?;
         let is_root =
             fs::metadata("/proc/self").is_ok_and(|process| std::os::unix::fs::MetadataExt::uid(&process) == 0);
-        let unit = unit(&program, config.as_deref(), is_root)?;
+        let user = self.service_user.as_deref().map(|name| ServiceUser::new(name, &self.groups)).transpose()?;
+        let is_system = is_root || user.is_some();
+        let mut unit = unit(&program, config.as_deref(), is_system)?;
+        if let Some(user) = &user {
+            unit = user.apply_to(&unit);
+        }
         if self.print {
             out(unit.trim_end());
             return Ok(ExitCode::SUCCESS);
         }
-        let dir = match (&self.units, is_root) {
+        if user.is_some() && !is_root && self.units.is_none() {
+            bail!("--service-user: only root can create a user and a system unit; run the command with sudo");
+        }
+        let dir = match (&self.units, is_system) {
             (Some(dir), _) => dir.clone(),
             (None, true) => "/etc/systemd/system".into(),
             (None, false) => user_units()?,
         };
         fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
-        let path = dir.join(UNIT);
-        let new = dir.join(format!(".{UNIT}.new"));
-        fs::write(&new, unit).with_context(|| format!("cannot write {}", new.display()))?;
-        fs::rename(&new, &path).with_context(|| format!("cannot write {}", path.display()))?;
-        let systemctl = if is_root { "systemctl" } else { "systemctl --user" };
-        out(format_args!("wrote {}", path.display()));
+        if let Some(user) = &user {
+            // The user comes first, because a unit without it would fail at the next boot.
+            user.create(self.units.as_deref())?;
+            user.warn_about_access(&program, config.as_deref());
+        }
+        write_file(&dir, UNIT, &unit)?;
+        let systemctl = if is_system { "systemctl" } else { "systemctl --user" };
         out(format_args!("now:  {systemctl} daemon-reload && {systemctl} enable --now husk"));
-        if !is_root {
+        if user.is_some() {
+            out("and:  systemctl restart husk   (if it is already running as root)");
+        } else if !is_root {
             out("and:  loginctl enable-linger   (to keep it running after you log out)");
         }
         Ok(ExitCode::SUCCESS)
     }
 }
 
-fn unit(program: &Path, config: Option<&Path>, is_root: bool) -> Result<String> {
+/// Atomically writes a file, reports it and returns its path.
+fn write_file(dir: &Path, name: &str, text: &str) -> Result<PathBuf> {
+    let (path, new) = (dir.join(name), dir.join(format!(".{name}.new")));
+    fs::write(&new, text).with_context(|| format!("cannot write {}", new.display()))?;
+    fs::rename(&new, &path).with_context(|| format!("cannot write {}", path.display()))?;
+    out(format_args!("wrote {}", path.display()));
+    Ok(path)
+}
+
+fn unit(program: &Path, config: Option<&Path>, is_system: bool) -> Result<String> {
     let mut command = format!("{} agent --log-format json", quote_path(program)?);
     if let Some(config) = config {
         write!(command, " --config {}", quote_path(config)?)?;
     }
-    let wanted_by = if is_root { "multi-user.target" } else { "default.target" };
+    let wanted_by = if is_system { "multi-user.target" } else { "default.target" };
     let lines = PACKAGED_UNIT.lines().map(|line| match line.split_once('=') {
         Some(("ExecStart", _)) => format!("ExecStart={command}\n"),
         Some(("WantedBy", _)) => format!("WantedBy={wanted_by}\n"),
