@@ -21,6 +21,9 @@ pub(crate) fn for_start(opened: &Opened, node: &str, boot_id: &str) -> Vec<NodeE
     if let Some(set_aside) = &opened.set_aside {
         events.push((EventKind::Warning, "StateSetAside", set_aside.to_string()));
     }
+    if let Some(locked) = opened.store.locked_secrets() {
+        events.push((EventKind::Warning, "SecretsLocked", locked.to_string()));
+    }
     for unreadable in &opened.unreadable {
         let message = format!("pod {}: {}", unreadable.uid, unreadable.error);
         events.push((EventKind::Warning, "StateUnreadable", message));

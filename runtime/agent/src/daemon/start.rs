@@ -33,6 +33,7 @@ use crate::sources::bundles;
 use crate::sources::bundles::inbox::RescanHandle;
 use crate::sources::static_pods::{StaticPods, StaticPodsConfig};
 use crate::state::boot::boot;
+use crate::state::encryption;
 use crate::state::records::RecordWriter;
 use crate::state::recovery::{self, Bases, RecoveredPods};
 use crate::state::references::StoredReferences;
@@ -143,6 +144,11 @@ impl Daemon {
         tasks.spawn(named("the node's state", node_status.run()));
         tasks.spawn(named("the devices", node.peripherals().clone().monitor()));
         tasks.spawn(named("the records", state.records.clone().run(state.version.clone())));
+        let encrypting = encryption::complete(state.store.clone(), husk_update::is_on_trial);
+        tasks.spawn(named("the encryption of Secrets", async {
+            encrypting.await;
+            std::future::pending::<()>().await;
+        }));
         tasks.spawn(named("the references", state.references.clone().follow(state.objects.clone())));
         let service_events =
             service_events::report(node.network().service_problems(), state.objects.clone(), name.into());
@@ -190,6 +196,9 @@ async fn open_store(config: &KubeletConfig, on_change: watch::Sender<u64>) -> Re
     }
     if let Some(set_aside) = &opened.set_aside {
         tracing::error!("{set_aside}");
+    }
+    if let Some(locked) = opened.store.locked_secrets() {
+        tracing::error!("{locked}");
     }
     for unreadable in &opened.unreadable {
         tracing::error!(pod = unreadable.uid, error = %unreadable.error, "cannot read a pod's record");
@@ -378,7 +387,7 @@ async fn open(data_dir: &Path, version_sender: watch::Sender<u64>) -> Result<Ope
             on_change: Box::new(move |version| version_sender.send_modify(|known| *known = version)),
             ..Options::new(boot())
         };
-        Ok(Store::open(&path.join(STATE_FILE), options)?)
+        Ok(encryption::open(&path.join(STATE_FILE), options, husk_update::is_on_trial())?)
     });
     opening.await.map_err(|error| DaemonError::Lost(error.to_string()))?
 }

@@ -3,6 +3,7 @@
 mod accounts;
 pub(crate) mod boot;
 mod claims;
+pub(crate) mod encryption;
 pub(crate) mod records;
 pub(crate) mod recovery;
 pub(crate) mod references;
