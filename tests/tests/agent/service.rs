@@ -131,6 +131,30 @@ fn installed_unit_starts_the_agent() {
 }
 
 #[test]
+fn service_user_gets_a_unit_and_an_account() {
+    let world = World::without_agent(&[]);
+    let units = world.path("units");
+    let install = output(&["install", "--units", &units.display().to_string(), "--service-user", "--group", "dialout"]);
+    assert!(install.status.success(), "{install:?}");
+    let unit = std::fs::read_to_string(units.join("husk.service")).expect("it was written");
+    for line in ["User=husk", "SupplementaryGroups=dialout", "StateDirectory=husk", "WantedBy=multi-user.target"] {
+        assert!(unit.lines().any(|written| written == line), "{line}: {unit}");
+    }
+    let Some(analyze) = SYSTEMD_ANALYZE.check_some(find_program("systemd-analyze")) else { return };
+    let mut verify = Command::new(&analyze);
+    let verified = verify.args(["verify", "--man=no"]).arg(units.join("husk.service")).output().expect("it starts");
+    assert!(verified.status.success() && !String::from_utf8_lossy(&verified.stderr).contains("husk"), "{verified:?}");
+
+    // The account is created in a root of its own. `--dry-run` needs no privileges.
+    std::fs::create_dir_all(world.path("root/etc")).expect("a directory");
+    let mut sysusers = Command::new(analyze.with_file_name("systemd-sysusers"));
+    sysusers.args(["--dry-run", "--root"]).arg(world.path("root")).arg(units.join("husk.conf"));
+    let created = sysusers.env("SYSTEMD_LOG_TARGET", "console").output().expect("it starts");
+    let report = String::from_utf8_lossy(&created.stderr);
+    assert!(created.status.success() && report.contains("Creating user 'husk'"), "{created:?}");
+}
+
+#[test]
 fn install_rejects_invalid_configuration() {
     let mut world = World::without_agent(&[]);
     world.configure("maxPods: many\n");

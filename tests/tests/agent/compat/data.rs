@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use super::{NO_RECLAIM, fixtures, restart_count, wait_for_log};
 use crate::husk::container;
+use crate::secrets::{files_with, has_shared_memory};
 use crate::world::{PODS, World, is_ready};
 
 const IMPORTED: &str = "/api/v1/namespaces/factory/pods/imported";
@@ -188,6 +189,20 @@ fn killed_agent_resumes_after_upgrade() {
 #[test]
 fn killed_agent_resumes_after_reboot() {
     assert_resumes_after_kill(Boot::TenYearsLater, "NodeRebooted");
+}
+
+#[test]
+fn upgrade_leaves_no_plain_secret() {
+    const VALUE: &str = "hello from a Secret\n";
+    if !has_shared_memory() {
+        return;
+    }
+    let released = tempfile::tempdir().expect("a directory");
+    fixtures::unpack("data-killed", released.path());
+    assert!(files_with(&released.path().join("data"), VALUE).len() >= 2, "the store and the volume have the Secret");
+    let (mut world, _) = open("data-killed", Boot::Same);
+    assert_pods_run(&mut world);
+    assert_eq!(files_with(&world.data, VALUE), Vec::<std::path::PathBuf>::new());
 }
 
 /// On SIGTERM, the released agent marked its running pods as Failed and deleted their emptyDir volumes.

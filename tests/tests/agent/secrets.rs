@@ -1,0 +1,94 @@
+//! Secrets stay off the disk in plain text.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use serde_json::{Value, json};
+
+use crate::world::{World, shell};
+
+const SECRETS: &str = "/api/v1/namespaces/default/secrets";
+const PASSWORD: &str = "correct horse battery";
+
+/// Returns the files under a directory that contain a text, as it is or in Base64.
+pub(crate) fn files_with(dir: &Path, text: &str) -> Vec<PathBuf> {
+    let forms = [text.to_owned(), BASE64_STANDARD.encode(text)];
+    let mut found = Vec::new();
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+        let (path, Ok(kind)) = (entry.path(), entry.file_type()) else { continue };
+        if kind.is_dir() {
+            found.extend(files_with(&path, text));
+        } else if kind.is_file()
+            && let Ok(bytes) = fs::read(&path)
+            && forms.iter().any(|form| String::from_utf8_lossy(&bytes).contains(form.as_str()))
+        {
+            found.push(path);
+        }
+    }
+    found
+}
+
+/// Returns whether the machine has a tmpfs on which any agent can keep Secret volumes.
+pub(crate) fn has_shared_memory() -> bool {
+    let mounts = fs::read_to_string("/proc/mounts").expect("Linux");
+    husk_prerequisites::SHARED_MEMORY.check(mounts.contains(" /dev/shm tmpfs rw"))
+}
+
+/// Returns a Secret with a copy of its value in an annotation, as `kubectl apply` makes one.
+fn secret() -> Value {
+    let metadata = json!({"name": "db", "annotations": {"example.com/copy": PASSWORD}});
+    json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": {"password": PASSWORD}})
+}
+
+#[test]
+fn mounted_secret_is_not_on_disk() {
+    if !has_shared_memory() {
+        return;
+    }
+    let mut world = World::new(&[]);
+    world.send("POST", SECRETS, &secret()).ok();
+    let mut spec = shell("sleep 1000");
+    spec["volumes"] = json!([
+        {"name": "plain", "secret": {"secretName": "db"}},
+        {"name": "mixed", "projected": {"sources": [{"secret": {"name": "db"}}]}},
+    ]);
+    spec["containers"][0]["volumeMounts"] =
+        json!([{"name": "plain", "mountPath": "/plain"}, {"name": "mixed", "mountPath": "/mixed"}]);
+    spec["containers"][0]["env"] =
+        json!([{"name": "PASSWORD", "valueFrom": {"secretKeyRef": {"name": "db", "key": "password"}}}]);
+    world.create("web", &spec);
+    for _ in 0..2 {
+        world.until("the pod reads the Secret", |world| {
+            let read = ["exec", "web", "--", "cat", "/plain/password", "/mixed/password"];
+            (world.husk(&read).output().ok()?.stdout == PASSWORD.repeat(2).as_bytes()).then_some(())
+        });
+        world.kill();
+        assert_eq!(files_with(&world.path(""), PASSWORD), Vec::<PathBuf>::new());
+        world.start();
+    }
+    world.delete("web");
+    world.wait_until_gone("web");
+    assert_eq!(world.terminate(), Some(0));
+}
+
+#[test]
+fn lost_key_locks_only_secrets() {
+    let mut world = World::new(&[]);
+    world.send("POST", SECRETS, &secret()).ok();
+    world.create("web", &shell("sleep 1000"));
+    world.kill();
+    let (key, moved) = (world.data.join("state.key"), world.path("moved.key"));
+    fs::rename(&key, &moved).expect("moved");
+
+    world.start();
+    world.event("edge-7", "SecretsLocked", "secrets/default/db");
+    world.wait_until_running("web");
+    assert_eq!(world.get(&format!("{SECRETS}/db")).expect("a response").code, 404);
+    world.kill();
+
+    std::os::unix::fs::symlink(&moved, &key).expect("linked");
+    world.start();
+    let stored = world.get(&format!("{SECRETS}/db")).expect("a response").ok();
+    assert_eq!(stored["data"]["password"], BASE64_STANDARD.encode(PASSWORD));
+}

@@ -1,0 +1,186 @@
+//! Tokens for remote access: roles, expiry, revocation, and the log of writes.
+
+use std::fs;
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::TcpStream;
+use std::process::Output;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+
+use crate::client::{Response, send_request_over};
+use crate::namespace::is_isolated;
+use crate::world::{PODS, World};
+
+const SECURE: &str = "127.0.0.1:6443";
+const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+const SECRETS: &str = "/api/v1/namespaces/default/secrets";
+
+/// Starts an agent that serves TLS, and returns it with the token of the administrator `root`. Returns `None` in the
+/// process that is not isolated.
+fn start() -> Option<(World, String)> {
+    if !is_isolated() {
+        return None;
+    }
+    let mut world = World::without_agent(&[]);
+    let token = new_token(&world, &["--user", "root"]);
+    let credentials = world.path("credentials");
+    world.configure(&format!("husk: {{secureListen: '{SECURE}', credentialsPath: {}}}", credentials.display()));
+    world.extra_args.push("--log-format=json".into());
+    world.start();
+    Some((world, token))
+}
+
+fn kubeconfig(world: &World, arguments: &[&str]) -> Output {
+    let mut command = world.husk(&["kubeconfig", "--credentials"]);
+    command.arg(world.path("credentials")).args(arguments).output().expect("husk starts")
+}
+
+fn new_token(world: &World, arguments: &[&str]) -> String {
+    let output = kubeconfig(world, &[&["--server", "https://node"][..], arguments].concat());
+    let config: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
+    config["users"][0]["user"]["token"].as_str().expect("a token").to_owned()
+}
+
+fn connect(world: &World) -> StreamOwned<ClientConnection, TcpStream> {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(world.path("credentials/tls.crt")).expect("PEM")).expect("valid");
+    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let config = config.with_safe_default_protocol_versions().expect("versions");
+    let config = Arc::new(config.with_root_certificates(roots).with_no_client_auth());
+    let tcp = TcpStream::connect(SECURE).expect("the agent listens");
+    tcp.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
+    StreamOwned::new(ClientConnection::new(config, "husk".try_into().expect("a name")).expect("a client"), tcp)
+}
+
+fn send(world: &World, token: &str, method: &str, path: &str, body: Option<&Value>) -> Response {
+    let header = format!("Authorization: Bearer {token}\r\n");
+    send_request_over(connect(world), &header, method, path, body).expect("a response")
+}
+
+fn code(world: &World, token: &str, path: &str) -> u16 {
+    send(world, token, "GET", path, None).code
+}
+
+fn object(kind: &str, name: &str) -> Value {
+    json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": name}, "data": {"key": "aHVudGVyMg=="}})
+}
+
+/// Waits until the built-in role of a token lets it list pods.
+fn wait_for_role(world: &mut World, token: &str) {
+    world.until("the role is aggregated", |world| (code(world, token, PODS) == 200).then_some(()));
+}
+
+#[test]
+fn role_limits_a_token() {
+    let Some((mut world, _)) = start() else { return };
+    let viewer = new_token(&world, &["--role", "view"]);
+    wait_for_role(&mut world, &viewer);
+    assert_eq!(code(&world, &viewer, "/api/v1/pods"), 200);
+    assert_eq!([SECRETS, "/husk/tokens"].map(|path| code(&world, &viewer, path)), [403, 403]);
+    assert_eq!(send(&world, &viewer, "POST", MAPS, Some(&object("ConfigMap", "a"))).code, 403);
+    assert_eq!(send(&world, &viewer, "DELETE", "/husk/tokens/root", None).code, 403);
+
+    let denied = send(&world, &new_token(&world, &["--role", "veiw"]), "GET", PODS, None);
+    assert!(denied.code == 403 && denied.body.contains("not found"), "{denied:?}");
+}
+
+#[test]
+fn token_expires() {
+    let Some((mut world, _)) = start() else { return };
+    let (long, short) = (new_token(&world, &["--duration", "1h"]), new_token(&world, &["--duration", "1s"]));
+    let rejected = world
+        .until("the token expires", |world| Some(send(world, &short, "GET", PODS, None)).filter(|it| it.code != 200));
+    assert!(rejected.code == 401 && rejected.body.contains("expired"), "{rejected:?}");
+    assert_eq!(code(&world, &long, PODS), 200);
+}
+
+#[test]
+fn revocation_needs_no_restart() {
+    let Some((world, root)) = start() else { return };
+    let [ada, bob, eve] = ["ada", "bob", "eve"].map(|user| new_token(&world, &["--user", user]));
+    let codes = || [&ada, &bob, &eve].map(|token| code(&world, token, PODS));
+    assert_eq!(codes(), [200, 200, 200]);
+
+    assert!(kubeconfig(&world, &["--revoke", "ada"]).status.success());
+    assert_eq!(codes(), [401, 200, 200]);
+
+    let listed = send(&world, &root, "GET", "/husk/tokens", None).ok();
+    assert_eq!(listed["items"][1]["user"], "bob");
+    let path = format!("/husk/tokens/{}", listed["items"][1]["id"].as_str().expect("an ID"));
+    assert_eq!([(); 2].map(|()| send(&world, &root, "DELETE", &path, None).code), [200, 404]);
+    assert_eq!(codes(), [401, 401, 200]);
+
+    let table = String::from_utf8(kubeconfig(&world, &["--list"]).stdout).expect("text");
+    assert!(table.contains("eve") && !table.contains("bob"), "{table}");
+    fs::remove_file(world.path("credentials/tokens")).expect("removed");
+    assert_eq!(codes(), [401, 401, 401]);
+}
+
+#[test]
+fn revocation_ends_a_watch() {
+    let Some((mut world, root)) = start() else { return };
+    let mut watch = connect(&world);
+    write!(watch, "GET {MAPS}?watch=true HTTP/1.1\r\nHost: husk\r\nAuthorization: Bearer {root}\r\n\r\n")
+        .expect("sent");
+    let mut status = [0; 12];
+    watch.read_exact(&mut status).expect("a response");
+    assert_eq!(&status, b"HTTP/1.1 200");
+    world.until("the namespace exists", |world| {
+        (world.send("POST", MAPS, &object("ConfigMap", "busy")).code == 201).then_some(())
+    });
+
+    assert!(kubeconfig(&world, &["--revoke", "root"]).status.success());
+    watch.sock.set_nonblocking(true).expect("set");
+    let mut changes = 0_u32;
+    world.until("the watch ends", |world| {
+        changes += 1;
+        world.send("PATCH", &format!("{MAPS}/busy"), &json!({"data": {"key": changes.to_string()}})).ok();
+        let read = watch.read_to_end(&mut Vec::new());
+        (!read.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)).then_some(())
+    });
+}
+
+#[test]
+fn writes_are_logged_with_their_user() {
+    let Some((mut world, root)) = start() else { return };
+    let viewer = new_token(&world, &["--user", "ada", "--role", "view"]);
+    wait_for_role(&mut world, &viewer);
+    send(&world, &root, "POST", SECRETS, Some(&object("Secret", "db"))).ok();
+    assert_eq!(send(&world, &viewer, "DELETE", &format!("{SECRETS}/db"), None).code, 403);
+    assert_eq!(send(&world, &viewer, "GET", &format!("{PODS}/web/exec?command=hunter2"), None).code, 403);
+    world.send("DELETE", &format!("{SECRETS}/db"), &json!({})).ok();
+
+    let log = world.log();
+    let lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    let writes: Value = lines
+        .filter(|line| line["fields"]["message"] == "API write")
+        .map(|line| {
+            Value::from_iter(["user", "verb", "resource", "name", "code"].map(|name| line["fields"][name].clone()))
+        })
+        .collect();
+    let expected = json!([
+        ["root", "create", "secrets", "db", 201],
+        ["ada", "delete", "secrets", "db", 403],
+        ["ada", "create", "pods/exec", "web", 403],
+        ["admin", "delete", "secrets", "db", 200],
+    ]);
+    assert_eq!(writes, expected);
+    assert!(["hunter2", "aHVudGVyMg", root.as_str()].iter().all(|secret| !log.contains(secret)), "{log}");
+}
+
+#[test]
+fn invalid_restrictions_create_no_token() {
+    let world = World::without_agent(&[]);
+    for flag in ["--duration=0s", "--duration=soon", "--role=view,edit", "--role=", "--user=role=view", "--list"] {
+        let output = kubeconfig(&world, &["--server", "https://node", flag]);
+        let name = flag.split('=').next().expect("a name");
+        assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains(name), "{output:?}");
+    }
+    assert!(!world.path("credentials").exists());
+}
