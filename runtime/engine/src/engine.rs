@@ -16,6 +16,7 @@ use wasmtime_wasi::{I32Exit, p1, p2};
 
 use self::programs::{Failure, Slot};
 use crate::account::Account;
+use crate::address_space::{self, Fallback};
 use crate::bounds::Bounds;
 use crate::cache::Cache;
 use crate::compiler::{CodeConfig, Compiler};
@@ -60,7 +61,7 @@ pub struct EngineConfig {
     /// Per-container limits on resources that a pod spec cannot limit.
     pub bounds: Bounds,
     /// Address space reserved per linear memory. `None` selects wasmtime's default, 4 GiB on 64-bit systems, which lets
-    /// compiled code omit bounds checks. Use a few MiB where address space is scarce.
+    /// compiled code omit bounds checks, or 128 MiB on RISC-V and where address space is scarce.
     pub memory_reservation: Option<u64>,
     /// Stack size for a guest's own frames, in bytes. Deeper recursion traps with a stack overflow.
     pub stack: usize,
@@ -158,7 +159,12 @@ impl std::fmt::Debug for Engine {
 impl Engine {
     /// Creates the engine and starts its threads. Also raises the process's soft limit on open files to the hard limit,
     /// because every directory and socket of every container uses a file descriptor.
-    pub fn new(config: EngineConfig) -> Result<Self, EngineError> {
+    pub fn new(mut config: EngineConfig) -> Result<Self, EngineError> {
+        let mut fallback = None;
+        if let (None, Some(bytes)) = (config.memory_reservation, address_space::reservation_here()) {
+            fallback = Some(Box::new(Fallback::new(wasmtime_config(&config))));
+            config.memory_reservation = Some(bytes);
+        }
         let open_files = raise_open_files();
         let code = CodeConfig {
             metering: config.metering,
@@ -166,7 +172,7 @@ impl Engine {
             memory_reservation: config.memory_reservation,
         };
         let failed = |error: wasmtime::Error| EngineError::Wasmtime(format!("{error:#}"));
-        let linkers = linkers(wasmtime_config(&config)).map_err(failed)?;
+        let linkers = Linkers { fallback, ..linkers(wasmtime_config(&config)).map_err(failed)? };
         let wasm = linkers.engine().clone();
         let pools = http::Pools::new(&config);
         let cache = match &config.cache_dir {
@@ -188,7 +194,7 @@ impl Engine {
         let threads = Threads::start(workers, || {}).map_err(EngineError::Threads)?;
         let ticker = match config.metering {
             Metering::Fuel => None,
-            Metering::Epochs => Some(Ticker::start(wasm, linkers.second_engine()).map_err(EngineError::Threads)?),
+            Metering::Epochs => Some(Ticker::start(wasm, linkers.other_engines()).map_err(EngineError::Threads)?),
         };
         let scheduler = CpuScheduler::new(workers, threads.handle(), ticker);
         Ok(Self(Arc::new(Inner {
@@ -360,6 +366,7 @@ pub(crate) fn linkers(config: wasmtime::Config) -> wasmtime::Result<Linkers> {
     Ok(Linkers {
         core,
         component: component_linker(engine)?,
+        fallback: None,
         #[cfg(feature = "wasi-p3")]
         p3: crate::p3::Runtime::new(config),
     })

@@ -25,11 +25,13 @@
 //! ```
 
 mod account;
+mod address_space;
 mod attach;
 mod bounds;
 mod buffers;
 mod cache;
 mod call_hook;
+pub mod certificate_time;
 mod compat;
 mod compiler;
 mod container;

@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use wasmtime::ResourceLimiterAsync;
 
 use crate::account::Account;
+use crate::address_space::reservation_here;
 
 /// Size of one table element, in bytes.
 const TABLE_ELEMENT: u64 = size_of::<usize>() as u64;
@@ -74,7 +75,9 @@ impl ResourceLimiterAsync for MemoryLimiter {
             return Ok(false);
         }
         // 32-bit hosts lack the address space for reservations, so a memory grows by copying and briefly exists twice.
-        if cfg!(target_pointer_width = "32") {
+        // With a small reservation, that happens about once for each multiple of the reservation.
+        let may_move = reservation_here().is_some_and(|bytes| current as u64 / bytes != desired as u64 / bytes);
+        if cfg!(target_pointer_width = "32") || may_move {
             self.account.check_node_headroom(desired as u64).map_err(wasmtime::Error::from)?;
         }
         self.grow(requested).await

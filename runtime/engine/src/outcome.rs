@@ -60,6 +60,9 @@ fn describe(error: &wasmtime::Error) -> String {
     if matches!(error.downcast_ref(), Some(ResourceTableError::Full)) {
         causes = vec!["too many open files, sockets, streams and timers (husk.guestOpenFiles)".into()];
     }
+    if causes.iter().any(|cause| cause.starts_with("mmap failed to reserve")) {
+        causes.push("the agent is out of address space; run fewer containers, or see docs/limits.md".into());
+    }
     let reason = causes.join(": ");
     backtrace.map_or(reason.clone(), |backtrace| format!("{reason}\n{backtrace}"))
 }

@@ -111,7 +111,8 @@ pub enum CrossCompileError {
 #[cfg(feature = "cross")]
 pub fn cross_compile(target: Target, metering: Metering, module: &[u8]) -> Result<Vec<u8>, CrossCompileError> {
     use crate::engine::{EngineConfig, wasmtime_config};
-    let mut config = wasmtime_config(&EngineConfig { metering, ..EngineConfig::default() });
+    let memory_reservation = crate::address_space::reservation(target, u64::MAX);
+    let mut config = wasmtime_config(&EngineConfig { metering, memory_reservation, ..EngineConfig::default() });
     if target == Target::Riscv64 {
         // RV64GC has no vector instructions. Reject modules that use SIMD, on which Cranelift would panic.
         config.wasm_relaxed_simd(false).wasm_simd(false);

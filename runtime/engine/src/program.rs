@@ -8,6 +8,7 @@ use wasmtime::component::{self, Component};
 use wasmtime::{Module, Precompiled, Store};
 use wasmtime_wasi::p2::bindings::CommandPre;
 
+use crate::address_space::Fallback;
 use crate::cache::{Cache, check_precompiled};
 use crate::guest::Guest;
 use crate::http::Handler;
@@ -25,6 +26,8 @@ pub(crate) const NO_RUN: &str = "it exports no `wasi:cli/run` and no `wasi:http/
 pub(crate) struct Linkers {
     pub(crate) core: wasmtime::Linker<Guest>,
     pub(crate) component: component::Linker<Guest>,
+    /// Set if the engine reserves less address space than precompiled code may need.
+    pub(crate) fallback: Option<Box<Fallback>>,
     #[cfg(feature = "wasi-p3")]
     pub(crate) p3: crate::p3::Runtime,
 }
@@ -35,12 +38,22 @@ impl Linkers {
         self.core.engine()
     }
 
-    /// Returns the cell that holds the engine for WASI 0.3 once it exists.
-    pub(crate) fn second_engine(&self) -> Arc<OnceLock<wasmtime::Engine>> {
+    /// Returns the cells that hold the engines which are created on first use.
+    pub(crate) fn other_engines(&self) -> Vec<Arc<OnceLock<wasmtime::Engine>>> {
+        let cells = self.fallback.iter().map(|fallback| fallback.engine.clone());
         #[cfg(feature = "wasi-p3")]
-        return self.p3.engine_cell();
-        #[cfg(not(feature = "wasi-p3"))]
-        Arc::default()
+        let cells = cells.chain([self.p3.engine_cell()]);
+        cells.collect()
+    }
+
+    /// Maps the trusted code of an image, and returns it with the linkers of the engine that accepted it.
+    fn open_precompiled(&self, path: &Path) -> wasmtime::Result<(Code, &Self)> {
+        match (Code::open(self.engine(), path), &self.fallback) {
+            (Err(error), Some(fallback)) => {
+                fallback.linkers().and_then(|linkers| linkers.open_precompiled(path)).map_err(|_| error)
+            }
+            (code, _) => Ok((code?, self)),
+        }
     }
 
     /// Loads code into the engine for which it was compiled. Every other engine rejects it.
@@ -85,10 +98,10 @@ impl Program {
         file: &ModuleFile,
     ) -> Option<Result<Arc<Self>, ImageError>> {
         let code = match cache.and_then(|cache| Code::load(linkers, cache, file)) {
-            Some(code) => Ok(code),
-            None => Code::from_image(linkers.engine(), file)?,
+            Some(code) => Ok((code, linkers)),
+            None => Code::from_image(linkers, file)?,
         };
-        Some(code.and_then(|code| code.link(linkers, file)).map(Arc::new))
+        Some(code.and_then(|(code, linkers)| code.link(linkers, file)).map(Arc::new))
     }
 
     /// Fails if code that this node's compiler has produced has an import that the linkers do not provide.
@@ -189,13 +202,13 @@ impl Code {
 
     /// Loads the image's precompiled code. Returns `None` if there is no usable code and this build can compile the
     /// module.
-    fn from_image(engine: &wasmtime::Engine, file: &ModuleFile) -> Option<Result<Self, ImageError>> {
+    fn from_image<'a>(linkers: &'a Linkers, file: &ModuleFile) -> Option<Result<(Self, &'a Linkers), ImageError>> {
         let path = file.path.clone();
         let Some(code) = &file.code else {
             return if cfg!(feature = "compile") { None } else { Some(Err(ImageError::NoCode { path })) };
         };
         let opened =
-            check_precompiled(code).map_err(wasmtime::Error::from).and_then(|()| Self::open(engine, &code.path));
+            check_precompiled(code).map_err(wasmtime::Error::from).and_then(|()| linkers.open_precompiled(&code.path));
         match opened {
             Ok(code) => Some(Ok(code)),
             Err(error) if cfg!(feature = "compile") => {

@@ -21,9 +21,9 @@ struct State {
 }
 
 impl Ticker {
-    /// Starts the timer on a dedicated thread, because guest threads may all be busy. `second` holds the engine for WASI 0.3
-    /// once it exists.
-    pub(crate) fn start(engine: wasmtime::Engine, second: Arc<OnceLock<wasmtime::Engine>>) -> io::Result<Self> {
+    /// Starts the timer on a dedicated thread, because guest threads may all be busy. `others` hold the engines that are
+    /// created on first use.
+    pub(crate) fn start(engine: wasmtime::Engine, others: Vec<Arc<OnceLock<wasmtime::Engine>>>) -> io::Result<Self> {
         let state = Arc::<State>::default();
         let shared = state.clone();
         let ticking = Builder::new().name("ticker".into()).spawn(move || {
@@ -34,7 +34,7 @@ impl Ticker {
                 } else {
                     thread::sleep(QUANTUM);
                     engine.increment_epoch();
-                    second.get().inspect(|engine| engine.increment_epoch());
+                    others.iter().filter_map(|cell| cell.get()).for_each(wasmtime::Engine::increment_epoch);
                 }
             }
         })?;

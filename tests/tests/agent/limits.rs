@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use serde_json::json;
 
-use crate::world::{World, shell};
+use crate::world::{SMALL_ADDRESS_SPACE, World, restarts, shell};
 
 // spec: RES-06
 #[test]
@@ -54,4 +54,37 @@ fn exec_limit_does_not_apply_to_probes() {
     );
     assert!(first.wait().expect("it exits when stdin closes").success());
     assert_eq!(world.husk_stdout(&["exec", "busy", "--", "echo", "again"]).trim(), "again");
+}
+
+#[test]
+fn small_address_space_holds_many_containers() {
+    let mut world = World::without_agent(&[]);
+    world.wrapper = SMALL_ADDRESS_SPACE;
+    let module = world.path("sleeper.wat");
+    // The module prints a line once it has its memory.
+    let text = r#"(module
+  (import "wasi_snapshot_preview1" "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
+  (import "wasi_snapshot_preview1" "poll_oneoff" (func $poll (param i32 i32 i32 i32) (result i32)))
+  (memory (export "memory") 1)
+  (data (i32.const 512) "\00\04\00\00\03\00\00\00")
+  (data (i32.const 1024) "up\n")
+  (func (export "_start")
+    (drop (call $write (i32.const 1) (i32.const 512) (i32.const 1) (i32.const 520)))
+    (i32.store (i32.const 16) (i32.const 1))
+    (i64.store (i32.const 24) (i64.const 3600000000000))
+    (loop (drop (call $poll (i32.const 0) (i32.const 64) (i32.const 128) (i32.const 192))) (br 0))))"#;
+    std::fs::write(&module, text).expect("written");
+    world.extra_args = vec!["--image".into(), format!("sleeper={}", module.display())];
+    world.start();
+    let names: Vec<String> = (0..24).map(|number| format!("idle-{number}")).collect();
+    for name in &names {
+        world.create(name, &json!({"containers": [{"name": "app", "image": "sleeper"}]}));
+    }
+    for name in &names {
+        world.until(name, |world| {
+            let pod = world.pod(name)?;
+            assert_eq!(restarts(&pod), 0, "{pod}");
+            world.container_log(name, "app").filter(|log| log == "up\n")
+        });
+    }
 }

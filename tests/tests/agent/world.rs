@@ -23,6 +23,8 @@ pub(crate) const PODS: &str = "/api/v1/namespaces/default/pods";
 /// Wrapper that runs a command in a network namespace with only a loopback interface.
 pub(crate) const LOOPBACK_ONLY: &[&str] =
     &["unshare", "--map-root-user", "--net", "sh", "-c", "ip link set lo up && exec \"$0\" \"$@\""];
+/// Wrapper that limits a command to 64 GiB of address space, which hold 15 of wasmtime's default reservations.
+pub(crate) const SMALL_ADDRESS_SPACE: &[&str] = &["prlimit", "--as=68719476736"];
 
 /// A temporary directory and the agent that runs in it, if one is running. The node is named `edge-7`, so a static pod
 /// `web` appears in the API as `web-edge-7`.

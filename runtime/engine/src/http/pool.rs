@@ -103,8 +103,5 @@ fn pooling(slots: u32) -> PoolingAllocationConfig {
 
 /// Returns the number of slots that fit into a sixteenth of the address space, whose size depends on the kernel.
 fn slots() -> u32 {
-    // Linux puts stacks near the top of the address space.
-    let on_stack = 0_u8;
-    let address_space = (&raw const on_stack).addr() as u64;
-    (address_space / 16 / SLOT_SIZE).min(MAX_SLOTS) as u32
+    (crate::address_space::size() / 16 / SLOT_SIZE).min(MAX_SLOTS) as u32
 }

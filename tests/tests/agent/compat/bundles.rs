@@ -4,10 +4,11 @@
 use std::fs;
 
 use super::{NO_RECLAIM, fixtures, wait_for_log};
-use crate::world::World;
+use crate::world::{SMALL_ADDRESS_SPACE, World};
 
-fn assert_native_code_runs(bundle: &str, metering: &str) {
+fn assert_native_code_runs(bundle: &str, metering: &str, wrapper: &'static [&'static str]) {
     let mut world = World::without_agent(&[]);
+    world.wrapper = wrapper;
     fixtures::unpack("bundles", &world.path(""));
     let [bundle, key, config, data] =
         [bundle, "release.pub.pem", "config.yaml", "data"].map(|name| world.path(name).display().to_string());
@@ -30,10 +31,15 @@ fn assert_native_code_runs(bundle: &str, metering: &str) {
 
 #[test]
 fn native_code_with_fuel_runs() {
-    assert_native_code_runs("fuel.tar", "Fuel");
+    assert_native_code_runs("fuel.tar", "Fuel", &[]);
 }
 
 #[test]
 fn native_code_with_epochs_runs() {
-    assert_native_code_runs("epochs.tar", "Epochs");
+    assert_native_code_runs("epochs.tar", "Epochs", &[]);
+}
+
+#[test]
+fn native_code_runs_in_a_small_address_space() {
+    assert_native_code_runs("epochs.tar", "Epochs", SMALL_ADDRESS_SPACE);
 }
