@@ -15,10 +15,13 @@ use super::hardware::Driver;
 use super::peripheral::Kind;
 use crate::guest::Guest;
 
+/// Maximum number of edges that a new subscription discards, so that a fast signal cannot delay it indefinitely.
+const MAX_STALE_EDGES: usize = 1024;
+
 /// A source of edge events for a GPIO line.
 #[async_trait::async_trait]
 pub trait Edges: Send {
-    /// Waits for the next edge. Implementations must be cancel safe.
+    /// Waits for the next edge. Implementations must be cancel safe, and return a queued edge at the first poll.
     ///
     /// # Errors
     /// Fails on a hardware error.
@@ -115,7 +118,7 @@ impl InPin {
         let edges = edges.ok_or(ErrorCode::NoEdges)?;
         let mut edges = edges.try_lock_owned().map_err(|_| ErrorCode::AlreadyWatched)?;
         // Discard edges from before the subscription.
-        while let Some(before) = try_next_edge(&mut **edges) {
+        for before in std::iter::from_fn(|| try_next_edge(&mut **edges)).take(MAX_STALE_EDGES) {
             before.map_err(|_| ErrorCode::Other)?;
         }
         Ok(Watch { edges, active_low, pending: None })

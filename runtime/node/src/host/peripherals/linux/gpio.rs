@@ -10,6 +10,7 @@ use embedded_hal::digital::{ErrorKind, ErrorType, InputPin, OutputPin};
 use gpiocdev_uapi::v2::{self, LineEdgeEvent, LineEdgeEventKind, LineFlags, LineRequest, LineValues};
 use husk_engine::{Change, EdgeError, Edges, Hardware, OutputWiring};
 use rustix::fs::OFlags;
+use rustix::io::Errno;
 use tokio::io::unix::AsyncFd;
 
 use super::{registered, with_path};
@@ -45,7 +46,12 @@ pub(super) fn open(configuration: &GpioLine) -> Result<Hardware, String> {
     match configuration.direction {
         Direction::Output => {
             let wiring = OutputWiring { active_low, safe: configuration.safe == Some(PinState::Active) };
-            Ok(Hardware::output(request_line(LineFlags::OUTPUT, wiring.safe != active_low)?, wiring))
+            let is_high = wiring.safe != active_low;
+            // Some chips, such as a Raspberry Pi's, turn a released output into an input but keep its bias. The pin then
+            // tends to its safe level when the agent exits. Other chips may reject the bias.
+            let bias = if is_high { LineFlags::BIAS_PULL_UP } else { LineFlags::BIAS_PULL_DOWN };
+            let line = request_line(LineFlags::OUTPUT | bias, is_high);
+            Ok(Hardware::output(line.or_else(|_| request_line(LineFlags::OUTPUT, is_high))?, wiring))
         }
         Direction::Input => {
             match request_line(LineFlags::INPUT | LineFlags::EDGE_RISING | LineFlags::EDGE_FALLING, false) {
@@ -146,13 +152,13 @@ impl Events {
     async fn read(&mut self) -> io::Result<Change> {
         let file = self.registered()?;
         let mut event = [0; EVENT_SIZE];
+        // Read before waiting. The runtime learns of queued events only later, and a single poll must find them.
         loop {
-            let mut ready = file.readable().await?;
-            match ready.try_io(|file| Ok(rustix::io::read(file.get_ref(), &mut event)?)) {
-                Ok(Ok(EVENT_SIZE)) => break,
-                Ok(Ok(_)) => return Err(io::ErrorKind::UnexpectedEof.into()),
-                Ok(Err(error)) => return Err(error),
-                Err(_would_block) => {}
+            match rustix::io::read(file.get_ref(), &mut event) {
+                Ok(EVENT_SIZE) => break,
+                Ok(_) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Err(Errno::AGAIN) => file.readable().await?.clear_ready(),
+                Err(error) => return Err(error.into()),
             }
         }
         let rising = (LineEdgeEventKind::RisingEdge as u32).to_ne_bytes();
@@ -170,6 +176,7 @@ impl Edges for Events {
 #[cfg(test)]
 mod tests {
     use std::io::Write as _;
+    use std::task::{Context, Poll, Waker};
 
     use super::*;
 
@@ -181,6 +188,15 @@ mod tests {
             let first = line_request.config.attr(0);
             assert_eq!((first.mask, first.attr.to_value()), (1, Some(v2::LineAttributeValue::Values(is_high.into()))));
         }
+    }
+
+    #[tokio::test]
+    async fn first_poll_finds_a_queued_event() {
+        let (line, mut kernel) = io::pipe().expect("a pipe");
+        kernel.write_all(&[0; EVENT_SIZE]).expect("written");
+        let (mut events, mut context) = (Events::Unregistered(line.into()), Context::from_waker(Waker::noop()));
+        assert_eq!(events.next().as_mut().poll(&mut context), Poll::Ready(Ok(Change::ToLow)));
+        assert_eq!(events.next().as_mut().poll(&mut context), Poll::Pending);
     }
 
     #[tokio::test]
