@@ -9,8 +9,8 @@ use husk_mcu_wire::call::PeripheralCall;
 use crate::agent::Agent;
 use crate::memory::{BadAddress, Memory};
 
-/// Maximum number of steps and bytes in a transaction. Nothing else runs during a transaction, which takes up to 12 ms
-/// at 100 kHz.
+/// Maximum number of steps and bytes in a transaction. Nothing else runs during a transaction, which takes about 12 ms
+/// at 100 kHz, plus the time for which a device stretches the clock.
 const MAX_STEPS: usize = 4;
 const MAX_BYTES: usize = 128;
 
@@ -31,7 +31,7 @@ pub enum Peripheral<'a> {
     I2c(&'a mut dyn Bus),
 }
 
-/// An [`I2c`] bus with its error type erased.
+/// An [`I2c`] bus with its error type erased. It must fail instead of waiting indefinitely for a line that is held low.
 pub trait Bus {
     /// Executes a transaction. See [`I2c::transaction`].
     fn transact(&mut self, address: u8, operations: &mut [Operation<'_>]) -> Result<(), ErrorKind>;

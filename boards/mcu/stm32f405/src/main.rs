@@ -2,10 +2,13 @@
 //! hardware.**
 //!
 //! It has the limits of `netduinoplus2` and accepts that board's bundles. The console is USART6 (PC6, PC7) at 115,200
-//! baud, `led` is PA10, `button` is PB11, and `bus0` is I2C1 (PB6, PB7).
+//! baud, `led` is PA10, `button` is PB11, and `bus0` has its clock on PB6 and its data on PB7.
 
 #![no_std]
 #![no_main]
+
+mod i2c;
+mod timer;
 
 use cortex_m_rt::entry;
 use husk_mcu::wire::NETDUINOPLUS2;
@@ -13,6 +16,7 @@ use husk_mcu::wire::message::Cause;
 use husk_mcu::{Console, Flash, FlashError, Hardware, Peripheral, Watchdog};
 use husk_mcu_rt::{Core, arch};
 use stm32f4xx_hal::flash::FlashExt;
+use stm32f4xx_hal::gpio::{OpenDrain, Output, PB6, PB7, PinState};
 use stm32f4xx_hal::pac::{self, interrupt};
 use stm32f4xx_hal::prelude::*;
 use stm32f4xx_hal::rcc::Config;
@@ -58,13 +62,53 @@ impl Flash for InternalFlash {
 
     fn erase(&mut self, at: usize) -> Result<(), FlashError> {
         let sector = self.0.sector(at).ok_or(FlashError)?;
-        let done = self.0.unlocked().erase(sector.number);
-        self.invalidate_cache(done)
+        let unlocked = self.0.unlocked();
+        // SAFETY: `unlocked` excludes all other access to the registers, and the chip has a sector with this number.
+        let flash = unsafe {
+            let flash = pac::FLASH::steal();
+            // The HAL erases bytewise, which is the slowest mode. The board's 3.3 V allow 32 bits at a time.
+            flash.cr().modify(|_, cr| cr.psize().psize32().snb().bits(sector.number).ser().set_bit().pg().clear_bit());
+            flash
+        };
+        flash.cr().modify(|_, cr| cr.strt().set_bit());
+        while flash.sr().read().bsy().bit() {}
+        let status = flash.sr().read();
+        let has_failed = status.pgserr().bit() || status.wrperr().bit() || status.operr().bit();
+        drop(unlocked);
+        self.invalidate_cache(if has_failed { Err(FlashError) } else { Ok(()) })
     }
 
     fn write(&mut self, at: usize, bytes: &[u8]) -> Result<(), FlashError> {
         let done = self.0.unlocked().program(at, bytes.iter());
         self.invalidate_cache(done)
+    }
+}
+
+struct I2cPins<'a> {
+    clock: PB6<Output<OpenDrain>>,
+    data: PB7<Output<OpenDrain>>,
+    timer: &'a pac::TIM2,
+}
+
+impl i2c::Lines for I2cPins<'_> {
+    fn set_clock(&mut self, is_high: bool) {
+        self.clock.set_state(is_high.into());
+    }
+
+    fn set_data(&mut self, is_high: bool) {
+        self.data.set_state(is_high.into());
+    }
+
+    fn clock(&self) -> bool {
+        self.clock.is_high()
+    }
+
+    fn data(&self) -> bool {
+        self.data.is_high()
+    }
+
+    fn wait(&mut self) {
+        timer::delay(self.timer, i2c::HALF_PERIOD_MICROS);
     }
 }
 
@@ -102,11 +146,18 @@ fn main() -> ! {
         chip.USART6.serial((c.pc6, c.pc7), 115_200.bps(), &mut rcc).expect("a baud rate").split();
     receiver.listen();
     let (mut led, mut button) = (a.pa10.into_push_pull_output(), b.pb11.into_pull_down_input());
-    let mut bus = chip.I2C1.i2c((b.pb6, b.pb7), 100.kHz(), &mut rcc);
+    // PB2 switches on the power of the pin header.
+    let _header_power = b.pb2.into_push_pull_output_in_state(PinState::High);
+    timer::start(&chip.TIM2, &mut rcc);
+    let mut bus = i2c::Controller::new(I2cPins {
+        clock: b.pb6.into_open_drain_output_in_state(PinState::High),
+        data: b.pb7.into_open_drain_output_in_state(PinState::High),
+        timer: &chip.TIM2,
+    });
     let hardware = Hardware {
         cause,
         processor: &Core,
-        clock: &mut arch::Ticks,
+        clock: &mut timer::Uptime::new(&chip.TIM2),
         flash: &mut InternalFlash(chip.FLASH),
         console: &mut Usart(sender),
         watchdog: &mut Iwdg(watchdog),
