@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::api::{CONFIG_MAPS, app};
+use crate::api::{self, CONFIG_MAPS, app};
 use crate::board::Board;
-use crate::workstation::{Workstation, pod};
+use crate::workstation::{Workstation, pod, script};
 
 const POWER_CUTS: u64 = 20;
 /// Every fourth power cut happens during boot.
@@ -97,4 +97,26 @@ fn pods_and_data_survive_twenty_power_cuts() {
     board.power_off();
     let left = board.workstation.debugfs("ls husk/containers");
     assert!(left.matches("husk-").count() < POWER_CUTS as usize / 2, "power cuts leak directories: {left}");
+}
+
+#[test]
+fn log_of_a_crash_survives_a_power_cut() {
+    // The agent writes the timeline after it has synced the log.
+    let mut flaky = script(
+        "flaky",
+        "if [ ! -e /books/crashed ]; then touch /books/crashed; echo overheated; exit 3; fi; \
+         while ! ls /books/husk/pod-logs/*/timeline; do sleep 1; done; echo recovered; sleep 100000",
+    );
+    flaky["spec"]["restartPolicy"] = "Always".into();
+    let mut board = Board::new(Workstation::with(&[flaky]));
+    board.power_on();
+    board.wait_for_log("flaky-husk", "recovered");
+    board.wait_for_pod("flaky-husk", |pod| app(pod)["restartCount"] == 1);
+    board.cut();
+    board.power_on();
+    board.wait_for_pod("flaky-husk", |pod| app(pod)["restartCount"] == 2 && app(pod)["ready"] == true);
+    let get = |path: &str| board.request("GET", &format!("{}/flaky-husk/{path}", api::PODS), None);
+    let log = get("log?previous=true").body;
+    assert!(log.starts_with("overheated\n") && log.contains("code 3 (Error)"), "{log}");
+    assert_eq!(get("timeline").ok()["containers"][0]["exits"][0]["exitCode"], 3);
 }
