@@ -1,16 +1,16 @@
 //! The disks and partitions that the kernel has detected so far.
 
-use std::fs::{self, File};
-use std::os::unix::fs::FileExt as _;
+use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Offsets of the ext4 magic number and label from the start of a partition.
-const MAGIC: (u64, [u8; 2]) = (1024 + 0x38, [0x53, 0xef]);
-const LABEL: u64 = 1024 + 0x78;
+use crate::superblock::Superblock;
+
+/// The directory with the attributes of each block device.
+const SYSFS: &str = "/sys/class/block";
 
 /// Returns the block devices in `/dev`, sorted by name. SD cards sort before USB drives.
 pub(crate) fn all() -> Vec<PathBuf> {
-    let entries = fs::read_dir("/sys/class/block").into_iter().flatten().flatten();
+    let entries = fs::read_dir(SYSFS).into_iter().flatten().flatten();
     let mut all: Vec<_> =
         entries.map(|entry| Path::new("/dev").join(entry.file_name())).filter(|disk| disk.exists()).collect();
     all.sort();
@@ -20,14 +20,24 @@ pub(crate) fn all() -> Vec<PathBuf> {
 /// Finds a block device by path or by `LABEL=name`. Labels are needed because device numbers differ between boards.
 pub(crate) fn find(name: &str) -> Option<PathBuf> {
     match name.strip_prefix("LABEL=") {
-        Some(wanted) => all().into_iter().find(|disk| label(disk).is_some_and(|label| label == wanted)),
+        Some(wanted) => all().into_iter().find(|disk| Superblock::read(disk).is_some_and(|it| it.label() == wanted)),
         None => Some(PathBuf::from(name)).filter(|disk| disk.exists()),
     }
 }
 
-/// Returns the label of the ext4 file system on `disk`, or `None` if it is not ext4.
-pub(crate) fn label(disk: &Path) -> Option<String> {
-    let (disk, mut magic, mut label) = (File::open(disk).ok()?, [0; 2], [0; 16]);
-    disk.read_exact_at(&mut magic, MAGIC.0).and_then(|()| disk.read_exact_at(&mut label, LABEL)).ok()?;
-    (magic == MAGIC.1).then(|| String::from_utf8_lossy(&label).trim_end_matches('\0').to_owned())
+/// Returns a numeric sysfs attribute of a block device, such as `ro` or `partition`.
+pub(crate) fn attribute(device: &Path, name: &str) -> Option<u64> {
+    fs::read_to_string(Path::new(SYSFS).join(device.file_name()?).join(name)).ok()?.trim().parse().ok()
+}
+
+/// Returns `start` or `size` of a block device in bytes. sysfs counts them in units of 512 bytes on every device.
+pub(crate) fn bytes(device: &Path, name: &str) -> Option<u64> {
+    attribute(device, name).map(|units| units * 512)
+}
+
+/// Returns the disk that contains a partition, or `None` if the device is not a partition.
+pub(crate) fn parent(partition: &Path) -> Option<PathBuf> {
+    attribute(partition, "partition")?;
+    let link = fs::read_link(Path::new(SYSFS).join(partition.file_name()?)).ok()?;
+    Some(Path::new("/dev").join(link.parent()?.file_name()?))
 }
