@@ -33,10 +33,15 @@ pub(crate) fn load(order: &str) {
             log(format_args!("{}: cannot load kernel module: {error}", path.display()));
         }
         // Files in an initramfs occupy RAM. Delete them to free it for pods.
-        if rustix::fs::statfs(dir).is_ok_and(|stat| IN_MEMORY.contains(&(stat.f_type as u32))) {
+        if is_in_memory(dir) {
             let _ = fs::remove_file(path);
         }
     }
+}
+
+/// Returns whether a file is in RAM, as in an initramfs.
+pub(crate) fn is_in_memory(path: &Path) -> bool {
+    rustix::fs::statfs(path).is_ok_and(|stat| IN_MEMORY.contains(&(stat.f_type as u32)))
 }
 
 /// Returns a module's parameters from the kernel command line (`module.name=value`). The kernel leaves it to the loader

@@ -8,8 +8,9 @@ use rustix::mount::{MountFlags, UnmountFlags, mount};
 
 use crate::board::Data;
 use crate::logging::log;
+use crate::superblock::Superblock;
 use crate::watchdog::Watchdog;
-use crate::{DATA, disks, journal, supervise};
+use crate::{DATA, disks, grow, journal, repair, slots, supervise};
 
 /// Maximum number of kernel crash logs to keep.
 const MAX_CRASH_LOGS: usize = 10;
@@ -24,6 +25,9 @@ const SYSTEM: &[(&str, &str, &str, &str)] = &[
     ("tmpfs", "/run", "tmpfs", "mode=0755,size=16m"),
     ("tmpfs", "/tmp", "tmpfs", "mode=1777,size=32m"),
 ];
+
+/// Mount flags of the data partition and of its replacements.
+const DATA_FLAGS: MountFlags = MountFlags::NOATIME.union(MountFlags::NOSUID).union(MountFlags::NODEV);
 
 /// Mount point of pstore, where the kernel saves its log when it crashes.
 const PSTORE: &str = "/sys/fs/pstore";
@@ -50,17 +54,19 @@ pub(crate) enum Mounted {
     Partition,
     /// The partition is read-only. The node keeps running from its existing contents.
     ReadOnly,
-    /// A tmpfs replaces the partition. Its contents are lost at power-off.
+    /// A tmpfs replaces a missing partition. Its contents are lost at power-off.
     Memory,
+    /// A tmpfs replaces a partition that can be neither repaired nor mounted.
+    Damaged,
 }
 
 impl Mounted {
-    /// Returns a problem that a reboot may fix. A card that was read-only at boot stays so, and its pods are left
-    /// running.
+    /// Returns a problem that a reboot may fix. A card that was read-only or beyond repair at boot stays so, and its
+    /// pods are left running.
     pub(crate) fn problem(self) -> Option<&'static str> {
         match self {
             Self::Partition => journal::is_unwritable().then_some("data partition is no longer writable"),
-            Self::ReadOnly => None,
+            Self::ReadOnly | Self::Damaged => None,
             Self::Memory => Some("no data partition"),
         }
     }
@@ -75,23 +81,79 @@ pub(crate) fn data(data: &Data, watchdog: &Watchdog) -> Mounted {
         std::thread::sleep(Duration::from_millis(50));
         watchdog.report_progress();
     }
-    let flags = MountFlags::NOATIME | MountFlags::NOSUID | MountFlags::NODEV;
-    match disks::find(name).map(|device| (mount(&device, DATA, kind, flags, None), device)) {
-        Some((Ok(()), _)) => return Mounted::Partition,
-        Some((Err(error), device)) => {
-            log(format_args!("{name}: cannot mount as {kind} ({error})"));
-            if mount_with_overlay(&device, kind, flags).is_ok() {
-                log(format_args!("{name}: mounted read-only; changes will not be saved"));
-                return Mounted::ReadOnly;
-            }
+    // A damaged superblock has no label, but e2fsck can restore it from a copy.
+    let device = disks::find(name).or_else(|| name.starts_with("LABEL=").then(slots::data_partition).flatten());
+    let mounted = match &device {
+        Some(device) => mount_partition(device, kind, watchdog),
+        None => {
+            log(format_args!("{name}: no such partition"));
+            Mounted::Memory
         }
-        None => log(format_args!("{name}: no such partition")),
+    };
+    repair::remove_program();
+    if matches!(mounted, Mounted::Memory | Mounted::Damaged) {
+        report_problem("no data partition: changes are kept in memory and will be lost at power-off");
+        if let Err(error) = mount("tmpfs", DATA, "tmpfs", DATA_FLAGS, Some(c"mode=0755,size=50%")) {
+            log(format_args!("{DATA}: cannot mount tmpfs: {error}"));
+        }
     }
-    log("no data partition: changes are kept in memory and will be lost at power-off");
-    if let Err(error) = mount("tmpfs", DATA, "tmpfs", flags, Some(c"mode=0755,size=50%")) {
-        log(format_args!("{DATA}: cannot mount tmpfs: {error}"));
+    mounted
+}
+
+/// Mounts a partition read-write, or else read-only.
+fn mount_partition(device: &Path, kind: &str, watchdog: &Watchdog) -> Mounted {
+    let writable = if kind == "ext4" && disks::attribute(device, "ro") != Some(1) {
+        mount_ext4(device, watchdog)
+    } else {
+        mount(device, DATA, kind, DATA_FLAGS, None).map_err(|error| format!("cannot mount as {kind} ({error})"))
+    };
+    let Err(cause) = writable else { return Mounted::Partition };
+    log(format_args!("{}: {cause}", device.display()));
+    if mount_with_overlay(device, kind, DATA_FLAGS).is_err() {
+        return Mounted::Damaged;
     }
-    Mounted::Memory
+    report_problem(&format!("{}: mounted read-only; changes will not be saved", device.display()));
+    Mounted::ReadOnly
+}
+
+/// Mounts an ext4 partition read-write. Repairs it if necessary, and grows it to fill its disk.
+fn mount_ext4(device: &Path, watchdog: &Watchdog) -> Result<(), String> {
+    // This comes first, because the file system of a migrated card may be larger than its new partition entry.
+    grow::partition(device);
+    let state = Superblock::read(device).map(|superblock| (superblock.has_errors(), superblock.is_dirty()));
+    if state != Some((false, false)) || mount_and_verify(device, false).is_err() {
+        repair::run(device, watchdog)?;
+        // A dirty file system has only lost its power, which is no sign of a failing card.
+        mount_and_verify(device, state != Some((false, true)))?;
+    }
+    if Superblock::read(device).is_some_and(|superblock| !superblock.has_journal()) {
+        log(format_args!("{}: has no journal, so a power cut may lose data; replace the card", device.display()));
+    }
+    grow::file_system(device, watchdog);
+    Ok(())
+}
+
+/// Mounts an ext4 partition read-write, and unmounts it again if it is not fit for writing.
+fn mount_and_verify(device: &Path, was_damaged: bool) -> Result<(), String> {
+    // By default the kernel would continue to write to a damaged file system.
+    mount(device, DATA, "ext4", DATA_FLAGS, c"errors=remount-ro")
+        .map_err(|error| format!("cannot mount as ext4 ({error})"))?;
+    // Replaying the journal may reveal an error that had not reached the superblock.
+    let verified = if Superblock::read(device).is_none_or(|superblock| superblock.has_errors()) {
+        Err("the file system has errors that e2fsck did not repair; replace the card".to_owned())
+    } else {
+        repair::record_boot(was_damaged)
+    };
+    if verified.is_err() {
+        let _ = rustix::mount::unmount(DATA, UnmountFlags::empty());
+    }
+    verified
+}
+
+/// Logs why changes are not saved, and publishes it for the Node's conditions and the status page.
+fn report_problem(message: &str) {
+    log(message);
+    let _ = fs::write(husk_node::host::storage::PROBLEM_FILE, message);
 }
 
 /// Mounts a read-only partition, such as a worn-out SD card, under a tmpfs overlay, because the agent cannot run

@@ -1,9 +1,10 @@
 //! The hardware watchdog, which resets the board unless it is fed regularly.
 //!
 //! It has its own feeding thread, because an SD card may stall for longer than the timeout. The thread feeds it only
-//! while init makes progress, from before the data partition is mounted until the kernel restarts.
+//! while init makes progress, from before the data partition is mounted until the kernel restarts. While there is no
+//! device, as before its driver is loaded, that thread resets a board whose init hangs.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -20,33 +21,45 @@ const SET_TIMEOUT: rustix::ioctl::Opcode = opcode::read_write::<i32>(b'W', 6);
 const FEED_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum time between two progress reports. Init exceeds it only if it hangs, for example on an unresponsive SD card.
 const MAX_STEP_TIME: Duration = Duration::from_secs(180);
+/// Maximum duration of a step that depends on the size of the card, such as a file system check.
+const MAX_LONG_STEP_TIME: Duration = Duration::from_secs(1800);
 
-/// Handle to the watchdog. Does nothing if the board has none.
+/// Handle to the watchdog.
 pub(crate) struct Watchdog(Arc<Mutex<State>>);
 
 struct State {
     device: Option<File>,
     /// Time of init's last progress report.
     last_progress: Instant,
+    /// Whether the board must not be reset, because it is about to halt.
+    is_stopped: bool,
 }
 
 impl Watchdog {
-    /// Starts feeding the watchdog, and opens the device if it already exists. Its driver may still be waiting for
-    /// another driver.
-    pub(crate) fn start(board: &board::Watchdog) -> Self {
-        let watchdog = Self(Arc::new(Mutex::new(State { device: None, last_progress: Instant::now() })));
-        let _ = watchdog.open(board);
+    /// Starts the thread that monitors init's progress.
+    pub(crate) fn start() -> Self {
+        let state = State { device: None, last_progress: Instant::now(), is_stopped: false };
+        let watchdog = Self(Arc::new(Mutex::new(state)));
         let feeder = Self(watchdog.0.clone());
         thread::spawn(move || {
             loop {
                 thread::sleep(FEED_INTERVAL);
-                let State { device, last_progress: step } = &mut *feeder.state();
-                if let Some(device) = device.as_mut().filter(|_| step.elapsed() < MAX_STEP_TIME) {
-                    let _ = device.write_all(b"w");
-                }
+                let State { device, last_progress, is_stopped } = &mut *feeder.state();
+                let is_hung = last_progress.elapsed() >= MAX_STEP_TIME;
+                let _ = match device {
+                    Some(device) if !is_hung => device.write_all(b"w"),
+                    // Unlike reboot(2), this does not wait for a driver that hangs.
+                    None if is_hung && !*is_stopped => fs::write("/proc/sysrq-trigger", "b"),
+                    _ => Ok(()),
+                };
             }
         });
         watchdog
+    }
+
+    /// Opens the device if it already exists. Its driver may still be waiting for another driver.
+    pub(crate) fn arm(&self, board: &board::Watchdog) {
+        let _ = self.open(board);
     }
 
     /// Switches to the given device and timeout, and logs the result.
@@ -66,6 +79,7 @@ impl Watchdog {
     /// with its own.
     fn open(&self, board: &board::Watchdog) -> io::Result<i32> {
         let mut state = self.state();
+        (state.last_progress, state.is_stopped) = (Instant::now(), false);
         let device = state.device.insert(OpenOptions::new().write(true).open(&board.device)?);
         let mut seconds = i32::try_from(board.timeout_seconds).unwrap_or(i32::MAX);
         // SAFETY: the kernel reads and writes one integer.
@@ -78,9 +92,24 @@ impl Watchdog {
         self.state().last_progress = Instant::now();
     }
 
+    /// Reports progress until `is_done` returns true. Returns false if that takes too long.
+    pub(crate) fn wait_for_long_step(&self, mut is_done: impl FnMut() -> bool) -> bool {
+        let start = Instant::now();
+        while !is_done() {
+            if start.elapsed() > MAX_LONG_STEP_TIME {
+                return false;
+            }
+            thread::sleep(Duration::from_millis(50));
+            self.report_progress();
+        }
+        true
+    }
+
     /// Disarms the watchdog with the magic close character.
     pub(crate) fn stop(&self) {
-        if let Some(mut device) = self.state().device.take() {
+        let mut state = self.state();
+        state.is_stopped = true;
+        if let Some(mut device) = state.device.take() {
             let _ = device.write_all(b"V");
         }
     }

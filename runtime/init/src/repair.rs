@@ -1,0 +1,146 @@
+//! Repairs the data partition with `e2fsck`, and detects a card that repairs and reboots cannot save.
+//!
+//! After an error the kernel stops writing and init reboots the board, which repairs the partition. Without a limit, a
+//! worn-out card would repeat that forever.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead as _, BufReader};
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::thread;
+use std::time::Duration;
+
+use rustix::fs::{Advice, fadvise};
+
+use crate::logging::log;
+use crate::watchdog::Watchdog;
+use crate::{DATA, journal, modules};
+
+const E2FSCK: &str = "/sbin/e2fsck";
+/// Maximum number of lines of its output that are logged.
+const MAX_LINES: usize = 20;
+/// File on the data partition that holds the [`History`].
+const HISTORY: &str = "repairs";
+/// Maximum number of consecutive boots after which a repaired partition is written to again.
+const MAX_REPAIRS: u8 = 3;
+/// Time without an error after which earlier repairs no longer count.
+const RESET_AFTER: Duration = Duration::from_secs(24 * 3600);
+
+/// Checks an unmounted partition and repairs everything that can be repaired.
+pub(crate) fn run(device: &Path, watchdog: &Watchdog) -> Result<(), String> {
+    log(format_args!("{}: checking and repairing the file system", device.display()));
+    let mut command = Command::new(E2FSCK);
+    command.args(["-f", "-y"]).arg(device).env("EXT2FS_NO_MTAB_OK", "1").stdin(Stdio::null()).stdout(Stdio::piped());
+    let mut child = command.spawn().map_err(|error| format!("cannot start {E2FSCK}: {error}"))?;
+    if let Some(output) = child.stdout.take() {
+        thread::spawn(move || {
+            let lines = BufReader::new(output).split(b'\n').map_while(Result::ok).filter(|line| !line.is_empty());
+            // The remaining lines are still read, or e2fsck would fail to write them.
+            for (_, line) in lines.enumerate().filter(|(index, _)| *index < MAX_LINES) {
+                log(format_args!("e2fsck: {}", String::from_utf8_lossy(&line)));
+            }
+        });
+    }
+    let mut status = None;
+    let has_exited = watchdog.wait_for_long_step(|| {
+        status = child.try_wait().ok().flatten();
+        status.is_some()
+    });
+    if !has_exited {
+        let _ = child.kill();
+        watchdog.wait_for_long_step(|| !matches!(child.try_wait(), Ok(None)));
+    }
+    match status {
+        // Codes from 4 up mean that errors remain or that the check failed.
+        Some(status) if matches!(status.code(), Some(0..4)) => {
+            log(format_args!("{}: repaired; any files that lost their names are in lost+found", device.display()));
+            Ok(())
+        }
+        Some(status) => Err(format!("e2fsck could not repair the file system ({status}); replace the card")),
+        None => Err("e2fsck did not finish in time; replace the card".into()),
+    }
+}
+
+/// Deletes `e2fsck` from the initramfs, where it occupies RAM.
+pub(crate) fn remove_program() {
+    if modules::is_in_memory(Path::new(E2FSCK)) {
+        let _ = fs::remove_file(E2FSCK);
+    }
+}
+
+/// Records this boot on the mounted partition. Fails if the partition should not be written to any more.
+pub(crate) fn record_boot(was_damaged: bool) -> Result<(), String> {
+    let path = Path::new(DATA).join(HISTORY);
+    let history = History::read(&path).after_boot(was_damaged);
+    match history.write(&path) {
+        // A full disk does not count: the agent reports that and frees space.
+        Err(error) if matches!(error.raw_os_error(), Some(libc::EROFS | libc::EIO | libc::EUCLEAN | libc::EBADMSG)) => {
+            return Err(format!("cannot write to the partition ({error}); replace the card"));
+        }
+        Ok(()) if History::read(&path) != history => return Err("the card discards writes; replace it".into()),
+        _ => {}
+    }
+    if history.repairs > MAX_REPAIRS {
+        return Err(format!("the file system was damaged again after {MAX_REPAIRS} repairs; replace the card"));
+    }
+    if history.repairs > 0 {
+        thread::spawn(move || {
+            thread::sleep(RESET_AFTER);
+            if !journal::is_unwritable() {
+                let _ = history.after_boot(false).write(&path);
+            }
+        });
+    }
+    Ok(())
+}
+
+/// The recent repairs of a partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct History {
+    /// Number of consecutive boots that found the partition damaged.
+    repairs: u8,
+    /// A number that changes with every write, so that reading it back proves that the card stored it.
+    sequence: u8,
+}
+
+impl History {
+    /// Reads the file. A missing or invalid one means that there were no repairs.
+    fn read(path: &Path) -> Self {
+        let text = fs::read(path).unwrap_or_default();
+        let text = String::from_utf8_lossy(&text);
+        let mut numbers = text.split_whitespace().map(|word| word.parse::<u8>().unwrap_or_default());
+        Self { repairs: numbers.next().unwrap_or_default(), sequence: numbers.next().unwrap_or_default() }
+    }
+
+    fn after_boot(self, was_damaged: bool) -> Self {
+        let repairs = if was_damaged { self.repairs.saturating_add(1) } else { 0 };
+        Self { repairs, sequence: self.sequence.wrapping_add(1) }
+    }
+
+    /// Overwrites the file in place, which needs no free space, and drops it from the page cache.
+    fn write(self, path: &Path) -> io::Result<()> {
+        let file = File::options().write(true).create(true).truncate(false).open(path)?;
+        file.write_all_at(format!("{:3} {:3}\n", self.repairs, self.sequence).as_bytes(), 0)?;
+        file.sync_data()?;
+        Ok(fadvise(&file, 0, None, Advice::DontNeed)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_consecutive_repairs_count() {
+        let dir = tempfile::tempdir().expect("temp dir");
+        let path = dir.path().join(HISTORY);
+        fs::write(&path, b"\xff invalid, and longer than a history").expect("written");
+        for (was_damaged, repairs) in [(true, 1), (true, 2), (false, 0), (false, 0), (true, 1)] {
+            let before = History::read(&path);
+            before.after_boot(was_damaged).write(&path).expect("written");
+            assert_eq!(History::read(&path).repairs, repairs);
+            assert_ne!(History::read(&path), before);
+        }
+    }
+}
