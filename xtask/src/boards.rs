@@ -8,15 +8,19 @@ mod cpio;
 pub(crate) mod cross;
 mod data;
 mod disk;
+mod fat;
 mod husk;
 mod image;
 mod kernel;
+mod loader;
 mod machine;
 pub(crate) mod mcu;
 mod own_modules;
+mod programs;
 mod roots;
 mod strip;
 pub(crate) mod tier;
+mod update_file;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -26,6 +30,7 @@ use pico_args::Arguments;
 
 use self::board::Board;
 use self::husk::Flavour;
+use self::machine::Start;
 use self::mcu::Mcu;
 use crate::run::{build, cargo, run};
 use crate::test::Tier;
@@ -36,15 +41,19 @@ pub(crate) const TASK: Task = Task {
     summary: "Build an image for a board, and run or test it under QEMU",
     help: "\
 Usage: cargo xtask boards list
-       cargo xtask boards build BOARD [--compiler] [--data DIR | --pods FILE...]
-       cargo xtask boards run BOARD [--compiler] [--data DIR | --pods FILE...] [--memory SIZE]
+       cargo xtask boards build BOARD [--compiler] [--data DIR | --pods FILE...] [--version VERSION]
+                                [--key FILE] [--delta-from FILE]... [--bundle FILE]...
+       cargo xtask boards run BOARD [--compiler] [--data DIR | --pods FILE...] [--version VERSION]
+                              [--memory SIZE] [--u-boot]
        cargo xtask boards test BOARD [--compiler] [NAME...]
        cargo xtask boards prepare [--all]
 
 build   fetches the kernel (a Debian package, unpacked but not installed), builds a static husk for the
         board, and writes to target/boards/BOARD: the kernel, an initramfs with husk as
-        PID 1, and a data partition. For a real board these are combined in card.img. Builds are
-        reproducible. The build fails if husk exceeds the size in the board's budget.toml.
+        PID 1, and a data partition. For a real board these are combined in card.img.
+        BOARD-VERSION.huskup is the signed update file, and system.img is a card without its data
+        partition. Builds are reproducible.
+        The build fails if husk exceeds the size in the board's budget.toml.
 run     builds and starts the board under QEMU; its serial console is your terminal (type `help`;
         Ctrl-A X quits QEMU, which is a power cut for the board). Without --data or --pods, a virt
         machine keeps the data partition from its last run.
@@ -56,6 +65,12 @@ prepare builds the boards that `cargo xtask test [--all]` tests, and installs th
 --data       contents of the data partition: bundles/, trust.d/, credentials/, board.yaml, config.yaml
 --pods       fill the data partition with a signed bundle of these manifests, and with credentials
              for kubectl; the keys are generated locally, for testing only
+--version    version of the image, such as 1.2.0; the default is husk's own
+--key        private key that signs the update; the default is the one for testing that --pods uses
+--delta-from full update file of the version that boards run; a delta against it is also written
+--bundle     signed bundle to include in the update, with native code for a new engine
+--u-boot     start a virt machine through U-Boot from card.img, so that it can be updated; without
+             --data or --pods, it keeps the whole card from its last run
 
 For a microcontroller (`mcu` selects all), build writes firmware.bin. run flashes it with the
 pods from --pods or the example, and exposes its serial port on 127.0.0.1:14444, for `husk --device`.
@@ -99,27 +114,39 @@ fn boards(mut arguments: Arguments) -> Result<()> {
     let flavour = if arguments.contains("--compiler") { Flavour::WithCompiler } else { Flavour::RunOnly };
     match subcommand.as_str() {
         "build" => {
+            let version = update_file::version_from_args(&mut arguments)?;
+            let updates = update_file::Options::from_args(&mut arguments)?;
             let data = data_dir_from_args(&board, arguments)?;
-            let image = image::build(&board, flavour)?;
+            let image = image::build(&board, flavour, version)?;
             image.make_disk(&board, data.as_deref())?;
-            println!("{}", image.describe()?);
+            println!("{}\n{}", image.describe()?, updates.write(&board, &image)?);
             Ok(())
         }
         "run" => {
             let memory: Option<String> = arguments.opt_value_from_str("--memory")?;
+            let version = update_file::version_from_args(&mut arguments)?;
+            // A real board's command specifies how it starts.
+            let uses_u_boot = arguments.contains("--u-boot") && board.card.is_none();
             let data = data_dir_from_args(&board, arguments)?;
-            let image = image::build(&board, flavour)?;
+            let image = image::build(&board, flavour, version)?;
+            if uses_u_boot {
+                let card = board.output().join("card.img");
+                if data.is_some() || !card.is_file() {
+                    image.make_card(&card, data.as_deref())?;
+                }
+                return machine::run(&board, &image, Start::UBoot, &card, memory.as_deref());
+            }
             // An SD card image also contains the husk binary, which may have changed.
             if data.is_some() || board.card.is_some() || !image.disk.is_file() {
                 image.make_disk(&board, data.as_deref())?;
             }
-            machine::run(&board, &image, memory.as_deref())
+            machine::run(&board, &image, Start::Direct, &image.disk, memory.as_deref())
         }
         "test" if board.card.is_some() => {
             bail!("QEMU emulates too little of {name} for the tests; boot it with `cargo xtask boards run {name}`")
         }
         "test" => {
-            machine::prepare(&board, &image::build(&board, flavour)?)?;
+            machine::prepare(&board, &image::build(&board, flavour, update_file::default_version()?)?)?;
             setup::kubectl()?;
             setup::control_plane()?;
             setup::registry()?;

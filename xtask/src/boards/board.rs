@@ -31,12 +31,15 @@ pub(super) struct Board {
     pub(super) budget: Budget,
 }
 
-/// Contents of the boot partition, in addition to the kernel and the initramfs.
+/// The boot loader, and the contents of a slot in addition to the kernel and the initramfs.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Card {
+    /// Set if the firmware of a Raspberry Pi boots the board.
     pub(super) firmware: Option<Firmware>,
-    /// Maps a path on the boot partition to a path among the kernel's device trees.
+    /// Set if U-Boot boots the board.
+    pub(super) u_boot: Option<UBoot>,
+    /// Maps a path in a slot to a path among the kernel's device trees.
     pub(super) device_trees: BTreeMap<String, String>,
     /// Address of a memory region that survives a reset, for kernel crash logs.
     pub(super) ramoops: Option<u32>,
@@ -47,8 +50,23 @@ pub(super) struct Card {
 #[serde(deny_unknown_fields)]
 pub(super) struct Firmware {
     pub(super) package: String,
+    pub(super) suite: String,
     pub(super) component: String,
     pub(super) folder: String,
+    /// The files that belong on the selector partition.
+    pub(super) selector: Vec<String>,
+    /// The files that belong in each slot.
+    pub(super) slot: Vec<String>,
+}
+
+/// Settings of the U-Boot script in a slot.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct UBoot {
+    /// The kernel command line.
+    pub(super) options: String,
+    /// U-Boot's name of the watchdog that it starts before a trial.
+    pub(super) watchdog: Option<String>,
 }
 
 /// Resource budgets for husk on a board. `budget.toml` documents each value.
@@ -100,6 +118,9 @@ pub(super) struct Machine {
     /// Kernel name of the serial console. Set only for `virt` machines, whose command gets kernel, disk and network
     /// options appended.
     pub(super) console: Option<String>,
+    /// Emulator arguments with which a `virt` machine starts U-Boot instead of the kernel.
+    #[serde(default, rename = "u-boot")]
+    pub(super) u_boot: Vec<String>,
     pub(super) memory: String,
 }
 

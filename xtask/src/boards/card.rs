@@ -1,38 +1,27 @@
-//! The SD card image of a real board: a FAT boot partition and the data partition.
+//! The part of an SD card before the data partition: the partition table, the boot state, the selector and the slots.
 
 use std::fs::{self, File};
-use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use husk_slots::layout::{DATA_START, PartitionTable, SELECTOR, SLOT_SIZE, slot_range};
+use husk_slots::{BootState, Disk as _};
+use husk_update::Slot;
 
-use super::board::{Board, Card, Firmware, boards_dir};
+use super::board::{Board, Card, boards_dir};
 use super::kernel::Unpacked;
-use super::{BUILD_TIME, disk};
+use super::{disk, fat};
 use crate::debian;
-use crate::run::{cache_dir, output, run};
+use crate::run::{output, run};
 
-/// Byte ranges of the partitions. Each starts at an erase block boundary.
-const BOOT: Range<u64> = 4 << 20..132 << 20;
-pub(super) const DATA: Range<u64> = BOOT.end..1 << 30;
-const SECTOR: u64 = 512;
-
-/// Copies the files that the firmware needs, other than the kernel and the initramfs, into `boot`.
+/// Copies the board's own boot files and its device trees into `boot`.
 pub(super) fn gather(board: &Board, card: &Card, kernel: &Unpacked, boot: &Path) -> Result<()> {
-    let mut dirs = vec![boards_dir().join(&board.name).join("boot")];
-    if let Some(Firmware { package, component, folder }) = &card.firmware {
-        let cached = cache_dir()?.join(package);
-        if !cached.is_dir() {
-            eprintln!("boards: fetching {package} ({component}; unpacked into the cache)");
-            debian::unpack(package, Some(&board.kernel.suite), component, &cached)?;
-        }
-        dirs.push(cached.join(folder));
-    }
     let mut files: Vec<_> =
         card.device_trees.iter().map(|(to, from)| (kernel.device_tree(from), boot.join(to))).collect();
-    for from in dirs {
-        files.extend(disk::tree(&from)?.iter().map(|path| (from.join(path), boot.join(path))));
+    let own = boards_dir().join(&board.name).join("boot");
+    if own.is_dir() {
+        files.extend(disk::tree(&own)?.iter().map(|path| (own.join(path), boot.join(path))));
     }
     for (from, to) in files.iter().filter(|(from, _)| !from.is_dir()) {
         fs::create_dir_all(to.parent().unwrap_or(boot))?;
@@ -59,40 +48,33 @@ fn add_ramoops(tree: &Path, address: u32) -> Result<()> {
     put("reg", "u", &region)
 }
 
-/// Writes the partition table to an image, and creates the boot partition from the `boot` directory.
-pub(super) fn make(image: &Path, boot: &Path) -> Result<()> {
-    // The partition table starts at byte 446 of the master boot record.
-    File::options().write(true).open(image)?.write_all_at(&partitions(), 446)?;
-    let tool = |name: &str| -> Result<_> {
-        let mut tool = debian::program(name, "mtools")?;
-        tool.arg("-i").arg(format!("{}@@{}", image.display(), BOOT.start));
-        tool.env("SOURCE_DATE_EPOCH", BUILD_TIME.to_string()).env("TZ", "UTC");
-        Ok(tool)
-    };
-    let sectors = ((BOOT.end - BOOT.start) / SECTOR).to_string();
-    run(tool("mformat")?.args(["-F", "-T", &sectors, "-h", "64", "-s", "32", "-N", "6875736b", "-v", "HUSK", "::"]))?;
-    disk::tree(boot)?.iter().try_for_each(|path| {
-        let (from, to) = (boot.join(path), format!("::{}", path.display()));
-        if from.is_dir() { run(tool("mmd")?.arg(to)) } else { run(tool("mcopy")?.arg(from).arg(to)) }
-    })
+/// Creates the image of a slot from the `boot` directory and an initramfs. It ends after its last file.
+pub(super) fn make_slot(slot: &Path, boot: &Path, initramfs: &[u8]) -> Result<()> {
+    let (mut files, last) = (contents(boot)?, slot.with_file_name("initramfs.img"));
+    fs::write(&last, initramfs).with_context(|| format!("{}", last.display()))?;
+    // The initramfs changes most often. As the last file, it does not move the others.
+    files.push((last.clone(), "initramfs.img".into()));
+    fat::make(slot, SLOT_SIZE, "HUSK-SLOT", &files)?;
+    let file = File::options().read(true).write(true).open(slot)?;
+    file.set_len(husk_slots::fat::used_size(&file).with_context(|| format!("{}", slot.display()))?)?;
+    Ok(fs::remove_file(last)?)
 }
 
-/// Returns the end of a master boot record: four partition entries and the boot signature. Every firmware can read an
-/// MBR.
-fn partitions() -> Vec<u8> {
-    const LBA_ONLY_CHS: [u8; 3] = [0xfe, 0xff, 0xff];
-    let sectors = |bytes: u64| ((bytes / SECTOR) as u32).to_le_bytes();
-    let entry = |flags: u8, kind: u8, region: Range<u64>| {
-        [
-            &[flags][..],
-            &LBA_ONLY_CHS,
-            &[kind],
-            &LBA_ONLY_CHS,
-            &sectors(region.start),
-            &sectors(region.end - region.start),
-        ]
-        .concat()
-    };
-    let (bootable, fat32, linux) = (0x80, 0x0c, 0x83);
-    [entry(bootable, fat32, BOOT), entry(0, linux, DATA), vec![0; 32], vec![0x55, 0xaa]].concat()
+/// Creates the image of everything before the data partition, with `slot` committed in slot A.
+pub(super) fn make_system(system: &Path, selector: &Path, slot: &Path) -> Result<()> {
+    let partition = selector.with_extension("img");
+    fat::make(&partition, SELECTOR.end - SELECTOR.start, "HUSK", &contents(selector)?)?;
+    let file = File::options().read(true).write(true).create(true).truncate(true).open(system);
+    let file = file.with_context(|| format!("{}", system.display()))?;
+    file.set_len(DATA_START)?;
+    file.write_sector(0, PartitionTable::with_slots().as_sector())?;
+    file.write_all_at(&fs::read(&partition)?, SELECTOR.start)?;
+    BootState::locate(&file)?.commit(&file, Slot::A)?;
+    file.write_all_at(&fs::read(slot)?, slot_range(Slot::A).start)?;
+    Ok(fs::remove_file(partition)?)
+}
+
+/// Returns the absolute and the relative path of everything in a directory.
+fn contents(dir: &Path) -> Result<Vec<(PathBuf, PathBuf)>> {
+    Ok(disk::tree(dir)?.into_iter().map(|path| (dir.join(&path), path)).collect())
 }

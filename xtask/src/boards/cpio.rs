@@ -76,6 +76,11 @@ impl Archive {
         Ok(())
     }
 
+    /// Moves the entries whose paths start with `prefix` to a new archive.
+    pub(super) fn split_off(&mut self, prefix: &str) -> Self {
+        Self(self.0.extract_if(.., |path, _| path.starts_with(prefix)).collect())
+    }
+
     fn parents(&mut self, path: &str) {
         if let Some((parent, _)) = path.rsplit_once('/') {
             self.directory(parent);
@@ -83,8 +88,19 @@ impl Archive {
     }
 
     /// Returns the compressed archive. All entries get the mtime `time`, in seconds since the Unix epoch.
+    ///
+    /// The kernel accepts several archives in sequence. The result is padded, so that another one may follow.
     pub(super) fn write(&self, time: u64) -> Result<Vec<u8>> {
-        let mut out = GzEncoder::new(Vec::new(), Compression::default());
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+        encoder.write_all(&self.write_uncompressed(time)?)?;
+        let mut out = encoder.finish()?;
+        pad(&mut out);
+        Ok(out)
+    }
+
+    /// Like [`write`](Self::write), but without compression.
+    pub(super) fn write_uncompressed(&self, time: u64) -> Result<Vec<u8>> {
+        let mut out = Vec::new();
         let end = Entry { mode: 0, major_minor: (0, 0), content: Vec::new() };
         let entries = self.0.iter().map(|(name, entry)| (name.as_str(), entry));
         for (number, (name, entry)) in entries.chain([("TRAILER!!!", &end)]).enumerate() {
@@ -109,18 +125,18 @@ impl Archive {
             fields.iter().for_each(|field| header.push_str(&format!("{field:08x}")));
             header.push_str(name);
             header.push('\0');
-            out.write_all(header.as_bytes())?;
-            pad(&mut out, header.len())?;
-            out.write_all(&entry.content)?;
-            pad(&mut out, entry.content.len())?;
+            for part in [header.as_bytes(), &entry.content] {
+                out.extend_from_slice(part);
+                pad(&mut out);
+            }
         }
-        Ok(out.finish()?)
+        Ok(out)
     }
 }
 
 /// Pads to the four-byte alignment of headers and contents.
-fn pad(out: &mut GzEncoder<Vec<u8>>, length: usize) -> Result<()> {
-    Ok(out.write_all(&[0; 3][..length.next_multiple_of(4) - length])?)
+fn pad(out: &mut Vec<u8>) {
+    out.resize(out.len().next_multiple_of(4), 0);
 }
 
 #[cfg(test)]

@@ -40,10 +40,19 @@ pub(super) fn from_manifests(board: &Board, manifests: &[PathBuf]) -> Result<Pat
 /// Returns the private and public key that all locally built boards share. They are for testing only and live in the
 /// target directory.
 pub(super) fn keys(husk: &Path) -> Result<(PathBuf, PathBuf)> {
+    keys_with(|| Ok(husk.to_owned()))
+}
+
+/// Like [`keys`], but builds husk only if the keys do not exist yet.
+pub(super) fn keys_built_on_demand() -> Result<(PathBuf, PathBuf)> {
+    keys_with(|| build("husk"))
+}
+
+fn keys_with(husk: impl FnOnce() -> Result<PathBuf>) -> Result<(PathBuf, PathBuf)> {
     let key = target_dir().join("boards/key");
     let (private, public) = (key.with_extension("pem"), key.with_extension("pub.pem"));
     if !private.is_file() {
-        run(Command::new(husk).args(["bundle", "keygen"]).arg(&key))?;
+        run(Command::new(husk()?).args(["bundle", "keygen"]).arg(&key))?;
     }
     Ok((private, public))
 }

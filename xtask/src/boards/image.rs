@@ -1,16 +1,19 @@
-//! A board's boot image: a kernel and an initramfs that contains husk.
+//! A board's boot image: a kernel and an initramfs that contains husk, as separate files and as the content of a slot.
 
 use std::fs;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::ops::Range;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use husk_slots::layout;
+use husk_update::{RELEASE_FILE, Release, Slot, Version};
 
 use super::cpio::Archive;
 use super::husk::Flavour;
 use super::kernel::Unpacked;
 use super::strip::strip;
-use super::{BUILD_TIME, Board, card, disk, husk, kernel, own_modules, roots};
+use super::{BUILD_TIME, Board, card, disk, husk, kernel, loader, own_modules, programs, roots};
 
 /// Kernel modules that init needs on every board. ext4 requests its checksum module only at mount time.
 const COMMON_MODULES: &[&str] = &["crc32c_generic", "ext4", "overlay", "i2c-dev"];
@@ -39,20 +42,26 @@ pub(super) struct Image {
     /// Path of the data partition or SD card image, once it has been created.
     pub(super) disk: PathBuf,
     pub(super) flavour: Flavour,
-    /// Directory with all boot files.
-    boot: PathBuf,
+    pub(super) release: Release,
+    /// Path of the content of a slot, which update files carry.
+    pub(super) slot: PathBuf,
+    /// Path of the image of everything on a card before the data partition.
+    pub(super) system: PathBuf,
     program: PathBuf,
 }
 
 /// Builds a board's image.
-pub(super) fn build(board: &Board, flavour: Flavour) -> Result<Image> {
+pub(super) fn build(board: &Board, flavour: Flavour, version: Version) -> Result<Image> {
     let kernel = kernel::fetch(board)?;
-    let boot = board.output().join("boot");
-    let _ = fs::remove_dir_all(&boot);
-    fs::create_dir_all(&boot).with_context(|| format!("{}", boot.display()))?;
+    let [boot, selector] = ["boot", "selector"].map(|name| board.output().join(name));
+    for dir in [&boot, &selector] {
+        let _ = fs::remove_dir_all(dir);
+        fs::create_dir_all(dir).with_context(|| format!("{}", dir.display()))?;
+    }
     if let Some(card) = &board.card {
         card::gather(board, card, &kernel, &boot)?;
     }
+    loader::gather(board, &selector, &boot)?;
     let mut archive = root_archive(board, &kernel)?;
     let image = Image {
         kernel: boot.join("kernel"),
@@ -60,12 +69,21 @@ pub(super) fn build(board: &Board, flavour: Flavour) -> Result<Image> {
         disk: board.output().join(if board.card.is_some() { "card.img" } else { "data.ext4" }),
         program: husk::build(board, flavour)?,
         flavour,
-        boot,
+        release: Release::new(&board.name, version, flavour == Flavour::WithCompiler),
+        slot: board.output().join("slot.img"),
+        system: board.output().join("system.img"),
     };
-    archive.file("init", 0o755, fs::read(&image.program)?);
-    fs::write(&image.initramfs, archive.write(BUILD_TIME)?)
-        .with_context(|| format!("{}", image.initramfs.display()))?;
     fs::copy(kernel.image()?, &image.kernel).with_context(|| format!("{}", image.kernel.display()))?;
+    // In a slot, husk and its configuration are not compressed, so that a small change makes a small delta.
+    let mut own = archive.split_off("etc/husk/");
+    own.file(RELEASE_FILE.trim_start_matches('/'), 0o644, image.release.to_json().into_bytes());
+    own.file("init", 0o755, fs::read(&image.program)?);
+    let base = archive.write(BUILD_TIME)?;
+    card::make_slot(&image.slot, &boot, &[&base[..], &own.write_uncompressed(BUILD_TIME)?].concat())?;
+    card::make_system(&image.system, &selector, &image.slot)?;
+    // An emulator that starts the kernel directly may have little RAM, so everything is compressed for it.
+    fs::write(&image.initramfs, [base, own.write(BUILD_TIME)?].concat())
+        .with_context(|| format!("{}", image.initramfs.display()))?;
     Ok(image)
 }
 
@@ -78,6 +96,7 @@ fn root_archive(board: &Board, kernel: &Unpacked) -> Result<Archive> {
     // The kernel opens the console before anything is mounted.
     archive.device("dev/console", 0o600, 5, 1);
     roots::add(&mut archive)?;
+    programs::add_e2fsck(&mut archive, board)?;
     for dir in board.rootfs() {
         archive.tree(&dir, "")?;
     }
@@ -102,22 +121,18 @@ fn root_archive(board: &Board, kernel: &Unpacked) -> Result<Archive> {
 impl Image {
     /// Recreates the disk image, with the contents of a directory on the data partition.
     pub(super) fn make_disk(&self, board: &Board, content: Option<&Path>) -> Result<()> {
-        let (new, data) =
-            (self.disk.with_extension("new"), if board.card.is_some() { card::DATA } else { 0..DISK_SIZE });
-        // The image may contain the node's private key.
-        fs::File::options()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&new)
-            .and_then(|file| file.set_len(data.end))
-            .with_context(|| format!("{}", new.display()))?;
-        disk::make(&new, data, content)?;
         if board.card.is_some() {
-            card::make(&new, &self.boot)?;
+            self.make_card(&self.disk, content)
+        } else {
+            make(&self.disk, &[], 0..DISK_SIZE, content)
         }
-        Ok(fs::rename(&new, &self.disk)?)
+    }
+
+    /// Creates the image of a whole card at `path`, with the contents of a directory on the data partition.
+    pub(super) fn make_card(&self, path: &Path, content: Option<&Path>) -> Result<()> {
+        let system = fs::read(&self.system).with_context(|| format!("{}", self.system.display()))?;
+        // Slot B is empty, and stays a hole in the file.
+        make(path, &system[..usize::try_from(layout::slot_range(Slot::B).start)?], layout::DATA, content)
     }
 
     /// Returns a listing of the built files and their sizes.
@@ -125,7 +140,22 @@ impl Image {
         let line =
             |path: &PathBuf| Ok(format!("{:>8.2} MB  {}", fs::metadata(path)?.len() as f64 / 1e6, path.display()));
         let lines: Result<Vec<_>> =
-            [&self.program, &self.initramfs, &self.kernel, &self.disk].into_iter().map(line).collect();
+            [&self.program, &self.initramfs, &self.kernel, &self.slot, &self.system, &self.disk]
+                .into_iter()
+                .map(line)
+                .collect();
         Ok(lines?.join("\n"))
     }
+}
+
+/// Creates a disk image that starts with `start`, and has a data partition in the byte range `data`.
+fn make(path: &Path, start: &[u8], data: Range<u64>, content: Option<&Path>) -> Result<()> {
+    let new = path.with_extension("new");
+    // The image may contain the node's private key.
+    let file = fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&new);
+    let file = file.with_context(|| format!("{}", new.display()))?;
+    file.set_len(data.end)?;
+    disk::make(&new, data, content)?;
+    file.write_all_at(start, 0)?;
+    Ok(fs::rename(&new, path)?)
 }

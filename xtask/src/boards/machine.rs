@@ -1,5 +1,6 @@
 //! Runs a board under QEMU.
 
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -13,29 +14,49 @@ use crate::run::run as run_command;
 
 /// Host address that is forwarded to the API of a `virt` machine.
 pub(super) const API: &str = "127.0.0.1:16443";
+/// RAM of a machine that starts U-Boot, which loads the initramfs at up to 195 MiB.
+const U_BOOT_MEMORY: &str = "256M";
+
+/// The way in which a `virt` machine starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Start {
+    /// The emulator loads the kernel, and the disk is only a data partition. This is the faster way.
+    Direct,
+    /// U-Boot boots a slot of a whole card, so the machine can be updated.
+    UBoot,
+}
+
+/// Returns the kernel command line of a `virt` machine.
+pub(super) fn kernel_options(console: &str) -> String {
+    // CMA (for displays and cameras) and tracing tables use much of a small machine's memory, and a tmpfs root may use
+    // only half of the rest.
+    format!(
+        "console={console} panic=-1 quiet rootfstype=ramfs cma=0 cryptomgr.notests initcall_blacklist=tracer_init_tracefs"
+    )
+}
 
 /// Returns the emulator's command line, without memory and network options. `DISK` stands for the disk image.
-fn command(board: &Board, image: &Image) -> Vec<String> {
+fn command(board: &Board, image: &Image, start: Start) -> Vec<String> {
     let mut args = board.machine.command.clone();
     args.push("-nographic".into());
-    if let Some(console) = &board.machine.console {
-        let options = [
-            ["-kernel", &image.kernel.display().to_string()],
-            ["-initrd", &image.initramfs.display().to_string()],
-            // CMA (for displays and cameras) and tracing tables use much of a small machine's memory, and a tmpfs root
-            // may use only half of the rest.
-            [
-                "-append",
-                &format!(
-                    "console={console} panic=-1 quiet rootfstype=ramfs cma=0 cryptomgr.notests initcall_blacklist=tracer_init_tracefs"
-                ),
-            ],
-            ["-drive", "file=DISK,format=raw,if=none,id=data"],
-            ["-device", "virtio-blk-device,drive=data"],
-            ["-device", "virtio-rng-device"],
-        ];
-        args.extend(options.as_flattened().iter().map(|arg| arg.to_string()));
+    let Some(console) = &board.machine.console else { return args };
+    match start {
+        Start::Direct => args.extend([
+            "-kernel".into(),
+            image.kernel.display().to_string(),
+            "-initrd".into(),
+            image.initramfs.display().to_string(),
+            "-append".into(),
+            kernel_options(console),
+        ]),
+        Start::UBoot => args.extend_from_slice(&board.machine.u_boot),
     }
+    let devices = [
+        ["-drive", "file=DISK,format=raw,if=none,id=data"],
+        ["-device", "virtio-blk-device,drive=data"],
+        ["-device", "virtio-rng-device"],
+    ];
+    args.extend(devices.into_iter().flatten().map(String::from));
     args
 }
 
@@ -45,12 +66,13 @@ pub(super) fn install(board: &Board) -> Result<()> {
 }
 
 /// Runs the board with its console on this terminal.
-pub(super) fn run(board: &Board, image: &Image, memory: Option<&str>) -> Result<()> {
+pub(super) fn run(board: &Board, image: &Image, start: Start, disk: &Path, memory: Option<&str>) -> Result<()> {
     install(board)?;
-    let disk = format!("file={}", image.disk.display());
-    let mut args = command(board, image).into_iter().map(|arg| arg.replace("file=DISK", &disk));
+    let disk = format!("file={}", disk.display());
+    let default_memory = if start == Start::UBoot { U_BOOT_MEMORY } else { &board.machine.memory };
+    let mut args = command(board, image, start).into_iter().map(|arg| arg.replace("file=DISK", &disk));
     let mut emulator = Command::new(args.next().context("machine.command is empty")?);
-    emulator.args(args).args(["-m", memory.unwrap_or(&board.machine.memory)]).current_dir(board.output());
+    emulator.args(args).args(["-m", memory.unwrap_or(default_memory)]).current_dir(board.output());
     if board.machine.console.is_some() {
         // An isolated network with one forwarded port.
         emulator.args(["-netdev", &format!("user,id=net,restrict=on,hostfwd=tcp:{API}-:6443")]);
@@ -69,7 +91,14 @@ pub(super) fn prepare(board: &Board, image: &Image) -> Result<()> {
     debian::program("mformat", "mtools")?;
     let path = super::tier::description(&board.name);
     let description = json!({
-        "command": command(board, image),
+        "command": command(board, image, Start::Direct),
+        "u_boot": {
+            "command": command(board, image, Start::UBoot),
+            "memory": U_BOOT_MEMORY,
+            "system": image.system,
+            "slot": image.slot,
+            "release": image.release,
+        },
         "memory": board.machine.memory,
         "code": board.code,
         "modules": ([&board.kernel.modules[..], &board.kernel.own].concat()),

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use super::board::Board;
 use super::husk::Flavour;
 use super::mcu::Mcu;
-use super::{image, machine};
+use super::{image, machine, update_file};
 use crate::guests;
 use crate::nextest::Suite;
 use crate::run::{build, target_dir};
@@ -95,7 +95,7 @@ pub(super) fn prepare(tier: Tier) -> Result<()> {
 }
 
 fn prepare_linux(board: &Board) -> Result<()> {
-    let image = image::build(board, Flavour::RunOnly)?;
+    let image = image::build(board, Flavour::RunOnly, update_file::default_version()?)?;
     if board.card.is_some() { image.make_disk(board, None) } else { machine::prepare(board, &image) }
 }
 

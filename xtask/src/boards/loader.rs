@@ -1,0 +1,75 @@
+//! The files that a board's boot loader needs: U-Boot scripts, or the firmware of a Raspberry Pi.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail};
+use husk_slots::BootState;
+use husk_update::Slot;
+
+use super::board::{Board, Firmware, UBoot, boards_dir};
+use super::{BUILD_TIME, machine};
+use crate::debian;
+use crate::run::{cache_dir, output};
+
+/// Writes the files of the selector partition to `selector`, and the loader's part of a slot to `boot`.
+pub(super) fn gather(board: &Board, selector: &Path, boot: &Path) -> Result<()> {
+    match &board.card {
+        Some(card) => match (&card.u_boot, &card.firmware) {
+            (Some(u_boot), None) => write_scripts(board, u_boot, selector, boot),
+            (None, Some(firmware)) => copy_firmware(firmware, selector, boot),
+            _ => bail!("{}: board.toml must have either card.u-boot or card.firmware", board.name),
+        },
+        None => {
+            let console = board.machine.console.as_deref().context("board.toml needs machine.console or card")?;
+            let u_boot = UBoot { options: machine::kernel_options(console), watchdog: None };
+            write_scripts(board, &u_boot, selector, boot)
+        }
+    }
+}
+
+fn write_scripts(board: &Board, u_boot: &UBoot, selector: &Path, boot: &Path) -> Result<()> {
+    let source = |name: &str| {
+        let path = boards_dir().join("u-boot").join(name);
+        fs::read_to_string(&path).with_context(|| format!("{}", path.display()))
+    };
+    // A 32-bit Arm kernel is a zImage.
+    let command = if board.kernel.architecture == "armhf" { "bootz" } else { "booti" };
+    let (options, watchdog) = (&u_boot.options, u_boot.watchdog.as_deref().unwrap_or_default());
+    let settings =
+        format!("setenv husk_options '{options}'\nsetenv husk_boot {command}\nsetenv husk_watchdog {watchdog}\n");
+    write_script(&source("select.cmd")?, &selector.join("boot.scr"))?;
+    write_script(&(settings + &source("slot.cmd")?), &boot.join("slot.scr"))
+}
+
+/// Writes a script with the header that U-Boot expects. U-Boot ignores the architecture in it.
+fn write_script(text: &str, path: &Path) -> Result<()> {
+    let source = path.with_extension("cmd");
+    fs::write(&source, text).with_context(|| format!("{}", source.display()))?;
+    let mut mkimage = debian::program("mkimage", "u-boot-tools")?;
+    mkimage.args(["-A", "arm", "-T", "script", "-C", "none", "-d"]).arg(&source).arg(path);
+    output(mkimage.env("SOURCE_DATE_EPOCH", BUILD_TIME.to_string()))?;
+    Ok(fs::remove_file(source)?)
+}
+
+fn copy_firmware(firmware: &Firmware, selector: &Path, boot: &Path) -> Result<()> {
+    let dir = fetch(firmware)?;
+    for (names, to) in [(&firmware.selector, selector), (&firmware.slot, boot)] {
+        for name in names {
+            fs::copy(dir.join(name), to.join(name)).with_context(|| format!("{}", dir.join(name).display()))?;
+        }
+    }
+    // A Pi 3 is reported to boot only if this file exists next to autoboot.txt.
+    fs::write(selector.join("config.txt"), "")?;
+    Ok(fs::write(selector.join("autoboot.txt"), BootState::autoboot(Slot::A))?)
+}
+
+/// Returns the directory with the firmware's files, after fetching them unless they are cached.
+fn fetch(Firmware { package, suite, component, folder, .. }: &Firmware) -> Result<PathBuf> {
+    let cached = cache_dir()?.join(format!("{package}-{suite}"));
+    if !cached.is_dir() {
+        eprintln!("boards: fetching {package} ({component} of {suite}; unpacked into the cache)");
+        debian::unpack(package, Some(suite), component, &cached)?;
+    }
+    Ok(cached.join(folder))
+}

@@ -1,0 +1,74 @@
+//! Writes the signed update files of an image.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use husk_update::{EXTENSION, UpdateSpec, Version, write_update};
+use pico_args::Arguments;
+
+use super::image::Image;
+use super::{Board, data};
+
+/// The arguments of `boards build` that apply to update files.
+pub(super) struct Options {
+    key: Option<PathBuf>,
+    /// Full update files of the versions against which deltas are written.
+    bases: Vec<PathBuf>,
+    bundles: Vec<PathBuf>,
+}
+
+/// Returns the version of this source tree.
+pub(super) fn default_version() -> Result<Version> {
+    Ok(env!("CARGO_PKG_VERSION").parse()?)
+}
+
+/// Takes `--version` from the arguments.
+pub(super) fn version_from_args(arguments: &mut Arguments) -> Result<Version> {
+    let version = arguments.opt_value_from_str("--version").context("--version: expected one like 1.2.0")?;
+    version.map_or_else(default_version, Ok)
+}
+
+impl Options {
+    /// Takes the options from the arguments, and checks that their files exist before the long build starts.
+    pub(super) fn from_args(arguments: &mut Arguments) -> Result<Self> {
+        let options = Self {
+            key: arguments.opt_value_from_str("--key")?,
+            bases: arguments.values_from_str("--delta-from")?,
+            bundles: arguments.values_from_str("--bundle")?,
+        };
+        for path in options.key.iter().chain(&options.bases).chain(&options.bundles) {
+            ensure!(path.is_file(), "{}: no such file", path.display());
+        }
+        Ok(options)
+    }
+
+    /// Writes the deltas and the full update, and returns a listing of them with their sizes.
+    pub(super) fn write(&self, board: &Board, image: &Image) -> Result<String> {
+        let key = self.key.clone().map_or_else(test_key, Ok)?;
+        let content = fs::read(&image.slot).with_context(|| format!("{}", image.slot.display()))?;
+        let (release, mut listing) = (&image.release, Vec::new());
+        // The full update comes last, because it replaces a base of the same version.
+        for base in self.bases.iter().map(|base| Some(base.as_path())).chain([None]) {
+            let suffix = base.map(|base| format!("-from-{}", base_name(board, base))).unwrap_or_default();
+            let path = board.output().join(format!("{}-{}{suffix}.{EXTENSION}", board.name, release.version));
+            let spec = UpdateSpec { release, image: &content, base, bundles: &self.bundles, key: &key };
+            let written = write_update(&spec, &path)?;
+            listing.push(format!("{:>8.2} MB  {} ({written})", written.size as f64 / 1e6, path.display()));
+        }
+        Ok(listing.join("\n"))
+    }
+}
+
+/// Returns the private key that the boards of `--pods` trust.
+fn test_key() -> Result<PathBuf> {
+    let (private, public) = data::keys_built_on_demand()?;
+    eprintln!("boards: without --key, the update is signed for testing only; its public key is {}", public.display());
+    Ok(private)
+}
+
+/// Returns the name of an update file without the board and the extension. That is its version unless it was renamed.
+fn base_name(board: &Board, base: &Path) -> String {
+    let stem = base.file_stem().unwrap_or_default().to_string_lossy();
+    stem.strip_prefix(&format!("{}-", board.name)).unwrap_or(&stem).to_owned()
+}
