@@ -48,7 +48,12 @@ pub(super) async fn listen(config: &DaemonConfig) -> Result<Listeners, DaemonErr
                 listeners.push(listener);
             }
             Err(error) => {
-                tracing::warn!("the API does not listen on {address}: {error}; `husk kubeconfig` makes credentials")
+                let remedy = match error.kind() {
+                    _ if error.raw_os_error().is_none() => "`husk kubeconfig` makes credentials",
+                    io::ErrorKind::AddrInUse => "stop the program that uses the port, or change husk.secureListen",
+                    _ => "check husk.secureListen",
+                };
+                tracing::warn!("the API does not listen on {address}: {error}; {remedy}");
             }
         }
     }

@@ -10,5 +10,5 @@ husk:
   # Signed images are pulled only from the registries that a config.yaml on the data partition lists in `registries`.
   requireSignedBundles: true
   # The listener starts only if the credentials directory exists.
-  secureListen: 0.0.0.0:6443
+  secureListen: "[::]:6443"
   credentialsPath: /data/credentials
