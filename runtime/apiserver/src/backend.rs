@@ -50,6 +50,17 @@ pub trait Backend: Send + Sync + 'static {
         None
     }
 
+    /// Returns the state of the node's clock as a JSON object, if the node reports it.
+    fn time(&self) -> Option<Value> {
+        None
+    }
+
+    /// Sets the node's clock.
+    fn set_time(&self, now: Timestamp) -> Result<(), ApiError> {
+        let _ = now;
+        Err(ApiError::bad_request("setting the clock is not supported on this node"))
+    }
+
     /// Attaches to a container's main process. Dropping the returned future does not terminate the process.
     async fn attach(&self, target: Target<'_>, tty: bool, streams: Streams) -> Result<Attached, ApiError>;
 

@@ -41,6 +41,7 @@ pub use http::kubelet::KubeletAccess;
 pub use http::respond::{Payload, Response};
 pub use http::serve::{Listener, serve_connections, serve_kubelet, serve_one};
 pub use http::status_page::Inspector;
+pub use http::system_update::SystemUpdates;
 pub use manifests::ManifestKinds;
 pub use objects::Objects;
 pub use objects::event_record::{EventTimes, Involved};

@@ -1,6 +1,7 @@
 //! The loop that runs the workload controllers and the garbage collector of `husk_controllers`.
 
 mod migration;
+mod unknown_time;
 mod watches;
 mod writes;
 
@@ -87,6 +88,9 @@ impl Controllers {
             }
         }
         let loaded: Vec<&Value> = loaded.iter().map(Arc::as_ref).collect();
+        if unknown_time::needs_time(&task.target, &loaded) && husk_node::host::time::status().is_awaited() {
+            return Ok(unknown_time::waiting_plan(self.now().wall));
+        }
         Ok(self.manager.plan(task, &loaded, self.now()))
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_apiserver::{NODES, NodeReport, Objects, Shared, StorageError};
+use husk_apiserver::{NODES, NodeCondition, NodeReport, Objects, Shared, StorageError};
 use husk_core::Input;
 use husk_core::admission::NodeState;
 use husk_core::eviction::Pressure;
@@ -123,7 +123,15 @@ impl NodeStatusUpdater {
             ..NodeReport::default()
         };
         let addresses = self.node.network().addresses().borrow().clone();
-        self.objects.report_node_with_addresses(&fields, addresses.internal()).await
+        let mut conditions = vec![super::time::condition()];
+        // The type and the reason are those of the node problem detector.
+        conditions.extend(husk_node::host::storage::problem().map(|message| NodeCondition {
+            kind: "ReadonlyFilesystem",
+            is_true: true,
+            reason: "FilesystemIsReadOnly",
+            message,
+        }));
+        self.objects.report_node_with_conditions(&fields, addresses.internal(), &conditions).await
     }
 
     /// Records events for the peripherals that became unavailable or available.

@@ -35,10 +35,23 @@ pub struct NodeReport {
     pub pid_pressure: bool,
 }
 
+/// A condition of a `Node` besides the standard ones.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeCondition {
+    /// The condition's `type`.
+    pub kind: &'static str,
+    /// Whether its `status` is `True`.
+    pub is_true: bool,
+    /// Machine-readable cause.
+    pub reason: &'static str,
+    /// Human-readable cause. Each change of it is a write to the store.
+    pub message: String,
+}
+
 impl Objects {
     /// Creates the `Node` object, or updates its status and well-known labels. Fields set by clients are preserved.
     pub async fn report_node(&self, report: &NodeReport) -> Result<(), StorageError> {
-        self.write_node(report, report.address.as_slice()).await
+        self.write_node(report, report.address.as_slice(), &[]).await
     }
 
     /// Reports the node like [`report_node`](Self::report_node), with one `InternalIP` for each of `addresses`, in
@@ -48,11 +61,26 @@ impl Objects {
         report: &NodeReport,
         addresses: &[IpAddr],
     ) -> Result<(), StorageError> {
-        let addresses: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
-        self.write_node(report, if addresses.is_empty() { report.address.as_slice() } else { &addresses }).await
+        self.report_node_with_conditions(report, addresses, &[]).await
     }
 
-    async fn write_node(&self, report: &NodeReport, internal_ips: &[String]) -> Result<(), StorageError> {
+    /// Reports the node like [`report_node_with_addresses`](Self::report_node_with_addresses), with further conditions.
+    pub async fn report_node_with_conditions(
+        &self,
+        report: &NodeReport,
+        addresses: &[IpAddr],
+        extra: &[NodeCondition],
+    ) -> Result<(), StorageError> {
+        let addresses: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
+        self.write_node(report, if addresses.is_empty() { report.address.as_slice() } else { &addresses }, extra).await
+    }
+
+    async fn write_node(
+        &self,
+        report: &NodeReport,
+        internal_ips: &[String],
+        extra: &[NodeCondition],
+    ) -> Result<(), StorageError> {
         let key = NODES.key("", &report.name);
         let labels = labels(report);
         let updated = self.update(&key, |node| {
@@ -60,7 +88,7 @@ impl Objects {
             for (label, value) in &labels {
                 node["metadata"]["labels"][label] = value.as_str().into();
             }
-            node["status"] = status(report, internal_ips, &before["status"]);
+            node["status"] = status(report, internal_ips, extra, &before["status"]);
             // Skip the write if only the heartbeat changed. The lease serves as the heartbeat.
             !equal_ignoring_heartbeat(&before, node)
         });
@@ -77,7 +105,7 @@ impl Objects {
                 "labels": labels,
             },
             "spec": {},
-            "status": status(report, internal_ips, &Value::Null),
+            "status": status(report, internal_ips, extra, &Value::Null),
         });
         match self.create(&key, node).await {
             Ok(_) | Err(StorageError::Conflict) => Ok(()),
@@ -108,7 +136,7 @@ fn architecture() -> &'static str {
     }
 }
 
-fn status(report: &NodeReport, internal_ips: &[String], before: &Value) -> Value {
+fn status(report: &NodeReport, internal_ips: &[String], extra: &[NodeCondition], before: &Value) -> Value {
     let mut addresses: Vec<Value> =
         internal_ips.iter().map(|ip| json!({"type": "InternalIP", "address": ip})).collect();
     addresses.push(json!({"type": "Hostname", "address": report.name}));
@@ -132,11 +160,11 @@ fn status(report: &NodeReport, internal_ips: &[String], before: &Value) -> Value
         "allocatable": report.allocatable,
         "addresses": addresses,
         "nodeInfo": info,
-        "conditions": conditions(report, &before["conditions"]),
+        "conditions": conditions(report, extra, &before["conditions"]),
     })
 }
 
-fn conditions(report: &NodeReport, before: &Value) -> Value {
+fn conditions(report: &NodeReport, extra: &[NodeCondition], before: &Value) -> Value {
     // These reasons and messages match upstream's.
     let pressure = |kind: &str, has_pressure: bool, [short, enough]: [(&str, &str); 2]| {
         let (reason, message) = if has_pressure { short } else { enough };
@@ -154,8 +182,8 @@ fn conditions(report: &NodeReport, before: &Value) -> Value {
         pressure("MemoryPressure", report.memory_pressure, memory),
         pressure("DiskPressure", report.disk_pressure, disk),
         pressure("PIDPressure", report.pid_pressure, pid),
-        ready,
     ];
+    let extra = extra.iter().map(|it| (it.kind.to_owned(), it.is_true, it.reason.to_owned(), it.message.clone()));
     let now: Timestamp = now();
     let condition = |(kind, is_true, reason, message): (String, bool, String, String)| {
         let status = if is_true { "True" } else { "False" };
@@ -167,7 +195,8 @@ fn conditions(report: &NodeReport, before: &Value) -> Value {
             "lastTransitionTime": since.unwrap_or_else(|| now.to_string().into()),
         })
     };
-    all.into_iter().map(condition).collect()
+    // As in the kubelet, `Ready` is last. Scripts rely on that.
+    all.into_iter().chain(extra).chain([ready]).map(condition).collect()
 }
 
 fn equal_ignoring_heartbeat(a: &Value, b: &Value) -> bool {

@@ -14,12 +14,14 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::OnceCell;
 use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{self, ClientConfig, RootCertStore};
 use wasmtime_wasi_http::Error;
 
 use super::io::Metered;
+use crate::certificate_time::Verifier;
 use crate::net::{HttpClientConfig, Interface, LookupError, Protocol, Proxies, ProxyUse, Refused, Resolution};
 
 /// Time after which the next address of a host is tried, if there is one.
@@ -291,9 +293,12 @@ fn load_tls_config(ca_files: &[PathBuf]) -> Result<Arc<ClientConfig>, String> {
     if roots.is_empty() {
         return Err("the node has no root certificates; install ca-certificates, or set husk.network.caFiles".into());
     }
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build();
+    let verifier = Arc::new(Verifier(verifier.map_err(|error| error.to_string())?));
+    let builder = ClientConfig::builder_with_provider(provider);
     let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
-    let mut config = builder.with_root_certificates(roots).with_no_client_auth();
+    let mut config = builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     // All pods share this configuration, and must not share sessions.
     config.resumption = rustls::client::Resumption::disabled();

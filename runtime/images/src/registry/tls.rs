@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
+use husk_engine::certificate_time;
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use tokio_rustls::rustls::crypto::{self, WebPkiSupportedAlgorithms, ring};
@@ -86,7 +87,10 @@ impl ServerCertVerifier for Verifier {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted().cloned());
         let certificate = ParsedCertificate::try_from(end_entity)?;
-        match verify_server_cert_signed_by_trust_anchor(&certificate, &roots, intermediates, now, self.algorithms.all) {
+        let algorithms = self.algorithms.all;
+        let verify =
+            |time| verify_server_cert_signed_by_trust_anchor(&certificate, &roots, intermediates, time, algorithms);
+        match certificate_time::verify_from(now, verify) {
             // A certificate that is itself trusted needs no issuer, and may be a CA, as `openssl req -x509` makes it.
             // Its validity period has been checked by the time these errors occur.
             Err(Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::Other(_)))

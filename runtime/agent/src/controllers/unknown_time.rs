@@ -1,0 +1,56 @@
+//! Delays the work that a wrong clock would spoil while a board waits for its time.
+
+use husk_controllers::{Plan, Target};
+use jiff::{SignedDuration, Timestamp};
+use serde_json::Value;
+
+/// Interval at which a delayed object is reconciled again.
+const RETRY_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
+
+/// Returns whether the target, which is among `loaded`, depends on the time.
+///
+/// A CronJob would run at the wrong time, and a Job would exceed its deadline as soon as the clock is corrected.
+pub(super) fn needs_time(target: &Target, loaded: &[&Value]) -> bool {
+    let find = || loaded.iter().find(|object| object["metadata"]["uid"] == target.uid.as_str());
+    let live = || find().filter(|object| object["metadata"]["deletionTimestamp"].is_null());
+    match target.kind.name {
+        "CronJob" => live().is_some(),
+        "Job" => live()
+            .is_some_and(|job| !job["spec"]["activeDeadlineSeconds"].is_null() && job["status"]["startTime"].is_null()),
+        _ => false,
+    }
+}
+
+/// Returns the plan of an object that waits.
+pub(super) fn waiting_plan(now: Timestamp) -> Plan {
+    let mut plan = Plan::default();
+    plan.wake(now.checked_add(RETRY_INTERVAL).unwrap_or(now));
+    let message = "The node's time is unknown. Nothing starts until it is known or time.waitSeconds of board.yaml has \
+                   passed; provide a time server, or run `husk time set`";
+    plan.warning("WaitingForTime", message.into());
+    plan
+}
+
+#[cfg(test)]
+mod tests {
+    use husk_controllers::Kind;
+    use serde_json::json;
+
+    use super::*;
+
+    fn needs(name: &'static str, mut object: Value) -> bool {
+        object["metadata"]["uid"] = "1".into();
+        needs_time(&Target::from_json(Kind { api_version: "batch/v1", name }, &object), &[&object])
+    }
+
+    #[test]
+    fn only_schedules_and_new_deadlines_wait() {
+        let (spec, time) = (json!({"activeDeadlineSeconds": 60}), "2026-01-01T00:00:00Z");
+        assert!(needs("CronJob", json!({})));
+        assert!(needs("Job", json!({"spec": spec})));
+        assert!(!needs("CronJob", json!({"metadata": {"deletionTimestamp": time}})));
+        assert!(!needs("Job", json!({"spec": spec, "status": {"startTime": time}})));
+        assert!(!needs("Job", json!({})));
+        assert!(!needs("Deployment", json!({})));
+    }
+}
