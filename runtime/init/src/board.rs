@@ -1,13 +1,15 @@
 //! Board configuration: the data partition, the network and the watchdog.
 
 use std::fs;
-use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
 use crate::join::UsbJoin;
 use crate::logging::log;
+use crate::network::Network;
+use crate::time::Time;
+use crate::wifi::Wifi;
 
 /// Board configuration from the image's `/etc/husk/board.yaml`. A `board.yaml` on the data partition overrides it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -17,9 +19,12 @@ pub(crate) struct Board {
     pub(crate) hostname: Option<String>,
     pub(crate) data: Data,
     pub(crate) network: Option<Network>,
+    pub(crate) wifi: Option<Wifi>,
+    pub(crate) time: Option<Time>,
     watchdog: Option<Watchdog>,
     /// The join files that are accepted from USB drives.
     pub(crate) usb_join: Option<UsbJoin>,
+    pub(crate) update: Option<crate::update::Settings>,
 }
 
 /// The partition that holds persistent data.
@@ -37,25 +42,6 @@ impl Default for Data {
     fn default() -> Self {
         Self { device: "LABEL=husk-data".into(), file_system: "ext4".into(), wait_seconds: 60 }
     }
-}
-
-/// Network configuration of the board.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(crate) struct Network {
-    /// Interface name, such as `eth0`. Defaults to the first interface other than loopback.
-    #[serde(default)]
-    pub(crate) interface: Option<String>,
-    /// `dhcp`, or a static address in CIDR notation, such as `192.168.1.7/24`.
-    pub(crate) address: String,
-    #[serde(default)]
-    pub(crate) gateway: Option<Ipv4Addr>,
-    /// Name servers. If set, they replace those of a DHCP lease.
-    #[serde(default)]
-    pub(crate) nameservers: Vec<IpAddr>,
-    /// Search domains. If set, they replace those of a DHCP lease.
-    #[serde(default)]
-    pub(crate) searches: Vec<String>,
 }
 
 /// Watchdog configuration: when an unhealthy board is rebooted.
@@ -97,8 +83,11 @@ impl Board {
             Ok(overrides) => {
                 self.hostname = overrides.hostname.or(self.hostname.take());
                 self.network = overrides.network.or(self.network.take());
+                self.wifi = overrides.wifi.or(self.wifi.take());
+                self.time = overrides.time.or(self.time.take());
                 self.watchdog = overrides.watchdog.or(self.watchdog.take());
                 self.usb_join = overrides.usb_join.or(self.usb_join);
+                self.update = overrides.update.or(self.update);
             }
             Err(error) => log(format_args!("{}: {error}; ignoring the file", path.display())),
         }
@@ -140,7 +129,7 @@ mod tests {
         .expect("valid");
         assert_eq!(board.hostname.as_deref(), Some("pump-3"));
         assert_eq!(board.data, Data { device: "/dev/mmcblk0p2".into(), ..Data::default() });
-        assert_eq!(board.network.expect("a network").gateway, Some(Ipv4Addr::new(10, 0, 0, 1)));
+        assert_eq!(board.network.expect("a network").gateway, Some(std::net::Ipv4Addr::new(10, 0, 0, 1)));
         assert_eq!(parse("usbJoin: Never").map(|board| board.usb_join), Ok(Some(UsbJoin::Never)));
         assert_eq!(parse("# nothing\n").unwrap_or_default(), Board::default());
         for invalid in ["hostnam: x", "data: {size: 3}", "network: {}", "network: {address: dhcp, gateway: here}"] {

@@ -1,13 +1,18 @@
 //! The wall clock of a board, which may have no battery-backed RTC, and the CPU time used since boot.
 //!
-//! No decision in Husk depends on the wall clock (RESTART-12), but people read timestamps, so it is never left earlier
-//! than the last time that this node recorded.
+//! A clock that has lost its time continues from the last time that this node recorded, until it is synchronised.
 
 use std::fs::{self, File, FileTimes};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
+use std::{io, thread};
 
-use rustix::time::{ClockId, Timespec, clock_settime};
+use husk_node::host::time::{self as system_time, TimeSource, TimeStatus};
+use jiff::Timestamp;
+use rustix::io::Errno;
+use rustix::time::{
+    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
+};
 
 use crate::DATA;
 use crate::logging::log;
@@ -17,25 +22,53 @@ fn stamp_path() -> PathBuf {
     Path::new(DATA).join("clock")
 }
 
-/// Advances a clock that has lost its time to the latest of the image's build time, the last recorded time and the RTC.
+/// Returns the date of the image, before which no real time can be.
+pub(crate) fn image_date() -> Option<SystemTime> {
+    modified("/init".as_ref())
+}
+
+/// Gives the clock its initial time, publishes whether that is known to be right, and records each later step.
 pub(crate) fn set() {
-    // A clock later than the image's build time was set by a reliable source. Trust it, even if a later time was
-    // recorded.
-    let built = modified("/init".as_ref());
-    let now = SystemTime::now();
-    if built.is_some_and(|built| now >= built) && now > SystemTime::UNIX_EPOCH + ONE_YEAR {
-        return;
+    let (now, saved) = (SystemTime::now(), modified(&stamp_path()));
+    let (time, status) = initial_time(now.max(rtc_time().unwrap_or(now)), image_date(), saved);
+    if time > now + RTC_TOLERANCE {
+        match Timestamp::try_from(time).map_err(io::Error::other).and_then(system_time::step) {
+            Ok(()) => log("system clock was not set; restored the last known time"),
+            Err(error) => log(format_args!("system clock is not set, and setting it failed: {error}")),
+        }
     }
-    let latest = [built, modified(&stamp_path()), rtc_time()].into_iter().flatten().max();
-    let Some(since) =
-        latest.filter(|latest| *latest > now).and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok())
-    else {
-        return;
-    };
-    let time = Timespec { tv_sec: since.as_secs() as _, tv_nsec: 0 };
-    match clock_settime(ClockId::Realtime, time) {
-        Ok(()) => log("system clock was not set; restored the last known time"),
-        Err(error) => log(format_args!("system clock is not set, and setting it failed: {error}")),
+    // The time client publishes the state again, and logs any error.
+    let _ = status.publish();
+    thread::spawn(save_after_steps);
+}
+
+/// Returns the time to start from and its status. `hardware` is the time of the RTC, or near 1970 without one.
+fn initial_time(
+    hardware: SystemTime,
+    built: Option<SystemTime>,
+    saved: Option<SystemTime>,
+) -> (SystemTime, TimeStatus) {
+    // A clock later than the image's date has kept running. It is used even if a later time was recorded, because
+    // that one may be the wrong one.
+    if built.is_some_and(|built| hardware >= built) && hardware > SystemTime::UNIX_EPOCH + ONE_YEAR {
+        let is_behind = saved.is_some_and(|saved| saved > hardware + RTC_TOLERANCE);
+        return (hardware, TimeStatus::new(TimeSource::Rtc, !is_behind));
+    }
+    (built.into_iter().chain(saved).fold(hardware, SystemTime::max), TimeStatus::new(TimeSource::Saved, false))
+}
+
+/// Records the time whenever a time server or a user has set the clock, so that a power cut does not undo that.
+fn save_after_steps() -> io::Result<()> {
+    let timer = timerfd_create(TimerfdClockId::Realtime, TimerfdFlags::CLOEXEC)?;
+    let zero = Timespec { tv_sec: 0, tv_nsec: 0 };
+    let never = Itimerspec { it_interval: zero, it_value: Timespec { tv_sec: i64::MAX, tv_nsec: 0 } };
+    timerfd_settime(&timer, TimerfdTimerFlags::ABSTIME | TimerfdTimerFlags::CANCEL_ON_SET, &never)?;
+    loop {
+        match rustix::io::read(&timer, &mut [0_u8; 8][..]) {
+            Err(Errno::CANCELED) => save(),
+            Ok(_) | Err(Errno::INTR) => {}
+            Err(error) => return Err(error.into()),
+        }
     }
 }
 
@@ -47,13 +80,16 @@ fn rtc_time() -> Option<SystemTime> {
 
 /// A time within one year of the Unix epoch means that the clock was never set.
 const ONE_YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
+/// Time by which an RTC may be behind the recorded time and still count as right.
+const RTC_TOLERANCE: Duration = Duration::from_secs(60);
 
 /// Records the current time on the data partition.
 pub(crate) fn save() {
     let path = stamp_path();
     let opened = File::options().create(true).append(true).open(&path);
     // The disk may be full or read-only, which is reported elsewhere.
-    let _ = opened.and_then(|file| file.set_times(FileTimes::new().set_modified(SystemTime::now())));
+    let times = FileTimes::new().set_modified(SystemTime::now());
+    let _ = opened.and_then(|file| file.set_times(times).and_then(|()| file.sync_all()));
 }
 
 fn modified(path: &Path) -> Option<SystemTime> {
@@ -66,4 +102,24 @@ pub(crate) fn cpu_seconds() -> Option<f64> {
     let (up, idle) = times.trim().split_once(' ')?;
     let cpus = std::thread::available_parallelism().ok()?.get() as f64;
     Some(up.parse::<f64>().ok()? * cpus - idle.parse::<f64>().ok()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the initial year since 1970, and whether it is known, for an image from year 56.
+    fn initial(hardware: u32, saved: Option<u32>) -> (u64, bool) {
+        let year = |year: u32| SystemTime::UNIX_EPOCH + ONE_YEAR * year;
+        let (time, status) = initial_time(year(hardware), Some(year(56)), saved.map(year));
+        (time.duration_since(SystemTime::UNIX_EPOCH).expect("after 1970").as_secs() / ONE_YEAR.as_secs(), status.known)
+    }
+
+    #[test]
+    fn only_a_plausible_rtc_gives_a_known_time() {
+        assert_eq!(initial(0, None), (56, false));
+        assert_eq!(initial(30, Some(58)), (58, false));
+        assert_eq!(initial(59, Some(58)), (59, true));
+        assert_eq!(initial(57, Some(58)), (57, false));
+    }
 }

@@ -17,6 +17,8 @@ const HELP: &str = "\
 status      show the node and its pods (same as Enter)
 events      show recent events
 get, describe, logs, top …   as in kubectl, for example `logs -f web-husk`; Enter stops the command
+time        show the clock; `time set 2027-03-01T14:30:00Z` sets it
+network     show the interfaces and their addresses
 messages    show the persistent log: kernel warnings, init messages and the last output of exited agents
 crashes     show saved kernel crash logs
 reboot      stop the pods gracefully and reboot
@@ -45,6 +47,9 @@ pub(crate) fn watch(sender: &Sender<Event>) {
                 }
                 "events" => foreground.run(&["get", "events", "-A"]),
                 _ if args.first().is_some_and(|first| READ_ONLY_COMMANDS.contains(first)) => foreground.run(&args),
+                "time" => foreground.run(&["time", "status"]),
+                _ if args.first() == Some(&"time") => foreground.run(&args),
+                "network" => crate::network::summary().iter().for_each(out),
                 "messages" => print(&journal::files()),
                 "crashes" => print(&mounts::crashes()),
                 "help" => out(HELP),

@@ -1,58 +1,106 @@
-//! Tracks a network interface and its carrier. Both can come and go: a USB adapter is re-enumerated, or a switch loses
-//! power.
+//! The kernel's network interfaces. They can come and go, as when a USB adapter is re-enumerated, and so can their links.
 
+use std::fs;
+use std::net::Ipv6Addr;
 use std::path::Path;
-use std::time::{Duration, Instant};
-use std::{fs, thread};
 
-use crate::logging::log;
+use crate::network::address::Address;
+use crate::network::frames::Mac;
 
 const INTERFACES: &str = "/sys/class/net";
-/// Time after which a missing interface is logged.
-const WARN_AFTER: Duration = Duration::from_secs(30);
-/// Interval at which the interface is polled.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Route metrics of `eth0` and `wlan0`. The number in an interface's name is added.
+const WIRED_METRIC: u32 = 100;
+const WIRELESS_METRIC: u32 = 600;
+/// `IFA_F_TENTATIVE` and `IFA_F_DADFAILED`.
+const UNUSABLE_FLAGS: u32 = 0x40 | 0x08;
 
-/// An interface, between two changes of its carrier.
-#[derive(PartialEq, Eq)]
+/// The state of an interface at one time.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Link {
     pub(crate) name: String,
     /// The kernel's interface index. A re-enumerated interface has the same name, but a new index and no address.
-    pub(crate) index: u64,
-    /// The kernel's count of carrier changes.
-    changes: u64,
+    pub(crate) index: u32,
+    pub(crate) mac: Mac,
+    /// Whether it is a physical interface with Ethernet frames, which includes Wi-Fi and excludes CAN and tunnels.
+    pub(crate) is_ethernet: bool,
+    pub(crate) is_wireless: bool,
+    /// Whether it can carry traffic. A Wi-Fi interface can once it has authenticated.
+    pub(crate) has_carrier: bool,
+    /// The kernel's count of carrier changes, which reveals a short interruption.
+    pub(crate) carrier_changes: u32,
 }
 
 impl Link {
-    /// Waits for the named interface, or for the first one in name order.
-    pub(crate) fn wait_for(interface: Option<&str>) -> Self {
-        let mut warn_at = Some(Instant::now() + WARN_AFTER);
-        loop {
-            if let Some(link) = Self::find(interface) {
-                return link;
-            }
-            if warn_at.take_if(|at| *at < Instant::now()).is_some() {
-                log("no network interface found; continuing without a network until one appears");
-            }
-            thread::sleep(POLL_INTERVAL);
-        }
+    /// Returns all interfaces in order of preference: wired ones first, each kind by its number.
+    pub(crate) fn all() -> Vec<Self> {
+        let entries = fs::read_dir(INTERFACES).into_iter().flatten().flatten();
+        let mut links: Vec<_> = entries.filter_map(|entry| Self::read(&entry.path())).collect();
+        links.sort_unstable_by(|a, b| (a.metric(), &a.name).cmp(&(b.metric(), &b.name)));
+        links
     }
 
-    fn find(interface: Option<&str>) -> Option<Self> {
-        let names = fs::read_dir(INTERFACES).ok()?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
-        let name = names.filter(|name| interface.map_or(name != "lo", |interface| name == interface)).min()?;
-        let number = |file| fs::read_to_string(Path::new(INTERFACES).join(&name).join(file)).ok()?.trim().parse().ok();
-        Some(Self { index: number("ifindex")?, changes: number("carrier_changes")?, name })
+    fn read(dir: &Path) -> Option<Self> {
+        let text = |file: &str| fs::read_to_string(dir.join(file)).unwrap_or_default().trim().to_owned();
+        let mac: Vec<u8> = text("address").split(':').filter_map(|byte| u8::from_str_radix(byte, 16).ok()).collect();
+        Some(Self {
+            name: dir.file_name()?.to_str()?.to_owned(),
+            index: text("ifindex").parse().ok()?,
+            mac: mac.try_into().unwrap_or_default(),
+            is_ethernet: text("type") == "1" && dir.join("device").exists(),
+            is_wireless: dir.join("phy80211").exists(),
+            // Some drivers never report an operational state.
+            has_carrier: text("carrier") == "1" && matches!(text("operstate").as_str(), "up" | "unknown"),
+            carrier_changes: text("carrier_changes").parse().unwrap_or_default(),
+        })
     }
 
-    /// Waits for `time` and returns `true`. Returns `false` early if the link changes or is no longer the selected
-    /// interface.
-    pub(crate) fn is_stable_for(&self, interface: Option<&str>, time: Duration) -> bool {
-        let started = Instant::now();
-        while Self::find(interface).as_ref() == Some(self) {
-            let Some(left) = time.checked_sub(started.elapsed()) else { return true };
-            thread::sleep(left.min(POLL_INTERVAL));
+    /// Returns the metric of the interface's routes. The kernel uses the route with the lowest.
+    pub(crate) fn metric(&self) -> u32 {
+        let number = self.name.trim_start_matches(|c: char| !c.is_ascii_digit()).parse::<u8>().unwrap_or(u8::MAX);
+        u32::from(number) + if self.is_wireless { WIRELESS_METRIC } else { WIRED_METRIC }
+    }
+
+    /// Returns the usable IPv6 addresses, except link-local ones.
+    pub(crate) fn ipv6_addresses(&self) -> Vec<Address> {
+        parse_ipv6_addresses(&fs::read_to_string("/proc/net/if_inet6").unwrap_or_default(), &self.name)
+    }
+}
+
+fn parse_ipv6_addresses(table: &str, interface: &str) -> Vec<Address> {
+    let parse = |line: &str| {
+        let [ip, _, prefix, _, flags, name] = line.split_whitespace().collect::<Vec<_>>()[..] else { return None };
+        let ip = Ipv6Addr::from_bits(u128::from_str_radix(ip, 16).ok()?);
+        let is_usable = u32::from_str_radix(flags, 16).ok()? & UNUSABLE_FLAGS == 0 && !ip.is_unicast_link_local();
+        let address = Address { ip: ip.into(), prefix: u8::from_str_radix(prefix, 16).ok()?, gateway: None };
+        (name == interface && is_usable).then_some(address)
+    };
+    table.lines().filter_map(parse).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tentative_and_link_local_addresses_are_skipped() {
+        let table = "fe800000000000000000000000000007 02 40 20 80     eth0\n\
+                     fd000000000000000000000000000007 02 40 00 00     eth0\n\
+                     fd000000000000000000000000000008 02 40 00 c0     eth0\n\
+                     fd000000000000000000000000000009 03 40 00 80     eth1\n";
+        assert_eq!(parse_ipv6_addresses(table, "eth0"), Vec::from_iter(Address::parse("fd00::7/64", None)));
+    }
+
+    #[test]
+    fn link_needs_carrier_and_authentication() {
+        let root = tempfile::tempdir().expect("temp dir");
+        let dir = root.path().join("wlan1");
+        fs::create_dir_all(dir.join("phy80211")).expect("created");
+        for (file, text) in [("ifindex", "4\n"), ("carrier", "1\n"), ("operstate", "dormant\n")] {
+            fs::write(dir.join(file), text).expect("written");
         }
-        false
+        let link = Link::read(&dir).expect("a link");
+        assert_eq!((link.has_carrier, link.metric()), (false, 601));
+        fs::write(dir.join("operstate"), "up\n").expect("written");
+        assert!(Link::read(&dir).expect("a link").has_carrier);
     }
 }

@@ -47,6 +47,6 @@ pub(crate) fn is_in_memory(path: &Path) -> bool {
 /// Returns a module's parameters from the kernel command line (`module.name=value`). The kernel leaves it to the loader
 /// to pass them.
 fn parameters(file: &str, command_line: &str) -> String {
-    let prefix = file.trim_end_matches("ko");
+    let prefix = file.rsplit('/').next().unwrap_or(file).trim_end_matches("ko");
     command_line.split_whitespace().filter_map(|word| word.strip_prefix(prefix)).collect::<Vec<_>>().join(" ")
 }

@@ -6,10 +6,11 @@ use std::{fs, io};
 
 pub(crate) const PATH: &str = "/etc/resolv.conf";
 
-/// Name servers and search domains, from `board.yaml` or from a DHCP lease.
+/// Name servers and search domains, from `board.yaml`, DHCP leases or router advertisements.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ResolvConf {
-    nameservers: Vec<IpAddr>,
+    /// Addresses, with a zone if they are link-local.
+    nameservers: Vec<String>,
     searches: Vec<String>,
 }
 
@@ -17,7 +18,27 @@ impl ResolvConf {
     /// Creates the settings without the invalid domains, with which a DHCP server could add lines to the file.
     pub(crate) fn new(nameservers: Vec<IpAddr>, mut searches: Vec<String>) -> Self {
         searches.retain(|domain| is_domain(domain));
-        Self { nameservers, searches }
+        Self { nameservers: nameservers.iter().map(IpAddr::to_string).collect(), searches }
+    }
+
+    /// Appends a name server, unless it is listed.
+    pub(crate) fn add_server(&mut self, server: String) {
+        if !self.nameservers.contains(&server) {
+            self.nameservers.push(server);
+        }
+    }
+
+    /// Appends a search domain, unless it is listed or invalid.
+    pub(crate) fn add_domain(&mut self, domain: &str) {
+        let domain = domain.strip_suffix('.').unwrap_or(domain);
+        if is_domain(domain) && !self.searches.iter().any(|listed| listed == domain) {
+            self.searches.push(domain.to_owned());
+        }
+    }
+
+    /// Returns the name servers.
+    pub(crate) fn nameservers(&self) -> &[String] {
+        &self.nameservers
     }
 
     /// Returns these settings, with each empty list replaced by that of `fallback`.
@@ -79,6 +100,14 @@ mod tests {
     fn invalid_domains_are_dropped() {
         let domains = ["", ".", "a..b", "lan\nnameserver 10.0.0.9", &"a".repeat(64), "plant.test."];
         assert_eq!(settings(&[], &domains).text(), "search plant.test\n");
+    }
+
+    #[test]
+    fn learned_entries_are_valid_and_unique() {
+        let mut learned = ResolvConf::default();
+        ["lan.", "lan", "a\nnameserver 10.0.0.9"].into_iter().for_each(|domain| learned.add_domain(domain));
+        ["fe80::1%eth0", "fe80::1%eth0"].into_iter().for_each(|server| learned.add_server(server.into()));
+        assert_eq!(learned.text(), "nameserver fe80::1%eth0\nsearch lan\n");
     }
 
     #[test]

@@ -47,7 +47,11 @@ impl NodeAddresses {
 
     /// Reads the addresses from the kernel. `configured` overrides the choice of the internal ones.
     pub(crate) fn read(configured: Option<IpAddr>) -> Self {
-        let interfaces = nix::ifaddrs::getifaddrs().into_iter().flatten().filter_map(|entry| {
+        let entries = nix::ifaddrs::getifaddrs().into_iter().flatten();
+        // Interfaces with a link come first, because the others keep their addresses.
+        let (running, others): (Vec<_>, Vec<_>) =
+            entries.partition(|entry| entry.flags.contains(InterfaceFlags::IFF_RUNNING));
+        let interfaces = running.into_iter().chain(others).filter_map(|entry| {
             let address = entry.address.filter(|_| entry.flags.contains(InterfaceFlags::IFF_UP))?;
             let v4 = address.as_sockaddr_in().map(|address| IpAddr::V4(address.ip()));
             Some((entry.interface_name, v4.or_else(|| Some(IpAddr::V6(address.as_sockaddr_in6()?.ip())))?))

@@ -1,0 +1,113 @@
+//! The exchanges of a DHCP client with the servers on one link.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
+use std::os::fd::AsRawFd as _;
+use std::time::{Duration, Instant};
+
+use dhcproto::v4::{Message, MessageType};
+use dhcproto::{Decodable, Decoder, Encodable};
+use rustix::net::{AddressFamily, SocketFlags, SocketType};
+
+use super::messages::{self, Identity};
+use super::state::Lease;
+use crate::link::Link;
+use crate::network::{frames, packet};
+use crate::resolv_conf;
+
+/// Timeout for one reply. A server may probe an address for three seconds before offering it.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Minimum message size in bytes. Relays drop shorter messages (RFC 1542, 2.1).
+const MIN_MESSAGE_SIZE: usize = 300;
+/// UDP ports of the server and the client.
+const SERVER_PORT: u16 = 67;
+const CLIENT_PORT: u16 = 68;
+
+/// Error kind that represents a DHCPNAK.
+pub(super) const REFUSED: io::ErrorKind = io::ErrorKind::ConnectionRefused;
+
+/// A DHCP transaction: the messages that share one `xid`.
+pub(super) struct Transaction<'a> {
+    link: &'a Link,
+    socket: UdpSocket,
+    identity: Identity,
+}
+
+impl<'a> Transaction<'a> {
+    pub(super) fn new(link: &'a Link) -> io::Result<Self> {
+        let system = rustix::system::uname();
+        let label = system.nodename().to_str().ok().and_then(|name| name.split('.').next());
+        let hostname = label.filter(|label| resolv_conf::is_domain(label)).map(str::to_owned);
+        let identity = Identity { xid: uuid::Uuid::new_v4().as_u128() as u32, mac: link.mac, hostname };
+        Ok(Self { link, socket: bind_to(&link.name)?, identity })
+    }
+
+    /// Requests a new lease, preferably for the given address.
+    pub(super) fn discover(&self, preferred: Option<Ipv4Addr>) -> io::Result<Lease> {
+        self.broadcast(&self.identity.unbound(MessageType::Discover, preferred, None))?;
+        let offer = self.receive(MessageType::Offer)?;
+        let server = messages::server(&offer).ok_or_else(|| io::Error::other("offer has no server identifier"))?;
+        self.request(offer.yiaddr(), Some(server))
+    }
+
+    /// Requests an address that `server` has offered or, without a server, one that was leased before.
+    pub(super) fn request(&self, ip: Ipv4Addr, server: Option<Ipv4Addr>) -> io::Result<Lease> {
+        let requested = Instant::now();
+        self.broadcast(&self.identity.unbound(MessageType::Request, Some(ip), server))?;
+        Ok(messages::lease(&self.receive(MessageType::Ack)?, requested))
+    }
+
+    /// Extends the lease of an address in use. `destination` is its server or the broadcast address.
+    pub(super) fn extend(&self, ip: Ipv4Addr, destination: Ipv4Addr) -> io::Result<Lease> {
+        let requested = Instant::now();
+        self.socket.send_to(&encode(&self.identity.extension(ip))?, (destination, SERVER_PORT))?;
+        Ok(messages::lease(&self.receive(MessageType::Ack)?, requested))
+    }
+
+    /// Reports that another host uses the address of a lease.
+    pub(super) fn decline(&self, lease: &Lease) -> io::Result<()> {
+        self.broadcast(&self.identity.unbound(MessageType::Decline, Some(lease.ip), lease.server))
+    }
+
+    /// Sends a message from 0.0.0.0. With a UDP socket, the kernel would use the address of another interface.
+    fn broadcast(&self, message: &Message) -> io::Result<()> {
+        packet::broadcast(self.link, packet::IPV4, &frames::udp_broadcast(CLIENT_PORT, SERVER_PORT, &encode(message)?))
+    }
+
+    /// Waits for a reply of the given type. Malformed messages and those of other transactions are ignored.
+    fn receive(&self, expected: MessageType) -> io::Result<Message> {
+        let accept = |datagram: &[u8]| {
+            let datagram = self.identity.is_answered_by(datagram).then_some(datagram)?;
+            let reply = Message::decode(&mut Decoder::new(datagram)).ok()?;
+            match reply.opts().msg_type()? {
+                kind if kind == expected && messages::is_unicast(&reply.yiaddr()) => Some(Ok(reply)),
+                MessageType::Nak if expected == MessageType::Ack => {
+                    Some(Err(io::Error::new(REFUSED, "the server sent DHCPNAK")))
+                }
+                _ => None,
+            }
+        };
+        let reply = packet::receive(&self.socket, REPLY_TIMEOUT, accept)?;
+        reply.unwrap_or_else(|| Err(io::Error::new(io::ErrorKind::TimedOut, "no reply from a server")))
+    }
+}
+
+fn encode(message: &Message) -> io::Result<Vec<u8>> {
+    let mut bytes = message.to_vec().map_err(io::Error::other)?;
+    bytes.resize(bytes.len().max(MIN_MESSAGE_SIZE), 0);
+    Ok(bytes)
+}
+
+/// Opens the client's port on one interface. The interface is set first, so that each one can have that port.
+fn bind_to(interface: &str) -> io::Result<UdpSocket> {
+    let socket = rustix::net::socket_with(AddressFamily::INET, SocketType::DGRAM, SocketFlags::CLOEXEC, None)?;
+    let (name, length) = (interface.as_ptr().cast(), interface.len() as libc::socklen_t);
+    // SAFETY: the kernel reads `length` bytes of `interface`, which is that long.
+    if unsafe { libc::setsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, libc::SO_BINDTODEVICE, name, length) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    rustix::net::bind(&socket, &SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, CLIENT_PORT))?;
+    let socket = UdpSocket::from(socket);
+    socket.set_broadcast(true)?;
+    Ok(socket)
+}

@@ -1,0 +1,43 @@
+//! The address of an interface.
+
+use std::fmt;
+use std::net::IpAddr;
+
+/// An IPv4 or IPv6 address with its prefix length and its default gateway.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Address {
+    pub(crate) ip: IpAddr,
+    pub(crate) prefix: u8,
+    pub(crate) gateway: Option<IpAddr>,
+}
+
+impl Address {
+    /// Parses a unicast address in CIDR notation.
+    pub(crate) fn parse(text: &str, gateway: Option<IpAddr>) -> Option<Self> {
+        let (ip, prefix) = text.split_once('/')?;
+        let ip = ip.parse::<IpAddr>().ok().filter(|ip| !ip.is_unspecified() && !ip.is_multicast())?;
+        let prefix = prefix.parse().ok().filter(|prefix| *prefix <= if ip.is_ipv4() { 32 } else { 128 })?;
+        Some(Self { ip, prefix, gateway })
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}/{}", self.ip, self.prefix)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn address_requires_a_prefix_length() {
+        for valid in ["192.168.1.7/24", "2001:db8::7/64"] {
+            assert_eq!(Address::parse(valid, None).expect(valid).to_string(), valid);
+        }
+        for invalid in ["192.168.1.7", "192.168.1/24", "192.168.1.7/33", "::1/129", "0.0.0.0/0", "/24", "dhcp"] {
+            assert_eq!(Address::parse(invalid, None), None, "{invalid}");
+        }
+    }
+}

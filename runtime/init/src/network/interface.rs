@@ -1,0 +1,190 @@
+//! One managed interface: its link, its lease, its advertised DNS settings, and the addresses that it has in the kernel.
+
+use std::net::IpAddr;
+use std::sync::mpsc::{Sender, SyncSender};
+use std::time::Instant;
+use std::{fs, io};
+
+use husk_node::host::uplink::InterfaceStatus;
+
+use super::address::Address;
+use super::messages::{self, Advertisement, Change, DnsEntry};
+use super::{Event, netlink, packet};
+use crate::dhcp;
+use crate::link::Link;
+use crate::logging::log;
+use crate::resolv_conf::ResolvConf;
+
+/// Maximum number of advertised name servers and search domains.
+const MAX_DNS_ENTRIES: usize = 12;
+/// The kernel's metric of routes from router advertisements. The interface's metric is added to it.
+const ADVERTISED_METRIC: u32 = 1024;
+
+/// An interface that init configures.
+pub(super) struct Interface {
+    pub(super) link: Link,
+    /// Passes each change of the link to the DHCP client, which ends when this is dropped.
+    client: Option<Sender<bool>>,
+    /// The last report of the DHCP client.
+    pub(super) dhcp: dhcp::Report,
+    /// Advertised DNS settings, each with its expiry.
+    advertised: Vec<(DnsEntry, Instant)>,
+    /// The addresses that init has given to the interface.
+    pub(super) assigned: Vec<Address>,
+    /// All usable IPv6 addresses, which include those that the kernel has configured.
+    ipv6: Vec<Address>,
+    /// Whether the kernel's configuration is known to match `assigned`.
+    is_applied: bool,
+    /// The reason why the kernel rejected the configuration.
+    pub(super) error: Option<String>,
+}
+
+impl Interface {
+    /// Starts managing an interface. With `events`, it gets a DHCP client that reports there.
+    pub(super) fn new(link: Link, events: Option<SyncSender<Event>>) -> Self {
+        let settings = [("ignore_routes_with_linkdown", 1), ("ra_defrtr_metric", ADVERTISED_METRIC + link.metric())];
+        for (name, value) in settings {
+            // The kernel may have no IPv6.
+            let _ = fs::write(format!("/proc/sys/net/ipv6/conf/{}/{name}", link.name), value.to_string());
+        }
+        Self {
+            client: events.map(|events| dhcp::start(link.clone(), events)),
+            link,
+            dhcp: dhcp::Report::default(),
+            advertised: Vec::new(),
+            assigned: Vec::new(),
+            ipv6: Vec::new(),
+            is_applied: false,
+            error: None,
+        }
+    }
+
+    /// Records the current state of the link, and drops expired DNS settings.
+    pub(super) fn observe(&mut self, link: Link, now: Instant) {
+        self.advertised.retain(|(_, expires)| *expires > now);
+        let had_carrier = self.link.has_carrier;
+        let was_interrupted = had_carrier && link.carrier_changes != self.link.carrier_changes;
+        self.link = link;
+        let Link { name, has_carrier, .. } = &self.link;
+        if *has_carrier == had_carrier && !was_interrupted {
+            return;
+        }
+        // The kernel drops the routes of an interface that was down, and the other end may be another network now.
+        (self.is_applied, self.dhcp.is_confirmed) = (false, false);
+        match (*has_carrier, &self.client) {
+            (true, _) => log(format_args!("{name}: link up")),
+            (false, Some(_)) => log(format_args!("{name}: link down; no DHCP lease can be renewed until it is up")),
+            (false, None) => log(format_args!("{name}: link down")),
+        }
+        if let Some(client) = &self.client {
+            let _ = client.send(*has_carrier);
+        }
+    }
+
+    /// Adds, renews or withdraws advertised DNS settings.
+    pub(super) fn advertise(&mut self, advertisement: Advertisement, now: Instant) {
+        let expires = now + advertisement.lifetime;
+        for entry in advertisement.entries {
+            if let Some((_, known)) = self.advertised.iter_mut().find(|(known, _)| *known == entry) {
+                *known = expires;
+            } else if self.advertised.len() < MAX_DNS_ENTRIES {
+                self.advertised.push((entry, expires));
+            }
+        }
+    }
+
+    /// Returns the time at which the next advertised setting expires.
+    pub(super) fn next_expiry(&self) -> Option<Instant> {
+        self.advertised.iter().map(|(_, expires)| *expires).min()
+    }
+
+    /// Adds the name servers and search domains of the lease, and then the advertised ones.
+    pub(super) fn add_dns(&self, dns: &mut ResolvConf) {
+        if let Some(lease) = &self.dhcp.lease {
+            lease.nameservers.iter().for_each(|server| dns.add_server(server.to_string()));
+            lease.searches.iter().for_each(|domain| dns.add_domain(domain));
+        }
+        for (entry, _) in &self.advertised {
+            match entry {
+                DnsEntry::Server(ip) if ip.is_unicast_link_local() => {
+                    dns.add_server(format!("{ip}%{}", self.link.name))
+                }
+                DnsEntry::Server(ip) => dns.add_server(ip.to_string()),
+                DnsEntry::Domain(domain) => dns.add_domain(domain),
+            }
+        }
+    }
+
+    /// Removes the assigned addresses that are not wanted.
+    pub(super) fn withdraw(&mut self, wanted: &[Address]) {
+        let (index, metric) = (self.link.index, self.link.metric());
+        for address in self.assigned.iter().filter(|address| !wanted.contains(address)) {
+            // The kernel may have removed the route and the address already.
+            if let Some(gateway) = address.gateway {
+                let _ = netlink::request(&messages::default_route(Change::Remove, index, gateway, metric));
+            }
+            // A lease that changes only its gateway keeps its address.
+            if !wanted.iter().any(|other| (other.ip, other.prefix) == (address.ip, address.prefix)) {
+                let _ = netlink::request(&messages::address(Change::Remove, index, address, metric));
+                log(format_args!("{}: address {} removed", self.link.name, address.ip));
+            }
+        }
+        self.assigned.retain(|address| wanted.contains(address));
+    }
+
+    /// Brings the interface up and gives it the wanted addresses, unless that has been done.
+    pub(super) fn apply(&mut self, wanted: &[Address]) {
+        if !self.is_applied || self.assigned.len() != wanted.len() {
+            let mut result = netlink::request(&messages::link_up(self.link.index));
+            for address in wanted {
+                // Each family is configured even if the other one fails.
+                result = result.and(self.add(address));
+            }
+            let error = result.err().map(|error| format!("cannot configure the interface: {error}"));
+            if let Some(error) = error.as_ref().filter(|_| error != self.error) {
+                log(format_args!("{}: {error}", self.link.name));
+            }
+            (self.is_applied, self.error) = (error.is_none(), error);
+        }
+        let ipv6 = self.link.ipv6_addresses();
+        let is_assigned = |address: &Address| self.assigned.iter().any(|assigned| assigned.ip == address.ip);
+        for new in ipv6.iter().filter(|address| !self.ipv6.contains(address) && !is_assigned(address)) {
+            log(format_args!("{}: {new}", self.link.name));
+        }
+        self.ipv6 = ipv6;
+    }
+
+    fn add(&mut self, address: &Address) -> io::Result<()> {
+        let (index, metric) = (self.link.index, self.link.metric());
+        netlink::request(&messages::address(Change::Add, index, address, metric))?;
+        if let (IpAddr::V4(ip), true) = (address.ip, self.link.has_carrier) {
+            // Without the announcement, other hosts find the interface once their ARP entries have expired.
+            let _ = packet::announce(&self.link, ip);
+        }
+        // Without a gateway the board is still reachable from its own subnet.
+        let route = |gateway| netlink::request(&messages::default_route(Change::Add, index, gateway, metric));
+        let via = match address.gateway.map(|gateway| (gateway, route(gateway))) {
+            Some((gateway, Ok(()))) => format!(" via {gateway}"),
+            Some((gateway, Err(error))) => format!("; cannot use gateway {gateway}: {error}"),
+            None => String::new(),
+        };
+        if !self.assigned.contains(address) {
+            self.assigned.push(*address);
+            log(format_args!("{}: {address}{via}", self.link.name));
+        }
+        Ok(())
+    }
+
+    /// Returns the state to publish, without the Wi-Fi fields.
+    pub(super) fn status(&self) -> InterfaceStatus {
+        let ipv4 = self.assigned.iter().find(|address| address.ip.is_ipv4());
+        let mut status = InterfaceStatus::default();
+        status.name.clone_from(&self.link.name);
+        (status.wireless, status.carrier) = (self.link.is_wireless, self.link.has_carrier);
+        status.address = ipv4.map(Address::to_string);
+        status.gateway = ipv4.and_then(|address| address.gateway).map(|gateway| gateway.to_string());
+        status.ipv6 = self.ipv6.iter().map(Address::to_string).collect();
+        status.error = self.error.clone().or_else(|| self.dhcp.error.clone().filter(|_| self.link.has_carrier));
+        status
+    }
+}

@@ -1,0 +1,174 @@
+//! The loop that keeps the interfaces, `/etc/resolv.conf` and the published state in line with links and leases.
+
+use std::net::Ipv4Addr;
+use std::sync::mpsc::{Receiver, Sender, SyncSender};
+use std::time::{Duration, Instant};
+
+use husk_node::host::uplink::{InterfaceStatus, NetworkStatus};
+
+use super::address::Address;
+use super::interface::Interface;
+use super::settings::Settings;
+use super::{Event, selection};
+use crate::link::Link;
+use crate::logging::log;
+use crate::resolv_conf::{self, ResolvConf};
+use crate::time::Uplink;
+
+/// Delay before retrying after the kernel rejects a configuration.
+const RETRY_DELAY: Duration = Duration::from_secs(30);
+/// Time after which the absence of any link is logged.
+const WARN_AFTER: Duration = Duration::from_secs(30);
+
+/// The state of the loop.
+pub(super) struct Manager {
+    settings: Settings,
+    /// The sender that DHCP clients use.
+    events: SyncSender<Event>,
+    time_client: Sender<Uplink>,
+    /// The managed interfaces, in order of preference.
+    interfaces: Vec<Interface>,
+    wifi_error: Option<String>,
+    written_dns: ResolvConf,
+    /// The state and the time servers that were published last.
+    published: Option<(NetworkStatus, Vec<Ipv4Addr>)>,
+}
+
+impl Manager {
+    pub(super) fn new(settings: Settings, events: SyncSender<Event>, time_client: Sender<Uplink>) -> Self {
+        let (interfaces, written_dns) = (Vec::new(), ResolvConf::default());
+        Self { settings, events, time_client, interfaces, wifi_error: None, written_dns, published: None }
+    }
+
+    /// Handles events for as long as the board runs.
+    pub(super) fn run(mut self, events: &Receiver<Event>) -> ! {
+        let mut warn_at = Some(Instant::now() + WARN_AFTER);
+        loop {
+            let now = Instant::now();
+            self.scan(now);
+            self.configure();
+            self.write_dns();
+            self.publish();
+            if warn_at.take_if(|at| *at <= now).is_some() {
+                self.warn_without_link();
+            }
+            let retry = self.interfaces.iter().any(|interface| interface.error.is_some()).then(|| now + RETRY_DELAY);
+            let wake = self.interfaces.iter().filter_map(Interface::next_expiry).chain(retry).chain(warn_at).min();
+            let timeout = wake.map_or(Duration::MAX, |at| at.saturating_duration_since(Instant::now()));
+            if let Ok(event) = events.recv_timeout(timeout) {
+                self.handle(event);
+            }
+        }
+    }
+
+    fn handle(&mut self, event: Event) {
+        match event {
+            Event::Changed => {}
+            Event::Advertised(advertisement) => {
+                if let Some(interface) = self.find(advertisement.index) {
+                    interface.advertise(advertisement, Instant::now());
+                }
+            }
+            Event::Dhcp(index, report) => {
+                if let Some(interface) = self.find(index) {
+                    interface.dhcp = report;
+                }
+            }
+            Event::Wifi(error) => self.wifi_error = error,
+        }
+    }
+
+    fn find(&mut self, index: u32) -> Option<&mut Interface> {
+        self.interfaces.iter_mut().find(|interface| interface.link.index == index)
+    }
+
+    /// Reads the links from the kernel. An interface that has disappeared is dropped with its DHCP client.
+    fn scan(&mut self, now: Instant) {
+        let mut known = std::mem::take(&mut self.interfaces);
+        for link in Link::all().into_iter().filter(|link| self.settings.includes(link)) {
+            let mut interface = match known.iter().position(|interface| interface.link.index == link.index) {
+                Some(position) => known.swap_remove(position),
+                None => {
+                    let events = self.settings.uses_dhcp.then(|| self.events.clone());
+                    Interface::new(Link { has_carrier: false, ..link.clone() }, events)
+                }
+            };
+            interface.observe(link, now);
+            self.interfaces.push(interface);
+        }
+    }
+
+    /// Gives each interface the addresses that it should have.
+    fn configure(&mut self) {
+        let (interfaces, static_addresses) = (&mut self.interfaces, &self.settings.static_addresses);
+        let has_carrier: Vec<bool> = interfaces.iter().map(|it| it.link.has_carrier).collect();
+        let is_confirmed: Vec<bool> = interfaces.iter().map(|it| it.link.has_carrier && it.dhcp.is_confirmed).collect();
+        let current = interfaces.iter().position(|it| it.assigned.iter().any(|one| static_addresses.contains(one)));
+        let holder = selection::static_holder(&has_carrier, current);
+        let wanted = |position: usize, interface: &Interface| -> Vec<Address> {
+            let lease = interface.dhcp.lease.as_ref().filter(|_| selection::uses_lease(&is_confirmed, position));
+            let fixed = static_addresses.iter().copied().filter(|_| position == holder);
+            lease.map(|lease| lease.address).into_iter().chain(fixed).collect()
+        };
+        // An address that moves is removed first, so that it never conflicts with itself.
+        for step in [Interface::withdraw, Interface::apply] {
+            for (position, interface) in interfaces.iter_mut().enumerate() {
+                let addresses = wanted(position, interface);
+                step(interface, &addresses);
+            }
+        }
+    }
+
+    /// Returns the interfaces that have a link, or all of them if none has.
+    fn active(&self) -> impl Iterator<Item = &Interface> {
+        let has_any = self.interfaces.iter().any(|interface| interface.link.has_carrier);
+        self.interfaces.iter().filter(move |interface| interface.link.has_carrier || !has_any)
+    }
+
+    fn write_dns(&mut self) {
+        let mut learned = ResolvConf::default();
+        self.active().for_each(|interface| interface.add_dns(&mut learned));
+        let dns = self.settings.dns.or(Some(&learned));
+        if dns != self.written_dns {
+            match dns.write(resolv_conf::PATH.as_ref()) {
+                Ok(()) => self.written_dns = dns,
+                Err(error) => log(format_args!("{}: {error}", resolv_conf::PATH)),
+            }
+        }
+    }
+
+    /// Publishes the state for the agent and passes it to the time client, if it has changed.
+    fn publish(&mut self) {
+        let mut status = NetworkStatus::default();
+        status.interfaces = self.interfaces.iter().map(Interface::status).collect();
+        for interface in status.interfaces.iter_mut().filter(|interface| interface.wireless) {
+            interface.ssid.clone_from(&self.settings.ssid);
+            interface.error = self.wifi_error.clone().or(interface.error.take());
+        }
+        status.uplink = uplink(&status.interfaces);
+        status.nameservers = self.written_dns.nameservers().to_vec();
+        let leases = self.active().filter_map(|interface| interface.dhcp.lease.as_ref());
+        let state = (status, leases.flat_map(|lease| lease.time_servers.iter().copied()).collect::<Vec<_>>());
+        if self.published.as_ref() != Some(&state) {
+            if let Err(error) = state.0.publish() {
+                log(format_args!("cannot publish the state of the network: {error}"));
+            }
+            let _ = self.time_client.send(Uplink { is_up: state.0.has_uplink(), servers: state.1.clone() });
+            self.published = Some(state);
+        }
+    }
+
+    fn warn_without_link(&self) {
+        if self.interfaces.is_empty() {
+            log("no network interface found; continuing without a network until one appears");
+        } else if !self.interfaces.iter().any(|interface| interface.link.has_carrier) {
+            log("no network interface has a link; continuing without a network until one has");
+        }
+    }
+}
+
+/// Returns the first interface with a link and an address. One with an IPv4 gateway takes precedence.
+fn uplink(interfaces: &[InterfaceStatus]) -> Option<String> {
+    let usable = interfaces.iter().filter(|it| it.carrier && (it.address.is_some() || !it.ipv6.is_empty()));
+    usable.min_by_key(|it| it.gateway.is_none()).map(|it| it.name.clone())
+}

@@ -1,0 +1,96 @@
+//! Packet sockets (packet(7)), with which an interface communicates before it has an address.
+
+use std::net::Ipv4Addr;
+use std::os::fd::{AsFd, AsRawFd as _, OwnedFd};
+use std::time::{Duration, Instant};
+use std::{io, mem};
+
+use rustix::io::Errno;
+use rustix::net::sockopt::{Timeout, set_socket_timeout};
+use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, recv, socket_with};
+
+use super::frames::{self, Mac};
+use crate::link::Link;
+
+/// Ethernet types.
+pub(crate) const IPV4: u16 = 0x0800;
+const ARP: u16 = 0x0806;
+
+/// Number of ARP probes, and the time to wait after each. RFC 5227 allows several seconds, which would delay each boot.
+const PROBES: usize = 3;
+const PROBE_INTERVAL: Duration = Duration::from_millis(300);
+
+/// Returns a socket that receives nothing until it is bound.
+fn open() -> io::Result<OwnedFd> {
+    Ok(socket_with(AddressFamily::PACKET, SocketType::DGRAM, SocketFlags::CLOEXEC, None)?)
+}
+
+/// Calls `bind` or `sendto` with the broadcast address of a link.
+fn with_address(
+    link: &Link,
+    protocol: u16,
+    call: impl FnOnce(*const libc::sockaddr, libc::socklen_t) -> bool,
+) -> io::Result<()> {
+    // SAFETY: a plain C struct, for which all zeros is a valid value.
+    let mut address: libc::sockaddr_ll = unsafe { mem::zeroed() };
+    address.sll_family = libc::AF_PACKET as _;
+    address.sll_protocol = protocol.to_be();
+    address.sll_ifindex = link.index as _;
+    address.sll_halen = 6;
+    address.sll_addr[..6].fill(0xff);
+    if call((&raw const address).cast(), size_of_val(&address) as _) { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+/// Sends a packet to all hosts of a link.
+pub(crate) fn broadcast(link: &Link, protocol: u16, packet: &[u8]) -> io::Result<()> {
+    let socket = open()?;
+    with_address(link, protocol, |address, length| {
+        // SAFETY: the packet and the address are valid for their lengths during the call.
+        let sent =
+            unsafe { libc::sendto(socket.as_raw_fd(), packet.as_ptr().cast(), packet.len(), 0, address, length) };
+        sent >= 0
+    })
+}
+
+/// Announces that an address belongs to this interface, so that other hosts update their ARP caches.
+pub(crate) fn announce(link: &Link, ip: Ipv4Addr) -> io::Result<()> {
+    broadcast(link, ARP, &frames::arp_request(link.mac, ip, ip))
+}
+
+/// Returns another host of the link that uses the address, if one answers.
+pub(crate) fn probe(link: &Link, ip: Ipv4Addr) -> io::Result<Option<Mac>> {
+    let socket = open()?;
+    // SAFETY: the address is valid for its length during the call.
+    with_address(link, ARP, |address, length| unsafe { libc::bind(socket.as_raw_fd(), address, length) == 0 })?;
+    for _ in 0..PROBES {
+        broadcast(link, ARP, &frames::arp_request(link.mac, Ipv4Addr::UNSPECIFIED, ip))?;
+        let host = receive(&socket, PROBE_INTERVAL, |packet| frames::conflicting_host(packet, link.mac, ip))?;
+        if host.is_some() {
+            return Ok(host);
+        }
+    }
+    Ok(None)
+}
+
+/// Receives datagrams until `accept` returns a value. Returns `None` after the timeout.
+pub(crate) fn receive<T>(
+    socket: impl AsFd,
+    timeout: Duration,
+    mut accept: impl FnMut(&[u8]) -> Option<T>,
+) -> io::Result<Option<T>> {
+    let (started, mut buffer) = (Instant::now(), [0_u8; 1500]);
+    while let Some(left) = timeout.checked_sub(started.elapsed()).filter(|left| !left.is_zero()) {
+        set_socket_timeout(&socket, Timeout::Recv, Some(left))?;
+        match recv(&socket, &mut buffer[..], RecvFlags::empty()) {
+            Ok((length, _)) => {
+                if let Some(value) = accept(&buffer[..length]) {
+                    return Ok(Some(value));
+                }
+            }
+            // With a timeout set, any signal interrupts the call, and init gets SIGCHLD for every process that exits.
+            Err(Errno::AGAIN | Errno::INTR) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,105 @@
+//! The section `network` of `board.yaml`, and its validated form.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use serde::Deserialize;
+
+use super::address::Address;
+use crate::link::Link;
+use crate::resolv_conf::{self, ResolvConf};
+
+/// Network configuration of the board.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct Network {
+    /// The only wired interface to use, such as `eth0`. By default all are used.
+    #[serde(default)]
+    interface: Option<String>,
+    /// `dhcp`, `none`, or a static IPv4 address in CIDR notation, such as `192.168.1.7/24`.
+    address: String,
+    #[serde(default)]
+    pub(crate) gateway: Option<Ipv4Addr>,
+    /// A static IPv6 address in CIDR notation, in addition to those from router advertisements.
+    #[serde(default)]
+    address6: Option<String>,
+    #[serde(default)]
+    gateway6: Option<Ipv6Addr>,
+    /// Name servers. If set, they replace those that the network provides.
+    #[serde(default)]
+    nameservers: Vec<IpAddr>,
+    /// Search domains. If set, they replace those that the network provides.
+    #[serde(default)]
+    searches: Vec<String>,
+}
+
+/// The valid part of the configuration.
+#[derive(Debug)]
+pub(super) struct Settings {
+    pub(super) interface: Option<String>,
+    pub(super) uses_dhcp: bool,
+    pub(super) static_addresses: Vec<Address>,
+    pub(super) dns: ResolvConf,
+    /// The Wi-Fi network, if one is configured.
+    pub(super) ssid: Option<String>,
+}
+
+impl Settings {
+    /// Validates the configuration, and returns it with a message for each invalid value.
+    pub(super) fn new(network: Network, ssid: Option<String>) -> (Self, Vec<String>) {
+        let Network { interface, address, gateway, address6, gateway6, nameservers, searches } = network;
+        let mut problems = Vec::new();
+        let v4 = Address::parse(&address, gateway.map(IpAddr::V4)).filter(|address| address.ip.is_ipv4());
+        // An invalid address falls back to DHCP, because a board without an address could not be repaired remotely.
+        let uses_dhcp = v4.is_none() && address != "none";
+        if uses_dhcp && address != "dhcp" {
+            problems
+                .push(format!("network.address: `{address}` is not a valid address such as 10.0.0.7/24; using dhcp"));
+        }
+        let v6 = address6.as_ref().and_then(|text| Address::parse(text, gateway6.map(IpAddr::V6)));
+        let v6 = v6.filter(|address| address.ip.is_ipv6());
+        match (address6, v6) {
+            (Some(text), None) => problems
+                .push(format!("network.address6: `{text}` is not a valid address such as 2001:db8::7/64; ignoring it")),
+            (None, _) if gateway6.is_some() => problems.push("network.gateway6: needs address6; ignoring it".into()),
+            _ => {}
+        }
+        for invalid in searches.iter().filter(|domain| !resolv_conf::is_domain(domain)) {
+            problems.push(format!(
+                "network.searches: `{invalid}` is not a valid domain such as plant.example; ignoring it"
+            ));
+        }
+        let static_addresses = v4.into_iter().chain(v6).collect();
+        (Self { interface, uses_dhcp, static_addresses, dns: ResolvConf::new(nameservers, searches), ssid }, problems)
+    }
+
+    /// Returns whether init configures the interface.
+    pub(super) fn includes(&self, link: &Link) -> bool {
+        let is_wired = link.is_ethernet && !link.is_wireless;
+        (link.is_wireless && self.ssid.is_some()) || self.interface.as_ref().map_or(is_wired, |name| *name == link.name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns whether DHCP is used, the static addresses and the number of problems.
+    fn summary(network: serde_json::Value) -> (bool, String, usize) {
+        let (settings, problems) = Settings::new(serde_json::from_value(network).expect("valid"), None);
+        let addresses: Vec<_> = settings.static_addresses.iter().map(Address::to_string).collect();
+        (settings.uses_dhcp, addresses.join(" "), problems.len())
+    }
+
+    #[test]
+    fn both_families_are_configured() {
+        let both = serde_json::json!({"address": "10.0.0.7/24", "address6": "fd00::7/64", "gateway6": "fe80::1"});
+        assert_eq!(summary(both), (false, "10.0.0.7/24 fd00::7/64".into(), 0));
+        assert_eq!(summary(serde_json::json!({"address": "none"})), (false, String::new(), 0));
+    }
+
+    #[test]
+    fn invalid_addresses_fall_back_to_dhcp() {
+        let swapped = serde_json::json!({"address": "fd00::7/64", "address6": "10.0.0.7/24"});
+        assert_eq!(summary(swapped), (true, String::new(), 2));
+    }
+}

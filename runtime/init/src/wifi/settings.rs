@@ -1,0 +1,76 @@
+//! The section `wifi` of `board.yaml`, and the supplicant's configuration file that is made from it.
+
+use serde::Deserialize;
+
+/// The WPA2-Personal network to join.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct Wifi {
+    pub(crate) ssid: String,
+    /// The passphrase, or the key as 64 hexadecimal digits.
+    passphrase: String,
+    /// The ISO 3166 code of the country whose radio regulations apply.
+    #[serde(default)]
+    country: Option<String>,
+    /// The interface to use. Defaults to the first Wi-Fi interface.
+    #[serde(default)]
+    pub(super) interface: Option<String>,
+}
+
+impl Wifi {
+    /// Returns the content of `wpa_supplicant.conf`. The error never contains the passphrase.
+    pub(super) fn supplicant_config(&self) -> Result<String, &'static str> {
+        if !(1..=32).contains(&self.ssid.len()) {
+            return Err("wifi.ssid: must have 1 to 32 bytes; correct board.yaml");
+        }
+        let key = match &self.passphrase {
+            key if key.len() == 64 && key.bytes().all(|byte| byte.is_ascii_hexdigit()) => key.clone(),
+            // The supplicant reads up to the last quote of the line, so no character needs escaping.
+            text if (8..=63).contains(&text.len()) && !text.contains(char::is_control) => format!("\"{text}\""),
+            _ => return Err("wifi.passphrase: must have 8 to 63 characters or 64 hex digits; correct board.yaml"),
+        };
+        let country = match &self.country {
+            None => String::new(),
+            Some(code) if code.len() == 2 && code.bytes().all(|byte| byte.is_ascii_alphabetic()) => {
+                format!("country={}\n", code.to_ascii_uppercase())
+            }
+            Some(_) => return Err("wifi.country: must be a two-letter code such as DE; correct board.yaml"),
+        };
+        let ssid: String = self.ssid.bytes().map(|byte| format!("{byte:02x}")).collect();
+        // `scan_ssid` finds hidden networks, and `ieee80211w` protects management frames if the access point can.
+        Ok(format!(
+            "p2p_disabled=1\n{country}network={{\nssid={ssid}\npsk={key}\nproto=RSN\n\
+             key_mgmt=WPA-PSK WPA-PSK-SHA256\nscan_ssid=1\nieee80211w=1\n}}\n"
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config(ssid: &str, passphrase: &str, country: &str) -> Result<String, &'static str> {
+        let country = (!country.is_empty()).then(|| country.to_owned());
+        Wifi { ssid: ssid.into(), passphrase: passphrase.into(), country, interface: None }.supplicant_config()
+    }
+
+    #[test]
+    fn values_stay_on_their_lines() {
+        let text = config("a\"\n}", "say \"#hi\"", "de").expect("valid");
+        assert!(text.contains("country=DE\nnetwork={\nssid=61220a7d\npsk=\"say \"#hi\"\"\n"), "{text}");
+        let key = "0f".repeat(32);
+        assert!(config("plant", &key, "").expect("valid").contains(&format!("\npsk={key}\n")));
+    }
+
+    #[test]
+    fn invalid_values_are_named() {
+        let long = "x".repeat(64);
+        for passphrase in ["short", "two\nlines here", long.as_str()] {
+            assert!(config("plant", passphrase, "").expect_err(passphrase).starts_with("wifi.passphrase"));
+        }
+        for ssid in ["", long.as_str()] {
+            assert!(config(ssid, "long enough", "").expect_err(ssid).starts_with("wifi.ssid"));
+        }
+        assert!(config("plant", "long enough", "D\n").expect_err("invalid").starts_with("wifi.country"));
+    }
+}
