@@ -144,6 +144,14 @@ impl<'a> Apt<'a> {
         found.map(str::to_owned).with_context(|| format!("{package} of {} depends on no {prefix}…", self.suite))
     }
 
+    /// Returns the packages that installing these on an empty system would bring.
+    pub(crate) fn with_dependencies(&self, packages: &[&str]) -> Result<Vec<String>> {
+        let mut command = Command::new("apt-get");
+        command.current_dir(self.dir).args(self.options()).args(["--simulate", "--no-install-recommends", "install"]);
+        let actions = output(command.args(packages))?;
+        Ok(actions.lines().filter_map(|line| line.strip_prefix("Inst ")?.split(' ').next()).map(Into::into).collect())
+    }
+
     /// Downloads a package and unpacks it into a directory.
     pub(crate) fn unpack(&self, package: &str, into: &Path) -> Result<()> {
         self.run(&["-qq", "download", package])?;

@@ -25,6 +25,11 @@ pub(super) struct Board {
     pub(super) machine: Machine,
     /// SD card layout. Set only for real boards, which boot from a card.
     pub(super) card: Option<Card>,
+    /// The board's radio, if it has one.
+    pub(super) wifi: Option<super::wifi::Wifi>,
+    /// Whether the image includes Wi-Fi support, as requested with `--wifi`.
+    #[serde(skip)]
+    pub(super) with_wifi: bool,
     /// The agent's `husk.devices` setting.
     pub(super) devices: Option<serde_json::Value>,
     #[serde(skip)]
