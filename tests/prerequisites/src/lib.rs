@@ -43,6 +43,9 @@ pub const ORAS: Prerequisite = Prerequisite { name: "oras", remedy: "run `cargo 
 pub const BUILDAH: Prerequisite = Prerequisite { name: "buildah", remedy: "run `cargo xtask test clients`" };
 /// The program that copies and converts images.
 pub const SKOPEO: Prerequisite = Prerequisite { name: "skopeo", remedy: "run `cargo xtask test clients`" };
+/// The browser and the programs that control it.
+pub const BROWSER: Prerequisite =
+    Prerequisite { name: "Chromium, Node.js and Playwright", remedy: "run `cargo xtask test browser`" };
 /// The terminal multiplexer.
 pub const TMUX: Prerequisite = Prerequisite { name: "tmux", remedy: RUN_SETUP };
 /// The registry of the Distribution project.
@@ -55,6 +58,8 @@ pub const BUSYBOX: Prerequisite = Prerequisite { name: "busybox", remedy: RUN_SE
 pub const BASH: Prerequisite = Prerequisite { name: "bash", remedy: RUN_SETUP };
 /// The DNS server.
 pub const DNSMASQ: Prerequisite = Prerequisite { name: "dnsmasq", remedy: RUN_SETUP };
+/// The time server.
+pub const CHRONY: Prerequisite = Prerequisite { name: "chrony", remedy: RUN_SETUP };
 /// The MQTT broker and its clients.
 pub const MOSQUITTO: Prerequisite = Prerequisite { name: "mosquitto", remedy: RUN_SETUP };
 /// The program that verifies systemd units.

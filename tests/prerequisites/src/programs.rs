@@ -26,5 +26,6 @@ pub(crate) fn on_path(name: &str) -> Option<PathBuf> {
 }
 
 pub(crate) fn unpacked(name: &str) -> Option<PathBuf> {
-    Some(cache_dir()?.join(name).join("usr/bin").join(name)).filter(|file| file.is_file())
+    let package = cache_dir()?.join(name);
+    ["usr/bin", "usr/sbin"].into_iter().map(|dir| package.join(dir).join(name)).find(|file| file.is_file())
 }

@@ -66,7 +66,7 @@ pub(crate) struct Peer {
 
 impl Peer {
     /// Starts a program in a directory. The arguments are separated by spaces.
-    fn start(dir: &Path, program: &str, args: &str) -> Self {
+    pub(crate) fn start(dir: &Path, program: &str, args: &str) -> Self {
         let output = dir.join(format!("{program}.log"));
         let file = File::create(&output).expect("a file");
         let mut command = Command::new(find_program(program).expect("`enter` has found it"));
@@ -126,7 +126,8 @@ impl Peer {
         until(wanted, || self.output().contains(wanted).then_some(()));
     }
 
-    fn after(self, wanted: &str) -> Self {
+    /// Returns the peer once its output contains the text.
+    pub(crate) fn after(self, wanted: &str) -> Self {
         self.wait_for(wanted);
         self
     }
@@ -144,11 +145,19 @@ impl Drop for Peer {
 
 /// Serves `body` over HTTPS on port 443 of the router until the process exits. Returns the certificate in PEM format.
 pub(crate) fn serve_https(name: &str, body: &'static str) -> String {
-    let generated = rcgen::generate_simple_self_signed([name.to_owned()]).expect("a certificate");
-    let key = PrivateKeyDer::try_from(generated.signing_key.serialize_der()).expect("a key");
+    serve_https_from(name, body, 1975)
+}
+
+/// Like [`serve_https`], with a certificate that is valid from the start of a year.
+pub(crate) fn serve_https_from(name: &str, body: &'static str, year: i32) -> String {
+    let mut parameters = rcgen::CertificateParams::new([name.to_owned()]).expect("a name");
+    parameters.not_before = rcgen::date_time_ymd(year, 1, 1);
+    let key = rcgen::KeyPair::generate().expect("a key");
+    let certificate = parameters.self_signed(&key).expect("a certificate");
+    let key = PrivateKeyDer::try_from(key.serialize_der()).expect("a key");
     let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let config = config.with_safe_default_protocol_versions().expect("versions").with_no_client_auth();
-    let config = Arc::new(config.with_single_cert(vec![generated.cert.der().clone()], key).expect("the key matches"));
+    let config = Arc::new(config.with_single_cert(vec![certificate.der().clone()], key).expect("the key matches"));
     let listener = TcpListener::bind(SocketAddr::new(ROUTER.parse().expect("an address"), 443)).expect("a port");
     std::thread::spawn(move || {
         for tcp in listener.incoming().flatten() {
@@ -161,8 +170,5 @@ pub(crate) fn serve_https(name: &str, body: &'static str) -> String {
             }
         }
     });
-    format!(
-        "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
-        BASE64_STANDARD.encode(generated.cert.der())
-    )
+    format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", BASE64_STANDARD.encode(certificate.der()))
 }

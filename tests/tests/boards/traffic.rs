@@ -13,15 +13,15 @@ use crate::monitor::Monitor;
 use crate::workstation::{Workstation, job, manifest, script, set_mounts, stdout_of};
 
 /// The board's address in its first lease, and in the lease from a replaced router.
-const ADDRESS: &str = "10.0.2.15";
+pub(crate) const ADDRESS: &str = "10.0.2.15";
 const NEW_ADDRESS: &str = "10.0.2.16";
 /// The pod of `edge-gateway-mqtt.yaml`.
 const GATEWAY: &str = "edge-gateway-mqtt";
 /// The `hostPort` of the `wasi:http` server.
-const HOST_PORT: u16 = 8000;
+pub(crate) const HOST_PORT: u16 = 8000;
 
 /// Returns a board on the local network that is powered off.
-fn board_on_lan(workstation: Workstation) -> Board {
+pub(crate) fn board_on_lan(workstation: Workstation) -> Board {
     let mut board = Board::new(workstation);
     board.tap = Some(TAP);
     set_address(&mut board, ADDRESS);
@@ -115,7 +115,7 @@ fn readings_reach_broker_across_cut_link() {
 }
 
 /// Sends a request to the `hostPort` at an address of the board, retrying until there is a response.
-fn get(ip: &str, path: &str) -> Response {
+pub(crate) fn get(ip: &str, path: &str) -> Response {
     until(path, || {
         let stream = TcpStream::connect((ip, HOST_PORT)).ok()?;
         stream.set_read_timeout(Some(Duration::from_secs(60))).ok()?;
