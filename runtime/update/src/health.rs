@@ -1,0 +1,137 @@
+//! Decides whether a system on trial is committed. It must be as healthy as the previous one was at the switch.
+
+mod pods;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// The conditions that must hold after an update if they held before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Checks {
+    /// Whether the agent's `/readyz` succeeds.
+    pub agent_ready: bool,
+    /// Whether an interface has a carrier and an address.
+    pub uplink: bool,
+    /// Whether the default gateway responds to ARP.
+    pub gateway: bool,
+    /// Whether the node is connected to its cluster.
+    pub cluster: bool,
+}
+
+/// The state of a pod that is expected to survive a reboot.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PodHealth {
+    /// The pod as `namespace/name`, or its workload as `namespace/Kind/name` if a replacement would serve as well.
+    pub name: String,
+    /// Whether the pod's `Ready` condition is true.
+    pub is_ready: bool,
+    /// Whether the pod's phase is `Succeeded`.
+    pub has_succeeded: bool,
+    /// The sum of its containers' restart counts.
+    pub restarts: u64,
+    /// Whether the pod belongs to the cluster, which may move it to another node.
+    pub is_of_cluster: bool,
+}
+
+/// The health of a board at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Observation {
+    /// The pods, or `None` if the agent does not respond.
+    pub pods: Option<Vec<PodHealth>>,
+    /// The results of the other checks.
+    pub checks: Checks,
+}
+
+/// The health of a board before a switch.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Baseline {
+    /// The number of Ready pods for each [`PodHealth::name`].
+    ready: BTreeMap<String, usize>,
+    /// The names in `ready` that belong to the cluster.
+    of_cluster: BTreeSet<String>,
+    checks: Checks,
+}
+
+impl Baseline {
+    pub(crate) fn new(observation: &Observation) -> Self {
+        let mut baseline = Self { checks: observation.checks, ..Self::default() };
+        for pod in observation.pods.iter().flatten().filter(|pod| pod.is_ready) {
+            *baseline.ready.entry(pod.name.clone()).or_default() += 1;
+            baseline.of_cluster.extend(pod.is_of_cluster.then(|| pod.name.clone()));
+        }
+        baseline
+    }
+
+    /// Returns the number of restarts of the required pods, or else the first regression.
+    fn compare(&self, now: &Observation) -> Result<u64, String> {
+        let pods = now.pods.as_ref().ok_or("the agent does not respond")?;
+        let checks = [
+            (self.checks.agent_ready, now.checks.agent_ready, "the agent is not ready"),
+            (self.checks.uplink, now.checks.uplink, "the uplink is down: no interface has a link and an address"),
+            (self.checks.gateway, now.checks.gateway, "the uplink is down: the gateway does not respond"),
+            (self.checks.cluster, now.checks.cluster, "the uplink is down: the cluster is unreachable"),
+        ];
+        if let Some((_, _, problem)) = checks.into_iter().find(|(before, now, _)| *before && !*now) {
+            return Err(problem.to_owned());
+        }
+        let mut restarts = 0;
+        for (name, required) in &self.ready {
+            let named = || pods.iter().filter(move |pod| pod.name == *name);
+            let healthy = || named().filter(|pod| pod.is_ready || pod.has_succeeded);
+            match named().next() {
+                None if now.checks.cluster && self.of_cluster.contains(name) => {}
+                None => return Err(format!("pod {name} is missing")),
+                Some(_) if healthy().count() < *required => return Err(format!("pod {name} is not Ready")),
+                Some(_) => restarts += healthy().map(|pod| pod.restarts).sum::<u64>(),
+            }
+        }
+        Ok(restarts)
+    }
+}
+
+/// The decision after one observation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The trial continues. The text describes its state.
+    Wait(String),
+    /// The system has proved healthy.
+    Commit,
+    /// The trial has failed for this reason.
+    RollBack(String),
+}
+
+/// The health decision for one trial. It performs no I/O and reads no clock.
+#[derive(Clone, Debug)]
+pub struct Trial {
+    baseline: Baseline,
+    deadline: Duration,
+    settle: Duration,
+    /// The time since which the board has been healthy, and the number of restarts at that time.
+    healthy_since: Option<(Duration, u64)>,
+}
+
+impl Trial {
+    /// Starts a trial. The board must become healthy before `deadline`, and then stay so for `settle`.
+    pub fn new(baseline: Baseline, deadline: Duration, settle: Duration) -> Self {
+        Self { baseline, deadline, settle, healthy_since: None }
+    }
+
+    /// Evaluates an observation that was made `now` after the start of the trial.
+    pub fn evaluate(&mut self, now: Duration, observation: &Observation) -> Verdict {
+        let problem = match self.baseline.compare(observation) {
+            Ok(restarts) => match *self.healthy_since.get_or_insert((now, restarts)) {
+                // Without a readiness probe, a container that crashes repeatedly is Ready whenever it runs.
+                (_, before) if before != restarts => "a pod that was Ready keeps restarting".to_owned(),
+                (since, _) if now.saturating_sub(since) >= self.settle => return Verdict::Commit,
+                _ => return Verdict::Wait(format!("all checks pass, and must do so for {} s", self.settle.as_secs())),
+            },
+            Err(problem) => problem,
+        };
+        self.healthy_since = None;
+        if now >= self.deadline { Verdict::RollBack(problem) } else { Verdict::Wait(problem) }
+    }
+}

@@ -1,0 +1,45 @@
+//! A/B system updates of Linux boards.
+//!
+//! A board has two [`Slots`], each of which holds a whole system. An update is written to the slot that is not running,
+//! boots once on [`Trial`], and is committed only if the board is as healthy as it was before.
+//!
+//! ```text
+//! download ──▶ stage ──▶ switch ──▶ reboot ──▶ trial ─┬─▶ commit
+//!                                                     └─▶ any reset: the old slot boots
+//! ```
+//!
+//! [`write_update`] creates update files on a workstation. On the board, the [`Updater`] performs each [`Operation`] in
+//! a worker process. It does all I/O through traits, so that tests can cut the power after every write.
+
+mod delta;
+mod error;
+mod files;
+mod header;
+mod health;
+mod operation;
+mod range;
+mod record;
+mod release;
+mod run_dir;
+mod slots;
+mod status;
+#[cfg(test)]
+mod tests;
+mod updater;
+mod write;
+
+pub use error::Error;
+pub use files::{Directory, Files};
+pub use header::Header;
+pub use health::{Baseline, Checks, Observation, PodHealth, Trial, Verdict};
+pub use operation::{Install, Operation, Reply, WORKER_SUBCOMMAND};
+pub use release::{DATA_FORMAT, ENGINE_VERSION, RELEASE_FILE, Release};
+pub use run_dir::{RunDir, is_on_trial, read_status};
+pub use semver::Version;
+pub use slots::{Slot, Slots};
+pub use status::{Phase, Status};
+pub use updater::{Boot, Host, Source, Updater};
+pub use write::{UpdateSpec, Written, write_update};
+
+/// File name extension of update files.
+pub const EXTENSION: &str = "huskup";

@@ -1,0 +1,214 @@
+//! The state machine of updates. The power may be cut after any write.
+//!
+//! Three rules make that safe. Only the slot that is neither running nor committed is written. A slot boots only after
+//! it has been read back and found complete. A slot is committed only from within a healthy trial.
+
+mod admit;
+mod download;
+mod stage;
+mod switch;
+
+use std::io::{self, Read};
+use std::time::Duration;
+
+pub use self::switch::Boot;
+use crate::header::Blob;
+use crate::record::{Record, State};
+use crate::{Error, Files, Install, Observation, Operation, Phase, Release, Reply, Slot, Slots, Status, range};
+
+/// Name of the update file in the [`Files`].
+const DOWNLOAD: &str = "download";
+/// Maximum number of trials of an update from a USB drive. A drive that stays plugged in must not cause a reboot loop.
+const MAX_DRIVE_TRIALS: u32 = 3;
+
+/// An update file that has been opened for reading.
+pub struct Source {
+    /// The bytes from the requested offset on.
+    pub reader: Box<dyn Read>,
+    /// Size of the whole file in bytes, if it is known.
+    pub size: Option<u64>,
+}
+
+/// The services of the board, other than its slots and files, that an update needs.
+pub trait Host {
+    /// Opens a URL or an absolute path at `offset`. The error must not contain the URL. Errors of the kinds `NotFound`,
+    /// `PermissionDenied`, `InvalidInput` and `Unsupported` are not retried.
+    fn open(&self, location: &str, offset: u64) -> io::Result<Source>;
+
+    /// Returns whether an Ed25519 key may sign updates.
+    fn trusts(&self, key: &[u8; 32]) -> bool;
+
+    /// Returns the names of the needed container images that have no native code for `engine`.
+    fn images_without_code(&self, engine: &str) -> Result<Vec<String>, Error>;
+
+    /// Adds the code for `engine` in a bundle to the installed images, which keep their other code. `file` is a name in
+    /// the [`Files`].
+    fn add_code(&self, file: &str, engine: &str) -> Result<(), Error>;
+
+    /// Returns the available space on the data partition in bytes.
+    fn free_space(&self) -> u64;
+
+    /// Returns the current health of the board.
+    fn observe(&self) -> Observation;
+
+    /// Makes a status visible to the agent.
+    fn publish(&self, status: &Status);
+
+    /// Waits before a retry.
+    fn sleep(&self, time: Duration);
+}
+
+/// Performs the operations on a board's slots. The caller must hold the lock of the [`RunDir`](crate::RunDir).
+#[derive(Clone, Copy)]
+pub struct Updater<'a> {
+    /// The running system.
+    pub release: &'a Release,
+    /// The slots and the boot loader.
+    pub slots: &'a dyn Slots,
+    /// The directory for the download and the state.
+    pub files: &'a dyn Files,
+    /// The rest of the board.
+    pub host: &'a dyn Host,
+}
+
+impl Updater<'_> {
+    /// Performs an operation. `body` holds the bytes of an upload. `started` is called when an installation has been
+    /// accepted and its status has been published.
+    pub fn perform(&self, operation: &Operation, body: &[u8], started: &dyn Fn()) -> Reply {
+        let result = match operation {
+            Operation::Upload { offset, allow_downgrade } => {
+                self.upload(*offset, body, *allow_downgrade).map(Reply::Uploaded)
+            }
+            Operation::Install(install) => self.install(started, &|| self.install_requested(install, None)),
+            Operation::Reconcile(request) => self.reconcile(request.as_ref(), started),
+            Operation::InstallFromDrive(path) => self.install(started, &|| self.install_from_drive(path)),
+            Operation::Switch => self.switch(None),
+            Operation::Rollback => self.roll_back(),
+            Operation::Cancel => self.cancel(),
+        };
+        result.unwrap_or_else(Reply::from)
+    }
+
+    /// Returns the status according to the stored state.
+    pub fn status(&self) -> Status {
+        let (record, running) = (Record::load(self.files).unwrap_or_default(), self.slots.running());
+        let mut status = Status::new(&self.release.board, self.release.version.clone(), running);
+        status.other_version = record.system(running.other()).map(|system| system.release.version.clone());
+        if let Some(attempt) = record.attempt {
+            status.target = Some(attempt.version);
+            (status.phase, status.message) = match attempt.state {
+                State::Staged => (Phase::Staged, None),
+                State::Trial { failure, .. } if attempt.slot == running => (Phase::Trial, failure),
+                State::Trial { .. } => (Phase::Switching, None),
+                State::Committed => (Phase::Committed, None),
+                State::RolledBack { reason } => (Phase::RolledBack, Some(reason)),
+            };
+        }
+        status
+    }
+
+    /// Runs the steps of an installation, and publishes their failure.
+    fn install(&self, started: &dyn Fn(), steps: &dyn Fn() -> Result<Reply, Error>) -> Result<Reply, Error> {
+        self.load_idle()?;
+        self.host.publish(&Status { phase: Phase::Downloading, target: None, message: None, ..self.status() });
+        started();
+        steps().inspect_err(|error| {
+            let (phase, target) = match error {
+                Error::AlreadyRunning(version) => (Phase::Committed, Some(version.clone())),
+                _ => (Phase::Failed, None),
+            };
+            self.host.publish(&Status { target, ..self.status().with_outcome(phase, error.to_string()) });
+        })
+    }
+
+    /// Stages an update and switches to it, as requested. `request` is the ID of the Node's request.
+    fn install_requested(&self, install: &Install, request: Option<&str>) -> Result<Reply, Error> {
+        let has_scheme = |url: &str| {
+            let scheme = url.split_once("://").map_or("", |(scheme, _)| scheme);
+            scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("https")
+        };
+        match &install.url {
+            Some(url) if has_scheme(url) => self.fetch_and_stage(url, install.allow_downgrade)?,
+            Some(_) => return Err(Error::Invalid("the update's URL must start with http:// or https://".into())),
+            None => self.stage_upload(install.allow_downgrade)?,
+        }
+        if install.stage_only {
+            self.publish();
+            return Ok(Reply::Done);
+        }
+        self.switch(request)
+    }
+
+    fn install_from_drive(&self, path: &str) -> Result<Reply, Error> {
+        self.fetch_and_stage(path, false)?;
+        let record = Record::load(self.files)?;
+        if record.system(self.slots.running().other()).is_some_and(|system| system.trials >= MAX_DRIVE_TRIALS) {
+            return Err(Error::Conflict(format!(
+                "this update has been rolled back {MAX_DRIVE_TRIALS} times; use another, or `husk update switch`"
+            )));
+        }
+        self.switch(None)
+    }
+
+    fn reconcile(&self, request: Option<&Install>, started: &dyn Fn()) -> Result<Reply, Error> {
+        let id = request.map(Install::id);
+        if Record::load(self.files)?.handled_request == id {
+            return Ok(Reply::Done);
+        }
+        if let Some(install) = request {
+            match self.install(started, &|| self.install_requested(install, id.as_deref())) {
+                Ok(Reply::Done) | Err(Error::AlreadyRunning(_)) => {}
+                // A switch records the request itself, in the same write as the trial.
+                other => return other,
+            }
+        }
+        let mut record = Record::load(self.files)?;
+        record.handled_request = id;
+        record.save(self.files).map(|()| Reply::Done)
+    }
+
+    fn cancel(&self) -> Result<Reply, Error> {
+        let (mut record, slot) = (self.load_idle()?, self.slots.running().other());
+        self.discard_download()?;
+        if matches!(record.state(slot), Some(State::Staged)) {
+            record.attempt = None;
+            record.save(self.files)?;
+        }
+        self.publish();
+        Ok(Reply::Done)
+    }
+
+    /// Returns the record if the other slot may be changed.
+    fn load_idle(&self) -> Result<Record, Error> {
+        if self.is_on_trial()? {
+            let version = &self.release.version;
+            return Err(Error::Conflict(format!(
+                "version {version} is on trial; wait for the result, or end it with `husk update rollback`"
+            )));
+        }
+        let record = Record::load(self.files)?;
+        if matches!(record.state(self.slots.running().other()), Some(State::Trial { .. })) {
+            return Err(Error::Conflict("the board is about to reboot into an update; wait for the result".into()));
+        }
+        Ok(record)
+    }
+
+    /// Returns whether a reset would boot the other slot.
+    pub fn is_on_trial(&self) -> Result<bool, Error> {
+        let committed = self.slots.committed().map_err(Error::io("cannot read the boot loader's state"))?;
+        Ok(committed != self.slots.running())
+    }
+
+    /// Returns whether a slot starts with `image`.
+    fn holds(&self, slot: Slot, image: &Blob) -> Result<bool, Error> {
+        if image.size > self.slots.capacity(slot) {
+            return Ok(false);
+        }
+        let mut reader = range::reader(0..image.size, |offset, buffer| self.slots.read_at(slot, offset, buffer));
+        Ok(Blob::from_reader(&mut reader).map_err(Error::io(format!("cannot read slot {slot}")))? == *image)
+    }
+
+    fn publish(&self) {
+        self.host.publish(&self.status());
+    }
+}
