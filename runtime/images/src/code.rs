@@ -41,6 +41,20 @@ pub(crate) struct AcceptedCode {
     pub(crate) module: Digest,
     pub(crate) blob: Digest,
     pub(crate) metering: String,
+    /// The engine version. It differs from the running one only for the code of another slot's system.
+    #[serde(default = "first_engine", skip_serializing_if = "is_first_engine")]
+    pub(crate) engine: String,
+}
+
+/// The engine of the code in an index that does not specify one.
+const FIRST_ENGINE: &str = "48";
+
+fn first_engine() -> String {
+    FIRST_ENGINE.to_owned()
+}
+
+fn is_first_engine(engine: &str) -> bool {
+    engine == FIRST_ENGINE
 }
 
 impl CodeLayer {
@@ -105,8 +119,8 @@ impl CodeSelection {
             let code = CodeLayer::of(layer)?;
             match is_signed && code.is_for_this_node() {
                 true => {
-                    let CodeLayer { module, metering, .. } = code;
-                    selection.accepted.push(AcceptedCode { module, blob: layer.digest, metering });
+                    let CodeLayer { module, metering, engine, .. } = code;
+                    selection.accepted.push(AcceptedCode { module, blob: layer.digest, metering, engine });
                 }
                 false => selection.ignored.push(code),
             }

@@ -29,6 +29,9 @@ pub(crate) struct Index {
     /// Imported bundles by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) bundles: BTreeMap<String, BundleRecord>,
+    /// The version of the last imported bundle of each name, if it had one. It outlasts the bundle's removal.
+    #[serde(default, rename = "bundleVersions", skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) bundle_versions: BTreeMap<String, semver::Version>,
     /// Maps file names in the bundle inbox to the digest of the bundle that was processed from them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) inbox: BTreeMap<String, Digest>,

@@ -42,11 +42,11 @@ pub use layout::is_layout;
 pub use names::{ImageTable, ResolveError};
 pub use pull::{ImageUnavailable, Images, PullContext, PullEvent, ResolvedImage};
 pub use reference::{InvalidName, Reference};
-#[cfg(feature = "pull")]
-pub use registry::push;
 pub use registry::{
     CAN_PULL, Keyring, Progress, Pull, PullErrorKind, PullFailure, Puller, Registries, RegistryConfig, run_pull_worker,
 };
+#[cfg(feature = "pull")]
+pub use registry::{HttpFile, push};
 pub use source::ImageSource;
 pub use store::{ImageStore, StoredImage};
 pub use toolbox::{TOOLBOX, exec_programs};

@@ -15,13 +15,15 @@
 //! before or after an import. Unreferenced files are removed before the next import. The locks are kernel file locks,
 //! so a killed agent holds none, and `husk image` can work on the store of a running agent.
 
+mod other_engine;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use husk_engine::{Image, ImageConfig, Metering, PrecompiledCode};
+use husk_engine::{ENGINE_VERSION, Image, ImageConfig, Metering, PrecompiledCode};
 
 use crate::code::{AcceptedCode, MAX_CODE, metering_name};
 use crate::digest::Digest;
@@ -272,6 +274,7 @@ impl ImageStore {
     fn code(&self, record: &Record) -> Vec<PrecompiledCode> {
         let metering = metering_name(self.0.metering);
         let code = record.code.iter().filter(|code| record.signed_by.is_some() && code.metering == metering);
+        let code = code.filter(|code| code.engine == ENGINE_VERSION);
         let to_precompiled = |code: &AcceptedCode| PrecompiledCode {
             module: code.module.bytes(),
             path: self.blob(code.blob),
@@ -364,6 +367,9 @@ impl ImageStore {
         if let Some(known) = known.filter(|known| signed_by.is_none() && known.signed_by.is_some()) {
             // The same image was imported from a signed bundle before, and that signature remains valid.
             (code, signed_by) = (known.code.clone(), known.signed_by);
+        } else if let Some(known) = known {
+            // The system in the board's other slot may need this code.
+            code.extend(known.code.iter().filter(|code| code.engine != ENGINE_VERSION).cloned());
         }
         let imported = known.map_or_else(unix_seconds, |known| known.imported);
         let manifest = staging.move_into_store(self, digest, files)?;
@@ -402,6 +408,12 @@ impl ImageStore {
     pub(crate) fn bundles(&self) -> Result<BTreeMap<String, BundleRecord>, StoreError> {
         let _lock = self.lock_shared()?;
         Ok(self.index()?.bundles)
+    }
+
+    /// Returns the versions of the last imported bundles by name.
+    pub(crate) fn bundle_versions(&self) -> Result<BTreeMap<String, semver::Version>, StoreError> {
+        let _lock = self.lock_shared()?;
+        Ok(self.index()?.bundle_versions)
     }
 
     /// Returns whether only images from signed bundles are accepted, according to the node's last configuration.

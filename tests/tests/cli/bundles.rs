@@ -118,6 +118,21 @@ fn bundle_is_built_signed_verified_imported_and_removed() {
 }
 
 #[test]
+fn older_bundle_is_not_replayed() {
+    let workspace = Workspace::new();
+    for version in ["1.9.0", "1.10.0"] {
+        let arguments = format!("--name edge --version {version} -o {version}.tar");
+        workspace.succeeds(&format!("bundle build web.yaml --image app=app.wat {arguments}"));
+        workspace.succeeds(&format!("bundle import {version}.tar"));
+    }
+    assert!(workspace.rejects("bundle import 1.9.0.tar").contains("this node has imported version 1.10.0"));
+    assert!(workspace.succeeds("bundle inspect 1.9.0.tar").contains("Version: 1.9.0"));
+    workspace.succeeds("bundle import --allow-downgrade 1.9.0.tar");
+    assert!(workspace.succeeds("bundle ls").trim_end().ends_with(" 1.9.0"));
+    assert!(workspace.rejects("bundle build web.yaml --version latest -o a.tar").contains("--version"));
+}
+
+#[test]
 fn any_change_to_signed_bundle_is_rejected() {
     let workspace = Workspace::new();
     let path = workspace.signed("edge");

@@ -10,7 +10,7 @@ use husk_api::Problem;
 use husk_api::manifest::{Audience, Classes};
 use husk_engine::{Metering, Target};
 use husk_images::ImageTable;
-use husk_images::bundle::{self, BundleError, Plan, PodFile, Trust};
+use husk_images::bundle::{self, BundleError, Plan, PodFile, Trust, Version};
 
 use super::text;
 use crate::compile::Meter;
@@ -35,6 +35,9 @@ pub(crate) struct Build {
     /// Name of the bundle; it replaces an installed bundle of the same name (default: derived from --output)
     #[arg(short, long, value_name = "NAME")]
     name: Option<String>,
+    /// Semantic version of the bundle, such as 1.4.0; a node that has imported it rejects older bundles of that name
+    #[arg(long, value_name = "VERSION")]
+    version: Option<Version>,
     /// Targets to precompile for, so that nodes do not have to compile: x86_64, aarch64, riscv64, pulley32 (armv7 and
     /// other 32-bit machines), pulley64; or a single microcontroller: mcu:netduinoplus2, mcu:mps2-an500,
     /// mcu:virt-riscv32
@@ -88,7 +91,7 @@ impl Build {
             return Ok(report_problems(&errors));
         }
         let plan = Plan { name: &name, pods, images: &images, targets: &targets, metering, compile: &compile };
-        let bundle = match bundle::build_with_images(plan, &self.added, &self.output) {
+        let bundle = match bundle::build_with_version(plan, &self.added, self.version.as_ref(), &self.output) {
             Ok(bundle) => bundle,
             Err(BundleError::Pods(mut problems)) => {
                 for problem in &mut problems {
@@ -111,6 +114,7 @@ impl Build {
         let board = board
             .with_context(|| format!("--target: an MCU bundle needs exactly one of {}", known_targets.join(", ")))?;
         anyhow::ensure!(self.added.is_empty(), "--add: an MCU bundle holds only the images that its pods use");
+        anyhow::ensure!(self.version.is_none(), "--version: microcontrollers do not compare versions; omit it");
         anyhow::ensure!(bundle::is_bundle_name(name), "--name: up to 100 lower case letters, digits, `-` and `.`");
         anyhow::ensure!(
             Metering::from(self.metering) == Metering::Fuel,

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use husk_images::bundle::{TakenBundle, installed, remove, take};
+use husk_images::bundle::{TakenBundle, installed, installed_versions, remove, take};
 use jiff::Timestamp;
 
 use super::NO_NAME;
@@ -22,6 +22,9 @@ pub(crate) struct Import {
     /// Accept only bundles signed by a trusted key, regardless of the configuration
     #[arg(long)]
     signed_only: bool,
+    /// Accept a bundle that is older than the last imported one of its name
+    #[arg(long)]
+    allow_downgrade: bool,
     #[command(flatten)]
     device: NodeArgs,
 }
@@ -47,7 +50,7 @@ impl Import {
     /// Imports the bundles in order.
     pub(crate) fn run(self) -> Result<ExitCode> {
         let settings = self.device.settings()?;
-        let (trust, node) = (settings.trust(), settings.node());
+        let (trust, node) = (settings.trust().allow_downgrade(self.allow_downgrade), settings.node());
         let trust = if self.signed_only { trust.signed_only(true) } else { trust };
         for path in &self.bundles {
             print_imported(&take(path, &settings.data_dir, &trust, &node)?);
@@ -72,13 +75,15 @@ fn print_imported(imported: &TakenBundle) {
 impl Ls {
     /// Prints one line per installed bundle.
     pub(crate) fn run(self) -> Result<ExitCode> {
-        let bundles = installed(&self.device.settings()?.data_dir)?;
-        let mut rows = vec![["BUNDLE", "DIGEST", "IMAGES", "SIGNED BY", "IMPORTED"].map(String::from)];
+        let data_dir = self.device.settings()?.data_dir;
+        let (bundles, versions) = (installed(&data_dir)?, installed_versions(&data_dir)?);
+        let mut rows = vec![["BUNDLE", "DIGEST", "IMAGES", "SIGNED BY", "IMPORTED", "VERSION"].map(String::from)];
         rows.extend(bundles.into_iter().map(|bundle| {
             let key = bundle.signed_by.map_or_else(|| NO_NAME.to_owned(), |key| key.hex()[..12].to_owned());
             let imported_at =
                 Timestamp::try_from(bundle.imported).map_or_else(|_| "unknown".into(), |at| format!("{at:.0}"));
-            [bundle.name, bundle.digest.hex()[..12].to_owned(), bundle.images.to_string(), key, imported_at]
+            let version = versions.get(&bundle.name).map_or_else(|| NO_NAME.to_owned(), ToString::to_string);
+            [bundle.name, bundle.digest.hex()[..12].to_owned(), bundle.images.to_string(), key, imported_at, version]
         }));
         out(crate::cells::columns(&rows));
         Ok(ExitCode::SUCCESS)

@@ -45,8 +45,9 @@ impl Inspect {
             if let Some(bytes) = super::mcu::bundle_at(path) {
                 return husk_mcu_host::describe(&bytes).map_err(|error| anyhow::anyhow!("{}: {error}", path.display()));
             }
-            let summary: Summary = Bundle::open(path)?.summary(&trust)?;
-            Ok((text::details(&summary), text::json(&summary)))
+            let bundle = Bundle::open(path)?;
+            let summary: Summary = bundle.summary(&trust)?;
+            Ok((text::details(&summary, bundle.version()), text::json(&summary, bundle.version())))
         });
         let (texts, objects): (Vec<_>, Vec<_>) = shown.collect::<Result<_>>()?;
         match self.output {

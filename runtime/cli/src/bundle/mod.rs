@@ -71,6 +71,7 @@ Builds are reproducible: the same input gives the same bytes.
 Examples:
   husk bundle build pods/*.yaml --image sensor=./sensor.wasm -o edge.tar
   husk bundle build pods/*.yaml --image sensor=./sensor.wasm --target aarch64,riscv64 -o edge.tar   (with precompiled code)
+  husk bundle build pods/*.yaml --image sensor=./sensor.wasm --version 1.4.0 -o edge.tar   (with replay protection)
   husk bundle build --add sensor --add busybox --image sensor=./sensor.wasm --target aarch64 -o images.tar   (without pods)
   husk bundle build pods/*.yaml --image sensor=./sensor.wasm --target mcu:netduinoplus2 -o edge.husk   (see `husk board --help`)";
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use husk_images::bundle::{CodeSummary, ImageSummary, Summary};
+use husk_images::bundle::{CodeSummary, ImageSummary, Summary, Version};
 use serde_json::{Value, json};
 
 use crate::cells::bytes;
@@ -33,8 +33,9 @@ pub(crate) fn count(n: usize, noun: &str) -> String {
 }
 
 /// Returns the full description of a bundle.
-pub(crate) fn details(bundle: &Summary) -> String {
+pub(crate) fn details(bundle: &Summary, version: Option<&Version>) -> String {
     let mut lines = vec![format!("Name:    {}", bundle.name), format!("Digest:  {}", bundle.digest)];
+    lines.extend(version.map(|version| format!("Version: {version}")));
     match bundle.signatures.as_slice() {
         [] => lines.push("Signed:  no".into()),
         signatures => lines.extend(signatures.iter().map(|signature| {
@@ -68,7 +69,7 @@ fn code(image: &ImageSummary) -> impl Iterator<Item = String> {
 }
 
 /// Returns the full description of a bundle as JSON.
-pub(crate) fn json(bundle: &Summary) -> Value {
+pub(crate) fn json(bundle: &Summary, version: Option<&Version>) -> Value {
     let signatures = bundle.signatures.iter();
     let signatures =
         signatures.map(|signature| json!({"key": signature.key.to_string(), "trusted": signature.is_trusted}));
@@ -89,6 +90,7 @@ pub(crate) fn json(bundle: &Summary) -> Value {
     json!({
         "name": bundle.name,
         "digest": bundle.digest.to_string(),
+        "version": version.map(Version::to_string),
         "signatures": signatures.collect::<Vec<Value>>(),
         "pods": pods.collect::<Vec<Value>>(),
         "images": images.collect::<Vec<Value>>(),

@@ -16,6 +16,7 @@ use tempfile::TempDir;
 use super::error::BundleError;
 use super::pods::{ForNode, ImageUse, PodFile, check, join};
 use super::read::Bundle;
+use super::version::VERSION;
 use super::write::{Content, Contents, write};
 use super::{NAME, PINNED_INDEX, is_bundle_name};
 use crate::code::CodeLayer;
@@ -57,7 +58,21 @@ pub fn build(plan: Plan<'_>, to: &Path) -> Result<Bundle, BundleError> {
 ///
 /// # Errors
 /// Returns the errors of [`build`].
-pub fn build_with_images(mut plan: Plan<'_>, added: &[String], to: &Path) -> Result<Bundle, BundleError> {
+pub fn build_with_images(plan: Plan<'_>, added: &[String], to: &Path) -> Result<Bundle, BundleError> {
+    build_with_version(plan, added, None, to)
+}
+
+/// Like [`build_with_images`], but gives the bundle a version. A node that has imported it rejects older bundles of the
+/// same name.
+///
+/// # Errors
+/// Returns the errors of [`build`].
+pub fn build_with_version(
+    mut plan: Plan<'_>,
+    added: &[String],
+    version: Option<&semver::Version>,
+    to: &Path,
+) -> Result<Bundle, BundleError> {
     if !is_bundle_name(plan.name) {
         let name = plan.name.escape_debug();
         let detail = format!("`{name}` is not a valid bundle name: use only lower case letters, digits, `-` and `.`");
@@ -77,7 +92,8 @@ pub fn build_with_images(mut plan: Plan<'_>, added: &[String], to: &Path) -> Res
     };
     images.values().try_for_each(&mut add)?;
     plan.needed_toolbox(&images, &staging).iter().try_for_each(add)?;
-    let annotations = [(NAME.to_owned(), plan.name.to_owned())].into();
+    let mut annotations = BTreeMap::from([(NAME.to_owned(), plan.name.to_owned())]);
+    annotations.extend(version.map(|version| (VERSION.to_owned(), version.to_string())));
     let index = Index { schema_version: 2, media_type: INDEX.into(), manifests, annotations };
     contents.insert("index.json".into(), Content::Bytes(json(&index)?));
     write(&contents, to)?;

@@ -69,6 +69,19 @@ pub enum BundleError {
         /// Metering mode of this node.
         metering: Metering,
     },
+    /// The node has imported a later version of the bundle.
+    #[error(
+        "{path}: the bundle has {version}, but this node has imported version {installed}: \
+         build it with a higher --version, or use `husk bundle import --allow-downgrade`"
+    )]
+    Older {
+        /// Path of the bundle.
+        path: PathBuf,
+        /// `version` and the bundle's version, or `no version`.
+        version: String,
+        /// Version of the last imported bundle of that name.
+        installed: String,
+    },
     /// The bundle's pod manifests are invalid.
     #[error("{}", lines(.0))]
     Pods(Vec<Problem>),

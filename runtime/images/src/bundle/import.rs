@@ -69,8 +69,9 @@ pub fn pods_dir(data_dir: &Path) -> PathBuf {
 /// replaced, and pods that the new version lacks are terminated.
 ///
 /// # Errors
-/// Fails if the bundle is incomplete, lacks a required signature, or has content that this node does not support.
-/// Nothing is changed in that case, except that unused images may have been deleted if the disk was full.
+/// Fails if the bundle is incomplete, lacks a required signature, is older than the last one of its name, or has content
+/// that this node does not support. Nothing is changed in that case, except that unused images may have been deleted if
+/// the disk was full.
 pub fn take(path: &Path, data_dir: &Path, trust: &Trust, node: &ForNode) -> Result<TakenBundle, BundleError> {
     import_with(path, data_dir, trust, node, &|_, _| {})
 }
@@ -111,6 +112,9 @@ fn import_once(
     };
     let _lock = ImportLock::take(data_dir)?;
     recover_staged_files(data_dir)?;
+    if !trust.allows_downgrade {
+        bundle.check_not_older(store.bundle_versions()?.get(bundle.name()))?;
+    }
     let images = bundle.images.iter().map(|image| {
         let origin = Origin::Layout(bundle.layout(), image.descriptor.clone());
         let mut staged = store.stage(&origin, &[image.name.tagged()], signed.key())?;
@@ -137,6 +141,8 @@ fn import_once(
     let mut replaces = None;
     let update_index = |index: &mut Index| {
         update_index(index, bundle.digest());
+        index.bundle_versions.remove(bundle.name());
+        index.bundle_versions.extend(bundle.version().map(|version| (bundle.name().to_owned(), version.clone())));
         let before = index.bundles.insert(bundle.name().to_owned(), record);
         replaces = before.map(|before| before.digest).filter(|before| *before != bundle.digest());
         Ok(())
@@ -161,6 +167,11 @@ pub fn installed(data_dir: &Path) -> Result<Vec<InstalledBundle>, BundleError> {
         signed_by: record.signed_by,
     };
     Ok(known.into_iter().map(to_installed).collect())
+}
+
+/// Returns the version of the last imported bundle of each name, if it had one. Removed bundles are included.
+pub fn installed_versions(data_dir: &Path) -> Result<BTreeMap<String, semver::Version>, BundleError> {
+    Ok(ImageStore::of(data_dir).bundle_versions()?)
 }
 
 /// Removes a bundle, which terminates its pods. Its images stay until disk space is needed. Returns `false` if there is

@@ -15,6 +15,7 @@
 //! directory. Both change together. The store's index is authoritative and the file is updated to match it, at the next
 //! start if power was lost.
 
+mod add_code;
 #[cfg(feature = "pull")]
 mod attestation;
 mod build;
@@ -27,17 +28,20 @@ mod read;
 mod sign;
 mod summary;
 mod trust;
+mod version;
 mod write;
 
+pub use add_code::add_trusted_code;
 #[cfg(feature = "pull")]
 pub(crate) use attestation::SignedImage;
-pub use build::{CompileFor, Plan, build, build_with_images};
+pub use build::{CompileFor, Plan, build, build_with_images, build_with_version};
 pub use error::BundleError;
-pub use import::{InstalledBundle, TakenBundle, installed, remove, take};
+pub use import::{InstalledBundle, TakenBundle, installed, installed_versions, remove, take};
 pub use import::{finish_interrupted_import, pods_dir};
 pub use keys::{PrivateKey, PublicKey};
 pub use pods::{ForNode, PodFile};
 pub use read::{Bundle, BundleHeader};
+pub use semver::Version;
 pub use sign::sign;
 pub use summary::{CodeSummary, ImageSummary, PodsSummary, SignatureSummary, Summary};
 pub use trust::{Signed, Trust, trusted_keys};

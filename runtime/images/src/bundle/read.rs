@@ -62,6 +62,7 @@ pub struct BundleHeader {
     pub name: String,
     /// Digest of the bundle's index.
     pub digest: Digest,
+    pub(super) version: Option<semver::Version>,
     pub(super) signatures: Vec<Signature>,
 }
 
@@ -79,8 +80,8 @@ impl BundleHeader {
             return Err(BundleError::refused(path, detail));
         }
         let digest = Digest::of(layout.index_text());
-        let signatures = signatures(&layout)?;
-        Ok(Self { layout, name, digest, signatures })
+        let (version, signatures) = (super::version::read(&layout, path)?, signatures(&layout)?);
+        Ok(Self { layout, name, digest, version, signatures })
     }
 }
 

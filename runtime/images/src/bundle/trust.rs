@@ -21,6 +21,7 @@ const MAX_KEYS: usize = 1000;
 pub struct Trust {
     keys: BTreeMap<Digest, PublicKey>,
     signed_only: bool,
+    pub(super) allows_downgrade: bool,
 }
 
 /// Signature status of a bundle.
@@ -66,6 +67,12 @@ impl Trust {
     /// Sets whether bundles without a signature from a trusted key are rejected.
     pub fn signed_only(self, signed_only: bool) -> Self {
         Self { signed_only, ..self }
+    }
+
+    /// Sets whether a bundle may replace a later version of itself. By default it may not.
+    #[must_use]
+    pub fn allow_downgrade(self, allows_downgrade: bool) -> Self {
+        Self { allows_downgrade, ..self }
     }
 
     /// Returns the trusted keys.

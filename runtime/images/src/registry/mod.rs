@@ -12,6 +12,8 @@ mod failure;
 #[cfg(feature = "pull")]
 mod fetch;
 #[cfg(feature = "pull")]
+mod file;
+#[cfg(feature = "pull")]
 mod finished;
 mod keyring;
 #[cfg(feature = "pull")]
@@ -32,6 +34,8 @@ mod transport;
 pub use config::{CAN_PULL, Registries, RegistryConfig};
 pub(crate) use failure::{Failure, Retry};
 pub use failure::{PullErrorKind, PullFailure};
+#[cfg(feature = "pull")]
+pub use file::HttpFile;
 pub use keyring::Keyring;
 pub use process::{Puller, run_pull_worker};
 pub use pull::{Progress, Pull};
