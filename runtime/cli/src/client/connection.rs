@@ -1,4 +1,4 @@
-//! HTTP client for the agent's Unix socket. Each request uses its own connection.
+//! HTTP client for the agent's Unix socket or its TLS listener. Each request uses its own connection.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,6 +12,7 @@ use hyper::header::{ACCEPT, CONTENT_TYPE, HOST, WARNING};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 
 use super::failure::{Failure, Status};
@@ -35,12 +36,30 @@ pub(crate) struct Connection {
     /// The agent's Unix socket (default: the same as for `husk agent`)
     #[arg(long, env = "HUSK_SOCKET", value_name = "PATH", help_heading = "Connection")]
     socket: Option<PathBuf>,
+    /// Connect to a remote agent instead of the socket, with a file from `husk kubeconfig`
+    #[arg(long, value_name = "FILE", help_heading = "Connection")]
+    #[cfg(all(feature = "cluster", feature = "tools"))]
+    kubeconfig: Option<PathBuf>,
 }
 
 impl Connection {
-    /// Returns a client for the given socket, or for the default socket.
+    /// Returns a client for the given kubeconfig or socket, or for the default socket.
     pub(crate) fn agent(&self) -> Agent {
-        Agent { socket: self.socket.clone().unwrap_or_else(husk_agent::default_socket), known_warnings: Arc::default() }
+        Agent {
+            socket: self.socket.clone().unwrap_or_else(husk_agent::default_socket),
+            #[cfg(all(feature = "cluster", feature = "tools"))]
+            kubeconfig: self.kubeconfig.clone(),
+            known_warnings: Arc::default(),
+        }
+    }
+
+    /// Returns whether the agent runs on this machine.
+    pub(crate) fn is_local(&self) -> bool {
+        #[cfg(all(feature = "cluster", feature = "tools"))]
+        if self.kubeconfig.is_some() {
+            return false;
+        }
+        true
     }
 }
 
@@ -48,6 +67,9 @@ impl Connection {
 #[derive(Clone, Debug)]
 pub(crate) struct Agent {
     socket: PathBuf,
+    /// The kubeconfig of a remote agent, which takes precedence over the socket.
+    #[cfg(all(feature = "cluster", feature = "tools"))]
+    kubeconfig: Option<PathBuf>,
     /// Warnings that were already printed and are not repeated.
     known_warnings: Arc<[String]>,
 }
@@ -118,14 +140,36 @@ impl Agent {
                 .await
                 .map_err(board_failure)?;
         }
+        #[cfg(all(feature = "cluster", feature = "tools"))]
+        if let Some(kubeconfig) = &self.kubeconfig {
+            return self.send_remote(kubeconfig, request).await;
+        }
         let stream = UnixStream::connect(&self.socket).await;
         let stream = stream.map_err(|error| Failure::NoAgent { socket: self.socket.clone(), error })?;
         self.send_over(stream, request).await
     }
 
+    #[cfg(all(feature = "cluster", feature = "tools"))]
+    async fn send_remote(
+        &self,
+        kubeconfig: &std::path::Path,
+        mut request: Request<Full<Bytes>>,
+    ) -> Result<Response<Incoming>, Failure> {
+        let credentials = husk_cluster::Credentials::read(kubeconfig).map_err(Failure::other)?;
+        if let Some(token) = &credentials.token {
+            let value = hyper::header::HeaderValue::from_str(&format!("Bearer {token}")).map_err(Failure::other)?;
+            request.headers_mut().insert(hyper::header::AUTHORIZATION, value);
+        }
+        let stream = credentials.connect_http1().await.map_err(|error| {
+            let (server, file) = (&credentials.server, kubeconfig.display());
+            Failure::Other(format!("cannot connect to the agent at {server}: {error}; check the network and {file}"))
+        })?;
+        self.send_over(stream, request).await
+    }
+
     async fn send_over(
         &self,
-        stream: UnixStream,
+        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         request: Request<Full<Bytes>>,
     ) -> Result<Response<Incoming>, Failure> {
         let lost = |error| Failure::Other(format!("the agent closed the connection: {error}"));

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -21,16 +21,29 @@ const MAX_PROXY_RESPONSE: usize = 8 << 10;
 
 /// Returns a connection on which HTTP/2 has been negotiated.
 pub(super) async fn dial(credentials: &Credentials) -> io::Result<TlsStream<Counted>> {
-    let config = credentials.tls_config().map_err(io::Error::other)?;
-    let name = credentials.server_name.as_ref().unwrap_or(&credentials.server.host);
-    let name = ServerName::try_from(name.clone()).map_err(|_| io::Error::other("tls-server-name is not a DNS name"))?;
-    let stream = dial_tcp(credentials).await?;
-    let handshake = timeout(STEP_TIMEOUT, TlsConnector::from(Arc::new(config)).connect(name, Counted::new(stream)));
-    let stream = handshake.await.map_err(|_| timed_out("the TLS handshake"))??;
+    let stream = dial_tls(credentials, b"h2").await?;
     match stream.get_ref().1.alpn_protocol() {
         Some(b"h2") => Ok(stream),
         _ => Err(io::Error::other("it does not support HTTP/2; make any load balancer pass TLS through")),
     }
+}
+
+impl Credentials {
+    /// Opens a TLS connection for HTTP/1.1, which the API of an agent serves. The caller must send the token.
+    pub async fn connect_http1(&self) -> io::Result<impl AsyncRead + AsyncWrite + Send + Unpin + use<>> {
+        dial_tls(self, b"http/1.1").await
+    }
+}
+
+/// Returns a TLS connection that offers one application protocol.
+async fn dial_tls(credentials: &Credentials, protocol: &[u8]) -> io::Result<TlsStream<Counted>> {
+    let mut config = credentials.tls_config().map_err(io::Error::other)?;
+    config.alpn_protocols = vec![protocol.to_vec()];
+    let name = credentials.server_name.as_ref().unwrap_or(&credentials.server.host);
+    let name = ServerName::try_from(name.clone()).map_err(|_| io::Error::other("tls-server-name is not a DNS name"))?;
+    let stream = dial_tcp(credentials).await?;
+    let handshake = timeout(STEP_TIMEOUT, TlsConnector::from(Arc::new(config)).connect(name, Counted::new(stream)));
+    handshake.await.map_err(|_| timed_out("the TLS handshake"))?
 }
 
 /// Returns a TCP connection to the server, which leads through the proxy if there is one.
