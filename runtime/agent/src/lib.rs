@@ -25,6 +25,7 @@ mod pod_sync;
 mod sources;
 mod state;
 mod status;
+mod system_update;
 #[cfg(feature = "controllers")]
 mod volumes;
 

@@ -39,6 +39,7 @@ mod status_object;
 pub mod storage;
 mod strict;
 mod suggest;
+pub mod system_update;
 mod text;
 mod tree;
 mod typed;

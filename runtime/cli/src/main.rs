@@ -144,6 +144,12 @@ enum Subcommands {
     #[command(name = pull::WORKER_SUBCOMMAND, hide = true)]
     #[cfg(feature = "pull")]
     PullAsTold,
+    /// Internal: perform one step of a system update on a board
+    #[command(name = husk_update::WORKER_SUBCOMMAND, hide = true)]
+    UpdateWorker {
+        /// The operation, in JSON
+        operation: String,
+    },
     /// Generate shell completions
     #[command(after_help = COMPLETIONS_HELP)]
     #[cfg(feature = "tools")]
@@ -302,6 +308,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Subcommands::CompileAsTold { bounds } => Ok(husk_engine::run_compile_worker(&bounds)),
         #[cfg(feature = "pull")]
         Subcommands::PullAsTold => Ok(husk_images::run_pull_worker()),
+        Subcommands::UpdateWorker { operation } => Ok(husk_init::run_update_worker(&operation)),
         #[cfg(feature = "tools")]
         Subcommands::Completions { shell } => {
             let mut script = Vec::new();

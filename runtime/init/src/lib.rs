@@ -9,6 +9,7 @@ mod clock;
 mod console;
 mod dhcp;
 mod disks;
+mod grow;
 mod join;
 mod journal;
 mod link;
@@ -17,11 +18,17 @@ mod modules;
 mod mounts;
 mod network;
 mod power;
+mod repair;
 mod resolv_conf;
+pub mod slots;
 mod stdio;
+mod superblock;
 mod supervise;
+mod time;
+mod update;
 mod usb;
 mod watchdog;
+mod wifi;
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -31,6 +38,7 @@ use husk_agent::AgentConfiguration;
 use self::board::Board;
 use self::logging::log;
 use self::power::Power;
+pub use self::update::run_update_worker;
 use self::watchdog::Watchdog;
 
 /// Mount point of the persistent data partition.
@@ -60,9 +68,10 @@ pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
     logging::open_console();
     let (version, busy) = (env!("CARGO_PKG_VERSION"), clock::cpu_seconds().unwrap_or_default());
     log(format_args!("husk {version} on {}; kernel boot CPU time {busy:.2} s", std::env::consts::ARCH));
+    let watchdog = Watchdog::start();
     let mut board = Board::read(board_file);
     modules::load(modules::BOOT_ORDER);
-    let watchdog = Watchdog::start(&board.watchdog());
+    watchdog.arm(&board.watchdog());
     let data = mounts::data(&board.data, &watchdog);
     board.override_by(&Path::new(DATA).join("board.yaml"));
     watchdog.configure(&board.watchdog());
@@ -76,6 +85,7 @@ pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
     journal::start();
     let config = config();
     join::from_data_partition(&config);
+    update::start(board.update.unwrap_or_default(), data);
     let power = supervise::run(&board, &config, data, &watchdog);
     journal::write();
     clock::save();

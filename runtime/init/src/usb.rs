@@ -1,4 +1,5 @@
-//! Imports bundles and a join file from the `husk` directory of a USB drive when it is plugged in or found at boot.
+//! Imports bundles, a join file and a system update from the `husk` directory of a USB drive when it is plugged in or
+//! found at boot.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -10,7 +11,7 @@ use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
 use crate::join::{self, UsbJoin};
 use crate::logging::log;
-use crate::{DATA, child, disks, modules};
+use crate::{DATA, child, disks, modules, update};
 
 /// Temporary mount point of a drive.
 const MOUNT_POINT: &str = "/run/stick";
@@ -46,7 +47,7 @@ pub(crate) fn watch(config: PathBuf, usb_join: UsbJoin) {
     });
 }
 
-fn is_on_usb(disk: &Path) -> bool {
+pub(crate) fn is_on_usb(disk: &Path) -> bool {
     let link = fs::read_link(Path::new("/sys/class/block").join(disk.file_name().unwrap_or_default()));
     link.is_ok_and(|link| link.to_string_lossy().contains("/usb"))
 }
@@ -66,7 +67,7 @@ fn import_from(disk: &Path, config: &Path, usb_join: UsbJoin, present_at_boot: b
     let visible = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
     let mut bundles: Vec<_> = visible.map(|entry| entry.path()).collect();
     // The join file comes first, because the pods of a bundle on the same drive would make the board reject it.
-    bundles.sort_by_key(|path| (!is_join_file(path), path.clone()));
+    bundles.sort_by_key(|path| (!is_join_file(path), update::is_update_file(path), path.clone()));
     // Import each bundle in its own process, so that a bad one can neither crash PID 1 nor block the others.
     for bundle in &bundles {
         // Board builds omit the fields from derived `Debug` output, so the numbers are formatted one by one.
@@ -85,6 +86,7 @@ fn import_from(disk: &Path, config: &Path, usb_join: UsbJoin, present_at_boot: b
         }
         match is_join_file(bundle) {
             true => join::from_usb(bundle, config, usb_join),
+            false if update::is_update_file(bundle) => update::install_from_drive(bundle),
             false => child::run(child::husk_with_config(&["bundle", "import", "--signed-only"], config).arg(bundle)),
         }
         let lines: Vec<_> = [stamp.as_str()].into_iter().chain(seen.lines()).take(MAX_SEEN).collect();
@@ -93,4 +95,5 @@ fn import_from(disk: &Path, config: &Path, usb_join: UsbJoin, present_at_boot: b
     }
     let _ = unmount(MOUNT_POINT, UnmountFlags::DETACH);
     log(format_args!("{}: {} found in directory {BUNDLE_DIR}; safe to unplug", disk.display(), bundles.len()));
+    update::reboot_if_switching();
 }

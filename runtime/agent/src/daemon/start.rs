@@ -131,6 +131,10 @@ impl Daemon {
         let mut tasks = Tasks::new();
         #[cfg(feature = "controllers")]
         tasks.spawn(named("the volumes", volumes.run()));
+        if let Some(workers) = crate::system_update::Workers::detect() {
+            api.set_system_updates(Arc::new(workers.clone()));
+            tasks.spawn(named("the system updates", workers.serve_node(state.objects.clone(), name.into())));
+        }
         tasks.spawn(named("the API", serve_api(api.clone(), listeners.all)));
         tasks.spawn(named("the controllers", controllers::run(api.registry().clone())));
         tasks.spawn(named("the access controller", api.clone().run_access_controller()));

@@ -10,6 +10,7 @@ use crate::access::token_file::TokenFile;
 use crate::backend::{Backend, BoxFuture};
 use crate::http::credentials::Credentials;
 use crate::http::status_page::Inspector;
+use crate::http::system_update::SystemUpdates;
 use crate::objects::Objects;
 use crate::registry::Registry;
 use crate::registry::services::ServiceConfig;
@@ -26,6 +27,7 @@ struct Inner {
     checks: OnceLock<Vec<Check>>,
     authority: OnceLock<Arc<Authority>>,
     inspector: OnceLock<Arc<dyn Inspector>>,
+    system_updates: OnceLock<Arc<dyn SystemUpdates>>,
     /// The credentials of the TLS listeners, for token reviews.
     credentials: OnceLock<Vec<Arc<Credentials>>>,
 }
@@ -42,6 +44,7 @@ impl Api {
             checks,
             authority,
             inspector,
+            system_updates: OnceLock::new(),
             credentials,
         }))
     }
@@ -73,6 +76,15 @@ impl Api {
     pub fn with_inspector(self, inspector: Arc<dyn Inspector>) -> Self {
         let _ = self.0.inspector.set(inspector);
         self
+    }
+
+    /// Serves `/husk/update`. Only the first call has an effect.
+    pub fn set_system_updates(&self, updates: Arc<dyn SystemUpdates>) {
+        let _ = self.0.system_updates.set(updates);
+    }
+
+    pub(crate) fn system_updates(&self) -> Option<&Arc<dyn SystemUpdates>> {
+        self.0.system_updates.get()
     }
 
     pub(crate) fn inspector(&self) -> Option<&Arc<dyn Inspector>> {

@@ -35,6 +35,7 @@ impl Api {
                 super::status_page::serve(self, route, &query).await
             }
             Some(Route::Tokens(selector)) => super::tokens::serve(self, selector, request).await,
+            Some(Route::SystemUpdate(action)) => super::system_update::serve(self, &action, request).await,
             Some(route) if request.method() == Method::GET => Ok(self.static_route(&route, request)),
             Some(_) => Err(ApiError::method_not_allowed()),
             None => Err(ApiError::no_such_path()),
@@ -58,9 +59,12 @@ impl Api {
             Route::OpenApiIndex => openapi::index(),
             Route::OpenApi { group, version } => openapi::document(group, version, request.uri().query()),
             Route::OpenApiV2 => openapi::v2(),
-            Route::StatusPage(_) | Route::Objects(_) | Route::Time | Route::Tokens(_) | Route::Health { .. } => {
-                respond::error(&ApiError::no_such_path())
-            }
+            Route::StatusPage(_)
+            | Route::Objects(_)
+            | Route::Time
+            | Route::Tokens(_)
+            | Route::SystemUpdate(_)
+            | Route::Health { .. } => respond::error(&ApiError::no_such_path()),
         }
     }
 

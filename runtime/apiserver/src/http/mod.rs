@@ -27,6 +27,7 @@ mod selection;
 pub(crate) mod serve;
 pub(crate) mod status_page;
 mod stream;
+pub(crate) mod system_update;
 mod table;
 mod time;
 mod timeline;

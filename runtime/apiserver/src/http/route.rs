@@ -26,6 +26,8 @@ pub(crate) enum Route {
     StatusPage(PageRoute),
     /// `/husk/tokens`, optionally followed by the ID or the user of a token.
     Tokens(Option<String>),
+    /// `/husk/update`, followed by an action or by nothing.
+    SystemUpdate(String),
     /// `/api`
     CoreVersions,
     /// `/apis`
@@ -93,6 +95,7 @@ pub(crate) fn route(path: &str) -> Option<Route> {
         ["husk", "diagnostics"] => Route::StatusPage(PageRoute::Diagnostics),
         ["husk", "tokens"] => Route::Tokens(None),
         ["husk", "tokens", selector] => Route::Tokens(Some((*selector).into())),
+        ["husk", "update", action @ ..] => Route::SystemUpdate(action.join("/")),
         ["api"] => Route::CoreVersions,
         ["apis"] => Route::Groups,
         ["apis", group] => Route::Group((*group).into()),

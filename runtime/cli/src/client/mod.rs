@@ -9,6 +9,8 @@ mod create;
 mod debug;
 mod delete;
 mod describe;
+#[cfg(feature = "tools")]
+mod diagnose;
 mod duration;
 mod event_time;
 mod events;
@@ -30,9 +32,12 @@ mod stream;
 mod table;
 mod target;
 mod terminal;
+mod time;
 #[cfg(feature = "tools")]
 mod timeline;
 mod top;
+#[cfg(feature = "tools")]
+mod update;
 #[cfg(feature = "tools")]
 mod version;
 mod wait;
@@ -88,6 +93,9 @@ pub(crate) enum ClientCommand {
     /// Show the resource usage of pods or the node
     #[command(after_help = help::TOP)]
     Top(top::Top),
+    /// Show the node's clock, or set the clock of a board
+    #[command(after_help = time::HELP)]
+    Time(time::Time),
     /// Add a debug container to a running pod
     #[command(after_help = help::DEBUG)]
     #[cfg(feature = "tools")]
@@ -96,6 +104,14 @@ pub(crate) enum ClientCommand {
     #[command(after_help = help::WAIT)]
     #[cfg(feature = "tools")]
     Wait(wait::Wait),
+    /// Write the state and the logs of the node into an archive for support, without secrets
+    #[command(after_help = diagnose::HELP)]
+    #[cfg(feature = "tools")]
+    Diagnose(diagnose::Diagnose),
+    /// Install a new system on a board, or return to the previous one
+    #[command(after_help = update::HELP)]
+    #[cfg(feature = "tools")]
+    Update(update::Update),
     /// Print the versions of this binary and of the agent
     #[command(after_help = version::HELP)]
     #[cfg(feature = "tools")]
@@ -156,10 +172,15 @@ impl ClientCommand {
             #[cfg(feature = "tools")]
             Self::Timeline(show) => show.run().await,
             Self::Top(top) => top.run().await,
+            Self::Time(time) => time.run().await,
             #[cfg(feature = "tools")]
             Self::Debug(debug) => debug.run().await,
             #[cfg(feature = "tools")]
             Self::Wait(wait) => wait.run().await,
+            #[cfg(feature = "tools")]
+            Self::Diagnose(diagnose) => diagnose.run().await,
+            #[cfg(feature = "tools")]
+            Self::Update(update) => update.run().await,
             #[cfg(feature = "tools")]
             Self::Version(version) => version.run().await,
         }

@@ -5,6 +5,7 @@
 
 pub(crate) mod object;
 pub(crate) mod reservation;
+mod system_update;
 #[cfg(test)]
 mod tests;
 
@@ -114,7 +115,9 @@ impl NodeLoop {
         });
         publish(&self.context.node, identity);
         self.remote = node.map(|node| {
-            json!({"metadata": pick(&node["metadata"], &["uid", "resourceVersion", "labels"]), "status": node["status"]})
+            let mut metadata = pick(&node["metadata"], &["uid", "resourceVersion", "labels"]);
+            metadata["annotations"] = system_update::annotations(node);
+            json!({"metadata": metadata, "status": node["status"]})
         });
     }
 
@@ -147,7 +150,20 @@ impl NodeLoop {
         };
         let wake = self.update_status(&desired, &remote).await?;
         self.update_labels(&desired, &remote).await?;
+        self.sync_system_update(&local).await?;
         Ok(wake)
+    }
+
+    /// Passes the cluster's update request to the agent of a board, and reports the board's version and update status.
+    async fn sync_system_update(&mut self, local: &Value) -> Result<(), Error> {
+        let (context, Some(remote)) = (self.context.clone(), self.remote.clone()) else { return Ok(()) };
+        let (name, key) = (&context.config.node_name, NODES.key("", &context.config.node_name));
+        context.objects().update(&key, |node| system_update::copy_request(&remote, node)).await.map_err(store_error)?;
+        if let Some(patch) = system_update::status_patch(local, &remote) {
+            let node = context.client.patch(&path(name), Patch::Merge, &patch).await?;
+            self.set_remote(Some(&node));
+        }
+        Ok(())
     }
 
     async fn register(&mut self, status: &Value) -> Result<Value, Error> {

@@ -1,0 +1,176 @@
+//! A/B system updates: publishes their state at boot, and decides whether a system on trial is committed.
+//!
+//! The trial runs in process 1, so that it also ends if the agent never starts. All other operations run in a
+//! [worker](run_update_worker) process.
+
+mod health;
+mod host;
+mod worker;
+
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use husk_update::{Baseline, Boot, Error, Host as _, Operation, Phase, RunDir, Slots as _, Trial, Verdict};
+use rustix::process::{Pid, Signal, kill_process};
+use serde::Deserialize;
+
+use self::host::System;
+pub use self::worker::run_update_worker;
+use crate::logging::log;
+use crate::mounts::Mounted;
+use crate::{child, slots};
+
+/// Interval at which the board's health is observed during a trial.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The section `update` of `board.yaml`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub(crate) struct Settings {
+    /// Seconds after its start by which a system on trial must be healthy.
+    trial_seconds: u32,
+    /// Seconds for which it must stay healthy before it is committed.
+    settle_seconds: u32,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self { trial_seconds: 600, settle_seconds: 30 }
+    }
+}
+
+/// Publishes the update status, and starts the trial if this boot is one. It must be called before the agent starts.
+pub(crate) fn start(settings: Settings, data: Mounted) {
+    let slots = match slots::open() {
+        Ok(slots) => slots,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return,
+        Err(error) => return log(format_args!("update: cannot open the slots: {error}")),
+    };
+    let is_on_trial = slots.committed().is_ok_and(|committed| committed != slots.running());
+    if is_on_trial && let Err(error) = RunDir::default().set_on_trial(true) {
+        return roll_back_now(None, format!("cannot mark the trial: {error}"));
+    }
+    let system = match System::new(Box::new(slots)) {
+        Ok(system) => system,
+        Err(error) if is_on_trial => return roll_back_now(None, error.to_string()),
+        Err(error) => return log(format_args!("update: {error}")),
+    };
+    let boot = system.updater().boot();
+    match boot {
+        Ok(Boot::Normal) => {}
+        Ok(Boot::RolledBack { version, reason }) => log(format_args!("update: {version} was rolled back: {reason}")),
+        Ok(Boot::Trial(baseline)) => {
+            log(format_args!("update: trying {} in slot {}", system.release.version, system.slots.running()));
+            thread::spawn(move || match run_trial(&system, baseline, settings, data) {
+                Ok(()) => log(format_args!("update: committed {}", system.release.version)),
+                Err(reason) => roll_back(Some(&system), &reason),
+            });
+        }
+        Err(error) if is_on_trial => roll_back_now(Some(system), error.to_string()),
+        Err(error) => log(format_args!("update: {error}")),
+    }
+}
+
+/// Observes the board until it has been committed. The error is the reason for a rollback.
+fn run_trial(system: &System, baseline: Baseline, settings: Settings, data: Mounted) -> Result<(), String> {
+    let seconds = |seconds: u32| Duration::from_secs(seconds.into());
+    let mut trial = Trial::new(baseline, seconds(settings.trial_seconds), seconds(settings.settle_seconds));
+    let (started, mut published) = (Instant::now(), String::new());
+    loop {
+        if data != Mounted::Partition || data.problem().is_some() {
+            return Err("the data partition is missing, damaged or read-only".into());
+        }
+        let observation = system.host.observe();
+        match trial.evaluate(started.elapsed(), &observation) {
+            Verdict::Wait(message) if message != published => {
+                let mut status = system.updater().status();
+                status.message.get_or_insert_with(|| message.clone());
+                let _lock = RunDir::default().lock();
+                system.host.publish(&status);
+                published = message;
+            }
+            Verdict::Wait(_) => {}
+            Verdict::RollBack(reason) => return Err(reason),
+            // While a worker holds the lock, it may be recording a rollback. The next observation decides again.
+            Verdict::Commit => {
+                if commit(system).map_err(|error| error.to_string())? {
+                    return Ok(());
+                }
+            }
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Commits the running slot. Returns `false` if a worker holds the lock.
+fn commit(system: &System) -> Result<bool, Error> {
+    let run_dir = RunDir::default();
+    let Some(_lock) = run_dir.lock().map_err(Error::io(run_dir.path().display()))? else { return Ok(false) };
+    system.updater().commit()?;
+    if let Err(error) = run_dir.set_on_trial(false) {
+        log(format_args!("update: cannot remove the mark of the trial: {error}"));
+    }
+    Ok(true)
+}
+
+/// Rolls back in the background, because process 1 must keep running to perform the reboot.
+fn roll_back_now(system: Option<System>, reason: String) {
+    thread::spawn(move || roll_back(system.as_ref(), &reason));
+}
+
+/// Records the reason if possible, and requests a reboot until it happens.
+fn roll_back(system: Option<&System>, reason: &str) {
+    log(format_args!("update: rolling back: {reason}"));
+    if let Some(system) = system {
+        let _lock = RunDir::default().lock();
+        if let Err(error) = system.updater().fail_trial(reason) {
+            log(format_args!("update: {error}"));
+        }
+    }
+    // The kernel drops the signal until process 1 has installed its handler.
+    loop {
+        request_reboot();
+        thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Makes process 1 stop the pods and reboot.
+fn request_reboot() {
+    let _ = kill_process(Pid::INIT, Signal::TERM);
+}
+
+/// Returns whether a file on a USB drive is an update.
+pub(crate) fn is_update_file(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case(husk_update::EXTENSION))
+}
+
+/// Stages an update from a USB drive and switches to it. The reboot waits for [`reboot_if_switching`].
+pub(crate) fn install_from_drive(path: &Path) {
+    let operation = Operation::InstallFromDrive(path.to_string_lossy().into_owned());
+    let operation = serde_json::to_string(&operation).unwrap_or_default();
+    child::run(&mut child::husk(&[husk_update::WORKER_SUBCOMMAND, &operation]));
+}
+
+/// Reboots if the other slot is due to boot.
+pub(crate) fn reboot_if_switching() {
+    if husk_update::read_status().is_some_and(|status| status.phase == Phase::Switching) {
+        request_reboot();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn releases_name_the_real_engine() {
+        assert_eq!(husk_update::ENGINE_VERSION, husk_engine::ENGINE_VERSION);
+    }
+
+    #[test]
+    fn update_files_are_found_in_any_case() {
+        assert!(is_update_file(Path::new("husk/A.HUSKUP")) && is_update_file(Path::new("husk/pi-1.2.0.huskup")));
+        assert!(!is_update_file(Path::new("husk/huskup.tar")));
+    }
+}

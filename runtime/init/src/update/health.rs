@@ -1,0 +1,113 @@
+//! Observes the health of the agent, its pods and the network, before a switch and during a trial.
+
+use std::io::{Read as _, Write as _};
+use std::net::{Ipv4Addr, UdpSocket};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::time::Duration;
+use std::{fs, thread};
+
+use husk_api::replica::is_replica;
+use husk_node::host::uplink;
+use husk_update::{Checks, Observation, PodHealth};
+use serde_json::Value;
+
+/// Timeout for each read from the agent.
+const TIMEOUT: Duration = Duration::from_secs(20);
+/// Maximum size of a response in bytes.
+const MAX_RESPONSE: u64 = 16 << 20;
+/// Number of times that the ARP table is read after a probe, and the delay between them.
+const ARP_POLLS: u32 = 15;
+const ARP_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The port of the discard service (RFC 863).
+const DISCARD_PORT: u16 = 9;
+/// `ATF_COM`: the entry of the ARP table has a hardware address.
+const ARP_COMPLETE: u32 = 2;
+
+/// Returns the health of the board whose agent listens on `socket`.
+pub(super) fn observe(socket: &Path) -> Observation {
+    let json = |path: &str| serde_json::from_slice::<Value>(&get(socket, path)?).ok();
+    let pods = json("/api/v1/pods").and_then(|list| {
+        Some(list["items"].as_array()?.iter().filter_map(|pod| PodHealth::from_object(pod, is_replica(pod))).collect())
+    });
+    let network = uplink::status().unwrap_or_default();
+    let linked = network.interfaces.iter().filter(|interface| interface.carrier);
+    let gateways: Vec<Ipv4Addr> = linked.filter_map(|interface| interface.gateway.as_ref()?.parse().ok()).collect();
+    let checks = Checks {
+        agent_ready: get(socket, "/readyz").is_some(),
+        uplink: network.has_uplink(),
+        gateway: gateways.into_iter().any(responds_to_arp),
+        cluster: json("/ui/status").is_some_and(|status| status["cluster"]["state"] == "Connected"),
+    };
+    Observation { pods, checks }
+}
+
+/// Returns the body of a successful response. With HTTP/1.0, it is not chunked and ends with the connection.
+fn get(socket: &Path, path: &str) -> Option<Vec<u8>> {
+    let (mut stream, mut response) = (UnixStream::connect(socket).ok()?, Vec::new());
+    stream.set_read_timeout(Some(TIMEOUT)).ok()?;
+    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n").as_bytes()).ok()?;
+    stream.take(MAX_RESPONSE).read_to_end(&mut response).ok()?;
+    let head = response.windows(4).position(|window| window == b"\r\n\r\n")?;
+    let is_ok = response.split(|byte| *byte == b' ').nth(1) == Some(b"200".as_slice());
+    is_ok.then(|| response.split_off(head + 4))
+}
+
+/// Returns whether a neighbour is reachable. Unlike a ping, ARP is not filtered, and it also proves that an interface
+/// with a static address can send and receive.
+fn responds_to_arp(neighbour: Ipv4Addr) -> bool {
+    // Any packet makes the kernel resolve the address.
+    let _ =
+        UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).and_then(|socket| socket.send_to(&[], (neighbour, DISCARD_PORT)));
+    for _ in 0..ARP_POLLS {
+        if is_resolved(&fs::read_to_string("/proc/net/arp").unwrap_or_default(), neighbour) {
+            return true;
+        }
+        thread::sleep(ARP_POLL_INTERVAL);
+    }
+    false
+}
+
+/// Returns whether the content of `/proc/net/arp` has a complete entry for `address`.
+fn is_resolved(table: &str, address: Ipv4Addr) -> bool {
+    table.lines().any(|line| {
+        let mut fields = line.split_whitespace();
+        let is_wanted = fields.next().and_then(|field| field.parse().ok()) == Some(address);
+        let flags = fields.nth(1).and_then(|flags| u32::from_str_radix(flags.strip_prefix("0x")?, 16).ok());
+        is_wanted && flags.is_some_and(|flags| flags & ARP_COMPLETE != 0)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader};
+    use std::os::unix::net::UnixListener;
+
+    use super::*;
+
+    #[test]
+    fn incomplete_arp_entry_is_unresolved() {
+        let table = "IP address       HW type     Flags       HW address            Mask     Device\n\
+                     10.0.2.2         0x1         0x2         52:55:0a:00:02:02     *        eth0\n\
+                     10.0.2.25        0x1         0x0         00:00:00:00:00:00     *        eth0\n";
+        let resolved = [2, 25, 3].map(|host| is_resolved(table, Ipv4Addr::new(10, 0, 2, host)));
+        assert_eq!(resolved, [true, false, false]);
+    }
+
+    #[test]
+    fn only_successful_response_has_a_body() {
+        let dir = tempfile::tempdir().expect("temp dir");
+        let socket = dir.path().join("socket");
+        assert_eq!(get(&socket, "/readyz"), None);
+        let listener = UnixListener::bind(&socket).expect("a socket");
+        let server = thread::spawn(move || {
+            for status in ["200 OK", "500 Internal Server Error"] {
+                let (mut stream, _) = listener.accept().expect("a connection");
+                assert!(BufReader::new(&stream).lines().map_while(Result::ok).any(|line| line.is_empty()));
+                write!(stream, "HTTP/1.0 {status}\r\ncontent-length: 2\r\n\r\nok").expect("written");
+            }
+        });
+        assert_eq!((get(&socket, "/readyz"), get(&socket, "/readyz")), (Some(b"ok".to_vec()), None));
+        server.join().expect("both requests");
+    }
+}

@@ -1,0 +1,117 @@
+//! Connects the state machine of updates to the board's files, keys, image store and network.
+
+use std::fs::File;
+use std::io::{self, Seek as _, SeekFrom};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use husk_agent::AgentConfiguration;
+use husk_images::ImageStore;
+use husk_images::bundle::{BundleError, Trust, add_trusted_code, trusted_keys};
+use husk_update::{Directory, Error, Host, Observation, RELEASE_FILE, Release, RunDir, Slots, Source, Status, Updater};
+
+use crate::logging::log;
+use crate::{CONFIG, DATA};
+
+/// The parts of an [`Updater`] for this board.
+pub(super) struct System {
+    pub(super) release: Release,
+    pub(super) slots: Box<dyn Slots + Send>,
+    pub(super) host: BoardHost,
+    files: Directory,
+}
+
+impl System {
+    pub(super) fn new(slots: Box<dyn Slots + Send>) -> Result<Self, Error> {
+        let release = Release::read(Path::new(RELEASE_FILE))?;
+        Ok(Self { release, slots, host: BoardHost, files: Directory(update_dir()) })
+    }
+
+    pub(super) fn updater(&self) -> Updater<'_> {
+        Updater { release: &self.release, slots: &*self.slots, files: &self.files, host: &self.host }
+    }
+}
+
+fn update_dir() -> PathBuf {
+    Path::new(DATA).join("update")
+}
+
+fn agent_data_dir() -> PathBuf {
+    Path::new(DATA).join("husk")
+}
+
+/// Returns the configuration that process 1 chooses for the agent.
+fn configuration() -> AgentConfiguration {
+    let custom = AgentConfiguration::read(&Path::new(DATA).join("config.yaml"));
+    custom.or_else(|_| AgentConfiguration::read(Path::new(CONFIG))).unwrap_or_default()
+}
+
+/// The [`Host`] of a real board.
+pub(super) struct BoardHost;
+
+impl Host for BoardHost {
+    fn open(&self, location: &str, offset: u64) -> io::Result<Source> {
+        if !location.starts_with('/') {
+            return open_url(location, offset);
+        }
+        // Opening a FIFO would block.
+        let metadata = std::fs::metadata(location)?;
+        if !metadata.is_file() {
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "not a regular file"));
+        }
+        let mut file = File::open(location)?;
+        file.seek(SeekFrom::Start(offset))?;
+        Ok(Source { reader: Box::new(file), size: Some(metadata.len()) })
+    }
+
+    fn trusts(&self, key: &[u8; 32]) -> bool {
+        let (trust, problems) =
+            Trust::read(&trusted_keys(configuration().husk.trusted_keys.as_deref(), &agent_data_dir()));
+        problems.iter().for_each(log);
+        trust.keys().any(|trusted| trusted.as_bytes() == key)
+    }
+
+    fn images_without_code(&self, engine: &str) -> Result<Vec<String>, Error> {
+        let images = ImageStore::of(&agent_data_dir()).images_without_code(engine, configuration().limits().metering);
+        images.map_err(|error| Error::Io(error.to_string()))
+    }
+
+    fn add_code(&self, file: &str, engine: &str) -> Result<(), Error> {
+        add_trusted_code(&update_dir().join(file), &agent_data_dir(), engine).map_err(|error| match error {
+            BundleError::Layout(husk_images::StoreError::Io { .. }) => Error::Io(error.to_string()),
+            _ => Error::Invalid(format!("a bundle of the update is invalid: {error}")),
+        })
+    }
+
+    fn free_space(&self) -> u64 {
+        // If the space is unknown, a failed write reports the problem.
+        rustix::fs::statvfs(DATA).map_or(u64::MAX, |stats| stats.f_bavail.saturating_mul(stats.f_frsize))
+    }
+
+    fn observe(&self) -> Observation {
+        super::health::observe(&configuration().husk.socket.unwrap_or_else(husk_agent::default_socket))
+    }
+
+    fn publish(&self, status: &Status) {
+        if let Err(error) = RunDir::default().publish(status) {
+            log(format_args!("update: cannot publish the status: {error}"));
+        }
+    }
+
+    fn sleep(&self, time: Duration) {
+        std::thread::sleep(time);
+    }
+}
+
+#[cfg(feature = "pull")]
+fn open_url(url: &str, offset: u64) -> io::Result<Source> {
+    let ca_files = configuration().husk.network.ca_files;
+    let ca: Vec<String> = ca_files.iter().filter_map(|path| std::fs::read_to_string(path).ok()).collect();
+    let file = husk_images::HttpFile::open(url, offset, Some(&ca.join("\n")))?;
+    Ok(Source { size: file.size(), reader: Box::new(file) })
+}
+
+#[cfg(not(feature = "pull"))]
+fn open_url(_: &str, _: u64) -> io::Result<Source> {
+    Err(io::Error::new(io::ErrorKind::Unsupported, "this husk was built without the feature `pull`; upload the file"))
+}
