@@ -3,8 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Instant;
 
-use dhcproto::Name;
 use dhcproto::v4::{DhcpOption, Flags, Message, MessageType, OptionCode};
+use dhcproto::{Decodable as _, Decoder, Name};
 
 use super::state::{Lease, Times};
 use crate::network::address::Address;
@@ -12,6 +12,10 @@ use crate::network::frames::Mac;
 
 /// Lease time in seconds that is assumed if the server specifies none.
 const DEFAULT_LEASE_TIME: u32 = 3600;
+/// Offset of the options in a message, and the codes of the two options that have no length.
+const OPTIONS_OFFSET: usize = 240;
+const PAD: u8 = 0;
+const END: u8 = 255;
 const REQUESTED_OPTIONS: [OptionCode; 9] = [
     OptionCode::SubnetMask,
     OptionCode::Router,
@@ -71,6 +75,28 @@ impl Identity {
             |offset: usize, expected: &[u8]| datagram.get(offset..).is_some_and(|rest| rest.starts_with(expected));
         has(0, &[2]) && has(4, &self.xid.to_be_bytes()) && has(28, &self.mac)
     }
+}
+
+/// Decodes a reply with only the options that the client uses. The library stops at the first malformed option, and
+/// panics on some, which would end process 1.
+pub(super) fn decode(datagram: &[u8]) -> Option<Message> {
+    let (header, mut options) = datagram.split_at_checked(OPTIONS_OFFSET)?;
+    let mut kept = header.to_vec();
+    loop {
+        let size = match *options {
+            [PAD, ..] => 1,
+            [code, length, ..] if code != END => 2 + usize::from(length),
+            _ => break,
+        };
+        let (option, rest) = options.split_at_checked(size)?;
+        let code = OptionCode::from(option[0]);
+        if matches!(code, OptionCode::MessageType | OptionCode::ServerIdentifier) || REQUESTED_OPTIONS.contains(&code) {
+            kept.extend(option);
+        }
+        options = rest;
+    }
+    kept.push(END);
+    Message::decode(&mut Decoder::new(&kept)).ok()
 }
 
 /// Returns the identifier of the server that sent a reply.
@@ -163,6 +189,16 @@ mod tests {
         let decline = identity().unbound(MessageType::Decline, Some(IP), Some(IP));
         assert!(has(&decline, OptionCode::RequestedIpAddress) && has(&decline, OptionCode::ServerIdentifier));
         assert!(!has(&decline, OptionCode::Hostname) && !has(&decline, OptionCode::ParameterRequestList));
+    }
+
+    #[test]
+    fn malformed_unused_options_are_skipped() {
+        let header = &identity().extension(IP).to_vec().expect("encoded")[..OPTIONS_OFFSET];
+        // A route with a prefix of 33 bits, an empty FQDN, and a time server.
+        let options = [121, 10, 33, 1, 1, 1, 1, 1, 10, 0, 0, 1, PAD, 81, 0, 42, 4, 10, 0, 0, 7, END];
+        let reply = decode(&[header, &options].concat()).expect("decoded");
+        assert_eq!(lease(&reply, Instant::now()).time_servers, [IP]);
+        assert!(decode(&[header, &options[..19]].concat()).is_none());
     }
 
     #[test]

@@ -5,8 +5,8 @@ use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
 use std::os::fd::AsRawFd as _;
 use std::time::{Duration, Instant};
 
+use dhcproto::Encodable as _;
 use dhcproto::v4::{Message, MessageType};
-use dhcproto::{Decodable, Decoder, Encodable};
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 
 use super::messages::{self, Identity};
@@ -78,7 +78,7 @@ impl<'a> Transaction<'a> {
     fn receive(&self, expected: MessageType) -> io::Result<Message> {
         let accept = |datagram: &[u8]| {
             let datagram = self.identity.is_answered_by(datagram).then_some(datagram)?;
-            let reply = Message::decode(&mut Decoder::new(datagram)).ok()?;
+            let reply = messages::decode(datagram)?;
             match reply.opts().msg_type()? {
                 kind if kind == expected && messages::is_unicast(&reply.yiaddr()) => Some(Ok(reply)),
                 MessageType::Nak if expected == MessageType::Ack => {
