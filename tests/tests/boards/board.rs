@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
@@ -24,6 +25,12 @@ pub(crate) struct Board {
     pub(crate) address: Option<SocketAddr>,
     /// TAP interface to which the board is connected, instead of the emulator's own isolated network.
     pub(crate) tap: Option<&'static str>,
+    /// Text that is appended to the emulator's options for its own network.
+    pub(crate) network_options: &'static str,
+    /// The image of a whole card, which replaces the workstation's data partition as the disk.
+    pub(crate) card: Option<PathBuf>,
+    /// The emulator's command line, which starts either the kernel or U-Boot.
+    pub(crate) command: &'static [String],
     pub(crate) memory: &'static str,
     /// Additional arguments for the emulator.
     pub(crate) extra_args: Vec<String>,
@@ -47,6 +54,9 @@ impl Board {
             workstation,
             address,
             tap: None,
+            network_options: "",
+            card: None,
+            command: &BOARD_SPEC.command,
             memory: &BOARD_SPEC.memory,
             extra_args: Vec::new(),
             kernel_args: "",
@@ -62,17 +72,18 @@ impl Board {
 
     /// Powers the board on.
     pub(crate) fn power_on(&mut self) {
-        let disk = format!("file={}{}", self.workstation.partition().display(), self.disk_options);
+        let image = self.card.clone().unwrap_or_else(|| self.workstation.partition());
+        let disk = format!("file={}{}", image.display(), self.disk_options);
         let customize =
             |arg: &String| arg.replace("file=DISK", &disk).replace(" quiet", &format!(" quiet {}", self.kernel_args));
-        let mut emulator = Command::new(&BOARD_SPEC.command[0]);
-        emulator.args(BOARD_SPEC.command[1..].iter().map(customize)).args(["-m", self.memory]).args(&self.extra_args);
+        let mut emulator = Command::new(&self.command[0]);
+        emulator.args(self.command[1..].iter().map(customize)).args(["-m", self.memory]).args(&self.extra_args);
         match self.address {
             Some(address) => {
                 // Pods may connect to any address, so without `restrict` they would reach the workstation's network.
                 let network = match self.tap {
                     Some(tap) => format!("tap,id=net,ifname={tap},script=no,downscript=no"),
-                    None => format!("user,id=net,restrict=on,hostfwd=tcp:{address}-:6443"),
+                    None => format!("user,id=net,restrict=on,hostfwd=tcp:{address}-:6443{}", self.network_options),
                 };
                 emulator.args(["-netdev", &network, "-device", "virtio-net-device,netdev=net"])
             }

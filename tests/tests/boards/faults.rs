@@ -1,30 +1,23 @@
 //! Faults on a board are reported, and everything else keeps working.
 
-use std::process::Command;
-
 use serde_json::json;
 
 use crate::api::{CONFIG_MAPS, app};
 use crate::board::{Board, READY, until};
 use crate::kind::BOARD_SPEC;
 use crate::wat::guest_with;
-use crate::workstation::{Workstation, idle_pod, job, manifest, script, stdout_of};
+use crate::workstation::{Workstation, idle_pod, job, manifest, script};
 
 #[test]
-fn corrupt_partition_runs_from_memory_then_reboots() {
+fn missing_partition_runs_from_memory_then_reboots() {
     let workstation = Workstation::new();
-    let mut bytes = std::fs::read(workstation.partition()).expect("a partition");
-    // Overwrite everything after the superblock, which holds the label.
-    bytes[2048..].fill(0x5a);
-    workstation.write("data.ext4", bytes);
+    workstation.write("data.ext4", vec![0x5a; 1 << 20]);
     let mut board = Board::new(workstation);
-    board.power_on();
-    board.wait_for_console("kept in memory");
-    board.query_console("status", " Ready");
-    board.cut();
     // With these options, the emulated clock skips idle time.
     board.add_args("-icount shift=0,sleep=off -no-reboot");
     board.power_on();
+    board.wait_for_console("kept in memory");
+    board.wait_for_console(READY);
     board.wait_for_console("no data partition: stopping pods");
     board.wait_for_console("Restarting system");
 }
@@ -33,14 +26,13 @@ fn corrupt_partition_runs_from_memory_then_reboots() {
 fn board_reboots_when_partition_turns_read_only() {
     let workstation = Workstation::with(&[idle_pod("neighbour"), script("shell", "sleep 100000")]);
     workstation.write("data/board.yaml", "watchdog: {timeoutSeconds: 45, rebootAfterSeconds: 25}");
-    // Make errors remount the file system read-only, as any journal write error does.
-    stdout_of(Command::new("/sbin/tune2fs").args(["-e", "remount-ro"]).arg(workstation.partition()));
     let mut board = Board::new(workstation);
     board.power_on();
     let before = board.wait_until_ready("neighbour-husk");
     board.run("echo worn > /sys/fs/ext4/vda/trigger_fs_error");
     board.wait_for_console("data partition is no longer writable: stopping pods");
     board.wait_for_starts(2);
+    board.wait_for_console("/dev/vda: repaired");
     assert_eq!(board.wait_until_ready("neighbour-husk")["metadata"]["uid"], before["metadata"]["uid"]);
     board.create(&idle_pod("applied"));
     board.wait_until_ready("applied");

@@ -1,7 +1,9 @@
 //! The board under test, as `cargo xtask boards test` describes it.
 
+use std::path::PathBuf;
 use std::sync::LazyLock;
 
+use husk_update::Release;
 use serde::Deserialize;
 
 /// Description of the board in this test run.
@@ -20,7 +22,21 @@ pub(crate) struct BoardSpec {
     pub(crate) code: String,
     modules: Vec<String>,
     pub(crate) has_compiler: bool,
+    pub(crate) has_simulated_radios: bool,
     pub(crate) budget: Budget,
+    pub(crate) u_boot: UBoot,
+}
+
+/// Description of the same board with a whole card, which U-Boot boots.
+#[derive(Deserialize)]
+pub(crate) struct UBoot {
+    pub(crate) command: Vec<String>,
+    pub(crate) memory: String,
+    /// The image of everything on the card before the data partition.
+    pub(crate) system: PathBuf,
+    /// The content of slot A.
+    pub(crate) slot: PathBuf,
+    pub(crate) release: Release,
 }
 
 /// Limits from the board's `budget.toml`, which apply to the run-only `husk`.

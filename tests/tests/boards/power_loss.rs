@@ -18,7 +18,7 @@ const PODS: [&str; 2] = ["bundled-husk", "applied"];
 
 /// Returns a pod whose guest, `scribe`, writes a counter to its own volume continuously. It fails if data is missing or
 /// if its init container did not run exactly once per boot.
-fn writer_pod(name: &str) -> Value {
+pub(crate) fn writer_pod(name: &str) -> Value {
     let mut scribe = pod(name, "scribe", &["count"]);
     scribe["spec"]["volumes"][0] = json!({"name": "volume-0", "emptyDir": {}});
     scribe["spec"]["initContainers"] = pod(name, "scribe", &["boot"])["spec"]["containers"].take();
@@ -28,15 +28,15 @@ fn writer_pod(name: &str) -> Value {
 
 /// State of a pod as a client observes it.
 #[derive(Debug)]
-struct Observed {
-    uid: Value,
+pub(crate) struct Observed {
+    pub(crate) uid: Value,
     /// Restart counts of the app container and the init container.
     restarts: [u64; 2],
     /// Counter values in the log: the value read from the volume at startup, then each value written.
-    numbers: Vec<u64>,
+    pub(crate) numbers: Vec<u64>,
 }
 
-fn observe(board: &Board, name: &str) -> Observed {
+pub(crate) fn observe(board: &Board, name: &str) -> Observed {
     let pod = board.wait_until_ready(name);
     let restarts = |status: &Value| status["restartCount"].as_u64().expect("a count");
     Observed {
@@ -46,9 +46,13 @@ fn observe(board: &Board, name: &str) -> Observed {
     }
 }
 
+pub(crate) fn random_below(limit: u64) -> u64 {
+    RandomState::new().hash_one(()) % limit
+}
+
 /// Cuts the power at a random moment within this time.
-fn cut_within(board: &mut Board, time: Duration) {
-    let delay = time * (RandomState::new().hash_one(()) % 1000) as u32 / 1000;
+pub(crate) fn cut_within(board: &mut Board, time: Duration) {
+    let delay = time * random_below(1000) as u32 / 1000;
     println!("cutting power after {delay:?} of {time:?}");
     sleep(delay);
     board.cut();

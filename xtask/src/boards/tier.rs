@@ -20,10 +20,11 @@ use crate::test::Tier;
 /// The Linux board and the microcontroller of the default tier.
 const DEFAULT_BOARDS: [&str; 2] = ["virt-aarch64", "netduinoplus2"];
 
-/// The board that joins a cluster in the full tier.
-const CLUSTER_BOARD: &str = "virt-aarch64";
-/// Selects the board tests that do not join a cluster.
-const WITHOUT_CLUSTER: &str = "not test(/^cluster::|^budget::joined_/)";
+/// The board that also runs the long tests in the full tier.
+const LONG_TESTS_BOARD: &str = "virt-aarch64";
+/// Selects the board tests other than the long ones, which join a cluster or update the system. One update remains.
+const WITHOUT_LONG_TESTS: &str =
+    "not test(/^cluster::|^budget::joined_|^uplink::|^wifi::|^time::(cron|future)_|^update|^storage::recurring_/) | test(/^update::delta_/)";
 
 /// Returns whether the tier includes the board.
 pub(super) fn includes(tier: Tier, board: &str) -> bool {
@@ -78,6 +79,10 @@ pub(super) fn prepare(tier: Tier) -> Result<()> {
     for board in &linux {
         by_target.entry(&board.target).or_default().push(board);
     }
+    if tier == Tier::All {
+        // This shares the board's scratch files, so it does not run in parallel with its build.
+        super::wifi::prepare_tests(&Board::find(CLUSTER_BOARD)?)?;
+    }
     let failed: Vec<&str> = thread::scope(|scope| {
         let threads: Vec<_> = (by_target.values())
             .map(|boards| {
@@ -118,7 +123,7 @@ pub(crate) fn suites(tier: Tier) -> Result<Vec<Result<Suite>>> {
         let file = description(&name);
         ensure!(file.is_file(), "{name} was not tested, because its image did not build");
         let suite = Suite::board(&name, target, file);
-        Ok(if tier == Tier::All && name == CLUSTER_BOARD { suite } else { suite.filtered(WITHOUT_CLUSTER) })
+        Ok(if tier == Tier::All && name == LONG_TESTS_BOARD { suite } else { suite.filtered(WITHOUT_LONG_TESTS) })
     };
     Ok(testable(tier)?.into_iter().map(suite).collect())
 }

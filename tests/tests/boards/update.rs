@@ -1,0 +1,122 @@
+//! System updates that succeed, through the real U-Boot. Use `--nocapture` to print the measurements.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt as _;
+use std::process::Command;
+
+use husk_slots::layout::{DATA_START, PartitionTable};
+use husk_update::{Phase, Slot};
+use serde_json::{Value, json};
+
+use crate::api::app;
+use crate::board::{Board, until};
+use crate::card::{NEWER, first_version};
+use crate::kind::BOARD_SPEC;
+use crate::workstation::{Workstation, idle_pod, script, stdout_of};
+
+/// Returns a pod that records when it starts and when it stops.
+fn timekeeper() -> Value {
+    let record = "date +%s >> /books/times";
+    let mut pod = script("shell", &format!("trap '{record}; exit 0' TERM; {record}; while true; do sleep 1; done"));
+    pod["spec"]["restartPolicy"] = "Always".into();
+    pod
+}
+
+fn assert_status(board: &Board, version: &str, slot: Slot, phase: Phase) {
+    let status = board.update_status();
+    assert_eq!((status.version.to_string().as_str(), status.slot, status.phase), (version, slot, phase), "{status:?}");
+}
+
+#[test]
+fn delta_is_staged_tried_and_committed() {
+    let mut board = Board::with_slots(Workstation::with(&[timekeeper()]), 150, 3);
+    board.power_on();
+    let delta = board.workstation.delta_update(NEWER[0], &[]);
+    println!("a delta that changes only the version has {delta}");
+    assert!(delta.size < delta.image_size / 100);
+    let before = board.wait_until_ready("shell-husk");
+
+    stdout_of(&mut board.update(&format!("install {}.huskup --stage-only", NEWER[0])));
+    assert_status(&board, &first_version(), Slot::A, Phase::Staged);
+    assert_eq!(app(&board.wait_until_ready("shell-husk"))["restartCount"], 0, "staging disturbed the pod");
+
+    stdout_of(&mut board.update("switch"));
+    board.wait_for_sequence(&["husk: booting slot b", "update: trying", "update: committed"]);
+    assert_status(&board, NEWER[0], Slot::B, Phase::Committed);
+    assert_eq!(board.wait_until_ready("shell-husk")["metadata"]["uid"], before["metadata"]["uid"]);
+    let [_, stopped, started] = until("three times", || {
+        let times = stdout_of(&mut board.kubectl(&["exec", "shell-husk", "--", "cat", "/books/times"]));
+        <[i64; 3]>::try_from(times.lines().map(|line| line.parse().expect(line)).collect::<Vec<i64>>()).ok()
+    });
+    println!("the pod was down for {} s", started - stopped);
+
+    board.cut();
+    board.power_on();
+    assert_status(&board, NEWER[0], Slot::B, Phase::Committed);
+    board.assert_slot_holds(Slot::B, NEWER[0]);
+}
+
+#[test]
+fn download_resumes_and_rollback_returns() {
+    let mut board = Board::with_slots(Workstation::with(&[idle_pod("bundled")]), 150, 3);
+    let full = board.workstation.full_update(NEWER[0], &[]);
+    println!("a full update has {full}");
+    let url = board.serve_update(NEWER[0], full.size / 3);
+    board.power_on();
+    board.wait_until_ready("bundled-husk");
+    stdout_of(&mut board.update(&format!("install {url}")));
+    board.wait_for_sequence(&["husk: booting slot b", "update: committed"]);
+    let offsets = fs::read_to_string(board.workstation.path("offsets")).expect("requests");
+    assert!(offsets.lines().filter(|offset| *offset != "0").count() >= 2, "{offsets}");
+
+    board.wait_until_ready("bundled-husk");
+    stdout_of(&mut board.update("rollback"));
+    board.wait_for_sequence(&["husk: booting slot b", "husk: booting slot a", "update: committed"]);
+    assert_status(&board, &first_version(), Slot::A, Phase::Committed);
+    board.wait_until_ready("bundled-husk");
+}
+
+#[test]
+fn usb_drive_installs_once() {
+    let mut board = Board::with_slots(Workstation::with(&[idle_pod("bundled")]), 150, 3);
+    board.workstation.delta_update(NEWER[0], &[]);
+    let (dir, file) = (board.workstation.path(""), format!("{}.huskup", NEWER[0]));
+    stdout_of(Command::new("mformat").args(["-C", "-T", "32768", "-i", "stick", "::"]).current_dir(&dir));
+    stdout_of(Command::new("mmd").args(["-i", "stick", "::husk"]).current_dir(&dir));
+    stdout_of(Command::new("mcopy").args(["-i", "stick", &file, "::husk"]).current_dir(&dir));
+    board.add_args("-device qemu-xhci -drive file=stick,format=raw,if=none,id=stick -device usb-storage,drive=stick");
+    board.power_on();
+    board.wait_for_sequence(&["husk: booting slot a", "husk: booting slot b", "update: committed"]);
+    board.wait_for_sequence(&["husk: booting slot b", "safe to unplug"]);
+    assert_status(&board, NEWER[0], Slot::B, Phase::Committed);
+    board.wait_until_ready("bundled-husk");
+}
+
+#[test]
+fn card_of_release_1_keeps_its_data() {
+    // Release 1 has a boot partition from 4 MiB, and the data partition as its second one.
+    let mut table = *PartitionTable::with_slots().as_sector();
+    table.copy_within(494..510, 462);
+    table[478..510].fill(0);
+    table[454..462].copy_from_slice(&[8192_u32.to_le_bytes(), 262_144_u32.to_le_bytes()].concat());
+    let mut board = Board::new(Workstation::with(&[idle_pod("bundled")]));
+    // The card is larger than the image, so its file system outgrows the partition that the new table specifies.
+    let card = board.workstation.card(&table, 2 << 30);
+    board.card = Some(card.clone());
+    board.power_on();
+    board.wait_until_ready("bundled-husk");
+    board.create(&idle_pod("applied"));
+    let before = board.wait_until_ready("applied");
+    assert_eq!(board.request("GET", "/husk/update", None).code, 404);
+    board.power_off();
+
+    let system = fs::read(&BOARD_SPEC.u_boot.system).expect("a system image");
+    assert_eq!(system.len() as u64, DATA_START);
+    File::options().write(true).open(card).and_then(|card| card.write_all_at(&system, 0)).expect("written");
+    board.use_u_boot();
+    board.power_on();
+    let after = board.wait_until_ready("applied");
+    assert_eq!((&after["metadata"]["uid"], &app(&after)["restartCount"]), (&before["metadata"]["uid"], &json!(1)));
+    assert_status(&board, &first_version(), Slot::A, Phase::Idle);
+    assert!(!board.console().contains("e2fsck"));
+}

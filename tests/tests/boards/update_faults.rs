@@ -1,0 +1,111 @@
+//! Broken system updates are refused, or rolled back without help, through the real U-Boot.
+
+use std::fs;
+
+use husk_update::{Phase, Slot};
+use serde_json::{Value, json};
+
+use crate::board::Board;
+use crate::card::{NEWER, first_version};
+use crate::workstation::{Workstation, idle_pod, script, stdout_of};
+
+/// Installs an update that replaces `files` on a board that also runs `pod`. Asserts that the old version returns with
+/// its pods and stays, and that the status gives `reason`. Returns the console output up to the return.
+fn assert_rolls_back(files: &[(&str, &str)], pod: Value, reason: &str) -> String {
+    let name = format!("{}-husk", pod["metadata"]["name"].as_str().expect("a name"));
+    let mut board = Board::with_slots(Workstation::with(&[pod]), 60, 30);
+    board.power_on();
+    board.workstation.delta_update(NEWER[0], files);
+    board.wait_until_ready(&name);
+    board.create(&idle_pod("applied"));
+    let before = board.wait_until_ready("applied");
+
+    stdout_of(&mut board.update(&format!("install {}.huskup", NEWER[0])));
+    board.wait_for_sequence(&["husk: booting slot b", "husk: booting slot a", "was rolled back"]);
+    let console = board.console();
+    for is_after_cut in [false, true] {
+        if is_after_cut {
+            board.cut();
+            board.power_on();
+        }
+        let status = board.update_status();
+        assert_eq!(
+            (status.version.to_string(), status.slot, status.phase),
+            (first_version(), Slot::A, Phase::RolledBack)
+        );
+        assert!(status.message.as_ref().is_some_and(|message| message.contains(reason)), "{status:?}");
+        board.wait_until_ready(&name);
+        assert_eq!(board.wait_until_ready("applied")["metadata"]["uid"], before["metadata"]["uid"]);
+    }
+    console
+}
+
+/// Returns a pod that runs `first` and then idles, at every boot.
+fn service(first: &str) -> Value {
+    let mut pod = script("service", &format!("{first}; sleep 100000"));
+    pod["spec"]["restartPolicy"] = "Always".into();
+    pod["spec"]["terminationGracePeriodSeconds"] = 1.into();
+    pod
+}
+
+#[test]
+fn kernel_panic_rolls_back() {
+    // The kernel panics if it cannot execute process 1.
+    let console = assert_rolls_back(&[("/init", "")], idle_pod("bundled"), "was reset");
+    assert!(console.contains("Kernel panic"));
+}
+
+#[test]
+fn hang_rolls_back() {
+    // The kernel's suspend test mode freezes all processes, including PID 1, while interrupts continue.
+    let freeze = "if grep -q husk.slot=b /proc/cmdline; then echo 100000 > /sys/module/suspend/parameters/pm_test_delay; \
+                  echo freezer > /sys/power/pm_test; echo freeze > /sys/power/state; fi";
+    let console = assert_rolls_back(&[], service(freeze), "was reset");
+    assert!(console.contains("softdog: Initiating system reboot"));
+}
+
+#[test]
+fn agent_that_never_starts_rolls_back() {
+    let console = assert_rolls_back(&[("/etc/husk/config.yaml", "maxPod: 3")], idle_pod("bundled"), "agent");
+    assert!(console.contains("the agent exited with code"));
+}
+
+#[test]
+fn pod_that_never_becomes_ready_rolls_back() {
+    let mut pod = service("true");
+    let check = ["grep", "-q", "husk.slot=a", "/proc/cmdline"];
+    pod["spec"]["containers"][0]["readinessProbe"] = json!({"exec": {"command": check}, "timeoutSeconds": 30});
+    assert_rolls_back(&[], pod, "pod default/service-husk is not Ready");
+}
+
+#[test]
+fn lost_uplink_rolls_back() {
+    let console = assert_rolls_back(&[("/lib/modules/virtio_net.ko", "")], idle_pod("bundled"), "the uplink is down");
+    assert!(console.contains("virtio_net.ko: cannot load kernel module"));
+}
+
+#[test]
+fn damaged_files_are_refused() {
+    let mut board = Board::with_slots(Workstation::with(&[idle_pod("bundled")]), 150, 3);
+    board.power_on();
+    board.workstation.delta_update(NEWER[0], &[]);
+    let intact = fs::read(board.workstation.path(&format!("{}.huskup", NEWER[0]))).expect("an update");
+    let mut changed = intact.clone();
+    *changed.last_mut().expect("bytes") ^= 1;
+    let stranger = Workstation::new();
+    stranger.full_update(NEWER[0], &[]);
+    let untrusted = fs::read(stranger.path(&format!("{}.huskup", NEWER[0]))).expect("an update");
+    board.wait_until_ready("bundled-husk");
+
+    for (bytes, cause) in
+        [(&intact[..intact.len() - 1], "truncated"), (&changed[..], "corrupt"), (&untrusted[..], "not trusted")]
+    {
+        board.workstation.write("bad.huskup", bytes);
+        let output = board.update("install bad.huskup").output().expect("husk");
+        assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains(cause), "{output:?}");
+        assert!(!board.update("switch").output().expect("husk").status.success());
+    }
+    assert_eq!(board.console().matches("husk: booting slot").count(), 1);
+    stdout_of(&mut board.update(&format!("install {}.huskup --stage-only", NEWER[0])));
+    board.assert_slot_holds(Slot::B, NEWER[0]);
+}
