@@ -2,7 +2,7 @@
 //!
 //! It is ext4: its journal recovers the file system after a power cut in one step, every board kernel supports it, and
 //! data that Husk has synced survives. f2fs suits raw flash better, but SD cards and eMMC have their own translation
-//! layer, and f2fs needs an fsck after a power cut, which these boards do not have.
+//! layer, and f2fs needs an fsck after a power cut.
 
 use std::fs;
 use std::ops::Range;
