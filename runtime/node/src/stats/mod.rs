@@ -3,3 +3,4 @@
 pub mod histories;
 pub(crate) mod metrics;
 pub mod usage;
+pub mod usage_history;

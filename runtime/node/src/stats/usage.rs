@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 use std::fs;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use husk_core::Instant;
@@ -14,17 +14,28 @@ use husk_core::io::PodUid;
 use husk_engine::MemoryUse;
 use k8s_openapi::api::core::v1::Pod;
 
+use super::usage_history::UsageHistory;
 use crate::host::machine;
 
 /// The sampling interval, the same as cAdvisor's.
-pub(crate) const PERIOD: Duration = Duration::from_secs(10);
+pub const PERIOD: Duration = Duration::from_secs(10);
+/// Number of samples in one point of a pod's history. An hour of them takes less than 1 KiB.
+const SAMPLES_PER_POD_POINT: u8 = 6;
 
-/// Holds the latest usage sample. Clones share the same state.
+/// Holds the latest usage sample and the history of the last hour. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct UsageSampler {
     /// Node time at which the agent started. The node's clock may have started in an earlier run.
     started: Instant,
     last: Arc<Mutex<Option<Arc<UsageSample>>>>,
+    histories: Arc<Mutex<UsageHistories>>,
+}
+
+#[derive(Debug)]
+struct UsageHistories {
+    machine: UsageHistory,
+    /// The histories of the pods in the latest sample.
+    pods: HashMap<PodUid, UsageHistory>,
 }
 
 /// One sample of all resource usage.
@@ -84,7 +95,22 @@ pub struct ContainerUsage {
 impl UsageSampler {
     /// Creates an empty sampler for an agent that starts at the given time.
     pub(crate) fn new(started: Instant) -> Self {
-        Self { started, last: Arc::default() }
+        let histories = UsageHistories { machine: UsageHistory::new(1), pods: HashMap::new() };
+        Self { started, last: Arc::default(), histories: Arc::new(Mutex::new(histories)) }
+    }
+
+    /// Returns the machine's usage over the last hour.
+    pub fn machine_history(&self) -> UsageHistory {
+        self.histories().machine.clone()
+    }
+
+    /// Returns a pod's usage over the last hour, or `None` if the pod is not in the latest sample.
+    pub fn pod_history(&self, pod: &PodUid) -> Option<UsageHistory> {
+        self.histories().pods.get(pod).cloned()
+    }
+
+    fn histories(&self) -> MutexGuard<'_, UsageHistories> {
+        self.histories.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the latest sample, or `None` before the first.
@@ -99,8 +125,13 @@ impl UsageSampler {
         let cores = |now: Duration, before: Duration| {
             if window.is_zero() { 0.0 } else { now.saturating_sub(before).as_secs_f64() / window.as_secs_f64() }
         };
+        let mut histories = self.histories();
+        histories.pods.retain(|uid, _| pods.contains_key(uid));
         for (uid, pod) in &mut pods {
             let previous = before.as_ref().and_then(|before| before.pods.get(uid));
+            let busy = cores(pod.cpu.cpu, previous.map_or(Duration::ZERO, |previous| previous.cpu.cpu));
+            let history = histories.pods.entry(uid.clone()).or_insert_with(|| UsageHistory::new(SAMPLES_PER_POD_POINT));
+            history.add(at.since_epoch(), busy, pod.memory());
             for container in &mut pod.containers {
                 let previous =
                     previous.and_then(|pod| pod.containers.iter().find(|previous| previous.name == container.name));
@@ -114,6 +145,10 @@ impl UsageSampler {
             // The first sample has no baseline.
             MachineUsage { cores: before.map_or(0.0, |before| cores(machine.cpu, before.cpu)), ..machine }
         });
+        if let Some(machine) = machine {
+            histories.machine.add(at.since_epoch(), machine.cores, machine.memory);
+        }
+        drop(histories);
         let number = before.map_or(0, |before| before.number) + 1;
         let sample = UsageSample { at, time: SystemTime::now(), window, number, machine, pods };
         *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(sample));
@@ -177,6 +212,18 @@ mod tests {
         assert_eq!(cores(&sampler), 0.5);
         sampler.record(at(35), pod(5000));
         assert_eq!(cores(&sampler), 0.0, "zero-length window");
+    }
+
+    #[test]
+    fn history_ends_with_its_pod() {
+        let (sampler, uid) = (UsageSampler::new(Instant::ZERO), PodUid::from("uid"));
+        sampler.record(Instant::from_secs(10), pod(2500));
+        sampler.record(Instant::from_secs(20), pod(10_000));
+        let history = sampler.pod_history(&uid).expect("a history");
+        assert_eq!(history.points().map(|point| (point.second, point.cores)).collect::<Vec<_>>(), [(20, 0.5)]);
+        sampler.record(Instant::from_secs(30), HashMap::new());
+        assert!(sampler.pod_history(&uid).is_none());
+        assert_eq!(sampler.machine_history().points().count(), 3);
     }
 
     #[test]
