@@ -2,6 +2,7 @@
 
 mod leftovers;
 pub(crate) mod references;
+mod state;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use tokio::sync::watch;
 
 use crate::ClusterSettings;
 use crate::daemon::tasks::{Tasks, named};
+use crate::inspector::ClusterState;
 use crate::node::LocalNode;
 use crate::status::pod_object::is_mirror_pod;
 
@@ -63,7 +65,8 @@ impl ClusterConfig {
         config
     }
 
-    /// Starts the tasks. They take over those of the `leftovers` that may belong to the cluster's pods.
+    /// Starts the tasks, and returns the function that reports their state. They take over those of the `leftovers`
+    /// that may belong to the cluster's pods.
     pub(crate) fn start(
         &self,
         api: &Api,
@@ -71,12 +74,13 @@ impl ClusterConfig {
         gates: Gates,
         leftovers: &mut Vec<PathBuf>,
         tasks: &mut Tasks,
-    ) {
+    ) -> ClusterState {
         let manager = CertificateManager::new(self.join.clone());
         let (client, membership, name) = (manager.client(), manager.membership(), node.node_name());
         let (endpoint_sender, endpoint) = watch::channel(None);
         let (config, services) = (self.replica_config(name, gates), node.network().remote_services());
         let replicator = Replicator::new(config, client.clone(), api.registry().clone(), endpoint, services);
+        let state = state::reporter(self.join.clone(), &client, membership.clone(), replicator.connection());
         if *membership.borrow() == Membership::Member {
             let kept = leftovers.extract_if(.., |dir| leftovers::may_be_of_cluster(dir)).collect();
             let removal = leftovers::remove_unclaimed(kept, replicator.first_list(), node.clone());
@@ -86,5 +90,6 @@ impl ClusterConfig {
         tasks.spawn(named("the replication", replicator.run(membership)));
         let kubelet_api = serve_kubelet_api(self.kubelet_api_config(name), client, api.clone(), endpoint_sender);
         tasks.spawn(named("the kubelet API", kubelet_api));
+        state
     }
 }

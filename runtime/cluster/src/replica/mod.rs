@@ -42,6 +42,7 @@ pub struct Replicator {
     endpoint: watch::Receiver<Option<KubeletEndpoint>>,
     remote_services: watch::Sender<BTreeSet<Name>>,
     listed: watch::Sender<Option<BTreeSet<String>>>,
+    connection: watch::Sender<Option<Result<(), String>>>,
 }
 
 /// The state that the tasks share while the node is a member of a cluster.
@@ -63,7 +64,8 @@ pub(crate) struct Context {
     /// The permits to watch a ConfigMap or a Secret.
     watches: Semaphore,
     pub(crate) events: EventQueue,
-    is_connected: watch::Sender<Option<bool>>,
+    /// The result of the last attempt to reach the cluster.
+    connection: watch::Sender<Option<Result<(), String>>>,
 }
 
 impl Replicator {
@@ -78,7 +80,13 @@ impl Replicator {
         endpoint: watch::Receiver<Option<KubeletEndpoint>>,
         remote_services: watch::Sender<BTreeSet<(String, String)>>,
     ) -> Self {
-        Self { config, client, registry, endpoint, remote_services, listed: watch::Sender::default() }
+        let (listed, connection) = Default::default();
+        Self { config, client, registry, endpoint, remote_services, listed, connection }
+    }
+
+    /// Returns a receiver for the result of the last attempt to reach the cluster. It holds `None` before the first.
+    pub fn connection(&self) -> watch::Receiver<Option<Result<(), String>>> {
+        self.connection.subscribe()
     }
 
     /// Returns a receiver for the uids in the first complete list of the cluster's pods. It holds `None` until then.
@@ -98,6 +106,7 @@ impl Replicator {
     }
 
     fn start(&self, membership: Membership) -> Vec<Task> {
+        self.connection.send_replace(None);
         if membership == Membership::Standalone {
             return Vec::new();
         }
@@ -113,7 +122,7 @@ impl Replicator {
             namespaces_with_services: watch::Sender::default(),
             watches: Semaphore::new(dependencies::MAX_WATCHES),
             events: EventQueue::default(),
-            is_connected: watch::Sender::default(),
+            connection: self.connection.clone(),
         });
         let pods = PodLoop::new(context.clone(), self.listed.clone());
         if membership == Membership::Left {
@@ -150,7 +159,8 @@ impl Context {
 
     /// Records an event for the Node when the cluster becomes reachable or unreachable.
     pub(crate) async fn record_connection(&self, failure: Option<&Error>) {
-        if self.is_connected.send_replace(Some(failure.is_none())) == Some(failure.is_none()) {
+        let result = failure.map_or(Ok(()), |error| Err(error.to_string()));
+        if self.connection.send_replace(Some(result)).is_some_and(|before| before.is_ok() == failure.is_none()) {
             return;
         }
         let (kind, reason, message) = match failure {

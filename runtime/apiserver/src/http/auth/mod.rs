@@ -21,6 +21,7 @@ use crate::access::user::{ADMIN, MASTERS, REQUESTER, Requester, User};
 use crate::http::api::Api;
 use crate::http::credentials::Credentials;
 use crate::http::respond::{self, Response};
+use crate::http::status_page;
 use crate::status::ApiError;
 
 /// Upstream's reason and message for a request without valid credentials.
@@ -36,7 +37,7 @@ impl Api {
     ) -> Response {
         let user = match self.authenticate(credentials, request).await {
             Ok(user) => user,
-            Err(message) => return unauthorized(message),
+            Err(message) => return status_page::sign_in(request).unwrap_or_else(|| unauthorized(message)),
         };
         let (entry, token) = (AuditEntry::new(&user, request), user.token.clone());
         let mut response = self.handle_authenticated(user, request).await;
@@ -94,7 +95,7 @@ impl Api {
     /// Returns the user on whose behalf the request is made, if that user may make it.
     async fn authorize(&self, user: User, request: &Request<Incoming>) -> Result<User, ApiError> {
         let user = impersonation::apply(self.objects(), user, request.headers()).await?;
-        if !user.is_in(MASTERS) {
+        if !user.is_in(MASTERS) && !status_page::allows(self, &user, request).await? {
             let info = RequestInfo::new(request.method(), request.uri());
             rbac::authorize(self.objects(), &user, &info.attributes()).await?;
         }

@@ -1,0 +1,63 @@
+// The view of the whole node.
+
+import { ApiError, getJson, tryJson } from "./api.js";
+import { usageCharts } from "./chart.js";
+import { card, control, h, link, list, show } from "./dom.js";
+import { ago, count, joined } from "./format.js";
+import { podKey, podList, podState } from "./pods.js";
+import { nodeSections } from "./sections.js";
+
+const MAX_WARNINGS = 8;
+/** Maximum number of pods that the summary names. */
+const MAX_NAMED_PODS = 3;
+
+/** @type {(sections: Section[], pods: Pod[]) => Child} */
+function summary(sections, pods) {
+  const unhealthy = pods.filter((pod) => ["bad", "warn"].includes(podState(pod)[0]));
+  const troubled = sections.filter(({ problem }) => problem);
+  const total = troubled.length + unhealthy.length;
+  if (total === 0) {
+    const running = pods.filter((pod) => podState(pod)[0] === "good").length;
+    return h("div.notice.good", h("h1", "No problems"), `The node is healthy and runs ${count(running, "pod")}.`);
+  }
+  const podProblems = unhealthy.slice(0, MAX_NAMED_PODS).map((pod) => {
+    const { namespace, name } = pod.metadata;
+    return h("li", "Pod ", link("a", ["pods", namespace, name], podKey(pod)), `: ${podState(pod)[1]}`);
+  });
+  const more = unhealthy.length - podProblems.length;
+  const items = [...troubled.map(({ problem }) => h("li", problem)), ...podProblems, more > 0 && h("li", `and ${count(more, "other pod")}`)];
+  const isBad = troubled.some(({ tone }) => tone === "bad") || unhealthy.some((pod) => podState(pod)[0] === "bad");
+  return h(`div.notice.${isBad ? "bad" : "warn"}`, h("h1", count(total, "problem")), h("ul", ...items));
+}
+
+/** @type {(event: ApiEvent) => string} */
+const lastSeen = (event) => event.lastTimestamp ?? event.metadata.creationTimestamp;
+
+/** @type {(events: ApiEvent[], now: string) => Child} */
+function warningList(events, now) {
+  const recent = events.toSorted((one, other) => lastSeen(other).localeCompare(lastSeen(one))).slice(0, MAX_WARNINGS);
+  const rows = recent.map((event) => {
+    const { reason, message, count: times = 1, involvedObject: object } = event;
+    const title = h("span", h("b.warn", reason), ` ${object.kind} ${object.name}`);
+    return h("div.row", title, h("span.muted", joined(times > 1 && `${times}×`, ago(lastSeen(event), now))), h("span.muted", message));
+  });
+  return list(rows, "None.");
+}
+
+/**
+ * Requests the data of the view, and returns a function that shows it.
+ * @param {Status} status
+ */
+export async function loadOverview(status) {
+  /** @type {[{items: Pod[]}, {items: ApiEvent[]} | ApiError]} */
+  const [{ items: pods }, events] = await Promise.all([getJson("api/v1/pods"), tryJson("api/v1/events?fieldSelector=type%3DWarning")]);
+  return () => {
+    const sections = nodeSections(status, pods);
+    const cpu = status.node.capacity?.cpu ?? "1";
+    show("summary", summary(sections, pods));
+    show("pods", podList(pods, status, control("filter").value));
+    show("usage", ...usageCharts(status.usage, parseFloat(cpu) / (cpu.endsWith("m") ? 1000 : 1), status.memory?.capacity));
+    show("warnings", events instanceof ApiError ? h("p.muted", events.message) : warningList(events.items, status.now));
+    show("facts", ...sections.map(card));
+  };
+}

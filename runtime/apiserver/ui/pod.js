@@ -1,0 +1,149 @@
+// The view of one pod.
+
+import { ApiError, podPath, tryJson } from "./api.js";
+import { usageCharts } from "./chart.js";
+import { byId, card, control, h, link, list, pill, show } from "./dom.js";
+import { ago, dateTime, duration, joined } from "./format.js";
+import { showLog, stopLog } from "./log.js";
+import { containerState, containersOf, podState, statusOf } from "./pods.js";
+import { drawTimeline } from "./timeline.js";
+
+/** Maximum number of changes in the history. */
+const MAX_CHANGES = 20;
+/** The events that precede every start of a container. The history omits them. */
+const ROUTINE_EVENTS = ["Pulling", "Pulled", "Created"];
+
+/** @type {(probe: Probe) => string} */
+function probeTarget({ httpGet, tcpSocket, grpc, exec }) {
+  if (httpGet) return `GET ${httpGet.path ?? "/"} on port ${httpGet.port}`;
+  if (tcpSocket) return `TCP port ${tcpSocket.port}`;
+  return grpc ? `gRPC port ${grpc.port}` : (exec?.command?.join(" ") ?? "");
+}
+
+/** @type {(label: string, probe: Probe | undefined, lane: Lane | undefined) => Fact} */
+function probeFact(label, probe, lane) {
+  if (!probe) return [label, null];
+  const last = lane?.probes.findLast(({ kind }) => kind === label.toLowerCase());
+  const result = last ? h(`span.${last.success ? "good" : "bad"}`, last.success ? "Passed" : "Failed") : "No result yet";
+  return [label, h("div", result, h("div.muted", `${probeTarget(probe)}, every ${probe.periodSeconds} s`))];
+}
+
+/** @type {(exit: Terminated | undefined, now: string) => Child} */
+const exitFact = (exit, now) =>
+  exit && h("div", joined(exit.reason, `code ${exit.exitCode}`, ago(exit.finishedAt, now)), h("div.muted", exit.message));
+
+/** @type {(pod: Pod, container: Container, lane: Lane | undefined, now: string) => Child} */
+function containerCard(pod, container, lane, now) {
+  const status = statusOf(pod, container.name);
+  const [tone, state] = containerState(status);
+  const limits = Object.entries(container.resources?.limits ?? {}).map(([name, amount]) => `${name} ${amount}`);
+  return card({
+    title: container.name,
+    state,
+    tone,
+    note: status?.state?.waiting?.message,
+    facts: [
+      ["Image", container.image],
+      ["Started", ago(status?.state?.running?.startedAt, now)],
+      ["Restarts", String(status?.restartCount ?? 0)],
+      ["Exit", exitFact(status?.state?.terminated, now)],
+      ["Previous exit", exitFact(status?.lastState?.terminated, now)],
+      probeFact("Startup", container.startupProbe, lane),
+      probeFact("Liveness", container.livenessProbe, lane),
+      probeFact("Readiness", container.readinessProbe, lane),
+      ["Limits", limits.join(", ")],
+    ],
+  });
+}
+
+/** @type {(timeline: Timeline) => Child} */
+function changeList({ changes, containers, start }) {
+  /** @type {Change[]} */
+  const exits = containers.flatMap(({ name, exits: own }) =>
+    own.map(({ seconds, exitCode, reason }) => {
+      const detail = joined(reason, `code ${exitCode}`);
+      return { seconds, container: name, kind: "exit", what: "Exited", detail, warning: exitCode !== 0 };
+    }),
+  );
+  /** @type {(change: Change) => boolean} */
+  const repeatsExit = ({ what, seconds }) => what === "Failed" && exits.some((exit) => exit.seconds === seconds);
+  const notable = changes.filter((change) =>
+    change.kind === "event" ? !ROUTINE_EVENTS.includes(change.what) && !repeatsExit(change) : !["state", "condition"].includes(change.kind),
+  );
+  const recent = [...exits, ...notable].toSorted((one, other) => one.seconds - other.seconds).slice(-MAX_CHANGES);
+  const rows = recent.toReversed().map(({ seconds, container, what, detail, warning }) => {
+    const title = h("span", h(warning ? "b.warn" : "b", what), container && ` ${container}`);
+    const time = start ? dateTime(Date.parse(start) + seconds * 1000) : duration(seconds);
+    return h("div.row", title, h("span.muted", time), detail && h("span.muted", detail));
+  });
+  return list(rows, "Nothing has been recorded.");
+}
+
+/**
+ * Shows the log that the controls select.
+ * @param {Pod} pod
+ * @param {string} path
+ */
+function showSelectedLog(pod, path) {
+  const isFirst = !byId("container").firstChild;
+  const names = containersOf(pod).map(({ name }) => name);
+  show("container", ...names.map((name) => new Option(name, name)));
+  const failing = names.find((name) => containerState(statusOf(pod, name))[0] === "bad");
+  if (isFirst && failing) control("container").value = failing;
+  const [container, run] = [control("container").value, control("run").value];
+  if (run === "paused") {
+    stopLog();
+    show("log-state", "Paused.");
+    return;
+  }
+  const status = statusOf(pod, container);
+  // A previous run stays on the screen while the container keeps restarting.
+  const instance = run === "previous" ? "" : joined(String(status?.restartCount), status?.state?.running?.startedAt);
+  void showLog(path, container, run === "previous", pod.metadata.uid + instance);
+}
+
+/** Clears the view, before another pod is shown. */
+export function resetPod() {
+  stopLog();
+  for (const id of ["container", "log", "log-state"]) show(id);
+  control("run").value = "live";
+}
+
+/**
+ * Requests the data of the view, and returns a function that shows it. The timeline outlasts a deleted pod.
+ * @param {Status} status
+ * @param {string} namespace
+ * @param {string} name
+ */
+export async function loadPod(status, namespace, name) {
+  const path = podPath(namespace, name);
+  /** @type {[Pod | ApiError, Timeline | ApiError]} */
+  const [pod, timeline] = await Promise.all([tryJson(path), tryJson(`${path}/timeline`)]);
+  return () => {
+    const back = link("a", [], "‹ Node overview");
+    const lanes = timeline instanceof ApiError ? [] : timeline.containers;
+    if (timeline instanceof ApiError) {
+      for (const id of ["timeline", "history"]) show(id, h("p.muted", timeline.message));
+    } else {
+      show("timeline", ...drawTimeline(timeline, Number(control("range").value)));
+      show("history", changeList(timeline));
+    }
+    show("pod-usage", ...usageCharts(status.usage));
+    if (pod instanceof ApiError) {
+      show("pod-heading", back, h("h1", name), h("p.notice.warn", pod.message));
+      show("containers");
+      return;
+    }
+    const { podIP, message, conditions = [] } = pod.status ?? {};
+    const unscheduled = conditions.find((condition) => condition.type === "PodScheduled" && condition.status === "False");
+    const reason = message ?? unscheduled?.message;
+    const details = joined(namespace, podIP, `created ${ago(pod.metadata.creationTimestamp, status.now)}`);
+    const heading = h("div.heading", h("h1", name), pill(...podState(pod)));
+    show("pod-heading", back, heading, h("p.muted", details), reason && h("p.notice.warn", reason));
+    const cards = containersOf(pod).map((container) =>
+      containerCard(pod, container, lanes.find((lane) => lane.name === container.name), status.now),
+    );
+    show("containers", ...cards);
+    showSelectedLog(pod, path);
+  };
+}
