@@ -1,0 +1,114 @@
+//! `husk diagnose`.
+
+use std::collections::BTreeMap;
+use std::io::Read as _;
+use std::os::unix::fs::PermissionsExt as _;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use serde_json::{Value, json};
+
+use crate::world::{World, restarts, shell};
+
+/// The text that is part of every credential in the tests.
+const MARKER: &str = "s3cr3t";
+
+/// Returns the files of an archive, by their path below its only directory.
+fn unpack(archive: &[u8]) -> BTreeMap<String, String> {
+    let mut files = BTreeMap::new();
+    let mut tar = tar::Archive::new(flate2::read::GzDecoder::new(archive));
+    for entry in tar.entries().expect("an archive") {
+        let (mut entry, mut text) = (entry.expect("an entry"), String::new());
+        entry.read_to_string(&mut text).expect("text");
+        let path = entry.path().expect("a path").display().to_string();
+        let (root, name) = path.split_once('/').expect("a directory");
+        assert!(root.starts_with("husk-diagnose-"), "{path}");
+        files.insert(name.to_owned(), text);
+    }
+    files
+}
+
+fn diagnose(world: &World, flags: &[&str]) -> BTreeMap<String, String> {
+    let output = world.husk(&["diagnose", "-o", "-"]).args(flags).output().expect("husk starts");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    unpack(&output.stdout)
+}
+
+/// Starts an agent with a pod that has printed its credentials, crashed once, and printed them again.
+fn with_careless_pod() -> World {
+    let mut world =
+        World::configured(&format!("husk: {{network: {{httpProxy: 'http://ada:{MARKER}-0@127.0.0.1:9'}}}}"));
+    let create =
+        |plural: &str, object: Value| world.send("POST", &format!("/api/v1/namespaces/default/{plural}"), &object).ok();
+    let data = json!({"pin": format!("{MARKER}-1"), "file": format!("first {MARKER}-2\n\"second\" {MARKER}-3\n")});
+    create("secrets", json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "db"}, "stringData": data}));
+    let data = json!({"settings": format!("{MARKER}-4")});
+    create("configmaps", json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "app"}, "data": data}));
+    let mut spec = shell(&format!(
+        "echo \"$pin $file $API_KEY\"; cat /var/run/secrets/kubernetes.io/serviceaccount/token; echo; echo end of output; \
+         test -e /state/ran && exec sleep 100000; echo > /state/ran; echo $pin > /dev/termination-log; exit 3 # {MARKER}-5"
+    ));
+    spec["volumes"] = json!([{"name": "state", "emptyDir": {}}]);
+    spec["containers"][0]["volumeMounts"] = json!([{"name": "state", "mountPath": "/state"}]);
+    spec["containers"][0]["envFrom"] = json!([{"secretRef": {"name": "db"}}]);
+    spec["containers"][0]["env"] = json!([{"name": "API_KEY", "value": format!("{MARKER}-6")}]);
+    let metadata = json!({"name": "meter", "annotations": {"note": format!("{MARKER}-7")}});
+    create("pods", json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}));
+    world.pod_until("meter", |pod| restarts(pod) == 1 && pod["status"]["containerStatuses"][0]["ready"] == true);
+    let log =
+        world.until("the output", |world| world.container_log("meter", "app").filter(|log| log.contains("end of")));
+    assert!(log.contains(MARKER) && log.contains("eyJ"), "{log}");
+    world
+}
+
+#[test]
+fn archive_has_state_and_no_credentials() {
+    let world = with_careless_pod();
+    let files = diagnose(&world, &[]);
+    for (name, expected) in [
+        ("status.json", "Standalone"),
+        ("objects/pods.json", "\"exitCode\": 3"),
+        ("objects/secrets.json", "\"pin\""),
+        ("objects/events.json", "Started"),
+        ("pods/default/meter/timeline.json", "exited"),
+        ("pods/default/meter/app.log", "end of output"),
+        ("pods/default/meter/app.previous.log", "end of output"),
+        ("metrics.txt", "kubelet_"),
+        ("system/config.yaml", "127.0.0.1:9"),
+        ("system/proc/meminfo", "MemTotal"),
+    ] {
+        assert!(files.get(name).is_some_and(|text| text.contains(expected)), "{name}: {:?}", files.get(name));
+    }
+    assert_eq!(files.get("omitted.txt"), None);
+    for (name, text) in &files {
+        for forbidden in [MARKER, &BASE64_STANDARD.encode(MARKER), "eyJ", "PRIVATE KEY"] {
+            assert!(!text.contains(forbidden), "{name} contains {forbidden}:\n{text}");
+        }
+    }
+    let files = diagnose(&world, &["--no-logs"]);
+    let of_pods: Vec<&String> = files.keys().filter(|name| name.starts_with("pods/")).collect();
+    assert_eq!(of_pods, ["pods/default/meter/timeline.json"]);
+}
+
+#[test]
+fn works_without_an_agent() {
+    let world = World::without_agent(&[]);
+    let output = world.husk(&["diagnose"]).current_dir(world.path("manifests")).output().expect("husk starts");
+    let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success() && stderr.contains("cannot connect to the agent"), "{stderr}");
+    let archive = world.path("manifests").join(stdout.trim());
+    assert_eq!(archive.metadata().expect("the printed path").permissions().mode() & 0o777, 0o600);
+    let files = unpack(&std::fs::read(archive).expect("readable"));
+    assert!(files["omitted.txt"].contains("husk.sock") && files["system/proc/meminfo"].contains("MemTotal"));
+}
+
+#[test]
+fn unusable_output_is_an_error() {
+    let world = World::without_agent(&[]);
+    std::os::unix::fs::symlink("elsewhere", world.path("link")).expect("a symlink");
+    for (name, cause) in [("missing/a.tar.gz", "No such file"), ("link", "not a regular file")] {
+        let output = world.husk(&["diagnose", "-o"]).arg(world.path(name)).output().expect("husk starts");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(1) && stderr.contains(name) && stderr.contains(cause), "{stderr}");
+    }
+    assert!(world.path("link").is_symlink());
+}
