@@ -49,7 +49,7 @@ struct Language {
 const LANGUAGES: &[Language] = &[
     Language { name: "go", install: |_| toolchains::go(), lint: lint_go },
     Language { name: "python", install: toolchains::componentize_py, lint: lint_python },
-    Language { name: "javascript", install: toolchains::jco, lint: lint_javascript },
+    Language { name: "javascript", install: toolchains::npm_packages, lint: lint_javascript },
     Language { name: "zig", install: toolchains::zig, lint: |build| run(&mut build.shell("zig fmt --check main.zig")) },
 ];
 

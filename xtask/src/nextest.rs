@@ -23,6 +23,8 @@ pub(crate) struct Suite {
     arguments: Vec<OsString>,
     /// Description of the board under test, passed as `HUSK_BOARD`.
     board: Option<PathBuf>,
+    /// The value of `PATH` for the tests, if it differs from that of this process.
+    path: Option<OsString>,
 }
 
 /// The result of one test.
@@ -53,7 +55,7 @@ pub(crate) struct Report {
 impl Suite {
     /// Selects the ordinary tests of the workspace with this manifest.
     pub(crate) fn new(name: &str, manifest: PathBuf, target_dir: PathBuf) -> Self {
-        Self { name: name.to_owned(), manifest, target_dir, arguments: Vec::new(), board: None }
+        Self { name: name.to_owned(), manifest, target_dir, arguments: Vec::new(), board: None, path: None }
     }
 
     /// Selects the ordinary tests of the main workspace.
@@ -77,6 +79,11 @@ impl Suite {
         self
     }
 
+    /// Sets the `PATH` of the tests.
+    pub(crate) fn with_path(self, path: Option<OsString>) -> Self {
+        Self { path, ..self }
+    }
+
     /// Builds and runs the tests.
     pub(crate) fn run(&self) -> Result<Report> {
         self.run_with(tool(setup::nextest()?))
@@ -95,6 +102,7 @@ impl Suite {
         nextest.arg("--manifest-path").arg(&self.manifest).arg("--target-dir").arg(&self.target_dir);
         nextest.arg("--tool-config-file").arg(format!("xtask:{}", config.display())).args(&self.arguments);
         nextest.envs(self.board.iter().map(|description| ("HUSK_BOARD", description)));
+        nextest.envs(self.path.iter().map(|path| ("PATH", path)));
         let exit = nextest.status().context("could not start cargo-nextest")?;
         let status = if exit.success() { Ok(()) } else { Err(anyhow!("`{}` failed ({exit})", line(&nextest))) };
         // There is no report if the build failed.

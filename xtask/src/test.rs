@@ -17,7 +17,7 @@ use crate::run::{build, cargo, line, run};
 use crate::sim::sim;
 use crate::tests_run::TestsRun;
 use crate::vectors::vectors;
-use crate::{Task, boards, compat, fuzz, guests, languages, python, setup};
+use crate::{Task, boards, browser, compat, fuzz, guests, languages, python, setup};
 
 pub(crate) const TASK: Task = Task {
     name: "test",
@@ -30,6 +30,7 @@ Without a STEP, runs the default tier, or with --all every step. The steps, in o
   setup        install the toolchains and the programs that tests need
   format       rustfmt
   python       ruff and mypy
+  javascript   oxlint and TypeScript, for the status page
   no-std       clippy for the firmware of one microcontroller (--all: each emulated one)
   guests       compile the example guests to WebAssembly
   images       start building the images for `boards` in the background
@@ -37,6 +38,7 @@ Without a STEP, runs the default tier, or with --all every step. The steps, in o
   docs         (--all) rustdoc without warnings
   husk         build the program, which some tests start
   tests        the workspace's tests and doc tests
+  browser      test the status page in Chromium
   vectors      compare decisions with the results of upstream's functions
   fuzz         (--all) build the fuzz targets and run each on 500 fixed inputs
   sim          two million steps of random pods in virtual time (--all: ten million)
@@ -93,6 +95,7 @@ const STEPS: &[Step] = &[
     Step::new("setup", Tier::Default, |_| setup::install_all()).required(),
     Step::new("format", Tier::Default, |_| format()),
     Step::new("python", Tier::Default, |_| python::check()),
+    Step::new("javascript", Tier::Default, |_| browser::lint()),
     Step::new("no-std", Tier::Default, |run| boards::mcu::clippy(run.tier)),
     Step::new("guests", Tier::Default, |_| guests::build_all()).required(),
     Step::new(IMAGES, Tier::Default, Run::start_images),
@@ -100,6 +103,7 @@ const STEPS: &[Step] = &[
     Step::new("docs", Tier::All, |_| docs()),
     Step::new("husk", Tier::Default, |_| build("husk").map(drop)),
     Step::new("tests", Tier::Default, Run::workspace_tests),
+    Step::new("browser", Tier::Default, |run| run.suite(&browser::suite()?)),
     Step::new("vectors", Tier::Default, |_| vectors(&[])),
     Step::new("fuzz", Tier::All, |_| fuzz::short()),
     Step::new("sim", Tier::Default, |run| simulate(run.tier)),
@@ -292,8 +296,8 @@ mod tests {
 
     #[test]
     fn only_all_runs_the_slow_steps() {
-        let default =
-            "setup format python no-std guests images clippy husk tests vectors sim guest-tests boards conformance";
+        let default = "setup format python javascript no-std guests images clippy husk tests browser vectors sim \
+                       guest-tests boards conformance";
         assert_eq!(selected(Tier::Default, &[]), default);
         assert!(selected(Tier::All, &[]).contains(" clients languages "));
         assert_eq!(selected(Tier::All, &[]).split(' ').count(), STEPS.len());

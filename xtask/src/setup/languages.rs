@@ -30,8 +30,8 @@ pub(crate) fn zig(example: &Path) -> Result<Vec<PathBuf>> {
     Ok(vec![from_pip(example, |programs| Ok(symlink("python-zig", programs.join("zig"))?))?])
 }
 
-/// Installs Node.js and the packages in the example's lock file.
-pub(crate) fn jco(example: &Path) -> Result<Vec<PathBuf>> {
+/// Installs Node.js and the packages in the lock file of a directory.
+pub(crate) fn npm_packages(example: &Path) -> Result<Vec<PathBuf>> {
     let node = from_conda(NODE)?;
     let files = ["package.json", "package-lock.json"];
     let mut hasher = DefaultHasher::new();
@@ -39,7 +39,7 @@ pub(crate) fn jco(example: &Path) -> Result<Vec<PathBuf>> {
         read(&example.join(name))?.hash(&mut hasher);
     }
     let packages = install_once(&format!("npm-{:016x}", hasher.finish()), |dir| {
-        eprintln!("setup: installing jco into {}", dir.display());
+        eprintln!("setup: installing the npm packages of {} into {}", example.display(), dir.display());
         fs::create_dir_all(dir)?;
         for name in files {
             fs::copy(example.join(name), dir.join(name))?;

@@ -1,0 +1,241 @@
+// Uses the status page of a running agent in Chromium. tests/tests/browser/main.rs starts the agent and this script.
+//
+// Usage: node status_page.js PLAYWRIGHT_DIR CHROMIUM KUBECONFIG PLAIN_URL SCREENSHOT_DIR SAMPLES
+// The kubeconfig has the role `view`. The script creates its pods through PLAIN_URL, which needs no token. It takes the
+// screenshots when the node has SAMPLES usage samples.
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { createRequire } from "node:module";
+import { setTimeout as sleep } from "node:timers/promises";
+
+const [playwright, executablePath, kubeconfig, plainUrl, screenshots, samples] = process.argv.slice(2);
+const { chromium } = createRequire(import.meta.url)(playwright);
+const config = JSON.parse(readFileSync(kubeconfig, "utf8"));
+const [origin, token] = [config.clusters[0].cluster.server, config.users[0].user.token];
+
+const TIMEOUT = 120_000;
+const PHONE = { viewport: { width: 375, height: 740 }, deviceScaleFactor: 2, isMobile: true, hasTouch: true };
+const DESKTOP = { viewport: { width: 1200, height: 800 } };
+const MARKUP = `<img src=x onerror=alert(1)></div><script>alert(2)</script>&amp;`;
+
+/** Script errors, policy violations, dialogs, and requests that write or go to another origin. */
+const faults = [];
+
+async function api(method, path, body) {
+  const options = body ? { headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) } : {};
+  const response = await fetch(`${plainUrl}${path}`, { method, ...options });
+  const text = await response.text();
+  assert(response.ok, `${method} ${path}: ${text}`);
+  return JSON.parse(text);
+}
+
+async function until(description, check) {
+  for (let poll = 0; poll < TIMEOUT / 250; poll++) {
+    if (await check()) return;
+    await sleep(250);
+  }
+  assert.fail(`timed out waiting for: ${description}`);
+}
+
+function createPod(name, script, fields = {}) {
+  const container = { name: "app", image: "busybox", command: ["sh", "-c", script], ...fields };
+  const spec = { terminationGracePeriodSeconds: 0, containers: [container] };
+  return api("POST", "/api/v1/namespaces/default/pods", { apiVersion: "v1", kind: "Pod", metadata: { name }, spec });
+}
+
+async function openPage(browser, options) {
+  // The node's certificate is self-signed.
+  const context = await browser.newContext({ ignoreHTTPSErrors: true, locale: "en-GB", timezoneId: "UTC", ...options });
+  const page = await context.newPage();
+  page.setDefaultTimeout(TIMEOUT);
+  page.on("pageerror", (error) => faults.push(error.stack));
+  page.on("dialog", (dialog) => faults.push(`dialog: ${dialog.message()}`) && dialog.dismiss());
+  page.on("console", (message) => {
+    if (message.type() === "error" && !message.text().startsWith("Failed to load resource")) faults.push(message.text());
+  });
+  page.on("request", (request) => {
+    const isAllowed = request.method() === "GET" && request.url().startsWith(`${origin}/`);
+    if (!isAllowed) faults.push(`${request.method()} ${request.url()}`);
+  });
+  return page;
+}
+
+/** Waits until an element is visible and contains each of the texts. */
+async function expectText(page, selector, ...texts) {
+  const found = texts.reduce((locator, hasText) => locator.filter({ hasText }), page.locator(selector));
+  await found.first().waitFor().catch(async (error) => {
+    assert.fail(`${error.message}\nThe page shows:\n${await page.locator("body").innerText()}`);
+  });
+}
+
+async function screenshot(page, name) {
+  const [content, window] = await page.evaluate(() => [document.documentElement.scrollWidth, document.documentElement.clientWidth]);
+  assert(content <= window && window <= page.viewportSize().width, `${name}: ${content} pixels wide`);
+  await page.screenshot({ path: `${screenshots}/${name}.png`, fullPage: true });
+}
+
+async function signsInOnAPhone(page) {
+  assert.equal((await page.goto(`${origin}/ui/`)).status(), 401);
+  await expectText(page, "#sign-in", "Sign in");
+  assert(!(await page.content()).includes("edge-7"));
+  await screenshot(page, "phone-sign-in");
+  for (const [input, error] of [["two words", "No token was found"], ["wrong", "rejected the token"]]) {
+    await page.fill("#token", input);
+    await page.press("#token", "Enter");
+    await expectText(page, "#error", error);
+  }
+  await page.setInputFiles("#kubeconfig", kubeconfig);
+  await expectText(page, "#node-name", "edge-7");
+  await page.reload();
+  await expectText(page, "#footer", "technician");
+  assert.deepEqual(await page.context().cookies(), []);
+}
+
+async function showsTheNode(page) {
+  await expectText(page, "#facts .card", "Node health", "Healthy", "free of");
+  await expectText(page, "#facts .card", "Network", "Address");
+  await expectText(page, "#facts .card", "Time", "Node clock", "Source");
+  await expectText(page, "#facts .card", "System update", "Not managed");
+  await expectText(page, "#facts .card", "Cluster", "Standalone");
+  await expectText(page, "#facts .card", "Peripherals", "1 unavailable", "claimed by default/tank-level");
+  await expectText(page, "#pods a", "gateway", "Running", "1/1 ready", "0 restarts", "CPU");
+  await expectText(page, "#pods a", "flow-meter", /[1-9]\d* restart/);
+  await expectText(page, "#summary", "adc.husk.dev/pressure", "default/flow-meter");
+  await expectText(page, "#warnings", "BackOff");
+  await until("both charts", async () => (await page.locator("#usage .chart path").count()) === 2);
+}
+
+async function followsALog(page) {
+  await page.click("#pods a:has-text('gateway')");
+  await expectText(page, "#containers", "ReadinessPassed", "Restarts0");
+  await expectText(page, "#log", "forwarded");
+  const lines = await page.locator("#log > div").count();
+  await until("more lines", async () => (await page.locator("#log > div").count()) > lines);
+  await page.locator("#timeline rect.ready").first().waitFor();
+  await page.locator("#pod-usage .chart path").first().waitFor({ state: "attached" });
+  await screenshot(page, "phone-live-log");
+  await page.goBack();
+}
+
+async function showsACrash(page) {
+  await page.click("#pods a:has-text('flow-meter')");
+  await page.selectOption("#run", "previous");
+  await expectText(page, "#log-state", "End of the previous run");
+  await expectText(page, "#log", "no response from the meter");
+  await expectText(page, "#containers", "Error · code 3");
+  await expectText(page, "#timeline .legend", "error exit", "back-off");
+  await expectText(page, "#history li", "Exited", "code 3");
+}
+
+async function keepsMarkupAsText(page) {
+  const script = `echo "$MARKUP"; printf '\\033[31mred\\033[0m %05000d\\n' 0; echo "$MARKUP" > /dev/termination-log; exit 1`;
+  const readinessProbe = { httpGet: { path: `/${MARKUP}`, port: 9 } };
+  const name = "a-long-name".repeat(12);
+  await createPod(name, script, { env: [{ name: "MARKUP", value: MARKUP }], readinessProbe });
+  const involvedObject = { kind: "Pod", namespace: "default", name: MARKUP };
+  const event = { metadata: { name: "markup" }, involvedObject, type: "Warning", reason: MARKUP, message: MARKUP };
+  await api("POST", "/api/v1/namespaces/default/events", { apiVersion: "v1", kind: "Event", ...event });
+  const countInjected = () => page.locator("main :is(img, script)").count();
+
+  await page.goto(`${origin}/ui/#/`);
+  await expectText(page, "#warnings li", `Pod ${MARKUP}`);
+  await page.fill("#filter", "A-LONG");
+  await until("one pod", async () => (await page.locator("#pods a").allInnerTexts()).every((row) => row.includes(name)));
+  await screenshot(page, "phone-markup-overview");
+  assert.equal(await countInjected(), 0);
+  await page.click("#pods a");
+  await expectText(page, "#log", MARKUP, " red 000", "[…]");
+  await expectText(page, "#containers .card", "code 1", MARKUP);
+  await screenshot(page, "phone-markup");
+  assert.equal(await countInjected(), 0);
+
+  await api("DELETE", `/api/v1/namespaces/default/pods/${name}`);
+  await expectText(page, "#pod-heading", "not found");
+  await expectText(page, "#timeline .legend", "error exit");
+}
+
+/** The agent is not on a board, so the test adds the fields that only a board reports. */
+async function showsTheStateOfABoard(page) {
+  const eth0 = { name: "eth0", carrier: false };
+  const wlan0 = { name: "wlan0", carrier: true, address: "192.0.2.7/24", gateway: "192.0.2.1", ssid: MARKUP, ipv6: null };
+  const board = {
+    network: { uplink: "wlan0", nameservers: ["192.0.2.1"], interfaces: [eth0, wlan0] },
+    time: { known: false, source: "Saved", server: null, lastSync: null, error: "no response from 192.0.2.1" },
+    update: { board: "virt-aarch64", version: "0.1.0", slot: "A", phase: "RolledBack", target: "0.2.0", message: "no uplink" },
+    cluster: { state: "Unreachable", server: "https://192.0.2.9:6443", message: "connection refused" },
+  };
+  const status = await api("GET", "/ui/status");
+  // An hour of samples, with a gap of five minutes.
+  const ages = Array.from({ length: 360 }, (_, index) => 3590 - 10 * index).filter((age) => age < 1500 || age > 1800);
+  status.usage.points = ages.map((age) => [age, 0.3 + 0.2 * Math.sin(age / 200), status.memory.capacity / (2 + age / 3600)]);
+  await page.route("**/ui/status", (route) => route.fulfill({ json: { ...status, ...board } }));
+  await page.goto(`${origin}/ui/#/`);
+  await page.fill("#filter", "");
+  await expectText(page, "#summary", "time is not known", "Rolled back · 0.2.0 · no uplink", "connection refused");
+  await expectText(page, "#facts .card", "Network", "No link", MARKUP, "192.0.2.7/24");
+  await expectText(page, "#usage", "60 min ago");
+  assert.equal((await page.locator("#usage path").first().getAttribute("d")).match(/M/g).length, 2);
+  Object.assign(board.update, { phase: "Downloading", message: undefined, bytesDone: 3 << 20, bytesTotal: 12 << 20 });
+  await expectText(page, "#facts .card", "Downloading", "3 MiB of 12 MiB");
+  await screenshot(page, "phone-board");
+  await page.unroute("**/ui/status");
+}
+
+async function boundsAFloodingLog(page) {
+  await createPod("flood", "seq 20000; printf unterminated; sleep 100000");
+  await page.click("#pods a:has-text('flood')");
+  await expectText(page, "#log", "20000", "unterminated");
+  assert((await page.locator("#log > div").count()) <= 1000);
+  await page.selectOption("#run", "previous");
+  await expectText(page, "#log-state", "previous terminated container");
+}
+
+async function recoversFromAnOutage(page) {
+  await page.context().setOffline(true);
+  await expectText(page, "#error", "does not respond");
+  await page.context().setOffline(false);
+  await page.locator("#error").waitFor({ state: "hidden" });
+}
+
+async function signsOut(page) {
+  await page.click("#sign-out");
+  assert(!(await page.content()).includes("edge-7"));
+  await page.reload();
+  await expectText(page, "#sign-in", "Sign in");
+}
+
+const counter = (message) => `n=0; while true; do n=$((n+1)); echo "${message}"; sleep 1; done`;
+await createPod("gateway", counter("forwarded batch $n to the broker"), {
+  readinessProbe: { exec: { command: ["true"] }, periodSeconds: 2, timeoutSeconds: 10 },
+});
+await createPod("tank-level", counter("reading $n stored"), { resources: { limits: { "adc.husk.dev/level": "1" } } });
+await createPod("flow-meter", "echo polling the meter; sleep 2; echo error: no response from the meter; exit 3");
+
+const args = ["--disable-gpu", "--disable-quic", "--no-proxy-server"];
+const browser = await chromium.launch({ executablePath, args, timeout: TIMEOUT });
+try {
+  const phone = await openPage(browser, PHONE);
+  await signsInOnAPhone(phone);
+  await until("usage samples", async () => (await api("GET", "/ui/status")).usage.points.length >= Number(samples));
+  await showsTheNode(phone);
+  await screenshot(phone, "phone-overview");
+
+  const desktop = await openPage(browser, DESKTOP);
+  await desktop.goto(`${origin}/ui#token=${token}`);
+  await showsTheNode(desktop);
+  assert.equal(desktop.url(), `${origin}/ui`);
+  await screenshot(desktop, "desktop-overview");
+  await showsACrash(desktop);
+  await desktop.emulateMedia({ colorScheme: "dark" });
+  await screenshot(desktop, "desktop-crash-dark");
+  await desktop.close();
+
+  const steps = [followsALog, keepsMarkupAsText, showsTheStateOfABoard, boundsAFloodingLog, recoversFromAnOutage, signsOut];
+  for (const step of steps) await step(phone);
+  assert.deepEqual(faults, []);
+  console.log("done");
+} finally {
+  if (faults.length > 0) console.error(faults);
+  await browser.close();
+}

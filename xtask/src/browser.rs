@@ -1,0 +1,47 @@
+//! The linter, the type checker and the browser for the status page.
+
+use std::env;
+use std::ffi::OsString;
+use std::process::Command;
+
+use anyhow::Result;
+
+use crate::nextest::Suite;
+use crate::run::{root, run};
+use crate::{debian, setup};
+
+/// The directory with the browser test and the list of the npm packages.
+const TESTS: &str = "tests/browser";
+/// The directory with the source of the status page.
+const PAGE: &str = "runtime/apiserver/ui";
+
+/// Runs oxlint, and checks the page's type annotations with TypeScript.
+pub(crate) fn lint() -> Result<()> {
+    let Some(path) = tools()? else { return Ok(()) };
+    let tool = |name: &str| {
+        let mut command = Command::new(name);
+        command.env("PATH", &path).current_dir(root());
+        command
+    };
+    run(tool("oxlint").args(["--deny-warnings", "--deny", "suspicious", "--no-ignore", PAGE, TESTS]))?;
+    run(tool("tsc").args(["--project", PAGE]))
+}
+
+/// Installs Chromium and Playwright if they are missing, and returns the tests that use them.
+pub(crate) fn suite() -> Result<Suite> {
+    setup::optional("chromium", debian::program("chromium", "chromium").map(drop))?;
+    Ok(Suite::target("browser").with_path(tools()?))
+}
+
+/// Installs Node.js and the npm packages into the cache, and returns a `PATH` that starts with them. Returns `None` if
+/// that fails outside CI.
+fn tools() -> Result<Option<OsString>> {
+    let mut programs = Vec::new();
+    let installed = setup::languages::npm_packages(&root().join(TESTS)).map(|installed| programs = installed);
+    setup::optional("Node.js with Playwright, oxlint and TypeScript", installed)?;
+    if programs.is_empty() {
+        return Ok(None);
+    }
+    programs.extend(env::split_paths(&env::var_os("PATH").unwrap_or_default()));
+    Ok(Some(env::join_paths(programs)?))
+}
