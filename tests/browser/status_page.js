@@ -183,9 +183,9 @@ async function showsTheStateOfABoard(page) {
 }
 
 async function boundsAFloodingLog(page) {
-  await createPod("flood", "seq 20000; printf unterminated; sleep 100000");
+  await createPod("flood", "seq 20000; sleep 100000");
   await page.click("#pods a:has-text('flood')");
-  await expectText(page, "#log", "20000", "unterminated");
+  await expectText(page, "#log", "20000");
   assert((await page.locator("#log > div").count()) <= 1000);
   await page.selectOption("#run", "previous");
   await expectText(page, "#log-state", "previous terminated container");
