@@ -66,7 +66,7 @@ function changeList({ changes, containers, start }) {
     }),
   );
   /** @type {(change: Change) => boolean} */
-  const repeatsExit = ({ what, seconds }) => what === "Failed" && exits.some((exit) => exit.seconds === seconds);
+  const repeatsExit = ({ what, seconds }) => what === "Failed" && exits.some((exit) => Math.abs(exit.seconds - seconds) < 1);
   const notable = changes.filter((change) =>
     change.kind === "event" ? !ROUTINE_EVENTS.includes(change.what) && !repeatsExit(change) : !["state", "condition"].includes(change.kind),
   );

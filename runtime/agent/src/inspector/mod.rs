@@ -10,7 +10,7 @@ use husk_apiserver::Inspector;
 use husk_core::eviction::{Observation, Signal};
 use husk_engine::task::spawn_blocking;
 use husk_node::host::clock::{self, Clock};
-use husk_node::host::{machine, time, uplink};
+use husk_node::host::{machine, storage, time, uplink};
 use husk_node::stats::usage::{PERIOD, PodResourceUsage, UsageSampler};
 use husk_node::stats::usage_history::{UsageHistory, UsagePoint};
 use husk_node::{Kubelet, Peripherals};
