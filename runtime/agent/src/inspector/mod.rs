@@ -108,7 +108,7 @@ fn host_status(data_dir: &Path) -> Vec<(&'static str, Value)> {
     let space = |observed: Option<Observation>| {
         observed.map_or(Value::Null, |space| json!({"available": space.available, "capacity": space.capacity}))
     };
-    let storage_error = husk_node::host::storage::problem();
+    let storage_error = storage::problem();
     vec![
         ("uptimeSeconds", clock::uptime().as_secs().into()),
         ("memory", space(machine::memory())),
