@@ -1,6 +1,12 @@
 //! The section `wifi` of `board.yaml`, and the supplicant's configuration file that is made from it.
 
+use std::num::NonZeroU32;
+
+use ring::pbkdf2;
 use serde::Deserialize;
+
+/// Number of PBKDF2 iterations that turn a passphrase into a key (IEEE 802.11, J.4).
+const ITERATIONS: NonZeroU32 = NonZeroU32::new(4096).expect("not zero");
 
 /// The WPA2-Personal network to join.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -25,8 +31,12 @@ impl Wifi {
         }
         let key = match &self.passphrase {
             key if key.len() == 64 && key.bytes().all(|byte| byte.is_ascii_hexdigit()) => key.clone(),
-            // The supplicant reads up to the last quote of the line, so no character needs escaping.
-            text if (8..=63).contains(&text.len()) && !text.contains(char::is_control) => format!("\"{text}\""),
+            // The file's syntax cannot express every passphrase, such as one with a `#` after a quote.
+            text if (8..=63).contains(&text.len()) && !text.contains(char::is_control) => {
+                let mut key = [0; 32];
+                pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA1, ITERATIONS, self.ssid.as_bytes(), text.as_bytes(), &mut key);
+                hex(&key)
+            }
             _ => return Err("wifi.passphrase: must have 8 to 63 characters or 64 hex digits; correct board.yaml"),
         };
         let country = match &self.country {
@@ -36,13 +46,17 @@ impl Wifi {
             }
             Some(_) => return Err("wifi.country: must be a two-letter code such as DE; correct board.yaml"),
         };
-        let ssid: String = self.ssid.bytes().map(|byte| format!("{byte:02x}")).collect();
+        let ssid = hex(self.ssid.as_bytes());
         // `scan_ssid` finds hidden networks, and `ieee80211w` protects management frames if the access point can.
         Ok(format!(
             "p2p_disabled=1\n{country}network={{\nssid={ssid}\npsk={key}\nproto=RSN\n\
              key_mgmt=WPA-PSK WPA-PSK-SHA256\nscan_ssid=1\nieee80211w=1\n}}\n"
         ))
     }
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]
@@ -57,7 +71,9 @@ mod tests {
     #[test]
     fn values_stay_on_their_lines() {
         let text = config("a\"\n}", "say \"#hi\"", "de").expect("valid");
-        assert!(text.contains("country=DE\nnetwork={\nssid=61220a7d\npsk=\"say \"#hi\"\"\n"), "{text}");
+        assert!(text.contains("country=DE\nnetwork={\nssid=61220a7d\n") && !text.contains('#'), "{text}");
+        let vector = "psk=f42c6fc52df0ebef9ebb4b90b38a5f902e83fe1b135a70e23aed762e9710a12e\n";
+        assert!(config("IEEE", "password", "").expect("valid").contains(vector));
         let key = "0f".repeat(32);
         assert!(config("plant", &key, "").expect("valid").contains(&format!("\npsk={key}\n")));
     }
