@@ -8,6 +8,7 @@ mod cpio;
 pub(crate) mod cross;
 mod data;
 mod disk;
+mod dynamic;
 mod fat;
 mod husk;
 mod image;
@@ -21,6 +22,7 @@ mod roots;
 mod strip;
 pub(crate) mod tier;
 mod update_file;
+mod wifi;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -42,7 +44,7 @@ pub(crate) const TASK: Task = Task {
     help: "\
 Usage: cargo xtask boards list
        cargo xtask boards build BOARD [--compiler] [--data DIR | --pods FILE...] [--version VERSION]
-                                [--key FILE] [--delta-from FILE]... [--bundle FILE]...
+                                [--wifi] [--key FILE] [--delta-from FILE]... [--bundle FILE]...
        cargo xtask boards run BOARD [--compiler] [--data DIR | --pods FILE...] [--version VERSION]
                               [--memory SIZE] [--u-boot]
        cargo xtask boards test BOARD [--compiler] [NAME...]
@@ -62,6 +64,7 @@ test    builds the board and runs its tests: power cuts, peripherals, hostile gu
 prepare builds the boards that `cargo xtask test [--all]` tests, and installs their emulators.
 
 --compiler   build a husk that can compile modules, instead of the run-only one
+--wifi       add wpa_supplicant and the radio's driver and firmware to the image
 --data       contents of the data partition: bundles/, trust.d/, credentials/, board.yaml, config.yaml
 --pods       fill the data partition with a signed bundle of these manifests, and with credentials
              for kubectl; the keys are generated locally, for testing only
@@ -110,7 +113,7 @@ fn boards(mut arguments: Arguments) -> Result<()> {
     if !mcus.is_empty() {
         return mcu::run_subcommand(&subcommand, &mcus, arguments);
     }
-    let board = Board::find(&name)?;
+    let board = Board { with_wifi: arguments.contains("--wifi"), ..Board::find(&name)? };
     let flavour = if arguments.contains("--compiler") { Flavour::WithCompiler } else { Flavour::RunOnly };
     match subcommand.as_str() {
         "build" => {
@@ -147,6 +150,8 @@ fn boards(mut arguments: Arguments) -> Result<()> {
         }
         "test" => {
             machine::prepare(&board, &image::build(&board, flavour, update_file::default_version()?)?)?;
+            wifi::prepare_tests(&board)?;
+            setup::chrony()?;
             setup::kubectl()?;
             setup::control_plane()?;
             setup::registry()?;

@@ -36,7 +36,7 @@ Guests in C: a wasi-sdk if WASI_SDK_PATH names one, else Debian's clang-14, lld-
 wasi-libc and libclang-rt-14-dev-wasm32. The fuzz targets: any C++ compiler, else
 Debian's g++.
 
-Tests: cargo-nextest, kubectl 1.30 or newer and docker-registry are used from the PATH
+Tests: cargo-nextest, kubectl 1.30 or newer, chrony and docker-registry are used from the PATH
 or else placed in ~/.cache/husk; Debian's iproute2, iptables, e2fsprogs, mount, util-linux, bsdutils,
 procps, systemd, bash, busybox, curl, dnsmasq-base, mosquitto, mosquitto-clients and tmux are installed if a
 program of theirs is missing. pip installs the Kubernetes client for Python into a virtual
@@ -90,6 +90,7 @@ pub(crate) fn install_all() -> Result<()> {
     optional("kubectl", kubectl())?;
     optional(PYTHON_CLIENT.name, python_client())?;
     optional(REGISTRY, registry())?;
+    optional("chrony", chrony())?;
     optional(CONTROL_PLANE.name, control_plane())?;
     TEST_PROGRAMS
         .iter()
@@ -212,6 +213,14 @@ pub(crate) fn registry() -> Result<()> {
     match find_program(REGISTRY) {
         Some(_) => Ok(()),
         None => debian::unpack(REGISTRY, None, "main", &cache_dir()?.join(REGISTRY)),
+    }
+}
+
+/// Unpacks chrony into the cache unless it is installed. Installing the package would replace the machine's time service.
+pub(crate) fn chrony() -> Result<()> {
+    match find_program("chronyd") {
+        Some(_) => Ok(()),
+        None => debian::unpack("chrony", None, "main", &cache_dir()?.join("chronyd")),
     }
 }
 

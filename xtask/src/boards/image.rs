@@ -96,6 +96,9 @@ fn root_archive(board: &Board, kernel: &Unpacked) -> Result<Archive> {
     // The kernel opens the console before anything is mounted.
     archive.device("dev/console", 0o600, 5, 1);
     roots::add(&mut archive)?;
+    if board.with_wifi {
+        super::wifi::add(&mut archive, board, kernel)?;
+    }
     programs::add_e2fsck(&mut archive, board)?;
     for dir in board.rootfs() {
         archive.tree(&dir, "")?;

@@ -102,6 +102,7 @@ pub(super) fn prepare(board: &Board, image: &Image) -> Result<()> {
         "memory": board.machine.memory,
         "code": board.code,
         "modules": ([&board.kernel.modules[..], &board.kernel.own].concat()),
+        "has_simulated_radios": super::wifi::is_simulated(board),
         "has_compiler": image.flavour == Flavour::WithCompiler,
         "budget": board.budget.running,
     });
