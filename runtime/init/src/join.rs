@@ -1,6 +1,5 @@
 //! Passes a join file from the data partition or a USB drive to the agent.
 
-use std::ffi::CStr;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -10,14 +9,14 @@ use husk_images::bundle::pods_dir;
 use serde::Deserialize;
 
 use crate::logging::log;
-use crate::{DATA, child};
+use crate::{DATA, child, hostname};
 
 /// Name of the file, which holds a join command or a bootstrap kubeconfig.
 pub(crate) const FILE: &str = "join.txt";
 /// The credentials of a node that has joined, relative to the agent's data directory.
 const CREDENTIALS: &str = "cluster/kubeconfig";
-/// The host name in the image's `board.yaml`.
-const DEFAULT_HOSTNAME: &CStr = c"husk";
+/// The agent's store, relative to its data directory.
+const STORE: &str = "state.redb";
 
 /// The join files that are accepted from USB drives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -41,6 +40,7 @@ pub(crate) fn from_data_partition(config: &Path) {
     if !file.exists() {
         return;
     }
+    name_board(config);
     let status = child::start(&mut command(&file, config)).and_then(|mut child| child.wait().ok());
     if status.is_some_and(|status| status.success()) {
         // A file that cannot be removed only causes another certificate request at the next boot.
@@ -65,8 +65,29 @@ fn is_standalone(config: &Path, data_dir: &Path) -> bool {
     is_in_service && !data_dir.join(CREDENTIALS).exists()
 }
 
-/// Submits a file on a USB drive, if the policy allows it.
-pub(crate) fn from_usb(file: &Path, config: &Path, policy: UsbJoin) {
+/// Gives a board that is about to join its first cluster a unique host name. Returns whether the name has changed.
+///
+/// A board in service keeps its name, because the names and uids of its static pods depend on it.
+fn name_board(config: &Path) -> bool {
+    let data_dir = Path::new(DATA).join("husk");
+    if !hostname::is_default() || data_dir.join(CREDENTIALS).exists() {
+        return false;
+    }
+    if data_dir.join(STORE).exists() && is_standalone(config, &data_dir) {
+        log("the board has the default host name; set `hostname` in board.yaml, because each node needs its own name");
+        return false;
+    }
+    hostname::generate()
+}
+
+/// Submits a file on a USB drive, if the policy allows it. `restart_agent` makes the agent use a new host name.
+pub(crate) fn from_usb(file: &Path, config: &Path, policy: UsbJoin, restart_agent: &dyn Fn()) {
+    let submit = |args: &[&str]| {
+        if name_board(config) {
+            restart_agent();
+        }
+        child::run(command(file, config).args(args));
+    };
     match policy {
         UsbJoin::Never => log(format_args!("{}: ignored, because board.yaml has `usbJoin: Never`", file.display())),
         UsbJoin::Unused if is_standalone(config, &Path::new(DATA).join("husk")) => log(format_args!(
@@ -74,16 +95,13 @@ pub(crate) fn from_usb(file: &Path, config: &Path, policy: UsbJoin) {
              partition, or set `usbJoin: FirstCluster` in board.yaml",
             file.display()
         )),
-        UsbJoin::Unused | UsbJoin::FirstCluster => child::run(command(file, config).arg("--keep-cluster")),
-        UsbJoin::Always => child::run(&mut command(file, config)),
+        UsbJoin::Unused | UsbJoin::FirstCluster => submit(&["--keep-cluster"]),
+        UsbJoin::Always => submit(&[]),
     }
 }
 
 /// Returns the command that submits a file. The network may not be up yet, so the agent does the discovery.
 fn command(file: &Path, config: &Path) -> Command {
-    if rustix::system::uname().nodename() == DEFAULT_HOSTNAME {
-        log("the board has the default host name; set `hostname` in board.yaml, because each node needs its own name");
-    }
     let mut command = child::husk_with_config(&["join", "--no-wait"], config);
     command.arg("--file").arg(file);
     command

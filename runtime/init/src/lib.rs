@@ -9,6 +9,7 @@ mod clock;
 mod console;
 mod dhcp;
 mod disks;
+mod hostname;
 mod join;
 mod journal;
 mod link;
@@ -73,6 +74,7 @@ pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
     }
     mounts::save_crash_logs();
     network::start(&board);
+    hostname::restore();
     journal::start();
     let config = config();
     join::from_data_partition(&config);

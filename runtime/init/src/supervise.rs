@@ -5,7 +5,6 @@ use std::collections::HashMap;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::{Child, Stdio};
-use std::sync::Once;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
@@ -44,6 +43,8 @@ pub(crate) enum Event {
     Heartbeat,
     /// The agent requested this much time to shut down.
     ExtendTimeout(Duration),
+    /// The agent must be restarted, because the host name has changed.
+    Restart,
     /// A power-off or reboot was requested, for the given reason.
     Shutdown(Power, &'static str),
 }
@@ -69,7 +70,11 @@ pub(crate) fn run(board: &Board, config: &Path, data: Mounted, watchdog: &Watchd
     watch_buttons(&sender);
     console::watch(&sender);
     let mut agent = Agent::new(config);
-    let usb_watch_started = Once::new();
+    let (stopped, wait_for_stop) = channel();
+    let mut restart_agent = Some(move || {
+        let _ = sender.send(Event::Restart);
+        let _ = wait_for_stop.recv();
+    });
     let reboot_after = Duration::from_secs(board.watchdog().reboot_after_seconds.into());
     let mut last_healthy = Instant::now();
     let (power, reason) = loop {
@@ -79,8 +84,15 @@ pub(crate) fn run(board: &Board, config: &Path, data: Mounted, watchdog: &Watchd
             Ok(Event::Ready) => {
                 (agent.last_heartbeat, agent.is_healthy) = (Instant::now(), true);
                 // Wait until the agent is ready, because it creates the data directory.
-                usb_watch_started.call_once(|| usb::watch(config.to_owned(), board.usb_join.unwrap_or_default()));
+                if let Some(restart_agent) = restart_agent.take() {
+                    usb::watch(config.to_owned(), board.usb_join.unwrap_or_default(), restart_agent);
+                }
                 log("the agent is ready; press Enter for status, or type `help`");
+            }
+            Ok(Event::Restart) => {
+                log("restarting the agent under the new host name");
+                agent.stop(&events, watchdog);
+                let _ = stopped.send(());
             }
             Ok(Event::Heartbeat) => agent.last_heartbeat = Instant::now(),
             // The senders live as long as this process, so the channel never disconnects.

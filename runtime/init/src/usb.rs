@@ -25,8 +25,9 @@ const MAX_SEEN: usize = 100;
 
 /// Starts a thread that watches for drives. Anyone can plug one in, so bundles must be signed by a key that `config`
 /// trusts.
-pub(crate) fn watch(config: PathBuf, usb_join: UsbJoin) {
+pub(crate) fn watch(config: PathBuf, usb_join: UsbJoin, restart_agent: impl Fn() + Send + 'static) {
     thread::spawn(move || {
+        let join = |file: &Path| join::from_usb(file, &config, usb_join, &restart_agent);
         // Let the pods start first.
         thread::sleep(POLL_INTERVAL);
         modules::load(modules::USB_ORDER);
@@ -39,7 +40,7 @@ pub(crate) fn watch(config: PathBuf, usb_join: UsbJoin) {
             present
                 .iter()
                 .filter(|disk| !known.contains(*disk))
-                .for_each(|(_, disk)| import_from(disk, &config, usb_join, started.elapsed() < BOOT_WINDOW));
+                .for_each(|(_, disk)| import_from(disk, &config, &join, started.elapsed() < BOOT_WINDOW));
             known = present;
             thread::sleep(POLL_INTERVAL);
         }
@@ -55,7 +56,7 @@ fn is_join_file(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.eq_ignore_ascii_case(join::FILE))
 }
 
-fn import_from(disk: &Path, config: &Path, usb_join: UsbJoin, present_at_boot: bool) {
+fn import_from(disk: &Path, config: &Path, join: &dyn Fn(&Path), present_at_boot: bool) {
     let _ = fs::create_dir_all(MOUNT_POINT);
     let flags = MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC | MountFlags::SILENT;
     // A partitioned disk has no file system of its own.
@@ -84,7 +85,7 @@ fn import_from(disk: &Path, config: &Path, usb_join: UsbJoin, present_at_boot: b
             continue;
         }
         match is_join_file(bundle) {
-            true => join::from_usb(bundle, config, usb_join),
+            true => join(bundle),
             false => child::run(child::husk_with_config(&["bundle", "import", "--signed-only"], config).arg(bundle)),
         }
         let lines: Vec<_> = [stamp.as_str()].into_iter().chain(seen.lines()).take(MAX_SEEN).collect();

@@ -51,6 +51,11 @@ fn restart_counts(pod: &Value) -> Vec<u64> {
     statuses.filter_map(|status| status["restartCount"].as_u64()).collect()
 }
 
+fn assert_generated_name(board: &Board, node: &Value) {
+    let name = node["metadata"]["name"].as_str().expect("a name");
+    assert!(name.starts_with("husk-") && board.console().contains(&format!("the board joins as {name}")), "{name}");
+}
+
 #[test]
 fn daemon_set_outlives_link_and_power() {
     let Some(site) = Site::enter("cluster::daemon_set_outlives_link_and_power") else { return };
@@ -71,6 +76,7 @@ fn daemon_set_outlives_link_and_power() {
     let mut board = site::board(workstation);
     let mut monitor = Monitor::power_on_and_connect(&mut board);
     let node = site.wait_for_node();
+    assert_generated_name(&board, &node);
     board.wait_for_console("1 image, 0 pods");
 
     site.plane.create("/apis/apps/v1/namespaces/default/daemonsets", &daemon_set(&signed));
@@ -136,7 +142,8 @@ fn usb_drive_joins_only_first_cluster() {
     let mut board = site::board(workstation);
     plug_in_drive(&mut board);
     board.power_on();
-    site.wait_for_node();
+    let node = site.wait_for_node();
+    assert_generated_name(&board, &node);
     site.wait_for_pod("local", is_ready);
     board.wait_for_console("safe to unplug");
     board.power_off();
@@ -146,7 +153,7 @@ fn usb_drive_joins_only_first_cluster() {
     board.power_on();
     board.wait_for_console("which has another CA; it stays there");
     site.create(idle_pod("remote"));
-    site.wait_for_pod("remote", is_ready);
+    assert_eq!(site.wait_for_pod("remote", is_ready)["spec"]["nodeName"], node["metadata"]["name"]);
 }
 
 #[test]

@@ -10,8 +10,6 @@ use crate::kind::BOARD_SPEC;
 use crate::lan::{self, Peer, ROUTER, TAP};
 use crate::workstation::{Workstation, stdout_of};
 
-/// Name of the board's Node.
-const NODE: &str = "pump-3";
 const ADDRESS: &str = "10.0.2.15";
 
 /// A cluster and the DHCP server of its network.
@@ -42,8 +40,11 @@ impl Site {
 
     /// Waits until the cluster has the board's Node, and it is ready.
     pub(crate) fn wait_for_node(&self) -> Value {
-        let path = format!("/api/v1/nodes/{NODE}");
-        until("a ready node", || Some(self.plane.request("GET", &path, None).1).filter(is_ready))
+        until("a ready node", || {
+            let nodes = self.plane.get("/api/v1/nodes")["items"].take();
+            assert!(nodes[1].is_null(), "the board has joined under two names: {nodes}");
+            Some(nodes[0].clone()).filter(is_ready)
+        })
     }
 
     /// Waits until the cluster has a pod whose name has this prefix, and that satisfies the predicate.
@@ -85,9 +86,9 @@ pub(crate) fn is_ready(object: &Value) -> bool {
     conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
 }
 
-/// Returns a board on the site's network that is powered off.
+/// Returns a board on the site's network that is powered off, and has no host name of its own.
 pub(crate) fn board(workstation: Workstation) -> Board {
-    workstation.write("data/board.yaml", format!("hostname: {NODE}\nwatchdog: {{timeoutSeconds: 45}}"));
+    workstation.write("data/board.yaml", "watchdog: {timeoutSeconds: 45}");
     let mut board = Board::new(workstation);
     board.tap = Some(TAP);
     board.address = Some(format!("{ADDRESS}:6443").parse().expect("an address"));
