@@ -6,6 +6,7 @@
 mod check;
 mod cluster;
 mod eviction;
+mod file;
 mod kubelet_only;
 mod limits;
 mod network;
@@ -36,14 +37,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 pub use self::cluster::ClusterSettings;
+use self::file::read_text;
+pub use self::file::{ConfigurationError, InvalidConfiguration};
 pub use self::network::{EgressDefault, NetworkSettings};
 
 /// Default compile timeout. A large module takes a minute on a development machine, and several on a small CPU.
 const COMPILE_TIME: Duration = Duration::from_secs(300);
 const COMPILE_MEMORY: u64 = 1 << 30;
 
-/// Maximum size of the configuration file. No hand-written file is larger.
-const MAX_FILE_BYTES: u64 = 1 << 20;
 /// Default number of terminated pods to keep. Upstream keeps 12,500 per cluster, but a node's store is on flash.
 const TERMINATED_PODS: usize = 500;
 /// The fields whose new values take effect on `SIGHUP`, without a restart.
@@ -365,50 +366,6 @@ pub struct HuskConfiguration {
     ///
     /// Default: none.
     pub images: BTreeMap<String, PathBuf>,
-}
-
-/// An error from loading the configuration.
-#[derive(Debug, thiserror::Error)]
-pub enum ConfigurationError {
-    /// The file cannot be read.
-    #[error("{path}: {error}")]
-    Unreadable {
-        /// Path of the file.
-        path: PathBuf,
-        /// The underlying I/O error.
-        error: std::io::Error,
-    },
-    /// The file's content is invalid.
-    #[error("{path}: {message}")]
-    Wrong {
-        /// Path of the file.
-        path: PathBuf,
-        /// Message that names the field, the problem and the remedy.
-        message: String,
-    },
-}
-
-/// Reason why the text of a configuration was rejected. A retry cannot help.
-#[derive(Debug, thiserror::Error)]
-pub enum InvalidConfiguration {
-    /// The text does not decode as a configuration.
-    #[error(transparent)]
-    Decode(#[from] husk_api::SettingsError),
-    /// A value is out of range or contradicts another. Holds a message that names the field and the remedy.
-    #[error("{0}")]
-    Value(String),
-}
-
-/// Returns the text of a configuration file.
-fn read_text(path: &Path) -> Result<String, ConfigurationError> {
-    let unreadable = |error| ConfigurationError::Unreadable { path: path.to_owned(), error };
-    let size = std::fs::metadata(path).map_err(unreadable)?.len();
-    if size > MAX_FILE_BYTES {
-        return Err(unreadable(std::io::Error::other(format!("configuration file is too large: {size} bytes"))));
-    }
-    let bytes = std::fs::read(path).map_err(unreadable)?;
-    let wrong = |error| ConfigurationError::Wrong { path: path.to_owned(), message: format!("the file {error}") };
-    Ok(husk_api::decode_text(&bytes).map_err(wrong)?.into_owned())
 }
 
 impl AgentConfiguration {

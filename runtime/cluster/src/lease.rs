@@ -18,7 +18,7 @@ const MAX_DELAY: Duration = Duration::from_secs(7);
 /// Maximum delay between attempts that the server rejects.
 const MAX_REJECTED_DELAY: Duration = Duration::from_secs(60);
 
-/// What the node knows about its lease.
+/// The last known state of the node's lease.
 #[derive(Default)]
 struct Lease {
     /// The uid of the Node that owns the lease, or `None` if the lease has to be read first.

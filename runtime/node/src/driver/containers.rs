@@ -55,7 +55,7 @@ impl Driver {
             match found {
                 Ok(found) => TaskResult::Image { instance, found },
                 Err(ImageUnavailable { reason, message }) => {
-                    // A cluster's DaemonSet may put a Linux image on every device, where nobody corrects it.
+                    // A cluster's DaemonSet may put a Linux image on every device for an unlimited time.
                     let is_refused = is_replica && cause == Some(PullErrorKind::Refused);
                     let reason = if is_refused { reasons::IMAGE_REFUSED } else { reason };
                     TaskResult::Input(Input::ImageFailed { instance, reason: reason.into(), message })
