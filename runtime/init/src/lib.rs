@@ -10,6 +10,7 @@ mod console;
 mod dhcp;
 mod disks;
 mod grow;
+mod hostname;
 mod join;
 mod journal;
 mod link;
@@ -82,6 +83,7 @@ pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
     }
     mounts::save_crash_logs();
     network::start(&board);
+    hostname::restore();
     journal::start();
     let config = config();
     join::from_data_partition(&config);
