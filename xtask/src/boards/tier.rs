@@ -81,7 +81,7 @@ pub(super) fn prepare(tier: Tier) -> Result<()> {
     }
     if tier == Tier::All {
         // This shares the board's scratch files, so it does not run in parallel with its build.
-        super::wifi::prepare_tests(&Board::find(CLUSTER_BOARD)?)?;
+        super::wifi::prepare_tests(&Board::find(LONG_TESTS_BOARD)?)?;
     }
     let failed: Vec<&str> = thread::scope(|scope| {
         let threads: Vec<_> = (by_target.values())
