@@ -180,5 +180,8 @@ fn run_tests(board: &str, target: &str, arguments: &[OsString]) -> Result<()> {
     build("husk")?;
     let mut tests = cargo();
     tests.args(["test", "--workspace", "--test", target, "--"]).args(arguments);
+    if target == "boards" {
+        tests.envs(crate::browser::install()?.map(|path| ("PATH", path)));
+    }
     run(tests.env("HUSK_BOARD", tier::description(board)))
 }

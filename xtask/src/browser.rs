@@ -6,7 +6,6 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use crate::nextest::Suite;
 use crate::run::{root, run};
 use crate::{debian, setup};
 
@@ -27,10 +26,10 @@ pub(crate) fn lint() -> Result<()> {
     run(tool("tsc").args(["--project", PAGE]))
 }
 
-/// Installs Chromium and Playwright if they are missing, and returns the tests that use them.
-pub(crate) fn suite() -> Result<Suite> {
+/// Installs Chromium and Playwright if they are missing, and returns the `PATH` for the tests that use them.
+pub(crate) fn install() -> Result<Option<OsString>> {
     setup::optional("chromium", debian::program("chromium", "chromium").map(drop))?;
-    Ok(Suite::target("browser").with_path(tools()?))
+    tools()
 }
 
 /// Installs Node.js and the npm packages into the cache, and returns a `PATH` that starts with them. Returns `None` if

@@ -38,7 +38,6 @@ Without a STEP, runs the default tier, or with --all every step. The steps, in o
   docs         (--all) rustdoc without warnings
   husk         build the program, which some tests start
   tests        the workspace's tests and doc tests
-  browser      test the status page in Chromium
   vectors      compare decisions with the results of upstream's functions
   fuzz         (--all) build the fuzz targets and run each on 500 fixed inputs
   sim          two million steps of random pods in virtual time (--all: ten million)
@@ -46,6 +45,7 @@ Without a STEP, runs the default tier, or with --all every step. The steps, in o
   install      (--all) install husk outside the checkout and run pods with it
   clients      (--all) test the agent with Helm, k9s and ORAS, which micromamba, mamba or conda
                installs unless they are on the PATH, and with Buildah, Skopeo and the Python client
+  browser      (--all) test the status page in Chromium
   languages    (--all) lint, build and run the guests in Go, Python, JavaScript and Zig
   compat       (--all) compile the released examples, guests and board crates
   boards       test one emulated Linux board and one microcontroller (--all: every board)
@@ -103,13 +103,13 @@ const STEPS: &[Step] = &[
     Step::new("docs", Tier::All, |_| docs()),
     Step::new("husk", Tier::Default, |_| build("husk").map(drop)),
     Step::new("tests", Tier::Default, Run::workspace_tests),
-    Step::new("browser", Tier::Default, |run| run.suite(&browser::suite()?)),
     Step::new("vectors", Tier::Default, |_| vectors(&[])),
     Step::new("fuzz", Tier::All, |_| fuzz::short()),
     Step::new("sim", Tier::Default, |run| simulate(run.tier)),
     Step::new("guest-tests", Tier::Default, Run::guest_tests),
     Step::new(INSTALL, Tier::All, |run| run.suite(&Suite::target(INSTALL))),
     Step::new("clients", Tier::All, |run| setup::clients().and_then(|()| run.suite(&Suite::target("clients")))),
+    Step::new("browser", Tier::All, |run| run.suite(&Suite::target("browser").with_path(browser::install()?))),
     Step::new("languages", Tier::All, Run::language_tests),
     Step::new("compat", Tier::All, |_| compat::check()),
     Step::new(BOARDS, Tier::Default, Run::board_tests),
@@ -296,10 +296,10 @@ mod tests {
 
     #[test]
     fn only_all_runs_the_slow_steps() {
-        let default = "setup format python javascript no-std guests images clippy husk tests browser vectors sim \
-                       guest-tests boards conformance";
+        let default = "setup format python javascript no-std guests images clippy husk tests vectors sim guest-tests \
+                       boards conformance";
         assert_eq!(selected(Tier::Default, &[]), default);
-        assert!(selected(Tier::All, &[]).contains(" clients languages "));
+        assert!(selected(Tier::All, &[]).contains(" clients browser languages "));
         assert_eq!(selected(Tier::All, &[]).split(' ').count(), STEPS.len());
     }
 

@@ -24,7 +24,7 @@ const DEFAULT_BOARDS: [&str; 2] = ["virt-aarch64", "netduinoplus2"];
 const LONG_TESTS_BOARD: &str = "virt-aarch64";
 /// Selects the board tests other than the long ones, which join a cluster or update the system. One update remains.
 const WITHOUT_LONG_TESTS: &str =
-    "not test(/^cluster::|^budget::joined_|^uplink::|^wifi::|^time::(cron|future)_|^update|^storage::recurring_/) | test(/^update::delta_/)";
+    "not test(/^cluster::|^budget::joined_|^status_page::|^uplink::|^wifi::|^time::(cron|future)_|^update|^storage::recurring_/) | test(/^update::delta_/)";
 
 /// Returns whether the tier includes the board.
 pub(super) fn includes(tier: Tier, board: &str) -> bool {
@@ -123,7 +123,8 @@ pub(crate) fn suites(tier: Tier) -> Result<Vec<Result<Suite>>> {
         let file = description(&name);
         ensure!(file.is_file(), "{name} was not tested, because its image did not build");
         let suite = Suite::board(&name, target, file);
-        Ok(if tier == Tier::All && name == LONG_TESTS_BOARD { suite } else { suite.filtered(WITHOUT_LONG_TESTS) })
+        let has_long_tests = tier == Tier::All && name == LONG_TESTS_BOARD;
+        Ok(if has_long_tests { suite.with_path(crate::browser::install()?) } else { suite.filtered(WITHOUT_LONG_TESTS) })
     };
     Ok(testable(tier)?.into_iter().map(suite).collect())
 }
