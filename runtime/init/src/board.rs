@@ -101,7 +101,14 @@ impl Board {
     /// Decodes the content of the file at `path`, and logs warnings about its syntax.
     fn decode(bytes: &[u8], path: &Path) -> Result<Self, String> {
         let text = husk_api::decode_text(bytes).map_err(|error| format!("the file {error}"))?;
-        let settings = husk_api::Settings::parse(&text).map_err(|error| error.to_string())?;
+        let mut settings = husk_api::Settings::parse(&text).map_err(|error| error.to_string())?;
+        // Wi-Fi settings are text. YAML would read the country `NO` as false, and the passphrase `01234567` as octal.
+        if let Some(wifi) = settings.json_mut().get_mut("wifi")
+            && let Ok(mut untyped) = husk_api::Settings::parse_untyped(&text)
+            && let Some(as_text) = untyped.json_mut().get_mut("wifi")
+        {
+            *wifi = as_text.take();
+        }
         settings.warnings().iter().for_each(|warning| log(format_args!("{}: {warning}", path.display())));
         settings.decode().map_err(|error| error.to_string())
     }
@@ -119,6 +126,12 @@ mod tests {
     fn utf16_file_is_read() {
         let bytes: Vec<u8> = "\u{feff}hostname: pump-3\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert_eq!(Board::decode(&bytes, Path::new("board.yaml")), parse("hostname: pump-3"));
+    }
+
+    #[test]
+    fn wifi_values_need_no_quotes() {
+        let quoted = parse("wifi: {ssid: '2.40', passphrase: '01234567', country: 'NO'}").expect("valid");
+        assert_eq!(parse("wifi: {ssid: 2.40, passphrase: 01234567, country: NO}"), Ok(quoted));
     }
 
     #[test]

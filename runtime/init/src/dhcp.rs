@@ -1,6 +1,7 @@
 //! A DHCP client (RFC 2131). Each interface has one, in its own thread.
 
 mod messages;
+mod reply;
 mod state;
 mod transaction;
 
@@ -31,31 +32,45 @@ pub(crate) struct Report {
     pub(crate) error: Option<String>,
 }
 
-/// Starts a client. The returned sender passes it whether the interface has a link, and ends it when dropped.
-pub(crate) fn start(link: Link, events: SyncSender<Event>) -> Sender<bool> {
+/// A change that makes a client contact its server at once.
+#[derive(Clone, Copy)]
+pub(crate) enum Change {
+    /// The link has come up, or has gone down.
+    Link { has_carrier: bool },
+    /// The board has a new host name.
+    Hostname,
+}
+
+/// Starts a client. The returned sender passes it each change, and ends it when dropped.
+pub(crate) fn start(link: Link, events: SyncSender<Event>) -> io::Result<Sender<Change>> {
     let (sender, changes) = channel();
-    let worker = Worker { link, client: Client::default(), error: None, conflicts: Vec::new() };
-    thread::spawn(move || worker.run(&changes, &events));
-    sender
+    let worker = Worker { link, client: Client::default(), trying_since: None, error: None, conflicts: Vec::new() };
+    thread::Builder::new().spawn(move || worker.run(&changes, &events))?;
+    Ok(sender)
 }
 
 struct Worker {
     link: Link,
     client: Client,
+    /// The start of the first attempt since the last lease or link change.
+    trying_since: Option<Instant>,
     error: Option<String>,
     /// The different addresses that the last conflicting host has claimed, each with that host.
     conflicts: Vec<(Ipv4Addr, Mac)>,
 }
 
 impl Worker {
-    fn run(mut self, changes: &Receiver<bool>, events: &SyncSender<Event>) {
+    fn run(mut self, changes: &Receiver<Change>, events: &SyncSender<Event>) {
         let (mut has_carrier, mut delay) = (false, Duration::MAX);
         loop {
             match changes.recv_timeout(delay) {
                 Ok(first) => {
-                    has_carrier = changes.try_iter().last().unwrap_or(first);
-                    self.client.link_changed();
-                    self.error = None;
+                    for change in [first].into_iter().chain(changes.try_iter()) {
+                        if let Change::Link { has_carrier: current } = change {
+                            (has_carrier, self.trying_since, self.error) = (current, None, None);
+                            self.client.link_changed();
+                        }
+                    }
                 }
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
@@ -90,12 +105,13 @@ impl Worker {
         if let Some(error) = error.as_ref().filter(|_| error != self.error) {
             log(format_args!("{}: {error}; retrying", self.link.name));
         }
+        self.trying_since.take_if(|_| error.is_none());
         self.error = error;
         self.client.finish(outcome, Instant::now())
     }
 
     fn perform(&mut self, step: Step) -> io::Result<Lease> {
-        let transaction = Transaction::new(&self.link)?;
+        let transaction = Transaction::new(&self.link, self.trying_since.get_or_insert_with(Instant::now).elapsed())?;
         let lease = match step {
             Step::Renew { ip, server } => return transaction.extend(ip, server),
             Step::Rebind(ip) => return transaction.extend(ip, Ipv4Addr::BROADCAST),
@@ -107,8 +123,7 @@ impl Worker {
                 Err(error) => return Err(error),
             },
         };
-        // The board's other interfaces would answer for an address that is still assigned. A failed probe is no reason
-        // to stay without an address.
+        // Only a new address is probed. A probe that cannot be sent is no reason to stay without an address.
         let is_new = step != Step::Confirm(lease.ip);
         let Some(host) = is_new.then(|| packet::probe(&self.link, lease.ip).ok().flatten()).flatten() else {
             return Ok(lease);

@@ -6,8 +6,8 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use crate::DATA;
 use crate::logging::log;
+use crate::{DATA, network};
 
 /// The host name in the image's `board.yaml`.
 const DEFAULT: &CStr = c"husk";
@@ -21,8 +21,13 @@ pub(crate) fn is_default() -> bool {
     rustix::system::uname().nodename() == DEFAULT
 }
 
-/// Applies the name that was generated earlier, unless `board.yaml` has set another.
-pub(crate) fn restore() {
+/// Applies the name of `board.yaml`. If that is the default, a name that was generated earlier replaces it.
+pub(crate) fn set(configured: Option<&str>) {
+    if let Some(name) = configured
+        && let Err(error) = rustix::system::sethostname(name.as_bytes())
+    {
+        log(format_args!("{name}: cannot set the hostname: {error}"));
+    }
     if let Some(name) = stored(&Path::new(DATA).join(FILE)).filter(|_| is_default()) {
         let _ = rustix::system::sethostname(name.as_bytes());
     }
@@ -34,6 +39,7 @@ pub(crate) fn generate() -> bool {
         // The name must survive a power cut if the certificate for it does.
         rustix::fs::sync();
         rustix::system::sethostname(name.as_bytes())?;
+        network::announce_hostname();
         Ok(name)
     });
     match &applied {

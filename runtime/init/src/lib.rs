@@ -82,8 +82,9 @@ pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
         let _ = std::fs::create_dir(Path::new(DATA).join(dir));
     }
     mounts::save_crash_logs();
+    // The first DHCP request already carries the name.
+    hostname::set(board.hostname.as_deref());
     network::start(&board);
-    hostname::restore();
     journal::start();
     let config = config();
     join::from_data_partition(&config);

@@ -12,7 +12,8 @@ pub(crate) mod packet;
 mod selection;
 mod settings;
 
-use std::sync::mpsc::sync_channel;
+use std::sync::OnceLock;
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread;
 
 use self::manager::Manager;
@@ -28,6 +29,9 @@ const LOOPBACK_INDEX: u32 = 1;
 /// Maximum number of queued events, so that a flood of router advertisements cannot exhaust the memory.
 const MAX_EVENTS: usize = 16;
 
+/// The sender of events to the thread, once that runs.
+static EVENTS: OnceLock<SyncSender<Event>> = OnceLock::new();
+
 /// An event that may change the configuration.
 pub(crate) enum Event {
     /// An interface, a link or an IPv6 address has changed.
@@ -36,30 +40,36 @@ pub(crate) enum Event {
     Advertised(Advertisement),
     /// The DHCP client of the interface with this index has finished an attempt.
     Dhcp(u32, dhcp::Report),
+    /// The board has a new host name.
+    Renamed,
     /// The Wi-Fi supplicant has failed for this reason, or has connected.
     Wifi(Option<String>),
 }
 
-/// Sets the hostname, and starts the threads that configure the interfaces and synchronise the clock.
+/// Starts the threads that configure the interfaces and synchronise the clock.
 pub(crate) fn start(board: &Board) {
-    if let Some(name) = &board.hostname
-        && let Err(error) = rustix::system::sethostname(name.as_bytes())
-    {
-        log(format_args!("{name}: cannot set the hostname: {error}"));
-    }
     if let Err(error) = netlink::request(&messages::link_up(LOOPBACK_INDEX)) {
         log(format_args!("lo: cannot bring up the interface: {error}"));
     }
     let time_client = time::start(board.time.clone().unwrap_or_default());
     let Some(network) = board.network.clone() else { return };
-    let (settings, problems) = Settings::new(network, board.wifi.as_ref().map(|wifi| wifi.ssid.clone()));
+    let (settings, problems) = Settings::new(network, board.wifi.clone());
     problems.iter().for_each(log);
     let (sender, events) = sync_channel(MAX_EVENTS);
+    EVENTS.get_or_init(|| sender.clone());
     netlink::watch(sender.clone());
     if let Some(wifi) = &board.wifi {
         wifi::start(wifi, sender.clone());
     }
     thread::spawn(move || Manager::new(settings, sender, time_client).run(&events));
+}
+
+/// Renews the leases, so that DHCP servers learn the board's new host name.
+pub(crate) fn announce_hostname() {
+    if let Some(events) = EVENTS.get() {
+        // The receiver lives as long as this process.
+        let _ = events.send(Event::Renamed);
+    }
 }
 
 /// Returns one line for each interface and one for the name servers, for the console.

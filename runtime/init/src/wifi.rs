@@ -42,7 +42,7 @@ pub(crate) fn start(wifi: &Wifi, events: SyncSender<Event>) {
         }
         modules::load(MODULE_ORDER);
         loop {
-            let interface = wait_for_interface(wifi.interface.as_deref(), &mut reporter);
+            let interface = wait_for_interface(&wifi, &mut reporter);
             let error = match supervise(&interface, &mut reporter) {
                 Ok(last_line) => format!("wpa_supplicant exited ({last_line}); restarting it"),
                 Err(error) => format!("cannot start {SUPPLICANT}: {error}"),
@@ -79,12 +79,11 @@ fn write_config(wifi: &Wifi) -> Result<(), String> {
     written.map_err(|error| format!("{CONFIG}: {error}"))
 }
 
-fn wait_for_interface(name: Option<&str>, reporter: &mut Reporter) -> String {
+fn wait_for_interface(wifi: &Wifi, reporter: &mut Reporter) -> String {
     let mut polls = 0_u32;
     loop {
-        let is_wanted = |link: &Link| link.is_wireless && name.is_none_or(|name| name == link.name);
-        if let Some(link) = Link::all().into_iter().find(is_wanted) {
-            return link.name;
+        if let Some(link) = wifi.radio(&Link::all()) {
+            return link.name.clone();
         }
         polls = polls.saturating_add(1);
         if polls == POLLS_BEFORE_WARNING {

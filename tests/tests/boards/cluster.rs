@@ -12,7 +12,7 @@ use crate::monitor::Monitor;
 use crate::site::{self, Site, is_ready};
 use crate::workstation::{Workstation, idle_pod, manifest, stdout_of};
 
-const CONFIG: &str = include_str!("../../../boards/linux/rootfs/etc/husk/config.yaml");
+pub(crate) const CONFIG: &str = include_str!("../../../boards/linux/rootfs/etc/husk/config.yaml");
 
 /// Returns a DaemonSet whose pod counts its starts in a volume, and has a second container from the registry.
 fn daemon_set(pulled: &str) -> Value {
@@ -40,7 +40,7 @@ fn daemon_set(pulled: &str) -> Value {
 }
 
 /// Publishes the guest `pause` under another name, signed with this key.
-fn publish(workstation: &Workstation, name: &str, key: &str) {
+pub(crate) fn publish(workstation: &Workstation, name: &str, key: &str) {
     let module = concat!(env!("CARGO_TARGET_TMPDIR"), "/../guests/pause.wasm");
     workstation.image_bundle("pushed.tar", key, &["--add", name, "--image", &format!("{name}={module}")]);
     workstation.husk(&["bundle", "push", "pushed.tar", "--ca-file", "data/ca.crt"]);

@@ -94,12 +94,12 @@ impl Peer {
         Self::start(dir, "mosquitto", "-c mosquitto.conf").after(" running")
     }
 
-    /// Starts an image registry on port 5000 of the router. Returns `None` if the program is not installed.
+    /// Starts an image registry on port 5000 of all addresses. Returns `None` if the program is not installed.
     pub(crate) fn registry(dir: &Path, tls: &Issued) -> Option<Self> {
         husk_prerequisites::registry()?;
         let config = format!(
             "version: 0.1\nstorage: {{filesystem: {{rootdirectory: registry}}}}\n\
-             http: {{addr: '{ROUTER}:5000', tls: {{certificate: registry.crt, key: registry.key}}}}\n"
+             http: {{addr: ':5000', tls: {{certificate: registry.crt, key: registry.key}}}}\n"
         );
         for (name, text) in [("registry.yml", &config), ("registry.crt", &tls.certificate), ("registry.key", &tls.key)]
         {

@@ -3,10 +3,15 @@
 use std::net::UdpSocket;
 use std::path::Path;
 use std::process::Command;
+use std::time::{Duration, SystemTime};
 
+use husk_control_plane::Authority;
 use husk_prerequisites::find_program;
+use serde_json::json;
 
+use crate::api::app;
 use crate::board::{Board, until};
+use crate::cluster::{CONFIG, publish};
 use crate::lan::{self, Peer, ROUTER, TAP};
 use crate::monitor::Monitor;
 use crate::time::{NO_CLOCK, assert_current, enter_with_chrony};
@@ -105,6 +110,64 @@ fn lease_is_checked_and_renewed_by_unicast() {
     server.set_nonblocking(true).expect("a socket");
     let (_, client) = until("a renewal", || server.recv_from(&mut [0; 1500]).ok());
     assert_eq!(client.to_string(), format!("{ADDRESS}:68"));
+}
+
+#[test]
+fn generated_host_name_reaches_the_server() {
+    if !lan::enter("uplink::generated_host_name_reaches_the_server") {
+        return;
+    }
+    let mut board = board_on_lan(Workstation::new());
+    let hash = Authority::generate().hash();
+    let join = format!("husk join {ROUTER}:6443 --token abcdef.0123456789abcdef --discovery-token-ca-cert-hash {hash}");
+    board.workstation.write("data/join.txt", join);
+    let (dir, args) = (board.workstation.path(""), format!("--dhcp-range={ADDRESS},{ADDRESS}"));
+    let dnsmasq = Peer::dhcp(&dir, &args);
+    board.power_on();
+    let ack = format!("{ADDRESS} 52:54:00:12:34:56 {}\n", board.wait_for_console("the board joins as "));
+    dnsmasq.wait_for(&ack);
+
+    // After a reboot, no request has the default name.
+    board.cut();
+    drop(dnsmasq);
+    let dnsmasq = Peer::dhcp(&dir, &args);
+    board.power_on();
+    dnsmasq.wait_for(&ack);
+    assert!(!dnsmasq.output().contains(" husk\n"));
+}
+
+#[test]
+fn image_is_pulled_over_ipv6_without_the_time() {
+    if !lan::enter("uplink::image_is_pulled_over_ipv6_without_the_time") {
+        return;
+    }
+    const IMAGE: &str = "[fd00::2]:5000/plant/app:1";
+    ip(&format!("address add fd00::2/64 dev {TAP} nodad"));
+    let workstation = workstation("network: {address: none, address6: 'fd00::7/64'}");
+    // The certificate was issued after the date of the board's image.
+    let (authority, now, hour) = (Authority::generate(), SystemTime::now(), Duration::from_secs(3600));
+    let certificate = authority.issue_for(&["fd00::2"], "registry", &[], Some(now - hour..now + 24 * hour));
+    let Some(_registry) = Peer::registry(&workstation.path(""), &certificate) else { return };
+    workstation.write("data/ca.crt", authority.own().certificate);
+    let registries = "  registries: [{host: '[fd00::2]:5000', caFile: /data/ca.crt}]\n";
+    workstation.write("data/config.yaml", format!("{CONFIG}{registries}"));
+    publish(&workstation, IMAGE, "key.pem");
+    let mut board = board_on_lan(workstation);
+    board.address = Some("[fd00::7]:6443".parse().expect("an address"));
+    board.add_args(NO_CLOCK);
+    board.power_on();
+    let pod = |name: &str| {
+        let container = json!({"name": "app", "image": IMAGE, "imagePullPolicy": "Always"});
+        json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {"containers": [container]}})
+    };
+    board.create(&pod("before"));
+    board.wait_until_ready("before");
+
+    // Once the same time counts as known, the certificate is not valid yet.
+    let clock = board.wait_for_clock(|clock| clock["known"] == false);
+    board.request("PUT", "/husk/time", Some(&json!({"now": clock["now"]}))).ok();
+    board.create(&pod("after"));
+    board.wait_for_pod("after", |pod| app(pod)["state"]["waiting"]["message"].to_string().contains("system clock"));
 }
 
 #[test]

@@ -1,213 +1,150 @@
-//! The messages that a DHCP client sends, and the leases in the replies (RFC 2131, table 5).
+//! The messages that a DHCP client sends (RFC 2131, table 5).
 
-use std::net::{IpAddr, Ipv4Addr};
-use std::time::Instant;
+use std::net::Ipv4Addr;
 
-use dhcproto::v4::{DhcpOption, Flags, Message, MessageType, OptionCode};
-use dhcproto::{Decodable as _, Decoder, Name};
-
-use super::state::{Lease, Times};
-use crate::network::address::Address;
 use crate::network::frames::Mac;
 
-/// Lease time in seconds that is assumed if the server specifies none.
-const DEFAULT_LEASE_TIME: u32 = 3600;
-/// Offset of the options in a message, and the codes of the two options that have no length.
-const OPTIONS_OFFSET: usize = 240;
-const PAD: u8 = 0;
-const END: u8 = 255;
-const REQUESTED_OPTIONS: [OptionCode; 9] = [
-    OptionCode::SubnetMask,
-    OptionCode::Router,
-    OptionCode::DomainNameServer,
-    OptionCode::DomainName,
-    OptionCode::DomainSearch,
-    OptionCode::NtpServers,
-    OptionCode::AddressLeaseTime,
-    OptionCode::Renewal,
-    OptionCode::Rebinding,
+/// Offsets of the fields of a message.
+pub(super) const XID: usize = 4;
+pub(super) const YIADDR: usize = 16;
+pub(super) const CHADDR: usize = 28;
+pub(super) const SNAME: usize = 44;
+pub(super) const FILE: usize = 108;
+pub(super) const COOKIE: usize = 236;
+/// The bytes that precede the options.
+pub(super) const MAGIC_COOKIE: [u8; 4] = [99, 130, 83, 99];
+/// Minimum message size in bytes. Relays drop shorter messages (RFC 1542, 2.1).
+const MIN_SIZE: usize = 300;
+/// The flag that requests a reply by broadcast.
+const BROADCAST: u16 = 0x8000;
+
+/// Option codes (RFC 2132, RFC 3397).
+pub(super) mod code {
+    pub(crate) const PAD: u8 = 0;
+    pub(crate) const SUBNET_MASK: u8 = 1;
+    pub(crate) const ROUTER: u8 = 3;
+    pub(crate) const NAME_SERVER: u8 = 6;
+    pub(crate) const HOST_NAME: u8 = 12;
+    pub(crate) const DOMAIN_NAME: u8 = 15;
+    pub(crate) const NTP_SERVER: u8 = 42;
+    pub(crate) const REQUESTED_ADDRESS: u8 = 50;
+    pub(crate) const LEASE_TIME: u8 = 51;
+    pub(crate) const OVERLOAD: u8 = 52;
+    pub(crate) const MESSAGE_TYPE: u8 = 53;
+    pub(crate) const SERVER_IDENTIFIER: u8 = 54;
+    pub(crate) const PARAMETER_LIST: u8 = 55;
+    pub(crate) const RENEWAL_TIME: u8 = 58;
+    pub(crate) const REBINDING_TIME: u8 = 59;
+    pub(crate) const DOMAIN_SEARCH: u8 = 119;
+    pub(crate) const END: u8 = 255;
+}
+
+const REQUESTED_OPTIONS: [u8; 9] = [
+    code::SUBNET_MASK,
+    code::ROUTER,
+    code::NAME_SERVER,
+    code::DOMAIN_NAME,
+    code::DOMAIN_SEARCH,
+    code::NTP_SERVER,
+    code::LEASE_TIME,
+    code::RENEWAL_TIME,
+    code::REBINDING_TIME,
 ];
+
+/// The type of a message (option 53).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Discover = 1,
+    Offer = 2,
+    Request = 3,
+    Decline = 4,
+    Ack = 5,
+    Nak = 6,
+}
 
 /// The fields that all messages of a transaction share.
 pub(super) struct Identity {
     pub(super) xid: u32,
     pub(super) mac: Mac,
-    /// The name under which the server may register the board in the DNS.
+    /// Seconds for which the client has been trying. The second server of a failover pair ignores low values.
+    pub(super) seconds: u16,
+    /// The label under which the server may register the board in the DNS.
     pub(super) hostname: Option<String>,
 }
 
 impl Identity {
     /// Returns a message from a client that does not use an address yet.
-    pub(super) fn unbound(&self, kind: MessageType, requested: Option<Ipv4Addr>, server: Option<Ipv4Addr>) -> Message {
-        let mut message = self.message(kind, Ipv4Addr::UNSPECIFIED);
-        if kind != MessageType::Decline {
-            // The client has no address at which it could receive a unicast reply.
-            message.set_flags(Flags::default().set_broadcast());
-        }
-        let options = [requested.map(DhcpOption::RequestedIpAddress), server.map(DhcpOption::ServerIdentifier)];
-        for option in options.into_iter().flatten() {
-            message.opts_mut().insert(option);
-        }
-        message
+    pub(super) fn unbound(&self, kind: Kind, requested: Option<Ipv4Addr>, server: Option<Ipv4Addr>) -> Vec<u8> {
+        self.message(kind, Ipv4Addr::UNSPECIFIED, requested, server)
     }
 
     /// Returns the request that extends the lease of an address in use.
-    pub(super) fn extension(&self, ip: Ipv4Addr) -> Message {
-        self.message(MessageType::Request, ip)
+    pub(super) fn extension(&self, ip: Ipv4Addr) -> Vec<u8> {
+        self.message(Kind::Request, ip, None, None)
     }
 
-    fn message(&self, kind: MessageType, ip: Ipv4Addr) -> Message {
-        let none = Ipv4Addr::UNSPECIFIED;
-        let mut message = Message::new_with_id(self.xid, ip, none, none, none, &self.mac);
-        message.opts_mut().insert(DhcpOption::MessageType(kind));
-        if kind != MessageType::Decline {
-            message.opts_mut().insert(DhcpOption::ParameterRequestList(REQUESTED_OPTIONS.into()));
-            if let Some(hostname) = &self.hostname {
-                message.opts_mut().insert(DhcpOption::Hostname(hostname.clone()));
+    fn message(&self, kind: Kind, ip: Ipv4Addr, requested: Option<Ipv4Addr>, server: Option<Ipv4Addr>) -> Vec<u8> {
+        let expects_reply = kind != Kind::Decline;
+        let seconds = if expects_reply { self.seconds } else { 0 };
+        // A client without an address cannot receive a unicast reply.
+        let flags = if expects_reply && ip.is_unspecified() { BROADCAST } else { 0 };
+        // A BOOTREQUEST from an Ethernet address of six bytes, which has passed no relay.
+        let mut message = vec![1, 1, 6, 0];
+        message.extend(self.xid.to_be_bytes());
+        message.extend([seconds, flags].map(u16::to_be_bytes).as_flattened());
+        message.extend(ip.octets());
+        message.resize(CHADDR, 0);
+        message.extend(self.mac);
+        message.resize(COOKIE, 0);
+        message.extend(MAGIC_COOKIE);
+        let mut option = |code: u8, value: &[u8]| {
+            if let Ok(length) = u8::try_from(value.len()) {
+                message.extend([code, length]);
+                message.extend(value);
             }
-        }
-        message
-    }
-
-    /// Returns whether a datagram is a BOOTREPLY in this transaction.
-    pub(super) fn is_answered_by(&self, datagram: &[u8]) -> bool {
-        let has =
-            |offset: usize, expected: &[u8]| datagram.get(offset..).is_some_and(|rest| rest.starts_with(expected));
-        has(0, &[2]) && has(4, &self.xid.to_be_bytes()) && has(28, &self.mac)
-    }
-}
-
-/// Decodes a reply with only the options that the client uses. The library stops at the first malformed option, and
-/// panics on some, which would end process 1.
-pub(super) fn decode(datagram: &[u8]) -> Option<Message> {
-    let (header, mut options) = datagram.split_at_checked(OPTIONS_OFFSET)?;
-    let mut kept = header.to_vec();
-    loop {
-        let size = match *options {
-            [PAD, ..] => 1,
-            [code, length, ..] if code != END => 2 + usize::from(length),
-            _ => break,
         };
-        let (option, rest) = options.split_at_checked(size)?;
-        let code = OptionCode::from(option[0]);
-        if matches!(code, OptionCode::MessageType | OptionCode::ServerIdentifier) || REQUESTED_OPTIONS.contains(&code) {
-            kept.extend(option);
+        option(code::MESSAGE_TYPE, &[kind as u8]);
+        requested.inspect(|ip| option(code::REQUESTED_ADDRESS, &ip.octets()));
+        server.inspect(|ip| option(code::SERVER_IDENTIFIER, &ip.octets()));
+        if expects_reply {
+            option(code::PARAMETER_LIST, &REQUESTED_OPTIONS);
+            self.hostname.as_ref().inspect(|name| option(code::HOST_NAME, name.as_bytes()));
         }
-        options = rest;
-    }
-    kept.push(END);
-    Message::decode(&mut Decoder::new(&kept)).ok()
-}
-
-/// Returns the identifier of the server that sent a reply.
-pub(super) fn server(reply: &Message) -> Option<Ipv4Addr> {
-    match reply.opts().get(OptionCode::ServerIdentifier) {
-        Some(DhcpOption::ServerIdentifier(server)) => Some(*server),
-        _ => None,
-    }
-}
-
-/// Returns whether the address can be that of a host on the network.
-pub(super) fn is_unicast(ip: &Ipv4Addr) -> bool {
-    !(ip.is_unspecified() || ip.is_broadcast() || ip.is_multicast() || ip.is_loopback())
-}
-
-/// Returns the lease of a DHCPACK. Its times count from when it was `requested`.
-pub(super) fn lease(reply: &Message, requested: Instant) -> Lease {
-    let option = |code| reply.opts().get(code);
-    let addresses = |code| match option(code) {
-        Some(DhcpOption::Router(list) | DhcpOption::DomainNameServer(list) | DhcpOption::NtpServers(list)) => {
-            list.iter().copied().filter(is_unicast).collect()
-        }
-        _ => Vec::new(),
-    };
-    let seconds = |code| match option(code) {
-        Some(DhcpOption::AddressLeaseTime(time) | DhcpOption::Renewal(time) | DhcpOption::Rebinding(time)) => {
-            Some(*time)
-        }
-        _ => None,
-    };
-    let prefix = match option(OptionCode::SubnetMask) {
-        Some(DhcpOption::SubnetMask(mask)) if !mask.is_unspecified() => mask.to_bits().leading_ones() as u8,
-        _ => 24,
-    };
-    let searches = match (option(OptionCode::DomainSearch), option(OptionCode::DomainName)) {
-        (Some(DhcpOption::DomainSearch(names)), _) if !names.is_empty() => names.iter().map(Name::to_ascii).collect(),
-        // Some servers list several domains in this option, or end it with a NUL.
-        (_, Some(DhcpOption::DomainName(names))) => names.split_terminator([' ', '\0']).map(str::to_owned).collect(),
-        _ => Vec::new(),
-    };
-    let routers: Vec<Ipv4Addr> = addresses(OptionCode::Router);
-    let duration = seconds(OptionCode::AddressLeaseTime).unwrap_or(DEFAULT_LEASE_TIME);
-    Lease {
-        address: Address { ip: reply.yiaddr().into(), prefix, gateway: routers.first().copied().map(IpAddr::V4) },
-        nameservers: addresses(OptionCode::DomainNameServer),
-        searches,
-        time_servers: addresses(OptionCode::NtpServers),
-        ip: reply.yiaddr(),
-        server: server(reply).filter(is_unicast),
-        times: Times::new(requested, duration, seconds(OptionCode::Renewal), seconds(OptionCode::Rebinding)),
+        message.push(code::END);
+        message.resize(message.len().max(MIN_SIZE), code::PAD);
+        message
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use dhcproto::Encodable as _;
-
     use super::*;
 
     const IP: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 7);
 
-    fn identity() -> Identity {
-        Identity { xid: 7, mac: [2; 6], hostname: Some("pump-3".into()) }
-    }
-
-    #[test]
-    fn search_list_takes_precedence_over_domain_name() {
-        let mut reply = Message::default();
-        reply.opts_mut().insert(DhcpOption::DomainName("plant.test hall.test\0".into()));
-        assert_eq!(lease(&reply, Instant::now()).searches, ["plant.test", "hall.test"]);
-        reply.opts_mut().insert(DhcpOption::DomainSearch(vec!["site.test.".parse().expect("a name")]));
-        assert_eq!(lease(&reply, Instant::now()).searches, ["site.test."]);
-    }
-
-    #[test]
-    fn unusable_servers_are_dropped() {
-        let mut reply = Message::default();
-        reply.opts_mut().insert(DhcpOption::NtpServers(vec![Ipv4Addr::UNSPECIFIED, Ipv4Addr::BROADCAST, IP]));
-        reply.opts_mut().insert(DhcpOption::Router(vec![Ipv4Addr::UNSPECIFIED]));
-        let lease = lease(&reply, Instant::now());
-        assert_eq!((lease.time_servers, lease.address.gateway), (vec![IP], None));
+    /// Returns the bytes from `xid` to `ciaddr`, and the options with their end marker.
+    fn parts(build: impl Fn(&Identity) -> Vec<u8>) -> (Vec<u8>, Vec<u8>) {
+        let message = build(&Identity { xid: 7, mac: [2; 6], seconds: 9, hostname: Some("p3".into()) });
+        assert_eq!((&message[..4], &message[28..34], message.len()), (&[1, 1, 6, 0][..], &[2; 6][..], 300));
+        assert_eq!(message[236..240], MAGIC_COOKIE);
+        let end = message.iter().rposition(|byte| *byte != 0).expect("an end marker");
+        (message[4..16].into(), message[240..=end].into())
     }
 
     #[test]
     fn messages_have_the_fields_of_their_state() {
-        let has = |message: &Message, code| message.opts().get(code).is_some();
-        let renewal = identity().extension(IP);
-        assert!(renewal.ciaddr() == IP && !renewal.flags().broadcast() && has(&renewal, OptionCode::Hostname));
-        assert!(!has(&renewal, OptionCode::RequestedIpAddress) && !has(&renewal, OptionCode::ServerIdentifier));
-        let decline = identity().unbound(MessageType::Decline, Some(IP), Some(IP));
-        assert!(has(&decline, OptionCode::RequestedIpAddress) && has(&decline, OptionCode::ServerIdentifier));
-        assert!(!has(&decline, OptionCode::Hostname) && !has(&decline, OptionCode::ParameterRequestList));
-    }
-
-    #[test]
-    fn malformed_unused_options_are_skipped() {
-        let header = &identity().extension(IP).to_vec().expect("encoded")[..OPTIONS_OFFSET];
-        // A route with a prefix of 33 bits, an empty FQDN, and a time server.
-        let options = [121, 10, 33, 1, 1, 1, 1, 1, 10, 0, 0, 1, PAD, 81, 0, 42, 4, 10, 0, 0, 7, END];
-        let reply = decode(&[header, &options].concat()).expect("decoded");
-        assert_eq!(lease(&reply, Instant::now()).time_servers, [IP]);
-        assert!(decode(&[header, &options[..19]].concat()).is_none());
-    }
-
-    #[test]
-    fn replies_to_other_clients_are_ignored() {
-        let mut datagram = identity().extension(IP).to_vec().expect("encoded");
-        assert!(!identity().is_answered_by(&datagram));
-        datagram[0] = 2;
-        assert!(identity().is_answered_by(&datagram) && !identity().is_answered_by(&datagram[..30]));
-        assert!(!Identity { mac: [3; 6], ..identity() }.is_answered_by(&datagram));
-        assert!(!Identity { xid: 8, ..identity() }.is_answered_by(&datagram));
+        let tail = [55, 9, 1, 3, 6, 15, 119, 42, 51, 58, 59, 12, 2, b'p', b'3', 255];
+        assert_eq!(
+            parts(|identity| identity.unbound(Kind::Discover, None, None)),
+            (vec![0, 0, 0, 7, 0, 9, 0x80, 0, 0, 0, 0, 0], [&[53, 1, 1][..], &tail].concat())
+        );
+        assert_eq!(
+            parts(|identity| identity.extension(IP)),
+            (vec![0, 0, 0, 7, 0, 9, 0, 0, 10, 0, 0, 7], [&[53, 1, 3][..], &tail].concat())
+        );
+        assert_eq!(
+            parts(|identity| identity.unbound(Kind::Decline, Some(IP), Some(Ipv4Addr::new(10, 0, 0, 1)))),
+            (vec![0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 0], vec![53, 1, 4, 50, 4, 10, 0, 0, 7, 54, 4, 10, 0, 0, 1, 255])
+        );
     }
 }

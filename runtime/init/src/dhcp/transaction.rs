@@ -5,11 +5,10 @@ use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
 use std::os::fd::AsRawFd as _;
 use std::time::{Duration, Instant};
 
-use dhcproto::Encodable as _;
-use dhcproto::v4::{Message, MessageType};
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 
-use super::messages::{self, Identity};
+use super::messages::{Identity, Kind};
+use super::reply::{Reply, is_unicast};
 use super::state::Lease;
 use crate::link::Link;
 use crate::network::{frames, packet};
@@ -17,8 +16,6 @@ use crate::resolv_conf;
 
 /// Timeout for one reply. A server may probe an address for three seconds before offering it.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Minimum message size in bytes. Relays drop shorter messages (RFC 1542, 2.1).
-const MIN_MESSAGE_SIZE: usize = 300;
 /// UDP ports of the server and the client.
 const SERVER_PORT: u16 = 67;
 const CLIENT_PORT: u16 = 68;
@@ -34,68 +31,65 @@ pub(super) struct Transaction<'a> {
 }
 
 impl<'a> Transaction<'a> {
-    pub(super) fn new(link: &'a Link) -> io::Result<Self> {
+    /// Starts a transaction of a client that has been trying for the time `elapsed`.
+    pub(super) fn new(link: &'a Link, elapsed: Duration) -> io::Result<Self> {
         let system = rustix::system::uname();
         let label = system.nodename().to_str().ok().and_then(|name| name.split('.').next());
-        let hostname = label.filter(|label| resolv_conf::is_domain(label)).map(str::to_owned);
-        let identity = Identity { xid: uuid::Uuid::new_v4().as_u128() as u32, mac: link.mac, hostname };
+        let identity = Identity {
+            xid: uuid::Uuid::new_v4().as_u128() as u32,
+            mac: link.mac,
+            seconds: elapsed.as_secs().try_into().unwrap_or(u16::MAX),
+            hostname: label.filter(|label| resolv_conf::is_domain(label)).map(str::to_owned),
+        };
         Ok(Self { link, socket: bind_to(&link.name)?, identity })
     }
 
     /// Requests a new lease, preferably for the given address.
     pub(super) fn discover(&self, preferred: Option<Ipv4Addr>) -> io::Result<Lease> {
-        self.broadcast(&self.identity.unbound(MessageType::Discover, preferred, None))?;
-        let offer = self.receive(MessageType::Offer)?;
-        let server = messages::server(&offer).ok_or_else(|| io::Error::other("offer has no server identifier"))?;
-        self.request(offer.yiaddr(), Some(server))
+        self.broadcast(&self.identity.unbound(Kind::Discover, preferred, None))?;
+        let offer = self.receive(Kind::Offer, None)?;
+        let server = offer.server().ok_or_else(|| io::Error::other("offer has no server identifier"))?;
+        self.request(offer.ip, Some(server))
     }
 
     /// Requests an address that `server` has offered or, without a server, one that was leased before.
     pub(super) fn request(&self, ip: Ipv4Addr, server: Option<Ipv4Addr>) -> io::Result<Lease> {
         let requested = Instant::now();
-        self.broadcast(&self.identity.unbound(MessageType::Request, Some(ip), server))?;
-        Ok(messages::lease(&self.receive(MessageType::Ack)?, requested))
+        self.broadcast(&self.identity.unbound(Kind::Request, Some(ip), server))?;
+        Ok(self.receive(Kind::Ack, server)?.lease(requested))
     }
 
     /// Extends the lease of an address in use. `destination` is its server or the broadcast address.
     pub(super) fn extend(&self, ip: Ipv4Addr, destination: Ipv4Addr) -> io::Result<Lease> {
         let requested = Instant::now();
-        self.socket.send_to(&encode(&self.identity.extension(ip))?, (destination, SERVER_PORT))?;
-        Ok(messages::lease(&self.receive(MessageType::Ack)?, requested))
+        self.socket.send_to(&self.identity.extension(ip), (destination, SERVER_PORT))?;
+        Ok(self.receive(Kind::Ack, None)?.lease(requested))
     }
 
     /// Reports that another host uses the address of a lease.
     pub(super) fn decline(&self, lease: &Lease) -> io::Result<()> {
-        self.broadcast(&self.identity.unbound(MessageType::Decline, Some(lease.ip), lease.server))
+        self.broadcast(&self.identity.unbound(Kind::Decline, Some(lease.ip), lease.server))
     }
 
     /// Sends a message from 0.0.0.0. With a UDP socket, the kernel would use the address of another interface.
-    fn broadcast(&self, message: &Message) -> io::Result<()> {
-        packet::broadcast(self.link, packet::IPV4, &frames::udp_broadcast(CLIENT_PORT, SERVER_PORT, &encode(message)?))
+    fn broadcast(&self, message: &[u8]) -> io::Result<()> {
+        packet::broadcast(self.link, packet::IPV4, &frames::udp_broadcast(CLIENT_PORT, SERVER_PORT, message))
     }
 
-    /// Waits for a reply of the given type. Malformed messages and those of other transactions are ignored.
-    fn receive(&self, expected: MessageType) -> io::Result<Message> {
+    /// Waits for a reply of the given type, and ignores malformed messages and those of other transactions. Only the
+    /// `selected` server can refuse a request for its offer.
+    fn receive(&self, expected: Kind, selected: Option<Ipv4Addr>) -> io::Result<Reply> {
         let accept = |datagram: &[u8]| {
-            let datagram = self.identity.is_answered_by(datagram).then_some(datagram)?;
-            let reply = messages::decode(datagram)?;
-            match reply.opts().msg_type()? {
-                kind if kind == expected && messages::is_unicast(&reply.yiaddr()) => Some(Ok(reply)),
-                MessageType::Nak if expected == MessageType::Ack => {
-                    Some(Err(io::Error::new(REFUSED, "the server sent DHCPNAK")))
-                }
-                _ => None,
+            let reply = Reply::parse(datagram, &self.identity)?;
+            let is_from_other = selected.zip(reply.server()).is_some_and(|(selected, sender)| selected != sender);
+            if expected == Kind::Ack && reply.is(Kind::Nak) && !is_from_other {
+                return Some(Err(io::Error::new(REFUSED, "the server sent DHCPNAK")));
             }
+            (reply.is(expected) && is_unicast(&reply.ip)).then_some(Ok(reply))
         };
         let reply = packet::receive(&self.socket, REPLY_TIMEOUT, accept)?;
         reply.unwrap_or_else(|| Err(io::Error::new(io::ErrorKind::TimedOut, "no reply from a server")))
     }
-}
-
-fn encode(message: &Message) -> io::Result<Vec<u8>> {
-    let mut bytes = message.to_vec().map_err(io::Error::other)?;
-    bytes.resize(bytes.len().max(MIN_MESSAGE_SIZE), 0);
-    Ok(bytes)
 }
 
 /// Opens the client's port on one interface. The interface is set first, so that each one can have that port.

@@ -23,8 +23,8 @@ const ADVERTISED_METRIC: u32 = 1024;
 /// An interface that init configures.
 pub(super) struct Interface {
     pub(super) link: Link,
-    /// Passes each change of the link to the DHCP client, which ends when this is dropped.
-    client: Option<Sender<bool>>,
+    /// Passes changes to the DHCP client, which ends when this is dropped.
+    client: Option<Sender<dhcp::Change>>,
     /// The last report of the DHCP client.
     pub(super) dhcp: dhcp::Report,
     /// Advertised DNS settings, each with its expiry.
@@ -41,14 +41,19 @@ pub(super) struct Interface {
 
 impl Interface {
     /// Starts managing an interface. With `events`, it gets a DHCP client that reports there.
-    pub(super) fn new(link: Link, events: Option<SyncSender<Event>>) -> Self {
-        let settings = [("ignore_routes_with_linkdown", 1), ("ra_defrtr_metric", ADVERTISED_METRIC + link.metric())];
-        for (name, value) in settings {
+    pub(super) fn new(link: Link, events: Option<SyncSender<Event>>) -> io::Result<Self> {
+        for (family, name, value) in [
+            // With two interfaces on one network, replies for a lease must arrive at the interface that holds it.
+            ("ipv4", "arp_ignore", 1),
+            ("ipv4", "arp_announce", 2),
+            ("ipv6", "ignore_routes_with_linkdown", 1),
+            ("ipv6", "ra_defrtr_metric", ADVERTISED_METRIC + link.metric()),
+        ] {
             // The kernel may have no IPv6.
-            let _ = fs::write(format!("/proc/sys/net/ipv6/conf/{}/{name}", link.name), value.to_string());
+            let _ = fs::write(format!("/proc/sys/net/{family}/conf/{}/{name}", link.name), value.to_string());
         }
-        Self {
-            client: events.map(|events| dhcp::start(link.clone(), events)),
+        Ok(Self {
+            client: events.map(|events| dhcp::start(link.clone(), events)).transpose()?,
             link,
             dhcp: dhcp::Report::default(),
             advertised: Vec::new(),
@@ -56,6 +61,13 @@ impl Interface {
             ipv6: Vec::new(),
             is_applied: false,
             error: None,
+        })
+    }
+
+    /// Passes a change to the DHCP client, if there is one.
+    pub(super) fn notify(&self, change: dhcp::Change) {
+        if let Some(client) = &self.client {
+            let _ = client.send(change);
         }
     }
 
@@ -76,9 +88,7 @@ impl Interface {
             (false, Some(_)) => log(format_args!("{name}: link down; no DHCP lease can be renewed until it is up")),
             (false, None) => log(format_args!("{name}: link down")),
         }
-        if let Some(client) = &self.client {
-            let _ = client.send(*has_carrier);
-        }
+        self.notify(dhcp::Change::Link { has_carrier: *has_carrier });
     }
 
     /// Adds, renews or withdraws advertised DNS settings.

@@ -10,12 +10,13 @@ use super::address::Address;
 use super::interface::Interface;
 use super::settings::Settings;
 use super::{Event, selection};
+use crate::dhcp;
 use crate::link::Link;
 use crate::logging::log;
 use crate::resolv_conf::{self, ResolvConf};
 use crate::time::Uplink;
 
-/// Delay before retrying after the kernel rejects a configuration.
+/// Delay before retrying after the kernel rejects a configuration or a thread.
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Time after which the absence of any link is logged.
 const WARN_AFTER: Duration = Duration::from_secs(30);
@@ -45,14 +46,15 @@ impl Manager {
         let mut warn_at = Some(Instant::now() + WARN_AFTER);
         loop {
             let now = Instant::now();
-            self.scan(now);
+            let is_complete = self.scan(now);
             self.configure();
             self.write_dns();
             self.publish();
             if warn_at.take_if(|at| *at <= now).is_some() {
                 self.warn_without_link();
             }
-            let retry = self.interfaces.iter().any(|interface| interface.error.is_some()).then(|| now + RETRY_DELAY);
+            let has_failed = !is_complete || self.interfaces.iter().any(|interface| interface.error.is_some());
+            let retry = has_failed.then(|| now + RETRY_DELAY);
             let wake = self.interfaces.iter().filter_map(Interface::next_expiry).chain(retry).chain(warn_at).min();
             let timeout = wake.map_or(Duration::MAX, |at| at.saturating_duration_since(Instant::now()));
             if let Ok(event) = events.recv_timeout(timeout) {
@@ -74,6 +76,7 @@ impl Manager {
                     interface.dhcp = report;
                 }
             }
+            Event::Renamed => self.interfaces.iter().for_each(|interface| interface.notify(dhcp::Change::Hostname)),
             Event::Wifi(error) => self.wifi_error = error,
         }
     }
@@ -82,20 +85,30 @@ impl Manager {
         self.interfaces.iter_mut().find(|interface| interface.link.index == index)
     }
 
-    /// Reads the links from the kernel. An interface that has disappeared is dropped with its DHCP client.
-    fn scan(&mut self, now: Instant) {
-        let mut known = std::mem::take(&mut self.interfaces);
-        for link in Link::all().into_iter().filter(|link| self.settings.includes(link)) {
-            let mut interface = match known.iter().position(|interface| interface.link.index == link.index) {
-                Some(position) => known.swap_remove(position),
+    /// Reads the links from the kernel, and returns whether all of them are managed now. An interface that has
+    /// disappeared is dropped with its DHCP client.
+    fn scan(&mut self, now: Instant) -> bool {
+        let (mut known, mut is_complete) = (std::mem::take(&mut self.interfaces), true);
+        for link in self.settings.select(Link::all()) {
+            let interface = match known.iter().position(|interface| interface.link.index == link.index) {
+                Some(position) => Ok(known.swap_remove(position)),
                 None => {
                     let events = self.settings.uses_dhcp.then(|| self.events.clone());
                     Interface::new(Link { has_carrier: false, ..link.clone() }, events)
                 }
             };
-            interface.observe(link, now);
-            self.interfaces.push(interface);
+            match interface {
+                Ok(mut interface) => {
+                    interface.observe(link, now);
+                    self.interfaces.push(interface);
+                }
+                Err(error) => {
+                    log(format_args!("{}: cannot start the DHCP client: {error}; retrying", link.name));
+                    is_complete = false;
+                }
+            }
         }
+        is_complete
     }
 
     /// Gives each interface the addresses that it should have.
@@ -141,9 +154,17 @@ impl Manager {
     fn publish(&mut self) {
         let mut status = NetworkStatus::default();
         status.interfaces = self.interfaces.iter().map(Interface::status).collect();
-        for interface in status.interfaces.iter_mut().filter(|interface| interface.wireless) {
-            interface.ssid.clone_from(&self.settings.ssid);
-            interface.error = self.wifi_error.clone().or(interface.error.take());
+        if let Some(wifi) = &self.settings.wifi {
+            // A radio that is missing is listed too, so that the reason is visible.
+            if self.wifi_error.is_some() && !status.interfaces.iter().any(|interface| interface.wireless) {
+                let mut missing = InterfaceStatus::default();
+                (missing.name, missing.wireless) = (wifi.interface.as_deref().unwrap_or("wlan0").into(), true);
+                status.interfaces.push(missing);
+            }
+            for interface in status.interfaces.iter_mut().filter(|interface| interface.wireless) {
+                interface.ssid = Some(wifi.ssid.clone());
+                interface.error = self.wifi_error.clone().or(interface.error.take());
+            }
         }
         status.uplink = uplink(&status.interfaces);
         status.nameservers = self.written_dns.nameservers().to_vec();
@@ -159,7 +180,9 @@ impl Manager {
     }
 
     fn warn_without_link(&self) {
-        if self.interfaces.is_empty() {
+        if let (true, Some(name)) = (self.interfaces.is_empty(), &self.settings.interface) {
+            log(format_args!("network.interface: `{name}` not found; continuing without a network until it appears"));
+        } else if self.interfaces.is_empty() {
             log("no network interface found; continuing without a network until one appears");
         } else if !self.interfaces.iter().any(|interface| interface.link.has_carrier) {
             log("no network interface has a link; continuing without a network until one has");

@@ -188,6 +188,19 @@ mod tests {
     }
 
     #[test]
+    fn damaged_options_add_no_entries() {
+        for (whole, limit) in [(notification(RDNSS, &[1; 32]), 2), (notification(DNSSL, b"\x05plant\0\0"), 1)] {
+            for position in 0..whole.len() {
+                for byte in 0..=u8::MAX {
+                    let mut damaged = whole.clone();
+                    damaged[position] = byte;
+                    assert!(advertisement(&damaged).is_none_or(|it| it.entries.len() <= limit), "{position}: {byte}");
+                }
+            }
+        }
+    }
+
+    #[test]
     fn acknowledgement_has_a_positive_errno() {
         assert_eq!(errno(&message(NLMSG_ERROR, 0, &(-17_i32).to_ne_bytes())), Some(17));
         assert_eq!(errno(&link_up(1)), None);

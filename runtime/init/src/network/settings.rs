@@ -7,6 +7,7 @@ use serde::Deserialize;
 use super::address::Address;
 use crate::link::Link;
 use crate::resolv_conf::{self, ResolvConf};
+use crate::wifi::Wifi;
 
 /// Network configuration of the board.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -40,12 +41,12 @@ pub(super) struct Settings {
     pub(super) static_addresses: Vec<Address>,
     pub(super) dns: ResolvConf,
     /// The Wi-Fi network, if one is configured.
-    pub(super) ssid: Option<String>,
+    pub(super) wifi: Option<Wifi>,
 }
 
 impl Settings {
     /// Validates the configuration, and returns it with a message for each invalid value.
-    pub(super) fn new(network: Network, ssid: Option<String>) -> (Self, Vec<String>) {
+    pub(super) fn new(network: Network, wifi: Option<Wifi>) -> (Self, Vec<String>) {
         let Network { interface, address, gateway, address6, gateway6, nameservers, searches } = network;
         let mut problems = Vec::new();
         let v4 = Address::parse(&address, gateway.map(IpAddr::V4)).filter(|address| address.ip.is_ipv4());
@@ -69,13 +70,17 @@ impl Settings {
             ));
         }
         let static_addresses = v4.into_iter().chain(v6).collect();
-        (Self { interface, uses_dhcp, static_addresses, dns: ResolvConf::new(nameservers, searches), ssid }, problems)
+        (Self { interface, uses_dhcp, static_addresses, dns: ResolvConf::new(nameservers, searches), wifi }, problems)
     }
 
-    /// Returns whether init configures the interface.
-    pub(super) fn includes(&self, link: &Link) -> bool {
-        let is_wired = link.is_ethernet && !link.is_wireless;
-        (link.is_wireless && self.ssid.is_some()) || self.interface.as_ref().map_or(is_wired, |name| *name == link.name)
+    /// Returns the interfaces that init configures: the wired ones, and the radio that the supplicant uses.
+    pub(super) fn select(&self, mut links: Vec<Link>) -> Vec<Link> {
+        let radio = self.wifi.as_ref().and_then(|wifi| wifi.radio(&links)).map(|link| link.index);
+        links.retain(|link| {
+            let is_wired = link.is_ethernet && !link.is_wireless;
+            Some(link.index) == radio || self.interface.as_ref().map_or(is_wired, |name| *name == link.name)
+        });
+        links
     }
 }
 
@@ -95,6 +100,29 @@ mod tests {
         let both = serde_json::json!({"address": "10.0.0.7/24", "address6": "fd00::7/64", "gateway6": "fe80::1"});
         assert_eq!(summary(both), (false, "10.0.0.7/24 fd00::7/64".into(), 0));
         assert_eq!(summary(serde_json::json!({"address": "none"})), (false, String::new(), 0));
+    }
+
+    #[test]
+    fn wired_interfaces_and_one_radio_are_selected() {
+        let selected = |interface: Option<&str>, wifi: serde_json::Value| {
+            let network = serde_json::from_value(serde_json::json!({"address": "dhcp", "interface": interface}));
+            let (settings, _) = Settings::new(network.expect("valid"), serde_json::from_value(wifi).expect("valid"));
+            let links = ["eth0", "eth1", "can0", "wlan0", "wlan1"].into_iter().zip(2..).map(|(name, index)| Link {
+                name: name.into(),
+                index,
+                mac: [2; 6],
+                is_ethernet: name != "can0",
+                is_wireless: name.starts_with('w'),
+                has_carrier: true,
+                carrier_changes: 0,
+            });
+            settings.select(links.collect()).into_iter().map(|link| link.name).collect::<Vec<_>>()
+        };
+        let wifi =
+            |interface: Option<&str>| serde_json::json!({"ssid": "a", "passphrase": "b", "interface": interface});
+        assert_eq!(selected(None, serde_json::Value::Null), ["eth0", "eth1"]);
+        assert_eq!(selected(None, wifi(None)), ["eth0", "eth1", "wlan0"]);
+        assert_eq!(selected(Some("eth1"), wifi(Some("wlan1"))), ["eth1", "wlan1"]);
     }
 
     #[test]

@@ -5,6 +5,8 @@ use std::num::NonZeroU32;
 use ring::pbkdf2;
 use serde::Deserialize;
 
+use crate::link::Link;
+
 /// Number of PBKDF2 iterations that turn a passphrase into a key (IEEE 802.11, J.4).
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(4096).expect("not zero");
 
@@ -20,10 +22,15 @@ pub(crate) struct Wifi {
     country: Option<String>,
     /// The interface to use. Defaults to the first Wi-Fi interface.
     #[serde(default)]
-    pub(super) interface: Option<String>,
+    pub(crate) interface: Option<String>,
 }
 
 impl Wifi {
+    /// Returns the interface to use among `links`, if it exists.
+    pub(crate) fn radio<'a>(&self, links: &'a [Link]) -> Option<&'a Link> {
+        links.iter().find(|link| link.is_wireless && self.interface.as_ref().is_none_or(|name| *name == link.name))
+    }
+
     /// Returns the content of `wpa_supplicant.conf`. The error never contains the passphrase.
     pub(super) fn supplicant_config(&self) -> Result<String, &'static str> {
         if !(1..=32).contains(&self.ssid.len()) {
