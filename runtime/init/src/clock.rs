@@ -38,7 +38,7 @@ pub(crate) fn set() {
         }
     }
     // The time client publishes the state again, and logs any error.
-    let _ = status.publish();
+    let _ = system_time::update(&mut |published| published.clone_from(&status));
     thread::spawn(save_after_steps);
 }
 

@@ -20,7 +20,7 @@ use crate::logging::log;
 
 /// Maximum number of servers that are polled.
 const MAX_SERVERS: usize = 5;
-/// Offset in nanoseconds from which the clock is stepped. A smaller one is slewed away before the next poll.
+/// Offset in nanoseconds, beyond the uncertainty of its measurement, from which the clock is stepped and not slewed.
 const STEP_THRESHOLD: i128 = 400_000_000;
 /// Time for which a server is not polled after a kiss-o'-death packet.
 const HOLD_OFF: Duration = Duration::from_secs(3600);
@@ -51,9 +51,7 @@ pub(crate) struct Uplink {
 
 /// Publishes the initial state of the clock and starts the client, which needs each change of the network.
 pub(crate) fn start(settings: Time) -> Sender<Uplink> {
-    let mut status = system_time::status();
-    status.wait_seconds = settings.wait_seconds;
-    if let Err(error) = status.publish() {
+    if let Err(error) = system_time::update(&mut |status| status.wait_seconds = settings.wait_seconds) {
         log(format_args!("cannot publish the state of the clock: {error}"));
     }
     if settings.servers.len() > MAX_SERVERS {
@@ -138,7 +136,9 @@ impl Client {
     }
 
     fn correct(&self, server: &str, sample: &Sample, offset: i128) -> io::Result<()> {
-        let is_slewed = offset.abs() < STEP_THRESHOLD && system_time::slew((offset / 1000) as i32).is_ok();
+        // One delayed reply on a congested link must not make a correct clock jump.
+        let is_small = offset.abs() < STEP_THRESHOLD + sample.uncertainty;
+        let is_slewed = is_small && i32::try_from(offset / 1000).is_ok_and(|micros| system_time::slew(micros).is_ok());
         if !is_slewed {
             system_time::step(Timestamp::from_nanosecond(sample.now()).map_err(io::Error::other)?)?;
         }
@@ -152,11 +152,9 @@ impl Client {
 
 /// Publishes the reason why the clock is not being synchronised. Returns whether it is a new one.
 fn record_error(error: String) -> bool {
-    let mut status = system_time::status();
-    let is_new = status.error.as_ref() != Some(&error);
-    status.error = Some(error);
+    let mut is_new = false;
     // `start` has logged any problem with the file.
-    let _ = status.publish();
+    let _ = system_time::update(&mut |status| is_new = status.error.replace(error.clone()).as_ref() != Some(&error));
     is_new
 }
 

@@ -12,7 +12,7 @@ const RETRY_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
 /// A CronJob would run at the wrong time, and a Job would exceed its deadline as soon as the clock is corrected.
 pub(super) fn needs_time(target: &Target, loaded: &[&Value]) -> bool {
     let find = || loaded.iter().find(|object| object["metadata"]["uid"] == target.uid.as_str());
-    let live = || find().filter(|object| object["metadata"]["deletionTimestamp"].is_null());
+    let live = || find().filter(|it| it["metadata"]["deletionTimestamp"].is_null() && it["spec"]["suspend"] != true);
     match target.kind.name {
         "CronJob" => live().is_some(),
         "Job" => live()
@@ -50,6 +50,7 @@ mod tests {
         assert!(needs("Job", json!({"spec": spec})));
         assert!(!needs("CronJob", json!({"metadata": {"deletionTimestamp": time}})));
         assert!(!needs("Job", json!({"spec": spec, "status": {"startTime": time}})));
+        assert!(!needs("CronJob", json!({"spec": {"suspend": true}})));
         assert!(!needs("Job", json!({})));
         assert!(!needs("Deployment", json!({})));
     }

@@ -22,6 +22,8 @@ pub(super) struct Sample {
     time: i128,
     /// The moment to which `time` applies.
     taken: Instant,
+    /// Maximum error in nanoseconds, which arises if the whole delay of the network was in one direction.
+    pub(super) uncertainty: i128,
 }
 
 impl Sample {
@@ -33,8 +35,9 @@ impl Sample {
 
 /// Queries a server, which is a name or an address with an optional port. `earliest` is a time that has passed.
 pub(super) fn query(server: &str, earliest: i128) -> io::Result<Sample> {
-    let has_port = server.contains(':') && server.parse::<IpAddr>().is_err();
-    let addresses = if has_port { server.to_socket_addrs()? } else { (server, NTP_PORT).to_socket_addrs()? };
+    let invalid =
+        || io::Error::other("not a valid server such as ntp.plant.example or 10.0.0.1:123; correct board.yaml");
+    let addresses = split_port(server).ok_or_else(invalid)?.to_socket_addrs()?;
     let mut result = Err(io::Error::other("the name has no address"));
     for address in addresses.take(MAX_ADDRESSES) {
         result = exchange(address, earliest);
@@ -43,6 +46,16 @@ pub(super) fn query(server: &str, earliest: i128) -> io::Result<Sample> {
         }
     }
     result
+}
+
+/// Returns the host and the port of a server. An IPv6 address needs brackets only if a port follows.
+fn split_port(server: &str) -> Option<(&str, u16)> {
+    let (host, port) = match server.rsplit_once(':') {
+        Some((host, port)) if host.ends_with(']') || !host.contains(':') => (host, port.parse().ok()?),
+        _ => (server, NTP_PORT),
+    };
+    let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+    (!host.is_empty() && port != 0).then_some((host, port))
 }
 
 fn exchange(server: SocketAddr, earliest: i128) -> io::Result<Sample> {
@@ -54,7 +67,9 @@ fn exchange(server: SocketAddr, earliest: i128) -> io::Result<Sample> {
     socket.send(&sntp::request(nonce))?;
     let accept = |datagram: &[u8]| {
         let taken = Instant::now();
-        Some(sntp::time_of_arrival(datagram, nonce, taken - sent, earliest)?.map(|time| Sample { time, taken }))
+        let uncertainty = (taken - sent).as_nanos() as i128 / 2;
+        let time = sntp::time_of_arrival(datagram, nonce, taken - sent, earliest)?;
+        Some(time.map(|time| Sample { time, taken, uncertainty }))
     };
     match packet::receive(&socket, REPLY_TIMEOUT, accept)? {
         Some(Ok(sample)) => Ok(sample),
@@ -91,7 +106,23 @@ mod tests {
     #[test]
     fn reply_is_found_after_noise() {
         let sample = query(&serve_once(2, [0; 4]), 0).expect("a sample");
-        assert!((1000..1002).contains(&(sample.time / sntp::SECOND)));
+        assert_eq!(sample.time, 1000 * sntp::SECOND + sample.uncertainty);
+    }
+
+    #[test]
+    fn port_is_optional() {
+        for (server, expected) in [
+            ("ntp.test", Some(("ntp.test", 123))),
+            ("10.0.0.1:1123", Some(("10.0.0.1", 1123))),
+            ("fd00::1", Some(("fd00::1", 123))),
+            ("[fd00::1]", Some(("fd00::1", 123))),
+            ("[fe80::1%eth0]:1123", Some(("fe80::1%eth0", 1123))),
+            ("ntp://ntp.test", None),
+            ("ntp.test:65536", None),
+            ("", None),
+        ] {
+            assert_eq!(split_port(server), expected, "{server}");
+        }
     }
 
     #[test]

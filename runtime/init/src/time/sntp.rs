@@ -134,6 +134,17 @@ mod tests {
     }
 
     #[test]
+    fn damaged_replies_give_times_in_range() {
+        for position in 0..PACKET_SIZE {
+            for byte in 0..=u8::MAX {
+                if let Some(Ok(time)) = parse(&changed(position, &[byte])) {
+                    assert!((IMAGE..=IMAGE + (1 << 31)).contains(&(time / SECOND)), "{position}: {byte}");
+                }
+            }
+        }
+    }
+
+    #[test]
     fn median_ignores_one_wrong_server() {
         assert_eq!(median(&[0, 500, 501]), Some(1));
         assert_eq!(median(&[9000, -3]), Some(1));

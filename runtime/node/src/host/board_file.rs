@@ -1,8 +1,8 @@
 //! The JSON files through which process 1 of a board publishes its state. They are in memory.
 
+use std::fs::{self, File};
+use std::io;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
-use std::{fs, io, process};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -14,13 +14,29 @@ pub(super) fn read<T: DeserializeOwned>(name: &str) -> Option<T> {
     serde_json::from_slice(&fs::read(Path::new(DIRECTORY).join(name)).ok()?).ok()
 }
 
-/// Replaces a file atomically.
-pub(super) fn write(name: &str, value: &impl Serialize) -> io::Result<()> {
-    // The threads of a process share the temporary file.
-    static WRITING: Mutex<()> = Mutex::new(());
-    let _guard = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
-    let new = Path::new(DIRECTORY).join(format!("{}.new", process::id()));
+/// Exclusive permission to write the files, among all threads and processes.
+pub(super) struct Lock(File);
+
+/// Waits until no other writer holds the lock.
+pub(super) fn lock() -> io::Result<Lock> {
     fs::create_dir_all(DIRECTORY)?;
-    fs::write(&new, serde_json::to_vec(value)?)?;
-    fs::rename(new, Path::new(DIRECTORY).join(name))
+    let directory = File::open(DIRECTORY)?;
+    directory.lock()?;
+    Ok(Lock(directory))
+}
+
+impl Lock {
+    /// Replaces a file atomically.
+    pub(super) fn write(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
+        let new = Path::new(DIRECTORY).join("new");
+        fs::write(&new, serde_json::to_vec(value)?)?;
+        fs::rename(new, Path::new(DIRECTORY).join(name))
+    }
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        // A child that was forked meanwhile shares the descriptor, so closing it might not release the lock.
+        let _ = self.0.unlock();
+    }
 }

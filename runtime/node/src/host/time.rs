@@ -94,16 +94,6 @@ impl TimeStatus {
     fn is_awaited_at(&self, uptime: Duration) -> bool {
         !self.known && uptime.as_secs() < self.wait_seconds
     }
-
-    /// Makes this the result of [`status`]. It must be called only on a board.
-    pub fn publish(&self) -> io::Result<()> {
-        if self.known {
-            // The file does not exist if the time was already known.
-            let _ = fs::remove_file(TIME_UNKNOWN_FILE);
-        }
-        board_file::write(FILE, self)?;
-        if self.known { Ok(()) } else { fs::write(TIME_UNKNOWN_FILE, "") }
-    }
 }
 
 /// Returns the state of the wall clock.
@@ -112,6 +102,21 @@ pub fn status() -> TimeStatus {
         let state = adjtimex(|_| {});
         TimeStatus::new(TimeSource::Host, state.is_ok_and(|state| state != libc::TIME_ERROR))
     })
+}
+
+/// Changes the result of [`status`]. It must be called only on a board.
+pub fn update(change: &mut dyn FnMut(&mut TimeStatus)) -> io::Result<()> {
+    // Process 1 and the agent both change the state.
+    let lock = board_file::lock()?;
+    let mut status = status();
+    change(&mut status);
+    if status.known {
+        // The file does not exist if the time was already known.
+        let _ = fs::remove_file(TIME_UNKNOWN_FILE);
+    } else {
+        fs::write(TIME_UNKNOWN_FILE, "")?;
+    }
+    lock.write(FILE, &status)
 }
 
 /// Sets the clock of a board to a time that a user has given. The error kind is `Unsupported` on any other machine.
@@ -145,7 +150,8 @@ pub fn record_sync(source: TimeSource, server: Option<String>) -> io::Result<()>
     // Clearing `STA_UNSYNC` makes the kernel copy the time to the RTC. The clock is right even if that fails.
     let _ = adjtimex(|timex| timex.modes = libc::ADJ_STATUS | libc::ADJ_MAXERROR);
     let last_sync = Some(format!("{:.0}", Timestamp::now()));
-    TimeStatus { known: true, source, server, last_sync, error: None, ..status() }.publish()
+    let synchronized = TimeStatus { server, last_sync, ..TimeStatus::new(source, true) };
+    update(&mut |status| *status = TimeStatus { wait_seconds: status.wait_seconds, ..synchronized.clone() })
 }
 
 /// Calls adjtimex(2) with the fields that `fill` sets, and returns the state of the clock.

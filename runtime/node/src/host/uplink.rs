@@ -52,7 +52,7 @@ impl NetworkStatus {
 
     /// Makes this the result of [`status`]. Only process 1 of a board calls it.
     pub fn publish(&self) -> io::Result<()> {
-        board_file::write(FILE, self)
+        board_file::lock()?.write(FILE, self)
     }
 }
 
