@@ -38,6 +38,8 @@ pub(crate) struct Board {
     pub(crate) kernel_args: &'static str,
     /// Text that is appended to the emulator's options for the disk.
     pub(crate) disk_options: &'static str,
+    /// An existing file in which the emulator records every write to the disk, and every flush.
+    pub(crate) write_log: Option<PathBuf>,
     emulator: Option<Child>,
 }
 
@@ -61,6 +63,7 @@ impl Board {
             extra_args: Vec::new(),
             kernel_args: "",
             disk_options: "",
+            write_log: None,
             emulator: None,
         }
     }
@@ -73,7 +76,10 @@ impl Board {
     /// Powers the board on.
     pub(crate) fn power_on(&mut self) {
         let image = self.card.clone().unwrap_or_else(|| self.workstation.partition());
-        let disk = format!("file={}{}", image.display(), self.disk_options);
+        let disk = match &self.write_log {
+            Some(log) => crate::write_log::drive_options(&image, log),
+            None => format!("file={}{}", image.display(), self.disk_options),
+        };
         let customize =
             |arg: &String| arg.replace("file=DISK", &disk).replace(" quiet", &format!(" quiet {}", self.kernel_args));
         let mut emulator = Command::new(&self.command[0]);

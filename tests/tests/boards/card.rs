@@ -21,18 +21,20 @@ pub(crate) fn first_version() -> String {
 }
 
 impl Workstation {
-    /// Creates a card of `size` bytes that starts with `start`, and has the data partition at its usual offset.
+    /// Creates a card of `size` bytes that starts with `start`. Its data partition is that of a new card image.
     pub(crate) fn card(&self, start: &[u8], size: u64) -> PathBuf {
         let path = self.path("card.img");
         let card = File::create(&path).expect("a file");
         card.set_len(size).expect("a size");
-        let partition = fs::read(self.partition()).expect("a partition");
-        for (offset, bytes) in [(0, start), (layout::DATA_START, &partition[..])] {
-            // Leave holes in the file, to save disk space.
-            let zeros = vec![0; 1 << 16];
-            for (index, chunk) in bytes.chunks(zeros.len()).enumerate().filter(|(_, chunk)| **chunk != zeros[..]) {
-                card.write_all_at(chunk, offset + (index * zeros.len()) as u64).expect("written");
-            }
+        self.make_file_system(
+            &path,
+            layout::DATA.start,
+            &format!("{}k", (layout::DATA.end - layout::DATA.start) >> 10),
+        );
+        // Leave holes in the file, to save disk space.
+        let zeros = vec![0; 1 << 16];
+        for (index, chunk) in start.chunks(zeros.len()).enumerate().filter(|(_, chunk)| **chunk != zeros[..]) {
+            card.write_all_at(chunk, (index * zeros.len()) as u64).expect("written");
         }
         path
     }

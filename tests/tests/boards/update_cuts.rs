@@ -1,162 +1,203 @@
-//! One hundred power cuts during system updates, through the real U-Boot. After each, the board must boot one whole
-//! version with its pods and their data.
+//! One hundred power cuts during a system update. After each, the real U-Boot must boot one whole version with its pods
+//! and their data.
+//!
+//! One update is performed with a [log of its disk writes](crate::write_log). Each cut is a card that is rebuilt from
+//! that log, so it costs one boot, and it can hit a chosen write. `HUSK_POWER_CUTS` sets another number of cuts.
 
-use std::process::Stdio;
+use std::fs::{self, File};
+use std::ops::Range;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
 use std::time::Duration;
 
-use husk_update::{Phase, Status};
-use serde_json::json;
+use husk_slots::layout::{SELECTOR, slot_range};
+use husk_update::{Phase, Slot};
+use serde_json::{Value, json};
 
-use crate::api::CONFIG_MAPS;
+use crate::api::{CONFIG_MAPS, PODS};
 use crate::board::{Board, until};
 use crate::card::{NEWER, first_version};
-use crate::power_loss::{cut_within, observe, random_below, writer_pod};
+use crate::power_loss::{observe, random_below, writer_pod};
 use crate::workstation::{Workstation, stdout_of};
+use crate::write_log::{PLAIN_WRITES, WriteLog};
 
-/// Number of power cuts in each of the four steps.
-const POWER_CUTS: usize = 25;
-const SETTLE_SECONDS: u32 = 2;
-/// The console output of a switch, in order. The empty text stands for the moment of the request.
-const SWITCH_MILESTONES: [&str; 5] = ["", "stopping pods", "Restarting system", "husk: booting slot", "init: husk"];
+const POWER_CUTS: usize = 100;
+const STEPS: [&str; 4] = ["download", "write", "switch", "commit"];
+/// Number of emulators that boot cards at the same time.
+const EMULATORS: usize = 2;
+const POD: &str = "writer-husk";
+/// Interval at which a ConfigMap is created while the update is staged, and their maximum number.
+const NOTE_INTERVAL: Duration = Duration::from_secs(3);
+const MAX_NOTES: usize = 300;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Step {
-    Download,
-    Write,
-    Switch,
-    Commit,
+/// The data that the board had acknowledged by the time its write log had reached `log_size`.
+struct Acknowledged {
+    log_size: u64,
+    /// Number of ConfigMaps.
+    notes: usize,
+    /// The last number that the pod had synced to its volume.
+    number: u64,
+}
+
+/// A complete update.
+struct Recording {
+    log: WriteLog,
+    /// The requests of each of the [`STEPS`].
+    steps: [Range<usize>; 4],
+    /// The writes that request the trial, erase that request, and commit the slot in both records.
+    state_writes: [usize; 4],
+    acknowledged: Vec<Acknowledged>,
+    uid: Value,
+}
+
+/// A power cut during one request to the disk.
+struct Cut {
+    step: &'static str,
+    request: usize,
+    /// Whether the update is repeated afterwards.
+    is_retried: bool,
 }
 
 #[test]
-fn cuts_during_download() {
-    cut_repeatedly(Step::Download);
-}
-
-#[test]
-fn cuts_during_write() {
-    cut_repeatedly(Step::Write);
-}
-
-#[test]
-fn cuts_during_switch() {
-    cut_repeatedly(Step::Switch);
-}
-
-#[test]
-fn cuts_during_commit() {
-    cut_repeatedly(Step::Commit);
-}
-
-fn cut_repeatedly(step: Step) {
+fn hundred_cuts_leave_one_whole_version() {
+    let count = std::env::var("HUSK_POWER_CUTS").map_or(POWER_CUTS, |count| count.parse().expect("a number"));
     let mut writer = writer_pod("writer");
     writer["spec"]["terminationGracePeriodSeconds"] = 1.into();
-    let mut board = Board::with_slots(Workstation::with(&[writer]), 150, SETTLE_SECONDS);
-    let versions = [first_version(), NEWER[0].to_owned(), NEWER[1].to_owned()];
-    for version in &versions {
-        board.workstation.full_update(version, &[]);
-    }
-    let urls = versions.each_ref().map(|version| board.serve_update(version, u32::MAX.into()));
-    board.power_on();
-    let (mut before, mut status) = (observe(&board, "writer-husk"), board.update_status());
-    for round in 0..POWER_CUTS {
-        let note = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": format!("note-{round}")}});
-        board.request("POST", CONFIG_MAPS, Some(&note)).ok();
-        let (running, index) = (status.version.to_string(), choose_target(step, &status, &versions));
-        let (target, install) = (&versions[index], format!("install {} --allow-downgrade --stage-only", urls[index]));
-        match step {
-            Step::Download | Step::Write => cut_installation(&mut board, step, &install, round),
-            Step::Switch | Step::Commit => cut_trial(&mut board, step, &install, round),
+    let mut board = Board::with_slots(Workstation::with(&[writer]), 600, 2);
+    board.workstation.slot_image(&first_version(), &[]);
+    board.workstation.full_update(NEWER[0], &[]);
+    let original = board.workstation.path("original.img");
+    copy_card(board.card.as_ref().expect("a card"), &original);
+    let recording = record(&mut board);
+
+    let (cuts, next) = (recording.choose_cuts(count.div_ceil(STEPS.len())), AtomicUsize::new(0));
+    let files = [format!("{}.img", first_version()), format!("{}.img", NEWER[0]), format!("{}.huskup", NEWER[0])];
+    let check_cuts = || {
+        while let Some(cut) = cuts.get(next.fetch_add(1, Ordering::Relaxed)) {
+            let mut copy = Board::new(board.workstation.share(&files));
+            let card = copy.workstation.path("card.img");
+            copy_card(&original, &card);
+            recording.log.replay(&File::options().write(true).open(&card).expect("a card"), cut.request);
+            copy.card = Some(card);
+            recording.check(&mut copy, cut);
         }
-        let was_committed = board.console().contains(&format!("update: committed {target}"));
+    };
+    thread::scope(|scope| (0..EMULATORS).for_each(|_| drop(scope.spawn(check_cuts))));
+    println!("the board survived {} power cuts", cuts.len());
+}
 
-        board.power_on();
-        // A trial that had been requested before the cut takes place now.
-        status = until("the end of any trial", || Some(board.update_status()).filter(|it| it.phase != Phase::Trial));
-        let version = status.version.to_string();
-        println!("cut {round}: from {running} to {target}, now {version} ({})", status.phase);
-        let allowed = match step {
-            Step::Download | Step::Write => vec![&running],
-            _ if was_committed => vec![target],
-            _ => vec![&running, target],
+fn copy_card(from: &Path, to: &Path) {
+    stdout_of(Command::new("cp").arg("--sparse=always").arg(from).arg(to));
+}
+
+/// Updates the board from a URL while its pod and a client write data.
+fn record(board: &mut Board) -> Recording {
+    let (url, path) = (board.serve_update(NEWER[0], u32::MAX.into()), board.workstation.path("writes"));
+    board.workstation.write("writes", "");
+    board.write_log = Some(path.clone());
+    board.add_args(PLAIN_WRITES);
+    board.power_on();
+    let (uid, mut acknowledged) = (observe(board, POD).uid, Vec::new());
+    let log_size = || fs::metadata(&path).expect("a log").len();
+    let mut write_note = || {
+        let notes = acknowledged.len() + 1;
+        assert!(notes <= MAX_NOTES, "the update takes too long");
+        let note = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": format!("note-{notes}")}});
+        board.request("POST", CONFIG_MAPS, Some(&note)).ok();
+        let last_line = || board.request("GET", &format!("{PODS}/{POD}/log?tailLines=1"), None).body;
+        let number = until("a number", || last_line().trim().parse().ok());
+        acknowledged.push(Acknowledged { log_size: log_size(), notes, number });
+        log_size()
+    };
+
+    let started = write_note();
+    let mut client = board.update(&format!("install {url} --stage-only")).stdout(Stdio::null()).spawn().expect("husk");
+    while client.try_wait().expect("a status").is_none() {
+        write_note();
+        thread::sleep(NOTE_INTERVAL);
+    }
+    assert_eq!(board.update_status().phase, Phase::Staged);
+    let staged = write_note();
+    stdout_of(&mut board.update("switch"));
+    board.wait_for_console("update: trying");
+    let trying = log_size();
+    board.wait_for_sequence(&["update: trying"]);
+    board.wait_until_ready(POD);
+    write_note();
+    board.wait_for_console("update: committed");
+    let committed = write_note();
+    board.power_off();
+
+    let log = WriteLog::read(&path);
+    let [started, staged, trying, committed] = [started, staged, trying, committed].map(|size| log.requests_at(size));
+    let writing = log.writes_to(slot_range(Slot::B))[0];
+    assert_eq!(log.writes_to(SELECTOR.start..slot_range(Slot::A).end), [0; 0], "the running system was written to");
+    let state_writes = log.writes_to(0..SELECTOR.start).try_into().expect("four writes of the boot state");
+    let steps = [started..writing, writing..staged, staged..trying, trying..committed];
+    Recording { log, steps, state_writes, acknowledged, uid }
+}
+
+impl Recording {
+    /// Returns `per_step` cuts for each step: one during and one after each write of the boot state, and the others
+    /// spread over the step.
+    fn choose_cuts(&self, per_step: usize) -> Vec<Cut> {
+        let critical = self.state_writes.map(|write| [write, self.log.flush_after(write) + 1]).concat();
+        let mut cuts = Vec::new();
+        for (step, range) in STEPS.into_iter().zip(&self.steps) {
+            let mut requests: Vec<_> = critical.iter().copied().filter(|request| range.contains(request)).collect();
+            let parts = per_step.saturating_sub(requests.len());
+            let random_in =
+                |part| range.start + (part * range.len() + random_below(range.len() as u64) as usize) / parts;
+            requests.extend((0..parts).map(random_in));
+            requests.sort_unstable();
+            let middle = requests.len() / 2;
+            let cut = |(index, request)| Cut { step, request, is_retried: index == middle };
+            cuts.extend(requests.into_iter().enumerate().map(cut));
+        }
+        cuts
+    }
+
+    /// Returns the versions that may run after a cut. They differ only if a write of the boot state may have been lost.
+    fn allowed_versions(&self, cut: usize) -> [String; 2] {
+        let [requested, erased, committed, _] = self.state_writes;
+        let version = |is_stored: &dyn Fn(usize) -> bool| {
+            let is_new = is_stored(committed) || (is_stored(requested) && !is_stored(erased) && cut != erased);
+            if is_new { NEWER[0].to_owned() } else { first_version() }
         };
-        assert!(allowed.contains(&&version), "{status:?}");
-        board.assert_slot_holds(status.slot, &version);
-        let after = observe(&board, "writer-husk");
-        assert!(
-            after.uid == before.uid && after.numbers.first() >= before.numbers.last(),
-            "{before:?}, then {after:?}"
-        );
-        let own = format!("{CONFIG_MAPS}?fieldSelector=metadata.name!=kube-root-ca.crt");
-        assert_eq!(board.request("GET", &own, None).ok()["items"].as_array().map(Vec::len), Some(round + 1));
-        assert!(!board.console().contains("e2fsck"), "a power cut damaged the data partition");
-        before = after;
+        [version(&|write| write < cut), version(&|write| self.log.flush_after(write) < cut)]
     }
 
-    // The board can still be updated.
-    let (index, position) = (choose_target(Step::Commit, &status, &versions), board.console().len());
-    stdout_of(&mut board.update(&format!("install {} --allow-downgrade", urls[index])));
-    wait_after(&board, position, &format!("update: committed {}", versions[index]));
-}
-
-/// Returns the index of the next version to install. One that is in the other slot needs no download and no write.
-fn choose_target(step: Step, status: &Status, versions: &[String]) -> usize {
-    let other = status.other_version.as_ref().map(ToString::to_string);
-    let wants_other = matches!(step, Step::Switch | Step::Commit) && other.is_some();
-    let is_suitable =
-        |version: &String| *version != status.version.to_string() && (Some(version) == other.as_ref()) == wants_other;
-    versions.iter().position(is_suitable).expect("one of three versions")
-}
-
-/// Cuts the power when a random part of the download or of the slot has been written.
-fn cut_installation(board: &mut Board, step: Step, install: &str, round: usize) {
-    // Every other download starts from the beginning. The others resume.
-    if step == Step::Download && round.is_multiple_of(2) {
-        stdout_of(&mut board.update("cancel"));
-    }
-    let mut client = board.update(install).stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("husk");
-    let (phase, percent) = (if step == Step::Write { Phase::Staging } else { Phase::Downloading }, random_below(100));
-    // The timeout applies to each of the two waits.
-    for percent in [0, percent] {
-        until("the progress of the update", || {
-            let status = board.update_status();
-            let progress = status.bytes_done.zip(status.bytes_total).filter(|_| status.phase == phase);
-            let is_reached = progress.is_some_and(|(done, total)| done * 100 >= total * percent);
-            let is_past = phase == Phase::Downloading && status.phase == Phase::Staging;
-            let exit = client.try_wait().expect("a status");
-            assert!(exit.is_none_or(|exit| exit.success()), "{status:?}");
-            (is_reached || is_past || exit.is_some()).then_some(())
-        });
-    }
-    cut_within(board, Duration::from_millis(200));
-    let _ = client.kill();
-    client.wait().expect("a status");
-}
-
-/// Stages an update, switches to it, and cuts the power during the reboot or around the commit.
-fn cut_trial(board: &mut Board, step: Step, install: &str, round: usize) {
-    stdout_of(&mut board.update(install));
-    let position = board.console().len();
-    let mut client = board.update("switch").stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("husk");
-    if step == Step::Switch {
-        let milestone = SWITCH_MILESTONES[round % SWITCH_MILESTONES.len()];
-        wait_after(board, position, milestone);
-        // The switch verifies the slot before it changes the boot state.
-        cut_within(board, Duration::from_millis(if milestone.is_empty() { 5000 } else { 300 }));
-    } else {
-        wait_after(board, position, "update: trying");
+    /// Boots a card that a cut has left, and checks its system, its pod and its data.
+    fn check(&self, board: &mut Board, Cut { step, request, is_retried }: &Cut) {
+        let name = format!("cut during {step}, at request {request}");
+        let url = board.serve_update(NEWER[0], u32::MAX.into());
+        board.use_u_boot();
+        board.power_on();
         board.wait_for_sequence(&[]);
-        until("a healthy trial", || {
-            let status = board.update_status();
-            let is_healthy = status.message.is_some_and(|message| message.contains("all checks pass"));
-            (is_healthy || status.phase == Phase::Committed).then_some(())
-        });
-        cut_within(board, 2 * Duration::from_secs(SETTLE_SECONDS.into()));
-    }
-    let _ = client.kill();
-    client.wait().expect("a status");
-}
+        // A trial that had been requested before the cut takes place now.
+        if board.console().contains("update: trying") {
+            board.wait_for_console("update: committed");
+        }
+        let (pod, status) = (observe(board, POD), board.update_status());
+        let version = status.version.to_string();
+        println!("{name}: version {version}, {}", status.phase);
+        assert!(self.allowed_versions(*request).contains(&version), "{name}: {status:?}");
+        board.assert_slot_holds(status.slot, &version);
+        assert!(!board.console().contains("e2fsck"), "{name}: the data partition was damaged");
 
-/// Waits until the console contains `text` after its first `position` bytes.
-fn wait_after(board: &Board, position: usize, text: &str) {
-    until(text, || board.console().get(position..)?.contains(text).then_some(()));
+        let is_earlier = |data: &&Acknowledged| self.log.requests_at(data.log_size) <= *request;
+        let expected = self.acknowledged.iter().rfind(is_earlier).expect("data from before the update");
+        assert!(pod.uid == self.uid && pod.numbers[0] >= expected.number, "{name}: {pod:?}, not {}", expected.number);
+        let last_note = board.request("GET", &format!("{CONFIG_MAPS}/note-{}", expected.notes), None);
+        assert_eq!(last_note.code, 200, "{name}: a ConfigMap was lost");
+
+        if *is_retried && version != NEWER[0] {
+            stdout_of(&mut board.update(&format!("install {url}")));
+            board.wait_for_sequence(&["husk: booting slot b", "update: committed"]);
+            board.assert_slot_holds(Slot::B, NEWER[0]);
+            println!("{name}: the repeated update was committed");
+        }
+    }
 }

@@ -82,11 +82,25 @@ impl Workstation {
     pub(crate) fn partition_with_size(&self, size: &str) -> PathBuf {
         let image = self.path("data.ext4");
         if !image.exists() {
-            let mut make = Command::new("/sbin/mke2fs");
-            make.args(["-q", "-t", "ext4", "-b", "4096", "-m", "0", "-L", "husk-data", "-d"]);
-            stdout_of(make.arg(self.path("data")).arg(&image).arg(size));
+            self.make_file_system(&image, 0, size);
         }
         image
+    }
+
+    /// Creates a file system with the contents of `data` at a byte offset of an image.
+    pub(crate) fn make_file_system(&self, image: &Path, offset: u64, size: &str) {
+        let mut make = Command::new("/sbin/mke2fs");
+        make.args(["-q", "-t", "ext4", "-b", "4096", "-m", "0", "-L", "husk-data", "-E", &format!("offset={offset}")]);
+        stdout_of(make.arg("-d").arg(self.path("data")).arg(image).arg(size));
+    }
+
+    /// Creates a workstation for a second emulator of the same board, with symlinks to the credentials and to `files`.
+    pub(crate) fn share(&self, files: &[String]) -> Self {
+        let other = Self(tempfile::tempdir().expect("a directory"));
+        for name in files.iter().map(String::as_str).chain(["kubeconfig", "data"]) {
+            std::os::unix::fs::symlink(self.path(name), other.path(name)).expect("a symlink");
+        }
+        other
     }
 
     /// Runs a `debugfs` command such as `cat FILE` on the partition of a powered-off board. Asserts that the file

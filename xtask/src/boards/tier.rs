@@ -23,8 +23,7 @@ const DEFAULT_BOARDS: [&str; 2] = ["virt-aarch64", "netduinoplus2"];
 /// The board that also runs the long tests in the full tier.
 const LONG_TESTS_BOARD: &str = "virt-aarch64";
 /// Selects the board tests other than the long ones, which join a cluster or update the system. One update remains.
-const WITHOUT_LONG_TESTS: &str =
-    "not test(/^cluster::|^budget::joined_|^status_page::|^uplink::|^wifi::|^time::(cron|future)_|^update|^storage::recurring_/) | test(/^update::delta_/)";
+const WITHOUT_LONG_TESTS: &str = "not test(/^cluster::|^budget::joined_|^uplink::|^wifi::|^time::(cron|future)_|^update|^unattended::|^storage::recurring_/) | test(/^update::delta_/)";
 
 /// Returns whether the tier includes the board.
 pub(super) fn includes(tier: Tier, board: &str) -> bool {
@@ -124,7 +123,11 @@ pub(crate) fn suites(tier: Tier) -> Result<Vec<Result<Suite>>> {
         ensure!(file.is_file(), "{name} was not tested, because its image did not build");
         let suite = Suite::board(&name, target, file);
         let has_long_tests = tier == Tier::All && name == LONG_TESTS_BOARD;
-        Ok(if has_long_tests { suite.with_path(crate::browser::install()?) } else { suite.filtered(WITHOUT_LONG_TESTS) })
+        Ok(if has_long_tests {
+            suite.with_path(crate::browser::install()?)
+        } else {
+            suite.filtered(WITHOUT_LONG_TESTS)
+        })
     };
     Ok(testable(tier)?.into_iter().map(suite).collect())
 }
