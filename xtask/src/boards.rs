@@ -156,7 +156,7 @@ fn boards(mut arguments: Arguments) -> Result<()> {
             setup::control_plane()?;
             setup::registry()?;
             guests::build_all()?;
-            run_tests(&board.name, "boards", &arguments.finish(), browser::install()?)
+            run_tests(&board.name, "boards", &arguments.finish())
         }
         other => bail!("unknown subcommand `{other}`; expected list, build, run or test"),
     }
@@ -175,8 +175,8 @@ fn data_dir_from_args(board: &Board, mut arguments: Arguments) -> Result<Option<
     }
 }
 
-/// Runs the tests of a board with `cargo test`, passing `arguments` to the test binary. `path` replaces `PATH`.
-fn run_tests(board: &str, target: &str, arguments: &[OsString], path: Option<OsString>) -> Result<()> {
+/// Runs the tests of a board with `cargo test`, passing `arguments` to the test binary.
+fn run_tests(board: &str, target: &str, arguments: &[OsString]) -> Result<()> {
     build("husk")?;
     let mut tests = cargo();
     tests.args(["test", "--workspace", "--test", target, "--"]).args(arguments);

@@ -77,7 +77,7 @@ pub(super) fn run_subcommand(subcommand: &str, boards: &[Mcu], mut arguments: Ar
             }
             board.prepare()?;
             guests::build_for_mcu()?;
-            super::run_tests(&board.name, "mcu", &names, None)
+            super::run_tests(&board.name, "mcu", &names)
         });
     }
     let pods: Vec<PathBuf> = arguments.values_from_str("--pods")?;
