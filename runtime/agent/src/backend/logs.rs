@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, watch};
 
 /// Number of lines buffered for a client that follows a log. A slower client misses lines.
 const FOLLOW_BUFFER_LINES: usize = 64;
+const GAP_NOTE: &str = "husk: lines may be missing here, because the container logs faster than its output is saved";
 const STATUS_LISTS: [&str; 3] = ["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"];
 
 /// Returns the log of the current or the previous instance of a container.
@@ -80,12 +81,15 @@ async fn from_memory(logs: &Logs, target: Target<'_>, output: Output, instance: 
     LogSource { lines: older.iter().chain(&lines).map(log_line).collect(), more }
 }
 
-/// Returns the saved lines that precede the first line in memory.
+/// Returns the saved lines that precede the first line in memory, followed by a note if the two do not overlap.
 fn lines_before(mut saved: Vec<Line>, first: Option<&Line>) -> Vec<Line> {
-    if let Some(first) = first {
-        let same = saved.iter().position(|line| line.time == first.time && line.text == first.text);
-        let end = same.or_else(|| saved.iter().position(|line| line.time >= first.time));
-        saved.truncate(end.unwrap_or(usize::MAX));
+    let Some(first) = first else { return saved };
+    let same = saved.iter().position(|line| line.time == first.time && line.text == first.text);
+    if let Some(end) = same.or_else(|| saved.iter().position(|line| line.time >= first.time)) {
+        saved.truncate(end);
+    } else if let Some(last) = saved.last_mut() {
+        last.partial = false;
+        saved.push(Line { text: GAP_NOTE.into(), partial: false, ..first.clone() });
     }
     saved
 }
@@ -126,7 +130,7 @@ async fn forward_log(output: Output, instance: Instance, next: u64, lines: mpsc:
             line = follower.next() => match line {
                 Some(line) if end.is_none_or(|end| line.seq < end) => {
                     next_seq = line.seq + 1;
-                    if lines.send(log_line(line)).await.is_err() {
+                    if lines.send(log_line(&line)).await.is_err() {
                         return;
                     }
                 }
@@ -142,7 +146,7 @@ async fn wait_for_end(instances: &mut watch::Receiver<Instances>, instance: &Ins
     known.ok().and_then(|current| current.end_of(instance))
 }
 
-fn log_line(line: Line) -> LogLine {
+fn log_line(line: &Line) -> LogLine {
     let time = Timestamp::try_from(line.time).unwrap_or_default();
     LogLine { time, text: line.text.as_bytes().to_vec().into(), partial: line.partial }
 }
@@ -157,4 +161,33 @@ fn no_output(target: Target<'_>, previous: bool) -> ApiError {
              restarted; with `husk.logs.persist: All`, output is saved while a container runs"
         ),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, SystemTime};
+
+    use husk_engine::Stream;
+
+    use super::*;
+
+    fn line(seq: u64) -> Line {
+        let time = SystemTime::UNIX_EPOCH + Duration::from_secs(seq / 2);
+        Line { seq, stream: Stream::Stdout, time, text: seq.to_string().into(), partial: false }
+    }
+
+    #[test]
+    fn saved_lines_join_those_in_memory() {
+        let cases: [(Option<u64>, &[&str]); 5] = [
+            (None, &["2", "3", "4"]),
+            (Some(0), &[]),
+            (Some(3), &["2"]),
+            (Some(4), &["2", "3"]),
+            (Some(9), &["2", "3", "4", GAP_NOTE]),
+        ];
+        for (first, expected) in cases {
+            let lines = lines_before((2..5).map(line).collect(), first.map(line).as_ref());
+            assert_eq!(lines.iter().map(|line| &*line.text).collect::<Vec<_>>(), expected, "{first:?}");
+        }
+    }
 }
