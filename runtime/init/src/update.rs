@@ -40,15 +40,23 @@ impl Default for Settings {
     }
 }
 
-/// Publishes the update status, and starts the trial if this boot is one. It must be called before the agent starts.
+/// Publishes the update status, and starts the trial if this boot is one. It must be called before the agent starts,
+/// because the agent migrates stored data unless the boot is marked as a trial. An unreadable boot state also counts as one.
 pub(crate) fn start(settings: Settings, data: Mounted) {
     let slots = match slots::open() {
         Ok(slots) => slots,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return,
-        Err(error) => return log(format_args!("update: cannot open the slots: {error}")),
+        Err(error) => {
+            let _ = RunDir::default().set_on_trial(true);
+            return log(format_args!("update: cannot open the slots: {error}"));
+        }
     };
-    let is_on_trial = slots.committed().is_ok_and(|committed| committed != slots.running());
-    if is_on_trial && let Err(error) = RunDir::default().set_on_trial(true) {
+    let committed = slots.committed().ok();
+    let is_on_trial = committed == Some(slots.running().other());
+    if committed != Some(slots.running())
+        && let Err(error) = RunDir::default().set_on_trial(true)
+        && is_on_trial
+    {
         return roll_back_now(None, format!("cannot mark the trial: {error}"));
     }
     let system = match System::new(Box::new(slots)) {
@@ -84,9 +92,9 @@ fn run_trial(system: &System, baseline: Baseline, settings: Settings, data: Moun
         let observation = system.host.observe();
         match trial.evaluate(started.elapsed(), &observation) {
             Verdict::Wait(message) if message != published => {
+                let _lock = RunDir::default().lock();
                 let mut status = system.updater().status();
                 status.message.get_or_insert_with(|| message.clone());
-                let _lock = RunDir::default().lock();
                 system.host.publish(&status);
                 published = message;
             }

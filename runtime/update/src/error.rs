@@ -19,7 +19,7 @@ pub enum Error {
     #[error("{0}")]
     Conflict(String),
     /// The source of the update is unreachable, or has stopped sending.
-    #[error("cannot download the update: {0}; repeat the command to resume")]
+    #[error("cannot download the update: {0}; check its location and the network, and install it again to resume")]
     Download(String),
     /// The update is signed by the key with this ID, which the board does not trust.
     #[error("the update is signed by key sha256:{0}, which is not trusted here; put the public key into trust.d")]
@@ -86,7 +86,9 @@ pub enum Error {
         capacity: u64,
     },
     /// The update file does not fit on the data partition.
-    #[error("the update needs {needed} bytes on the data partition, which has {free} free; free space, or use a delta")]
+    #[error(
+        "the update needs {needed} bytes on the data partition, which has {free} to spare; free space, or use a delta"
+    )]
     NoSpace {
         /// Required space in bytes.
         needed: u64,

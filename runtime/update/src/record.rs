@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::header::Blob;
 use crate::range::at_most;
-use crate::{Baseline, Error, Files, Release, Slot};
+use crate::{Baseline, Error, Files, Header, Release, Slot};
 
 const FILE: &str = "state.json";
 const NEW_FILE: &str = "state.json.new";
@@ -39,6 +39,22 @@ pub(crate) struct System {
     pub(crate) was_committed: bool,
     /// Number of trials since the image was written or last committed.
     pub(crate) trials: u32,
+    /// The update file that brought the image.
+    pub(crate) file: Option<UpdateFile>,
+}
+
+/// The size and the kind of an update file.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct UpdateFile {
+    pub(crate) size: u64,
+    pub(crate) is_delta: bool,
+}
+
+impl From<&Header> for UpdateFile {
+    fn from(header: &Header) -> Self {
+        Self { size: header.file_size(), is_delta: header.base().is_some() }
+    }
 }
 
 /// An update of one slot.
@@ -65,7 +81,7 @@ pub(crate) enum State {
 }
 
 impl Record {
-    /// Reads the record. A missing or damaged one is empty, which costs only the history.
+    /// Reads the record. A missing or damaged one is empty.
     pub(crate) fn load(files: &dyn Files) -> Result<Self, Error> {
         let read = || -> std::io::Result<Vec<u8>> {
             let mut bytes = vec![0; at_most(files.size(FILE)?, MAX_SIZE)];
@@ -105,8 +121,16 @@ impl Record {
 
     /// Records that `slot` holds `release` and is, or has been, the committed slot.
     pub(crate) fn set_committed(&mut self, slot: Slot, release: &Release) {
-        let image = self.system_mut(slot).take().and_then(|system| system.image);
-        *self.system_mut(slot) = Some(System { release: release.clone(), image, was_committed: true, trials: 0 });
+        let (image, file) = self.system_mut(slot).take().map_or((None, None), |system| (system.image, system.file));
+        *self.system_mut(slot) = Some(System { release: release.clone(), image, was_committed: true, trials: 0, file });
+    }
+
+    /// Returns whether the record can belong to a card whose committed slot holds `release`. It does not after the
+    /// slots have been flashed again, or the data partition has been moved to another card.
+    pub(crate) fn describes(&self, committed: Slot, release: &Release) -> bool {
+        self.system(committed).is_none_or(|system| system.release == *release)
+            && !matches!(self.state(committed), Some(State::Staged | State::RolledBack { .. }))
+            && !matches!(self.state(committed.other()), Some(State::Committed))
     }
 
     /// Returns the state of the latest update, if it concerns `slot`.

@@ -82,7 +82,10 @@ pub struct Status {
     /// Size of the download or of the image in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes_total: Option<u64>,
-    /// Whether the update in progress is a delta.
+    /// Size of the latest update's file in bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub file_size: Option<u64>,
+    /// Whether the latest update's file is a delta.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delta: Option<bool>,
 }
@@ -100,6 +103,7 @@ impl Status {
             message: None,
             bytes_done: None,
             bytes_total: None,
+            file_size: None,
             delta: None,
         }
     }
@@ -109,6 +113,11 @@ impl Status {
     pub fn without_progress(self) -> Self {
         let message = self.message.filter(|_| self.phase != Phase::Trial);
         Self { bytes_done: None, bytes_total: None, message, ..self }
+    }
+
+    /// Returns the status of an update whose header has not been read.
+    pub(crate) fn without_update(self) -> Self {
+        Self { target: None, message: None, file_size: None, delta: None, ..self }
     }
 
     pub(crate) fn with_outcome(self, phase: Phase, message: String) -> Self {

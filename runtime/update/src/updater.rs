@@ -45,7 +45,7 @@ pub trait Host {
     /// the [`Files`].
     fn add_code(&self, file: &str, engine: &str) -> Result<(), Error>;
 
-    /// Returns the available space on the data partition in bytes.
+    /// Returns the number of bytes that can be stored on the data partition without causing evictions.
     fn free_space(&self) -> u64;
 
     /// Returns the current health of the board.
@@ -94,7 +94,9 @@ impl Updater<'_> {
         let (record, running) = (Record::load(self.files).unwrap_or_default(), self.slots.running());
         let mut status = Status::new(&self.release.board, self.release.version.clone(), running);
         status.other_version = record.system(running.other()).map(|system| system.release.version.clone());
-        if let Some(attempt) = record.attempt {
+        if let Some(attempt) = record.attempt.clone() {
+            let file = record.system(attempt.slot).and_then(|system| system.file);
+            (status.file_size, status.delta) = file.map(|file| (file.size, file.is_delta)).unzip();
             status.target = Some(attempt.version);
             (status.phase, status.message) = match attempt.state {
                 State::Staged => (Phase::Staged, None),
@@ -110,14 +112,15 @@ impl Updater<'_> {
     /// Runs the steps of an installation, and publishes their failure.
     fn install(&self, started: &dyn Fn(), steps: &dyn Fn() -> Result<Reply, Error>) -> Result<Reply, Error> {
         self.load_idle()?;
-        self.host.publish(&Status { phase: Phase::Downloading, target: None, message: None, ..self.status() });
+        self.host.publish(&Status { phase: Phase::Downloading, ..self.status().without_update() });
         started();
         steps().inspect_err(|error| {
             let (phase, target) = match error {
                 Error::AlreadyRunning(version) => (Phase::Committed, Some(version.clone())),
                 _ => (Phase::Failed, None),
             };
-            self.host.publish(&Status { target, ..self.status().with_outcome(phase, error.to_string()) });
+            self.host
+                .publish(&Status { target, ..self.status().without_update().with_outcome(phase, error.to_string()) });
         })
     }
 
@@ -132,15 +135,14 @@ impl Updater<'_> {
             Some(_) => return Err(Error::Invalid("the update's URL must start with http:// or https://".into())),
             None => self.stage_upload(install.allow_downgrade)?,
         }
-        if install.stage_only {
-            self.publish();
-            return Ok(Reply::Done);
-        }
-        self.switch(request)
+        // From here on, the worker no longer counts as busy, so a cancellation cannot kill it during the switch.
+        self.publish();
+        if install.stage_only { Ok(Reply::Done) } else { self.switch(request) }
     }
 
     fn install_from_drive(&self, path: &str) -> Result<Reply, Error> {
         self.fetch_and_stage(path, false)?;
+        self.publish();
         let record = Record::load(self.files)?;
         if record.system(self.slots.running().other()).is_some_and(|system| system.trials >= MAX_DRIVE_TRIALS) {
             return Err(Error::Conflict(format!(
@@ -152,6 +154,10 @@ impl Updater<'_> {
 
     fn reconcile(&self, request: Option<&Install>, started: &dyn Fn()) -> Result<Reply, Error> {
         let id = request.map(Install::id);
+        if request.is_none() && !self.is_on_trial()? {
+            // This clears the failure of a request that has been withdrawn.
+            self.publish();
+        }
         if Record::load(self.files)?.handled_request == id {
             return Ok(Reply::Done);
         }
@@ -188,6 +194,8 @@ impl Updater<'_> {
         }
         let record = Record::load(self.files)?;
         if matches!(record.state(self.slots.running().other()), Some(State::Trial { .. })) {
+            // The worker of the switch may have died before it published the phase, which triggers the reboot.
+            self.publish();
             return Err(Error::Conflict("the board is about to reboot into an update; wait for the result".into()));
         }
         Ok(record)

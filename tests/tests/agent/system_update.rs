@@ -27,7 +27,12 @@ fn bad_file_is_refused_before_upload() {
     let world = World::without_agent(&[]);
     fs::write(world.path("text"), "some text").expect("written");
     fs::write(world.path("short"), "HUSKUP1\n").expect("written");
-    for (name, expected) in [("text", "not a Husk update file"), ("short", "truncated"), ("gone", "cannot read")] {
+    for (name, expected) in [
+        ("text", "not a Husk update file"),
+        ("/dev/zero", "not a Husk update file"),
+        ("short", "truncated"),
+        ("gone", "cannot read"),
+    ] {
         let error = failure(&world, &["update", "install", name]);
         assert!(error.starts_with(&format!("error: {name}: ")) && error.contains(expected), "{error}");
     }

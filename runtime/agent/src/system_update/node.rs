@@ -10,6 +10,7 @@ use husk_core::event::EventKind;
 use husk_update::{Install, Phase, RunDir, Status};
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use serde_json::Value;
+use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::watch;
 
@@ -74,7 +75,8 @@ async fn follow(
 fn watch_dir(run_dir: &RunDir) -> io::Result<AsyncFd<OwnedFd>> {
     let notifications = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC)?;
     inotify::add_watch(&notifications, run_dir.path(), WatchFlags::MOVED_TO | WatchFlags::CLOSE_WRITE)?;
-    AsyncFd::new(notifications)
+    // SAFETY: an `OwnedFd` keeps the same open descriptor until it is dropped.
+    Ok(unsafe { AsyncFd::register_with_interest(notifications, Interest::READABLE) }?)
 }
 
 /// Waits for notifications and discards them.

@@ -135,7 +135,10 @@ async fn stage(agent: &Agent, source: &str, allow_downgrade: bool) -> Result<boo
     }
     let message = status.message.as_deref().unwrap_or("the update was cancelled");
     match (status.phase, &status.target) {
-        (Phase::Staged, Some(target)) => out(format_args!("staged version {target} in slot {}", status.slot.other())),
+        (Phase::Staged, Some(target)) => {
+            let file = file(&status).map(|file| format!(" ({file})")).unwrap_or_default();
+            out(format_args!("staged version {target} in slot {}{file}", status.slot.other()));
+        }
         (Phase::Committed, _) if status.message.is_some() => out(printable(message)),
         (Phase::Failed, _) => return Err(Failure::other(message)),
         _ => return Err(Failure::other("the update was cancelled or interrupted; repeat the command to resume")),
@@ -181,9 +184,12 @@ fn decode(status: Value) -> Result<Status, Failure> {
 }
 
 fn progress(status: &Status) -> Option<String> {
-    let is_delta = status.delta == Some(true) && status.phase == Phase::Downloading;
-    let (done, total) = (bytes(status.bytes_done?), bytes(status.bytes_total?));
-    Some(format!("{done} of {total}{}", if is_delta { " (delta)" } else { "" }))
+    Some(format!("{} of {}", bytes(status.bytes_done?), bytes(status.bytes_total?)))
+}
+
+/// Returns the kind and the size of the update's file.
+fn file(status: &Status) -> Option<String> {
+    Some(format!("{}, {}", if status.delta? { "delta" } else { "full" }, bytes(status.file_size?)))
 }
 
 fn describe(status: &Status) -> String {
@@ -193,6 +199,7 @@ fn describe(status: &Status) -> String {
         ("Other slot:", status.other_version.as_ref().map(ToString::to_string)),
         ("Phase:", Some(status.phase.to_string())),
         ("Update:", status.target.as_ref().map(ToString::to_string)),
+        ("File:", file(status)),
         ("Progress:", progress(status)),
         ("Message:", status.message.clone()),
     ];
@@ -208,10 +215,10 @@ mod tests {
     fn status_shows_size_of_delta() {
         let status = json!({
             "board": "virt", "version": "1.0.0", "slot": "A", "phase": "Downloading", "target": "1.1.0",
-            "bytesDone": 1024, "bytesTotal": 3072, "delta": true, "addedLater": 1,
+            "bytesDone": 1024, "bytesTotal": 3072, "fileSize": 3072, "delta": true, "addedLater": 1,
         });
         let expected = "Board:      virt\nRunning:    1.0.0 in slot A\nPhase:      Downloading\nUpdate:     1.1.0\n\
-                        Progress:   1.0 KiB of 3.0 KiB (delta)";
+                        File:       delta, 3.0 KiB\nProgress:   1.0 KiB of 3.0 KiB";
         assert_eq!(describe(&decode(status).expect("a status")), expected);
     }
 }

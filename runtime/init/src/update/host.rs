@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use husk_agent::AgentConfiguration;
+use husk_core::eviction::Pressure;
 use husk_images::ImageStore;
 use husk_images::bundle::{BundleError, Trust, add_trusted_code, trusted_keys};
 use husk_update::{Directory, Error, Host, Observation, RELEASE_FILE, Release, RunDir, Slots, Source, Status, Updater};
@@ -44,6 +45,13 @@ fn agent_data_dir() -> PathBuf {
 fn configuration() -> AgentConfiguration {
     let custom = AgentConfiguration::read(&Path::new(DATA).join("config.yaml"));
     custom.or_else(|_| AgentConfiguration::read(Path::new(CONFIG))).unwrap_or_default()
+}
+
+/// Returns the number of bytes that must stay free on a data partition of `capacity` bytes, or else pods are evicted.
+fn eviction_threshold(configuration: &AgentConfiguration, capacity: u64) -> u64 {
+    let thresholds = configuration.limits().evictions.thresholds.into_iter();
+    let of_disk = thresholds.filter(|threshold| threshold.signal.pressure() == Pressure::Disk);
+    of_disk.map(|threshold| threshold.least.resolve(capacity)).max().unwrap_or(0)
 }
 
 /// The [`Host`] of a real board.
@@ -85,7 +93,10 @@ impl Host for BoardHost {
 
     fn free_space(&self) -> u64 {
         // If the space is unknown, a failed write reports the problem.
-        rustix::fs::statvfs(DATA).map_or(u64::MAX, |stats| stats.f_bavail.saturating_mul(stats.f_frsize))
+        let Ok(stats) = rustix::fs::statvfs(DATA) else { return u64::MAX };
+        let [available, capacity] =
+            [stats.f_bavail, stats.f_blocks].map(|blocks| blocks.saturating_mul(stats.f_frsize));
+        available.saturating_sub(eviction_threshold(&configuration(), capacity))
     }
 
     fn observe(&self) -> Observation {
@@ -114,4 +125,18 @@ fn open_url(url: &str, offset: u64) -> io::Result<Source> {
 #[cfg(not(feature = "pull"))]
 fn open_url(_: &str, _: u64) -> io::Result<Source> {
     Err(io::Error::new(io::ErrorKind::Unsupported, "this husk was built without the feature `pull`; upload the file"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn download_stays_above_eviction_threshold() {
+        let mut configuration = AgentConfiguration::default();
+        assert_eq!(eviction_threshold(&configuration, 1000), 0);
+        let thresholds = [("memory.available", "500"), ("nodefs.available", "10%"), ("imagefs.available", "50")];
+        configuration.eviction_hard = Some(thresholds.map(|(signal, least)| (signal.into(), least.into())).into());
+        assert_eq!(eviction_threshold(&configuration, 1000), 100);
+    }
 }

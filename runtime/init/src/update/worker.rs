@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use husk_update::{Error, Operation, Reply, RunDir};
 use rustix::process::{Pid, Signal};
@@ -15,6 +16,8 @@ use crate::stdio::out;
 
 /// Niceness of the worker, so that pods keep their share of the CPU during an update.
 const NICE: i32 = 10;
+/// Delay before a reboot, in which the agent responds to the client and reports the phase to the cluster.
+const REBOOT_DELAY: Duration = Duration::from_secs(1);
 
 /// Entry point of an update worker. `operation` is an [`Operation`] in JSON.
 #[must_use = "this is the exit code of the process"]
@@ -36,7 +39,10 @@ pub fn run_update_worker(operation: &str) -> ExitCode {
     match operation {
         // Process 1 reboots after it has finished with the drive.
         Operation::InstallFromDrive(_) => {}
-        _ if reply == Reply::Reboot => request_reboot(),
+        _ if reply == Reply::Reboot => {
+            std::thread::sleep(REBOOT_DELAY);
+            request_reboot();
+        }
         // An earlier worker may have been killed between its switch and its request to reboot.
         _ => reboot_if_switching(),
     }

@@ -17,6 +17,10 @@ const MIN_COPY: usize = 1024;
 /// Returns the uncompressed instructions that produce `image` from `base`.
 pub(crate) fn encode(base: &[u8], image: &[u8]) -> Vec<u8> {
     let (index, mut output) = (Index::new(base), Output::default());
+    if base.is_empty() {
+        output.insert(image);
+        return output.bytes;
+    }
     // The current segment starts at `start` in the image, and at `base_start` in the base.
     let (mut start, mut base_start, mut position) = (0, 0, 0);
     while position < image.len() {

@@ -19,8 +19,8 @@ impl PodHealth {
         let name = match (kind, deployment) {
             // The owner of a mirror pod is the Node.
             ("" | "Node", _) => text(&metadata["name"]).to_owned(),
-            // The cluster may replace a pod on another node.
-            _ if is_of_cluster => text(&metadata["name"]).to_owned(),
+            // The cluster may replace a pod on another node, unless a DaemonSet owns it.
+            _ if is_of_cluster && kind != "DaemonSet" => text(&metadata["name"]).to_owned(),
             ("ReplicaSet", Some(deployment)) => format!("Deployment/{deployment}"),
             _ => format!("{kind}/{owner}"),
         };
@@ -63,12 +63,13 @@ mod tests {
     }
 
     #[test]
-    fn pods_are_named_after_local_workloads() {
+    fn replaceable_pods_are_named_after_workload() {
         for (kind, owner, is_of_cluster, name) in [
             ("Node", "pump-3", false, "plant/web-5d-x"),
             ("ReplicaSet", "web-5d", false, "plant/Deployment/web"),
             ("ReplicaSet", "web-5d", true, "plant/web-5d-x"),
             ("DaemonSet", "web", false, "plant/DaemonSet/web"),
+            ("DaemonSet", "web", true, "plant/DaemonSet/web"),
         ] {
             let expected =
                 PodHealth { name: name.into(), is_ready: true, has_succeeded: false, restarts: 3, is_of_cluster };

@@ -142,7 +142,7 @@ fn switch_checks_code_and_slot_again() {
 fn worn_or_full_card_is_reported() {
     let (board, _) = board_and_update();
     board.state().free_space = 1000;
-    assert!(message(board.perform(&install())).contains("which has 1000 free"));
+    assert!(message(board.perform(&install())).contains("which has 1000 to spare"));
     board.state().free_space = u64::MAX;
     board.state().drops_writes = true;
     assert!(message(board.perform(&install())).contains("replace the card"));

@@ -33,7 +33,7 @@ fn download_resumes_after_each_cut() {
 fn outage_ends_download_after_minutes() {
     let board = interrupted();
     assert_eq!(board.state().slept, Duration::from_secs(183));
-    assert!(board.status().message.is_some_and(|message| message.contains("repeat the command to resume")));
+    assert!(board.status().message.is_some_and(|message| message.contains("install it again to resume")));
 }
 
 #[test]
@@ -96,4 +96,12 @@ fn delta_is_small_and_its_size_is_published() {
     assert_eq!(downloading.map(|status| (status.delta, status.bytes_total)), Some((Some(true), Some(size))));
     board.pass_trial();
     assert_eq!(board.version(), "2.0.0");
+    assert_eq!((board.status().delta, board.status().file_size), (Some(true), Some(size)));
+}
+
+#[test]
+fn withdrawn_request_clears_failure() {
+    let board = interrupted();
+    assert_eq!(board.status().phase, Phase::Failed);
+    assert_eq!((board.perform(&Operation::Reconcile(None)), board.status().phase), (Reply::Done, Phase::Idle));
 }

@@ -1,5 +1,6 @@
 //! Tests of staging, switching, committing and rolling back.
 
+use super::board::{Board, Cache};
 use super::{System, board_and_update, install, message, request, stage};
 use crate::{Baseline, Boot, Files, Operation, Phase, Reply, Slot, Slots};
 
@@ -119,11 +120,48 @@ fn drive_cannot_cause_reboot_loop() {
     assert!(message(board.perform(&from_drive)).contains("rolled back 3 times"));
 }
 
-#[test]
-fn trial_without_record_can_commit() {
+/// Returns a board whose trial has failed, because its record was lost.
+fn after_lost_record() -> Board {
     let (board, _) = board_and_update();
     assert_eq!(board.perform(&install()), Reply::Reboot);
     Files::append(&board, "state.json", b"damaged").expect("written");
+    board.reset(Cache::Kept);
+    board.with(|updater| updater.fail_trial(&updater.boot().expect_err("no record").to_string())).expect("recorded");
+    board
+}
+
+#[test]
+fn trial_without_record_rolls_back() {
+    let board = after_lost_record();
+    assert!(
+        matches!(board.reboot(), Boot::RolledBack { reason, .. } if reason.contains("record of the trial is lost"))
+    );
+    assert_eq!(board.version(), "1.0.0");
+}
+
+#[test]
+fn boot_loader_that_does_not_return_causes_no_loop() {
+    let board = after_lost_record();
+    board.boot_once(Slot::B).expect("written");
     board.pass_trial();
     assert_eq!(Slots::committed(&board).expect("a slot"), Slot::B);
+}
+
+#[test]
+fn flashing_again_resets_record() {
+    let (board, _) = board_and_update();
+    assert_eq!(board.perform(&install()), Reply::Reboot);
+    board.pass_trial();
+    Slots::commit(&board, Slot::A).expect("written");
+    assert_eq!(board.reboot(), Boot::Normal);
+    assert_eq!((board.status().phase, board.status().other_version), (Phase::Idle, None));
+}
+
+#[test]
+fn switch_of_dead_worker_is_published() {
+    let (board, _) = board_and_update();
+    assert_eq!(board.perform(&install()), Reply::Reboot);
+    board.state().published.clear();
+    assert!(message(board.perform(&Operation::Cancel)).contains("about to reboot"));
+    assert_eq!(board.status().phase, Phase::Switching);
 }

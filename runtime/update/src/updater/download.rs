@@ -196,6 +196,7 @@ impl Updater<'_> {
             message: None,
             bytes_done: Some(done),
             bytes_total: Some(total),
+            file_size: Some(header.file_size()),
             delta: Some(header.base().is_some()),
             ..self.status()
         });

@@ -20,10 +20,12 @@ impl Updater<'_> {
     /// Marks the update as staged if the other slot already holds it, and returns whether it does.
     pub(super) fn reuse_slot(&self, header: &Header) -> Result<bool, Error> {
         let (mut record, slot, image) = (self.load_idle()?, self.slots.running().other(), &header.manifest.image);
-        let is_recorded = record.system(slot).is_some_and(|system| system.image.as_ref() == Some(image));
-        if !is_recorded || self.check_code(header.release()).is_err() || !self.holds(slot, image)? {
+        let recorded = record.system_mut(slot).as_mut().filter(|system| system.image.as_ref() == Some(image));
+        let Some(system) = recorded else { return Ok(false) };
+        if self.check_code(header.release()).is_err() || !self.holds(slot, image)? {
             return Ok(false);
         }
+        (system.release, system.file) = (header.release().clone(), Some(header.into()));
         record.set_state(slot, &header.release().version, State::Staged);
         record.save(self.files)?;
         self.discard_download().map(|()| true)
@@ -49,8 +51,9 @@ impl Updater<'_> {
         if !self.holds(slot, image)? {
             return Err(Error::Io(format!("slot {slot} does not contain the data that was written; replace the card")));
         }
-        let system = System { release: release.clone(), image: Some(image.clone()), was_committed: false, trials: 0 };
-        *record.system_mut(slot) = Some(system);
+        let (image, file) = (Some(image.clone()), Some(header.into()));
+        *record.system_mut(slot) =
+            Some(System { release: release.clone(), image, was_committed: false, trials: 0, file });
         record.set_state(slot, &release.version, State::Staged);
         record.save(self.files)?;
         self.discard_download()

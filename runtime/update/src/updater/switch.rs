@@ -10,6 +10,8 @@ use crate::{Baseline, Error, Phase, Reply, Status};
 
 /// The reason for a rollback that the system on trial did not record.
 const RESET: &str = "the board was reset before the end of the trial, by a crash, the watchdog or a power cut";
+/// The reason for the rollback of a trial that has no record.
+const NO_RECORD: &str = "the record of the trial is lost: the data partition is missing or damaged";
 /// Maximum number of attempts to list the pods for the baseline, and the delay between them.
 const OBSERVE_ATTEMPTS: u32 = 5;
 const OBSERVE_DELAY: Duration = Duration::from_secs(2);
@@ -32,7 +34,7 @@ pub enum Boot {
 
 impl Updater<'_> {
     /// Brings the stored state in line with the slot that has booted, and publishes the status. It must be called once
-    /// per boot, before any operation. An ordinary boot writes nothing.
+    /// per boot, before any operation. An ordinary boot writes nothing. If this fails on trial, the trial has failed.
     pub fn boot(&self) -> Result<Boot, Error> {
         let boot = self.recover();
         self.publish();
@@ -42,18 +44,19 @@ impl Updater<'_> {
     fn recover(&self) -> Result<Boot, Error> {
         let (mut record, running) = (Record::load(self.files)?, self.slots.running());
         if self.is_on_trial()? {
-            if let Some(State::Trial { baseline, failure: None }) = record.state(running) {
-                return Ok(Boot::Trial(baseline.clone()));
+            match record.state(running) {
+                Some(State::Trial { baseline, failure: None }) => return Ok(Boot::Trial(baseline.clone())),
+                Some(State::Trial { failure: Some(_), .. }) => {}
+                _ => return Err(Error::Invalid(NO_RECORD.into())),
             }
-            // The record was lost, so only the agent itself can be checked.
+            // The boot loader has not returned to the other slot after a failed trial, so rebooting again would loop.
             let state = State::Trial { baseline: Baseline::default(), failure: None };
             record.set_state(running, &self.release.version, state);
             return record.save(self.files).map(|()| Boot::Trial(Baseline::default()));
         }
         let attempt = record.attempt.clone().map(|attempt| (attempt.slot, attempt.version, attempt.state));
         let boot = match attempt {
-            // The data partition has been moved to a card with another image.
-            _ if record.system(running).is_some_and(|system| system.release != *self.release) => {
+            _ if !record.describes(running, self.release) => {
                 record = Record::default();
                 Boot::Normal
             }

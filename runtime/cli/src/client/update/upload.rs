@@ -1,5 +1,7 @@
 //! Sends an update file to a board in parts, continuing from the size that the board already has.
 
+use std::fs::File;
+use std::io::Read as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -59,8 +61,12 @@ pub(super) async fn upload(agent: &Agent, path: &Path, allow_downgrade: bool) ->
 
 /// Reads an update file, and checks its size. The board checks the rest.
 fn read(path: &Path) -> Result<(Bytes, Header), Error> {
-    let file = std::fs::read(path).map_err(Error::io("cannot read the file"))?;
+    const SUBJECT: &str = "cannot read the file";
+    let (reader, mut file) = (File::open(path).map_err(Error::io(SUBJECT))?, Vec::new());
+    // The header comes first, because a card image or a device that was named by mistake may not fit into memory.
+    (&reader).take(Header::MAX_SIZE as u64).read_to_end(&mut file).map_err(Error::io(SUBJECT))?;
     let header = Header::parse_unverified(&file)?;
+    reader.take(header.file_size()).read_to_end(&mut file).map_err(Error::io(SUBJECT))?;
     let (size, expected) = (file.len() as u64, header.file_size());
     if size < expected {
         return Err(Error::Truncated { size, expected });
