@@ -1,4 +1,5 @@
-//! The board's persistent log: kernel warnings, init's messages, and the last output of each agent that exited.
+//! The board's persistent log: kernel warnings, init's messages, failures of pods, and the last output of each agent
+//! that exited.
 
 use std::collections::VecDeque;
 use std::fmt::{Display, Write as _};
@@ -11,7 +12,7 @@ use std::time::{Duration, Instant};
 use std::{mem, thread};
 
 use crate::stdio::err;
-use crate::{DATA, clock};
+use crate::{DATA, clock, mounts};
 
 /// File size in bytes at which the log is rotated. Also the maximum written per hour, to limit flash wear.
 const MAX_FILE_SIZE: usize = 128 << 10;
@@ -21,6 +22,8 @@ const HOUR: Duration = Duration::from_secs(3600);
 const MAX_BUFFERED: usize = 32 << 10;
 /// Number of final lines that are kept of an agent's log.
 const LAST_LINES: usize = 12;
+/// Maximum number of the agent's lines about failed pods that are saved per hour.
+const MAX_FAILURES: u32 = 12;
 /// `KERN_WARNING`. More severe levels have lower numbers.
 const WARNING: u32 = 4;
 
@@ -69,7 +72,10 @@ pub(crate) fn write() -> usize {
         // A full disk does not count: the agent reports that and frees space.
         let is_unwritable = written.is_err_and(|error| matches!(error.raw_os_error(), Some(libc::EROFS | libc::EIO)));
         // The cause may be a single bad block in this file. Rotating moves further lines to a new one.
-        IS_UNWRITABLE.store(is_unwritable && fs::rename(new, old).is_err(), Ordering::Relaxed);
+        let is_unwritable = is_unwritable && fs::rename(new, old).is_err();
+        if IS_UNWRITABLE.swap(is_unwritable, Ordering::Relaxed) != is_unwritable {
+            mounts::publish_problem(is_unwritable.then_some("the data partition is read-only after an error"));
+        }
     }
     lines.len()
 }
@@ -81,18 +87,42 @@ pub(crate) fn is_unwritable() -> bool {
     IS_UNWRITABLE.load(Ordering::Relaxed)
 }
 
-/// Forwards an agent's log to the console and saves its last lines, which contain any panic message.
+/// Forwards an agent's log to the console. Saves its lines about failed pods, and its last lines, which contain any
+/// panic message.
 pub(crate) fn forward_agent_log(log: impl Read + Send + 'static) {
     thread::spawn(move || {
-        let mut last_lines = VecDeque::new();
+        let (mut last_lines, mut failures) = (VecDeque::new(), Failures { since: Instant::now(), count: 0 });
         for line in BufReader::new(log).split(b'\n').map_while(Result::ok) {
             let line = String::from_utf8_lossy(&line).into_owned();
             err(&line);
+            if failures.admit(&line, Instant::now()) {
+                append("agent", line);
+                continue;
+            }
             last_lines.truncate(LAST_LINES - 1);
             last_lines.push_front(line);
         }
         last_lines.iter().rev().for_each(|line| append("agent", line));
     });
+}
+
+/// The number of lines about failed pods that were saved in the current hour.
+struct Failures {
+    since: Instant,
+    count: u32,
+}
+
+impl Failures {
+    /// Returns whether a line of the agent's log reports a failure and is within the hourly limit.
+    fn admit(&mut self, line: &str, now: Instant) -> bool {
+        if now.duration_since(self.since) >= HOUR {
+            *self = Self { since: now, count: 0 };
+        }
+        let is_admitted =
+            self.count < MAX_FAILURES && (line.contains("container failed") || line.contains("pod failed"));
+        self.count += u32::from(is_admitted);
+        is_admitted
+    }
 }
 
 fn collect_kernel_warnings() -> io::Result<()> {
@@ -119,6 +149,15 @@ fn warning(record: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn failures_are_saved_within_an_hourly_limit() {
+        let (start, line) = (Instant::now(), "WARN container failed pod=\"web\"");
+        let mut failures = Failures { since: start, count: 0 };
+        assert!(!failures.admit("INFO ready", start));
+        assert_eq!((0..100).filter(|_| failures.admit(line, start)).count(), MAX_FAILURES as usize);
+        assert!(failures.admit(line, start + HOUR));
+    }
 
     #[test]
     fn only_kernel_warnings_and_errors_are_kept() {

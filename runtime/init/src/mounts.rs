@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use husk_node::host::storage::PROBLEM_FILE;
 use rustix::mount::{MountFlags, UnmountFlags, mount};
 
 use crate::board::Data;
@@ -150,10 +151,15 @@ fn mount_and_verify(device: &Path, was_damaged: bool) -> Result<(), String> {
     verified
 }
 
-/// Logs why changes are not saved, and publishes it for the Node's conditions and the status page.
+/// Logs why changes are not saved, and publishes it.
 fn report_problem(message: &str) {
     log(message);
-    let _ = fs::write(husk_node::host::storage::PROBLEM_FILE, message);
+    publish_problem(Some(message));
+}
+
+/// Publishes why changes are not saved, for the Node's conditions and the status page. `None` means that they are.
+pub(crate) fn publish_problem(message: Option<&str>) {
+    let _ = message.map_or_else(|| fs::remove_file(PROBLEM_FILE), |message| fs::write(PROBLEM_FILE, message));
 }
 
 /// Mounts a read-only partition, such as a worn-out SD card, under a tmpfs overlay, because the agent cannot run

@@ -30,6 +30,8 @@ fn board_reboots_when_partition_turns_read_only() {
     board.power_on();
     let before = board.wait_until_ready("neighbour-husk");
     board.run("echo worn > /sys/fs/ext4/vda/trigger_fs_error");
+    let status = || board.request("GET", "/ui/status", None).body;
+    until("the status page's warning", || status().contains("read-only after an error").then_some(()));
     board.wait_for_console("data partition is no longer writable: stopping pods");
     board.wait_for_starts(2);
     board.wait_for_console("/dev/vda: repaired");

@@ -9,11 +9,14 @@ use crate::board::Board;
 use crate::card::{NEWER, first_version};
 use crate::workstation::{Workstation, idle_pod, script, stdout_of};
 
+/// Duration of a trial. The agent and its pods must be able to start within half of it.
+const TRIAL_SECONDS: u32 = 60;
+
 /// Installs an update that replaces `files` on a board that also runs `pod`. Asserts that the old version returns with
-/// its pods and stays, and that the status gives `reason`. Returns the console output up to the return.
-fn assert_rolls_back(files: &[(&str, &str)], pod: Value, reason: &str) -> String {
+/// its pods, and that the status gives `reason`.
+fn assert_rolls_back(files: &[(&str, &str)], pod: Value, reason: &str) -> Board {
     let name = format!("{}-husk", pod["metadata"]["name"].as_str().expect("a name"));
-    let mut board = Board::with_slots(Workstation::with(&[pod]), 60, 30);
+    let mut board = Board::with_slots(Workstation::with(&[pod]), TRIAL_SECONDS, TRIAL_SECONDS / 2);
     board.power_on();
     board.workstation.delta_update(NEWER[0], files);
     board.wait_until_ready(&name);
@@ -22,22 +25,16 @@ fn assert_rolls_back(files: &[(&str, &str)], pod: Value, reason: &str) -> String
 
     stdout_of(&mut board.update(&format!("install {}.huskup", NEWER[0])));
     board.wait_for_sequence(&["husk: booting slot b", "husk: booting slot a", "was rolled back"]);
-    let console = board.console();
-    for is_after_cut in [false, true] {
-        if is_after_cut {
-            board.cut();
-            board.power_on();
-        }
-        let status = board.update_status();
-        assert_eq!(
-            (status.version.to_string(), status.slot, status.phase),
-            (first_version(), Slot::A, Phase::RolledBack)
-        );
-        assert!(status.message.as_ref().is_some_and(|message| message.contains(reason)), "{status:?}");
-        board.wait_until_ready(&name);
-        assert_eq!(board.wait_until_ready("applied")["metadata"]["uid"], before["metadata"]["uid"]);
-    }
-    console
+    assert_rolled_back(&board, reason);
+    board.wait_until_ready(&name);
+    assert_eq!(board.wait_until_ready("applied")["metadata"]["uid"], before["metadata"]["uid"]);
+    board
+}
+
+fn assert_rolled_back(board: &Board, reason: &str) {
+    let status = board.update_status();
+    assert_eq!((status.version.to_string(), status.slot, status.phase), (first_version(), Slot::A, Phase::RolledBack));
+    assert!(status.message.as_ref().is_some_and(|message| message.contains(reason)), "{status:?}");
 }
 
 /// Returns a pod that runs `first` and then idles, at every boot.
@@ -51,8 +48,12 @@ fn service(first: &str) -> Value {
 #[test]
 fn kernel_panic_rolls_back() {
     // The kernel panics if it cannot execute process 1.
-    let console = assert_rolls_back(&[("/init", "")], idle_pod("bundled"), "was reset");
-    assert!(console.contains("Kernel panic"));
+    let mut board = assert_rolls_back(&[("/init", "")], idle_pod("bundled"), "was reset");
+    assert!(board.console().contains("Kernel panic"));
+    // The trial is not repeated.
+    board.cut();
+    board.power_on();
+    assert_rolled_back(&board, "was reset");
 }
 
 #[test]
@@ -60,14 +61,14 @@ fn hang_rolls_back() {
     // The kernel's suspend test mode freezes all processes, including PID 1, while interrupts continue.
     let freeze = "if grep -q husk.slot=b /proc/cmdline; then echo 100000 > /sys/module/suspend/parameters/pm_test_delay; \
                   echo freezer > /sys/power/pm_test; echo freeze > /sys/power/state; fi";
-    let console = assert_rolls_back(&[], service(freeze), "was reset");
-    assert!(console.contains("softdog: Initiating system reboot"));
+    let board = assert_rolls_back(&[], service(freeze), "was reset");
+    assert!(board.console().contains("softdog: Initiating system reboot"));
 }
 
 #[test]
 fn agent_that_never_starts_rolls_back() {
-    let console = assert_rolls_back(&[("/etc/husk/config.yaml", "maxPod: 3")], idle_pod("bundled"), "agent");
-    assert!(console.contains("the agent exited with code"));
+    let board = assert_rolls_back(&[("/etc/husk/config.yaml", "maxPod: 3")], idle_pod("bundled"), "agent");
+    assert!(board.console().contains("the agent exited with code"));
 }
 
 #[test]
@@ -80,8 +81,8 @@ fn pod_that_never_becomes_ready_rolls_back() {
 
 #[test]
 fn lost_uplink_rolls_back() {
-    let console = assert_rolls_back(&[("/lib/modules/virtio_net.ko", "")], idle_pod("bundled"), "the uplink is down");
-    assert!(console.contains("virtio_net.ko: cannot load kernel module"));
+    let board = assert_rolls_back(&[("/lib/modules/virtio_net.ko", "")], idle_pod("bundled"), "the uplink is down");
+    assert!(board.console().contains("virtio_net.ko: cannot load kernel module"));
 }
 
 #[test]

@@ -125,7 +125,7 @@ fn read_name(list: &[u8], offset: &mut usize) -> Option<String> {
                 labels.push(std::str::from_utf8(rest.get(..usize::from(length))?).ok()?);
                 position += 1 + usize::from(length);
             }
-            [high @ 0xc0.., low, ..] => {
+            [high @ 0xc0..=0xff, low, ..] => {
                 end.get_or_insert(position + 2);
                 position = usize::from(u16::from_be_bytes([high & 0x3f, low]));
             }
