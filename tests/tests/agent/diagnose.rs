@@ -7,6 +7,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 
+use crate::namespace::is_isolated;
 use crate::world::{World, restarts, shell};
 
 /// The text that is part of every credential in the tests.
@@ -33,10 +34,27 @@ fn diagnose(world: &World, flags: &[&str]) -> BTreeMap<String, String> {
     unpack(&output.stdout)
 }
 
-/// Starts an agent with a pod that has printed its credentials, crashed once, and printed them again.
+fn assert_has_no_credentials(files: &BTreeMap<String, String>, world: &World) {
+    let keys = ["state.key", "authority.pem"].map(|name| std::fs::read_to_string(world.data.join(name)).expect(name));
+    let encoded = BASE64_STANDARD.encode(MARKER);
+    let key_lines = keys.iter().flat_map(|text| text.lines()).filter(|line| line.len() == 64);
+    for forbidden in key_lines.chain([MARKER, &encoded, "eyJ", "PRIVATE KEY"]) {
+        for (name, text) in files {
+            assert!(!text.contains(forbidden), "{name} contains {forbidden}:\n{text}");
+        }
+    }
+}
+
+/// Starts an agent that has a password in its configuration, and runs the pod of [`add_careless_pod`].
 fn with_careless_pod() -> World {
     let mut world =
         World::configured(&format!("husk: {{network: {{httpProxy: 'http://ada:{MARKER}-0@127.0.0.1:9'}}}}"));
+    add_careless_pod(&mut world);
+    world
+}
+
+/// Adds a pod, and waits until it has printed its credentials, crashed once, and printed them again.
+fn add_careless_pod(world: &mut World) {
     let create =
         |plural: &str, object: Value| world.send("POST", &format!("/api/v1/namespaces/default/{plural}"), &object).ok();
     let data = json!({"pin": format!("{MARKER}-1"), "file": format!("first {MARKER}-2\n\"second\" {MARKER}-3\n")});
@@ -57,7 +75,6 @@ fn with_careless_pod() -> World {
     let log =
         world.until("the output", |world| world.container_log("meter", "app").filter(|log| log.contains("end of")));
     assert!(log.contains(MARKER) && log.contains("eyJ"), "{log}");
-    world
 }
 
 #[test]
@@ -79,14 +96,41 @@ fn archive_has_state_and_no_credentials() {
         assert!(files.get(name).is_some_and(|text| text.contains(expected)), "{name}: {:?}", files.get(name));
     }
     assert_eq!(files.get("omitted.txt"), None);
-    for (name, text) in &files {
-        for forbidden in [MARKER, &BASE64_STANDARD.encode(MARKER), "eyJ", "PRIVATE KEY"] {
-            assert!(!text.contains(forbidden), "{name} contains {forbidden}:\n{text}");
-        }
-    }
+    assert_has_no_credentials(&files, &world);
     let files = diagnose(&world, &["--no-logs"]);
     let of_pods: Vec<&String> = files.keys().filter(|name| name.starts_with("pods/")).collect();
     assert_eq!(of_pods, ["pods/default/meter/timeline.json"]);
+}
+
+#[test]
+fn output_is_omitted_after_its_secret_is_deleted() {
+    let world = with_careless_pod();
+    world.send("DELETE", "/api/v1/namespaces/default/secrets/db", &json!({})).ok();
+    let files = diagnose(&world, &[]);
+    assert!(
+        files["omitted.txt"].contains("pod default/meter") && files["objects/pods.json"].contains("\"exitCode\": 3")
+    );
+    assert_has_no_credentials(&files, &world);
+}
+
+#[test]
+fn read_only_token_gets_no_output_of_pods() {
+    if !is_isolated() {
+        return;
+    }
+    let mut world = World::without_agent(&[]);
+    let credentials = world.path("credentials").display().to_string();
+    let create = ["kubeconfig", "--credentials", &credentials, "--server", "https://127.0.0.1:6443", "--role", "view"];
+    let kubeconfig = world.path("kubeconfig").display().to_string();
+    std::fs::write(&kubeconfig, world.husk_stdout(&create)).expect("written");
+    world.configure(&format!("husk: {{secureListen: '127.0.0.1:6443', credentialsPath: '{credentials}'}}"));
+    world.start();
+    world.seed_code_cache();
+    add_careless_pod(&mut world);
+    let files = diagnose(&world, &["--kubeconfig", &kubeconfig]);
+    assert!(files["omitted.txt"].contains("the right to list Secrets"), "{}", files["omitted.txt"]);
+    assert!(files["objects/pods.json"].contains("\"exitCode\": 3") && files["status.json"].contains("edge-7"));
+    assert_has_no_credentials(&files, &world);
 }
 
 #[test]

@@ -1,9 +1,11 @@
 //! `husk diagnose`: writes the state and the logs of a node into one archive, without credentials.
 
 mod archive;
+mod forms;
 mod objects;
 mod redactor;
 mod source;
+mod unknown_secrets;
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
@@ -107,9 +109,9 @@ impl Diagnose {
         let archive = Archive::create(&self.output, archive_name(text(&status["name"])))?;
         let mut report =
             Report { archive, redactor: Redactor::default(), knows_secrets: documents.contains_key(SECRETS) };
-        if let Some(secrets) = documents.get(SECRETS) {
-            objects::collect_secrets(secrets, &mut report.redactor);
-        }
+        let secrets = documents.get(SECRETS).cloned().unwrap_or_default();
+        objects::collect_secrets(&secrets, &mut report.redactor);
+        let unknown = documents.get_mut(PODS).map(|pods| unknown_secrets::find(pods, &secrets)).unwrap_or_default();
         // All values must be known before the first file is redacted.
         for document in documents.values_mut() {
             objects::strip(document, &mut report.redactor);
@@ -127,7 +129,14 @@ impl Diagnose {
         }
         if report.knows_secrets {
             for pod in items(&pods["items"]) {
-                self.add_pod(pod, source, &mut report).await?;
+                let name = format!("{}/{}", text(&pod["metadata"]["namespace"]), name_of(pod));
+                match unknown.get(&name) {
+                    None => self.add_pod(pod, source, &mut report).await?,
+                    Some(secret) => source.omissions.push(format!(
+                        "logs and timeline of pod {name}: they cannot be redacted, because its Secret \"{secret}\" is \
+                         not on the node; read them with `husk logs`"
+                    )),
+                }
             }
         } else if !source.is_lost() {
             let reason = "they cannot be redacted without the right to list Secrets; use an administrator's token";

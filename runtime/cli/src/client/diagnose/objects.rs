@@ -3,7 +3,8 @@
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::Value;
 
-use super::redactor::{REDACTED, Redactor, is_sensitive};
+use super::forms::is_sensitive;
+use super::redactor::{REDACTED, Redactor};
 
 /// The annotations whose values are kept. Others may hold anything, such as a copy of the whole object.
 const SAFE_ANNOTATIONS: &[&str] =
@@ -64,6 +65,13 @@ fn strip_field(key: &str, field: &mut Value, redactor: &mut Redactor) {
             redactor.add_recognized(&line.join(" "));
             // The name of the program is kept.
             words.iter_mut().skip(usize::from(key == "command")).for_each(|word| *word = REDACTED.into());
+        }
+        ("httpGet", action) => {
+            if let Some((path, query)) = action["path"].as_str().and_then(|path| path.split_once('?')) {
+                redactor.add(query);
+                action["path"] = format!("{path}?{REDACTED}").into();
+            }
+            strip(action, redactor);
         }
         (_, field) => strip(field, redactor),
     }

@@ -1,0 +1,92 @@
+//! Finds the pods whose output cannot be redacted, because the node's API does not list a Secret that they have used.
+
+use std::collections::BTreeMap;
+
+use husk_api::replica::is_replica;
+use serde_json::Value;
+
+use super::redactor::REDACTED;
+use crate::client::containers::LISTS;
+use crate::client::output::text;
+use crate::client::resources::items;
+
+/// The name of an unknown Secret for each such pod, by `namespace/name`.
+pub(super) type UnknownSecrets = BTreeMap<String, String>;
+
+/// Returns the pods in a list that have run with a Secret that is not in `secrets`, and removes their termination
+/// messages. Such a Secret was deleted, cannot be decrypted, or is a cluster's and hidden by a local one.
+pub(super) fn find(pods: &mut Value, secrets: &Value) -> UnknownSecrets {
+    let mut found = UnknownSecrets::new();
+    for pod in pods["items"].as_array_mut().into_iter().flatten().filter(|pod| has_run(pod)) {
+        let (metadata, mut names) = (&pod["metadata"], Vec::new());
+        collect_references(&pod["spec"], &mut names);
+        let is_listed = |name: &str| {
+            items(&secrets["items"]).iter().any(|secret| {
+                let own = &secret["metadata"];
+                own["name"] == name
+                    && own["namespace"] == metadata["namespace"]
+                    && is_replica(secret) == is_replica(pod)
+            })
+        };
+        if let Some(name) = names.into_iter().find(|name| !is_listed(name)) {
+            found.insert(format!("{}/{}", text(&metadata["namespace"]), text(&metadata["name"])), name.to_owned());
+            remove_termination_messages(&mut pod["status"]);
+        }
+    }
+    found
+}
+
+fn has_run(pod: &Value) -> bool {
+    let mut statuses = LISTS.iter().flat_map(|(_, list)| items(&pod["status"][list]));
+    statuses.any(|status| status["state"]["waiting"].is_null() || status["lastState"]["terminated"].is_object())
+}
+
+/// Adds the names of the Secrets that a part of a pod's spec gives to containers.
+fn collect_references<'a>(value: &'a Value, names: &mut Vec<&'a str>) {
+    for (key, field) in value.as_object().into_iter().flatten() {
+        if matches!(key.as_str(), "secret" | "secretRef" | "secretKeyRef") {
+            names.extend(field["name"].as_str().or(field["secretName"].as_str()));
+        }
+        collect_references(field, names);
+    }
+    items(value).iter().for_each(|item| collect_references(item, names));
+}
+
+fn remove_termination_messages(value: &mut Value) {
+    if let Some(message) = value.pointer_mut("/terminated/message") {
+        *message = REDACTED.into();
+    }
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(remove_termination_messages),
+        Value::Object(fields) => fields.values_mut().for_each(remove_termination_messages),
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_pods_that_ran_with_an_unlisted_secret_are_found() {
+        let pod = |name: &str, secret: &str, state: &str, annotations: Value| {
+            json!({
+                "metadata": {"namespace": "plant", "name": name, "annotations": annotations},
+                "spec": {"volumes": [{"secret": {"secretName": secret}}]},
+                "status": {"containerStatuses": [{"state": {state: {"message": "text"}}}]},
+            })
+        };
+        let mut pods = json!({"items": [
+            pod("known", "db", "terminated", json!({})),
+            pod("deleted", "gone", "terminated", json!({})),
+            pod("waiting", "gone", "waiting", json!({})),
+            pod("hidden", "db", "running", json!({"husk.dev/replica": "true"})),
+        ]});
+        let found = find(&mut pods, &json!({"items": [{"metadata": {"namespace": "plant", "name": "db"}}]}));
+        assert_eq!(json!(found), json!({"plant/deleted": "gone", "plant/hidden": "db"}));
+        let message = |n: usize| &pods["items"][n]["status"]["containerStatuses"][0]["state"]["terminated"]["message"];
+        assert_eq!([message(0), message(1)], ["text", REDACTED]);
+    }
+}
