@@ -1,78 +1,26 @@
-// Uses the status page of a running agent in Chromium. tests/tests/browser/main.rs starts the agent and this script.
+// Uses the status page of a running agent, which tests/tests/browser/main.rs starts.
 //
-// Usage: node status_page.js PLAYWRIGHT_DIR CHROMIUM KUBECONFIG PLAIN_URL SCREENSHOT_DIR SAMPLES
-// The kubeconfig has the role `view`. The script creates its pods through PLAIN_URL, which needs no token. It takes the
-// screenshots when the node has SAMPLES usage samples.
+// The kubeconfig has the role `view`. The script creates its pods through `settings.plainUrl`, which needs no token. It
+// takes the screenshots when the node has `settings.samples` usage samples.
 
 import assert from "node:assert/strict";
-import { readFileSync } from "node:fs";
-import { createRequire } from "node:module";
-import { setTimeout as sleep } from "node:timers/promises";
 
-const [playwright, executablePath, kubeconfig, plainUrl, screenshots, samples] = process.argv.slice(2);
-const { chromium } = createRequire(import.meta.url)(playwright);
-const config = JSON.parse(readFileSync(kubeconfig, "utf8"));
-const [origin, token] = [config.clusters[0].cluster.server, config.users[0].user.token];
+import { DESKTOP, PHONE, expectText, openPage, origin, screenshot, settings, token, until, withBrowser } from "./session.js";
 
-const TIMEOUT = 120_000;
-const PHONE = { viewport: { width: 375, height: 740 }, deviceScaleFactor: 2, isMobile: true, hasTouch: true };
-const DESKTOP = { viewport: { width: 1200, height: 800 } };
 const MARKUP = `<img src=x onerror=alert(1)></div><script>alert(2)</script>&amp;`;
-
-/** Script errors, policy violations, dialogs, and requests that write or go to another origin. */
-const faults = [];
 
 async function api(method, path, body) {
   const options = body ? { headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) } : {};
-  const response = await fetch(`${plainUrl}${path}`, { method, ...options });
+  const response = await fetch(`${settings.plainUrl}${path}`, { method, ...options });
   const text = await response.text();
   assert(response.ok, `${method} ${path}: ${text}`);
   return JSON.parse(text);
-}
-
-async function until(description, check) {
-  for (let poll = 0; poll < TIMEOUT / 250; poll++) {
-    if (await check()) return;
-    await sleep(250);
-  }
-  assert.fail(`timed out waiting for: ${description}`);
 }
 
 function createPod(name, script, fields = {}) {
   const container = { name: "app", image: "busybox", command: ["sh", "-c", script], ...fields };
   const spec = { terminationGracePeriodSeconds: 0, containers: [container] };
   return api("POST", "/api/v1/namespaces/default/pods", { apiVersion: "v1", kind: "Pod", metadata: { name }, spec });
-}
-
-async function openPage(browser, options) {
-  // The node's certificate is self-signed.
-  const context = await browser.newContext({ ignoreHTTPSErrors: true, locale: "en-GB", timezoneId: "UTC", ...options });
-  const page = await context.newPage();
-  page.setDefaultTimeout(TIMEOUT);
-  page.on("pageerror", (error) => faults.push(error.stack));
-  page.on("dialog", (dialog) => faults.push(`dialog: ${dialog.message()}`) && dialog.dismiss());
-  page.on("console", (message) => {
-    if (message.type() === "error" && !message.text().startsWith("Failed to load resource")) faults.push(message.text());
-  });
-  page.on("request", (request) => {
-    const isAllowed = request.method() === "GET" && request.url().startsWith(`${origin}/`);
-    if (!isAllowed) faults.push(`${request.method()} ${request.url()}`);
-  });
-  return page;
-}
-
-/** Waits until an element is visible and contains each of the texts. */
-async function expectText(page, selector, ...texts) {
-  const found = texts.reduce((locator, hasText) => locator.filter({ hasText }), page.locator(selector));
-  await found.first().waitFor().catch(async (error) => {
-    assert.fail(`${error.message}\nThe page shows:\n${await page.locator("body").innerText()}`);
-  });
-}
-
-async function screenshot(page, name) {
-  const [content, window] = await page.evaluate(() => [document.documentElement.scrollWidth, document.documentElement.clientWidth]);
-  assert(content <= window && window <= page.viewportSize().width, `${name}: ${content} pixels wide`);
-  await page.screenshot({ path: `${screenshots}/${name}.png`, fullPage: true });
 }
 
 async function signsInOnAPhone(page) {
@@ -85,7 +33,7 @@ async function signsInOnAPhone(page) {
     await page.press("#token", "Enter");
     await expectText(page, "#error", error);
   }
-  await page.setInputFiles("#kubeconfig", kubeconfig);
+  await page.setInputFiles("#kubeconfig", settings.kubeconfig);
   await expectText(page, "#node-name", "edge-7");
   await page.reload();
   await expectText(page, "#footer", "technician");
@@ -120,7 +68,7 @@ async function followsALog(page) {
 
 async function showsACrash(page) {
   await page.click("#pods a:has-text('flow-meter')");
-  await page.selectOption("#run", "previous");
+  await page.click("#containers button");
   await expectText(page, "#log-state", "End of the previous run");
   await expectText(page, "#log", "no response from the meter");
   await expectText(page, "#containers", "Error · code 3");
@@ -212,12 +160,10 @@ await createPod("gateway", counter("forwarded batch $n to the broker"), {
 await createPod("tank-level", counter("reading $n stored"), { resources: { limits: { "adc.husk.dev/level": "1" } } });
 await createPod("flow-meter", "echo polling the meter; sleep 2; echo error: no response from the meter; exit 3");
 
-const args = ["--disable-gpu", "--disable-quic", "--no-proxy-server"];
-const browser = await chromium.launch({ executablePath, args, timeout: TIMEOUT });
-try {
+await withBrowser(async (browser) => {
   const phone = await openPage(browser, PHONE);
   await signsInOnAPhone(phone);
-  await until("usage samples", async () => (await api("GET", "/ui/status")).usage.points.length >= Number(samples));
+  await until("usage samples", async () => (await api("GET", "/ui/status")).usage.points.length >= settings.samples);
   await showsTheNode(phone);
   await screenshot(phone, "phone-overview");
 
@@ -233,9 +179,4 @@ try {
 
   const steps = [followsALog, keepsMarkupAsText, showsTheStateOfABoard, boundsAFloodingLog, recoversFromAnOutage, signsOut];
   for (const step of steps) await step(phone);
-  assert.deepEqual(faults, []);
-  console.log("done");
-} finally {
-  if (faults.length > 0) console.error(faults);
-  await browser.close();
-}
+});

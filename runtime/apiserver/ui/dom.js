@@ -76,8 +76,8 @@ export const list = (items, empty) =>
   items.length > 0 ? h("ul.list", ...items.map((item) => h("li", item))) : h("p.muted", empty);
 
 /** @type {(section: Section) => HTMLElement} */
-export function card({ title, state, tone, facts, note }) {
+export function card({ title, state, tone, facts, note, action }) {
   const rows = facts.flatMap(([label, value]) => (value ? [h("dt", label), h("dd", value)] : []));
   const heading = h("div.heading", h("h2", title), pill(tone, state));
-  return h("section.card", heading, rows.length > 0 && h("dl", ...rows), note && h("div.muted", note));
+  return h("section.card", heading, rows.length > 0 && h("dl", ...rows), note && h("div.muted", note), action);
 }

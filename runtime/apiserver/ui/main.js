@@ -115,6 +115,12 @@ byId("container").addEventListener("input", () => {
   if (control("run").value === "paused") control("run").value = "live";
   render();
 });
+byId("containers").addEventListener("click", ({ target }) => {
+  if (!(target instanceof HTMLButtonElement)) return;
+  [control("container").value, control("run").value] = [target.value, "previous"];
+  render();
+  byId("log").scrollIntoView({ block: "center" });
+});
 document.addEventListener("visibilitychange", () => {
   if (document.hidden) stopLog();
   else if (byId("sign-in").hidden) void refresh();

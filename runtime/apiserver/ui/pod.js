@@ -12,6 +12,8 @@ import { drawTimeline } from "./timeline.js";
 const MAX_CHANGES = 20;
 /** The events that precede every start of a container. The history omits them. */
 const ROUTINE_EVENTS = ["Pulling", "Pulled", "Created"];
+/** The reasons of exits that the node caused. */
+const INTERRUPTIONS = ["NodeRebooted", "AgentRestarted"];
 
 /** @type {(probe: Probe) => string} */
 function probeTarget({ httpGet, tcpSocket, grpc, exec }) {
@@ -32,8 +34,32 @@ function probeFact(label, probe, lane) {
 const exitFact = (exit, now) =>
   exit && h("div", joined(exit.reason, `code ${exit.exitCode}`, ago(exit.finishedAt, now)), h("div.muted", exit.message));
 
-/** @type {(pod: Pod, container: Container, lane: Lane | undefined, now: string) => Child} */
-function containerCard(pod, container, lane, now) {
+/** @type {(exit: {exitCode: number, reason?: string} | undefined) => boolean} */
+const isFailure = (exit) => Boolean(exit?.exitCode) && !INTERRUPTIONS.includes(exit?.reason ?? "");
+
+/**
+ * Returns the latest failure of a container if its status no longer has it, as after a reboot.
+ * @param {ContainerStatus | undefined} status
+ * @param {Lane | undefined} lane
+ * @param {Timeline | undefined} timeline
+ */
+function earlierFailure(status, lane, timeline) {
+  if (isFailure(status?.state?.terminated) || isFailure(status?.lastState?.terminated)) return null;
+  const exit = lane?.exits.findLast(isFailure);
+  const time = exit && timeline?.start && dateTime(Date.parse(timeline.start) + exit.seconds * 1000);
+  return exit && h("div", joined(exit.reason, `code ${exit.exitCode}`), h("div.muted", time));
+}
+
+/** @param {string} container */
+function previousLogButton(container) {
+  const button = h("button", "Show the previous log");
+  button.setAttribute("value", container);
+  return button;
+}
+
+/** @type {(pod: Pod, container: Container, timeline: Timeline | undefined, now: string) => Child} */
+function containerCard(pod, container, timeline, now) {
+  const lane = timeline?.containers.find(({ name }) => name === container.name);
   const status = statusOf(pod, container.name);
   const [tone, state] = containerState(status);
   const limits = Object.entries(container.resources?.limits ?? {}).map(([name, amount]) => `${name} ${amount}`);
@@ -42,12 +68,14 @@ function containerCard(pod, container, lane, now) {
     state,
     tone,
     note: status?.state?.waiting?.message,
+    action: status?.lastState?.terminated && previousLogButton(container.name),
     facts: [
       ["Image", container.image],
       ["Started", ago(status?.state?.running?.startedAt, now)],
       ["Restarts", String(status?.restartCount ?? 0)],
       ["Exit", exitFact(status?.state?.terminated, now)],
       ["Previous exit", exitFact(status?.lastState?.terminated, now)],
+      ["Last failure", earlierFailure(status, lane, timeline)],
       probeFact("Startup", container.startupProbe, lane),
       probeFact("Liveness", container.livenessProbe, lane),
       probeFact("Readiness", container.readinessProbe, lane),
@@ -121,7 +149,6 @@ export async function loadPod(status, namespace, name) {
   const [pod, timeline] = await Promise.all([tryJson(path), tryJson(`${path}/timeline`)]);
   return () => {
     const back = link("a", [], "‹ Node overview");
-    const lanes = timeline instanceof ApiError ? [] : timeline.containers;
     if (timeline instanceof ApiError) {
       for (const id of ["timeline", "history"]) show(id, h("p.muted", timeline.message));
     } else {
@@ -140,10 +167,8 @@ export async function loadPod(status, namespace, name) {
     const details = joined(namespace, podIP, `created ${ago(pod.metadata.creationTimestamp, status.now)}`);
     const heading = h("div.heading", h("h1", name), pill(...podState(pod)));
     show("pod-heading", back, heading, h("p.muted", details), reason && h("p.notice.warn", reason));
-    const cards = containersOf(pod).map((container) =>
-      containerCard(pod, container, lanes.find((lane) => lane.name === container.name), status.now),
-    );
-    show("containers", ...cards);
+    const recorded = timeline instanceof ApiError ? undefined : timeline;
+    show("containers", ...containersOf(pod).map((container) => containerCard(pod, container, recorded, status.now)));
     showSelectedLog(pod, path);
   };
 }

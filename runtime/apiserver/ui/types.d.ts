@@ -7,7 +7,9 @@ type Child = Node | string | false | null | undefined;
 type Fact = [string, Child];
 
 /** One part of the node, such as its network. `problem` is repeated at the top of the page. */
-interface Section { title: string; state: string; tone: Tone; facts: Fact[]; note?: Child; problem?: string | false }
+interface Section {
+  title: string; state: string; tone: Tone; facts: Fact[]; note?: Child; action?: Child; problem?: string | false;
+}
 
 interface Space { available: number; capacity: number }
 /** Each point is its age in seconds, the number of busy CPUs, and the memory in bytes. The oldest is first. */

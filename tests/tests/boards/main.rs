@@ -3,6 +3,8 @@
 //! `cargo xtask boards test BOARD` builds the images and passes their location to these tests, which cannot run without
 //! them.
 
+#[path = "../browser/chromium.rs"]
+mod chromium;
 #[path = "../agent/client.rs"]
 #[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod client;
@@ -20,6 +22,7 @@ mod budget;
 mod card;
 mod cluster;
 mod devices;
+mod diagnose;
 mod faults;
 mod guests;
 mod kind;

@@ -2,14 +2,12 @@
 //!
 //! The screenshots are written to `target/tmp/status-page`.
 
-use std::path::Path;
-use std::process::Command;
-
-use husk_prerequisites::{BROWSER, find_program};
+use serde_json::json;
 
 use crate::api::app;
 use crate::board::Board;
 use crate::card::NEWER;
+use crate::chromium::Chromium;
 use crate::lan::{Peer, ROUTER, TAP};
 use crate::time::{NO_CLOCK, assert_current, enter_with_chrony};
 use crate::traffic::ADDRESS;
@@ -25,14 +23,16 @@ const METER: &str = "trap 'exit 0' TERM; \
 
 #[test]
 fn page_shows_rollback_time_and_old_crash() {
-    let programs = ["node", "playwright-core", "chromium"].map(find_program);
-    let [Some(node), Some(playwright), Some(chromium)] = programs else { return BROWSER.missing() };
+    let Some(chromium) = Chromium::find() else { return };
     if !enter_with_chrony("unattended::page_shows_rollback_time_and_old_crash") {
         return;
     }
     let mut meter = script("meter", METER);
     meter["spec"]["restartPolicy"] = "Always".into();
-    let mut board = Board::with_slots(Workstation::with(&[meter]), 600, 3);
+    let workstation = Workstation::with(&[meter]);
+    let create = format!("kubeconfig --credentials data/credentials --server https://{ADDRESS}:6443 --role view");
+    workstation.write("technician", workstation.husk(&create.split(' ').collect::<Vec<_>>()));
+    let mut board = Board::with_slots(workstation, 600, 3);
     (board.tap, board.address) = (Some(TAP), Some(format!("{ADDRESS}:6443").parse().expect("an address")));
     board.add_args(NO_CLOCK);
     let dir = board.workstation.path("");
@@ -58,11 +58,7 @@ fn page_shows_rollback_time_and_old_crash() {
     board.wait_until_ready("meter-husk");
     assert_current(&board.wait_for_clock(|clock| clock["known"] == true));
 
-    // The program is a symlink into the directory of its package.
-    let playwright = playwright.canonicalize().expect("a file");
-    let mut browser = Command::new(node);
-    browser.arg(crate::husk::root().join("tests/browser/board_page.js")).arg(playwright.parent().expect("a package"));
-    browser.arg(chromium).arg(board.workstation.path("kubeconfig")).arg(format!("https://{ADDRESS}:6443"));
-    browser.arg(Path::new(env!("CARGO_TARGET_TMPDIR")).join("status-page")).args(NEWER);
-    assert_eq!(stdout_of(browser.env("HOME", &dir)), "done\n");
+    let settings = json!({"running": NEWER[0], "broken": NEWER[1]});
+    let result = chromium.run("board_page.js", &board.workstation.path("technician"), settings);
+    result.unwrap_or_else(|error| panic!("{error}"));
 }

@@ -3,6 +3,7 @@
 //! The steps are in `tests/browser/status_page.js`. The screenshots are written to `target/tmp/status-page`, and with
 //! `HUSK_UPDATE_DOCS=1` also to `docs/status-page.png`.
 
+mod chromium;
 #[path = "../agent/client.rs"]
 #[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod client;
@@ -16,11 +17,10 @@ mod namespace;
 mod world;
 
 use std::fs;
-use std::path::Path;
-use std::process::Command;
 
-use husk_prerequisites::{BROWSER, find_program};
+use serde_json::json;
 
+use crate::chromium::{Chromium, screenshots};
 use crate::world::World;
 
 /// Address of the listener without authentication.
@@ -38,7 +38,7 @@ fn start_agent() -> World {
     fs::write(world.path("kubeconfig"), world.husk_stdout(&flags)).expect("written");
     fs::create_dir(&adc).expect("a directory");
     fs::write(world.path("adc/in_voltage0_raw"), "512\n").expect("written");
-    let config = serde_json::json!({"resolvConf": "", "husk": {
+    let config = json!({"resolvConf": "", "husk": {
         "listen": PLAIN, "secureListen": SECURE, "credentialsPath": credentials,
         "devices": {
             "adc.husk.dev/level": {"device": adc, "channel": "voltage0"},
@@ -57,26 +57,19 @@ fn start_agent() -> World {
 
 #[test]
 fn status_page_works_in_chromium() {
-    let programs = ["node", "playwright-core", "chromium"].map(find_program);
-    let [Some(node), Some(playwright), Some(chromium)] = programs else { return BROWSER.missing() };
+    let Some(chromium) = Chromium::find() else { return };
     if !namespace::is_isolated() {
         return;
     }
     let world = start_agent();
-    // The program is a symlink into the directory of its package.
-    let playwright = playwright.canonicalize().expect("a file");
-    let screenshots = Path::new(env!("CARGO_TARGET_TMPDIR")).join("status-page");
     let updates_docs = std::env::var_os("HUSK_UPDATE_DOCS").is_some();
     // For the README, the test waits until the charts are filled.
-    let samples = if updates_docs { "10" } else { "1" };
-
-    let mut script = Command::new(node);
-    script.arg(husk::root().join("tests/browser/status_page.js")).arg(playwright.parent().expect("a package"));
-    script.arg(chromium).arg(world.path("kubeconfig")).arg(format!("http://{PLAIN}")).arg(&screenshots).arg(samples);
-    let output = script.env("HOME", world.path("")).output().expect("node starts");
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && output.stdout == b"done\n", "{stderr}\nThe agent's log:\n{}", world.log());
+    let settings = json!({"plainUrl": format!("http://{PLAIN}"), "samples": if updates_docs { 11 } else { 1 }});
+    if let Err(error) = chromium.run("status_page.js", &world.path("kubeconfig"), settings) {
+        panic!("{error}\nThe agent's log:\n{}", world.log());
+    }
     if updates_docs {
-        fs::copy(screenshots.join("desktop-overview.png"), husk::root().join("docs/status-page.png")).expect("copied");
+        fs::copy(screenshots().join("desktop-overview.png"), husk::root().join("docs/status-page.png"))
+            .expect("copied");
     }
 }
