@@ -16,6 +16,7 @@ use std::time::Duration;
 use husk_api::static_pod::{FILE_ANNOTATION, file};
 use husk_apiserver::{Key, Objects, PODS, Shared, StorageError};
 use husk_core::io::PodUid;
+use husk_node::container::log_store::LogStore;
 use husk_node::net::NodeAddresses;
 use husk_node::{NodeUpdate, PodState};
 use serde_json::Value;
@@ -120,11 +121,13 @@ impl PodSync {
         self.resync(&page.items).await;
         self.health.is_restored.store(true, Ordering::Relaxed);
         let mut written = self.records.written();
+        let mut saved = self.node.logs().store().map(LogStore::written);
         loop {
             let due = self.pending.next_deadline();
             tokio::select! {
                 change = changes.next() => self.handle_change(&*change?).await?,
                 _ = written.changed(), if due.is_some() => self.write().await,
+                Some(()) = async { saved.as_mut()?.changed().await.ok() }, if due.is_some() => self.write().await,
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => self.write().await,
                 update = self.updates.recv() => {
                     let has_lagged = match update {

@@ -15,9 +15,7 @@ fn crash_once(world: &mut World, name: &str) -> Value {
     spec["volumes"] = json!([{"name": "data", "emptyDir": {}}]);
     spec["containers"][0]["volumeMounts"] = json!([{"name": "data", "mountPath": "/data"}]);
     world.create(name, &spec);
-    let pod = world.pod_until(name, |pod| restarts(pod) == 1 && is_running(pod));
-    world.until("the timeline is saved", |world| directory(world, &pod).join("timeline").exists().then_some(()));
-    pod
+    world.pod_until(name, |pod| restarts(pod) == 1 && is_running(pod))
 }
 
 fn is_running(pod: &Value) -> bool {
@@ -28,12 +26,10 @@ fn directory(world: &World, pod: &Value) -> PathBuf {
     world.data.join("pod-logs").join(pod["metadata"]["uid"].as_str().expect("a uid"))
 }
 
-/// Waits until one of a pod's log files contains the text.
-fn wait_until_saved(world: &mut World, pod: &Value, text: &str) {
-    world.until(text, |world| {
-        let mut files = fs::read_dir(directory(world, pod)).ok()?.flatten();
-        files.any(|file| fs::read_to_string(file.path()).is_ok_and(|log| log.contains(text))).then_some(())
-    });
+/// Returns whether one of a pod's log files contains the text.
+fn is_saved(world: &World, pod: &Value, text: &str) -> bool {
+    let mut files = fs::read_dir(directory(world, pod)).into_iter().flatten().flatten();
+    files.any(|file| fs::read_to_string(file.path()).is_ok_and(|log| log.contains(text)))
 }
 
 /// Kills and restarts the agent, and waits until the pod runs with the given restart count.
@@ -71,8 +67,8 @@ fn finished_pod_keeps_its_tail() {
     spec["restartPolicy"] = "Never".into();
     world.create("job", &spec);
     let pod = world.pod_until("job", |pod| pod["status"]["phase"] == "Succeeded");
-    wait_until_saved(&mut world, &pod, "exit F code 0 (Completed)");
     world.kill();
+    assert!(is_saved(&world, &pod, "exit F code 0 (Completed)"), "the status precedes the log");
     world.start();
     let log = world.container_log("job", "app").expect("a log");
     assert!(log.ends_with("line 98\nline 99\nend") && !log.contains("line 50\n"), "{log}");
@@ -95,9 +91,55 @@ fn persist_all_saves_running_containers() {
     let mut world = World::configured("husk: {logs: {persist: All, flushInterval: 1s}}");
     world.create("web", &shell("echo one; echo two; sleep 1000"));
     let pod = world.wait_until_running("web");
-    wait_until_saved(&mut world, &pod, "stdout F two");
+    world.until("the output is saved", |world| is_saved(world, &pod, "stdout F two").then_some(()));
     kill_and_resume(&mut world, "web", 1);
     assert_eq!(world.husk_stdout(&["logs", "web", "--previous"]), "one\ntwo\n");
+}
+
+#[test]
+fn rotated_files_extend_the_log_in_memory() {
+    let mut world = World::configured(
+        "{containerLogMaxSize: 8Ki, husk: {logs: {persist: All, maxFileSize: 4Ki, maxFiles: 100, flushInterval: 1s}}}",
+    );
+    // Each part fits in memory, and the test requests the next one when the last is saved.
+    let script = "for part in 0 1 2 3 4; do i=0; while [ $i -lt 30 ]; do printf '%s %0100d\\n' $part $i; i=$((i+1)); done; \
+                  while [ ! -e /gate/$part ]; do sleep 0.1; done; done; sleep 1000";
+    let (mut spec, gate) = (shell(script), world.path("gate"));
+    fs::create_dir(&gate).expect("a directory");
+    spec["volumes"] = json!([{"name": "gate", "hostPath": {"path": gate}}]);
+    spec["containers"][0]["volumeMounts"] = json!([{"name": "gate", "mountPath": "/gate"}]);
+    world.create("web", &spec);
+    let (pod, mut expected) = (world.wait_until_running("web"), String::new());
+    for part in 0..5 {
+        expected.extend((0..30).map(|line| format!("{part} {line:0100}\n")));
+        world.until("the part is saved", |world| is_saved(world, &pod, &format!("{part} {:0100}", 29)).then_some(()));
+        fs::write(gate.join(part.to_string()), "").expect("written");
+    }
+    assert_eq!(world.container_log("web", "app").as_ref(), Some(&expected));
+    assert!(fs::read_dir(directory(&world, &pod)).expect("a directory").count() >= 5);
+    kill_and_resume(&mut world, "web", 1);
+    assert_eq!(world.husk_stdout(&["logs", "web", "--previous"]), expected);
+}
+
+#[test]
+fn agent_logs_each_kind_of_failure() {
+    let mut world = World::new(&[]);
+    let (mut unhealthy, mut late, mut missing) = (shell("sleep 1000"), shell("sleep 1000"), shell("true"));
+    unhealthy["containers"][0]["livenessProbe"] = json!({"exec": {"command": ["false"]}, "failureThreshold": 1});
+    late["activeDeadlineSeconds"] = 1.into();
+    missing["containers"][0]["image"] = "absent".into();
+    missing["containers"][0]["imagePullPolicy"] = "Never".into();
+    for (name, spec, message, cause) in [
+        ("unhealthy", unhealthy, "container failed", "failed liveness probe"),
+        ("late", late, "pod failed", "DeadlineExceeded"),
+        ("missing", missing, "container failed", "ErrImageNeverPull"),
+    ] {
+        world.create(name, &spec);
+        let parts = [message, &format!("pod=\"{name}\""), cause];
+        world.until(cause, |world| {
+            world.log().lines().any(|line| parts.iter().all(|part| line.contains(part))).then_some(())
+        });
+    }
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use crate::api::app;
 use crate::board::Board;
 use crate::kind::BOARD_SPEC;
 use crate::workstation::{Workstation, idle_pod, manifest, script, stdout_of};
@@ -35,6 +36,8 @@ fn reboot_is_graceful_while_console_is_busy() {
     board.query_console("logs -f polite-husk", "hello");
     board.type_line("reboot");
     board.wait_for_starts(2);
+    // Until the container runs again, the request returns its saved log.
+    board.wait_for_pod("polite-husk", |pod| app(pod)["restartCount"] == 1 && app(pod)["ready"] == true);
     board.wait_for_log("polite-husk", "hello");
     board.power_off();
     assert_eq!(board.workstation.debugfs("cat last"), "goodbye\ngoodbye\n");

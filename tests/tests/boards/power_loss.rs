@@ -105,17 +105,14 @@ fn pods_and_data_survive_twenty_power_cuts() {
 
 #[test]
 fn log_of_a_crash_survives_a_power_cut() {
-    // The agent writes the timeline after it has synced the log.
     let mut flaky = script(
         "flaky",
-        "if [ ! -e /books/crashed ]; then touch /books/crashed; echo overheated; exit 3; fi; \
-         while ! ls /books/husk/pod-logs/*/timeline; do sleep 1; done; echo recovered; sleep 100000",
+        "if [ ! -e /books/crashed ]; then touch /books/crashed; echo overheated; exit 3; fi; sleep 100000",
     );
     flaky["spec"]["restartPolicy"] = "Always".into();
     let mut board = Board::new(Workstation::with(&[flaky]));
     board.power_on();
-    board.wait_for_log("flaky-husk", "recovered");
-    board.wait_for_pod("flaky-husk", |pod| app(pod)["restartCount"] == 1);
+    board.wait_for_pod("flaky-husk", |pod| app(pod)["restartCount"] == 1 && app(pod)["ready"] == true);
     board.cut();
     board.power_on();
     board.wait_for_pod("flaky-husk", |pod| app(pod)["restartCount"] == 2 && app(pod)["ready"] == true);

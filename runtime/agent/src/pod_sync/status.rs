@@ -13,12 +13,13 @@ use crate::pod_sync::status_queue::PendingUpdate;
 use crate::status::pod_object::{self, State, uid_of};
 
 impl PodSync {
-    /// Publishes the updates of pods whose records are on disk, so that a power cut never reverts what a client has
-    /// seen. While the disk rejects records, updates are published anyway. A failed write for one pod is retried
-    /// without delaying the others.
+    /// Publishes the updates of pods whose records and exit logs are on disk, so that a power cut never reverts what a
+    /// client has seen. While the disk rejects records, updates are published anyway. A failed write for one pod is
+    /// retried without delaying the others.
     pub(super) async fn write(&mut self) {
-        let records = self.records.clone();
-        self.write_if(move |uid| records.is_refused() || !records.is_pending(uid)).await;
+        let (records, logs) = (self.records.clone(), self.node.logs().store().cloned());
+        let is_saving_log = move |uid: &PodUid| logs.as_ref().is_some_and(|logs| logs.is_saving(uid));
+        self.write_if(move |uid| records.is_refused() || !(records.is_pending(uid) || is_saving_log(uid))).await;
     }
 
     /// Publishes the node's events, and the updates of pods that satisfy `is_durable` or have waited long enough.

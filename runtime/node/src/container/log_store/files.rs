@@ -3,10 +3,12 @@
 //! ```text
 //! UID/CONTAINER.NUMBER.ID.log    output of the instance ID; NUMBER counts the container's files
 //! UID/timeline                   the pod's timeline
-//! removed/UID                    the timeline of a removed pod
+//! _removed/UID                   the timeline of a removed pod
 //! ```
 //!
 //! Log files are only appended to, and timelines are replaced atomically, so the power may fail at any time.
+
+mod retention;
 
 use std::collections::HashSet;
 use std::fs::{self, DirBuilder, File};
@@ -20,12 +22,13 @@ use husk_engine::{Line, Stream};
 
 use super::format::{self, SavedLog};
 use super::policy::{LogPersistence, LogPolicy};
-use super::queue::{Chunk, MAX_INSTANCES};
+use super::queue::Chunk;
 use crate::stats::histories::MAX_REMOVED_PODS;
 
 const TIMELINE: &str = "timeline";
 const NEW_TIMELINE: &str = "timeline.new";
-const REMOVED: &str = "removed";
+/// A static pod may choose its uid, but not one with an underscore.
+const REMOVED: &str = "_removed";
 /// Size of a block on disk and of a page of flash.
 const PAGE: u64 = 4096;
 /// Estimate of the bytes that a file system writes to its journal and metadata for each synced file.
@@ -107,7 +110,6 @@ impl Writer {
     /// Writes a chunk, rotating as necessary. After an error, the chunk holds the part that was not written.
     pub(super) fn append(&mut self, pod: &PodUid, chunk: &mut Chunk) -> io::Result<()> {
         let dir = self.directory.of_pod(pod);
-        self.create_dir(&dir)?;
         let id = file_id(&chunk.id);
         while !chunk.lines.is_empty() || chunk.exit.is_some() {
             let last = self.directory.files(pod, &chunk.container).pop();
@@ -155,7 +157,6 @@ impl Writer {
     /// Replaces a pod's timeline.
     pub(super) fn save_timeline(&mut self, pod: &PodUid, bytes: &[u8]) -> io::Result<()> {
         let dir = self.directory.of_pod(pod);
-        self.create_dir(&dir)?;
         let new = dir.join(NEW_TIMELINE);
         ignore_missing(fs::remove_file(&new))?;
         self.write(&new, bytes)?;
@@ -169,7 +170,7 @@ impl Writer {
         if dir.join(TIMELINE).exists() {
             // Errors are ignored, because the deletion must also work on a full disk.
             let _ = timeline.map(|bytes| self.save_timeline(pod, bytes));
-            let _ = self.create_dir(&removed).and_then(|()| fs::rename(dir.join(TIMELINE), removed.join(&*pod.0)));
+            let _ = self.create_dir(&removed).and_then(|_| fs::rename(dir.join(TIMELINE), removed.join(&*pod.0)));
             for path in self.directory.removed_timelines().iter().rev().skip(MAX_REMOVED_PODS) {
                 let _ = fs::remove_file(path);
             }
@@ -192,73 +193,36 @@ impl Writer {
     fn write(&mut self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let length = bytes.len() as u64;
         self.make_space(length.next_multiple_of(PAGE), path);
-        let disk = rustix::fs::statvfs(&self.directory.0)?;
+        // The directory is created at the first write, and may be a mount point.
+        let root = &self.directory.0;
+        let disk = rustix::fs::statvfs(root).or_else(|_| rustix::fs::statvfs(root.parent().unwrap_or(root)))?;
         // A file system without a size limit reports no blocks.
         if disk.f_blocks > 0 && disk.f_bavail.saturating_mul(disk.f_frsize) < MIN_FREE + length {
             return Err(io::Error::new(ErrorKind::StorageFull, "less than 1 MiB is free"));
         }
+        let is_new_dir = path.parent().map_or(Ok(false), |dir| self.create_dir(dir))?;
         let mut file = File::options().create(true).append(true).mode(0o600).open(path)?;
         let before = file.metadata()?.len();
         self.cost += (before % PAGE + length).next_multiple_of(PAGE) + SYNC_OVERHEAD;
         let growth = (before + length).next_multiple_of(PAGE) - before.next_multiple_of(PAGE);
         self.used = self.used.map(|used| used + growth);
-        file.write_all(bytes).and_then(|()| file.sync_data()).inspect_err(|_| {
+        let written = file.write_all(bytes).and_then(|()| file.sync_data());
+        // The parents of a new directory are synced after the file, so that one journal commit covers them all.
+        let mut parents = path.ancestors().skip(2).take(if is_new_dir { 2 } else { 0 });
+        written.and_then(|()| parents.try_for_each(sync_dir)).inspect_err(|_| {
             let _ = if before == 0 { fs::remove_file(path) } else { file.set_len(before) };
         })
     }
 
-    fn create_dir(&mut self, dir: &Path) -> io::Result<()> {
+    /// Creates a directory unless it exists, and returns whether it is new.
+    fn create_dir(&mut self, dir: &Path) -> io::Result<bool> {
         if dir.is_dir() {
-            return Ok(());
+            return Ok(false);
         }
         DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
         self.cost += PAGE;
         self.used = self.used.map(|used| used + PAGE);
-        dir.ancestors().skip(1).take(2).try_for_each(sync_dir)
-    }
-
-    /// Deletes the files of a container's oldest instances, and the oldest files of its other instances.
-    fn remove_old_files(&self, pod: &PodUid, container: &str) {
-        let mut files = self.directory.files(pod, container);
-        files.reverse();
-        for (age, instance) in files.chunk_by(|one, other| one.id == other.id).enumerate() {
-            let kept = if age < MAX_INSTANCES { self.policy.max_files.max(1) as usize } else { 0 };
-            for file in instance.iter().skip(kept) {
-                let _ = fs::remove_file(&file.path);
-            }
-        }
-    }
-
-    /// Deletes files if `needed` more bytes would exceed the size limit. The newest file of each container and the
-    /// timelines are deleted last, and `open` never.
-    fn make_space(&mut self, needed: u64, open: &Path) {
-        let limit = self.policy.max_size.saturating_sub(needed);
-        if self.used.is_some_and(|used| used <= limit) {
-            return;
-        }
-        let (mut used, mut candidates) = (0, Vec::new());
-        for dir in entries(&self.directory.0) {
-            used += PAGE;
-            let logs = log_files(&dir);
-            let containers = logs.chunk_by(|one, other| one.container == other.container);
-            let older: Vec<_> = containers.flat_map(|files| files.iter().rev().skip(1)).collect();
-            for path in entries(&dir) {
-                let (modified, size) = stat(&path);
-                let size = size.next_multiple_of(PAGE);
-                used += size;
-                candidates.push((older.iter().all(|file| file.path != path), modified, size, path));
-            }
-        }
-        // Free an eighth more than necessary, so that the next write does not scan again.
-        let target = if used > limit { limit - limit / 8 } else { limit };
-        candidates.sort_unstable();
-        for (_, _, size, path) in candidates {
-            if used > target && path != open && fs::remove_file(&path).is_ok() {
-                let dir = path.parent().filter(|dir| Some(*dir) != open.parent());
-                used -= size + if dir.is_some_and(|dir| fs::remove_dir(dir).is_ok()) { PAGE } else { 0 };
-            }
-        }
-        self.used = Some(used);
+        Ok(true)
     }
 }
 
@@ -289,7 +253,8 @@ fn stat(path: &Path) -> (Option<SystemTime>, u64) {
 }
 
 fn sync_dir(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
+    // The last ancestor of a relative path is empty.
+    File::open(Path::new(".").join(dir))?.sync_all()
 }
 
 fn ignore_missing(result: io::Result<()>) -> io::Result<()> {

@@ -19,14 +19,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use husk_core::io::{InstanceRef, PodUid};
 use husk_engine::{Log, LogConfig};
 use husk_timeline::{SavedTimeline, Timeline};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinHandle};
 
 use self::budget::Priority;
 use self::files::Directory;
 pub use self::format::{SavedExit, SavedLog};
 pub use self::policy::{LogPersistence, LogPolicy};
-use self::queue::{Chunk, Queue};
+use self::queue::{Chunk, Queue, Step};
 use crate::host::clock::Clock;
 use crate::stats::histories::Histories;
 
@@ -47,12 +47,16 @@ struct Shared {
     state: Mutex<State>,
     /// Wakes the writer.
     wake: Notify,
+    /// Signals the end of each write.
+    written: watch::Sender<()>,
 }
 
 #[derive(Debug)]
 struct State {
     queue: Queue,
     running: HashMap<InstanceRef, Source>,
+    /// The pod whose exit the writer is saving.
+    saving: Option<PodUid>,
     is_closing: bool,
 }
 
@@ -99,8 +103,9 @@ impl LogStore {
             policy,
             high_water: in_memory.min(chunk_limit) / 4,
             clock,
-            state: Mutex::new(State { queue, running: HashMap::new(), is_closing: false }),
+            state: Mutex::new(State { queue, running: HashMap::new(), saving: None, is_closing: false }),
             wake: Notify::new(),
+            written: watch::Sender::new(()),
         }))
     }
 
@@ -112,6 +117,18 @@ impl LogStore {
     /// Reads the newest saved log of a container, ignoring the instances with the given IDs. Blocks on disk I/O.
     pub fn read_newest(&self, pod: &PodUid, container: &str, except: &[String]) -> Option<SavedLog> {
         self.0.directory.read_newest(pod, container, except)
+    }
+
+    /// Returns whether the log of an exit of this pod is about to reach the disk. A log that waits for the budget, or
+    /// for the retry of a failed write, does not count.
+    pub fn is_saving(&self, pod: &PodUid) -> bool {
+        let state = self.state();
+        state.saving.as_ref() == Some(pod) || state.queue.has_due_exit(self.0.clock.now(), pod)
+    }
+
+    /// Returns a receiver that is notified whenever [`is_saving`](Self::is_saving) may have become false.
+    pub fn written(&self) -> watch::Receiver<()> {
+        self.0.written.subscribe()
     }
 
     /// Reads the saved timeline of a pod of the previous run.
@@ -205,6 +222,16 @@ impl LogStore {
         state.queue.push(self.0.clock.now(), &instance.pod, chunk, Priority::Output, false);
         self.0.wake.notify_one();
         Some(next)
+    }
+
+    /// Takes the writer's next step from the queue.
+    fn next_step(&self) -> Step {
+        let mut state = self.state();
+        let step = state.queue.next(self.0.clock.now());
+        if let Step::Write(pod, batch) = &step {
+            state.saving = batch.has_exit().then(|| pod.clone());
+        }
+        step
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

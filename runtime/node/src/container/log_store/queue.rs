@@ -79,6 +79,10 @@ impl Batch {
         Self { remove: false, chunks: VecDeque::new(), timeline: false, priority, due }
     }
 
+    pub(super) fn has_exit(&self) -> bool {
+        self.chunks.iter().any(|chunk| chunk.exit.is_some())
+    }
+
     fn add(&mut self, mut chunk: Chunk, limit: u64) {
         if let Some(known) = self.chunks.iter_mut().find(|known| known.id == chunk.id) {
             // Keep the lines contiguous, so that one count describes all that are missing.
@@ -130,12 +134,22 @@ impl Queue {
         self.pending.insert(pod.clone(), Batch { remove: true, ..Batch::new(Priority::Output, now) });
     }
 
-    /// Takes the most important batch that may be written at `now`. Deletions do not wait for the budget.
-    pub(super) fn next(&mut self, now: Instant) -> Step {
-        let ready_at = |batch: &Batch| match batch.remove && batch.chunks.is_empty() {
+    /// Returns the earliest time at which a batch may be written. Deletions do not wait for the budget.
+    fn ready_at(&self, batch: &Batch) -> Instant {
+        match batch.remove && batch.chunks.is_empty() {
             true => batch.due,
             false => batch.due.max(self.budget.ready_at(batch.priority)),
-        };
+        }
+    }
+
+    /// Returns whether the pod has an exit that waits only for the writer, and not for the budget or a retry.
+    pub(super) fn has_due_exit(&self, now: Instant, pod: &PodUid) -> bool {
+        self.pending.get(pod).is_some_and(|batch| batch.has_exit() && self.ready_at(batch) <= now)
+    }
+
+    /// Takes the most important batch that may be written at `now`.
+    pub(super) fn next(&mut self, now: Instant) -> Step {
+        let ready_at = |batch: &Batch| self.ready_at(batch);
         let ready = self.pending.iter().filter(|(_, batch)| ready_at(batch) <= now);
         let first = ready.min_by_key(|(_, batch)| (Reverse(batch.priority), batch.due)).map(|(pod, _)| pod.clone());
         let earliest = self.pending.values().map(ready_at).min();

@@ -10,7 +10,7 @@ use husk_engine::{Line, Stream};
 use tempfile::TempDir;
 
 use super::files::Writer;
-use super::queue::{MAX_INSTANCES, RETRY_DELAY, Step};
+use super::queue::{MAX_INSTANCES, RETRY_DELAY};
 use super::*;
 
 const DAY_SECONDS: u64 = 24 * 3600;
@@ -124,6 +124,20 @@ fn removal_cancels_writes_and_ignores_the_budget() {
 }
 
 #[test]
+fn status_waits_only_for_exits_that_are_due() {
+    let (mut queue, now) = (Queue::new(1 << 20, 1000), Instant::ZERO);
+    queue.push(now, &pod(), chunk("a", 0..1, None), Priority::Output, false);
+    assert!(!queue.has_due_exit(now, &pod()));
+    queue.push(now, &pod(), chunk("a", 1..2, Some(exit())), Priority::Failure, true);
+    assert!(queue.has_due_exit(now, &pod()) && !queue.has_due_exit(now, &"other".into()));
+    let Step::Write(_, failed) = queue.next(now) else { panic!("nothing to write") };
+    queue.retry(now, pod(), failed);
+    assert!(!queue.has_due_exit(now, &pod()) && queue.has_due_exit(now + RETRY_DELAY, &pod()));
+    queue.budget.charge(now, 1 << 20);
+    assert!(!queue.has_due_exit(now + RETRY_DELAY, &pod()));
+}
+
+#[test]
 fn file_has_the_cri_format() {
     let (_dir, directory, mut writer) = open(LogPolicy::default());
     let mut output = chunk("ab12", 0..2, Some(exit()));
@@ -199,7 +213,7 @@ fn logs_of_unknown_pods_are_deleted() {
     }
     writer.remove_others(&HashSet::from([pod()]));
     assert!(directory.read(&pod(), "app", "a").is_some() && directory.read(&other, "app", "a").is_none());
-    assert_eq!(directory.removed_timelines(), [directory.0.join("removed/u-2")]);
+    assert_eq!(directory.removed_timelines(), [directory.0.join("_removed/u-2")]);
 }
 
 #[tokio::test]

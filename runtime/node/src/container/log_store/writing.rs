@@ -30,8 +30,7 @@ pub(super) async fn run(store: LogStore, histories: Histories, restored: HashSet
         if is_closing {
             return finish(task).await;
         }
-        let step = store.state().queue.next(store.0.clock.now());
-        idle = match step {
+        idle = match store.next_step() {
             Step::Write(pod, batch) => task.run_blocking(move |task| task.perform(pod, batch)).await,
             Step::SleepUntil(at) => {
                 let _ = tokio::time::timeout(store.0.clock.until(at), store.0.wake.notified()).await;
@@ -82,6 +81,9 @@ impl Task {
         if written.is_err() && (batch.timeline || !batch.chunks.is_empty()) {
             state.queue.retry(now, pod, batch);
         }
+        state.saving = None;
+        drop(state);
+        self.store.0.written.send_replace(());
     }
 
     /// Performs the writes of a batch. After an error, the batch holds those that remain.
