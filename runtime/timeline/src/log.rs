@@ -40,6 +40,11 @@ impl Log {
         self.runs.as_deref().cloned().unwrap_or_default()
     }
 
+    /// Returns the relation between the times for modification, or `None` unless the log continues a saved one.
+    pub(crate) fn runs_mut(&mut self) -> Option<&mut Runs> {
+        self.runs.as_deref_mut()
+    }
+
     /// Converts node time to the time of the log.
     pub(crate) fn time_of(&self, at: Instant) -> Instant {
         truncate_to_micros(self.runs.as_ref().map_or(at, |runs| at + runs.offset))

@@ -29,14 +29,18 @@ impl Recorder {
         );
         // Push in chronological order, because the log discards entries from its front.
         let mut changes = recorder.recorded_changes(record);
-        let saved_at = saved.and_then(|saved| recorder.load(saved, now));
-        let is_unsaved = |at: Instant| saved_at.is_none_or(|saved_at| at > saved_at);
+        let saved = saved.and_then(|saved| recorder.load(saved));
+        let is_unsaved = |at: Instant| saved.is_none_or(|(saved_at, _)| at > saved_at);
         changes.retain(|(at, _)| is_unsaved(*at));
         changes.sort_by_key(|(at, _)| *at);
         changes.iter().for_each(|(at, change)| recorder.log.push(*at, change));
         let mut events: Vec<_> = record.events().filter(|event| is_unsaved(event.last_seen)).collect();
         events.sort_by_key(|event| event.last_seen);
         events.into_iter().for_each(|event| recorder.event(event.last_seen, event));
+        // The record's changes precede the time without power.
+        if let (Some((saved_at, wall)), Some(runs)) = (saved, recorder.log.runs_mut()) {
+            runs.end_run(saved_at, wall, now);
+        }
         recorder.adopt_status(record.status());
         recorder.log.set_complete_since(now);
         let interruption = match after {

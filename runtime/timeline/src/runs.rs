@@ -10,6 +10,8 @@ use husk_core::Instant;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::log::truncate_to_micros;
+
 /// Maximum number of earlier runs whose wall-clock readings are kept.
 const MAX_READINGS: usize = 16;
 /// Differences between the two clocks below this limit are drift, and are ignored.
@@ -20,7 +22,7 @@ const MIN_GAP: Duration = Duration::from_secs(1);
 pub(crate) struct Runs {
     /// Amount by which the time of the log is ahead of node time.
     pub(crate) offset: Duration,
-    /// The wall clock at the last save of each earlier run, oldest first.
+    /// The wall clock at the end of each earlier run, oldest first.
     readings: Vec<Reading>,
 }
 
@@ -39,6 +41,16 @@ impl Runs {
             self.readings.remove(0);
         }
         self.readings.push(Reading { at: now + self.offset, wall_micros: wall.as_microsecond() });
+    }
+
+    /// Ends the previous run, which saved the timeline at node time `saved_at` and wall-clock time `wall`. The current
+    /// run starts at node time `now`.
+    pub(crate) fn end_run(&mut self, saved_at: Instant, wall: Timestamp, now: Instant) {
+        let end = saved_at.max(now);
+        self.add_reading(end, wall.checked_add(end.saturating_since(saved_at)).unwrap_or(wall));
+        // New entries must be later than the end, at the resolution of the log.
+        let earliest = truncate_to_micros(end) + Duration::from_micros(1);
+        self.offset = self.offset.saturating_add(earliest.saturating_since(truncate_to_micros(now)));
     }
 
     /// Converts a time of the log to a displayed time, by adding the gaps that precede it.

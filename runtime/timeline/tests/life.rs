@@ -288,7 +288,7 @@ fn saved_exits_keep_their_wall_clock_times() {
 #[test]
 fn record_supplies_exits_after_the_save() {
     let (mut world, bytes) = saved_after_crashes();
-    let saved_exits = world.timeline().lanes[0].exits.len();
+    let (saved_at, saved_exits) = (world.now, world.timeline().lanes[0].exits.len());
     for _ in 0..400 {
         if world.timeline().lanes[0].exits.len() == saved_exits {
             world.wait(Duration::from_secs(1));
@@ -298,6 +298,10 @@ fn record_supplies_exits_after_the_save() {
     let resumed = Recorder::resumed(world.now, &record, After::AgentRestart, RECORDER_LIMIT_BYTES, saved);
     let exits = resumed.timeline(world.now).lanes[0].exits.clone();
     assert_eq!((exits.len(), &exits), (saved_exits + 1, &world.timeline().lanes[0].exits));
+
+    let end = wall(0) + world.now.saturating_since(saved_at);
+    let after_ten_hours_off = resumed.timeline_at(world.now, end + Duration::from_secs(36_000));
+    assert_eq!(exit_times(&after_ten_hours_off), exit_times(&world.recorder.timeline_at(world.now, end)));
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! The form in which a timeline is written to disk: a version byte, the postcard encoding, and an FNV-1a checksum of both.
 
 use std::hash::Hasher as _;
-use std::time::Duration;
 
 use fnv::FnvHasher;
 use husk_core::Instant;
@@ -10,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{LaneTracker, Recorder};
 use crate::change::{Change, Role};
-use crate::log::{Log, truncate_to_micros};
+use crate::log::Log;
 use crate::runs::Runs;
 use crate::stretches::Stretches;
 use crate::timeline::Timeline;
@@ -116,21 +115,17 @@ impl Recorder {
         bytes
     }
 
-    /// Starts an empty log with a saved timeline, and returns the node time of the save. Returns `None` and changes
-    /// nothing if the timeline belongs to another pod.
-    pub(crate) fn load(&mut self, saved: SavedTimeline, now: Instant) -> Option<Instant> {
+    /// Starts an empty log with a saved timeline, and returns the node time and the wall-clock time of the save. Returns
+    /// `None` and changes nothing if the timeline belongs to another pod.
+    pub(crate) fn load(&mut self, saved: SavedTimeline) -> Option<(Instant, Timestamp)> {
         let wall = saved.wall();
-        let Contents { name, node_time, mut runs, origin, complete_since, lanes, changes, .. } = saved.0;
+        let Contents { name, node_time, runs, origin, complete_since, lanes, changes, .. } = saved.0;
         if *name != *self.name || lanes.iter().zip(&self.lanes).any(|(saved, lane)| *saved.name != *lane.name) {
             return None;
         }
-        runs.add_reading(node_time, wall);
-        // New entries must be later than the save, at the resolution of the log.
-        let earliest = truncate_to_micros(node_time) + Duration::from_micros(1);
-        runs.offset = runs.offset.saturating_add(earliest.saturating_since(truncate_to_micros(now)));
         self.origin = origin;
         self.log.load(&changes, complete_since, runs);
-        Some(node_time)
+        Some((node_time, wall))
     }
 }
 
