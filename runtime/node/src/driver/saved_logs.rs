@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use husk_core::event::{Event, EventKind};
 use husk_core::io::{InstanceRef, Outcome, PodUid};
+use husk_core::reasons::{DEADLINE_EXCEEDED, EVICTED};
 use husk_engine::Container;
 use tokio::task::JoinHandle;
 
@@ -78,14 +79,14 @@ impl Driver {
         }
     }
 
-    /// Logs an event if it reports the failure of a container. `husk run`, which has no checkpointer, prints the events
+    /// Logs an event if it reports the failure of a container or a pod. `husk run`, which has no checkpointer, prints the events
     /// itself.
     pub(super) fn log_failure(&self, event: &Event) {
         if self.checkpointer.is_none() || !is_logged(event) {
             return;
         }
-        let (Some(local), Some(container)) = (self.pods.get(&event.pod), event.container()) else { return };
-        let metadata = &local.pod.metadata;
+        let Some(local) = self.pods.get(&event.pod) else { return };
+        let (metadata, container) = (&local.pod.metadata, event.container());
         tracing::warn!(
             namespace = metadata.namespace.as_deref().unwrap_or("default"),
             pod = metadata.name.as_deref().unwrap_or_default(),
@@ -93,7 +94,8 @@ impl Driver {
             reason = &*event.reason,
             detail = event.message.as_str(),
             count = event.count,
-            "container failed"
+            "{} failed",
+            if container.is_some() { "container" } else { "pod" }
         );
     }
 }
@@ -105,7 +107,7 @@ fn is_logged(event: &Event) -> bool {
         "Killing" => event.message.contains(" failed "),
         "Failed" if event.message.contains(" failed with exit code ") => true,
         "Failed" => event.kind == EventKind::Warning && event.count.is_power_of_two(),
-        "OOMKilling" | "FailedPostStartHook" | "FailedPreStopHook" => true,
+        "OOMKilling" | "FailedPostStartHook" | "FailedPreStopHook" | EVICTED | DEADLINE_EXCEEDED => true,
         _ => false,
     }
 }
