@@ -20,7 +20,7 @@ pub(super) struct Options {
 
 /// Returns the version of this source tree.
 pub(super) fn default_version() -> Result<Version> {
-    Ok(env!("CARGO_PKG_VERSION").parse()?)
+    env!("CARGO_PKG_VERSION").parse().map_err(anyhow::Error::msg)
 }
 
 /// Takes `--version` from the arguments.

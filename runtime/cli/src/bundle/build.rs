@@ -36,7 +36,7 @@ pub(crate) struct Build {
     #[arg(short, long, value_name = "NAME")]
     name: Option<String>,
     /// Semantic version of the bundle, such as 1.4.0; a node that has imported it rejects older bundles of that name
-    #[arg(long, value_name = "VERSION")]
+    #[arg(long, value_name = "VERSION", value_parser = parse_version)]
     version: Option<Version>,
     /// Targets to precompile for, so that nodes do not have to compile: x86_64, aarch64, riscv64, pulley32 (armv7 and
     /// other 32-bit machines), pulley64; or a single microcontroller: mcu:netduinoplus2, mcu:mps2-an500,
@@ -184,4 +184,8 @@ fn compile(target: Target, metering: Metering, module: &[u8]) -> Result<Vec<u8>,
 #[cfg(not(feature = "cross"))]
 fn compile(_: Target, _: Metering, _: &[u8]) -> Result<Vec<u8>, String> {
     Err("this build of husk cannot cross-compile: omit --target, or use a build with the `cross` feature".into())
+}
+
+fn parse_version(text: &str) -> Result<Version, String> {
+    Version::parse(text).map_err(|error| format!("{error}; expected a version like 1.2.0"))
 }
