@@ -73,15 +73,16 @@ impl Server {
     pub(crate) async fn serve(self: Arc<Self>, stream: Box<dyn Stream>, mut ticket: Ticket) {
         let (from, slot, authorized) = (ticket.from, Slot::default(), Arc::new(Notify::new()));
         let mut session = pin!(async {
-            let stream = Lingering::new(stream, slot.clone(), self.lifetime.subscribe());
-            let stream = match self.tls.accept(stream).await {
-                Ok(stream) => stream,
-                Err(error) => return self.handshake_failed(from, &error),
-            };
-            let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
-            let caller =
-                Caller { server: self.clone(), from, chain, slot: slot.clone(), authorized: authorized.clone() };
-            serve_kubelet(self.api.clone(), stream, Arc::new(caller)).await;
+            let (stream, close_unauthorized) = Lingering::new(stream, slot.clone(), self.lifetime.subscribe());
+            match self.tls.accept(stream).await {
+                Ok(stream) => {
+                    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+                    let caller = Caller { server: self.clone(), from, chain, slot, authorized: authorized.clone() };
+                    serve_kubelet(self.api.clone(), stream, Arc::new(caller)).await;
+                }
+                Err(error) => self.handshake_failed(from, &error),
+            }
+            close_unauthorized.await;
         });
         tokio::select! {
             biased;

@@ -122,6 +122,17 @@ async fn closed_connections_free_their_places() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn refusals_reach_the_caller() {
+    let fleet = Fleet::start().await;
+    let device = fleet.device("n1", fleet.address).await;
+    let (port, stranger) = (device.port().await, fleet.cluster.authority.issue("stranger", "others"));
+    for _ in 0..50 {
+        assert_eq!(Caller::connect(port, None).await.text("GET", "/pods", &[]).await.0, 401);
+        assert_eq!(get(port, &stranger, "/pods").await.0, 403);
+    }
+}
+
 #[tokio::test]
 async fn device_returns_to_its_port_after_relay_restart() {
     let mut fleet = Fleet::start().await;
