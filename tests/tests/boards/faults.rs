@@ -125,8 +125,9 @@ fn board_survives_oom_full_disk_and_crashes() {
         pod["spec"]["containers"][0]["workingDir"] = "/books".into();
         pod
     };
-    // These pods only put their images into the bundle. The filler's volume is read-only for now.
+    // These pods only put their images into the bundle. This filler can write neither to its volume nor to its root.
     let mut filler = filler_job("brings-filler");
+    filler["spec"]["containers"][0]["securityContext"] = json!({"readOnlyRootFilesystem": true});
     filler["spec"]["containers"][0]["volumeMounts"][0]["readOnly"] = true.into();
     let pods =
         [idle_pod("neighbour"), filler, job("brings-vandal", "vandal", &["twice"]), script("shell", "sleep 100000")];
@@ -140,6 +141,7 @@ fn board_survives_oom_full_disk_and_crashes() {
     board.power_on();
     let restarts = || app(&board.wait_until_ready("neighbour-husk"))["restartCount"].clone();
     board.wait_until_ready("shell-husk");
+    assert_eq!(board.wait_for_exit("brings-filler-husk"), "169 Error", "EROFS");
 
     board.create(&job("hog", "vandal", &["hoard"]));
     // Either the node's memory limit for pods or the eviction check triggers first.
