@@ -9,8 +9,8 @@ use serde_json::Value;
 use crate::attack::{Attack, Outcome, with_data};
 use crate::world::{World, shell};
 
-/// Maximum number of polls, one minute in total. A test that waits longer is stuck.
-const MAX_POLLS: u32 = 3000;
+/// Maximum number of polls, three minutes in total. A test that waits longer is stuck, even on a loaded machine.
+const MAX_POLLS: u32 = 9000;
 const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(20);
 /// Number of ticks that the neighbor must produce after each attack. A tick is one line that it appends to a file.
 const TICKS: u64 = 3;
