@@ -18,6 +18,9 @@ const MAX_QUARANTINED: usize = 3;
 /// Suffix of the second name under which a file waits to be erased.
 const RETIRED: &str = ".retired";
 
+/// Maximum size of the key file in bytes.
+const MAX_KEY_FILE: u64 = 1 << 16;
+
 /// Bytes that are reserved in addition to twice the length of the file.
 const RESERVE_MARGIN: u64 = 1 << 20;
 
@@ -219,10 +222,14 @@ impl Medium for FileMedium {
 
     fn read_key(&self) -> io::Result<Option<String>> {
         let path = self.key_path();
-        match fs::read_to_string(&path) {
+        match fs::metadata(&path) {
             // A dangling symlink is an error, because its target may be on a disk that is not mounted yet.
             Err(error) if error.kind() == io::ErrorKind::NotFound && !path.is_symlink() => Ok(None),
-            read => read.map(Some),
+            // Reading a FIFO or a device might never end.
+            Ok(file) if !file.is_file() || file.len() > MAX_KEY_FILE => {
+                Err(io::Error::other("expected a small regular file"))
+            }
+            _ => fs::read_to_string(&path).map(Some),
         }
     }
 

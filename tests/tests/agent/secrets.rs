@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::world::{World, shell};
 
+const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 const PASSWORD: &str = "correct horse battery";
 
@@ -75,7 +76,12 @@ fn mounted_secret_is_not_on_disk() {
 #[test]
 fn lost_key_locks_only_secrets() {
     let mut world = World::new(&[]);
-    world.send("POST", SECRETS, &secret()).ok();
+    let uid = world.send("POST", SECRETS, &secret()).ok()["metadata"]["uid"].clone();
+    let owned_by = |name: &str, owner: &str, uid: &Value| {
+        let owners = json!([{"apiVersion": "v1", "kind": "Secret", "name": owner, "uid": uid}]);
+        json!({"metadata": {"name": name, "ownerReferences": owners}})
+    };
+    world.send("POST", MAPS, &owned_by("owned", "db", &uid)).ok();
     world.create("web", &shell("sleep 1000"));
     world.kill();
     let (key, moved) = (world.data.join("state.key"), world.path("moved.key"));
@@ -85,6 +91,10 @@ fn lost_key_locks_only_secrets() {
     world.event("edge-7", "SecretsLocked", "secrets/default/db");
     world.wait_until_running("web");
     assert_eq!(world.get(&format!("{SECRETS}/db")).expect("a response").code, 404);
+    // The garbage collector works, but does not take a locked Secret for a deleted one.
+    world.send("POST", MAPS, &owned_by("garbage", "gone", &json!("gone"))).ok();
+    world.until("the garbage is collected", |world| world.get(&format!("{MAPS}/garbage")).filter(|it| it.code == 404));
+    world.get(&format!("{MAPS}/owned")).expect("a response").ok();
     world.kill();
 
     std::os::unix::fs::symlink(&moved, &key).expect("linked");

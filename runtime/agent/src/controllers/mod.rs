@@ -8,10 +8,10 @@ mod writes;
 use std::sync::Arc;
 
 use husk_apiserver::{Registry, StorageError};
-use husk_controllers::{Failure, Manager, Now, Plan, Task};
-use husk_store::Store;
+use husk_controllers::{Failure, Manager, Now, Plan, Target, Task};
+use husk_store::{ObjectKey, Store};
 use jiff::Timestamp;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use self::watches::{Watches, resource};
@@ -19,6 +19,7 @@ use self::watches::{Watches, resource};
 /// The state of the loop.
 struct Controllers {
     registry: Registry,
+    store: Arc<Store>,
     node_name: String,
     manager: Manager,
     watches: Watches,
@@ -31,7 +32,7 @@ pub(crate) async fn run(registry: Registry, store: Arc<Store>, node_name: String
     let watches = Watches::new(registry.objects().clone(), store.clone());
     migration::complete(registry.objects(), &store, &watches.served()).await;
     let manager = Manager::new(watches.served());
-    let mut controllers = Controllers { registry, node_name, manager, watches, started: Instant::now() };
+    let mut controllers = Controllers { registry, store, node_name, manager, watches, started: Instant::now() };
     loop {
         controllers.watches.catch_up(&mut controllers.manager).await;
         match controllers.manager.next_task(controllers.now()) {
@@ -80,11 +81,20 @@ impl Controllers {
         self.manager.finish(task, &plan, None, self.now());
     }
 
+    /// Returns a placeholder for a Secret that is stored but cannot be decrypted. The garbage collector would otherwise
+    /// delete the objects that it owns.
+    fn locked_secret(&self, target: &Target) -> Option<Arc<Value>> {
+        let locked = (target.kind.name == "Secret").then(|| self.store.locked_secrets())??;
+        let is_locked = locked.objects.contains(&ObjectKey::new("secrets", &target.namespace, &target.name));
+        is_locked.then(|| Arc::new(json!({"metadata": {"uid": &*target.uid}})))
+    }
+
     async fn plan(&mut self, task: &Task) -> Result<Plan, StorageError> {
         let mut loaded = Vec::new();
         for target in &task.reads {
             if let Some(resource) = resource(target.kind) {
-                loaded.extend(self.registry.objects().get(&resource.key(&target.namespace, &target.name)).await?);
+                let object = self.registry.objects().get(&resource.key(&target.namespace, &target.name)).await?;
+                loaded.extend(object.or_else(|| self.locked_secret(target)));
             }
         }
         let loaded: Vec<&Value> = loaded.iter().map(Arc::as_ref).collect();

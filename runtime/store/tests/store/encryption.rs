@@ -234,6 +234,10 @@ fn unusable_key_file_rejects_only_secrets() {
     let store = dir.open();
     let error = put_secret(&store, "db").expect_err("the target is missing").to_string();
     assert!(error.contains("state.key"), "{error}");
+    symlink("/dev/zero", dir.path("elsewhere")).expect("linked");
+    let error = put_secret(&store, "db").expect_err("the target is a device").to_string();
+    assert!(error.contains("regular file"), "{error}");
+    fs::remove_file(dir.path("elsewhere")).expect("removed");
     fs::write(dir.path("elsewhere"), "not a key").expect("written");
     let error = put_secret(&store, "db").expect_err("the key is invalid").to_string();
     assert!(error.contains("64 hexadecimal digits"), "{error}");
