@@ -87,6 +87,7 @@ impl Agent {
         file.gates().1.iter().for_each(|warning| tracing::warn!("{warning}"));
         let config = self.daemon_config(&file)?;
         check_open_files(config.max_pods);
+        crate::agent_user::warn_if_foreign(&config.node.data_dir);
         let runtime = tokio::runtime::Runtime::new().context("cannot start the async runtime")?;
         runtime.block_on(self.serve(file, config))
     }

@@ -9,6 +9,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
+use husk_agent::AgentConfiguration;
 
 use self::service_user::ServiceUser;
 use crate::out::out;
@@ -68,8 +69,11 @@ impl Install {
         fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
         if let Some(user) = &user {
             // The user comes first, because a unit without it would fail at the next boot.
-            user.create(self.units.as_deref())?;
-            user.warn_about_access(&program, config.as_deref());
+            let account = user.create(self.units.as_deref())?;
+            let settings = config.as_deref().map(AgentConfiguration::read_with_warnings).transpose()?;
+            let settings = settings.map(|(settings, _)| settings).unwrap_or_default();
+            user.prepare_dirs(account, &settings)?;
+            user.warn_about_access(&program, config.as_deref(), &settings);
         }
         write_file(&dir, UNIT, &unit)?;
         let systemctl = if is_system { "systemctl" } else { "systemctl --user" };

@@ -3,7 +3,6 @@
 //! Both only write to the data directory. The agent requests the certificate, because only it knows the node's name.
 
 use std::io::Read as _;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -14,6 +13,7 @@ use husk_agent::{ClusterSettings, default_data_dir};
 use husk_cluster::{Backoff, Bootstrap, JoinCommand, JoinConfig, JoinProgress};
 use tokio::time::{Instant, sleep};
 
+use crate::agent_user::AgentUser;
 use crate::out::{err, out};
 
 /// Time for which an unknown token or an unreachable server is retried. A new token takes a moment to be published.
@@ -199,11 +199,7 @@ impl Leave {
 /// Makes root act as the owner of the agent's files, because the agent could not read the private files of root.
 fn become_owner(config: &JoinConfig) -> Result<()> {
     let dir = config.dir.ancestors().take(2).find_map(|dir| dir.metadata().ok());
-    let Some(dir) = dir.filter(|dir| dir.uid() != 0 && rustix::process::geteuid().is_root()) else { return Ok(()) };
-    // SAFETY: both calls take only integers.
-    let has_changed = unsafe { libc::setegid(dir.gid()) == 0 && libc::seteuid(dir.uid()) == 0 };
-    ensure!(has_changed, "{}: it belongs to user {}; run the command as that user", config.dir.display(), dir.uid());
-    Ok(())
+    dir.as_ref().and_then(AgentUser::owner).map_or(Ok(()), |owner| owner.assume(&config.dir))
 }
 
 fn parse_timeout(text: &str) -> Result<Duration, String> {

@@ -1,5 +1,7 @@
 //! `husk kubeconfig`: creates a node's credentials for remote access, and the matching kubeconfig for `kubectl`.
 
+pub(crate) mod ownership;
+
 use std::fs::{self, DirBuilder, File};
 use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
@@ -15,6 +17,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 use uuid::Uuid;
 
+use crate::agent_user::AgentUser;
 use crate::out::{err, out};
 use crate::style;
 
@@ -54,6 +57,10 @@ pub(crate) struct Kubeconfig {
     /// Time after which the token expires, such as `8h` or `720h` (default: never)
     #[arg(long, value_name = "DURATION", value_parser = parse_signed)]
     duration: Option<SignedDuration>,
+    /// Data directory of the agent on this machine that uses the credentials; root gives them to that agent's user
+    /// (default: the usual one, for credentials in it or in /etc/husk)
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
     /// List the tokens instead of creating one
     #[arg(long, group = "existing", conflicts_with_all = ["server", "user", "role", "duration"])]
     list: bool,
@@ -65,6 +72,7 @@ pub(crate) struct Kubeconfig {
 impl Kubeconfig {
     /// Lists, revokes or creates tokens.
     pub(crate) fn run(self) -> Result<ExitCode> {
+        ownership::act_as_owner(&self.credentials)?;
         let file = TokenFile::new(&self.credentials.join(Credentials::TOKENS));
         if self.list {
             print_tokens(&file.list()?);
@@ -109,6 +117,24 @@ impl Kubeconfig {
         Ok(entry)
     }
 
+    /// Returns the user to whom root must give the credentials, if their agent does not run as root.
+    fn agent_user(&self) -> Result<Option<AgentUser>> {
+        if let Some(dir) = &self.data_dir {
+            fs::metadata(dir).with_context(|| format!("--data-dir {}", dir.display()))?;
+        }
+        if let Some(dir) = self.data_dir.clone().or_else(|| ownership::data_dir_for(&self.credentials)) {
+            return Ok(AgentUser::for_data_dir(&dir));
+        }
+        let default = husk_agent::default_data_dir();
+        if AgentUser::for_data_dir(&default).is_some() && !self.credentials.exists() {
+            let (warning, dir, default) = (style::yellow("warning"), self.credentials.display(), default.display());
+            err(format_args!(
+                "{warning}: the agent on this machine cannot read {dir}; if it should, repeat with --data-dir {default}"
+            ));
+        }
+        Ok(None)
+    }
+
     /// Adds a token and writes the kubeconfig.
     fn create(&self) -> Result<()> {
         let (credentials, server) = (&self.credentials, self.server.as_deref().unwrap_or_default());
@@ -116,6 +142,11 @@ impl Kubeconfig {
         let host = host.with_context(|| format!("--server {server}: expected a URL such as https://pump-3:6443"))?;
         let token = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
         let entry = self.entry(&token)?;
+        let agent_user = self.agent_user()?;
+        if let Some(parent) = credentials.parent().filter(|_| agent_user.is_some()) {
+            // The user must be able to enter the directories above the credentials.
+            fs::create_dir_all(parent).with_context(|| parent.display().to_string())?;
+        }
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
@@ -131,6 +162,9 @@ impl Kubeconfig {
         append(&tokens, "")?;
         // Report invalid credentials here, rather than later on an unattended node.
         Credentials::read(credentials)?;
+        if let Some(user) = agent_user {
+            ownership::give(credentials, user)?;
+        }
         let lacks_newline = fs::read(&tokens)?.last().is_some_and(|last| *last != b'\n');
         append(&tokens, &format!("{}{entry}\n", if lacks_newline { "\n" } else { "" }))?;
         let (authority, user) = (BASE64_STANDARD.encode(fs::read(&certificate)?), format!("{}@{host}", entry.user));

@@ -6,6 +6,7 @@
 #![cfg_attr(not(feature = "tools"), allow(dead_code))]
 
 mod agent;
+mod agent_user;
 mod alias;
 #[cfg(feature = "mcu")]
 mod board;

@@ -10,6 +10,7 @@ use jiff::Timestamp;
 
 use super::NO_NAME;
 use super::node::NodeArgs;
+use crate::agent_user::act_as_agent;
 use crate::out::{err, out};
 use crate::style;
 
@@ -52,6 +53,7 @@ impl Import {
         let settings = self.device.settings()?;
         let (trust, node) = (settings.trust().allow_downgrade(self.allow_downgrade), settings.node());
         let trust = if self.signed_only { trust.signed_only(true) } else { trust };
+        act_as_agent(&settings.data_dir)?;
         for path in &self.bundles {
             print_imported(&take(path, &settings.data_dir, &trust, &node)?);
         }
@@ -76,6 +78,7 @@ impl Ls {
     /// Prints one line per installed bundle.
     pub(crate) fn run(self) -> Result<ExitCode> {
         let data_dir = self.device.settings()?.data_dir;
+        act_as_agent(&data_dir)?;
         let (bundles, versions) = (installed(&data_dir)?, installed_versions(&data_dir)?);
         let mut rows = vec![["BUNDLE", "DIGEST", "IMAGES", "SIGNED BY", "IMPORTED", "VERSION"].map(String::from)];
         rows.extend(bundles.into_iter().map(|bundle| {
@@ -94,6 +97,7 @@ impl Rm {
     /// Removes the bundles.
     pub(crate) fn run(self) -> Result<ExitCode> {
         let data_dir = self.device.settings()?.data_dir;
+        act_as_agent(&data_dir)?;
         for name in &self.names {
             if !remove(name, &data_dir)? {
                 bail!("no bundle `{}`; list installed bundles with `husk bundle ls`", name.escape_debug());

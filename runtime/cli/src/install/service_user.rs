@@ -1,7 +1,7 @@
 //! The unprivileged system user that `husk install --service-user` sets up.
 
-use std::fs;
-use std::os::unix::fs::MetadataExt as _;
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown};
 use std::path::Path;
 use std::process::Command;
 
@@ -9,6 +9,8 @@ use anyhow::{Context, Result, ensure};
 use husk_agent::AgentConfiguration;
 
 use super::write_file;
+use crate::agent_user::AgentUser;
+use crate::kubeconfig::ownership;
 use crate::out::{err, out};
 use crate::style;
 
@@ -60,40 +62,73 @@ impl<'a> ServiceUser<'a> {
     }
 
     /// Writes the user's `sysusers.d` file and creates the user, unless it exists. With `staging`, only writes the file
-    /// to that directory.
-    pub(super) fn create(&self, staging: Option<&Path>) -> Result<()> {
+    /// to that directory, and returns `None`.
+    pub(super) fn create(&self, staging: Option<&Path>) -> Result<Option<AgentUser>> {
         let dir = staging.unwrap_or(Path::new(SYSUSERS_DIR));
         fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         let file = write_file(dir, "husk.conf", &format!("u {} - \"Husk agent\" {}\n", self.name, OWN_DIRS[0]))?;
         if staging.is_some() {
             out(format_args!("first: install that file in {SYSUSERS_DIR} and run systemd-sysusers"));
-            return Ok(());
+            return Ok(None);
         }
         let status = Command::new("systemd-sysusers").arg(&file).status();
         let status = status.context("cannot run systemd-sysusers; install systemd")?;
         ensure!(status.success(), "systemd-sysusers cannot create the user {}: {status}", self.name);
+        self.look_up().map(Some)
+    }
+
+    fn look_up(&self) -> Result<AgentUser> {
+        let name = self.name;
+        let entry = Command::new("getent").args(["passwd", name]).output().context("cannot run getent")?.stdout;
+        let entry = String::from_utf8_lossy(&entry);
+        let mut ids = entry.split(':').skip(2).map(|id| id.parse().ok());
+        let (uid, gid) = ids.next().flatten().zip(ids.next().flatten()).with_context(|| format!("no user {name}"))?;
+        ensure!(uid != 0, "--service-user {name}: has the user ID 0; choose another name");
+        Ok(AgentUser { uid, gid })
+    }
+
+    /// Creates the agent's missing directories for the user, and gives it the credentials. Prints a warning for each
+    /// directory that the administrator must give to it. Without an `account`, it changes nothing.
+    pub(super) fn prepare_dirs(&self, account: Option<AgentUser>, config: &AgentConfiguration) -> Result<()> {
+        let (name, warning, settings) = (self.name, style::yellow("warning"), &config.husk);
+        let (data_dir, credentials) = (settings.data_dir.as_deref(), settings.credentials_path.as_deref());
+        let dirs = [data_dir.or(Some(Path::new(OWN_DIRS[0]))), settings.cache_dir.as_deref(), credentials];
+        let socket_dir = settings.socket.as_deref().and_then(Path::parent);
+        for dir in dirs.into_iter().chain([socket_dir]).flatten() {
+            let is_own = OWN_DIRS.iter().any(|own| dir.starts_with(own));
+            match (account, fs::metadata(dir)) {
+                // A directory in /run would not survive a reboot.
+                (Some(account), Err(_)) if !dir.starts_with("/run") => create_for(account, dir)?,
+                _ if is_own => {}
+                (Some(account), Ok(_)) if Some(dir) == credentials => ownership::give(dir, account)?,
+                (Some(account), Ok(metadata)) if metadata.uid() == account.uid => {}
+                _ if Some(dir) == socket_dir => err(format_args!(
+                    "{warning}: {name} may be unable to create husk.socket in {}; put it in {}",
+                    dir.display(),
+                    OWN_DIRS[1]
+                )),
+                _ => err(format_args!(
+                    "{warning}: the agent writes to {0}; stop it and run `chown -R {name}: {0}`",
+                    dir.display()
+                )),
+            }
+        }
         Ok(())
     }
 
-    /// Prints a warning for each file, directory or group that would keep the service from starting.
-    pub(super) fn warn_about_access(&self, program: &Path, config: Option<&Path>) {
+    /// Prints a warning for each input or group that the service may be unable to use.
+    pub(super) fn warn_about_access(&self, program: &Path, config_file: Option<&Path>, config: &AgentConfiguration) {
         let (name, warning) = (self.name, style::yellow("warning"));
-        let files = [(Some(program), 0o001), (config, 0o004)];
-        for (file, bit) in files.into_iter().filter_map(|(file, bit)| Some((file?, bit))) {
+        let manifests = config.static_pod_path.iter().flat_map(fs::read_dir).flatten().flatten();
+        let manifests: Vec<_> = manifests.map(|entry| entry.path()).collect();
+        let inputs = config.static_pod_path.iter().chain(&manifests).chain(config.husk.trusted_keys.iter().flatten());
+        let inputs = inputs.map(AsRef::as_ref).chain(config_file).filter(|path| !path.starts_with(OWN_DIRS[0]));
+        for (file, bit) in inputs.map(|file| (file, 0o004)).chain([(program, 0o001)]) {
             if let Some(closed) = closed_to_others(file, bit) {
                 let (file, closed) = (file.display(), closed.display());
                 err(format_args!(
                     "{warning}: {name} may be unable to use {file}; move it, or check the mode of {closed}"
                 ));
-            }
-        }
-        let settings = config.and_then(|path| AgentConfiguration::read_with_warnings(path).ok());
-        let settings = settings.map(|(file, _)| file.husk).unwrap_or_default();
-        let socket_dir = settings.socket.as_deref().and_then(Path::parent).map(Path::to_path_buf);
-        for dir in [settings.data_dir, settings.cache_dir, settings.credentials_path, socket_dir].into_iter().flatten()
-        {
-            if !OWN_DIRS.iter().any(|own| dir.starts_with(own)) {
-                err(format_args!("{warning}: the agent writes to {}; make {name} its owner", dir.display()));
             }
         }
         let known = fs::read_to_string("/etc/group").unwrap_or_default();
@@ -103,6 +138,18 @@ impl<'a> ServiceUser<'a> {
             }
         }
     }
+}
+
+/// Creates a private directory that belongs to a user. Missing parents belong to root.
+fn create_for(user: AgentUser, dir: &Path) -> Result<()> {
+    let created = dir
+        .parent()
+        .map_or(Ok(()), fs::create_dir_all)
+        .and_then(|()| DirBuilder::new().mode(0o700).create(dir))
+        .and_then(|()| lchown(dir, Some(user.uid), Some(user.gid)));
+    created.with_context(|| format!("cannot create {}", dir.display()))?;
+    out(format_args!("created {}", dir.display()));
+    Ok(())
 }
 
 fn is_valid_name(name: &str) -> bool {
