@@ -205,6 +205,14 @@ fn upgrade_leaves_no_plain_secret() {
     assert_eq!(files_with(&world.data, VALUE), Vec::<std::path::PathBuf>::new());
 }
 
+#[test]
+fn encrypted_store_opens() {
+    let (mut world, objects) = open("../v2/data-encrypted", Boot::TenYearsLater);
+    assert_eq!(objects.iter().filter(|object| object["kind"] == "Secret").count(), 5);
+    assert_pods_run(&mut world);
+    assert_objects_are_kept(&world, &objects, &[]);
+}
+
 /// On SIGTERM, the released agent marked its running pods as Failed and deleted their emptyDir volumes.
 #[test]
 fn pods_return_after_clean_stop() {
