@@ -63,6 +63,8 @@ pub(crate) struct Attempt {
     pub(crate) slot: Slot,
     pub(crate) version: Version,
     pub(crate) state: State,
+    /// The ID of the Node's request that has staged the update. Any change of the state clears it.
+    pub(crate) staged_by: Option<String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -139,6 +141,6 @@ impl Record {
     }
 
     pub(crate) fn set_state(&mut self, slot: Slot, version: &Version, state: State) {
-        self.attempt = Some(Attempt { slot, version: version.clone(), state });
+        self.attempt = Some(Attempt { slot, version: version.clone(), state, staged_by: None });
     }
 }

@@ -158,17 +158,33 @@ impl Updater<'_> {
             // This clears the failure of a request that has been withdrawn.
             self.publish();
         }
-        if Record::load(self.files)?.handled_request == id {
+        let record = Record::load(self.files)?;
+        if record.handled_request == id {
             return Ok(Reply::Done);
         }
+        let mut is_staged = false;
         if let Some(install) = request {
+            // The URL may have expired since the update was staged, or may serve another file by now.
+            let staging_id = Install { stage_only: true, ..install.clone() }.id();
+            let is_prepared = record.attempt.is_some_and(|attempt| attempt.staged_by == Some(staging_id));
+            // If the switch fails, the installation below repairs the slot or reports the cause.
+            if is_prepared
+                && !install.stage_only
+                && let Ok(reply) = self.switch(id.as_deref())
+            {
+                return Ok(reply);
+            }
             match self.install(started, &|| self.install_requested(install, id.as_deref())) {
-                Ok(Reply::Done) | Err(Error::AlreadyRunning(_)) => {}
+                Ok(Reply::Done) => is_staged = true,
+                Err(Error::AlreadyRunning(_)) => {}
                 // A switch records the request itself, in the same write as the trial.
                 other => return other,
             }
         }
         let mut record = Record::load(self.files)?;
+        if let Some(attempt) = record.attempt.as_mut().filter(|_| is_staged) {
+            attempt.staged_by.clone_from(&id);
+        }
         record.handled_request = id;
         record.save(self.files).map(|()| Reply::Done)
     }

@@ -24,8 +24,9 @@ const MAX_ATTEMPTS: u32 = 5;
 
 /// Text that follows the options in `--help`.
 pub(super) const HELP: &str = "\
-An update is written to the slot that is not running, while pods keep running. After the switch, the board reboots into
-it once. It becomes permanent only if the agent, the pods and the uplink work as before; otherwise the old slot returns.
+An update is written to the slot that is not running, while pods keep running. After the switch,
+the board reboots into it once. It becomes permanent only if the agent, the pods and the uplink
+work as before; otherwise the old slot returns.
 An interrupted upload or download resumes when you repeat the command.
 
 Examples:

@@ -35,7 +35,8 @@ impl HttpFile {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let tls = tls::client_config(Trust::CaFileAndSystem, ca).map_err(invalid_input)?;
         let response = runtime.block_on(async {
-            let builder = Client::builder().tls_backend_preconfigured(tls).connect_timeout(TIMEOUT);
+            // After a redirect, `Referer` would pass the URL's query to another server.
+            let builder = Client::builder().tls_backend_preconfigured(tls).referer(false).connect_timeout(TIMEOUT);
             let client =
                 builder.read_timeout(TIMEOUT).user_agent(concat!("husk/", env!("CARGO_PKG_VERSION"))).build()?;
             let request = client.get(url);

@@ -2,7 +2,7 @@
 
 use super::board::{Board, Cache};
 use super::{System, board_and_update, install, message, request, stage};
-use crate::{Baseline, Boot, Files, Operation, Phase, Reply, Slot, Slots};
+use crate::{Baseline, Boot, Files, Install, Operation, Phase, Reply, Slot, Slots};
 
 #[test]
 fn update_passes_through_all_phases() {
@@ -106,6 +106,32 @@ fn node_request_is_carried_out_once() {
     }
     assert_eq!(board.perform(&Operation::Reconcile(None)), Reply::Done);
     assert_eq!(board.perform(&reconcile), Reply::Reboot);
+}
+
+#[test]
+fn node_switches_without_the_server() {
+    let (board, _) = board_and_update();
+    let reconcile = |stage_only| board.perform(&Operation::Reconcile(Some(Install { stage_only, ..request() })));
+    assert_eq!(reconcile(true), Reply::Done);
+    board.reboot();
+    board.state().served.clear();
+    assert_eq!(reconcile(false), Reply::Reboot);
+    board.pass_trial();
+    assert_eq!((reconcile(false), board.version().as_str()), (Reply::Done, "2.0.0"));
+}
+
+#[test]
+fn node_does_not_switch_to_another_update() {
+    let (board, requested) = board_and_update();
+    let reconcile = |stage_only| board.perform(&Operation::Reconcile(Some(Install { stage_only, ..request() })));
+    assert_eq!(reconcile(true), Reply::Done);
+    let other = System::new("3.0.0");
+    board.serve(&other, other.update());
+    assert_eq!(board.perform(&stage()), Reply::Done);
+    board.serve(&requested, requested.update());
+    assert_eq!(reconcile(false), Reply::Reboot);
+    board.pass_trial();
+    assert_eq!(board.version(), "2.0.0");
 }
 
 #[test]
