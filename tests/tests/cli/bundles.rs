@@ -130,6 +130,7 @@ fn older_bundle_is_not_replayed() {
     workspace.succeeds("bundle import --allow-downgrade 1.9.0.tar");
     assert!(workspace.succeeds("bundle ls").trim_end().ends_with(" 1.9.0"));
     assert!(workspace.rejects("bundle build web.yaml --version latest -o a.tar").contains("--version"));
+    assert!(workspace.rejects("bundle build web.yaml --version 1.4.0 -o edge-1.4.0.tar").contains("set --name"));
 }
 
 #[test]

@@ -56,7 +56,7 @@ impl Build {
     pub(crate) fn run(self) -> Result<ExitCode> {
         let name = match &self.name {
             Some(name) => name.clone(),
-            None => name_from_output(&self.output)?,
+            None => name_from_output(&self.output, self.version.as_ref())?,
         };
         let (pods, problems) = self.read_pod_files();
         let paths: HashMap<String, &PathBuf> =
@@ -167,11 +167,14 @@ pub(super) fn parent_dir(path: &Path) -> PathBuf {
 }
 
 /// Derives a bundle name from the output path: `edge` for `out/edge.tar`.
-fn name_from_output(output: &Path) -> Result<String> {
+fn name_from_output(output: &Path, version: Option<&Version>) -> Result<String> {
     let name = output.file_name().and_then(|name| name.to_str()).context("--output: cannot derive a bundle name")?;
     let name = name.strip_suffix(".tar").or(name.strip_suffix(".husk")).unwrap_or(name).to_lowercase();
     if !bundle::is_bundle_name(&name) {
         bail!("`{}` is not a valid bundle name: choose another with --name", name.escape_debug());
+    }
+    if version.is_some_and(|version| name.contains(&format!("{}.{}", version.major, version.minor))) {
+        bail!("the bundle's name `{name}` contains its version, so later versions would not replace it: set --name");
     }
     Ok(name)
 }
