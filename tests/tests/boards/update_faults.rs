@@ -2,11 +2,12 @@
 
 use std::fs;
 
-use husk_update::{Phase, Slot};
+use husk_update::{Phase, Release, Slot, UpdateSpec, write_update};
 use serde_json::{Value, json};
 
 use crate::board::Board;
 use crate::card::{NEWER, first_version};
+use crate::kind::BOARD_SPEC;
 use crate::workstation::{Workstation, idle_pod, script, stdout_of};
 
 /// Duration of a trial. The agent and its pods must be able to start within half of it.
@@ -85,22 +86,40 @@ fn lost_uplink_rolls_back() {
     assert!(board.console().contains("virtio_net.ko: cannot load kernel module"));
 }
 
+/// Returns a signed update for a release that differs from the running one.
+fn update_for(workstation: &Workstation, change: fn(&mut Release)) -> Vec<u8> {
+    let (mut release, key, path) =
+        (BOARD_SPEC.u_boot.release.clone(), workstation.path("key.pem"), workstation.path("other"));
+    change(&mut release);
+    let spec = UpdateSpec { release: &release, image: b"image", base: None, bundles: &[], key: &key };
+    write_update(&spec, &path).expect("an update");
+    fs::read(path).expect("a file")
+}
+
 #[test]
-fn damaged_files_are_refused() {
+fn bad_files_are_refused() {
     let mut board = Board::with_slots(Workstation::with(&[idle_pod("bundled")]), 150, 3);
     board.power_on();
     board.workstation.delta_update(NEWER[0], &[]);
     let intact = fs::read(board.workstation.path(&format!("{}.huskup", NEWER[0]))).expect("an update");
     let mut changed = intact.clone();
     *changed.last_mut().expect("bytes") ^= 1;
-    let stranger = Workstation::new();
-    stranger.full_update(NEWER[0], &[]);
-    let untrusted = fs::read(stranger.path(&format!("{}.huskup", NEWER[0]))).expect("an update");
+    let mut forged = intact.clone();
+    let version = forged.windows(NEWER[0].len()).position(|window| window == NEWER[0].as_bytes());
+    forged[version.expect("a version")] = b'9';
+    let own = |change| update_for(&board.workstation, change);
+    let cases = [
+        (intact[..intact.len() - 1].to_vec(), "truncated"),
+        (changed, "does not match its signed digest"),
+        (forged, "signature is invalid"),
+        (update_for(&Workstation::new(), |_| ()), "not trusted"),
+        (own(|release| release.board = "toaster".into()), "is for board toaster"),
+        (own(|release| release.version = "0.0.1".parse().expect("a version")), "--allow-downgrade"),
+        (own(|release| (release.engine, release.compiler) = ("1000".into(), false)), "these images lack: "),
+    ];
     board.wait_until_ready("bundled-husk");
 
-    for (bytes, cause) in
-        [(&intact[..intact.len() - 1], "truncated"), (&changed[..], "corrupt"), (&untrusted[..], "not trusted")]
-    {
+    for (bytes, cause) in cases {
         board.workstation.write("bad.huskup", bytes);
         let output = board.update("install bad.huskup").output().expect("husk");
         assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains(cause), "{output:?}");
