@@ -113,7 +113,9 @@ fn read_base(path: &Path, release: &Release) -> Result<(Release, Vec<u8>), Error
 
 fn read_key(path: &Path) -> Result<SigningKey, Error> {
     let text = fs::read_to_string(path).map_err(Error::io(path.display()))?;
-    SigningKey::from_pkcs8_pem(text.trim_start()).map_err(|error| {
+    // The strict parser rejects the blank lines and spaces that pasting adds.
+    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).filter(|line| !line.is_empty());
+    SigningKey::from_pkcs8_pem(&lines.flat_map(|line| [line, "\n"]).collect::<String>()).map_err(|error| {
         let path = path.display();
         Error::Invalid(format!("{path}: not an unencrypted Ed25519 private key ({error}); use `husk bundle keygen`"))
     })

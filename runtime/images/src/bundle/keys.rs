@@ -45,7 +45,7 @@ impl PublicKey {
         if !text.contains(PUBLIC) {
             return Err(format!("not a public key: expected a PEM file that begins with {PUBLIC}"));
         }
-        let key = VerifyingKey::from_public_key_pem(text.trim_start());
+        let key = VerifyingKey::from_public_key_pem(&trim_lines(text));
         Self::new(key.map_err(|error| not_ed25519("public", &error))?)
     }
 
@@ -92,7 +92,7 @@ impl PrivateKey {
         if !text.contains(PRIVATE) {
             return Err(refused(format!("not a private key: expected a PEM file that begins with {PRIVATE}")));
         }
-        let key = SigningKey::from_pkcs8_pem(text.trim_start());
+        let key = SigningKey::from_pkcs8_pem(&trim_lines(&text));
         key.map(Self).map_err(|error| refused(not_ed25519("private", &error)))
     }
 
@@ -146,6 +146,12 @@ fn read(path: &Path) -> Result<String, BundleError> {
     String::from_utf8(bytes).map_err(|_| failed("not a PEM key: the file is not text".into()))
 }
 
+/// Removes the blank lines and spaces that pasting adds to a PEM file, and that the strict parser rejects.
+fn trim_lines(text: &str) -> String {
+    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).filter(|line| !line.is_empty());
+    lines.flat_map(|line| [line, "\n"]).collect()
+}
+
 fn not_ed25519(kind: &str, error: &impl std::fmt::Display) -> String {
     format!("not an Ed25519 {kind} key ({error}): use `husk bundle keygen` or `openssl genpkey -algorithm ed25519`")
 }
@@ -176,6 +182,19 @@ mod tests {
         key.write(&path("c"), &path("d")).expect("written");
         assert_eq!(fs::read_to_string(path("c")).expect("text"), private);
         assert_eq!(fs::read_to_string(path("d")).expect("text"), public);
+    }
+
+    #[test]
+    fn pasted_keys_are_read() {
+        let (private, public, id) = OPENSSL_KEYS;
+        let dir = tempfile::tempdir().expect("temp dir");
+        let paste = |pem: &str| {
+            let path = dir.path().join("key.pem");
+            fs::write(&path, format!("\u{feff}{}\n", pem.replace('\n', " \r\n\n  "))).expect("written");
+            path
+        };
+        assert_eq!(PrivateKey::read(&paste(private)).expect("a key").public().id().to_string(), id);
+        assert_eq!(PublicKey::read(&paste(public)).expect("a key").id().to_string(), id);
     }
 
     #[test]

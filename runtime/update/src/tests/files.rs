@@ -13,7 +13,9 @@ use crate::{Directory, Error, Header, Phase, Reply, RunDir, Slot, Status, Update
 
 fn write(dir: &Path, system: &System, base: Option<&str>, out: &str) -> Result<Written, Error> {
     let (key, base) = (dir.join("key.pem"), base.map(|name| dir.join(name)));
-    fs::write(&key, trusted_key().to_pkcs8_pem(LineEnding::LF).expect("a key").as_bytes()).expect("written");
+    // A key that was pasted from a secret store may have extra whitespace.
+    let pem = trusted_key().to_pkcs8_pem(LineEnding::LF).expect("a key").replace('\n', " \r\n\n");
+    fs::write(&key, pem).expect("written");
     let spec =
         UpdateSpec { release: &system.release, image: &system.image, base: base.as_deref(), bundles: &[], key: &key };
     write_update(&spec, &dir.join(out))
