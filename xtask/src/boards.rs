@@ -3,6 +3,7 @@
 //! A Linux board is a directory in `boards/linux`. This module does not hard-code any board.
 
 mod board;
+mod call_order;
 mod card;
 mod cpio;
 pub(crate) mod cross;

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
 
-use super::Board;
 use super::cross::Cross;
 use super::strip::strip;
+use super::{Board, call_order};
 use crate::run::{run_quietly, target_dir};
 use crate::small;
 
@@ -46,10 +46,16 @@ pub(super) fn build(board: &Board, flavour: Flavour) -> Result<PathBuf> {
     // A copy is stripped below. The original keeps its symbols for debugging.
     cargo.args(["--", "-Cstrip=none", "-Clink-arg=-lgcc"]);
     cargo.args(small::FINAL_FLAGS).args(cross.final_flags);
+    let link_inputs = board.target.starts_with("riscv64").then(|| build_dir.join(format!("link-{flavour:?}.tar")));
+    cargo.args(link_inputs.iter().map(|archive| format!("-Clink-arg=--reproduce={}", archive.display())));
     run_quietly(&mut cargo).with_context(|| format!("husk for {}", board.target))?;
     let stripped_path = board.output().join("husk");
     let unstripped_path = build_dir.join(&board.target).join(PROFILE).join("husk");
-    fs::write(&stripped_path, strip(board, &fs::read(unstripped_path)?)?)?;
+    let unstripped = match link_inputs {
+        Some(inputs) => call_order::relink(cross, &unstripped_path, &inputs)?,
+        None => fs::read(unstripped_path)?,
+    };
+    fs::write(&stripped_path, strip(board, &unstripped)?)?;
     let bytes = fs::metadata(&stripped_path)?.len();
     ensure!(
         bytes <= budget,
