@@ -18,6 +18,7 @@ await withBrowser(async (browser) => {
   await expectText(page, "#containers", "Last failure", "Error · code 3");
   await expectText(page, "#history li", "Exited", "code 3");
   await expectText(page, "#timeline .legend", "error exit", "reboot");
+  await expectText(page, "#timeline circle", "exit code 3");
   await page.click("#containers button");
   await expectText(page, "#log-state", "End of the previous run");
   await expectText(page, "#log", "error: no response from the meter");

@@ -4,6 +4,7 @@
 // takes the screenshots when the node has `settings.samples` usage samples.
 
 import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
 
 import { DESKTOP, PHONE, expectText, openPage, origin, screenshot, settings, token, until, withBrowser } from "./session.js";
 
@@ -28,12 +29,14 @@ async function signsInOnAPhone(page) {
   await expectText(page, "#sign-in", "Sign in");
   assert(!(await page.content()).includes("edge-7"));
   await screenshot(page, "phone-sign-in");
-  for (const [input, error] of [["two words", "No token was found"], ["wrong", "rejected the token"]]) {
+  const inputs = [["two words", "No single token"], ["wrong", "rejected the token"], [`token: ${token} token: b`, "No single token"]];
+  for (const [input, error] of inputs) {
     await page.fill("#token", input);
     await page.press("#token", "Enter");
     await expectText(page, "#error", error);
   }
-  await page.setInputFiles("#kubeconfig", settings.kubeconfig);
+  const buffer = Buffer.from(`\ufeff${readFileSync(settings.kubeconfig)}`, "utf16le");
+  await page.setInputFiles("#kubeconfig", { name: "kubeconfig", mimeType: "text/plain", buffer });
   await expectText(page, "#node-name", "edge-7");
   await page.reload();
   await expectText(page, "#footer", "technician");
@@ -74,6 +77,7 @@ async function showsACrash(page) {
   await expectText(page, "#containers", "Error · code 3");
   await expectText(page, "#timeline .legend", "error exit", "back-off");
   await expectText(page, "#history li", "Exited", "code 3");
+  assert.equal(await page.locator("#history li", { hasText: "Container started" }).count(), 1);
 }
 
 async function keepsMarkupAsText(page) {

@@ -37,12 +37,15 @@ export function setToken(value) {
 
 /**
  * Returns the token in a kubeconfig, a sign-in link or an `Authorization` header, or the text itself if it is a token.
- * Returns an empty string if there is none.
+ * Returns an empty string if there is none, or if there are several, because the others belong to other servers.
  * @param {string} text
  */
 export function findToken(text) {
-  const found = /(?:\btoken["']?\s*[:=]|\bbearer\s)\s*["']?([\w.~+/=-]+)/i.exec(text);
-  return found?.[1] ?? /^\s*([!-~]+)\s*$/.exec(text)?.[1] ?? "";
+  // Windows PowerShell redirects output to files in UTF-16.
+  const ascii = text.replaceAll("\0", "");
+  const [first, ...others] = ascii.matchAll(/(?:\btoken["']?\s*[:=]|\bbearer\s)\s*["']?([\w.~+/=-]+)/gi);
+  if (others.some((other) => other[1] !== first[1])) return "";
+  return first?.[1] ?? /^\s*([!-~]+)\s*$/.exec(ascii)?.[1] ?? "";
 }
 
 /**

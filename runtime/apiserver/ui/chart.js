@@ -15,7 +15,7 @@ const SPANS = [120, 600, 3600];
  * @param {(value: number) => string} format
  */
 function chart(title, points, step, top, format) {
-  const span = SPANS.find((seconds) => seconds >= (points[0]?.[0] ?? 0) + step) ?? Math.max(...SPANS);
+  const span = SPANS.find((seconds) => seconds >= (points[0]?.[0] ?? 0)) ?? Math.max(...SPANS);
   let outline = "";
   let end = -Infinity;
   for (const [age, value] of points) {
@@ -24,6 +24,8 @@ function chart(title, points, step, top, format) {
     outline += `H${right}`;
     end = right;
   }
+  // The latest value holds until the next sample is due.
+  if (span - end <= 2 * step) outline += `H${span}`;
   const latest = points.at(-1);
   const peak = `peak ${format(Math.max(0, ...points.map(([, value]) => value)))}`;
   const label = `${title} over the last ${duration(span)}, ${peak}`;

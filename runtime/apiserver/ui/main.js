@@ -53,7 +53,7 @@ function signIn(text) {
   setToken(findToken(text));
   control("token").value = control("kubeconfig").value = "";
   if (hasToken()) void refresh();
-  else signOut("No token was found. Enter only the token, or open a kubeconfig that contains one.");
+  else signOut("No single token was found. Enter only the token, or open a kubeconfig that contains exactly one.");
 }
 
 async function refresh() {
@@ -72,7 +72,7 @@ async function refresh() {
     showError("");
     document.title = `${name ?? status.name} · Husk`;
     show("node-name", status.name);
-    show("footer", `Read-only view for ${status.user} · updated at ${clock(Date.now())}`);
+    show("footer", `Signed in as ${status.user} · read-only · updated at ${clock(Date.now())}`);
     pause = Math.min(Math.max(MIN_PAUSE, PAUSE_FACTOR * (performance.now() - started)), MAX_PAUSE);
   } catch (error) {
     if (current !== generation) return;

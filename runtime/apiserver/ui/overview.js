@@ -13,7 +13,7 @@ const MAX_NAMED_PODS = 3;
 
 /** @type {(sections: Section[], pods: Pod[]) => Child} */
 function summary(sections, pods) {
-  const unhealthy = pods.filter((pod) => ["bad", "warn"].includes(podState(pod)[0]));
+  const unhealthy = ["bad", "warn"].flatMap((tone) => pods.filter((pod) => podState(pod)[0] === tone));
   const troubled = sections.filter(({ problem }) => problem);
   const total = troubled.length + unhealthy.length;
   if (total === 0) {

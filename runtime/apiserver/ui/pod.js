@@ -6,20 +6,18 @@ import { byId, card, control, h, link, list, pill, show } from "./dom.js";
 import { ago, dateTime, duration, joined } from "./format.js";
 import { showLog, stopLog } from "./log.js";
 import { containerState, containersOf, podState, statusOf } from "./pods.js";
-import { drawTimeline } from "./timeline.js";
+import { drawTimeline, isFailure } from "./timeline.js";
 
 /** Maximum number of changes in the history. */
 const MAX_CHANGES = 20;
 /** The events that precede every start of a container. The history omits them. */
 const ROUTINE_EVENTS = ["Pulling", "Pulled", "Created"];
-/** The reasons of exits that the node caused. */
-const INTERRUPTIONS = ["NodeRebooted", "AgentRestarted"];
 
 /** @type {(probe: Probe) => string} */
 function probeTarget({ httpGet, tcpSocket, grpc, exec }) {
   if (httpGet) return `GET ${httpGet.path ?? "/"} on port ${httpGet.port}`;
   if (tcpSocket) return `TCP port ${tcpSocket.port}`;
-  return grpc ? `gRPC port ${grpc.port}` : (exec?.command?.join(" ") ?? "");
+  return grpc ? `gRPC port ${grpc.port}` : `Command “${exec?.command?.join(" ")}”`;
 }
 
 /** @type {(label: string, probe: Probe | undefined, lane: Lane | undefined) => Fact} */
@@ -33,9 +31,6 @@ function probeFact(label, probe, lane) {
 /** @type {(exit: Terminated | undefined, now: string) => Child} */
 const exitFact = (exit, now) =>
   exit && h("div", joined(exit.reason, `code ${exit.exitCode}`, ago(exit.finishedAt, now)), h("div.muted", exit.message));
-
-/** @type {(exit: {exitCode: number, reason?: string} | undefined) => boolean} */
-const isFailure = (exit) => Boolean(exit?.exitCode) && !INTERRUPTIONS.includes(exit?.reason ?? "");
 
 /**
  * Returns the latest failure of a container if its status no longer has it, as after a reboot.
@@ -84,13 +79,20 @@ function containerCard(pod, container, timeline, now) {
   });
 }
 
+/**
+ * Returns a key that is equal only for the repetitions of an event.
+ * @param {Change} change
+ */
+const identity = (change) =>
+  change.kind === "event" ? joined(change.container, change.what, change.detail?.replace(/ \(x\d+\)$/, "")) : change;
+
 /** @type {(timeline: Timeline) => Child} */
 function changeList({ changes, containers, start }) {
   /** @type {Change[]} */
   const exits = containers.flatMap(({ name, exits: own }) =>
     own.map(({ seconds, exitCode, reason }) => {
       const detail = joined(reason, `code ${exitCode}`);
-      return { seconds, container: name, kind: "exit", what: "Exited", detail, warning: exitCode !== 0 };
+      return { seconds, container: name, kind: "exit", what: "Exited", detail, warning: isFailure({ exitCode, reason }) };
     }),
   );
   /** @type {(change: Change) => boolean} */
@@ -98,7 +100,9 @@ function changeList({ changes, containers, start }) {
   const notable = changes.filter((change) =>
     change.kind === "event" ? !ROUTINE_EVENTS.includes(change.what) && !repeatsExit(change) : !["state", "condition"].includes(change.kind),
   );
-  const recent = [...exits, ...notable].toSorted((one, other) => one.seconds - other.seconds).slice(-MAX_CHANGES);
+  // Only the last of a repeated event is shown, so that a failing probe does not displace the exits.
+  const distinct = new Map(notable.map((change) => [identity(change), change])).values();
+  const recent = [...exits, ...distinct].toSorted((one, other) => one.seconds - other.seconds).slice(-MAX_CHANGES);
   const rows = recent.toReversed().map(({ seconds, container, what, detail, warning }) => {
     const title = h("span", h(warning ? "b.warn" : "b", what), container && ` ${container}`);
     const time = start ? dateTime(Date.parse(start) + seconds * 1000) : duration(seconds);

@@ -55,7 +55,7 @@ function podRow(pod, { podUsage, now }) {
     namespace,
     `${ready}/${pod.spec.containers.length} ready`,
     count(restarts, "restart") + (restarts > 0 && lastExit ? ` (${ago(lastExit, now)})` : ""),
-    usage && `CPU ${percent(usage[0])} · ${bytes(usage[1])}`,
+    usage && `CPU ${percent(usage[0])} · ${bytes(usage[1])}`.replaceAll(" ", "\u00a0"),
   );
   return link("a.row", ["pods", namespace, name], h("b", name), pill(...podState(pod)), h("span.muted", details));
 }

@@ -73,12 +73,13 @@ function networkSection({ node, network }) {
 function timeSection({ time, now }) {
   const skew = (Date.parse(now) - Date.now()) / 1000;
   const difference = `${duration(Math.abs(skew))} ${skew > 0 ? "ahead of" : "behind"} this browser`;
+  const remedy = time?.source === "Host" ? "Enable NTP in the operating system." : "Provide a time server, or run “husk time set”.";
   return {
     title: "Time",
     state: time?.known ? "Known" : "Not known",
     tone: time?.known ? "good" : "warn",
     problem: time?.known === false && "The node's time is not known, so timestamps may be wrong.",
-    note: time?.error,
+    note: time?.known === false ? [time.error, remedy].filter(Boolean).join(". ") : time?.error,
     facts: [
       ["Node clock", dateTime(now)],
       ["Difference", Math.abs(skew) > MAX_CLOCK_SKEW && h("span.warn", difference)],
@@ -105,7 +106,7 @@ function updateSection({ update }) {
     facts: [
       ["Running", `${version} in slot ${slot}`],
       ["Other slot", otherVersion],
-      ["Update to", target !== version && target],
+      [tone === "bad" ? "Attempted" : "Update to", target !== version && target],
       ["Progress", Boolean(bytesTotal) && h("div", bar, `${bytes(bytesDone)} of ${bytes(bytesTotal ?? 0)}`)],
       ["Board", board],
     ],

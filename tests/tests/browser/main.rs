@@ -42,7 +42,7 @@ fn start_agent() -> World {
         "listen": PLAIN, "secureListen": SECURE, "credentialsPath": credentials,
         "devices": {
             "adc.husk.dev/level": {"device": adc, "channel": "voltage0"},
-            "adc.husk.dev/pressure": {"device": adc, "channel": "voltage1"},
+            "adc.husk.dev/pressure": {"device": "/sys/bus/iio/devices/iio:device42", "channel": "voltage0"},
         },
     }});
     world.configure(&config.to_string());
