@@ -49,7 +49,8 @@ fn status_has_usage_history() {
     let mut world = World::new(&[]);
     world.create("web", &shell("sleep 100000"));
     let status = world.until("a sample", |world| {
-        Some(world.get("/ui/status")?.ok()).filter(|status| status["podUsage"]["default/web"].is_array())
+        let status = world.get("/ui/status")?.ok();
+        (status["podUsage"]["default/web"].is_array() && status["usage"]["points"][0].is_array()).then_some(status)
     });
     assert!(status["name"] == "edge-7" && status["cluster"]["state"] == "Standalone", "{status}");
     assert!(status["time"]["known"].is_boolean() && status["disk"]["capacity"].is_u64(), "{status}");

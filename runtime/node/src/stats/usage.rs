@@ -145,7 +145,7 @@ impl UsageSampler {
             // The first sample has no baseline.
             MachineUsage { cores: before.map_or(0.0, |before| cores(machine.cpu, before.cpu)), ..machine }
         });
-        if let Some(machine) = machine {
+        if let Some(machine) = machine.filter(|_| before.is_some()) {
             histories.machine.add(at.since_epoch(), machine.cores, machine.memory);
         }
         drop(histories);
@@ -223,7 +223,7 @@ mod tests {
         assert_eq!(history.points().map(|point| (point.second, point.cores)).collect::<Vec<_>>(), [(20, 0.5)]);
         sampler.record(Instant::from_secs(30), HashMap::new());
         assert!(sampler.pod_history(&uid).is_none());
-        assert_eq!(sampler.machine_history().points().count(), 3);
+        assert_eq!(sampler.machine_history().points().count(), 2, "the first sample has no CPU rate");
     }
 
     #[test]
