@@ -141,6 +141,8 @@ impl Client {
         let is_slewed = is_small && i32::try_from(offset / 1000).is_ok_and(|micros| system_time::slew(micros).is_ok());
         if !is_slewed {
             system_time::step(Timestamp::from_nanosecond(sample.now()).map_err(io::Error::other)?)?;
+            // A time that is reported as known must survive a power cut.
+            clock::save();
         }
         // The journal is on flash, so a routine poll is not logged.
         if !is_slewed || !self.is_synchronized {

@@ -56,6 +56,9 @@ impl Settings {
             problems
                 .push(format!("network.address: `{address}` is not a valid address such as 10.0.0.7/24; using dhcp"));
         }
+        if gateway.is_some() && matches!(address.as_str(), "dhcp" | "none") {
+            problems.push("network.gateway: needs a static address; ignoring it".into());
+        }
         let v6 = address6.as_ref().and_then(|text| Address::parse(text, gateway6.map(IpAddr::V6)));
         let v6 = v6.filter(|address| address.ip.is_ipv6());
         match (address6, v6) {
@@ -123,6 +126,12 @@ mod tests {
         assert_eq!(selected(None, serde_json::Value::Null), ["eth0", "eth1"]);
         assert_eq!(selected(None, wifi(None)), ["eth0", "eth1", "wlan0"]);
         assert_eq!(selected(Some("eth1"), wifi(Some("wlan1"))), ["eth1", "wlan1"]);
+    }
+
+    #[test]
+    fn gateways_without_addresses_are_reported() {
+        let gateways = serde_json::json!({"address": "dhcp", "gateway": "10.0.0.1", "gateway6": "fe80::1"});
+        assert_eq!(summary(gateways), (true, String::new(), 2));
     }
 
     #[test]
