@@ -56,26 +56,40 @@ pub(crate) fn assert_current(clock: &Value) {
     assert!(difference < Duration::from_secs(3600), "{clock}");
 }
 
-#[test]
-fn time_comes_from_dhcp_and_survives_a_power_cut() {
-    if !enter_with_chrony("time::time_comes_from_dhcp_and_survives_a_power_cut") {
-        return;
-    }
+/// Powers on a board whose lease names a time server, and waits until it has the time. Returns it with that server and
+/// the DHCP server.
+fn synchronized_board() -> (Board, Peer, Peer) {
     let mut board = board_on_lan(Workstation::new());
     let dir = board.workstation.path("");
     let chrony = Peer::chrony(&dir, true);
-    let _dnsmasq =
+    let dnsmasq =
         Peer::dhcp(&dir, &format!("--dhcp-range={ADDRESS},{ADDRESS} --dhcp-option=option:ntp-server,{ROUTER}"));
     board.add_args(NO_CLOCK);
     board.power_on();
     board.wait_for_time_unknown("False", "Synchronized");
+    (board, chrony, dnsmasq)
+}
+
+#[test]
+fn time_comes_from_dhcp() {
+    if !enter_with_chrony("time::time_comes_from_dhcp") {
+        return;
+    }
+    let (board, _chrony, _dnsmasq) = synchronized_board();
     let clock = board.wait_for_clock(|clock| clock["known"] == true);
     assert_eq!(json!([clock["source"], clock["server"]]), json!(["NTP", ROUTER]));
     assert_current(&clock);
+}
 
+#[test]
+fn saved_time_survives_a_power_cut() {
+    if !enter_with_chrony("time::saved_time_survives_a_power_cut") {
+        return;
+    }
+    let (mut board, chrony, _dnsmasq) = synchronized_board();
     board.cut();
     drop(chrony);
-    let _chrony = Peer::chrony(&dir, false);
+    let _chrony = Peer::chrony(&board.workstation.path(""), false);
     board.power_on();
     board.wait_for_console("the server's own clock is not synchronised");
     board.wait_for_time_unknown("True", "NotSynchronized");
