@@ -76,9 +76,7 @@ pub fn run_pull_worker() -> ExitCode {
         }
     };
     let message = match limit_this_process().and_then(|()| read_request()) {
-        Ok(request) => request
-            .run_until(std::future::pending(), &mut progress)
-            .map_or_else(ChildMessage::Failed, ChildMessage::Done),
+        Ok(request) => request.run_until(None, &mut progress).map_or_else(ChildMessage::Failed, ChildMessage::Done),
         Err(error) => ChildMessage::Failed(Failure::new(PullErrorKind::Node, error.to_string())),
     };
     send(&message);

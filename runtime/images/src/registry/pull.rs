@@ -1,7 +1,6 @@
 //! A self-contained request to pull one image.
 
 use std::fmt;
-use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -136,24 +135,21 @@ impl Pull {
     /// # Errors
     /// Returns the reason why the pull failed.
     pub fn run(&self, progress: &mut dyn FnMut(Progress)) -> Result<Imported, PullFailure> {
-        self.run_until(std::future::pending(), progress).map_err(|failure| failure.reported)
+        self.run_until(None, progress).map_err(|failure| failure.reported)
     }
 
     /// Runs the pull on a blocking thread of this process. Dropping the future cancels it.
     pub(crate) async fn run_in_process(self) -> Result<Imported, Failure> {
-        let (cancel_guard, cancel_receiver) = oneshot::channel::<()>();
-        let cancelled = async {
-            let _ = cancel_receiver.await;
-        };
-        let done = husk_engine::task::spawn_blocking(move || self.run_until(cancelled, &mut |_| {})).await;
+        let (cancel_guard, cancelled) = oneshot::channel();
+        let done = husk_engine::task::spawn_blocking(move || self.run_until(Some(cancelled), &mut |_| {})).await;
         drop(cancel_guard);
         done?
     }
 
-    /// Runs the pull until it finishes or the cancellation future completes.
+    /// Runs the pull until it finishes or the sender of `cancelled` is dropped.
     pub(super) fn run_until(
         &self,
-        cancelled: impl Future<Output = ()>,
+        cancelled: Option<oneshot::Receiver<()>>,
         progress: &mut dyn FnMut(Progress),
     ) -> Result<Imported, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -162,7 +158,7 @@ impl Pull {
         let done = runtime.block_on(async {
             tokio::select! {
                 done = self.execute(progress) => done,
-                () = cancelled => Err(Failure::new(PullErrorKind::Node, "the pull was cancelled")),
+                Some(_) = async { Some(cancelled?.await) } => Err(Failure::new(PullErrorKind::Node, "the pull was cancelled")),
             }
         });
         // Do not wait for a DNS lookup that is still in progress.

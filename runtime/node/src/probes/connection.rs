@@ -12,6 +12,11 @@ use super::dial::{AddressMap, ConnectionError, Endpoint, dial};
 use super::task_scope::TaskScope;
 use super::tls;
 
+/// A byte stream with or without TLS. It is boxed so that the binary contains each HTTP client only once.
+pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+
 /// An open connection on which requests can be sent.
 pub(crate) struct Connection {
     sender: Sender,
@@ -43,27 +48,27 @@ impl Connection {
     ) -> Result<Self, ConnectionError> {
         let tcp = dial(endpoint, map_address).await?;
         match transport {
-            Transport::Http1 => Self::http1(tcp).await,
-            Transport::Http2 => Self::http2(tcp).await,
+            Transport::Http1 => Self::http1(Box::new(tcp)).await,
+            Transport::Http2 => Self::http2(Box::new(tcp)).await,
             Transport::Tls => {
                 let stream = tls::connect(tcp, &endpoint.host, tls::HTTP).await?;
                 if tls::negotiated(&stream) == Some(tls::H2) {
-                    Self::http2(stream).await
+                    Self::http2(Box::new(stream)).await
                 } else {
-                    Self::http1(stream).await
+                    Self::http1(Box::new(stream)).await
                 }
             }
         }
     }
 
-    async fn http1(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<Self, ConnectionError> {
+    async fn http1(stream: Box<dyn Stream>) -> Result<Self, ConnectionError> {
         let mut builder = http1::Builder::new();
         builder.preserve_header_case(true).title_case_headers(true);
         let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
         Ok(Self { sender: Sender::Http1(sender), _tasks: TaskScope::with_connection(connection) })
     }
 
-    async fn http2(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<Self, ConnectionError> {
+    async fn http2(stream: Box<dyn Stream>) -> Result<Self, ConnectionError> {
         let tasks = TaskScope::default();
         let (sender, connection) = http2::handshake(tasks.spawner(), TokioIo::new(stream)).await?;
         tasks.drive(connection);

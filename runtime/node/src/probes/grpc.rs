@@ -11,7 +11,6 @@ use hyper::client::conn::http2;
 use hyper::header::{CONTENT_TYPE, USER_AGENT};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::body::Body;
 use tonic::{Code, Status};
@@ -19,6 +18,7 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
+use super::connection::Stream;
 use super::dial::{AddressMap, ConnectionError, Endpoint, dial};
 use super::http::Caller;
 use super::preface::{Preface, PrefaceDetector};
@@ -114,24 +114,24 @@ async fn attempt(
 ) -> Result<i32, CheckError> {
     let tcp = dial(&check.endpoint, map_address).await?;
     if !check.tls {
-        return call(tcp, check, timeout, preface).await;
+        return call(Box::new(tcp), check, timeout, preface).await;
     }
     let stream = tls::connect(tcp, &check.endpoint.host, tls::GRPC).await?;
     if tls::negotiated(&stream) != Some(tls::H2) {
         return Err(ConnectionError::Tls("the server did not negotiate HTTP/2".into()).into());
     }
-    call(stream, check, timeout, preface).await
+    call(Box::new(stream), check, timeout, preface).await
 }
 
 async fn call(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    stream: Box<dyn Stream>,
     check: &Check<'_>,
     timeout: Duration,
     preface: &Arc<Preface>,
 ) -> Result<i32, CheckError> {
     let tasks = TaskScope::default();
-    let stream = TokioIo::new(PrefaceDetector::new(stream, preface.clone()));
-    let handshake = http2::handshake(tasks.spawner(), stream).await;
+    let stream: Box<dyn Stream> = Box::new(PrefaceDetector::new(stream, preface.clone()));
+    let handshake = http2::handshake(tasks.spawner(), TokioIo::new(stream)).await;
     let (sender, connection) = handshake.map_err(ConnectionError::from)?;
     tasks.drive(connection);
     let scheme = if check.tls { "https" } else { "http" };
