@@ -4,6 +4,7 @@ mod board;
 mod files;
 mod power_cuts;
 mod refusals;
+mod state_format;
 mod transfers;
 mod transitions;
 mod trials;

@@ -1,12 +1,14 @@
 //! Compatibility with the released version, tested on the fixtures in `tests/fixtures/v1`. See `docs/compatibility.md`.
 
 mod bundles;
+mod card;
 mod config;
 mod data;
 mod fixtures;
 mod flags;
 mod frames;
 mod guests;
+mod saved_logs;
 
 use serde_json::Value;
 
