@@ -67,10 +67,11 @@ impl AccountDir {
         memory: &MemoryVolumes,
         pod_dir: &Path,
     ) -> io::Result<Self> {
-        let in_memory = memory.create(pod.metadata.uid.as_deref().unwrap_or_default());
+        let in_memory = memory.create_for_secrets(pod.metadata.uid.as_deref().unwrap_or_default());
+        let on_disk = pod_dir.join("node");
         let mut dir = Self { path: PathBuf::new(), accounts, version: AtomicU64::new(0), writing: Mutex::new(()) };
         let mut result = Ok(());
-        for parent in in_memory.into_iter().chain([pod_dir.join("node")]) {
+        for parent in in_memory.into_iter().chain([on_disk.clone()]) {
             dir.path = parent.join(DIR_NAME);
             result = fs::create_dir_all(&dir.path)
                 .and_then(|()| fs::set_permissions(&dir.path, Permissions::from_mode(0o755)))
@@ -78,6 +79,10 @@ impl AccountDir {
             if result.is_ok() {
                 break;
             }
+        }
+        if !dir.path.starts_with(&on_disk) {
+            // An earlier run may have left the token on the disk. Usually there is nothing to remove.
+            let _ = husk_engine::remove_tree(&on_disk.join(DIR_NAME));
         }
         result.map(|()| dir)
     }

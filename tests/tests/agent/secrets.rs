@@ -10,6 +10,7 @@ use crate::world::{World, shell};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
+const TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
 const PASSWORD: &str = "correct horse battery";
 
 /// Returns the files under a directory that contain a text, as it is or in Base64.
@@ -64,8 +65,11 @@ fn mounted_secret_is_not_on_disk() {
             let read = ["exec", "web", "--", "cat", "/plain/password", "/mixed/password"];
             (world.husk(&read).output().ok()?.stdout == PASSWORD.repeat(2).as_bytes()).then_some(())
         });
+        let token = world.husk_stdout(&["exec", "web", "--", "cat", TOKEN]);
         world.kill();
-        assert_eq!(files_with(&world.path(""), PASSWORD), Vec::<PathBuf>::new());
+        for text in [PASSWORD, &token] {
+            assert_eq!(files_with(&world.path(""), text), Vec::<PathBuf>::new());
+        }
         world.start();
     }
     world.delete("web");
