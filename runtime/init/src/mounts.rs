@@ -24,6 +24,8 @@ const SYSTEM: &[(&str, &str, &str, &str)] = &[
     ("sysfs", "/sys", "sysfs", ""),
     ("devtmpfs", "/dev", "devtmpfs", "mode=0755"),
     ("tmpfs", "/run", "tmpfs", "mode=0755,size=16m"),
+    // Secret and memory-backed volumes must not use up the space for the state of init and of updates.
+    ("tmpfs", "/run/husk-memory", "tmpfs", "mode=0700,size=16m"),
     ("tmpfs", "/tmp", "tmpfs", "mode=1777,size=32m"),
 ];
 
