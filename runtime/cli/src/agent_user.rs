@@ -28,11 +28,11 @@ impl AgentUser {
         is_other.then(|| Self { uid: file.uid(), gid: file.gid() })
     }
 
-    /// Returns the [owner](Self::owner) of the store in a data directory or, before the agent's first start, that of
-    /// the directory.
+    /// Returns the [owner](Self::owner) of the store in a data directory. Before the agent's first start, it returns
+    /// that of the images, or else that of the directory.
     pub(crate) fn for_data_dir(dir: &Path) -> Option<Self> {
-        if let Ok(store) = fs::symlink_metadata(dir.join(STORE)) {
-            return Self::owner(&store);
+        if let Some(file) = [STORE, "images"].iter().find_map(|name| fs::symlink_metadata(dir.join(name)).ok()) {
+            return Self::owner(&file);
         }
         // The caller of sudo may have created the directory for an agent that they also start with sudo.
         let caller = env::var("SUDO_UID").ok().and_then(|uid| uid.parse().ok());

@@ -112,7 +112,8 @@ impl Kubeconfig {
             );
             let now = Timestamp::now().as_second();
             entry.issued = Some(Timestamp::from_second(now)?);
-            entry.expires = Some(Timestamp::from_second(now.saturating_add(duration.as_secs())).context("--duration")?);
+            let expires = Timestamp::from_second(now.saturating_add(duration.as_secs())).ok();
+            entry.expires = Some(expires.context("--duration: is too long; omit it for a token that does not expire")?);
         }
         Ok(entry)
     }

@@ -177,7 +177,8 @@ fn writes_are_logged_with_their_user() {
 #[test]
 fn invalid_restrictions_create_no_token() {
     let world = World::without_agent(&[]);
-    for flag in ["--duration=0s", "--duration=soon", "--role=view,edit", "--role=", "--user=role=view", "--list"] {
+    let durations = ["--duration=0s", "--duration=soon", "--duration=99999999999h"];
+    for flag in durations.into_iter().chain(["--role=view,edit", "--role=", "--user=role=view", "--list"]) {
         let output = kubeconfig(&world, &["--server", "https://node", flag]);
         let name = flag.split('=').next().expect("a name");
         assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains(name), "{output:?}");
