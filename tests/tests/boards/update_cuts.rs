@@ -27,6 +27,10 @@ const POWER_CUTS: usize = 100;
 const STEPS: [&str; 4] = ["download", "write", "switch", "commit"];
 /// Number of emulators that boot cards at the same time.
 const EMULATORS: usize = 2;
+/// The update is repeated after one in this many cuts.
+const RETRY_INTERVAL: usize = 25;
+/// Number of random 64-bit words that the update adds to the system.
+const NOISE_WORDS: usize = 1 << 17;
 const POD: &str = "writer-husk";
 /// Interval at which a ConfigMap is created while the update is staged, and their maximum number.
 const NOTE_INTERVAL: Duration = Duration::from_secs(3);
@@ -66,8 +70,9 @@ fn hundred_cuts_leave_one_whole_version() {
     let mut writer = writer_pod("writer");
     writer["spec"]["terminationGracePeriodSeconds"] = 1.into();
     let mut board = Board::with_slots(Workstation::with(&[writer]), 600, 2);
-    board.workstation.slot_image(&first_version(), &[]);
-    board.workstation.full_update(NEWER[0], &[]);
+    // A delta writes the whole slot too, and spares the emulator from decompressing it. The noise makes a download.
+    let noise: String = (0..NOISE_WORDS).map(|_| format!("{:016x}", random_below(u64::MAX))).collect();
+    board.workstation.delta_update(NEWER[0], &[("/noise", &noise)]);
     let original = board.workstation.path("original.img");
     copy_card(board.card.as_ref().expect("a card"), &original);
     let recording = record(&mut board);
@@ -147,13 +152,14 @@ impl Recording {
         let mut cuts = Vec::new();
         for (step, range) in STEPS.into_iter().zip(&self.steps) {
             let mut requests: Vec<_> = critical.iter().copied().filter(|request| range.contains(request)).collect();
+            requests.dedup();
             let parts = per_step.saturating_sub(requests.len());
             let random_in =
                 |part| range.start + (part * range.len() + random_below(range.len() as u64) as usize) / parts;
             requests.extend((0..parts).map(random_in));
             requests.sort_unstable();
-            let middle = requests.len() / 2;
-            let cut = |(index, request)| Cut { step, request, is_retried: index == middle };
+            let is_retried = |index| index % RETRY_INTERVAL == RETRY_INTERVAL / 2;
+            let cut = |(index, request)| Cut { step, request, is_retried: is_retried(index) };
             cuts.extend(requests.into_iter().enumerate().map(cut));
         }
         cuts
