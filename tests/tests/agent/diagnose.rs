@@ -47,8 +47,8 @@ fn assert_has_no_credentials(files: &BTreeMap<String, String>, world: &World) {
 
 /// Starts an agent that has a password in its configuration, and runs the pod of [`add_careless_pod`].
 fn with_careless_pod() -> World {
-    let mut world =
-        World::configured(&format!("husk: {{network: {{httpProxy: 'http://ada:{MARKER}-0@127.0.0.1:9'}}}}"));
+    let config = format!("husk: {{network: {{httpProxy: 'http://ada:{MARKER}-0@127.0.0.1:9'}}}} # was {MARKER}-8");
+    let mut world = World::configured(&config);
     add_careless_pod(&mut world);
     world
 }
@@ -62,19 +62,25 @@ fn add_careless_pod(world: &mut World) {
     let data = json!({"settings": format!("{MARKER}-4")});
     create("configmaps", json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "app"}, "data": data}));
     let mut spec = shell(&format!(
-        "echo \"$pin $file $API_KEY\"; cat /var/run/secrets/kubernetes.io/serviceaccount/token; echo; echo end of output; \
+        "echo \"$pin $file $API_KEY\"; env; cat /var/run/secrets/kubernetes.io/serviceaccount/token; echo; echo end of output; \
          test -e /state/ran && exec sleep 100000; echo > /state/ran; echo $pin > /dev/termination-log; exit 3 # {MARKER}-5"
     ));
     spec["volumes"] = json!([{"name": "state", "emptyDir": {}}]);
     spec["containers"][0]["volumeMounts"] = json!([{"name": "state", "mountPath": "/state"}]);
     spec["containers"][0]["envFrom"] = json!([{"secretRef": {"name": "db"}}]);
-    spec["containers"][0]["env"] = json!([{"name": "API_KEY", "value": format!("{MARKER}-6")}]);
+    spec["containers"][0]["env"] =
+        json!([{"name": "API_KEY", "value": format!("{MARKER}-6")}, {"name": "CODE", "value": format!("{MARKER}-9")}]);
+    let probe = json!({"command": ["sh", "-c", "echo $pin; exit 1"]});
+    spec["containers"][0]["livenessProbe"] = json!({"exec": probe, "timeoutSeconds": 60, "failureThreshold": 1000});
     let metadata = json!({"name": "meter", "annotations": {"note": format!("{MARKER}-7")}});
     create("pods", json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}));
     world.pod_until("meter", |pod| restarts(pod) == 1 && pod["status"]["containerStatuses"][0]["ready"] == true);
     let log =
         world.until("the output", |world| world.container_log("meter", "app").filter(|log| log.contains("end of")));
     assert!(log.contains(MARKER) && log.contains("eyJ"), "{log}");
+    world.until("the probe's output in an event", |world| {
+        world.get("/api/v1/namespaces/default/events").filter(|events| events.body.contains(MARKER))
+    });
 }
 
 #[test]
@@ -85,7 +91,7 @@ fn archive_has_state_and_no_credentials() {
         ("status.json", "Standalone"),
         ("objects/pods.json", "\"exitCode\": 3"),
         ("objects/secrets.json", "\"pin\""),
-        ("objects/events.json", "Started"),
+        ("objects/events.json", "Liveness probe failed"),
         ("pods/default/meter/timeline.json", "exited"),
         ("pods/default/meter/app.log", "end of output"),
         ("pods/default/meter/app.previous.log", "end of output"),

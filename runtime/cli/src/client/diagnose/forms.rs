@@ -15,6 +15,7 @@ const SENSITIVE_NAMES: &[&str] = &[
     "passwd",
     "password",
     "psk",
+    "pw",
     "pwd",
     "secret",
     "token",
@@ -28,8 +29,8 @@ pub(super) fn is_sensitive(name: &str) -> bool {
 
 /// Returns the non-empty ranges that have the form of a credential.
 pub(super) fn recognize(text: &str) -> Vec<Range<usize>> {
-    let mut ranges: Vec<Range<usize>> =
-        private_keys(text).chain(url_credentials(text)).chain(logins(text)).chain(board_errors(text)).collect();
+    let mut ranges: Vec<Range<usize>> = private_keys(text).chain(url_credentials(text)).chain(logins(text)).collect();
+    ranges.extend(board_errors(text).chain(manifest_errors(text)));
     let is_in_word = |letter: char| letter.is_ascii_alphanumeric() || "_-.".contains(letter);
     let mut end = 0;
     while let Some(offset) = text[end..].find(is_in_word) {
@@ -56,16 +57,19 @@ fn is_token(word: &str) -> bool {
     (first.starts_with("eyJ") && rest.contains('.')) || (is_random(first, 6) && is_random(rest, 16))
 }
 
-/// Returns the value in `name=value`, `"name": "value"`, `--name value` or `Bearer value`, if the name is sensitive.
-/// The name ends at `end`.
+/// Returns the value in `name=value`, `"name": "value"`, `<name>value<`, `--name value`, `db_password value` or
+/// `Bearer value`, if the name is sensitive. The name ends at `end`.
 fn value_after(text: &str, name: &str, end: usize) -> Option<Range<usize>> {
     let is_scheme = name == "bearer";
     if !is_scheme && !SENSITIVE_NAMES.iter().any(|ending| name.ends_with(ending)) {
         return None;
     }
+    if text[..end - name.len()].ends_with('<') && text[end..].starts_with('>') {
+        return Some(end + 1..find_from(text, end, |letter| "<\n".contains(letter)));
+    }
     let rest = match text[end..].trim_start_matches(['\\', '"', '\'', ' ']).strip_prefix(['=', ':']) {
         Some(rest) => rest,
-        None if is_scheme || name.starts_with("--") => text[end..].strip_prefix(' ')?,
+        None if is_scheme || name.starts_with("--") || name.ends_with("_password") => text[end..].strip_prefix(' ')?,
         None => return None,
     };
     let rest = rest.trim_start_matches([' ', '\t', '\\']);
@@ -133,6 +137,17 @@ fn board_errors(text: &str) -> impl Iterator<Item = Range<usize>> {
     })
 }
 
+/// Returns the text of each error about a manifest, which may quote a mistyped value. The field's path is kept.
+fn manifest_errors(text: &str) -> impl Iterator<Item = Range<usize>> {
+    text.match_indices(", document ").filter_map(|(at, prefix)| {
+        let end = find_from(text, at, |letter| letter == '\n');
+        let rest = text[at + prefix.len()..end].strip_prefix(|letter: char| letter.is_ascii_digit())?;
+        let (_, error) = rest.split_once(": ")?;
+        let message = error.split_once(": ").filter(|(path, _)| !path.contains(' ')).map_or(error, |(_, rest)| rest);
+        Some(end - message.len()..end)
+    })
+}
+
 /// Returns the position of the first matching character at or after `start`, or the length of the text.
 fn find_from(text: &str, start: usize, matches: impl FnMut(char) -> bool) -> usize {
     text[start..].find(matches).map_or(text.len(), |offset| start + offset)
@@ -167,6 +182,10 @@ mod tests {
             ("AAAA\n-----END PRIVATE KEY-----\nok", "#-----END PRIVATE KEY-----\nok"),
             ("via http://ada:a?b@proxy", "via http://#"),
             ("é httpProxy: 'ada:p@ss@proxy:3128'", "é httpProxy: '#@proxy:3128'"),
+            ("<password>a b</password> <user>ada</user>", "<password>#</password> <user>ada</user>"),
+            ("remote_password p4ss\nthe password is wrong", "remote_password #\nthe password is wrong"),
+            ("a.yaml, document 1, line 6: env[0].value: found 1234", "a.yaml, document 1, line 6: env[0].value: #"),
+            ("a.yaml, document 12: the alias *p4ss: no anchor\nok", "a.yaml, document 12: #\nok"),
             ("/data/board.yaml: line 3: \"!p4ss\" is a YAML tag\nok", "/data/board.yaml: line 3: #\nok"),
         ] {
             assert_eq!(redacted(text), expected);
@@ -178,7 +197,9 @@ mod tests {
         for text in ["secret \"db\" not found", "token:", "key=\"", "oci://host/app@sha256:00", "://", "é.ü 1.2.3"] {
             assert_eq!(redacted(text), text);
         }
-        for text in ["app:1@sha256:00", "wasi:cli/run@0.2.0", "to: ada@example.com", "board.yaml: line "] {
+        for text in
+            ["app:1@sha256:00", "wasi:cli/run@0.2.0", "to: ada@example.com", "board.yaml: line ", "a, document b: c"]
+        {
             assert_eq!(redacted(text), text);
         }
     }

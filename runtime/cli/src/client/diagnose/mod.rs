@@ -40,15 +40,16 @@ const RESOURCES: &[(&str, &str)] = &[
     ("apis/networking.k8s.io/v1", "networkpolicies"),
 ];
 const STATUS: &str = "status.json";
+const EVENTS: &str = "objects/events.json";
 const PODS: &str = "objects/pods.json";
 const SECRETS: &str = "objects/secrets.json";
 
 /// Text that follows the options in `--help`.
 pub(super) const HELP: &str = "\
-The archive contains the node's status, its API objects, the timeline and the recent logs of each pod, metrics, the agent's
+The archive contains the node's status, its API objects, the timeline and the recent logs of each pod, metrics, the agent's \
 configuration and the system's logs. If the local agent does not respond, it contains the files of this machine.
 
-It has no keys, tokens, volumes, or values of Secrets, ConfigMaps, environment variables and arguments. Secret values and
+It has no keys, tokens, volumes, or values of Secrets, ConfigMaps, environment variables and arguments. Secret values and \
 text in the form of a credential are removed from logs. Logs may hold other sensitive data; --no-logs omits them.
 
 Examples:
@@ -107,8 +108,8 @@ impl Diagnose {
         let mut documents = fetch_documents(source).await;
         let status = documents.get(STATUS).cloned().unwrap_or_default();
         let archive = Archive::create(&self.output, archive_name(text(&status["name"])))?;
-        let mut report =
-            Report { archive, redactor: Redactor::default(), knows_secrets: documents.contains_key(SECRETS) };
+        let redactor = Redactor::keeping(documents.get(PODS).into_iter().flat_map(names));
+        let mut report = Report { archive, redactor, knows_secrets: documents.contains_key(SECRETS) };
         let secrets = documents.get(SECRETS).cloned().unwrap_or_default();
         objects::collect_secrets(&secrets, &mut report.redactor);
         let unknown = documents.get_mut(PODS).map(|pods| unknown_secrets::find(pods, &secrets)).unwrap_or_default();
@@ -118,18 +119,23 @@ impl Diagnose {
         }
         let files = self.system_files(source, &status).await;
         let pods = documents.get(PODS).cloned().unwrap_or_default();
+        if let Some(events) = documents.get_mut(EVENTS) {
+            unknown_secrets::remove_quotes(events, &pods, &unknown);
+        }
         for (name, document) in documents {
             report.add_json(&name, document)?;
         }
         for (name, content) in files {
-            report.add_text(&format!("system/{name}"), &content)?;
+            let content = report.redactor.redact(&content);
+            let content = if name == "config.yaml" { without_comments(&content) } else { content };
+            report.archive.add(&format!("system/{name}"), &content)?;
         }
         if let Some(metrics) = source.text("/metrics").await {
             report.add_text("metrics.txt", &metrics)?;
         }
         if report.knows_secrets {
             for pod in items(&pods["items"]) {
-                let name = format!("{}/{}", text(&pod["metadata"]["namespace"]), name_of(pod));
+                let name = unknown_secrets::qualified_name(pod);
                 match unknown.get(&name) {
                     None => self.add_pod(pod, source, &mut report).await?,
                     Some(secret) => source.omissions.push(format!(
@@ -212,6 +218,26 @@ async fn fetch_documents(source: &mut Source) -> BTreeMap<String, Value> {
         documents.extend(source.json(&path).await.map(|document| (name, document)));
     }
     documents
+}
+
+/// Returns the names of the pods in a list, and those of their namespaces and containers.
+fn names(pods: &Value) -> Vec<&str> {
+    let mut names = Vec::new();
+    for pod in items(&pods["items"]) {
+        names.extend([text(&pod["metadata"]["namespace"]), name_of(pod)]);
+        names.extend(containers::names(pod));
+    }
+    names
+}
+
+/// Returns YAML without its comments, which may hold a password in any form. The line numbers stay the same.
+fn without_comments(yaml: &str) -> String {
+    let is_comment = |line: &str, at: usize| line[..at].chars().next_back().is_none_or(char::is_whitespace);
+    let lines = yaml.lines().map(|line| {
+        let comment = line.match_indices('#').find(|(at, _)| is_comment(line, *at));
+        line[..comment.map_or(line.len(), |(at, _)| at)].trim_end()
+    });
+    lines.flat_map(|line| [line, "\n"]).collect()
 }
 
 /// Returns `husk-diagnose-NODE-TIME`, with only the characters of the node's name that are safe in a file name.

@@ -14,14 +14,12 @@ const IDENTIFIERS: &[&str] = &["apiVersion", "kind", "name", "namespace"];
 /// Length from which the value of any environment variable counts as a possible credential.
 const LONG_VALUE: usize = 12;
 
-/// Adds the values of a list of Secrets to `redactor`, as plain text and in base64.
+/// Adds the values of a list of Secrets to `redactor`.
 pub(super) fn collect_secrets(list: &Value, redactor: &mut Redactor) {
     let secrets = list["items"].as_array().into_iter().flatten();
     let data = secrets.filter_map(|secret| secret["data"].as_object()).flat_map(|data| data.values());
     for encoded in data.filter_map(Value::as_str) {
-        redactor.add(encoded);
-        let decoded = BASE64_STANDARD.decode(encoded).unwrap_or_default();
-        redactor.add(&String::from_utf8_lossy(&decoded));
+        redactor.add_secret(&BASE64_STANDARD.decode(encoded).unwrap_or_default());
     }
 }
 
@@ -54,6 +52,10 @@ fn strip_field(key: &str, field: &mut Value, redactor: &mut Redactor) {
         ("env" | "httpHeaders", Value::Array(variables)) => {
             for variable in variables {
                 let has_sensitive_name = variable["name"].as_str().is_some_and(is_sensitive);
+                if let (Some(name), Some(value)) = (variable["name"].as_str(), variable["value"].as_str()) {
+                    // This is the form in which a program prints its environment.
+                    redactor.insert(&format!("{name}={value}"));
+                }
                 if let Some(value) = variable.get_mut("value") {
                     let is_long = value.as_str().is_some_and(|text| text.len() >= LONG_VALUE);
                     remove(value, has_sensitive_name || is_long, redactor);
@@ -63,8 +65,12 @@ fn strip_field(key: &str, field: &mut Value, redactor: &mut Redactor) {
         ("command" | "args", Value::Array(words)) => {
             let line: Vec<&str> = words.iter().filter_map(Value::as_str).collect();
             redactor.add_recognized(&line.join(" "));
-            // The name of the program is kept.
-            words.iter_mut().skip(usize::from(key == "command")).for_each(|word| *word = REDACTED.into());
+            // The name of the program is kept, unless a whole command line was mistakenly put in its place.
+            let program = line.first().filter(|_| key == "command");
+            let misplaced = program.and_then(|program| program.split_once(char::is_whitespace));
+            misplaced.inspect(|(_, arguments)| redactor.insert(arguments));
+            let kept = usize::from(program.is_some() && misplaced.is_none());
+            words.iter_mut().skip(kept).for_each(|word| *word = REDACTED.into());
         }
         ("httpGet", action) => {
             if let Some((path, query)) = action["path"].as_str().and_then(|path| path.split_once('?')) {
@@ -129,6 +135,14 @@ mod tests {
         assert_eq!(value, pod(REDACTED, REDACTED, REDACTED, REDACTED, "[redacted] [redacted] fast"));
         redact(&mut value, &redactor, false);
         assert_eq!(value["status"]["message"], REDACTED);
+    }
+
+    #[test]
+    fn misplaced_command_line_is_removed() {
+        let (mut container, mut redactor) = (json!({"command": ["mysql -pabcd"]}), Redactor::default());
+        strip(&mut container, &mut redactor);
+        assert_eq!(container, json!({"command": [REDACTED]}));
+        assert_eq!(redactor.redact("mysql -pabcd: not found"), "mysql [redacted]: not found");
     }
 
     #[test]

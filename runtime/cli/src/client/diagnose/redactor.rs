@@ -1,16 +1,18 @@
 //! Removes credentials from text: known values, and those that have a recognizable form.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
+use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD, Engine as _};
 use serde_json::Value;
 
 use super::forms::recognize;
+use crate::client::query::encoded;
 
 /// The text that replaces a removed value.
 pub(super) const REDACTED: &str = "[redacted]";
 /// Minimum length of a known value. A shorter one would match ordinary text everywhere.
 const MIN_VALUE_LENGTH: usize = 4;
-/// Minimum length of a part of a known value, such as one of its lines.
+/// Minimum length of a part of a known value, such as a string in JSON.
 const MIN_PART_LENGTH: usize = 8;
 /// Minimum length of a word of letters and digits that counts as a generated key.
 const MIN_RANDOM_LENGTH: usize = 16;
@@ -20,15 +22,37 @@ const MIN_RANDOM_LENGTH: usize = 16;
 pub(super) struct Redactor {
     /// The values by their first bytes, so that one pass over a text finds all of them.
     values: HashMap<Vec<u8>, Vec<String>>,
+    /// The words that are not removed even if a value equals them.
+    public: HashSet<String>,
 }
 
 impl Redactor {
+    /// Creates a set that keeps the given words. Removing a name that the archive shows elsewhere would hide nothing.
+    pub(super) fn keeping<'a>(words: impl Iterator<Item = &'a str>) -> Self {
+        Self { public: words.chain(["true", "false"]).map(str::to_owned).collect(), ..Self::default() }
+    }
+
+    /// Adds the value of a Secret, also in the encodings that HTTP clients use.
+    pub(super) fn add_secret(&mut self, value: &[u8]) {
+        let text = String::from_utf8_lossy(value);
+        self.add(&text);
+        self.insert(&encoded(text.trim()));
+        self.insert(&BASE64_STANDARD.encode(value));
+        // In a longer text such as `user:password`, the value has one of three alignments. Each whole group of three
+        // bytes is encoded independently of its neighbours.
+        for aligned in (0..3).filter_map(|skipped| value.trim_ascii().get(skipped..)) {
+            let groups = BASE64_STANDARD_NO_PAD.encode(&aligned[..aligned.len() / 3 * 3]);
+            if groups.len() >= MIN_PART_LENGTH {
+                self.insert(&groups);
+            }
+        }
+    }
+
     /// Adds a value, and its lines, assigned values and JSON strings, because a program may print only those.
     pub(super) fn add(&mut self, value: &str) {
         let assigned = value.lines().filter_map(|line| Some(line.split_once(['=', ':'])?.1));
-        let parts = value.lines().chain(assigned).map(|part| part.trim_matches([' ', '\t', '"', '\'', ',']));
-        for part in parts.filter(|part| part.len() >= MIN_PART_LENGTH) {
-            self.insert(part);
+        for part in value.lines().chain(assigned.filter(|part| part.trim().len() >= MIN_PART_LENGTH)) {
+            self.insert(part.trim_matches([' ', '\t', '"', '\'', ',']));
         }
         self.insert(value.trim());
         // This is the form of the value in a structured log.
@@ -42,7 +66,14 @@ impl Redactor {
         match value {
             Value::String(text) if text.len() >= MIN_PART_LENGTH => self.add(text),
             Value::Array(items) => items.iter().for_each(|item| self.add_strings(item)),
-            Value::Object(fields) => fields.values().for_each(|field| self.add_strings(field)),
+            Value::Object(fields) => {
+                fields.values().for_each(|field| self.add_strings(field));
+                // A Docker configuration has `user:password` in base64.
+                let login = value["auth"].as_str().and_then(|auth| BASE64_STANDARD.decode(auth).ok());
+                if let Some((_, password)) = String::from_utf8_lossy(&login.unwrap_or_default()).split_once(':') {
+                    self.insert(password);
+                }
+            }
             _ => {}
         }
     }
@@ -60,7 +91,11 @@ impl Redactor {
         }
     }
 
-    fn insert(&mut self, value: &str) {
+    /// Adds exactly this text, unless it is short or public.
+    pub(super) fn insert(&mut self, value: &str) {
+        if self.public.contains(value) {
+            return;
+        }
         let Some(start) = value.as_bytes().get(..MIN_VALUE_LENGTH) else { return };
         let known = self.values.entry(start.to_vec()).or_default();
         if !known.iter().any(|known| known == value) {
@@ -107,8 +142,8 @@ mod tests {
 
     #[test]
     fn parts_of_values_are_removed() {
-        let file = "first line\r\npin = \"12345678\"\nurl=mqtt://ada:p4ss@broker\npassword: tiny";
-        assert_eq!(redacted(&[file], "1 first line 2 12345678 3 ada:p4ss 4 tiny"), "1 # 2 # 3 # 4 #");
+        let file = "first line\r\npin = \"12345678\"\nurl=mqtt://ada:p4ss@broker\npassword: tiny\n9876";
+        assert_eq!(redacted(&[file], "1 first line 2 12345678 3 ada:p4ss 4 tiny 5 9876"), "1 # 2 # 3 # 4 # 5 #");
     }
 
     #[test]
@@ -116,6 +151,25 @@ mod tests {
         let file = r#"{"db": {"login": "12345678", "hosts": ["a"]}}"#;
         assert_eq!(redacted(&[file], "using 12345678"), "using #");
         assert_eq!(redacted(&[r#"a"b\c"#], r#"{"sent": "a\"b\\c"}"#), r##"{"sent": "#"}"##);
+    }
+
+    #[test]
+    fn encoded_secret_is_removed() {
+        let mut redactor = Redactor::default();
+        redactor.add_secret(b"open sesame/123\n");
+        redactor.add_secret(br#"{"auths": {"registry": {"auth": "YWRhOnA0c3M="}}}"#);
+        assert_eq!(redactor.redact("open%20sesame%2F123 p4ss"), "[redacted] [redacted]");
+        for user in ["a", "ad", "ada"] {
+            let text = redactor.redact(&BASE64_STANDARD.encode(format!("{user}:open sesame/123")));
+            assert!(text.contains(REDACTED) && text.len() <= REDACTED.len() + 12, "{text}");
+        }
+    }
+
+    #[test]
+    fn public_words_are_kept() {
+        let mut redactor = Redactor::keeping(["postgres"].into_iter());
+        ["postgres", "true", "postgres-1"].iter().for_each(|value| redactor.add_secret(value.as_bytes()));
+        assert_eq!(redactor.redact("postgres true postgres-1 pw=postgres"), "postgres true [redacted] pw=[redacted]");
     }
 
     #[test]

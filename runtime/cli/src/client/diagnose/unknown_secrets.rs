@@ -1,6 +1,6 @@
 //! Finds the pods whose output cannot be redacted, because the node's API does not list a Secret that they have used.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use husk_api::replica::is_replica;
 use serde_json::Value;
@@ -9,6 +9,9 @@ use super::redactor::REDACTED;
 use crate::client::containers::LISTS;
 use crate::client::output::text;
 use crate::client::resources::items;
+
+/// The reasons of the events whose messages quote the output of a probe or a hook.
+const QUOTING_EVENTS: &[&str] = &["FailedPostStartHook", "FailedPreStopHook", "ProbeWarning", "Unhealthy"];
 
 /// The name of an unknown Secret for each such pod, by `namespace/name`.
 pub(super) type UnknownSecrets = BTreeMap<String, String>;
@@ -29,11 +32,28 @@ pub(super) fn find(pods: &mut Value, secrets: &Value) -> UnknownSecrets {
             })
         };
         if let Some(name) = names.into_iter().find(|name| !is_listed(name)) {
-            found.insert(format!("{}/{}", text(&metadata["namespace"]), text(&metadata["name"])), name.to_owned());
+            found.insert(qualified_name(pod), name.to_owned());
             remove_termination_messages(&mut pod["status"]);
         }
     }
     found
+}
+
+/// Removes the output of probes and hooks from the events of the pods in `unknown`, and from those of deleted pods,
+/// whose Secrets may have been deleted with them.
+pub(super) fn remove_quotes(events: &mut Value, pods: &Value, unknown: &UnknownSecrets) {
+    let known = items(&pods["items"]).iter().filter(|pod| !unknown.contains_key(&qualified_name(pod)));
+    let known: BTreeSet<&str> = known.map(|pod| text(&pod["metadata"]["uid"])).collect();
+    for event in events["items"].as_array_mut().into_iter().flatten() {
+        if QUOTING_EVENTS.contains(&text(&event["reason"])) && !known.contains(text(&event["involvedObject"]["uid"])) {
+            event["message"] = REDACTED.into();
+        }
+    }
+}
+
+/// Returns the `namespace/name` of a pod.
+pub(super) fn qualified_name(pod: &Value) -> String {
+    format!("{}/{}", text(&pod["metadata"]["namespace"]), text(&pod["metadata"]["name"]))
 }
 
 fn has_run(pod: &Value) -> bool {
@@ -88,5 +108,17 @@ mod tests {
         assert_eq!(json!(found), json!({"plant/deleted": "gone", "plant/hidden": "db"}));
         let message = |n: usize| &pods["items"][n]["status"]["containerStatuses"][0]["state"]["terminated"]["message"];
         assert_eq!([message(0), message(1)], ["text", REDACTED]);
+    }
+
+    #[test]
+    fn probe_output_is_kept_only_for_known_secrets() {
+        let pod = |name: &str| json!({"metadata": {"namespace": "plant", "name": name, "uid": name}});
+        let event = |uid: &str, reason: &str| json!({"involvedObject": {"uid": uid}, "reason": reason, "message": "x"});
+        let failures = ["known", "unknown", "deleted"].map(|uid| event(uid, "Unhealthy"));
+        let mut events = json!({"items": [failures[0], failures[1], failures[2], event("deleted", "Started")]});
+        let unknown = [("plant/unknown".to_owned(), "db".to_owned())].into();
+        remove_quotes(&mut events, &json!({"items": [pod("known"), pod("unknown")]}), &unknown);
+        let messages: Vec<&str> = items(&events["items"]).iter().map(|event| text(&event["message"])).collect();
+        assert_eq!(messages, ["x", REDACTED, REDACTED, "x"]);
     }
 }
