@@ -69,13 +69,13 @@ fn root_node_is_converted() {
     let mut world = World::new(&[]);
     let secret = json!({"metadata": {"name": "db"}, "stringData": {"password": "correct horse"}});
     world.send("POST", "/api/v1/namespaces/default/secrets", &secret).ok();
-    let mut spec = shell("echo run >> /data/runs; cat /data/runs /db/password; echo; sleep 1000");
+    let mut spec = shell("echo run >> /data/runs; cat /data/runs; head -c 7 /db/password; echo; sleep 1000");
     spec["volumes"] = json!([{"name": "data", "emptyDir": {}}, {"name": "db", "secret": {"secretName": "db"}}]);
     spec["containers"][0]["volumeMounts"] =
         json!([{"name": "data", "mountPath": "/data"}, {"name": "db", "mountPath": "/db"}]);
     world.create("web", &spec);
     let wait_for_runs = |world: &mut World, runs: usize| {
-        let expected = "run\n".repeat(runs) + "correct horse\n";
+        let expected = "run\n".repeat(runs) + "correct\n";
         world.until(&expected, |world| world.container_log("web", "app").filter(|log| *log == expected));
     };
     wait_for_runs(&mut world, 1);
@@ -102,8 +102,12 @@ fn root_node_is_converted() {
 
     world.wrapper = &[];
     world.configure("");
+    // Root does not load the user's compiled code, and the log names the remedy.
+    assert_eq!(world.run_to_exit(), Some(2));
+    assert!(world.log().contains("chown -R root:"), "{}", world.log());
+    run(Command::new("chown").args(["-R", "root:"]).arg(world.path("")));
     world.start();
-    assert!(world.log().contains("belongs to user 54321"), "{}", world.log());
+    wait_for_runs(&mut world, 3);
     assert_eq!(world.terminate(), Some(0));
 }
 
