@@ -42,7 +42,11 @@ const CROSS: &[Cross] = &[
         architecture: "arm64",
         gcc: "aarch64-linux-gnu-gcc",
         flags: &[],
-        final_flags: &["-Cllvm-args=-machine-outliner-reruns=2 -homogeneous-prolog-epilog"],
+        final_flags: &[
+            "-Cllvm-args=-machine-outliner-reruns=2 -homogeneous-prolog-epilog",
+            // Merge functions that differ only in constants, such as the functions that they call.
+            "-Cllvm-args=-enable-global-merge-func",
+        ],
     },
     Cross {
         target: "riscv64gc-unknown-linux-musl",
