@@ -40,6 +40,11 @@ fn wait_for_starts(device: &mut Device, pod: &str, count: usize) -> Value {
     device.world.wait_until_running(pod)
 }
 
+/// Waits until the device's status page has this state of the cluster.
+fn wait_for_cluster_state(device: &mut Device, state: &str) {
+    device.world.until(state, |world| (world.get("/ui/status")?.ok()["cluster"]["state"] == state).then_some(()));
+}
+
 /// A pod connects through a Service to a listener on the cluster's host.
 fn pod_reaches_a_remote_endpoint(fleet: &Fleet, device: &mut Device) {
     let listener = TcpListener::bind((CLUSTER, 0)).expect("a listener");
@@ -98,6 +103,7 @@ fn device_outlives_a_partition_and_a_crash() {
     let unreachable = wait_for("an unready pod", || fleet.pod(name(&panel)).filter(|pod| !is_ready(pod)));
     assert!(!is_deleted(&unreachable));
     wait_for_starts(device, name(&report), 2);
+    wait_for_cluster_state(device, "Unreachable");
 
     device.link.restore();
     wait_for("the final deletion", || fleet.pod(name(&report)).is_none().then_some(()));
@@ -105,6 +111,7 @@ fn device_outlives_a_partition_and_a_crash() {
     let rejoined = fleet.ready_pod(name(&panel));
     assert_eq!((&rejoined["metadata"]["uid"], restarts(&rejoined)), (&panel["metadata"]["uid"], restarts(&offline)));
     assert_eq!(kubectl.ok(&["logs", name(&panel)]), "start\nstart\n");
+    wait_for_cluster_state(device, "Connected");
 
     kubectl.ok(&["rollout", "restart", "deployment", "panel"]);
     kubectl.ok(&["rollout", "status", "deployment", "panel"]);
