@@ -161,11 +161,12 @@ impl<'a> Fields<'a> {
         let invalid = |message: &str| Error::Invalid(message.to_owned());
         let truncated = |expected: usize| Error::Truncated { size: file.len() as u64, expected: expected as u64 };
         if !file.starts_with(MAGIC) && !MAGIC.starts_with(file) {
-            return Err(invalid(match file.starts_with(MAGIC_PREFIX) {
-                true => {
+            return Err(invalid(match file.strip_prefix(MAGIC_PREFIX) {
+                Some([b'1', b'\r', ..]) => "the update file's line endings were converted; copy it again as binary",
+                Some(_) => {
                     "the update file has a newer format than this husk reads; install an intermediate version first"
                 }
-                false => "not a Husk update file; use the .huskup file that `cargo xtask boards build` writes",
+                None => "not a Husk update file; use the .huskup file that `cargo xtask boards build` writes",
             }));
         }
         let length = file.get(MAGIC.len()..).and_then(<[u8]>::first_chunk::<4>);

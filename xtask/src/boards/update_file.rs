@@ -1,6 +1,7 @@
 //! Writes the signed update files of an image.
 
 use std::fs;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
@@ -40,6 +41,10 @@ impl Options {
         for path in options.key.iter().chain(&options.bases).chain(&options.bundles) {
             ensure!(path.is_file(), "{}: no such file", path.display());
         }
+        // Otherwise each board would detect the mistake, and only after the download.
+        for path in &options.bundles {
+            ensure!(is_tar(path), "{}: not a bundle; pass a tar file from `husk bundle build`", path.display());
+        }
         Ok(options)
     }
 
@@ -58,6 +63,13 @@ impl Options {
         }
         Ok(listing.join("\n"))
     }
+}
+
+/// Returns whether a file starts with a POSIX or GNU tar header.
+fn is_tar(path: &Path) -> bool {
+    const MAGIC_OFFSET: u64 = 257;
+    let mut magic = [0; 5];
+    fs::File::open(path).and_then(|file| file.read_exact_at(&mut magic, MAGIC_OFFSET)).is_ok() && magic == *b"ustar"
 }
 
 /// Returns the private key that the boards of `--pods` trust.

@@ -99,6 +99,9 @@ fn describe(error: reqwest::Error) -> io::Error {
         Some(tokio_rustls::rustls::Error::InvalidCertificate(_)) => {
             invalid_input(format!("{message} (check the clock, or add the server's CA to husk.network.caFiles)"))
         }
+        Some(tokio_rustls::rustls::Error::InvalidMessage(_)) => {
+            io::Error::other(format!("{message} (if the server does not use TLS, use an http:// URL)"))
+        }
         _ if is_permanent => invalid_input(message),
         _ => io::Error::other(message),
     }

@@ -279,6 +279,9 @@ impl Host for Board {
 
     /// A simulated bundle consists of the name of the engine that it has code for.
     fn add_code(&self, file: &str, engine: &str) -> Result<(), Error> {
+        if self.state().cached.files[file] == b"invalid" {
+            return Err(Error::Invalid("not a bundle".into()));
+        }
         let add = |state: &mut State| {
             if state.cached.files[file] == engine.as_bytes() {
                 state.engines.insert(engine.to_owned());

@@ -38,6 +38,7 @@ fn unsuitable_updates_are_refused_from_header() {
         (new.update_with(Some(&other_build), &[]), "install the full update"),
         (b"<html>Sign in</html>".to_vec(), "not a Husk update file"),
         (b"HUSKUP2\n".to_vec(), "newer format"),
+        (b"HUSKUP1\r\n".to_vec(), "line endings"),
     ] {
         let reason = refused_unwritten(file);
         assert!(reason.contains(expected), "{reason}");
@@ -113,6 +114,14 @@ fn new_engine_needs_code_or_compiler() {
         board.serve(&new, new.update_with(None, &[bundle.into()]));
         assert_eq!(board.perform(&install()) == Reply::Reboot, is_accepted, "{compiler} {bundle}");
     }
+}
+
+#[test]
+fn update_with_invalid_bundle_is_discarded() {
+    let (board, new) = board_and_update();
+    board.serve(&new, new.update_with(None, &[b"invalid".to_vec()]));
+    assert_eq!(board.perform(&install()), Reply::Refused("not a bundle".into()));
+    assert_eq!(board.size("download").expect("a size"), 0);
 }
 
 #[test]

@@ -39,6 +39,10 @@ impl Updater<'_> {
         for (part, _) in header.bundles() {
             let added = self.copy_bundle(part).and_then(|()| self.host.add_code(BUNDLE, &release.engine));
             let removed = self.files.remove(BUNDLE).map_err(Error::io(BUNDLE));
+            // No later attempt can use the download.
+            if matches!(added, Err(Error::Invalid(_))) {
+                self.discard_download()?;
+            }
             added.and(removed)?;
         }
         self.check_code(release)?;
