@@ -72,7 +72,11 @@ fn https_download_resumes() {
 }
 
 fn daemon_set() -> Value {
-    let spec = json!({"runtimeClassName": "husk", "containers": [{"name": "app", "image": "pause"}]});
+    let spec = json!({
+        "runtimeClassName": "husk",
+        "tolerations": [{"key": "husk.dev/runtime", "operator": "Exists"}],
+        "containers": [{"name": "app", "image": "pause"}],
+    });
     let labels = json!({"app": "collector"});
     json!({
         "metadata": {"name": "collector"},
