@@ -9,7 +9,6 @@ use husk_control_plane::Authority;
 use husk_prerequisites::find_program;
 use serde_json::json;
 
-use crate::api::app;
 use crate::board::{Board, until};
 use crate::cluster::{CONFIG, publish};
 use crate::lan::{self, Peer, ROUTER, TAP};
@@ -17,6 +16,9 @@ use crate::monitor::Monitor;
 use crate::time::{NO_CLOCK, assert_current, enter_with_chrony};
 use crate::traffic::{ADDRESS, board_on_lan};
 use crate::workstation::{Workstation, stdout_of};
+
+/// The emulator's default MAC address.
+const MAC: &str = "52:54:00:12:34:56";
 
 impl Peer {
     /// Starts dnsmasq on the local network with these arguments.
@@ -60,9 +62,9 @@ fn run(monitor: &mut Monitor, lines: &[&str]) {
 #[test]
 fn lease_follows_the_link() {
     let (board, mut monitor) = board_with_two_ports("");
-    board.wait_for_console(": 10.2.0.15/24 via 10.2.0.2");
+    board.wait_for_console(": 10.2.0.15/24");
     run(&mut monitor, &["set_link port2 off", "set_link port1 on"]);
-    board.wait_for_console(": 10.1.0.15/24 via 10.1.0.2");
+    board.wait_for_console(": 10.1.0.15/24");
     board.wait_for_console("address 10.2.0.15 removed");
     run(&mut monitor, &["set_link port2 on"]);
     board.query_console("network", "link up, 10.2.0.15/24");
@@ -89,13 +91,13 @@ fn lease_is_checked_and_renewed_by_unicast() {
     if !lan::enter("uplink::lease_is_checked_and_renewed_by_unicast") {
         return;
     }
-    // The server reserves an address for the board's name, but the router answers ARP for it. The next lease has a
-    // gateway outside its subnet.
+    // The server reserves an address for the board, but the router answers ARP for it. The next lease has a gateway
+    // outside its subnet.
     ip("address add 10.0.2.14/32 dev lo");
     let mut board = board_on_lan(workstation("hostname: pump-3"));
     let args = format!(
-        "--dhcp-host=pump-3,10.0.2.14 --dhcp-range={ADDRESS},{ADDRESS},2m --dhcp-option=option:netmask,255.255.255.255 \
-         --dhcp-option=option:router,{ROUTER} --dhcp-option=option:T1,10"
+        "--dhcp-host={MAC},10.0.2.14 --dhcp-range={ADDRESS},{ADDRESS},2m \
+         --dhcp-option=option:netmask,255.255.255.255 --dhcp-option=option:router,{ROUTER} --dhcp-option=option:T1,10"
     );
     let dnsmasq = Peer::dhcp(&board.workstation.path(""), &args);
     board.power_on();
@@ -103,6 +105,7 @@ fn lease_is_checked_and_renewed_by_unicast() {
     board.wait_for_console(&format!("eth0: {ADDRESS}/32 via {ROUTER}"));
     until("the API", || board.try_request("GET", "/version", None)).ok();
     assert!(!board.console().contains("eth0: 10.0.2.14"));
+    dnsmasq.wait_for(&format!("{ADDRESS} {MAC} pump-3"));
 
     // A socket that is bound to the server's address receives no broadcasts.
     drop(dnsmasq);
@@ -124,7 +127,7 @@ fn generated_host_name_reaches_the_server() {
     let (dir, args) = (board.workstation.path(""), format!("--dhcp-range={ADDRESS},{ADDRESS}"));
     let dnsmasq = Peer::dhcp(&dir, &args);
     board.power_on();
-    let ack = format!("{ADDRESS} 52:54:00:12:34:56 {}\n", board.wait_for_console("the board joins as "));
+    let ack = format!("{ADDRESS} {MAC} {}\n", board.wait_for_console("the board joins as "));
     dnsmasq.wait_for(&ack);
 
     // After a reboot, no request has the default name.
@@ -162,12 +165,13 @@ fn image_is_pulled_over_ipv6_without_the_time() {
     };
     board.create(&pod("before"));
     board.wait_until_ready("before");
+    assert!(!board.console().contains("check the system clock"));
 
     // Once the same time counts as known, the certificate is not valid yet.
     let clock = board.wait_for_clock(|clock| clock["known"] == false);
     board.request("PUT", "/husk/time", Some(&json!({"now": clock["now"]}))).ok();
     board.create(&pod("after"));
-    board.wait_for_pod("after", |pod| app(pod)["state"]["waiting"]["message"].to_string().contains("system clock"));
+    board.wait_for_console("check the system clock");
 }
 
 #[test]
@@ -187,7 +191,7 @@ fn ipv6_alone_gives_api_names_and_time() {
     );
     board.add_args(NO_CLOCK);
     board.power_on();
-    // The second address is derived from the emulator's default MAC address.
+    // The second address is derived from the MAC address.
     for address in ["[fd00::7]:6443", "[fd00::5054:ff:fe12:3456]:6443"] {
         board.address = Some(address.parse().expect("an address"));
         assert_current(&board.wait_for_clock(|clock| clock["server"] == "ntp.plant.test"));

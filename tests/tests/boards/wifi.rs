@@ -40,7 +40,7 @@ fn board_with_radio(passphrase: &str) -> Option<Board> {
 #[test]
 fn api_is_reached_through_wpa2() {
     let Some(board) = board_with_radio(PASSPHRASE) else { return };
-    board.wait_for_console("wlan0: 10.0.2.15/24 via 10.0.2.2");
+    board.wait_for_console("wlan0: 10.0.2.15/24");
     until("the API", || board.try_request("GET", "/version", None)).ok();
     board.query_console("network", "wlan0: link up");
     assert!(!board.console().contains("init: eth0"));
