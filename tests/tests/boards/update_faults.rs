@@ -13,11 +13,13 @@ use crate::workstation::{Workstation, idle_pod, script, stdout_of};
 /// Duration of a trial. The agent and its pods must be able to start within half of it.
 const TRIAL_SECONDS: u32 = 60;
 
-/// Installs an update that replaces `files` on a board that also runs `pod`. Asserts that the old version returns with
-/// its pods, and that the status gives `reason`.
-fn assert_rolls_back(files: &[(&str, &str)], pod: Value, reason: &str) -> Board {
-    let name = format!("{}-husk", pod["metadata"]["name"].as_str().expect("a name"));
-    let mut board = Board::with_slots(Workstation::with(&[pod]), TRIAL_SECONDS, TRIAL_SECONDS / 2);
+/// Installs an update that replaces `files` on a board that runs idle pods and `service`. Asserts that the old version
+/// returns with its pods, and that the status gives `reason`.
+fn assert_rolls_back(files: &[(&str, &str)], service: Option<Value>, reason: &str) -> Board {
+    // The idle pod also provides the image of the one that is created through the API.
+    let pods: Vec<Value> = service.into_iter().chain([idle_pod("bundled")]).collect();
+    let name = format!("{}-husk", pods[0]["metadata"]["name"].as_str().expect("a name"));
+    let mut board = Board::with_slots(Workstation::with(&pods), TRIAL_SECONDS, TRIAL_SECONDS / 2);
     board.power_on();
     board.workstation.delta_update(NEWER[0], files);
     board.wait_until_ready(&name);
@@ -49,7 +51,7 @@ fn service(first: &str) -> Value {
 #[test]
 fn kernel_panic_rolls_back() {
     // The kernel panics if it cannot execute process 1.
-    let mut board = assert_rolls_back(&[("/init", "")], idle_pod("bundled"), "was reset");
+    let mut board = assert_rolls_back(&[("/init", "")], None, "was reset");
     assert!(board.console().contains("Kernel panic"));
     // The trial is not repeated.
     board.cut();
@@ -62,13 +64,13 @@ fn hang_rolls_back() {
     // The kernel's suspend test mode freezes all processes, including PID 1, while interrupts continue.
     let freeze = "if grep -q husk.slot=b /proc/cmdline; then echo 100000 > /sys/module/suspend/parameters/pm_test_delay; \
                   echo freezer > /sys/power/pm_test; echo freeze > /sys/power/state; fi";
-    let board = assert_rolls_back(&[], service(freeze), "was reset");
+    let board = assert_rolls_back(&[], Some(service(freeze)), "was reset");
     assert!(board.console().contains("softdog: Initiating system reboot"));
 }
 
 #[test]
 fn agent_that_never_starts_rolls_back() {
-    let board = assert_rolls_back(&[("/etc/husk/config.yaml", "maxPod: 3")], idle_pod("bundled"), "agent");
+    let board = assert_rolls_back(&[("/etc/husk/config.yaml", "maxPod: 3")], None, "agent");
     assert!(board.console().contains("the agent exited with code"));
 }
 
@@ -77,12 +79,12 @@ fn pod_that_never_becomes_ready_rolls_back() {
     let mut pod = service("true");
     let check = ["grep", "-q", "husk.slot=a", "/proc/cmdline"];
     pod["spec"]["containers"][0]["readinessProbe"] = json!({"exec": {"command": check}, "timeoutSeconds": 30});
-    assert_rolls_back(&[], pod, "pod default/service-husk is not Ready");
+    assert_rolls_back(&[], Some(pod), "pod default/service-husk is not Ready");
 }
 
 #[test]
 fn lost_uplink_rolls_back() {
-    let board = assert_rolls_back(&[("/lib/modules/virtio_net.ko", "")], idle_pod("bundled"), "the uplink is down");
+    let board = assert_rolls_back(&[("/lib/modules/virtio_net.ko", "")], None, "the uplink is down");
     assert!(board.console().contains("virtio_net.ko: cannot load kernel module"));
 }
 
