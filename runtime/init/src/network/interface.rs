@@ -27,6 +27,8 @@ pub(super) struct Interface {
     client: Option<Sender<dhcp::Change>>,
     /// The last report of the DHCP client.
     pub(super) dhcp: dhcp::Report,
+    /// Whether the board has a new host name that the DHCP client has yet to send.
+    pub(super) is_renamed: bool,
     /// Advertised DNS settings, each with its expiry.
     advertised: Vec<(DnsEntry, Instant)>,
     /// The addresses that init has given to the interface.
@@ -56,6 +58,7 @@ impl Interface {
             client: events.map(|events| dhcp::start(link.clone(), events)).transpose()?,
             link,
             dhcp: dhcp::Report::default(),
+            is_renamed: false,
             advertised: Vec::new(),
             assigned: Vec::new(),
             ipv6: Vec::new(),
@@ -65,9 +68,18 @@ impl Interface {
     }
 
     /// Passes a change to the DHCP client, if there is one.
-    pub(super) fn notify(&self, change: dhcp::Change) {
+    fn notify(&self, change: dhcp::Change) {
         if let Some(client) = &self.client {
             let _ = client.send(change);
+        }
+    }
+
+    /// Renews the lease with a new host name. That waits until the interface has the leased address, which the request
+    /// is sent from.
+    pub(super) fn announce_hostname(&mut self) {
+        if self.is_renamed && self.dhcp.lease.as_ref().is_some_and(|lease| self.assigned.contains(&lease.address)) {
+            self.is_renamed = false;
+            self.notify(dhcp::Change::Hostname);
         }
     }
 

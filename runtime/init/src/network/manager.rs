@@ -10,7 +10,6 @@ use super::address::Address;
 use super::interface::Interface;
 use super::settings::Settings;
 use super::{Event, selection};
-use crate::dhcp;
 use crate::link::Link;
 use crate::logging::log;
 use crate::resolv_conf::{self, ResolvConf};
@@ -48,6 +47,7 @@ impl Manager {
             let now = Instant::now();
             let is_complete = self.scan(now);
             self.configure();
+            self.interfaces.iter_mut().for_each(Interface::announce_hostname);
             self.write_dns();
             self.publish();
             if warn_at.take_if(|at| *at <= now).is_some() {
@@ -76,7 +76,7 @@ impl Manager {
                     interface.dhcp = report;
                 }
             }
-            Event::Renamed => self.interfaces.iter().for_each(|interface| interface.notify(dhcp::Change::Hostname)),
+            Event::Renamed => self.interfaces.iter_mut().for_each(|interface| interface.is_renamed = true),
             Event::Wifi(error) => self.wifi_error = error,
         }
     }
