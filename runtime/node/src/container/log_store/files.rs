@@ -31,8 +31,10 @@ const NEW_TIMELINE: &str = "timeline.new";
 const REMOVED: &str = "_removed";
 /// Size of a block on disk and of a page of flash.
 const PAGE: u64 = 4096;
-/// Estimate of the bytes that a file system writes to its journal and metadata for each synced file.
-const SYNC_OVERHEAD: u64 = 4 * PAGE;
+/// Bytes that ext4 writes to its journal and metadata for a synced append.
+const APPEND_OVERHEAD: u64 = 4 * PAGE;
+/// Bytes that ext4 writes to its journal and metadata for a synced creation or renaming of a file.
+const ENTRY_OVERHEAD: u64 = 9 * PAGE;
 /// Free space that logs leave to pods and to the agent's state.
 const MIN_FREE: u64 = 1 << 20;
 
@@ -117,14 +119,14 @@ impl Writer {
             let size = size.filter(|size| *size < self.policy.max_file_size);
             let number = last.map_or(0, |last| last.number.saturating_add(u64::from(size.is_none())));
             let (bytes, count) = self.encode(chunk, self.policy.max_file_size - size.unwrap_or(0));
-            self.write(&dir.join(format!("{}.{number}.{id}.log", chunk.container)), &bytes)?;
+            let path = dir.join(format!("{}.{number}.{id}.log", chunk.container));
+            self.write(&path, &bytes, size.is_none().then_some((pod, &*chunk.container)))?;
             chunk.lines.drain(..count);
             chunk.skipped = 0;
             if chunk.lines.is_empty() {
                 chunk.exit = None;
             }
             if size.is_none() {
-                self.remove_old_files(pod, &chunk.container);
                 sync_dir(&dir)?;
             }
         }
@@ -159,7 +161,8 @@ impl Writer {
         let dir = self.directory.of_pod(pod);
         let new = dir.join(NEW_TIMELINE);
         ignore_missing(fs::remove_file(&new))?;
-        self.write(&new, bytes)?;
+        self.write(&new, bytes, None)?;
+        self.cost += ENTRY_OVERHEAD;
         fs::rename(new, dir.join(TIMELINE))?;
         sync_dir(&dir)
     }
@@ -189,8 +192,9 @@ impl Writer {
         }
     }
 
-    /// Appends to a file and syncs it. After an error, the file has its previous contents.
-    fn write(&mut self, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    /// Appends to a file and syncs it. After an error, the file has its previous contents. The old files of the container
+    /// `rotated` are deleted before the sync, so that one journal commit covers both changes.
+    fn write(&mut self, path: &Path, bytes: &[u8], rotated: Option<(&PodUid, &str)>) -> io::Result<()> {
         let length = bytes.len() as u64;
         self.make_space(length.next_multiple_of(PAGE), path);
         // The directory is created at the first write, and may be a mount point.
@@ -203,10 +207,16 @@ impl Writer {
         let is_new_dir = path.parent().map_or(Ok(false), |dir| self.create_dir(dir))?;
         let mut file = File::options().create(true).append(true).mode(0o600).open(path)?;
         let before = file.metadata()?.len();
-        self.cost += (before % PAGE + length).next_multiple_of(PAGE) + SYNC_OVERHEAD;
+        let overhead = if before == 0 { ENTRY_OVERHEAD } else { APPEND_OVERHEAD };
+        self.cost += (before % PAGE + length).next_multiple_of(PAGE) + overhead;
         let growth = (before + length).next_multiple_of(PAGE) - before.next_multiple_of(PAGE);
         self.used = self.used.map(|used| used + growth);
-        let written = file.write_all(bytes).and_then(|()| file.sync_data());
+        let written = file.write_all(bytes).and_then(|()| {
+            if let Some((pod, container)) = rotated {
+                self.remove_old_files(pod, container);
+            }
+            file.sync_data()
+        });
         // The parents of a new directory are synced after the file, so that one journal commit covers them all.
         let mut parents = path.ancestors().skip(2).take(if is_new_dir { 2 } else { 0 });
         written.and_then(|()| parents.try_for_each(sync_dir)).inspect_err(|_| {

@@ -42,7 +42,7 @@ impl Default for LogPolicy {
             max_file_size: 512 << 10,
             max_files: 4,
             max_size: 32 << 20,
-            writes_per_day: 64 << 20,
+            writes_per_day: 128 << 20,
             flush_interval: Duration::from_secs(10),
         }
     }

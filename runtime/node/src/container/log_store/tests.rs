@@ -179,6 +179,18 @@ fn only_the_newest_instances_are_kept() {
 }
 
 #[test]
+fn new_files_cost_more_than_appends() {
+    let (_dir, _, mut writer) = open(LogPolicy::default());
+    let mut costs = Vec::new();
+    for id in ["a", "a", "b"] {
+        writer.append(&pod(), &mut chunk(id, 0..1, None)).expect("written");
+        costs.push(std::mem::take(&mut writer.cost) >> 10);
+    }
+    writer.save_timeline(&pod(), b"timeline").expect("written");
+    assert_eq!((costs, writer.cost >> 10), (vec![44, 20, 40], 76));
+}
+
+#[test]
 fn rotation_keeps_the_newest_files() {
     let policy = LogPolicy { persist: LogPersistence::All, max_file_size: 500, max_files: 2, ..LogPolicy::default() };
     let (_dir, directory, mut writer) = open(policy);
