@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::Value;
 
 use super::{NO_RECLAIM, fixtures};
-use crate::world::{PODS, World, is_ready};
+use crate::world::{World, is_ready};
 
 const IMPORTED: &str = "/api/v1/namespaces/factory/pods/imported";
 
@@ -29,7 +29,8 @@ fn saved_logs_and_timelines_open() {
 
     let expected = fs::read(fixtures::path("../v2/flaky-timeline.json")).expect("the fixture exists");
     let expected: Value = serde_json::from_slice(&expected).expect("JSON");
-    let timeline = get(&format!("{PODS}/flaky/timeline")).ok();
+    let timeline = world.husk_stdout(&["timeline", "flaky", "-o", "json"]);
+    let timeline: Value = serde_json::from_str(&timeline).expect("JSON");
     for (field, value) in expected.as_object().expect("an object") {
         assert_eq!(timeline[field], *value, "{field}");
     }
