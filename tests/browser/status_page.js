@@ -76,6 +76,7 @@ async function showsACrash(page) {
   await expectText(page, "#log", "no response from the meter");
   await expectText(page, "#containers", "Error · code 3");
   await expectText(page, "#timeline .legend", "error exit", "back-off");
+  await expectText(page, "#timeline circle", "exit code 3");
   await expectText(page, "#history li", "Exited", "code 3");
   assert.equal(await page.locator("#history li", { hasText: "Container started" }).count(), 1);
 }
