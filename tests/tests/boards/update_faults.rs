@@ -65,7 +65,9 @@ fn hang_rolls_back() {
     let freeze = "if grep -q husk.slot=b /proc/cmdline; then echo 100000 > /sys/module/suspend/parameters/pm_test_delay; \
                   echo freezer > /sys/power/pm_test; echo freeze > /sys/power/state; fi";
     let board = assert_rolls_back(&[], Some(service(freeze)), "was reset");
-    assert!(board.console().contains("softdog: Initiating system reboot"));
+    // The kernel's lockup detector and the watchdog race to reset the board.
+    let console = board.console();
+    assert!(console.contains("softlockup: hung tasks") || console.contains("softdog: Initiating system reboot"));
 }
 
 #[test]
