@@ -269,12 +269,24 @@ async fn env_var_is_read_from_init_container_file() {
 async fn volumes_are_private_to_the_agent_user() {
     use std::os::unix::fs::PermissionsExt as _;
     let mut fixture = Fixture::new();
-    fixture.references.put_secret(secret("key", &[("key", "k1")]));
-    let spec = "  volumes: [{name: key, secret: {secretName: key, defaultMode: 0400}}]\n";
-    fixture.apply(pod("sleep 1000", "    volumeMounts: [{name: key, mountPath: /key}]\n", spec));
+    // Other tests have directories in /dev/shm too, so the Secret's key must be unique.
+    let key = format!("private-{}", std::process::id());
+    fixture.references.put_secret(secret("key", &[(&key, "k1")]));
+    fixture.references.put_config_map(config_map("conf", &[("a", "1")]));
+    let spec = "  volumes:
+  - {name: key, secret: {secretName: key, defaultMode: 0400}}
+  - {name: conf, configMap: {name: conf, defaultMode: 0400}}
+";
+    let mounts = "    volumeMounts: [{name: key, mountPath: /key}, {name: conf, mountPath: /conf}]\n";
+    fixture.apply(pod("sleep 1000", mounts, spec));
     fixture.wait_for_status(|status| status.phase == Phase::Running).await;
-    let volumes = fixture.dir.path().join("data/pods/u-1/volumes");
     let mode = |path: &Path| std::fs::metadata(path).expect("there").permissions().mode() & 0o777;
-    assert_eq!((mode(&volumes), mode(&volumes.join("key/key"))), (0o700, 0o400));
+    let on_disk = fixture.dir.path().join("data/pods/u-1/volumes");
+    assert_eq!((mode(&on_disk), mode(&on_disk.join("conf/a"))), (0o700, 0o400));
+    assert!(!on_disk.join("key").join(&key).exists());
+    let file = Path::new("u-1/key").join(&key);
+    let mut shared = std::fs::read_dir("/dev/shm").expect("a tmpfs").flatten().map(|entry| entry.path());
+    let in_memory = shared.find(|dir| dir.join(&file).exists()).expect("the Secret's volume");
+    assert_eq!((mode(&in_memory), mode(&in_memory.join(&file))), (0o700, 0o400));
     fixture.end().await;
 }
