@@ -18,6 +18,10 @@ pub(crate) const PLAIN_WRITES: &str =
     "-global virtio-blk-device.write-zeroes=off -global virtio-blk-device.discard=off";
 /// `LOG_FLUSH_FLAG` of an entry.
 const FLUSH: u64 = 1;
+/// The first bytes of a commit block in the journal of ext4: `JBD2_MAGIC_NUMBER` and `JBD2_COMMIT_BLOCK`.
+const COMMIT_HEADER: [u8; 8] = [0xc0, 0x3b, 0x39, 0x98, 0, 0, 0, 2];
+/// Stands for whatever a torn write leaves on the disk.
+const GARBAGE: u8 = 0x5a;
 
 /// Returns the options of `-drive` for a disk whose writes are logged. The host syncs neither file.
 pub(crate) fn drive_options(image: &Path, log: &Path) -> String {
@@ -75,6 +79,12 @@ impl WriteLog {
         write + self.entries[write..].iter().position(|entry| entry.range.is_empty()).expect("a flush")
     }
 
+    /// Returns whether a request writes the commit block of a transaction in the journal of ext4.
+    pub(crate) fn is_journal_commit(&self, request: usize) -> bool {
+        let Entry { position, range } = &self.entries[request];
+        !range.is_empty() && self.file.read_sector(*position).expect("a sector").starts_with(&COMMIT_HEADER)
+    }
+
     /// Changes a copy of the original disk to a state that a power cut during the request `cut` may leave.
     pub(crate) fn replay(&self, disk: &File, cut: usize) {
         let flushed = self.entries[..cut].iter().rposition(|entry| entry.range.is_empty()).unwrap_or_default();
@@ -83,7 +93,10 @@ impl WriteLog {
             self.file.read_exact_at(&mut bytes, *position).expect("the bytes of a write");
             if index == cut && range.start < SELECTOR.start {
                 // The boot state must survive even a sector that holds neither its old nor its new content.
-                bytes.fill(0x5a);
+                bytes.fill(GARBAGE);
+            } else if index == cut && self.is_journal_commit(cut) {
+                // The worst case: a valid header before the remains of an older block, so that the checksum is wrong.
+                bytes[SECTOR_SIZE as usize..].fill(GARBAGE);
             } else if index == cut {
                 bytes.truncate((random_below(bytes.len() as u64 / SECTOR_SIZE + 1) * SECTOR_SIZE) as usize);
             } else if index > flushed && random_below(2) == 0 {
