@@ -116,6 +116,10 @@ fn revocation_needs_no_restart() {
     assert_eq!([(); 2].map(|()| send(&world, &root, "DELETE", &path, None).code), [200, 404]);
     assert_eq!(codes(), [401, 401, 200]);
 
+    let night_shift = new_token(&world, &["--user", "ops/night"]);
+    assert_eq!(send(&world, &root, "DELETE", "/husk/tokens/ops/night", None).code, 200);
+    assert_eq!(code(&world, &night_shift, PODS), 401);
+
     let table = String::from_utf8(kubeconfig(&world, &["--list"]).stdout).expect("text");
     assert!(table.contains("eve") && !table.contains("bob"), "{table}");
     fs::remove_file(world.path("credentials/tokens")).expect("removed");

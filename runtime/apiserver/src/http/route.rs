@@ -94,7 +94,7 @@ pub(crate) fn route(path: &str) -> Option<Route> {
         ["ui", "status"] => Route::StatusPage(PageRoute::Status),
         ["husk", "diagnostics"] => Route::StatusPage(PageRoute::Diagnostics),
         ["husk", "tokens"] => Route::Tokens(None),
-        ["husk", "tokens", selector] => Route::Tokens(Some((*selector).into())),
+        ["husk", "tokens", selector @ ..] => Route::Tokens(Some(selector.join("/"))),
         ["husk", "update", action @ ..] => Route::SystemUpdate(action.join("/")),
         ["api"] => Route::CoreVersions,
         ["apis"] => Route::Groups,
