@@ -173,10 +173,17 @@ fn name_from_output(output: &Path, version: Option<&Version>) -> Result<String> 
     if !bundle::is_bundle_name(&name) {
         bail!("`{}` is not a valid bundle name: choose another with --name", name.escape_debug());
     }
-    if version.is_some_and(|version| name.contains(&format!("{}.{}", version.major, version.minor))) {
+    if version.is_some_and(|version| contains_version(&name, version)) {
         bail!("the bundle's name `{name}` contains its version, so later versions would not replace it: set --name");
     }
     Ok(name)
+}
+
+/// Returns whether a name contains the major and minor version as whole numbers: `gw-1.0` has 1.0, `gw-11.0` does not.
+fn contains_version(name: &str, version: &Version) -> bool {
+    let is_digit = |character: char| character.is_ascii_digit();
+    name.match_indices(&format!("{}.{}", version.major, version.minor))
+        .any(|(start, found)| !name[..start].ends_with(is_digit) && !name[start + found.len()..].starts_with(is_digit))
 }
 
 #[cfg(feature = "cross")]
