@@ -38,8 +38,8 @@ pub(crate) struct Cache {
 /// Error returned when a directory cannot be used as the cache.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CacheError {
-    #[error("{path}: {source}")]
-    Io { path: PathBuf, source: io::Error },
+    #[error("{path}: {cause}")]
+    Io { path: PathBuf, cause: io::Error },
     #[error(
         "{path}: accessible to or owned by another user; the code cache must be owned by this user and have mode 0700"
     )]
@@ -50,7 +50,7 @@ impl Cache {
     /// Opens the cache directory, creating it if needed. `compatibility` identifies the engine configuration that the
     /// code is valid for.
     pub(crate) fn open(directory: &Path, limit: u64, compatibility: String) -> Result<Self, CacheError> {
-        let failed = |source| CacheError::Io { path: directory.to_path_buf(), source };
+        let failed = |cause| CacheError::Io { path: directory.to_path_buf(), cause };
         fs::DirBuilder::new().recursive(true).mode(PRIVATE).create(directory).map_err(failed)?;
         if !is_private(&fs::metadata(directory).map_err(failed)?) {
             return Err(CacheError::NotPrivate { path: directory.to_path_buf() });
