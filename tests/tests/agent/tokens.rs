@@ -14,6 +14,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use crate::client::{Response, send_request_over};
+use crate::compat::fixtures;
 use crate::namespace::is_isolated;
 use crate::world::{PODS, World};
 
@@ -88,6 +89,16 @@ fn role_limits_a_token() {
 
     let denied = send(&world, &new_token(&world, &["--role", "veiw"]), "GET", PODS, None);
     assert!(denied.code == 403 && denied.body.contains("not found"), "{denied:?}");
+}
+
+#[test]
+fn token_list_of_version_2_keeps_its_restrictions() {
+    let Some((mut world, _)) = start() else { return };
+    fixtures::unpack("../v2/tokens", &world.path(""));
+    let tokens: Value = serde_json::from_slice(&fs::read(world.path("tokens.json")).expect("a file")).expect("JSON");
+    let tokens = ["unrestricted", "viewer", "expired"].map(|user| tokens[user].as_str().expect("a token"));
+    wait_for_role(&mut world, tokens[1]);
+    assert_eq!(tokens.map(|token| code(&world, token, SECRETS)), [200, 403, 401]);
 }
 
 #[test]

@@ -1,10 +1,11 @@
 //! Compatibility with the released version, tested on the fixtures in `tests/fixtures/v1`. See `docs/compatibility.md`.
 
+mod bundle_versions;
 mod bundles;
 mod card;
 mod config;
 mod data;
-mod fixtures;
+pub(crate) mod fixtures;
 mod flags;
 mod frames;
 mod guests;
