@@ -127,6 +127,13 @@ fn installed_unit_starts_the_agent() {
     world.launch_as(agent);
     world.wait_until_serving();
     assert_eq!(world.get("/api/v1/nodes/installed").expect("a response").code, 200);
+    // Its reload command needs only the shell, because a minimal system has no `/bin/kill`.
+    let script = text.lines().find_map(|line| line.strip_prefix("ExecReload=/bin/sh -c ")).expect("an ExecReload line");
+    std::fs::write(&config, "maxPods: many\n").expect("written");
+    let mut reload = Command::new("/bin/sh");
+    reload.args(["-c", script.trim_matches('\'')]).env("PATH", &units).env("MAINPID", world.pid().to_string());
+    assert!(reload.status().expect("the shell starts").success());
+    world.until("the file is read", |world| world.log().contains("keeping the current configuration").then_some(()));
     assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }
 
