@@ -1,0 +1,93 @@
+//! Rewrites a WebAssembly module or component so that it counts its own fuel.
+//!
+//! The result of [`instrument`] runs on a wasmtime engine with fuel and epochs turned off, and is faster than the
+//! original under either of them. It has the same imports, exports and function indices.
+//!
+//! # Embedding
+//!
+//! Each rewritten module gets a private counter and a private table whose maximum size is zero. When the counter runs
+//! out, the module tries to grow the table by the fuel that it has consumed. That request reaches the store's resource
+//! limiter, which can yield or trap, so a component needs no new imports. **A store without such a limiter does not
+//! limit the guest at all.**
+//!
+//! ```
+//! use husk_meter::{Meter, OutOfFuel, Step, reported_fuel};
+//!
+//! # async fn yield_now() {}
+//! async fn table_growing(
+//!     meter: &mut Meter,
+//!     current: usize,
+//!     desired: usize,
+//!     maximum: Option<usize>,
+//! ) -> Result<bool, OutOfFuel> {
+//!     let Some(fuel) = reported_fuel(current, desired, maximum) else {
+//!         // An ordinary table grows.
+//!         return Ok(true);
+//!     };
+//!     if meter.charge(fuel)? == Step::Yield {
+//!         yield_now().await;
+//!     }
+//!     Ok(false)
+//! }
+//! ```
+//!
+//! # Accuracy
+//!
+//! The unit is wasmtime's, and a call that returns normally is counted exactly as wasmtime counts it. The differences
+//! are:
+//!
+//! - A module reports fuel after it has consumed it: first after 256 units, then at intervals that grow by 1/32 of the
+//!   reported fuel up to [`MAX_REPORT_INTERVAL`]. The last interval of each core instance is not reported.
+//! - A function pays in advance for its likely path. If an exception or a trap ends it early, that is not refunded.
+//! - The initialisation of memories, tables and globals is free. Start functions are counted.
+//! - If components may pass lists or strings to each other, each call of a `realloc` function costs one unit per byte.
+//!   That replaces the count of the copying code that wasmtime generates, and also applies to data from the host.
+
+mod charges;
+mod checks;
+mod component;
+mod decode;
+mod emit;
+mod error;
+mod host;
+mod ir;
+mod layout;
+mod liveness;
+mod loops;
+mod module;
+mod runtime;
+mod sections;
+
+use wasmparser::{Parser, WasmFeatures};
+
+pub use self::error::{Error, Limit};
+pub use self::host::{Meter, OutOfFuel, Step, reported_fuel};
+pub use self::runtime::MAX_REPORT_INTERVAL;
+
+/// Version of the rewrite, for the keys of code caches. Increment it whenever the output changes.
+pub const VERSION: u32 = 1;
+
+/// The proposals whose control flow the rewrite understands. A proposal must be reviewed before it is added, because an
+/// unknown instruction is treated as straight-line code.
+const FEATURES: WasmFeatures = WasmFeatures::WASM3
+    .union(WasmFeatures::WIDE_ARITHMETIC)
+    .union(WasmFeatures::CUSTOM_PAGE_SIZES)
+    .union(WasmFeatures::COMPONENT_MODEL)
+    .union(WasmFeatures::CM_ASYNC)
+    .union(WasmFeatures::CM_ASYNC_STACKFUL)
+    .union(WasmFeatures::CM_MORE_ASYNC_BUILTINS)
+    .union(WasmFeatures::CM_ERROR_CONTEXT);
+
+/// Rewrites a core module or a component so that it counts its own fuel.
+///
+/// Apply this after every other rewrite, because code that is added later is not counted. The result needs the
+/// reference types proposal, and one more table in each core module that has code.
+///
+/// # Errors
+/// Fails if the binary is invalid or cannot be metered; see [`Error`].
+pub fn instrument(binary: &[u8]) -> Result<Vec<u8>, Error> {
+    match Parser::is_component(binary) {
+        true => component::instrument(binary),
+        false => module::instrument(binary, &module::Allocators::new()),
+    }
+}
