@@ -1,4 +1,4 @@
-//! Decides where code outside loops checks the counter.
+//! Decides where the counter is checked, apart from the checks that loops have by default.
 //!
 //! A check may call the host, which makes a small function much more expensive. A function therefore checks on entry
 //! only if it is needed to limit the work between two checks:
@@ -52,6 +52,7 @@ pub(crate) fn place(bodies: &mut [Body<'_>], visibility: &[Visibility]) -> Check
             unchecked_work[function] = work;
         }
     }
+    bodies.iter_mut().for_each(|body| remove_redundant_latches(body, &checks.on_entry));
     checks
 }
 
@@ -123,4 +124,33 @@ fn divide_paths(body: &mut Body<'_>, unchecked_work: &[u64]) -> u64 {
         body.ops.push(op);
     }
     longest
+}
+
+/// Removes the check from the back edge of each loop in which every iteration calls a function that checks on entry.
+fn remove_redundant_latches(body: &mut Body<'_>, checks_on_entry: &[bool]) {
+    const UNREACHABLE: usize = usize::MAX;
+    // Every path to the current operation makes such a call at this index or later. 0 stands for no call.
+    let mut last_call = 0;
+    let mut at_end: Vec<_> = body.labels.iter().map(|info| if info.is_handler { 0 } else { UNREACHABLE }).collect();
+    let (mut at_if, mut opened_at) = (vec![UNREACHABLE; at_end.len()], vec![0; at_end.len()]);
+    for (index, op) in body.ops.iter_mut().enumerate() {
+        op.targets().iter().for_each(|label| at_end[*label] = last_call.min(at_end[*label]));
+        match *op {
+            Op::Call { callee: Callee::Defined(callee), .. } if checks_on_entry[callee] => last_call = index,
+            Op::Open(label) if body.labels[label].kind == Kind::If => at_if[label] = last_call,
+            Op::Open(label) => opened_at[label] = index,
+            Op::Else(label) => {
+                at_end[label] = last_call.min(at_end[label]);
+                last_call = std::mem::replace(&mut at_if[label], UNREACHABLE);
+            }
+            Op::End(label) if !body.labels[label].kind.is_loop() => {
+                last_call = last_call.min(at_end[label]).min(at_if[label]);
+            }
+            Op::Latch(label) if last_call > opened_at[label] => *op = Op::Br(label),
+            _ => {}
+        }
+        if op.is_terminator() {
+            last_call = UNREACHABLE;
+        }
+    }
 }

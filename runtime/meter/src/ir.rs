@@ -58,7 +58,7 @@ pub(crate) enum Kind {
     If,
     /// A loop that checks the counter at the start of each iteration.
     Loop,
-    /// A loop whose only back edge is an [`Op::Latch`].
+    /// A loop with one back edge, which is an [`Op::Latch`] unless the loop needs no check of its own.
     LatchedLoop,
 }
 

@@ -46,6 +46,25 @@ fn refunds_do_not_exceed_charges() {
 }
 
 #[test]
+fn loop_that_bypasses_checked_call_is_stopped() {
+    for iteration in [
+        "(call $checked)",
+        "(call $unchecked)",
+        "(block (br_if 0 (i32.const 1)) (call $checked))",
+        "(block (block (br_table 0 1 (i32.const 1))) (call $checked))",
+        "(if (i32.const 0) (then (call $checked)))",
+        "(if (i32.const 0) (then (call $checked)) (else (nop)))",
+        "(if (i32.const 1) (then (nop)) (else (call $checked)))",
+        "(block (loop (br_if 1 (i32.const 1)) (call $checked) (br_if 0 (i32.const 1))))",
+        "(block (try_table (catch_all 0) (call $throw) (call $checked)))",
+    ] {
+        let throw = format!("(tag $e) (func $throw {} (throw $e))", work(100));
+        let fields = format!(r#"(func $checked (export "checked")) (func $unchecked) {throw}"#);
+        assert_body_stopped(&fields, &format!("(call $checked) (loop {iteration} (br 0))"));
+    }
+}
+
+#[test]
 fn loops_with_values_are_stopped() {
     for body in [
         "(i32.const 1) (loop (param i32) (br 0))",
@@ -140,6 +159,10 @@ fn unwinding_loses_no_fuel() {
         format!("(local i32) {count} (throw $e)"),
         format!("(local i32) (loop {count} (call $throw) (br 0))"),
         format!("{} (call $throw) (unreachable)", work(900)),
+        format!(
+            "(if (i32.const 1) (then {} (call $throw) (if (i32.const 1) (then (return)) (else (return)))))",
+            work(900)
+        ),
     ] {
         let fields = format!("(tag $e) (func $throw (throw $e)) (func $f {thrower})");
         assert_body_stopped(&fields, "(loop (block (try_table (catch_all 0) (call $f))) (br 0))");
