@@ -1,6 +1,7 @@
 //! `cargo xtask bench`: benchmarks a release build, side by side with other runtimes for the same module.
 
 mod agent;
+pub(crate) mod compute;
 mod end_to_end;
 mod fleet;
 mod limits;
@@ -31,6 +32,8 @@ Measures the named sections, or all except fleet in one run:
 
   core     time per event and memory per pod in the lifecycle engine, with 10,
            1,000 and 10,000 idle pods; needs only its own short build
+  compute  run time of compiled programs without metering, with wasmtime's fuel, with
+           husk-meter and as native code, and the size and compile time of their code
   start    full container lifecycles (image, start, exit) in sequence in one pod, and
            end-to-end `husk run` with a warm and a cold module cache, compared with
            `wasmtime run` of the same module (installed in the target directory by the first
@@ -57,7 +60,8 @@ Measures the named sections, or all except fleet in one run:
 All sections except core need a release build, which is slow. With --husk, the sections start, memory,
 limits, load, agent, logs, network, workloads and fleet measure that binary instead, and it is not built.
 
-Results are medians with their spread; for core, the minimum of several runs; for fleet, one run.
+Results are medians with their spread; for core and compute, the minimum of several runs;
+for fleet, one run.
 Compare results within one run only, not across machines or days.",
     run: bench,
 };
@@ -69,6 +73,7 @@ const RUNS: usize = 11;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Section {
     Core,
+    Compute,
     Start,
     Memory,
     Engine,
@@ -82,8 +87,9 @@ enum Section {
     Fleet,
 }
 
-const SECTIONS: [(&str, Section); 12] = [
+const SECTIONS: [(&str, Section); 13] = [
     ("core", Section::Core),
+    ("compute", Section::Compute),
     ("start", Section::Start),
     ("memory", Section::Memory),
     ("engine", Section::Engine),
@@ -113,7 +119,10 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     if is_selected(Section::Core) {
         run(cargo().args(["bench", "--quiet", "--package", "husk-core", "--bench", "scale"]))?;
     }
-    if selected == [Section::Core] {
+    if is_selected(Section::Compute) {
+        compute::measure(runs)?;
+    }
+    if !selected.is_empty() && selected.iter().all(|section| matches!(section, Section::Core | Section::Compute)) {
         return Ok(());
     }
     setup::targets(&[WASIP2, WASIP1])?;

@@ -17,7 +17,7 @@ use crate::run::{build, cargo, line, run};
 use crate::sim::sim;
 use crate::tests_run::TestsRun;
 use crate::vectors::vectors;
-use crate::{Task, boards, browser, compat, fuzz, guests, languages, python, setup};
+use crate::{Task, bench, boards, browser, compat, fuzz, guests, languages, python, setup};
 
 pub(crate) const TASK: Task = Task {
     name: "test",
@@ -34,7 +34,7 @@ Without a STEP, runs the default tier, or with --all every step. The steps, in o
   no-std       clippy for the firmware of one microcontroller (--all: each emulated one)
   guests       compile the example guests to WebAssembly
   images       start building the images for `boards` in the background
-  clippy       clippy for the workspace and the guests
+  clippy       clippy for the workspace and the guests (--all: and the benchmark programs)
   docs         (--all) rustdoc without warnings
   husk         build the program, which some tests start
   tests        the workspace's tests and doc tests
@@ -99,7 +99,7 @@ const STEPS: &[Step] = &[
     Step::new("no-std", Tier::Default, |run| boards::mcu::clippy(run.tier)),
     Step::new("guests", Tier::Default, |_| guests::build_all()).required(),
     Step::new(IMAGES, Tier::Default, Run::start_images),
-    Step::new("clippy", Tier::Default, |_| clippy()),
+    Step::new("clippy", Tier::Default, |run| clippy(run.tier)),
     Step::new("docs", Tier::All, |_| docs()),
     Step::new("husk", Tier::Default, |_| build("husk").map(drop)),
     Step::new("tests", Tier::Default, Run::workspace_tests),
@@ -246,13 +246,15 @@ fn simulate(tier: Tier) -> Result<()> {
 fn format() -> Result<()> {
     run(cargo().args(["fmt", "--all", "--check"]))?;
     run(cargo().args(["fmt", "--check", "--manifest-path"]).arg(fuzz::manifest()))?;
+    run(cargo().args(["fmt", "--check", "--manifest-path"]).arg(bench::compute::manifest()))?;
     run(cargo().args(["fmt", "--all", "--check", "--manifest-path"]).arg(boards::mcu::manifest()))?;
     run(cargo().args(["fmt", "--all", "--check", "--manifest-path"]).arg(guests_manifest()))
 }
 
-fn clippy() -> Result<()> {
+fn clippy(tier: Tier) -> Result<()> {
     run(workspace("clippy").args(["--all-targets", "--", "-D", "warnings"]))?;
-    run(native_guests("clippy").args(["--all-targets", "--", "-D", "warnings"]))
+    run(native_guests("clippy").args(["--all-targets", "--", "-D", "warnings"]))?;
+    if tier == Tier::All { bench::compute::clippy() } else { Ok(()) }
 }
 
 fn docs() -> Result<()> {
