@@ -1,4 +1,4 @@
-//! Compares the run time of compiled programs without metering, with wasmtime's fuel, with this crate and as native code.
+//! Compares the run time of compiled programs without metering, with wasmtime's fuel, with this crate and natively.
 //!
 //! `cargo xtask bench compute` builds the programs and runs `compute MODULE NATIVE ROUNDS`. Every export of the module
 //! with the type `() -> i64` is a program. `NATIVE NAME` prints the same program's result and time in nanoseconds.

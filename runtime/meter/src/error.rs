@@ -10,7 +10,11 @@ pub enum Error {
     #[error("the module is invalid or uses a proposal that cannot be metered: {0}")]
     Invalid(#[from] wasmparser::BinaryReaderError),
     /// The binary is valid, but the result would exceed a limit of the validator.
-    #[error("the module has no room for fuel metering: it would exceed the limit of {} {}; make it smaller", .0.maximum(), .0)]
+    #[error(
+        "the module has no room for fuel metering: it would exceed the limit of {} {}; make it smaller",
+        .0.maximum(),
+        .0
+    )]
     TooLarge(Limit),
     /// Components may pass data to each other, and a `realloc` function cannot be traced to its code.
     #[error(

@@ -37,8 +37,8 @@ pub(super) struct Edge {
     pub(super) ends_in_trap: bool,
 }
 
-/// A graph whose nodes are labels, branches and checks. If no charge can be placed on a branch, such as that of a `br_table`,
-/// its two ends are one node, so that they have the same credit.
+/// A graph whose nodes are labels, branches and checks. If no charge can be placed on a branch, such as that of a
+/// `br_table`, its two ends are one node, so that they have the same credit.
 pub(super) struct Graph {
     pub(super) nodes: usize,
     pub(super) edges: Vec<Edge>,
