@@ -7,10 +7,10 @@
 use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use jiff::Timestamp;
 
@@ -109,21 +109,51 @@ pub struct TokenFile {
     path: PathBuf,
     /// Whether the last lookup failed to read the file. It keeps the failure from being logged for each request.
     is_unreadable: Arc<AtomicBool>,
+    /// The last content that was read. After an error, ext4 in Linux 6.12 fails every read but still returns metadata,
+    /// and that is when an operator needs access.
+    last_read: Arc<Mutex<Option<Snapshot>>>,
 }
+
+/// The tokens in one revision of a file.
+#[derive(Debug)]
+struct Snapshot {
+    revision: Revision,
+    tokens: Vec<ListedToken>,
+}
+
+/// The inode number, size and status change time of a file. Replacing it, writing to it or changing its mode changes
+/// one of them.
+type Revision = (u64, u64, i64, i64);
 
 impl TokenFile {
     /// Returns the file at a path, without reading it.
     pub fn new(path: &Path) -> Self {
-        Self { path: path.to_owned(), is_unreadable: Arc::default() }
+        Self { path: path.to_owned(), is_unreadable: Arc::default(), last_read: Arc::default() }
     }
 
     /// Returns the tokens that have not been revoked, including expired ones.
     ///
     /// # Errors
-    /// Returns an error that names the file if it cannot be read.
+    /// Returns an error that names the file if it cannot be read, unless it is unchanged since the last read.
     pub fn list(&self) -> io::Result<Vec<ListedToken>> {
-        let bytes = fs::read(&self.path).map_err(|error| self.named(&error))?;
-        Ok(lines(&bytes).filter_map(ListedToken::parse).collect())
+        self.list_with(|| fs::read(&self.path)).map_err(|error| self.named(&error))
+    }
+
+    fn list_with(&self, read: impl FnOnce() -> io::Result<Vec<u8>>) -> io::Result<Vec<ListedToken>> {
+        let metadata = fs::metadata(&self.path)?;
+        let revision = (metadata.ino(), metadata.size(), metadata.ctime(), metadata.ctime_nsec());
+        let bytes = read();
+        let mut last_read = self.last_read.lock().unwrap_or_else(PoisonError::into_inner);
+        match bytes {
+            Ok(bytes) => {
+                let tokens = lines(&bytes).filter_map(ListedToken::parse).collect();
+                Ok(last_read.insert(Snapshot { revision, tokens }).tokens.clone())
+            }
+            Err(error) => {
+                let unchanged = last_read.as_ref().filter(|snapshot| snapshot.revision == revision);
+                unchanged.map(|snapshot| snapshot.tokens.clone()).ok_or(error)
+            }
+        }
     }
 
     /// Durably revokes the token with this [ID](ListedToken::id), or all tokens of the user with this name. Returns the
@@ -161,7 +191,7 @@ impl TokenFile {
         Some(user.map(|user| User { token: Some(TokenUse { file: self.clone(), token }), ..user }))
     }
 
-    /// Returns the token with a digest. While the file is unreadable there is none, because it may have been revoked.
+    /// Returns the token with a digest. While the file cannot be listed there is none, because it may have been revoked.
     fn find(&self, digest: &str) -> Option<ListedToken> {
         let tokens = self.list();
         let was_unreadable = self.is_unreadable.swap(tokens.is_err(), Ordering::Relaxed);
@@ -225,6 +255,20 @@ mod tests {
         assert!(token.is_valid());
         let is_accepted = |second| token.check_time(Timestamp::from_second(second).expect("a time")).is_ok();
         assert_eq!([0, 3299, 3300, 7199, 7200].map(is_accepted), [false, false, true, true, false]);
+    }
+
+    #[test]
+    fn failed_read_keeps_tokens_of_unchanged_file() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("tokens");
+        fs::write(&path, format!("{} ada\n", "a".repeat(DIGEST_LEN))).expect("written");
+        let file = TokenFile::new(&path);
+        let on_failed_disk = || file.list_with(|| Err(io::Error::other("I/O error"))).ok().map(|tokens| tokens.len());
+        assert_eq!(on_failed_disk(), None);
+        file.list().expect("read");
+        assert_eq!(on_failed_disk(), Some(1));
+        fs::write(&path, "").expect("written");
+        assert_eq!(on_failed_disk(), None);
     }
 
     #[test]
