@@ -115,8 +115,8 @@ pub struct Event {
 pub struct Plan {
     /// Requests to the API server.
     pub writes: Vec<Write>,
-    /// Events that are recorded if all writes succeed. The driver adds `SuccessfulCreate`, `SuccessfulDelete` and
-    /// `FailedCreate` itself.
+    /// Events that are recorded when the reconciled object's status is written, or else when all writes have succeeded.
+    /// The driver adds `SuccessfulCreate`, `SuccessfulDelete` and `FailedCreate` itself.
     pub events: Vec<Event>,
     /// Wall-clock time at which the object needs another reconciliation even if nothing changes.
     pub wake_at: Option<Timestamp>,

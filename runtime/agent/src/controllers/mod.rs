@@ -8,7 +8,7 @@ mod writes;
 use std::sync::Arc;
 
 use husk_apiserver::{Registry, StorageError};
-use husk_controllers::{Failure, Manager, Now, Plan, Target, Task};
+use husk_controllers::{Event, Failure, Manager, Now, Plan, Target, Task, Write};
 use husk_store::{ObjectKey, Store};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -62,6 +62,7 @@ impl Controllers {
                 return self.manager.finish(task, &Plan::default(), Some((None, &failure)), self.now());
             }
         };
+        let mut events = plan.events.as_slice();
         for write in &plan.writes {
             let result = writes::perform(&self.registry, write).await;
             if let Some(event) = task.event(write, result.as_deref()) {
@@ -71,14 +72,22 @@ impl Controllers {
                 tracing::debug!(error = failure.message, object = task.target.name, "a controller's write failed");
                 return self.manager.finish(task, &plan, Some((Some(write), &failure)), self.now());
             }
+            // Once the status is stored, no later plan repeats these events, so a failed write must not drop them.
+            if matches!(write, Write::Status { target, .. } if target.uid == task.target.uid) {
+                self.record(task, std::mem::take(&mut events)).await;
+            }
             // The store keeps only a short history, which a long plan would exceed.
             self.watches.catch_up(&mut self.manager).await;
             tokio::task::yield_now().await;
         }
-        for event in &plan.events {
+        self.record(task, events).await;
+        self.manager.finish(task, &plan, None, self.now());
+    }
+
+    async fn record(&mut self, task: &Task, events: &[Event]) {
+        for event in events {
             writes::record(&self.registry, &self.node_name, &task.target, event).await;
         }
-        self.manager.finish(task, &plan, None, self.now());
     }
 
     /// Returns a placeholder for a Secret that is stored but cannot be decrypted. The garbage collector would otherwise
