@@ -4,9 +4,6 @@
 //! and a record that changed several times meanwhile is written once, in its latest state. Non-urgent changes, such as
 //! a flapping condition, are written at most once per [`Limits::calm`] for each pod. When the node exhausts
 //! [`Limits::bytes_per_hour`], all writes that no caller waits for use a longer window.
-//!
-//! The record of a pod that a client has just changed skips the window, while at least half of that budget is left.
-//! Such records are still batched under load, because each transaction takes all that changed during the previous one.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -49,9 +46,6 @@ impl Default for Limits {
 /// Initial delay of the exponential back-off after a failed write.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
-/// Time after a client's change during which a pod's urgent changes skip the window. It covers a start or a stop, but
-/// not the restarts of a crash loop.
-const EXPEDITE_PERIOD: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Pending {
@@ -59,8 +53,6 @@ pub(crate) struct Pending {
     due: BTreeMap<Arc<str>, Due>,
     /// Time of the last write of each pod's record, kept for the `calm` interval.
     written: HashMap<Arc<str>, Instant>,
-    /// End of the [`EXPEDITE_PERIOD`] of each pod that is in one.
-    expedited: HashMap<Arc<str>, Instant>,
     budget: Budget,
     failures: u32,
     retry_at: Option<Instant>,
@@ -76,30 +68,17 @@ pub(crate) struct Due {
 impl Pending {
     pub(crate) fn new(now: Instant, limits: Limits) -> Self {
         let budget = Budget { left: limits.bytes_per_hour.cast_signed(), per_hour: limits.bytes_per_hour, at: now };
-        let (written, expedited) = (HashMap::new(), HashMap::new());
-        Self { limits, due: BTreeMap::new(), written, expedited, budget, failures: 0, retry_at: None }
-    }
-
-    /// Lets the urgent changes of a pod skip the window for the [`EXPEDITE_PERIOD`].
-    pub(crate) fn expedite(&mut self, now: Instant, uid: Arc<str>) {
-        self.expedited.insert(uid, now + EXPEDITE_PERIOD);
+        Self { limits, due: BTreeMap::new(), written: HashMap::new(), budget, failures: 0, retry_at: None }
     }
 
     /// Schedules a write of a pod's record after a change.
     pub(crate) fn mark(&mut self, now: Instant, uid: Arc<str>, urgency: Urgency) {
         let soon = now + self.window(now);
         let at = match urgency {
-            Urgency::Soon if self.is_expedited(now, &uid) => now,
             Urgency::Soon => soon,
             Urgency::Calm => self.written.get(&uid).map_or(soon, |written| soon.max(*written + self.limits.calm)),
         };
         self.mark_due(uid, Due { at, urgency });
-    }
-
-    /// Schedules the removal of a pod's record. No client waits for it, so it is always batched.
-    pub(crate) fn mark_removed(&mut self, now: Instant, uid: Arc<str>) {
-        self.expedited.remove(&uid);
-        self.mark(now, uid, Urgency::Soon);
     }
 
     /// Removes and returns the records that are due within the window, to add them to a transaction that is happening
@@ -133,7 +112,6 @@ impl Pending {
         self.retry_at = None;
         self.budget.spend(now, bytes);
         self.written.retain(|_, written| *written + self.limits.calm > now);
-        self.expedited.retain(|_, until| *until > now);
         for (uid, exists) in uids {
             match exists {
                 true => self.written.insert(uid, now),
@@ -176,12 +154,6 @@ impl Pending {
         self.due.entry(uid).and_modify(sooner).or_insert(due);
     }
 
-    /// The other half of the budget is kept for batched writes, so that a burst of requests falls back to the normal
-    /// window before the slow one.
-    fn is_expedited(&self, now: Instant, uid: &str) -> bool {
-        self.expedited.get(uid).is_some_and(|until| *until > now) && self.budget.has_half(now)
-    }
-
     fn window(&self, now: Instant) -> Duration {
         match self.budget.is_spent(now) {
             true => self.limits.slow_window,
@@ -209,10 +181,6 @@ impl Budget {
 
     fn is_spent(&self, now: Instant) -> bool {
         self.left_at(now) < 0
-    }
-
-    fn has_half(&self, now: Instant) -> bool {
-        self.left_at(now) >= (self.per_hour / 2).cast_signed()
     }
 
     fn left_at(&self, now: Instant) -> i64 {

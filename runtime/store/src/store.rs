@@ -241,17 +241,11 @@ impl Store {
         state.pending.mark(now, uid, urgency);
     }
 
-    /// Makes the [urgent](Urgency::Soon) changes of a pod during the next second due at once, because a client waits
-    /// for them. It has no effect while less than half of the [hourly budget](crate::Limits::bytes_per_hour) is left.
-    pub fn expedite(&self, now: Instant, uid: &str) {
-        self.write().pending.expedite(now, uid.into());
-    }
-
     /// Deletes a pod's record. The write is deferred as for `persist`.
     pub fn forget(&self, now: Instant, uid: &str) {
         let mut state = self.write();
         if state.records.remove(uid).is_some() || state.committing {
-            state.pending.mark_removed(now, uid.into());
+            state.pending.mark(now, uid.into(), Urgency::Soon);
         }
     }
 

@@ -48,11 +48,6 @@ impl RecordWriter {
         self.store.is_pending(&pod.0)
     }
 
-    /// Writes the pod's next changes without the batching delay, because a client has just changed the pod.
-    pub(crate) fn expedite(&self, pod: &PodUid) {
-        self.store.expedite(self.clock.now(), &pod.0);
-    }
-
     /// Removes the record of a pod whose containers and object are both gone.
     pub(crate) fn forget(&self, pod: &PodUid) {
         self.store.forget(self.clock.now(), &pod.0);
