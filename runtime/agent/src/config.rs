@@ -7,6 +7,7 @@ mod check;
 mod cluster;
 mod eviction;
 mod file;
+mod fuel_counter;
 mod kubelet_only;
 mod limits;
 mod logs;
@@ -241,7 +242,7 @@ impl From<MemoryReservationPolicy> for ReservationPolicy {
 /// The mechanism that preempts running guests so that others get CPU time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub enum Metering {
-    /// Guests count the instructions they execute. The overhead is highest for calls and branches.
+    /// Guests count the instructions they execute.
     Fuel,
     /// Guests check an epoch counter that a timer advances. Fuel budgets are not available.
     Epochs,
@@ -395,12 +396,15 @@ impl AgentConfiguration {
         let mut settings = husk_api::Settings::parse(text)?;
         let cluster = ClusterSettings::decode(&settings);
         let log_policy = logs::decode(&settings);
-        settings.json_mut().get_mut("husk").and_then(Value::as_object_mut).and_then(|husk| husk.remove("cluster"));
-        settings.json_mut().get_mut("husk").and_then(Value::as_object_mut).and_then(|husk| husk.remove("logs"));
+        let fuel_counter = fuel_counter::decode(&settings);
+        if let Some(husk) = settings.json_mut().get_mut("husk").and_then(Value::as_object_mut) {
+            husk.retain(|field, _| !["cluster", "logs", "fuelCounter"].contains(&field.as_str()));
+        }
         let mut ignored = kubelet_only::remove(settings.json_mut());
         let mut read: Self = settings.decode()?;
         cluster?;
         log_policy?;
+        fuel_counter?;
         read.default_zero_durations(!ignored.is_empty());
         ignored.retain(|field| !cluster::KUBELET_FIELDS.contains(&field.as_str()));
         read.check().map_err(InvalidConfiguration::Value)?;

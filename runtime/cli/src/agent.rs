@@ -13,6 +13,7 @@ use husk_agent::{
     AgentConfiguration, BundlesConfig, ClusterSettings, Daemon, DaemonConfig, DaemonOptions, LocalNode,
     StaticPodsConfig, default_data_dir, default_socket,
 };
+use husk_engine::FuelCounter;
 use husk_images::bundle::trusted_keys;
 use husk_images::{CAN_PULL, ImageTable, ImagesConfig};
 use husk_node::container::log_store::LogPolicy;
@@ -174,7 +175,7 @@ impl Agent {
         if let Some(path) = &self.config {
             daemon.set_config_file(path.clone());
         }
-        let (cluster, logs) = (self.cluster_settings(), self.log_policy().ok());
+        let (cluster, logs, counter) = (self.cluster_settings(), self.log_policy().ok(), self.fuel_counter().ok());
         tracing::info!(socket = %socket.display(), "ready");
         notify_systemd(NotifyState::Ready);
         tokio::spawn(feed_watchdog(Arc::downgrade(daemon.node())));
@@ -182,7 +183,7 @@ impl Agent {
             tokio::select! {
                 _ = terminate.recv() => break None,
                 _ = interrupt.recv() => break None,
-                _ = hang_up.recv() => self.reload(&mut file, cluster.as_ref(), logs, &mut daemon),
+                _ = hang_up.recv() => self.reload(&mut file, cluster.as_ref(), logs, counter, &mut daemon),
                 cause = daemon.task_exited() => break Some(cause),
             }
         };
@@ -222,12 +223,18 @@ impl Agent {
     fn daemon_options(&self, file: &AgentConfiguration) -> Result<DaemonOptions> {
         let mut options = DaemonOptions::default();
         (options.network, options.logs) = (file.network(), self.log_policy()?);
+        options.fuel_counter = self.fuel_counter()?;
         Ok(options)
     }
 
     /// Returns the settings under `husk.logs` in the configuration file.
     fn log_policy(&self) -> Result<LogPolicy> {
         Ok(self.config.as_deref().map(AgentConfiguration::read_log_policy).transpose()?.unwrap_or_default())
+    }
+
+    /// Returns `husk.fuelCounter` in the configuration file.
+    fn fuel_counter(&self) -> Result<FuelCounter> {
+        Ok(self.config.as_deref().map(AgentConfiguration::read_fuel_counter).transpose()?.unwrap_or_default())
     }
 
     /// Returns the cluster settings in the configuration file, without the flags.
@@ -241,6 +248,7 @@ impl Agent {
         file: &mut AgentConfiguration,
         cluster: Option<&ClusterSettings>,
         logs: Option<LogPolicy>,
+        counter: Option<FuelCounter>,
         daemon: &mut Daemon,
     ) {
         daemon.rescan();
@@ -254,6 +262,9 @@ impl Agent {
         }
         if self.log_policy().ok() != logs {
             differences.push(("husk.logs".into(), false));
+        }
+        if self.fuel_counter().ok() != counter {
+            differences.push(("husk.fuelCounter".into(), false));
         }
         for (field, takes_effect) in &differences {
             match takes_effect {

@@ -37,6 +37,24 @@ pub(crate) enum Meter {
     Epochs,
 }
 
+/// The code that counts fuel.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Counter {
+    /// The module is rewritten to count its own fuel, which is faster
+    Husk,
+    /// wasmtime's compiler inserts the counter
+    Wasmtime,
+}
+
+impl Meter {
+    /// Fails if a fuel counter is selected although no fuel is counted.
+    pub(crate) fn check_counter(self, counter: Option<Counter>) -> anyhow::Result<()> {
+        let is_unused = counter.is_some() && matches!(self, Self::Epochs);
+        anyhow::ensure!(!is_unused, "--fuel-counter cannot be used with `--metering epochs`; remove one of them");
+        Ok(())
+    }
+}
+
 impl From<Meter> for Metering {
     fn from(meter: Meter) -> Self {
         match meter {
@@ -57,9 +75,9 @@ mod cross {
 
     use anyhow::{Context, Result, anyhow, bail};
     use clap::Args;
-    use husk_engine::{ENGINE_VERSION, Target, cross_compile};
+    use husk_engine::{ENGINE_VERSION, Target, cross_compile, cross_compile_with_husk_fuel};
 
-    use super::Meter;
+    use super::{Counter, Meter};
     use crate::out::out;
 
     /// Arguments of `husk compile`.
@@ -77,15 +95,24 @@ mod cross {
         /// How the guest is preempted on the target (must match husk.metering in its configuration)
         #[arg(long, value_enum, value_name = "METERING", default_value = "fuel")]
         metering: Meter,
+        /// The code that counts fuel (default: wasmtime)
+        #[arg(long, value_enum, value_name = "COUNTER")]
+        fuel_counter: Option<Counter>,
     }
 
     impl Compile {
         /// Compiles the module and writes the output file.
         pub(crate) fn run(self) -> Result<ExitCode> {
             let Self { module, target, .. } = &self;
+            self.metering.check_counter(self.fuel_counter)?;
             let bytes = husk_engine::Image::read_module(module)?;
-            let code = cross_compile(*target, self.metering.into(), &bytes)
-                .map_err(|detail| anyhow!("{}: {detail}", module.display()))?;
+            let failed = |detail| anyhow!("{}: {detail}", module.display());
+            let husk_fuel = match self.fuel_counter {
+                Some(Counter::Husk) => cross_compile_with_husk_fuel(*target, &bytes).map_err(failed)?,
+                _ => None,
+            };
+            let code =
+                husk_fuel.map_or_else(|| cross_compile(*target, self.metering.into(), &bytes), Ok).map_err(failed)?;
             let output = self.output.clone().unwrap_or_else(|| module.with_extension(format!("{target}.cwasm")));
             if output == *module {
                 bail!("{}: the output would overwrite the module; choose another --output", output.display());

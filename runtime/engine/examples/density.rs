@@ -1,5 +1,5 @@
-//! Benchmarks the engine alone: container start time, memory per idle container, SIGKILL latency, and the overhead of
-//! fuel.
+//! Benchmarks the engine alone: container start time, memory per idle container, SIGKILL latency, and wasmtime's
+//! allocators.
 //!
 //! `cargo run --release -p husk-engine --example density [COUNT] [RESERVATION_IN_MIB]`
 
@@ -24,25 +24,8 @@ const IDLE: &str = r#"(module
 /// Loops forever.
 const BUSY: &str = r#"(module (func (export "_start") (loop $l (br $l))))"#;
 
-/// Recursion, and a loop over memory; the result is stored so that nothing is optimised away.
-const COMPUTES: &str = r#"(module
-    (memory 1)
-    (func $fib (param $n i32) (result i32)
-        (if (result i32) (i32.lt_s (local.get $n) (i32.const 2))
-            (then (local.get $n))
-            (else (i32.add (call $fib (i32.sub (local.get $n) (i32.const 1)))
-                           (call $fib (i32.sub (local.get $n) (i32.const 2)))))))
-    (func $sum (param $rounds i32) (local $at i32)
-        (loop $round
-            (local.set $at (i32.const 0))
-            (loop $next
-                (i32.store offset=4 (local.get $at)
-                    (i32.add (i32.load (local.get $at)) (i32.mul (i32.load offset=4 (local.get $at)) (i32.const 31))))
-                (br_if $next (i32.lt_u (local.tee $at (i32.add (local.get $at) (i32.const 4))) (i32.const 60000))))
-            (br_if $round (local.tee $rounds (i32.sub (local.get $rounds) (i32.const 1))))))
-    (func (export "_start")
-        (i32.store (i32.const 0) (call $fib (i32.const 34)))
-        (call $sum (i32.const 6000))))"#;
+/// Number of slots in wasmtime's default pool.
+const MAX_POOLED: usize = 1000;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -97,30 +80,38 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     report("KILL of a sleeping guest", &mut kills);
     println!("resident after all have ended: {} KiB more than with one", resident()?.saturating_sub(resident_before));
 
-    let computes = open("computes.wat", COMPUTES)?;
-    engine.prepare(&computes).await?;
-    let mut metered = Vec::new();
-    let mut plain = Vec::new();
-    for _ in 0..5 {
-        let before = Instant::now();
-        engine.start(ContainerConfig::new(computes.clone()), Log::default()).await?.wait().await;
-        metered.push(before.elapsed());
-        plain.push(without_fuel(COMPUTES)?);
+    for (label, is_pooled, is_copy_on_write) in
+        [("on demand", false, true), ("on demand, no copy-on-write", false, false), ("pooled", true, true)]
+    {
+        let mut config = wasmtime::Config::new();
+        config.memory_init_cow(is_copy_on_write);
+        if is_pooled {
+            config.allocation_strategy(wasmtime::PoolingAllocationConfig::new());
+        }
+        report(&format!("instantiation alone, {label}"), &mut instantiate(&config, count).await?);
     }
-    report("computing, with fuel and yields", &mut metered);
-    report("computing, without", &mut plain);
     Ok(())
 }
 
-/// Runs the same guest on wasmtime's default configuration. The time includes instantiation but not compilation.
-fn without_fuel(text: &str) -> Result<Duration, Box<dyn std::error::Error>> {
-    let engine = wasmtime::Engine::default();
-    let module = wasmtime::Module::new(&engine, wat::parse_str(text)?)?;
-    let before = Instant::now();
-    let mut store = wasmtime::Store::new(&engine, ());
-    let instance = wasmtime::Instance::new(&mut store, &module, &[])?;
-    instance.get_typed_func::<(), ()>(&mut store, "_start")?.call(&mut store, ())?;
-    Ok(before.elapsed())
+/// Returns the times that wasmtime takes to start instances of the idle guest, with imports that return at once. The
+/// instances stay alive, as those of pods do.
+async fn instantiate(config: &wasmtime::Config, count: usize) -> Result<Vec<Duration>, Box<dyn std::error::Error>> {
+    let engine = wasmtime::Engine::new(config)?;
+    let module = wasmtime::Module::new(&engine, wat::parse_str(IDLE)?)?;
+    let mut linker = wasmtime::Linker::new(&engine);
+    for name in ["fd_write", "poll_oneoff"] {
+        linker.func_wrap("wasi_snapshot_preview1", name, |_: i32, _: i32, _: i32, _: i32| 0)?;
+    }
+    let (linked, mut stores, mut times) = (linker.instantiate_pre(&module)?, Vec::new(), Vec::new());
+    for _ in 0..count.min(MAX_POOLED) {
+        let before = Instant::now();
+        let mut store = wasmtime::Store::new(&engine, ());
+        let instance = linked.instantiate_async(&mut store).await?;
+        instance.get_typed_func::<(), ()>(&mut store, "_start")?.call_async(&mut store, ()).await?;
+        times.push(before.elapsed());
+        stores.push(store);
+    }
+    Ok(times)
 }
 
 async fn start(engine: &Engine, image: &Image) -> Result<Container, Box<dyn std::error::Error>> {

@@ -4,11 +4,10 @@
 //! RISC-V's Sv39 hold only about 60 such memories, so those nodes use small reservations. Compiled code loads only into
 //! an engine with the reservation that it was compiled for.
 
-use std::sync::{Arc, LazyLock, OnceLock};
+use std::sync::LazyLock;
 
 use rustix::process::{Resource, getrlimit};
 
-use crate::program::Linkers;
 use crate::target::Target;
 
 /// The small reservation, in bytes. A memory that outgrows it is copied. Changing it invalidates code in bundles.
@@ -40,31 +39,6 @@ pub(crate) fn reservation(target: Target, size: u64) -> Option<u64> {
         Target::X86_64 | Target::Aarch64 | Target::Pulley64 => size < MIN_FOR_DEFAULT,
     };
     is_small.then_some(SMALL_RESERVATION)
-}
-
-/// A further engine on a node with small reservations, for precompiled code that needs wasmtime's default. It is
-/// created on first use.
-pub(crate) struct Fallback {
-    config: wasmtime::Config,
-    /// The engine, which the epoch timer shares.
-    pub(crate) engine: Arc<OnceLock<wasmtime::Engine>>,
-    linkers: OnceLock<Linkers>,
-}
-
-impl Fallback {
-    pub(crate) fn new(config: wasmtime::Config) -> Self {
-        Self { config, engine: Arc::default(), linkers: OnceLock::new() }
-    }
-
-    pub(crate) fn linkers(&self) -> wasmtime::Result<&Linkers> {
-        if let Some(linkers) = self.linkers.get() {
-            return Ok(linkers);
-        }
-        let created = crate::engine::linkers(self.config.clone())?;
-        let linkers = self.linkers.get_or_init(|| created);
-        self.engine.get_or_init(|| linkers.engine().clone());
-        Ok(linkers)
-    }
 }
 
 #[cfg(test)]

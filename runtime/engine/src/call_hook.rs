@@ -59,7 +59,7 @@ impl CallHookHandler<Guest> for HostCallHook {
         let result = match hook {
             CallHook::CallingHost if scheduler::is_quantum_expired() => {
                 return Box::pin(async move {
-                    scheduler::yield_if_quantum_expired().await;
+                    scheduler::yield_now().await;
                     self.check(store)
                 });
             }

@@ -17,8 +17,8 @@ use rustix::process::Signal;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
 
-use crate::engine::Metering;
 use crate::image::{ImageError, ModuleFile};
+use crate::metering::Preemption;
 
 /// Configuration for compiling modules in child processes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,10 +40,7 @@ pub(crate) struct Job {
     pub(crate) memory: u64,
     /// CPU time limit.
     pub(crate) seconds: u64,
-    pub(crate) metering: Metering,
-    /// Size of a guest's stack, in bytes.
-    pub(crate) stack: usize,
-    pub(crate) memory_reservation: Option<u64>,
+    pub(crate) code: CodeConfig,
 }
 
 /// Worker exit code: the module is invalid.
@@ -62,23 +59,20 @@ const MAX_STDERR: u64 = 16 << 10;
 
 impl Job {
     fn to_arg(self) -> String {
-        let Self { memory, seconds, metering, stack, memory_reservation } = self;
+        let Self { memory, seconds, code: CodeConfig { preemption, stack, memory_reservation } } = self;
         let reservation = memory_reservation.map_or_else(|| "-".to_owned(), |bytes| bytes.to_string());
-        format!("{memory},{seconds},{metering:?},{stack},{reservation}")
+        format!("{memory},{seconds},{preemption:?},{stack},{reservation}")
     }
 
     #[cfg(any(feature = "compile", test))]
     pub(crate) fn from_arg(arg: &str) -> Option<Self> {
         let parts: Vec<&str> = arg.split(',').collect();
-        let &[memory, seconds, metering, stack, reservation] = parts.as_slice() else { return None };
+        let &[memory, seconds, preemption, stack, reservation] = parts.as_slice() else { return None };
         let memory_reservation = if reservation == "-" { None } else { Some(reservation.parse().ok()?) };
-        Some(Self {
-            memory: memory.parse().ok()?,
-            seconds: seconds.parse().ok()?,
-            metering: [Metering::Fuel, Metering::Epochs].into_iter().find(|known| format!("{known:?}") == metering)?,
-            stack: stack.parse().ok()?,
-            memory_reservation,
-        })
+        let kinds = [Preemption::HuskFuel, Preemption::WasmtimeFuel, Preemption::Epochs];
+        let preemption = kinds.into_iter().find(|known| format!("{known:?}") == preemption)?;
+        let code = CodeConfig { preemption, stack: stack.parse().ok()?, memory_reservation };
+        Some(Self { memory: memory.parse().ok()?, seconds: seconds.parse().ok()?, code })
     }
 }
 
@@ -94,13 +88,7 @@ impl Compiler {
         // Use a memfd so that compilation does not depend on free disk space.
         let code =
             memfd_create("code", MemfdFlags::CLOEXEC).map(File::from).map_err(|error| compiler_error(error.into()))?;
-        let job = Job {
-            memory: self.memory,
-            seconds: self.time.as_secs().max(1),
-            metering: config.metering,
-            stack: config.stack,
-            memory_reservation: config.memory_reservation,
-        };
+        let job = Job { memory: self.memory, seconds: self.time.as_secs().max(1), code: *config };
         let mut process = Command::new(&self.program)
             .args(&self.arguments)
             .arg(job.to_arg())
@@ -156,20 +144,35 @@ impl Compiler {
 }
 
 /// Engine settings that affect the generated code.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CodeConfig {
-    pub(crate) metering: Metering,
+    pub(crate) preemption: Preemption,
+    /// Size of a guest's stack, in bytes.
     pub(crate) stack: usize,
     pub(crate) memory_reservation: Option<u64>,
 }
 
-#[cfg(feature = "compile")]
 impl CodeConfig {
-    /// Returns the configuration of an engine that generates code for these settings.
+    /// Returns the settings for a module that cannot count its own fuel, or `None` if these do not require that.
+    pub(crate) fn fallback(self) -> Option<Self> {
+        self.preemption.fallback().map(|preemption| Self { preemption, ..self })
+    }
+
+    /// Returns the configuration of an engine that generates and runs such code.
     pub(crate) fn to_wasmtime(self) -> wasmtime::Config {
-        use crate::engine::{EngineConfig, wasmtime_config};
-        let Self { metering, stack, memory_reservation } = self;
-        wasmtime_config(&EngineConfig { metering, stack, memory_reservation, ..EngineConfig::default() })
+        let mut wasm = wasmtime::Config::new();
+        self.preemption.configure(&mut wasm);
+        wasm.max_wasm_stack(self.stack)
+            // Host calls run on the same stack, above the guest's frames.
+            .async_stack_size(self.stack + 512 * 1024)
+            .generate_address_map(false)
+            .wasm_component_model(true)
+            // Code loads only into an engine with the same setting, and the code in released bundles has it off.
+            .concurrency_support(false);
+        if let Some(bytes) = self.memory_reservation {
+            wasm.memory_reservation(bytes).memory_reservation_for_growth(bytes).memory_guard_size(64 * 1024);
+        }
+        wasm
     }
 }
 
@@ -179,11 +182,14 @@ mod tests {
 
     #[test]
     fn job_round_trips_through_argument() {
-        for (metering, memory_reservation) in [(Metering::Fuel, None), (Metering::Epochs, Some(1 << 20))] {
-            let job = Job { memory: 1 << 30, seconds: 300, metering, stack: 1 << 19, memory_reservation };
+        for (preemption, memory_reservation) in
+            [(Preemption::HuskFuel, None), (Preemption::WasmtimeFuel, None), (Preemption::Epochs, Some(1 << 20))]
+        {
+            let code = CodeConfig { preemption, stack: 1 << 19, memory_reservation };
+            let job = Job { memory: 1 << 30, seconds: 300, code };
             assert_eq!(Job::from_arg(&job.to_arg()), Some(job));
         }
-        for arg in ["", "1,2,Fuel,5", "1,2,Fuel,5,6,7", "1,2,Air,5,6", "a,2,Fuel,5,6", "1,2,Fuel,5,x"] {
+        for arg in ["", "1,2,Epochs,5", "1,2,Epochs,5,6,7", "1,2,Air,5,6", "a,2,Epochs,5,6", "1,2,Epochs,5,x"] {
             assert_eq!(Job::from_arg(arg), None, "{arg}");
         }
     }

@@ -16,11 +16,12 @@ use crate::account::{InUse, MemoryUse};
 use crate::attach::{Attached, ContainerOutput};
 use crate::context::{ExecContext, GuestParts, ServerParts};
 use crate::devices::{ClaimError, Claims, Peripheral};
-use crate::engine::{Engine, Metering};
+use crate::engine::Engine;
 use crate::exec::{Exec, Process, Streams};
 use crate::http::{self, Outbound};
 use crate::image::{DEFAULT_PATH, Image, ImageError};
 use crate::log::{Line, Log, Stream};
+use crate::metering::Metering;
 use crate::mount::Mount;
 use crate::net::{Attachment, Egress, Interface, Protocol};
 use crate::outcome::Ended;
@@ -287,7 +288,7 @@ impl Container {
                 }
                 None => {
                     let stdio = Stdio { stdin: guest_stdin, stdout, stderr, is_terminal: tty };
-                    let guest = context.guest(GuestParts { argv: &argv, stdio, signals, ready, support })?;
+                    let guest = Box::new(context.guest(GuestParts { argv: &argv, stdio, signals, ready, support })?);
                     Box::pin(async move { context.run(program, guest, start, stop).await })
                 }
             }

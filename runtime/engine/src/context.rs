@@ -11,12 +11,13 @@ use crate::buffers::Buffers;
 use crate::call_hook::HostCallHook;
 use crate::container::{ContainerConfig, StartError};
 use crate::devices::Claims;
-use crate::engine::{Engine, Metering};
+use crate::engine::Engine;
 use crate::guest::Guest;
 use crate::handles::Lease;
 use crate::http::{self, Outbound};
 use crate::image::{ModuleFile, Search};
 use crate::limits::MemoryLimiter;
+use crate::metering::{FuelAccount, Preemption};
 use crate::net::{Interface, ServerConfig};
 use crate::outcome::Ended;
 use crate::owner::OwnerThreads;
@@ -146,17 +147,18 @@ impl ExecContext {
     pub(crate) async fn run(
         &self,
         program: Arc<Program>,
-        guest: Guest,
+        guest: Box<Guest>,
         start: watch::Receiver<bool>,
         stop: watch::Receiver<Option<i32>>,
     ) -> Ended {
         let stopped = stop.clone();
-        let running = async {
-            match self.store(program.engine(), guest, stopped) {
+        // Each future that wraps this one would otherwise hold two copies of it for as long as the instance runs.
+        let running = Box::pin(async {
+            match self.store(program.engine(), *guest, stopped) {
                 Ok(mut store) => program.run(&mut store).await,
                 Err(error) => Ended::from_error(&error),
             }
-        };
+        });
         self.supervise(start, stop, self.with_credentials(running)).await
     }
 
@@ -202,12 +204,17 @@ impl ExecContext {
 
     /// Configures the store to yield periodically, so that the instance can be stopped at any point.
     fn configure_metering(&self, store: &mut wasmtime::Store<Guest>, fuel: u64) -> wasmtime::Result<()> {
-        match self.engine.0.metering {
-            Metering::Fuel => {
+        match Preemption::from_engine(store.engine()) {
+            Preemption::HuskFuel => {
+                let account = FuelAccount::new(self.config.fuel_budget, self.engine.0.slice, self.fuel.clone());
+                store.data_mut().meter.fuel = Some(account);
+                Ok(())
+            }
+            Preemption::WasmtimeFuel => {
                 store.set_fuel(fuel)?;
                 store.fuel_async_yield_interval(Some(self.engine.0.slice))
             }
-            Metering::Epochs => {
+            Preemption::Epochs => {
                 store.set_epoch_deadline(1);
                 store.epoch_deadline_async_yield_and_update(1);
                 Ok(())

@@ -1,4 +1,4 @@
-//! The node's engine: the wasmtime engine, linkers, code cache and guest threads.
+//! The node's engine: the wasmtime engines, code cache and guest threads.
 
 mod programs;
 
@@ -12,27 +12,25 @@ use husk_core::cpu::CpuShare;
 use rustix::process::{Resource, Rlimit};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
-use wasmtime_wasi::{I32Exit, p1, p2};
 
 use self::programs::{Failure, Slot};
 use crate::account::Account;
-use crate::address_space::{self, Fallback};
 use crate::bounds::Bounds;
 use crate::cache::Cache;
 use crate::compiler::{CodeConfig, Compiler};
 use crate::container::{Container, ContainerConfig, StartError};
-use crate::guest::Guest;
 use crate::handles::HandlePool;
 use crate::log::Log;
+use crate::metering::{FuelCounter, Metering, Preemption};
 use crate::net::{Attachment, Ports, Standalone};
 use crate::owner::Owners;
 use crate::pod::Pod;
-use crate::program::Linkers;
 use crate::remove::Scratch;
+use crate::runtimes::Runtimes;
 use crate::scheduler::CpuScheduler;
 use crate::threads::Threads;
 use crate::ticker::Ticker;
-use crate::{buffers, devices, http, lifecycle, random, root, sockets, vfs};
+use crate::{address_space, http, root};
 
 /// Configuration of an [`Engine`]. Start from `EngineConfig::default()`.
 #[derive(Clone, Debug)]
@@ -56,7 +54,8 @@ pub struct EngineConfig {
     pub compilers: usize,
     /// How guests are preempted.
     pub metering: Metering,
-    /// Fuel (about one unit per Wasm instruction) that a guest consumes between preemption checks.
+    /// Fuel (about one unit per Wasm instruction) that a guest consumes between preemption checks. With
+    /// [`FuelCounter::Husk`], a guest that has run for a while is checked at most once per 200,000 units.
     pub slice: u64,
     /// Per-container limits on resources that a pod spec cannot limit.
     pub bounds: Bounds,
@@ -65,17 +64,6 @@ pub struct EngineConfig {
     pub memory_reservation: Option<u64>,
     /// Stack size for a guest's own frames, in bytes. Deeper recursion traps with a stack overflow.
     pub stack: usize,
-}
-
-/// The mechanism that preempts CPU-bound guests, so that others can run and they can be killed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Metering {
-    /// Guests count the instructions that they execute, and yield after each slice of fuel.
-    #[default]
-    Fuel,
-    /// Guests check an epoch counter that advances every millisecond. Calls and branches are cheaper than with fuel,
-    /// but there are no fuel budgets, and only time is measured.
-    Epochs,
 }
 
 impl Default for EngineConfig {
@@ -126,7 +114,7 @@ pub(crate) struct Inner {
     pub(crate) slice: u64,
     pub(crate) bounds: Bounds,
     ports: Ports,
-    linkers: Linkers,
+    runtimes: Arc<Runtimes>,
     #[cfg_attr(not(feature = "network"), expect(dead_code))]
     pub(crate) pools: http::Pools,
     cache: Option<Arc<Cache>>,
@@ -159,26 +147,26 @@ impl std::fmt::Debug for Engine {
 impl Engine {
     /// Creates the engine and starts its threads. Also raises the process's soft limit on open files to the hard limit,
     /// because every directory and socket of every container uses a file descriptor.
-    pub fn new(mut config: EngineConfig) -> Result<Self, EngineError> {
-        let mut fallback = None;
-        if let (None, Some(bytes)) = (config.memory_reservation, address_space::reservation_here()) {
-            fallback = Some(Box::new(Fallback::new(wasmtime_config(&config))));
-            config.memory_reservation = Some(bytes);
-        }
+    pub fn new(config: EngineConfig) -> Result<Self, EngineError> {
+        Self::with_fuel_counter(config, FuelCounter::default())
+    }
+
+    /// Like [`new`](Self::new), with the counter that is used under [`Metering::Fuel`].
+    pub fn with_fuel_counter(config: EngineConfig, counter: FuelCounter) -> Result<Self, EngineError> {
         let open_files = raise_open_files();
         let code = CodeConfig {
-            metering: config.metering,
+            preemption: Preemption::new(config.metering, counter),
             stack: config.stack,
-            memory_reservation: config.memory_reservation,
+            memory_reservation: config.memory_reservation.or_else(address_space::reservation_here),
         };
-        let failed = |error: wasmtime::Error| EngineError::Wasmtime(format!("{error:#}"));
-        let linkers = Linkers { fallback, ..linkers(wasmtime_config(&config)).map_err(failed)? };
-        let wasm = linkers.engine().clone();
-        let pools = http::Pools::new(&config);
+        let runtimes = Arc::new(Runtimes::new(code, code.memory_reservation != config.memory_reservation));
+        #[cfg_attr(not(feature = "compile"), expect(unused_variables))]
+        let main_engine = runtimes.main_engine().map_err(|error| EngineError::Wasmtime(format!("{error:#}")))?;
+        let pools = http::Pools::new(code);
         let cache = match &config.cache_dir {
             Some(directory) => {
                 #[cfg(feature = "compile")]
-                let compatibility = crate::precompile::compatibility(&wasm);
+                let compatibility = crate::precompile::compatibility(main_engine);
                 // This build has no compiler.
                 #[cfg(not(feature = "compile"))]
                 let compatibility = "none".into();
@@ -194,7 +182,7 @@ impl Engine {
         let threads = Threads::start(workers, || {}).map_err(EngineError::Threads)?;
         let ticker = match config.metering {
             Metering::Fuel => None,
-            Metering::Epochs => Some(Ticker::start(wasm, linkers.other_engines()).map_err(EngineError::Threads)?),
+            Metering::Epochs => Some(Ticker::start(runtimes.clone()).map_err(EngineError::Threads)?),
         };
         let scheduler = CpuScheduler::new(workers, threads.handle(), ticker);
         Ok(Self(Arc::new(Inner {
@@ -202,7 +190,7 @@ impl Engine {
             slice: config.slice.max(1),
             bounds: config.bounds,
             ports: Ports::default(),
-            linkers,
+            runtimes,
             pools,
             cache,
             compiler: config.compiler,
@@ -315,59 +303,4 @@ fn raise_open_files() -> u64 {
     };
     // `None` means unlimited.
     effective_limit.unwrap_or(u64::MAX)
-}
-
-pub(crate) fn wasmtime_config(config: &EngineConfig) -> wasmtime::Config {
-    let mut wasm = wasmtime::Config::new();
-    wasm.consume_fuel(config.metering == Metering::Fuel)
-        .epoch_interruption(config.metering == Metering::Epochs)
-        .max_wasm_stack(config.stack)
-        // Host calls run on the same stack, above the guest's frames.
-        .async_stack_size(config.stack + 512 * 1024)
-        .generate_address_map(false)
-        .wasm_component_model(true)
-        // Code loads only into an engine with the same setting, and the code in released bundles has it off.
-        .concurrency_support(false);
-    if let Some(bytes) = config.memory_reservation {
-        wasm.memory_reservation(bytes).memory_reservation_for_growth(bytes).memory_guard_size(64 * 1024);
-    }
-    wasm
-}
-
-pub(crate) fn component_linker(engine: &wasmtime::Engine) -> wasmtime::Result<wasmtime::component::Linker<Guest>> {
-    let mut component = wasmtime::component::Linker::<Guest>::new(engine);
-    p2::add_to_linker_async(&mut component)?;
-    component.allow_shadowing(true);
-    sockets::add_to_linker(&mut component)?;
-    http::add_to_linker(&mut component)?;
-    buffers::add_to_components(&mut component)?;
-    vfs::add_to_components(&mut component)?;
-    crate::quota::components::add_to_linker(&mut component)?;
-    lifecycle::add_to_components(&mut component)?;
-    devices::add_to_components(&mut component)?;
-    Ok(component)
-}
-
-/// Creates an engine and its linkers.
-pub(crate) fn linkers(config: wasmtime::Config) -> wasmtime::Result<Linkers> {
-    let engine = &wasmtime::Engine::new(&config)?;
-    let mut core = wasmtime::Linker::<Guest>::new(engine);
-    p1::add_to_linker_async(&mut core, |guest: &mut Guest| &mut guest.wasi)?;
-    core.allow_shadowing(true);
-    // wasmtime-wasi's `proc_exit` rejects codes from 126 up, but exit codes must be preserved exactly.
-    core.func_wrap("wasi_snapshot_preview1", "proc_exit", |code: i32| -> wasmtime::Result<()> {
-        Err(I32Exit(code).into())
-    })?;
-    vfs::add_to_modules(&mut core)?;
-    crate::quota::modules::add_to_linker(&mut core)?;
-    random::add_to_modules(&mut core)?;
-    lifecycle::add_to_modules(&mut core)?;
-    devices::add_to_modules(&mut core)?;
-    Ok(Linkers {
-        core,
-        component: component_linker(engine)?,
-        fallback: None,
-        #[cfg(feature = "wasi-p3")]
-        p3: crate::p3::Runtime::new(config),
-    })
 }

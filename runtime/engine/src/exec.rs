@@ -116,7 +116,7 @@ impl Process {
                 biased;
                 // Exec processes are killed when their container exits.
                 _ = signal::wait_for_value(&mut container) => Ended::signal(signal::KILL),
-                outcome = context.run(program, guest, started, stopped) => outcome,
+                outcome = context.run(program, Box::new(guest), started, stopped) => outcome,
             };
             drop(permit);
             ended.send_replace(Some(outcome));

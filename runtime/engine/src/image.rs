@@ -52,7 +52,7 @@ pub struct ImageConfig {
     pub working_dir: Option<String>,
     /// `User`, unparsed.
     pub user: Option<String>,
-    /// Precompiled code for the image's modules.
+    /// Precompiled code for the image's modules. Of several entries for one module, the first that loads is used.
     pub code: Vec<PrecompiledCode>,
 }
 
@@ -123,8 +123,8 @@ pub(crate) struct ModuleFile {
     pub(crate) digest: [u8; 32],
     /// The commands that a multi-call module declares, one per line.
     commands: Arc<str>,
-    /// Precompiled code, if the image includes it.
-    pub(crate) code: Option<PrecompiledCode>,
+    /// The precompiled code that the image includes, in order of preference.
+    pub(crate) code: Arc<[PrecompiledCode]>,
 }
 
 impl Image {
@@ -264,7 +264,7 @@ impl ModuleFile {
         let bytes = read(path)?;
         let (digest, commands) = (Sha256::digest(&bytes).into(), declared_commands(&bytes).unwrap_or_default().into());
         let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
-        let code = code.iter().find(|code| code.module == digest).cloned();
+        let code = code.iter().filter(|code| code.module == digest).cloned().collect();
         Ok(Self { path: path.to_path_buf(), name, digest, commands, code })
     }
 

@@ -43,12 +43,14 @@ mod exec;
 mod features;
 mod guest;
 mod handles;
+mod heap;
 #[cfg_attr(not(feature = "network"), path = "http/absent.rs")]
 mod http;
 mod image;
 mod lifecycle;
 mod limits;
 mod log;
+mod metering;
 mod mount;
 pub mod net;
 mod outcome;
@@ -65,6 +67,7 @@ mod quota;
 mod random;
 mod remove;
 mod root;
+mod runtimes;
 mod scheduler;
 mod signal;
 mod sockets;
@@ -92,17 +95,19 @@ pub use devices::{
     Adc, Change, ClaimError, EdgeError, Edges, Hardware, Kind as PeripheralKind, Output as OutputWiring, Peripheral,
     Sample, Unusable,
 };
-pub use engine::{Engine, EngineConfig, EngineError, Metering};
+pub use engine::{Engine, EngineConfig, EngineError};
 pub use exec::{Exec, ExecOutput, Process, Streams};
+pub use heap::trim_heap;
 pub use image::{Image, ImageConfig, ImageError, PrecompiledCode};
 pub use log::{Follower, Line, Log, LogConfig, Stream};
+pub use metering::{FuelCounter, Metering};
 pub use mount::Mount;
 pub use owner::Owner;
 pub use pod::Pod;
 #[cfg(feature = "compile")]
 pub use precompile::run_compile_worker;
 #[cfg(feature = "cross")]
-pub use precompile::{CrossCompileError, cross_compile};
+pub use precompile::{CrossCompileError, cross_compile, cross_compile_with_husk_fuel};
 #[cfg(feature = "compile")]
 pub use preflight::check_support;
 pub use quota::Quota;

@@ -7,6 +7,7 @@ use wasmtime::ResourceLimiterAsync;
 
 use crate::account::Account;
 use crate::address_space::reservation_here;
+use crate::metering::FuelAccount;
 
 /// Size of one table element, in bytes.
 const TABLE_ELEMENT: u64 = size_of::<usize>() as u64;
@@ -27,16 +28,19 @@ pub(crate) const MAX_ELEMENTS: usize = 1 << 20;
 /// node.
 pub(crate) const MAX_PARTS: usize = 256;
 
-/// Charges one instance's memories and tables to its container's account, and releases them on drop.
+/// Charges one instance's memories and tables to its container's account, and releases them on drop. It also receives
+/// the reports of code that counts its own fuel.
 #[derive(Debug)]
 pub(crate) struct MemoryLimiter {
     account: Arc<Account>,
     charged_bytes: u64,
+    /// Set if the instance counts its own fuel.
+    pub(crate) fuel: Option<FuelAccount>,
 }
 
 impl MemoryLimiter {
     pub(crate) fn new(account: Arc<Account>) -> Self {
-        Self { account, charged_bytes: 0 }
+        Self { account, charged_bytes: 0, fuel: None }
     }
 
     /// Returns the size of the instance's memories and tables, in bytes.
@@ -89,6 +93,9 @@ impl ResourceLimiterAsync for MemoryLimiter {
         desired: usize,
         maximum: Option<usize>,
     ) -> wasmtime::Result<bool> {
+        if let (Some(account), Some(fuel)) = (&mut self.fuel, husk_meter::reported_fuel(current, desired, maximum)) {
+            return account.charge(fuel).await.map(|()| false);
+        }
         if desired > maximum.unwrap_or(MAX_ELEMENTS).min(MAX_ELEMENTS) {
             return Ok(false);
         }
@@ -100,7 +107,8 @@ impl ResourceLimiterAsync for MemoryLimiter {
     }
 
     fn tables(&self) -> usize {
-        MAX_PARTS
+        // Each core instance that counts its own fuel has one more table.
+        if self.fuel.is_some() { 2 * MAX_PARTS } else { MAX_PARTS }
     }
 
     fn memories(&self) -> usize {

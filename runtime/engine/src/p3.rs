@@ -11,60 +11,24 @@ mod instance;
 mod stdio;
 pub(crate) mod streams;
 
-use std::sync::{Arc, OnceLock};
-
 use wasmtime::Store;
 use wasmtime::component::Linker;
 use wasmtime_wasi::p3::bindings::CommandPre;
 
 pub(crate) use self::detect::is_needed;
 pub(crate) use self::instance::{Held, State, limit_store, on_call};
-use crate::engine::component_linker;
 use crate::guest::Guest;
 
-/// The second engine and its linker, which are created on first use.
-pub(crate) struct Runtime {
-    config: wasmtime::Config,
-    /// The engine, which the epoch timer shares.
-    engine: Arc<OnceLock<wasmtime::Engine>>,
-    linker: OnceLock<Linker<Guest>>,
-}
-
-impl Runtime {
-    /// Creates the runtime for a node whose ordinary engine has this configuration.
-    pub(crate) fn new(config: wasmtime::Config) -> Self {
-        Self { config: with_async(config), engine: Arc::default(), linker: OnceLock::new() }
-    }
-
-    /// Returns the cell that holds the engine once it exists.
-    pub(crate) fn engine_cell(&self) -> Arc<OnceLock<wasmtime::Engine>> {
-        self.engine.clone()
-    }
-
-    pub(crate) fn engine(&self) -> wasmtime::Result<&wasmtime::Engine> {
-        if let Some(engine) = self.engine.get() {
-            return Ok(engine);
-        }
-        let engine = wasmtime::Engine::new(&self.config)?;
-        Ok(self.engine.get_or_init(|| engine))
-    }
-
-    /// Returns the linker, which provides WASI 0.3 in addition to the imports of ordinary components.
-    pub(crate) fn linker(&self) -> wasmtime::Result<&Linker<Guest>> {
-        if let Some(linker) = self.linker.get() {
-            return Ok(linker);
-        }
-        let mut linker = component_linker(self.engine()?)?;
-        wasmtime_wasi::p3::cli::add_to_linker(&mut linker)?;
-        wasmtime_wasi::p3::clocks::add_to_linker(&mut linker)?;
-        wasmtime_wasi::p3::random::add_to_linker(&mut linker)?;
-        wasmtime_wasi_http::p3::add_to_linker(&mut linker)?;
-        body_result::add_to_linker(&mut linker)?;
-        stdio::add_to_linker(&mut linker)?;
-        crate::vfs::p3::add_to_linker(&mut linker)?;
-        crate::sockets::p3::add_to_linker(&mut linker)?;
-        Ok(self.linker.get_or_init(|| linker))
-    }
+/// Adds WASI 0.3 to a linker that has the imports of ordinary components.
+pub(crate) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
+    wasmtime_wasi::p3::cli::add_to_linker(linker)?;
+    wasmtime_wasi::p3::clocks::add_to_linker(linker)?;
+    wasmtime_wasi::p3::random::add_to_linker(linker)?;
+    wasmtime_wasi_http::p3::add_to_linker(linker)?;
+    body_result::add_to_linker(linker)?;
+    stdio::add_to_linker(linker)?;
+    crate::vfs::p3::add_to_linker(linker)?;
+    crate::sockets::p3::add_to_linker(linker)
 }
 
 /// Turns the configuration of the ordinary engine into that of the second one.

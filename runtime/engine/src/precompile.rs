@@ -9,10 +9,11 @@ use rustix::process::{Resource, Rlimit, Signal};
 use sha2::{Digest as _, Sha256};
 
 use crate::compiler::{CodeConfig, FAILED, INVALID, Job, MAX_CODE, NO_MEMORY, UNSUPPORTED};
-#[cfg(feature = "cross")]
-use crate::engine::Metering;
 use crate::features::{self, UnsupportedFeature};
 use crate::image::{ImageError, ModuleFile, hex};
+use crate::metering::Preemption;
+#[cfg(feature = "cross")]
+use crate::metering::{FuelCounter, Metering};
 use crate::split;
 use crate::target::Target;
 use crate::threads::NICE;
@@ -45,9 +46,7 @@ fn compile(job: &Job) -> Result<(), (u8, String)> {
         io::ErrorKind::OutOfMemory => (NO_MEMORY, error.to_string()),
         _ => failed(error),
     })?;
-    let Job { metering, stack, memory_reservation, .. } = *job;
-    let config = CodeConfig { metering, stack, memory_reservation }.to_wasmtime();
-    let code = precompiled(for_this_node(config, &module), Target::here(), &module).map_err(|error| {
+    let code = compile_for_this_node(job.code, &module).map_err(|error| {
         let exit_code = match error {
             _ if error.is::<wasmtime::OutOfMemory>() => NO_MEMORY,
             _ if error.is::<UnsupportedFeature>() => UNSUPPORTED,
@@ -57,6 +56,16 @@ fn compile(job: &Job) -> Result<(), (u8, String)> {
     })?;
     let mut out = io::stdout().lock();
     out.write_all(&code).and_then(|()| out.flush()).map_err(failed)
+}
+
+/// Compiles a module or component for this machine. One that cannot be rewritten to count its own fuel gets wasmtime's
+/// counter instead.
+pub(crate) fn compile_for_this_node(code: CodeConfig, binary: &[u8]) -> wasmtime::Result<Vec<u8>> {
+    let compiled = precompiled(for_this_node(code.to_wasmtime(), binary), Target::here(), binary);
+    match (compiled, code.fallback()) {
+        (Err(error), Some(fallback)) if error.is::<CannotMeter>() => compile_for_this_node(fallback, binary),
+        (compiled, _) => compiled,
+    }
 }
 
 /// Returns the configuration with which this build runs a binary, given that of its ordinary engine.
@@ -69,24 +78,39 @@ pub(crate) fn for_this_node(config: wasmtime::Config, binary: &[u8]) -> wasmtime
     config
 }
 
+/// Error returned when a binary could not be compiled with Husk's fuel counter. Compiling it with wasmtime's counter
+/// either succeeds or reports what is wrong with the binary.
+#[derive(Debug, thiserror::Error)]
+#[error("the module cannot count its own fuel")]
+struct CannotMeter;
+
 /// Compiles a module or component to the format of [`wasmtime::Engine::precompile_module`].
-pub(crate) fn precompiled(config: wasmtime::Config, target: Target, binary: &[u8]) -> wasmtime::Result<Vec<u8>> {
+fn precompiled(config: wasmtime::Config, target: Target, binary: &[u8]) -> wasmtime::Result<Vec<u8>> {
     let engine = features::engine_for(config, binary)?;
     let precompile = |binary: &[u8]| match split::is_component(binary) {
         true => engine.precompile_component(binary),
         false => engine.precompile_module(binary),
     };
+    let patched = patch::apply(binary);
+    let rewritten = split::split(patched.as_deref().unwrap_or(binary), target).map(|split| split.or(patched));
+    if Preemption::from_engine(&engine) == Preemption::HuskFuel {
+        // Metering comes last, so that it covers the code that the other rewrites add.
+        let metered = rewritten
+            .ok()
+            .and_then(|binary_after| husk_meter::instrument(binary_after.as_deref().unwrap_or(binary)).ok());
+        return precompile(&metered.ok_or(CannotMeter)?)
+            .map_err(|error| if error.is::<wasmtime::OutOfMemory>() { error } else { CannotMeter.into() });
+    }
     // Report errors against the original binary, not the rewritten one.
     let prefer_original_error = |error| precompile(binary).err().unwrap_or(error);
-    let patched = patch::apply(binary);
-    match split::split(patched.as_deref().unwrap_or(binary), target).map(|split| split.or(patched)) {
+    match rewritten {
         Ok(None) => precompile(binary),
         Ok(Some(rewritten)) => precompile(&rewritten).map_err(prefer_original_error),
         Err(error) => Err(prefer_original_error(error.into())),
     }
 }
 
-/// Converts an error of [`precompiled`].
+/// Converts an error of [`compile_for_this_node`].
 pub(crate) fn compile_error(module: &ModuleFile, error: &wasmtime::Error) -> ImageError {
     let (path, detail) = (module.path.clone(), error.root_cause().to_string());
     match error.is::<UnsupportedFeature>() {
@@ -107,12 +131,28 @@ pub enum CrossCompileError {
     Module(wasmtime::Error),
 }
 
-/// Compiles a module or component for a baseline CPU of `target`, which may differ from this machine.
+/// Compiles a module or component for a baseline CPU of `target`, which may differ from this machine. Code for
+/// [`Metering::Fuel`] uses [wasmtime's counter](FuelCounter::Wasmtime), which every agent runs.
 #[cfg(feature = "cross")]
 pub fn cross_compile(target: Target, metering: Metering, module: &[u8]) -> Result<Vec<u8>, CrossCompileError> {
-    use crate::engine::{EngineConfig, wasmtime_config};
+    compile_for_target(target, Preemption::new(metering, FuelCounter::Wasmtime), module)
+}
+
+/// Like [`cross_compile`], with [Husk's fuel counter](FuelCounter::Husk). Returns `None` if the module cannot be
+/// rewritten, in which case `cross_compile` succeeds or explains why the module is invalid.
+#[cfg(feature = "cross")]
+pub fn cross_compile_with_husk_fuel(target: Target, module: &[u8]) -> Result<Option<Vec<u8>>, CrossCompileError> {
+    match compile_for_target(target, Preemption::HuskFuel, module) {
+        Err(CrossCompileError::Module(error)) if error.is::<CannotMeter>() => Ok(None),
+        compiled => compiled.map(Some),
+    }
+}
+
+#[cfg(feature = "cross")]
+fn compile_for_target(target: Target, preemption: Preemption, module: &[u8]) -> Result<Vec<u8>, CrossCompileError> {
     let memory_reservation = crate::address_space::reservation(target, u64::MAX);
-    let mut config = wasmtime_config(&EngineConfig { metering, memory_reservation, ..EngineConfig::default() });
+    let stack = crate::EngineConfig::default().stack;
+    let mut config = CodeConfig { preemption, stack, memory_reservation }.to_wasmtime();
     if target == Target::Riscv64 {
         // RV64GC has no vector instructions. Reject modules that use SIMD, on which Cranelift would panic.
         config.wasm_relaxed_simd(false).wasm_simd(false);
@@ -126,7 +166,7 @@ pub fn cross_compile(target: Target, metering: Metering, module: &[u8]) -> Resul
 pub(crate) fn compatibility(engine: &wasmtime::Engine) -> String {
     let mut hasher = Sha256Hasher(Sha256::new());
     engine.precompile_compatibility_hash().hash(&mut hasher);
-    (split::VERSION, patch::VERSION).hash(&mut hasher);
+    (split::VERSION, patch::VERSION, husk_meter::VERSION).hash(&mut hasher);
     hex(&hasher.0.finalize()[..16])
 }
 

@@ -3,12 +3,15 @@
 use wasm_encoder::{Encode as _, RawSection};
 use wasmparser::{BinaryReader, ComponentExportSectionReader, ExportSectionReader};
 
-use crate::engine::{EngineConfig, linkers, wasmtime_config};
+use crate::compiler::CodeConfig;
+use crate::engine::EngineConfig;
+use crate::features;
 use crate::image::{Image, ImageError, ModuleFile, sections};
-use crate::precompile::{compile_error, for_this_node, precompiled};
+use crate::metering::Preemption;
+use crate::precompile::{compile_error, compile_for_this_node, for_this_node};
 use crate::program::{NO_RUN, NO_START, Program};
+use crate::runtimes::Runtimes;
 use crate::split::is_component;
-use crate::{Target, features};
 
 /// Length of the magic number and the version, in bytes.
 const HEADER: usize = 8;
@@ -23,12 +26,12 @@ pub fn check_support(image: &Image) -> Result<(), ImageError> {
 }
 
 fn check_module(module: &ModuleFile, binary: &[u8]) -> Result<(), ImageError> {
-    let config = wasmtime_config(&EngineConfig::default());
-    let failed = |error| compile_error(module, &error);
-    features::engine_for(for_this_node(config.clone(), binary), binary).map_err(failed)?;
-    let compile = |imports: Vec<u8>| precompiled(for_this_node(config.clone(), &imports), Target::here(), &imports);
-    if let Some(Ok(code)) = imports_only(binary).map(compile) {
-        Program::check_imports(&linkers(config).map_err(failed)?, &code, module)?;
+    let stack = EngineConfig::default().stack;
+    let config = CodeConfig { preemption: Preemption::WasmtimeFuel, stack, memory_reservation: None };
+    let engine = features::engine_for(for_this_node(config.to_wasmtime(), binary), binary);
+    engine.map_err(|error| compile_error(module, &error))?;
+    if let Some(Ok(code)) = imports_only(binary).map(|imports| compile_for_this_node(config, &imports)) {
+        Program::check_imports(&Runtimes::new(config, false), &code, module)?;
     }
     let wanted = if is_component(binary) { NO_RUN } else { NO_START };
     if exports_entry_point(binary) { Ok(()) } else { Err(ImageError::NoEntry { path: module.path.clone(), wanted }) }

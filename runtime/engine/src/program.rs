@@ -1,69 +1,26 @@
 //! A compiled module, linked against what the node provides and ready to be instantiated any number of times.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use husk_core::io::Outcome;
-use wasmtime::component::{self, Component};
+use wasmtime::component::Component;
 use wasmtime::{Module, Precompiled, Store};
 use wasmtime_wasi::p2::bindings::CommandPre;
 
-use crate::address_space::Fallback;
 use crate::cache::{Cache, check_precompiled};
 use crate::guest::Guest;
 use crate::http::Handler;
-use crate::image::{ImageError, ModuleFile};
+use crate::image::{ImageError, ModuleFile, PrecompiledCode};
 use crate::lifecycle;
 use crate::outcome::Ended;
+use crate::runtimes::{Runtime, Runtimes};
 use crate::working_dir::Support;
 
 /// Description of a module without an entry point.
 pub(crate) const NO_START: &str = "it exports no function `_start` without parameters and results";
 /// Description of a component without an entry point.
 pub(crate) const NO_RUN: &str = "it exports no `wasi:cli/run` and no `wasi:http/incoming-handler`";
-
-/// The linkers that provide imports to all guests.
-pub(crate) struct Linkers {
-    pub(crate) core: wasmtime::Linker<Guest>,
-    pub(crate) component: component::Linker<Guest>,
-    /// Set if the engine reserves less address space than precompiled code may need.
-    pub(crate) fallback: Option<Box<Fallback>>,
-    #[cfg(feature = "wasi-p3")]
-    pub(crate) p3: crate::p3::Runtime,
-}
-
-impl Linkers {
-    /// Returns the ordinary engine.
-    pub(crate) fn engine(&self) -> &wasmtime::Engine {
-        self.core.engine()
-    }
-
-    /// Returns the cells that hold the engines which are created on first use.
-    pub(crate) fn other_engines(&self) -> Vec<Arc<OnceLock<wasmtime::Engine>>> {
-        let cells = self.fallback.iter().map(|fallback| fallback.engine.clone());
-        #[cfg(feature = "wasi-p3")]
-        let cells = cells.chain([self.p3.engine_cell()]);
-        cells.collect()
-    }
-
-    /// Maps the trusted code of an image, and returns it with the linkers of the engine that accepted it.
-    fn open_precompiled(&self, path: &Path) -> wasmtime::Result<(Code, &Self)> {
-        match (Code::open(self.engine(), path), &self.fallback) {
-            (Err(error), Some(fallback)) => {
-                fallback.linkers().and_then(|linkers| linkers.open_precompiled(path)).map_err(|_| error)
-            }
-            (code, _) => Ok((code?, self)),
-        }
-    }
-
-    /// Loads code into the engine for which it was compiled. Every other engine rejects it.
-    fn deserialize(&self, load: impl Fn(&wasmtime::Engine) -> wasmtime::Result<Code>) -> wasmtime::Result<Code> {
-        let code = load(self.engine());
-        #[cfg(feature = "wasi-p3")]
-        let code = code.or_else(|error| self.p3.engine().and_then(&load).map_err(|_| error));
-        code
-    }
-}
 
 /// A compiled and linked module.
 pub(crate) struct Program {
@@ -93,21 +50,21 @@ impl Program {
     /// Loads a module's code from the cache or from its image, and links it. Returns `None` if there is no usable code
     /// and the module should be compiled.
     pub(crate) fn load(
-        linkers: &Linkers,
+        runtimes: &Runtimes,
         cache: Option<&Cache>,
         file: &ModuleFile,
     ) -> Option<Result<Arc<Self>, ImageError>> {
-        let code = match cache.and_then(|cache| Code::load(linkers, cache, file)) {
-            Some(code) => Ok((code, linkers)),
-            None => Code::from_image(linkers, file)?,
+        let code = match cache.and_then(|cache| Code::load(runtimes, cache, file)) {
+            Some(code) => Ok(code),
+            None => Code::from_image(runtimes, file)?,
         };
-        Some(code.and_then(|(code, linkers)| code.link(linkers, file)).map(Arc::new))
+        Some(code.and_then(|(code, runtime)| code.link(runtime, file)).map(Arc::new))
     }
 
     /// Fails if code that this node's compiler has produced has an import that the linkers do not provide.
     #[cfg(feature = "compile")]
-    pub(crate) fn check_imports(linkers: &Linkers, code: &[u8], file: &ModuleFile) -> Result<(), ImageError> {
-        match linkers.deserialize(|engine| Code::read(engine, code)).map(|code| code.link(linkers, file)) {
+    pub(crate) fn check_imports(runtimes: &Runtimes, code: &[u8], file: &ModuleFile) -> Result<(), ImageError> {
+        match runtimes.load(|engine| Code::read(engine, code)).map(|(code, runtime)| code.link(runtime, file)) {
             Ok(Err(error @ (ImageError::UnknownImport { .. } | ImageError::WrongImport { .. }))) => Err(error),
             _ => Ok(()),
         }
@@ -115,7 +72,7 @@ impl Program {
 
     /// Caches and links code that this node's compiler has produced.
     pub(crate) fn from_code(
-        linkers: &Linkers,
+        runtimes: &Runtimes,
         cache: Option<&Cache>,
         code: &[u8],
         file: &ModuleFile,
@@ -124,10 +81,10 @@ impl Program {
         // store may have evicted the file.
         let cached = cache
             .and_then(|cache| store_in_cache(cache, file, code))
-            .and_then(|cached| linkers.deserialize(|engine| Code::open(engine, &cached)).ok());
-        let code = cached.map_or_else(|| linkers.deserialize(|engine| Code::read(engine, code)), Ok);
-        let code = code.map_err(|error| compiler_error(&error, file))?;
-        code.link(linkers, file).map(Arc::new)
+            .and_then(|cached| runtimes.load(|engine| Code::open(engine, &cached)).ok());
+        let code = cached.map_or_else(|| runtimes.load(|engine| Code::read(engine, code)), Ok);
+        let (code, runtime) = code.map_err(|error| compiler_error(&error, file))?;
+        code.link(runtime, file).map(Arc::new)
     }
 
     /// Returns the engine for the program's stores.
@@ -190,9 +147,9 @@ enum Code {
 }
 
 impl Code {
-    fn load(linkers: &Linkers, cache: &Cache, file: &ModuleFile) -> Option<Self> {
+    fn load<'a>(runtimes: &'a Runtimes, cache: &Cache, file: &ModuleFile) -> Option<(Self, &'a Runtime)> {
         let cached = cache.load(&file.digest)?;
-        let code = linkers.deserialize(|engine| Self::open(engine, &cached));
+        let code = runtimes.load(|engine| Self::open(engine, &cached));
         code.inspect_err(|error| {
             tracing::warn!("{}: cached code is unusable ({error:#}); recompiling", file.path.display());
             cache.remove(&file.digest);
@@ -202,14 +159,16 @@ impl Code {
 
     /// Loads the image's precompiled code. Returns `None` if there is no usable code and this build can compile the
     /// module.
-    fn from_image<'a>(linkers: &'a Linkers, file: &ModuleFile) -> Option<Result<(Self, &'a Linkers), ImageError>> {
+    fn from_image<'a>(runtimes: &'a Runtimes, file: &ModuleFile) -> Option<Result<(Self, &'a Runtime), ImageError>> {
         let path = file.path.clone();
-        let Some(code) = &file.code else {
+        let Some((preferred, others)) = file.code.split_first() else {
             return if cfg!(feature = "compile") { None } else { Some(Err(ImageError::NoCode { path })) };
         };
-        let opened =
-            check_precompiled(code).map_err(wasmtime::Error::from).and_then(|()| linkers.open_precompiled(&code.path));
-        match opened {
+        let open = |code: &PrecompiledCode| {
+            check_precompiled(code)?;
+            runtimes.load(|engine| Self::open(engine, &code.path))
+        };
+        match open(preferred).or_else(|error| others.iter().find_map(|code| open(code).ok()).ok_or(error)) {
             Ok(code) => Some(Ok(code)),
             Err(error) if cfg!(feature = "compile") => {
                 tracing::warn!("{}: precompiled code is unusable ({error:#}); compiling the module", path.display());
@@ -250,11 +209,12 @@ impl Code {
         }
     }
 
-    fn link(self, linkers: &Linkers, file: &ModuleFile) -> Result<Program, ImageError> {
+    fn link(self, runtime: &Runtime, file: &ModuleFile) -> Result<Program, ImageError> {
         match self {
             Self::Core(module) => {
                 let handles_signals = lifecycle::module_handles_signals(&module);
-                let pre = linkers.core.instantiate_pre(&module).map_err(|error| core_import_error(&error, file))?;
+                let linker = runtime.core_linker().map_err(|error| compiler_error(&error, file))?;
+                let pre = linker.instantiate_pre(&module).map_err(|error| core_import_error(&error, file))?;
                 let start = module.get_export("_start").and_then(|export| export.func().cloned());
                 if start.is_none_or(|start| start.params().len() + start.results().len() > 0) {
                     return Err(ImageError::NoEntry { path: file.path.clone(), wanted: NO_START });
@@ -269,13 +229,10 @@ impl Code {
                 })
             }
             Self::Component(component, mapped) => {
-                let (engine, linker) = (component.engine(), &linkers.component);
-                #[cfg(feature = "wasi-p3")]
-                let (linker, mapped) = match engine.get_concurrency_support() {
-                    // The instance pool cannot load this code.
-                    true => (linkers.p3.linker().map_err(|error| compiler_error(&error, file))?, None),
-                    false => (linker, mapped),
-                };
+                let engine = component.engine();
+                let linker = runtime.component_linker().map_err(|error| compiler_error(&error, file))?;
+                // The instance pool cannot load code with concurrent calls.
+                let mapped = mapped.filter(|_| !engine.get_concurrency_support());
                 let handles_signals = lifecycle::component_handles_signals(&component, engine);
                 let names: Vec<String> =
                     component.component_type().imports(engine).map(|(name, _)| name.to_string()).collect();

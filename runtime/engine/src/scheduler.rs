@@ -1,7 +1,7 @@
 //! The CPU scheduler, which shares the guest threads according to the policy in [`husk_core::cpu`] (RES-02, RES-03,
 //! RES-12).
 //!
-//! An instance runs only while it holds a *turn*, and there is one turn per thread. A turn consists of consecutive fuel
+//! An instance runs only while it holds a *turn*, and there is one turn per thread. A turn consists of consecutive
 //! slices, and its CPU time is charged to the instance's container. An instance that is blocked, for example on a
 //! socket or a timer, holds no turn and costs nothing.
 
@@ -20,6 +20,10 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
 use crate::ticker::Ticker;
+
+/// Minimum duration of a slice that ends because the instance has consumed its fuel. Charging a slice needs a system call
+/// and the run queue's lock, which would cost a fast guest a fifth of its time if it happened after each portion of fuel.
+const MIN_SLICE: Duration = Duration::from_micros(250);
 
 /// The node's CPU scheduler.
 #[derive(Clone, Debug)]
@@ -330,9 +334,15 @@ impl<F: Future> Scheduled<'_, F> {
     /// Runs one slice. Returns `None` if the instance keeps its turn and is still runnable. `before` holds this
     /// thread's CPU time and is updated.
     fn run_slice(&mut self, before: &mut Duration) -> Option<Poll<F::Output>> {
-        self.ticket.poll.store(POLLING, Ordering::Release);
-        let result = self.guest.as_mut().poll(&mut Context::from_waker(&self.waker));
-        let has_more = self.ticket.poll.swap(NOT_POLLING, Ordering::AcqRel) == HAS_MORE;
+        SLICE.set(Some(std::time::Instant::now()));
+        let (result, has_more) = loop {
+            self.ticket.poll.store(POLLING, Ordering::Release);
+            let result = self.guest.as_mut().poll(&mut Context::from_waker(&self.waker));
+            let has_more = self.ticket.poll.swap(NOT_POLLING, Ordering::AcqRel) == HAS_MORE;
+            if result.is_ready() || !has_more || is_slice_expired() || is_quantum_expired() {
+                break (result, has_more);
+            }
+        };
         let now_used = thread_cpu_time();
         let used = now_used.saturating_sub(std::mem::replace(before, now_used));
 
@@ -395,6 +405,13 @@ impl<F> Drop for Scheduled<'_, F> {
 thread_local! {
     /// Start time of the poll in progress on this thread.
     static POLL: Cell<Option<std::time::Instant>> = const { Cell::new(None) };
+    /// Start time of the latest slice on this thread.
+    static SLICE: Cell<Option<std::time::Instant>> = const { Cell::new(None) };
+}
+
+/// Returns whether the calling instance has run long enough for its slice to be charged.
+pub(crate) fn is_slice_expired() -> bool {
+    SLICE.get().is_none_or(|started| started.elapsed() >= MIN_SLICE)
 }
 
 /// Returns whether the calling instance has run for a full quantum.
@@ -405,7 +422,14 @@ pub(crate) fn is_quantum_expired() -> bool {
 /// Yields if the calling instance has run for a full quantum. Slices are measured in fuel, which host calls do not
 /// consume.
 pub(crate) async fn yield_if_quantum_expired() {
-    let mut must_yield = is_quantum_expired();
+    if is_quantum_expired() {
+        yield_now().await;
+    }
+}
+
+/// Returns control to the scheduler once, and stays runnable.
+pub(crate) async fn yield_now() {
+    let mut must_yield = true;
     poll_fn(|context| {
         if !std::mem::take(&mut must_yield) {
             return Poll::Ready(());

@@ -1,11 +1,13 @@
 //! The epoch timer for epoch-based preemption. It ticks only while a guest is running, and is otherwise parked.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::thread::{self, Builder, Thread};
 
 use husk_core::cpu::QUANTUM;
+
+use crate::runtimes::Runtimes;
 
 /// Handle to the timer thread, which stops on drop.
 #[derive(Debug)]
@@ -21,9 +23,8 @@ struct State {
 }
 
 impl Ticker {
-    /// Starts the timer on a dedicated thread, because guest threads may all be busy. `others` hold the engines that are
-    /// created on first use.
-    pub(crate) fn start(engine: wasmtime::Engine, others: Vec<Arc<OnceLock<wasmtime::Engine>>>) -> io::Result<Self> {
+    /// Starts the timer on a dedicated thread, because guest threads may all be busy.
+    pub(crate) fn start(runtimes: Arc<Runtimes>) -> io::Result<Self> {
         let state = Arc::<State>::default();
         let shared = state.clone();
         let ticking = Builder::new().name("ticker".into()).spawn(move || {
@@ -33,8 +34,7 @@ impl Ticker {
                     thread::park();
                 } else {
                     thread::sleep(QUANTUM);
-                    engine.increment_epoch();
-                    others.iter().filter_map(|cell| cell.get()).for_each(wasmtime::Engine::increment_epoch);
+                    runtimes.engines().for_each(wasmtime::Engine::increment_epoch);
                 }
             }
         })?;

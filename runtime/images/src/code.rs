@@ -59,8 +59,8 @@ fn is_first_engine(engine: &str) -> bool {
 
 impl CodeLayer {
     /// Describes code that this program's compiler produced for `target`.
-    pub(crate) fn new(module: Digest, target: Target, metering: Metering) -> Self {
-        let (target, metering) = (target.to_string(), metering_name(metering).to_owned());
+    pub(crate) fn new(module: Digest, target: Target, metering: &str) -> Self {
+        let (target, metering) = (target.to_string(), metering.to_owned());
         Self { module, target, metering, engine: ENGINE_VERSION.to_owned() }
     }
 
@@ -102,6 +102,14 @@ pub(crate) fn metering_name(metering: Metering) -> &'static str {
         Metering::Fuel => "fuel",
         Metering::Epochs => "epochs",
     }
+}
+
+/// The name of code that counts its own fuel. Agents that predate it ignore such layers.
+pub(crate) const HUSK_FUEL: &str = "husk-fuel";
+
+/// Returns whether code whose metering has the name `code` runs on a node whose mode has the name `node`.
+pub(crate) fn runs_under(code: &str, node: &str) -> bool {
+    code == node || (code == HUSK_FUEL && node == metering_name(Metering::Fuel))
 }
 
 /// The code layers of an image, split into accepted and ignored ones.
@@ -169,7 +177,7 @@ mod tests {
 
     #[test]
     fn code_layer_annotations_round_trip() {
-        let code = CodeLayer::new(Digest::of(b"module"), Target::here(), Metering::Epochs);
+        let code = CodeLayer::new(Digest::of(b"module"), Target::here(), "epochs");
         let mut layer = Descriptor::new(CODE_LAYER, Digest::of(b"code"), 4);
         layer.annotations = code.annotations();
         assert_eq!(CodeLayer::of(&layer), Ok(code.clone()));

@@ -21,6 +21,7 @@ mod names;
 mod oci;
 mod partials;
 mod pull;
+mod recent_files;
 mod reference;
 mod registry;
 mod signed_only;

@@ -518,7 +518,7 @@ impl SourceLookup {
 }
 
 pub(super) fn open(path: PathBuf) -> Result<ResolvedImage, ImageUnavailable> {
-    let image = super::builtin::open(&path)?;
+    let image = super::recent_files::get_or_open(&path, || super::builtin::open(&path))?;
     Ok(ResolvedImage { id: image.id().to_owned(), image, pulled: None, _lease: None })
 }
 

@@ -25,7 +25,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use husk_engine::{ENGINE_VERSION, Image, ImageConfig, Metering, PrecompiledCode};
 
-use crate::code::{AcceptedCode, MAX_CODE, metering_name};
+use crate::code::{AcceptedCode, HUSK_FUEL, MAX_CODE, metering_name, runs_under};
 use crate::digest::Digest;
 use crate::error::{StoreError, io_error_at};
 use crate::import::Staged;
@@ -270,17 +270,18 @@ impl ImageStore {
         }
     }
 
-    /// Returns the precompiled code of an image that this node can use. The engine verifies its digest.
+    /// Returns the precompiled code of an image that this node can use, the fastest first. The engine verifies its digest.
     fn code(&self, record: &Record) -> Vec<PrecompiledCode> {
         let metering = metering_name(self.0.metering);
-        let code = record.code.iter().filter(|code| record.signed_by.is_some() && code.metering == metering);
-        let code = code.filter(|code| code.engine == ENGINE_VERSION);
+        let code = record.code.iter().filter(|code| record.signed_by.is_some() && runs_under(&code.metering, metering));
+        let mut code: Vec<_> = code.filter(|code| code.engine == ENGINE_VERSION).collect();
+        code.sort_by_key(|code| code.metering != HUSK_FUEL);
         let to_precompiled = |code: &AcceptedCode| PrecompiledCode {
             module: code.module.bytes(),
             path: self.blob(code.blob),
             digest: code.blob.bytes(),
         };
-        code.map(to_precompiled).collect()
+        code.into_iter().map(to_precompiled).collect()
     }
 
     fn unpack_again(&self, digest: Digest, record: &Record) -> Result<Image, StoreError> {

@@ -43,25 +43,41 @@
 //! - If components may pass lists or strings to each other, each call of a `realloc` function costs one unit per byte.
 //!   That replaces the count of the copying code that wasmtime generates, and also applies to data from the host.
 
+#[cfg(feature = "rewrite")]
 mod charges;
+#[cfg(feature = "rewrite")]
 mod checks;
+#[cfg(feature = "rewrite")]
 mod component;
+#[cfg(feature = "rewrite")]
 mod decode;
+#[cfg(feature = "rewrite")]
 mod emit;
+#[cfg(feature = "rewrite")]
 mod error;
 mod host;
+#[cfg(feature = "rewrite")]
 mod ir;
+#[cfg(feature = "rewrite")]
 mod layout;
+#[cfg(feature = "rewrite")]
 mod liveness;
+#[cfg(feature = "rewrite")]
 mod loops;
+#[cfg(feature = "rewrite")]
 mod module;
+#[cfg(feature = "rewrite")]
 mod runtime;
+#[cfg(feature = "rewrite")]
 mod sections;
 
+#[cfg(feature = "rewrite")]
 use wasmparser::{Parser, WasmFeatures};
 
+#[cfg(feature = "rewrite")]
 pub use self::error::{Error, Limit};
 pub use self::host::{Meter, OutOfFuel, Step, reported_fuel};
+#[cfg(feature = "rewrite")]
 pub use self::runtime::MAX_REPORT_INTERVAL;
 
 /// Version of the rewrite, for the keys of code caches. Increment it whenever the output changes.
@@ -69,6 +85,7 @@ pub const VERSION: u32 = 1;
 
 /// The proposals whose control flow the rewrite understands. A proposal must be reviewed before it is added, because an
 /// unknown instruction is treated as straight-line code.
+#[cfg(feature = "rewrite")]
 const FEATURES: WasmFeatures = WasmFeatures::WASM3
     .union(WasmFeatures::WIDE_ARITHMETIC)
     .union(WasmFeatures::CUSTOM_PAGE_SIZES)
@@ -85,6 +102,7 @@ const FEATURES: WasmFeatures = WasmFeatures::WASM3
 ///
 /// # Errors
 /// Fails if the binary is invalid or cannot be metered; see [`Error`].
+#[cfg(feature = "rewrite")]
 pub fn instrument(binary: &[u8]) -> Result<Vec<u8>, Error> {
     match Parser::is_component(binary) {
         true => component::instrument(binary),

@@ -8,7 +8,7 @@ use husk_core::NodeConfig;
 use husk_core::backoff::BackoffConfig;
 use husk_core::eviction::EvictionConfig;
 use husk_core::spec::ResourceList;
-use husk_engine::{Bounds, LogConfig, Metering};
+use husk_engine::{Bounds, FuelCounter, LogConfig, Metering};
 use husk_images::{ImageTable, ImagesConfig};
 
 use crate::host::peripherals::Peripherals;
@@ -35,6 +35,16 @@ pub struct KubeletConfig {
     pub node_name: String,
     /// The limits that apply to pods.
     pub limits: NodeLimits,
+}
+
+/// Further settings of the kubelet, all of which have defaults. Start from `KubeletOptions::default()`.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct KubeletOptions {
+    /// The limits of saved logs.
+    pub logs: crate::container::log_store::LogPolicy,
+    /// The code that counts the fuel of guests (`husk.fuelCounter`).
+    pub fuel_counter: FuelCounter,
 }
 
 /// The limits that a node applies to its pods.

@@ -16,7 +16,7 @@ use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use crate::checkpoint::RestoredState;
-use crate::config::KubeletConfig;
+use crate::config::{KubeletConfig, KubeletOptions};
 use crate::container::log_store::{LogPolicy, LogStore};
 use crate::container::logs::Logs;
 use crate::driver::{Command, Driver, DriverDeps};
@@ -133,11 +133,22 @@ impl Kubelet {
         restored: Option<RestoredState>,
         log_policy: LogPolicy,
     ) -> Result<Self, KubeletError> {
+        let options = KubeletOptions { logs: log_policy, ..KubeletOptions::default() };
+        Self::start_with_options(config, network, restored, options)
+    }
+
+    /// Like [`start_with`](Self::start_with), with the given options.
+    pub fn start_with_options(
+        config: KubeletConfig,
+        network: NetworkConfig,
+        restored: Option<RestoredState>,
+        options: KubeletOptions,
+    ) -> Result<Self, KubeletError> {
         let path = &config.data_dir;
         std::fs::create_dir_all(path).map_err(|error| KubeletError::Data { path: path.clone(), error })?;
         let defaults = EngineConfig::default();
         let number = |set: Option<NonZeroU32>| set.and_then(|number| usize::try_from(number.get()).ok());
-        let engine = Engine::new(EngineConfig {
+        let engine_config = EngineConfig {
             workers: number(config.limits.guest_threads).unwrap_or(defaults.workers),
             metering: config.limits.metering,
             bounds: config.limits.bounds,
@@ -147,7 +158,8 @@ impl Kubelet {
             scratch_dir: Some(path.join("containers")),
             leftovers_after: LEFTOVERS_AFTER,
             ..defaults
-        })?;
+        };
+        let engine = Engine::with_fuel_counter(engine_config, options.fuel_counter)?;
         let addresses = Addresses::for_current_user().map_err(KubeletError::Addresses)?;
         let (commands, command_receiver) = mpsc::unbounded_channel();
         let (updates, _) = broadcast::channel(update_capacity());
@@ -162,7 +174,7 @@ impl Kubelet {
         let node_name = config.node_name.clone();
         let clock = Clock::starting_at(restored.as_ref().map_or(Instant::ZERO, |state| state.now));
         let epoch = SystemTime::now() - clock.now().since_epoch();
-        let log_store = restored.is_some().then(|| LogStore::new(path, log_policy, config.limits.log, clock));
+        let log_store = restored.is_some().then(|| LogStore::new(path, options.logs, config.limits.log, clock));
         let (logs, weak_sender) = (Logs::new(config.limits.log, log_store.clone()), updates.downgrade());
         let (measures, histories) = (UsageSampler::new(clock.now()), Histories::new(clock, log_store));
         let (event_sender, network_events) = mpsc::unbounded_channel();

@@ -25,7 +25,7 @@ mod updates;
 pub mod volumes;
 
 pub use checkpoint::{Checkpointer, Restored, RestoredState};
-pub use config::{KubeletConfig, NodeLimits};
+pub use config::{KubeletConfig, KubeletOptions, NodeLimits};
 pub use host::open_files::check_open_files;
 pub use host::peripherals::{Peripherals, serial_port};
 pub use kubelet::{Kubelet, KubeletError, PodHandle};

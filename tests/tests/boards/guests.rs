@@ -21,6 +21,12 @@ fn attacks() -> Vec<(&'static str, String, &'static str)> {
     let fill = "(memory.fill (i32.const 65536) (i32.const 7) (i32.const 2000000))";
     let heap = "(type $node (struct (field anyref))) (global $kept (mut anyref) (ref.null any)) (tag $e (param i32))";
     let catch = "(call $exit (block $h (result i32) (try_table (catch $e $h) (throw $e (i32.const 9))) unreachable))";
+    let tree = "(func $tree (param i32) (if (local.get 0) (then
+        (call $tree (i32.sub (local.get 0) (i32.const 1))) (call $tree (i32.sub (local.get 0) (i32.const 1))))))";
+    // It traps if the float is not preserved while the guest reports its fuel.
+    let floats = "(local f64 i64) (loop
+        (local.set 0 (f64.add (local.get 0) (f64.const 1))) (local.set 1 (i64.add (local.get 1) (i64.const 1)))
+        (br_if 0 (f64.eq (local.get 0) (f64.convert_i64_s (local.get 1))))) unreachable";
     vec![
         ("caught", guest_with(1, heap, catch), "9 Error"),
         ("objects", module(heap, &forever("(global.set $kept (struct.new $node (global.get $kept)))")), NO_MEMORY),
@@ -45,6 +51,10 @@ fn attacks() -> Vec<(&'static str, String, &'static str)> {
         ("fuel", module("", &forever("")), "152 Error"),
         ("loop", module("", &forever("nop")), STOPPED),
         ("start", module("(func $s (loop (br 0))) (start $s)", ""), STOPPED),
+        ("tail-calls", module("(func $again (return_call $again))", "(call $again)"), STOPPED),
+        ("call-tree", module(tree, "(call $tree (i32.const 80))"), STOPPED),
+        ("throws", module("(tag $e)", "(loop $again (try_table (catch $e $again) (throw $e)))"), STOPPED),
+        ("floats", module("", floats), STOPPED),
         ("fills", guest_with(32, "", &forever(fill)), STOPPED),
         ("output", guest(&forever("(call $say {flood\n})")), STOPPED),
         ("sleep", guest("(call $sleep)"), STOPPED),

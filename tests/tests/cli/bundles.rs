@@ -323,3 +323,28 @@ fn bundle_pins_its_images() {
     workspace.succeeds("bundle rm edge");
     assert!(workspace.succeeds("image gc --all").contains("1 images removed"));
 }
+
+#[test]
+fn bundle_has_code_for_the_selected_fuel_counters() {
+    let workspace = Workspace::new();
+    let build = "bundle build web.yaml --image app=app.wat --target aarch64 -o edge.tar";
+    let kinds = |flags: &str| {
+        workspace.succeeds(&format!("{build} {flags}"));
+        let bundles: Value =
+            serde_json::from_str(&workspace.succeeds("bundle inspect edge.tar -o json")).expect("JSON");
+        bundles[0]["images"][0]["code"]
+            .as_array()
+            .expect("code")
+            .iter()
+            .map(|code| code["metering"].clone())
+            .collect::<Value>()
+    };
+    assert_eq!(kinds(""), json!(["fuel", "husk-fuel"]));
+    assert_eq!(kinds("--fuel-counter husk"), json!(["husk-fuel"]));
+    assert_eq!(kinds("--fuel-counter wasmtime"), json!(["fuel"]));
+    assert_eq!(kinds("--metering epochs"), json!(["epochs"]));
+    assert!(workspace.rejects(&format!("{build} --metering epochs --fuel-counter husk")).contains("remove one"));
+    // This module has no room for the table through which it would report its fuel.
+    workspace.write("app.wat", &format!(r#"(module {} (func (export "_start")))"#, "(table 0 funcref)".repeat(100)));
+    assert_eq!(kinds("--fuel-counter husk"), json!(["fuel"]));
+}

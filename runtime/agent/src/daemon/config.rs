@@ -49,6 +49,8 @@ pub struct DaemonOptions {
     pub network: NetworkConfig,
     /// The limits of saved logs.
     pub logs: LogPolicy,
+    /// The code that counts the fuel of guests.
+    pub fuel_counter: husk_engine::FuelCounter,
     /// The cluster that the agent has joined or may join later. The start does not wait for it.
     #[cfg(feature = "cluster")]
     pub cluster: Option<crate::cluster::ClusterConfig>,

@@ -10,10 +10,10 @@ use husk_api::Problem;
 use husk_api::manifest::{Audience, Classes};
 use husk_engine::{Metering, Target};
 use husk_images::ImageTable;
-use husk_images::bundle::{self, BundleError, Plan, PodFile, Trust, Version};
+use husk_images::bundle::{self, BuildOptions, BundleError, Plan, PodFile, Trust, Version};
 
 use super::text;
-use crate::compile::Meter;
+use crate::compile::{Counter, Meter};
 use crate::out::{err, out};
 use crate::{BAD_INPUT, check, manifest};
 
@@ -49,6 +49,10 @@ pub(crate) struct Build {
     /// How guests are preempted on the targets (must match husk.metering in their configuration)
     #[arg(long, value_enum, value_name = "METERING", default_value = "fuel")]
     metering: Meter,
+    /// Precompile only for one fuel counter, which makes the bundle smaller (default: both, so that earlier versions of
+    /// the agent can run it too)
+    #[arg(long, value_enum, value_name = "COUNTER")]
+    fuel_counter: Option<Counter>,
 }
 
 impl Build {
@@ -58,6 +62,7 @@ impl Build {
             Some(name) => name.clone(),
             None => name_from_output(&self.output, self.version.as_ref())?,
         };
+        self.metering.check_counter(self.fuel_counter)?;
         let (pods, problems) = self.read_pod_files();
         let paths: HashMap<String, &PathBuf> =
             pods.iter().zip(&self.files).map(|((file, _), path)| (file.name.clone(), path)).collect();
@@ -91,7 +96,11 @@ impl Build {
             return Ok(report_problems(&errors));
         }
         let plan = Plan { name: &name, pods, images: &images, targets: &targets, metering, compile: &compile };
-        let bundle = match bundle::build_with_version(plan, &self.added, self.version.as_ref(), &self.output) {
+        let mut options = BuildOptions::default();
+        (options.added, options.version) = (&self.added, self.version.as_ref());
+        options.husk_fuel = (self.fuel_counter != Some(Counter::Wasmtime)).then_some(&compile_with_husk_fuel);
+        options.husk_fuel_only = self.fuel_counter == Some(Counter::Husk);
+        let bundle = match bundle::build_with_options(plan, &options, &self.output) {
             Ok(bundle) => bundle,
             Err(BundleError::Pods(mut problems)) => {
                 for problem in &mut problems {
@@ -119,6 +128,10 @@ impl Build {
         anyhow::ensure!(
             Metering::from(self.metering) == Metering::Fuel,
             "--metering: microcontrollers support only fuel"
+        );
+        anyhow::ensure!(
+            self.fuel_counter != Some(Counter::Husk),
+            "--fuel-counter: microcontrollers support only wasmtime's counter; omit it"
         );
         let mut built = husk_mcu_host::build(board, name, files, &ImageTable::new(self.images.clone()))?;
         if self.force { &mut built.warnings } else { &mut built.errors }.append(&mut built.rejected);
@@ -189,6 +202,16 @@ fn contains_version(name: &str, version: &Version) -> bool {
 #[cfg(feature = "cross")]
 fn compile(target: Target, metering: Metering, module: &[u8]) -> Result<Vec<u8>, String> {
     husk_engine::cross_compile(target, metering, module).map_err(|error| error.to_string())
+}
+
+#[cfg(feature = "cross")]
+fn compile_with_husk_fuel(target: Target, module: &[u8]) -> Result<Option<Vec<u8>>, String> {
+    husk_engine::cross_compile_with_husk_fuel(target, module).map_err(|error| error.to_string())
+}
+
+#[cfg(not(feature = "cross"))]
+fn compile_with_husk_fuel(target: Target, module: &[u8]) -> Result<Option<Vec<u8>>, String> {
+    compile(target, Metering::Fuel, module).map(Some)
 }
 
 #[cfg(not(feature = "cross"))]

@@ -50,7 +50,7 @@ impl Engine {
     /// Returns whether [`prepare`](Self::prepare) has to compile a module of the image, or wait for its compilation.
     pub async fn needs_compilation(&self, image: &Image) -> bool {
         let is_missing = |module: &&ModuleFile| {
-            module.code.is_none() && !self.slot(&module.digest).initialized() && self.known_failure(module).is_none()
+            module.code.is_empty() && !self.slot(&module.digest).initialized() && self.known_failure(module).is_none()
         };
         let missing: Vec<[u8; 32]> = image.modules().filter(is_missing).map(|module| module.digest).collect();
         if missing.is_empty() || !crate::HAS_COMPILER {
@@ -92,7 +92,7 @@ impl Engine {
 
     async fn build(&self, module: &ModuleFile) -> Result<Arc<Program>, ImageError> {
         let (inner, file) = (self.0.clone(), module.clone());
-        let load = move || Program::load(&inner.linkers, inner.cache.as_deref(), &file);
+        let load = move || Program::load(&inner.runtimes, inner.cache.as_deref(), &file);
         if let Some(loaded) = self.blocking(load).await {
             return loaded;
         }
@@ -101,18 +101,25 @@ impl Engine {
         }
         // The semaphore is never closed.
         let permit = Arc::new(self.0.compilers.clone().acquire_owned().await.ok());
-        let file = module.clone();
-        let binary = self.blocking(move || file.read()).await?;
+        let read = || {
+            let file = module.clone();
+            self.blocking(move || file.read())
+        };
+        let binary = read().await?;
         #[cfg(feature = "compile")]
         self.check_imports(module, &binary, &permit).await?;
         self.0.compiled.fetch_add(1, Ordering::Relaxed);
-        let code = self.compile(module, binary, &permit).await;
+        let mut code = self.compile(self.0.code, module, binary, &permit).await;
+        // Husk's fuel counter makes the code larger, so a module near a limit of the compiler may fit only without it.
+        if let (Err(ImageError::TooCostly { .. }), Some(fallback)) = (&code, self.0.code.fallback()) {
+            code = self.compile(fallback, module, read().await?, &permit).await;
+        }
         let code = code.inspect_err(|error| self.remember_failure(module, error))?;
         let (inner, module) = (self.0.clone(), module.clone());
         self.blocking(move || {
-            let program = Program::from_code(&inner.linkers, inner.cache.as_deref(), &code, &module);
+            let program = Program::from_code(&inner.runtimes, inner.cache.as_deref(), &code, &module);
             drop((code, permit));
-            trim_heap();
+            crate::trim_heap();
             program
         })
         .await
@@ -123,7 +130,7 @@ impl Engine {
     async fn check_imports(&self, module: &ModuleFile, binary: &[u8], permit: &Permit) -> Result<(), ImageError> {
         let imports = (binary.len() >= CHECK_IMPORTS_FROM).then(|| crate::preflight::imports_only(binary));
         let Some(imports) = imports.flatten() else { return Ok(()) };
-        let code = match self.compile(module, imports, permit).await {
+        let code = match self.compile(self.0.code, module, imports, permit).await {
             Ok(code) => code,
             Err(error @ ImageError::Compiler { .. }) => {
                 self.remember_failure(module, &error);
@@ -133,12 +140,18 @@ impl Engine {
             Err(_) => return Ok(()),
         };
         let (inner, module) = (self.0.clone(), module.clone());
-        self.blocking(move || Program::check_imports(&inner.linkers, &code, &module)).await
+        self.blocking(move || Program::check_imports(&inner.runtimes, &code, &module)).await
     }
 
     /// Compiles a binary, in a worker process if the engine has a compiler. Errors name `module`.
-    async fn compile(&self, module: &ModuleFile, binary: Vec<u8>, permit: &Permit) -> Result<Vec<u8>, ImageError> {
-        let (file, config, permit) = (module.clone(), self.0.code, permit.clone());
+    async fn compile(
+        &self,
+        config: CodeConfig,
+        module: &ModuleFile,
+        binary: Vec<u8>,
+        permit: &Permit,
+    ) -> Result<Vec<u8>, ImageError> {
+        let (file, permit) = (module.clone(), permit.clone());
         let Some(compiler) = &self.0.compiler else {
             // The thread keeps the permit until compilation ends, even if the caller is cancelled.
             return self.blocking(move || (compile_here(config, &file, &binary), permit)).await.0;
@@ -203,22 +216,11 @@ fn is_used(slot: &Slot) -> bool {
 /// Compiles a binary in this process.
 #[cfg(feature = "compile")]
 fn compile_here(config: CodeConfig, module: &ModuleFile, binary: &[u8]) -> Result<Vec<u8>, ImageError> {
-    use crate::precompile::{compile_error, for_this_node, precompiled};
-    precompiled(for_this_node(config.to_wasmtime(), binary), crate::Target::here(), binary)
-        .map_err(|error| compile_error(module, &error))
+    use crate::precompile::{compile_error, compile_for_this_node};
+    compile_for_this_node(config, binary).map_err(|error| compile_error(module, &error))
 }
 
 #[cfg(not(feature = "compile"))]
 fn compile_here(_: CodeConfig, module: &ModuleFile, _: &[u8]) -> Result<Vec<u8>, ImageError> {
     Err(ImageError::NoCode { path: module.path.clone() })
-}
-
-/// Returns the memory used for compilation to the OS. Otherwise glibc retains it for the compiling threads (about 100
-/// MB for a large module), which may not compile again for months.
-fn trim_heap() {
-    #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    // SAFETY: `malloc_trim` takes no pointers and may be called from any thread at any time.
-    unsafe {
-        libc::malloc_trim(0);
-    }
 }

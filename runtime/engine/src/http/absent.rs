@@ -43,7 +43,7 @@ impl Outbound {
 pub(crate) struct Pools;
 
 impl Pools {
-    pub(crate) fn new(_: &crate::EngineConfig) -> Self {
+    pub(crate) fn new(_: crate::compiler::CodeConfig) -> Self {
         Self
     }
 }

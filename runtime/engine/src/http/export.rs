@@ -11,6 +11,7 @@ use wasmtime_wasi_http::p3::bindings::{Service, ServicePre};
 
 use super::pool::{PooledHandler, Pools};
 use crate::guest::Guest;
+use crate::metering::Preemption;
 
 /// A linked handler. Clones share the pooled copy.
 #[derive(Clone)]
@@ -67,7 +68,7 @@ impl Handler {
     pub(super) fn pooled(&self, pools: &Pools) -> Option<Arc<PooledHandler>> {
         let mut shared = self.pooled.lock().unwrap_or_else(PoisonError::into_inner);
         shared.upgrade().or_else(|| {
-            let loaded = pools.load(self.mapped.as_deref()?);
+            let loaded = pools.load(self.mapped.as_deref()?, Preemption::from_engine(self.exports.engine()));
             let pooled = Arc::new(loaded.inspect_err(|error| tracing::debug!("no instance pool: {error:#}")).ok()?);
             *shared = Arc::downgrade(&pooled);
             Some(pooled)

@@ -13,16 +13,19 @@ use wasmtime::{Enabled, PoolingAllocationConfig, ensure};
 use wasmtime_wasi_http::p2::bindings::ProxyPre;
 
 use super::export::ExportsPre;
-use crate::engine::{EngineConfig, Metering, component_linker, wasmtime_config};
+use crate::compiler::CodeConfig;
 use crate::guest::Guest;
 use crate::limits::{MAX_ELEMENTS, MAX_PARTS};
+use crate::metering::Preemption;
+use crate::runtimes::component_linker;
 
 /// Maximum number of pooled instances on the node.
 const MAX_SLOTS: u64 = 64;
 /// Address space that one slot reserves, rounded up, in bytes.
 const SLOT_SIZE: u64 = 5 << 30;
-/// Maximum number of tables of a pooled instance. Toolchains emit two or three.
-const TABLES_PER_SLOT: u32 = 4;
+/// Maximum number of tables of a pooled instance. Toolchains emit two or three, and Husk's fuel counter adds one per
+/// module.
+const TABLES_PER_SLOT: u32 = 8;
 /// Bytes of a free slot's linear memory that are reset in place instead of being returned to the kernel.
 const RESIDENT_MEMORY: usize = 256 << 10;
 /// Bytes of a free slot's stack that are reset in place.
@@ -30,12 +33,8 @@ const RESIDENT_STACK: usize = 32 << 10;
 /// Bytes of each of a free slot's tables that are reset in place.
 const RESIDENT_TABLE: usize = 4 << 10;
 
-/// Creates the node's pool on first use.
-pub(crate) struct Pools {
-    /// `None` if instances cannot be pooled on this node.
-    config: Option<wasmtime::Config>,
-    current: Mutex<Weak<Pool>>,
-}
+/// The node's pools, one for each fuel counter, which are created on first use.
+pub(crate) struct Pools(Vec<(CodeConfig, Mutex<Weak<Pool>>)>);
 
 struct Pool {
     linker: Linker<Guest>,
@@ -49,15 +48,16 @@ pub(super) struct PooledHandler {
 }
 
 impl Pools {
-    pub(crate) fn new(config: &EngineConfig) -> Self {
-        // A pooled memory cannot outgrow its reservation, and the epoch timer serves one engine.
-        let is_possible = config.memory_reservation.is_none() && config.metering == Metering::Fuel && slots() > 0;
-        Self { config: is_possible.then(|| wasmtime_config(config)), current: Mutex::default() }
+    pub(crate) fn new(code: CodeConfig) -> Self {
+        // A pooled memory cannot outgrow its reservation, and the epoch timer does not serve the pool.
+        let is_possible = code.memory_reservation.is_none() && code.preemption != Preemption::Epochs && slots() > 0;
+        let kinds = [code].into_iter().chain(code.fallback()).filter(|_| is_possible);
+        Self(kinds.map(|code| (code, Mutex::default())).collect())
     }
 
     /// Loads the handler in a file of trusted code. Blocks on disk I/O.
-    pub(super) fn load(&self, code: &Path) -> wasmtime::Result<PooledHandler> {
-        let pool = self.pool()?;
+    pub(super) fn load(&self, code: &Path, preemption: Preemption) -> wasmtime::Result<PooledHandler> {
+        let pool = self.pool(preemption)?;
         let component = crate::program::open_component(pool.linker.engine(), code)?;
         let needs = component.resources_required();
         let fits = needs.is_some_and(|needs| needs.num_memories <= 1 && needs.num_tables <= TABLES_PER_SLOT);
@@ -65,12 +65,14 @@ impl Pools {
         Ok(PooledHandler { exports: ExportsPre::P2(ProxyPre::new(pool.linker.instantiate_pre(&component)?)?), pool })
     }
 
-    fn pool(&self) -> wasmtime::Result<Arc<Pool>> {
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+    fn pool(&self, preemption: Preemption) -> wasmtime::Result<Arc<Pool>> {
+        let found = self.0.iter().find(|(code, _)| code.preemption == preemption);
+        let (code, current) = found.ok_or_else(|| wasmtime::Error::msg("the node's settings rule it out"))?;
+        let mut current = current.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(pool) = current.upgrade() {
             return Ok(pool);
         }
-        let mut config = self.config.clone().ok_or_else(|| wasmtime::Error::msg("the node's settings rule it out"))?;
+        let mut config = code.to_wasmtime();
         // A garbage-collected heap would occupy a second memory slot, so code that needs one is not pooled.
         config.gc_support(false).wasm_exceptions(false);
         config.async_stack_zeroing(true).allocation_strategy(pooling(slots()));

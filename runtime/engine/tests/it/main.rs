@@ -12,6 +12,7 @@ mod images;
 mod lifecycle;
 mod log;
 mod memory;
+mod metering;
 mod network;
 mod outcomes;
 mod proc_fd;

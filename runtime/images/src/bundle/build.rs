@@ -19,7 +19,7 @@ use super::read::Bundle;
 use super::version::VERSION;
 use super::write::{Content, Contents, write};
 use super::{NAME, PINNED_INDEX, is_bundle_name};
-use crate::code::CodeLayer;
+use crate::code::{CodeLayer, HUSK_FUEL, metering_name};
 use crate::layout::{Layout, MAX_DOCUMENT, is_layout, is_tar};
 use crate::oci::{
     CODE_LAYER, Descriptor, EMPTY_CONFIG, INDEX, Index, MANIFEST, Manifest, PODS, REF_NAME, TITLE, YAML_LAYER,
@@ -28,6 +28,24 @@ use crate::{Digest, ImageStore, ImageTable, Reference, StoreError, files};
 
 /// Callback that compiles a module for a target.
 pub type CompileFor<'a> = dyn Fn(Target, Metering, &[u8]) -> Result<Vec<u8>, String> + 'a;
+
+/// Callback that compiles a module for a target with Husk's fuel counter. It returns `None` if the module needs wasmtime's.
+pub type CompileWithHuskFuel<'a> = dyn Fn(Target, &[u8]) -> Result<Option<Vec<u8>>, String> + 'a;
+
+/// Optional inputs for building a bundle. Start from `BuildOptions::default()`.
+#[derive(Default)]
+#[non_exhaustive]
+pub struct BuildOptions<'a> {
+    /// Images to include although no manifest of the plan needs to use them.
+    pub added: &'a [String],
+    /// Version of the bundle. A node that has imported it rejects older bundles of the same name.
+    pub version: Option<&'a semver::Version>,
+    /// Compiler for further code that counts its own fuel. It is used only with [`Metering::Fuel`].
+    pub husk_fuel: Option<&'a CompileWithHuskFuel<'a>>,
+    /// Whether a module that has such code gets none from [`Plan::compile`]. Agents that predate Husk's fuel counter then
+    /// have no code for it.
+    pub husk_fuel_only: bool,
+}
 
 /// Inputs for building a bundle.
 pub struct Plan<'a> {
@@ -68,24 +86,32 @@ pub fn build_with_images(plan: Plan<'_>, added: &[String], to: &Path) -> Result<
 /// # Errors
 /// Returns the errors of [`build`].
 pub fn build_with_version(
-    mut plan: Plan<'_>,
+    plan: Plan<'_>,
     added: &[String],
     version: Option<&semver::Version>,
     to: &Path,
 ) -> Result<Bundle, BundleError> {
+    build_with_options(plan, &BuildOptions { added, version, ..BuildOptions::default() }, to)
+}
+
+/// Like [`build`], with the given options.
+///
+/// # Errors
+/// Returns the errors of [`build`].
+pub fn build_with_options(mut plan: Plan<'_>, options: &BuildOptions<'_>, to: &Path) -> Result<Bundle, BundleError> {
     if !is_bundle_name(plan.name) {
         let name = plan.name.escape_debug();
         let detail = format!("`{name}` is not a valid bundle name: use only lower case letters, digits, `-` and `.`");
         return Err(BundleError::refused(to, detail));
     }
     plan.pods.sort_by(|a, b| a.0.name.cmp(&b.0.name));
-    let images = plan.resolve_images(added)?;
+    let images = plan.resolve_images(options.added)?;
     let staging = StagingStore::open().map_err(io_error_at(to))?;
     let mut contents = Contents::new();
     contents.insert("oci-layout".into(), Content::Bytes(br#"{"imageLayoutVersion":"1.0.0"}"#.to_vec()));
     let mut manifests = vec![plan.pods_manifest(&mut contents)?];
     let mut add = |image: &ResolvedImage| -> Result<(), BundleError> {
-        let mut descriptor = staging.image(&plan, image, &mut contents)?;
+        let mut descriptor = staging.image(&plan, options, image, &mut contents)?;
         descriptor.annotations.insert(REF_NAME.into(), image.reference.tagged());
         manifests.push(descriptor);
         Ok(())
@@ -93,7 +119,7 @@ pub fn build_with_version(
     images.values().try_for_each(&mut add)?;
     plan.needed_toolbox(&images, &staging).iter().try_for_each(add)?;
     let mut annotations = BTreeMap::from([(NAME.to_owned(), plan.name.to_owned())]);
-    annotations.extend(version.map(|version| (VERSION.to_owned(), version.to_string())));
+    annotations.extend(options.version.map(|version| (VERSION.to_owned(), version.to_string())));
     let index = Index { schema_version: 2, media_type: INDEX.into(), manifests, annotations };
     contents.insert("index.json".into(), Content::Bytes(json(&index)?));
     write(&contents, to)?;
@@ -110,6 +136,23 @@ struct ResolvedImage {
 }
 
 impl Plan<'_> {
+    /// Compiles a module, and returns each kind of code with the name of its metering.
+    fn compile_module(
+        &self,
+        options: &BuildOptions<'_>,
+        target: Target,
+        module: &[u8],
+    ) -> Result<Vec<(&'static str, Vec<u8>)>, String> {
+        let husk_fuel = options.husk_fuel.filter(|_| self.metering == Metering::Fuel);
+        let husk_fuel = husk_fuel.map(|compile| compile(target, module)).transpose()?.flatten();
+        let mut kinds = Vec::new();
+        if husk_fuel.is_none() || !options.husk_fuel_only {
+            kinds.push((metering_name(self.metering), (self.compile)(target, self.metering, module)?));
+        }
+        kinds.extend(husk_fuel.map(|code| (HUSK_FUEL, code)));
+        Ok(kinds)
+    }
+
     /// Validates the pods and returns the images they reference and the added ones, keyed by full name.
     fn resolve_images(&self, added: &[String]) -> Result<BTreeMap<String, ResolvedImage>, BundleError> {
         let files: Vec<PodFile> = self.pods.iter().map(|(file, _)| file.clone()).collect();
@@ -206,6 +249,7 @@ impl StagingStore {
     fn image(
         &self,
         plan: &Plan<'_>,
+        options: &BuildOptions<'_>,
         resolved: &ResolvedImage,
         contents: &mut Contents<'_>,
     ) -> Result<Descriptor, BundleError> {
@@ -231,7 +275,7 @@ impl StagingStore {
         for blob in manifest.blobs() {
             contents.insert(blob_name(blob.digest), Content::File(self.store.blob(blob.digest)));
         }
-        let code = self.code(plan, reference, imported.digest, path, contents)?;
+        let code = self.code(plan, options, reference, imported.digest, path, contents)?;
         let text = match code.is_empty() && manifest.code().next().is_none() {
             true => text,
             false => with_code(&text, &code).map_err(|error| refused(error.to_string()))?,
@@ -245,6 +289,7 @@ impl StagingStore {
     fn code(
         &self,
         plan: &Plan<'_>,
+        options: &BuildOptions<'_>,
         reference: &Reference,
         digest: Digest,
         path: &Path,
@@ -259,20 +304,21 @@ impl StagingStore {
         for (file, module) in held.image.module_files() {
             let bytes = Image::read_module(file).map_err(StoreError::from)?;
             for target in plan.targets {
-                let code = (plan.compile)(*target, plan.metering, &bytes);
-                let code = code.map_err(|detail| {
+                let kinds = plan.compile_module(options, *target, &bytes).map_err(|detail| {
                     let inside = held.image.root().and_then(|root| file.strip_prefix(root).ok());
                     let inside = inside.map(|inside| format!("{}: ", inside.display())).unwrap_or_default();
                     BundleError::refused(path, format!("{inside}cannot be compiled for {target}: {detail}"))
                 })?;
                 // Write the code to disk, because the code of all modules for all targets may not fit in memory.
-                let (digest, size) = (Digest::of(&code), code.len() as u64);
-                let code_path = self.dir.path().join(digest.hex());
-                fs::write(&code_path, &code).map_err(io_error_at(&code_path))?;
-                contents.insert(blob_name(digest), Content::File(code_path));
-                let mut layer = Descriptor::new(CODE_LAYER, digest, size);
-                layer.annotations = CodeLayer::new(module.into(), *target, plan.metering).annotations();
-                layers.push(layer);
+                for (metering, code) in kinds {
+                    let (digest, size) = (Digest::of(&code), code.len() as u64);
+                    let code_path = self.dir.path().join(digest.hex());
+                    fs::write(&code_path, &code).map_err(io_error_at(&code_path))?;
+                    contents.insert(blob_name(digest), Content::File(code_path));
+                    let mut layer = Descriptor::new(CODE_LAYER, digest, size);
+                    layer.annotations = CodeLayer::new(module.into(), *target, metering).annotations();
+                    layers.push(layer);
+                }
             }
         }
         Ok(layers)

@@ -34,7 +34,10 @@ mod write;
 pub use add_code::add_trusted_code;
 #[cfg(feature = "pull")]
 pub(crate) use attestation::SignedImage;
-pub use build::{CompileFor, Plan, build, build_with_images, build_with_version};
+pub use build::{
+    BuildOptions, CompileFor, CompileWithHuskFuel, Plan, build, build_with_images, build_with_options,
+    build_with_version,
+};
 pub use error::BundleError;
 pub use import::{InstalledBundle, TakenBundle, installed, installed_versions, remove, take};
 pub use import::{finish_interrupted_import, pods_dir};

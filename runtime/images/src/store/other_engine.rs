@@ -8,7 +8,7 @@ use std::fs;
 use husk_engine::Metering;
 
 use super::ImageStore;
-use crate::code::{AcceptedCode, metering_name};
+use crate::code::{AcceptedCode, metering_name, runs_under};
 use crate::error::{StoreError, io_error_at};
 use crate::index::Record;
 use crate::staging::Staging;
@@ -51,7 +51,8 @@ impl ImageStore {
 
 /// Returns whether every module of an image has matching code. The modules are those for which it has any code.
 fn has_code(record: &Record, engine: &str, metering: &str) -> bool {
-    let matching = || record.code.iter().filter(move |code| code.engine == engine && code.metering == metering);
+    let matching =
+        || record.code.iter().filter(move |code| code.engine == engine && runs_under(&code.metering, metering));
     let is_covered = |known: &AcceptedCode| matching().any(|code| code.module == known.module);
     record.signed_by.is_some() && !record.code.is_empty() && record.code.iter().all(is_covered)
 }

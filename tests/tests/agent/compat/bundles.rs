@@ -43,3 +43,19 @@ fn native_code_with_epochs_runs() {
 fn native_code_runs_in_a_small_address_space() {
     assert_native_code_runs("epochs.tar", "Epochs", SMALL_ADDRESS_SPACE);
 }
+
+#[test]
+fn native_code_with_husk_fuel_runs_unless_deselected() {
+    for (counter, compiled) in [("Husk", 0), ("Wasmtime", 1)] {
+        let mut world = World::without_agent(&[]);
+        fixtures::unpack("../v2/husk-fuel", &world.path(""));
+        let [bundle, key, config, data] =
+            ["spin.tar", "release.pub.pem", "config.yaml", "data"].map(|name| world.path(name).display().to_string());
+        world.configure(&format!("{NO_RECLAIM}husk: {{trustedKeys: [{key:?}], fuelCounter: {counter}}}\n"));
+        world.husk_stdout(&["bundle", "import", &bundle, "--config", &config, "--data-dir", &data]);
+        world.start();
+        let pod = world.pod_until("spin-edge-7", |pod| pod["status"]["phase"] == "Failed");
+        assert_eq!(pod["status"]["containerStatuses"][0]["state"]["terminated"]["exitCode"], 152);
+        assert_eq!(fs::read_dir(world.data.join("modules")).expect("the code cache exists").count(), compiled);
+    }
+}

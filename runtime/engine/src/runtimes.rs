@@ -1,0 +1,119 @@
+//! The node's wasmtime engines and their linkers.
+//!
+//! Compiled code loads only into an engine with the settings that it was compiled for. A node runs several kinds of code:
+//! with either fuel counter, with or without concurrent calls, and for two sizes of memory reservation. Each kind has an
+//! engine, which is created when the first such code is loaded.
+
+use std::sync::OnceLock;
+
+use wasmtime::component;
+use wasmtime_wasi::{I32Exit, p1, p2};
+
+use crate::compiler::CodeConfig;
+use crate::guest::Guest;
+use crate::{buffers, devices, http, lifecycle, random, sockets, vfs};
+
+/// All engines of a node. The first is for the code that the node's compiler usually produces.
+pub(crate) struct Runtimes(Vec<Runtime>);
+
+/// An engine and the linkers that provide imports to its guests.
+pub(crate) struct Runtime {
+    config: wasmtime::Config,
+    engine: OnceLock<wasmtime::Engine>,
+    core: OnceLock<wasmtime::Linker<Guest>>,
+    component: OnceLock<component::Linker<Guest>>,
+}
+
+impl Runtimes {
+    /// Describes the engines of a node that compiles with `code`. With `accepts_default_reservation`, it also runs code
+    /// that was precompiled for wasmtime's default memory reservation.
+    pub(crate) fn new(code: CodeConfig, accepts_default_reservation: bool) -> Self {
+        let mut configs = Vec::new();
+        for code in [code].into_iter().chain(code.fallback()) {
+            configs.push(code.to_wasmtime());
+            #[cfg(feature = "wasi-p3")]
+            configs.push(crate::p3::with_async(code.to_wasmtime()));
+            if accepts_default_reservation {
+                configs.push(CodeConfig { memory_reservation: None, ..code }.to_wasmtime());
+            }
+        }
+        let runtime =
+            |config| Runtime { config, engine: OnceLock::new(), core: OnceLock::new(), component: OnceLock::new() };
+        Self(configs.into_iter().map(runtime).collect())
+    }
+
+    /// Returns the first engine.
+    pub(crate) fn main_engine(&self) -> wasmtime::Result<&wasmtime::Engine> {
+        self.0[0].engine()
+    }
+
+    /// Returns the engines that have been created.
+    pub(crate) fn engines(&self) -> impl Iterator<Item = &wasmtime::Engine> {
+        self.0.iter().filter_map(|runtime| runtime.engine.get())
+    }
+
+    /// Loads code into the engine for which it was compiled. If all reject it, returns the error of the first.
+    pub(crate) fn load<T>(
+        &self,
+        load: impl Fn(&wasmtime::Engine) -> wasmtime::Result<T>,
+    ) -> wasmtime::Result<(T, &Runtime)> {
+        let attempt = |index: usize| Ok((load(self.0[index].engine()?)?, &self.0[index]));
+        attempt(0).or_else(|error| (1..self.0.len()).find_map(|index| attempt(index).ok()).ok_or(error))
+    }
+}
+
+impl Runtime {
+    fn engine(&self) -> wasmtime::Result<&wasmtime::Engine> {
+        get_or_try_init(&self.engine, || wasmtime::Engine::new(&self.config))
+    }
+
+    pub(crate) fn core_linker(&self) -> wasmtime::Result<&wasmtime::Linker<Guest>> {
+        get_or_try_init(&self.core, || core_linker(self.engine()?))
+    }
+
+    pub(crate) fn component_linker(&self) -> wasmtime::Result<&component::Linker<Guest>> {
+        get_or_try_init(&self.component, || component_linker(self.engine()?))
+    }
+}
+
+/// Returns the value of a cell, creating it if needed. Concurrent callers may each create one, and all get the same.
+fn get_or_try_init<T>(cell: &OnceLock<T>, create: impl FnOnce() -> wasmtime::Result<T>) -> wasmtime::Result<&T> {
+    match cell.get() {
+        Some(value) => Ok(value),
+        None => create().map(|value| cell.get_or_init(|| value)),
+    }
+}
+
+pub(crate) fn component_linker(engine: &wasmtime::Engine) -> wasmtime::Result<component::Linker<Guest>> {
+    let mut linker = component::Linker::<Guest>::new(engine);
+    p2::add_to_linker_async(&mut linker)?;
+    linker.allow_shadowing(true);
+    sockets::add_to_linker(&mut linker)?;
+    http::add_to_linker(&mut linker)?;
+    buffers::add_to_components(&mut linker)?;
+    vfs::add_to_components(&mut linker)?;
+    crate::quota::components::add_to_linker(&mut linker)?;
+    lifecycle::add_to_components(&mut linker)?;
+    devices::add_to_components(&mut linker)?;
+    #[cfg(feature = "wasi-p3")]
+    if engine.get_concurrency_support() {
+        crate::p3::add_to_linker(&mut linker)?;
+    }
+    Ok(linker)
+}
+
+fn core_linker(engine: &wasmtime::Engine) -> wasmtime::Result<wasmtime::Linker<Guest>> {
+    let mut linker = wasmtime::Linker::<Guest>::new(engine);
+    p1::add_to_linker_async(&mut linker, |guest: &mut Guest| &mut guest.wasi)?;
+    linker.allow_shadowing(true);
+    // wasmtime-wasi's `proc_exit` rejects codes from 126 up, but exit codes must be preserved exactly.
+    linker.func_wrap("wasi_snapshot_preview1", "proc_exit", |code: i32| -> wasmtime::Result<()> {
+        Err(I32Exit(code).into())
+    })?;
+    vfs::add_to_modules(&mut linker)?;
+    crate::quota::modules::add_to_linker(&mut linker)?;
+    random::add_to_modules(&mut linker)?;
+    lifecycle::add_to_modules(&mut linker)?;
+    devices::add_to_modules(&mut linker)?;
+    Ok(linker)
+}
