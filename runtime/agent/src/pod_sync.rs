@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use husk_api::static_pod::{FILE_ANNOTATION, file};
 use husk_apiserver::{Key, Objects, PODS, Shared, StorageError};
 use husk_core::io::PodUid;
@@ -34,6 +35,8 @@ use crate::status::wall_clock::WallClock;
 
 /// Delay before retrying after a failure.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// Maximum number of changes of objects that are handled before statuses are written again.
+const CHANGES_PER_TURN: usize = 1024;
 
 /// The controller that keeps Pod objects and the node in sync.
 pub(crate) struct PodSync {
@@ -91,6 +94,9 @@ impl PodSync {
         // The collected statuses are durable after this write, even if their pods have changed again since.
         self.records.write_pending().await;
         self.write_if(|_| true).await;
+        while self.pending.has_more_ready {
+            self.write_if(|_| true).await;
+        }
     }
 
     /// Runs for the lifetime of the agent.
@@ -119,12 +125,22 @@ impl PodSync {
         }
         let mut changes = self.objects.watch(scope, page.revision)?;
         self.resync(&page.items).await;
+        drop(page);
         self.health.is_restored.store(true, Ordering::Relaxed);
         let mut written = self.records.written();
         let mut saved = self.node.logs().store().map(LogStore::written);
         loop {
+            // One write causes many changes, so the watch would expire if each got only one turn.
+            for _ in 0..CHANGES_PER_TURN {
+                let Some(change) = changes.next().now_or_never() else { break };
+                self.handle_change(&*change?).await?;
+            }
             let due = self.pending.next_deadline();
             tokio::select! {
+                () = std::future::ready(()), if self.pending.has_more_ready => {
+                    tokio::task::yield_now().await;
+                    self.write().await;
+                }
                 change = changes.next() => self.handle_change(&*change?).await?,
                 _ = written.changed(), if due.is_some() => self.write().await,
                 Some(()) = async { saved.as_mut()?.changed().await.ok() }, if due.is_some() => self.write().await,

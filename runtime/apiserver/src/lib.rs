@@ -64,4 +64,5 @@ pub use resources::{STATIC_POD_UID, node_pod_uid};
 pub use status::{ApiError, Cause};
 pub use storage::changes::{Change, Changes, Feed, Watch};
 pub use storage::memory::Memory;
-pub use storage::{Expected, Key, Page, Scope, Shared, Storage, StorageError, revision_of, set_revision};
+pub use storage::packed::PackedMemory;
+pub use storage::{Expected, Key, Page, Scan, Scope, Shared, Storage, StorageError, revision_of, set_revision};

@@ -1,6 +1,7 @@
 //! The object store shared by the request handlers and the agent.
 
 mod event_correlator;
+mod event_expiry;
 pub(crate) mod event_record;
 mod lease;
 pub(crate) mod node_object;
@@ -30,6 +31,8 @@ pub struct Objects {
     events_view: Arc<EventsView>,
     /// Number of events created.
     pub(crate) events: Arc<AtomicUsize>,
+    /// The events that are deleted next, the oldest last.
+    old_events: Arc<tokio::sync::Mutex<Vec<event_expiry::Candidate>>>,
     /// Aggregation and rate-limiting state for events.
     pub(crate) correlator: Arc<Mutex<Correlator>>,
     /// Lock that serializes the allocation of cluster IPs and node ports.
@@ -44,6 +47,7 @@ impl Objects {
             events_view: Arc::new(EventsView(storage.clone())),
             storage,
             events: Arc::default(),
+            old_events: Arc::default(),
             correlator: Arc::default(),
             service_allocation: Arc::default(),
         }

@@ -3,6 +3,7 @@
 pub(crate) mod alpha_groups;
 pub(crate) mod changes;
 pub(crate) mod memory;
+pub(crate) mod packed;
 
 use std::sync::Arc;
 
@@ -66,6 +67,43 @@ pub struct Page {
     pub items: Vec<Shared>,
 }
 
+/// The objects of a scope at one revision, in the order of their keys. Each is decoded only when it is reached, so a
+/// caller that handles one at a time needs little memory.
+pub struct Scan {
+    /// Revision of the storage at the time of the listing.
+    pub revision: u64,
+    objects: Box<dyn ExactSizeIterator<Item = Result<Shared, StorageError>> + Send + Sync>,
+}
+
+impl Scan {
+    /// Creates a scan over a snapshot of objects.
+    pub fn new(
+        revision: u64,
+        objects: impl ExactSizeIterator<Item = Result<Shared, StorageError>> + Send + Sync + 'static,
+    ) -> Self {
+        Self { revision, objects: Box::new(objects) }
+    }
+
+    /// Decodes all remaining objects.
+    pub fn into_page(self) -> Result<Page, StorageError> {
+        Ok(Page { revision: self.revision, items: self.collect::<Result<_, _>>()? })
+    }
+}
+
+impl Iterator for Scan {
+    type Item = Result<Shared, StorageError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.objects.next()
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        self.objects.size_hint()
+    }
+}
+
+impl ExactSizeIterator for Scan {}
+
 /// An error of a storage operation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StorageError {
@@ -107,6 +145,12 @@ pub trait Storage: Send + Sync + 'static {
 
     /// Lists the objects in a scope in key order, starting after the key `after`.
     async fn list(&self, scope: &Scope, after: Option<&Key>) -> Result<Page, StorageError>;
+
+    /// Like [`list`](Self::list), for callers that may not need all objects at once.
+    async fn scan(&self, scope: &Scope, after: Option<&Key>) -> Result<Scan, StorageError> {
+        let page = self.list(scope, after).await?;
+        Ok(Scan::new(page.revision, page.items.into_iter().map(Ok)))
+    }
 
     /// Writes an object and returns it with its new revision.
     async fn put(&self, key: &Key, expected: Expected, object: Value) -> Result<Shared, StorageError>;

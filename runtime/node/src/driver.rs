@@ -404,7 +404,7 @@ impl Driver {
             TaskResult::Image { instance, found } => {
                 let (image_id, pulled) = (found.id.clone(), found.pulled);
                 if let Some(local) = self.pods.get_mut(&instance.pod) {
-                    local.images.insert(instance.container.to_string(), found);
+                    local.images.insert(instance.container.to_string(), Box::new(found));
                 }
                 self.handle_input(Input::ImageReady { instance, image_id, pulled });
             }

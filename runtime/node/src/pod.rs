@@ -42,8 +42,8 @@ pub(crate) struct LocalPod {
     pub(crate) base: PathBuf,
     /// One log per container, shared by all its instances.
     pub(crate) logs: BTreeMap<String, Log>,
-    /// The resolved images, by container.
-    pub(crate) images: BTreeMap<String, ResolvedImage>,
+    /// The resolved images, by container. They are boxed because a map allocates room for eleven values at once.
+    pub(crate) images: BTreeMap<String, Box<ResolvedImage>>,
     /// The user of each container that this run of the agent has started.
     pub(crate) users: BTreeMap<String, LinuxContainerUser>,
     /// The address that the pod had in the agent's previous run.

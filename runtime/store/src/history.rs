@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::error::WatchError;
-use crate::object::Change;
+use crate::object::{Change, ChangeKind};
 
 /// Recent changes, limited in number and size, except that the newest is always kept. The history is in memory only, so
 /// a watch from before a restart is expired.
@@ -27,8 +27,18 @@ impl History {
     pub(crate) fn push(&mut self, change: Arc<Change>) {
         self.weight += weight(&change);
         self.changes.push_back(change);
+        self.truncate(self.max_bytes);
+    }
+
+    /// Drops all but the latest changes, which take an eighth of the limit.
+    pub(crate) fn shorten(&mut self) {
+        self.truncate(self.max_bytes / 8);
+        self.changes.shrink_to_fit();
+    }
+
+    fn truncate(&mut self, max_bytes: usize) {
         // Keep the newest change regardless of its size. Otherwise one large object would end every watch.
-        while self.changes.len() > 1 && (self.changes.len() > self.max_changes || self.weight > self.max_bytes) {
+        while self.changes.len() > 1 && (self.changes.len() > self.max_changes || self.weight > max_bytes) {
             let Some(oldest) = self.changes.pop_front() else { break };
             self.weight -= weight(&oldest);
             self.floor = oldest.version();
@@ -45,7 +55,12 @@ impl History {
     }
 }
 
-/// Returns the memory size of a change. The previous object counts too, since the change may hold its last reference.
+/// Returns the memory size of a change.
+///
+/// One of its two versions is also the neighbour's in the object's history, or is in the store, so only the larger counts.
+/// A body that both share is counted by the change that adds or removes it.
 fn weight(change: &Change) -> usize {
-    change.object.weight() + change.previous.as_ref().map_or(0, |object| object.weight())
+    let Some(previous) = &change.previous else { return change.object.weight() };
+    let shares_body = change.kind == ChangeKind::Modified && Arc::ptr_eq(&previous.body, &change.object.body);
+    change.object.weight().max(previous.weight()) - if shares_body { previous.body.len() } else { 0 }
 }

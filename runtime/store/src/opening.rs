@@ -163,7 +163,8 @@ pub(crate) fn open(medium: Box<dyn Medium>, options: Options, encrypts_new: bool
         volatile: options.volatile,
         committing: false,
         has_unwritten_batch: false,
-        writing: Vec::new(),
+        writing: Default::default(),
+        ended_transactions: 0,
         deferred: VecDeque::new(),
     };
     let written = match (disk.is_open(), rewrite) {

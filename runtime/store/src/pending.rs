@@ -4,6 +4,10 @@
 //! and a record that changed several times meanwhile is written once, in its latest state. Non-urgent changes, such as
 //! a flapping condition, are written at most once per [`Limits::calm`] for each pod. When the node exhausts
 //! [`Limits::bytes_per_hour`], all writes that no caller waits for use a longer window.
+//!
+//! The record of a pod that a client has just changed skips the window while at least half of that budget is left, and
+//! has a short one otherwise. Such records are still batched under load, because each transaction takes all that changed
+//! during the previous one.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -46,6 +50,14 @@ impl Default for Limits {
 /// Initial delay of the exponential back-off after a failed write.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
+/// Time after a client's change during which a pod's urgent changes skip the window. It covers a start or a stop, and
+/// ends before the first back-off of a crash loop does.
+const EXPEDITE_PERIOD: Duration = Duration::from_secs(5);
+/// The window of such changes once half of the budget is spent. The client's own change was a write that no budget
+/// delays, so these add a few writes for each of those.
+const EXPEDITED_WINDOW: Duration = Duration::from_millis(50);
+/// Minimum interval between two removals of expired entries, which visit all pods.
+const PRUNE_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Pending {
@@ -53,6 +65,9 @@ pub(crate) struct Pending {
     due: BTreeMap<Arc<str>, Due>,
     /// Time of the last write of each pod's record, kept for the `calm` interval.
     written: HashMap<Arc<str>, Instant>,
+    /// End of the [`EXPEDITE_PERIOD`] of each pod that is in one.
+    expedited: HashMap<Arc<str>, Instant>,
+    pruned_at: Instant,
     budget: Budget,
     failures: u32,
     retry_at: Option<Instant>,
@@ -68,17 +83,33 @@ pub(crate) struct Due {
 impl Pending {
     pub(crate) fn new(now: Instant, limits: Limits) -> Self {
         let budget = Budget { left: limits.bytes_per_hour.cast_signed(), per_hour: limits.bytes_per_hour, at: now };
-        Self { limits, due: BTreeMap::new(), written: HashMap::new(), budget, failures: 0, retry_at: None }
+        let (written, expedited) = (HashMap::new(), HashMap::new());
+        Self { limits, due: BTreeMap::new(), written, expedited, pruned_at: now, budget, failures: 0, retry_at: None }
+    }
+
+    /// Lets the urgent changes of a pod skip the window for the [`EXPEDITE_PERIOD`].
+    pub(crate) fn expedite(&mut self, now: Instant, uid: Arc<str>) {
+        self.expedited.insert(uid, now + EXPEDITE_PERIOD);
     }
 
     /// Schedules a write of a pod's record after a change.
     pub(crate) fn mark(&mut self, now: Instant, uid: Arc<str>, urgency: Urgency) {
         let soon = now + self.window(now);
         let at = match urgency {
+            Urgency::Soon if self.expedited.get(&uid).is_some_and(|until| *until > now) => {
+                // The other half is kept for batched writes, so that a burst of requests does not slow down all pods.
+                if self.budget.has_half(now) { now } else { soon.min(now + EXPEDITED_WINDOW) }
+            }
             Urgency::Soon => soon,
             Urgency::Calm => self.written.get(&uid).map_or(soon, |written| soon.max(*written + self.limits.calm)),
         };
         self.mark_due(uid, Due { at, urgency });
+    }
+
+    /// Schedules the removal of a pod's record. No client waits for it, so it is always batched.
+    pub(crate) fn mark_removed(&mut self, now: Instant, uid: Arc<str>) {
+        self.expedited.remove(&uid);
+        self.mark(now, uid, Urgency::Soon);
     }
 
     /// Removes and returns the records that are due within the window, to add them to a transaction that is happening
@@ -111,7 +142,11 @@ impl Pending {
         self.failures = 0;
         self.retry_at = None;
         self.budget.spend(now, bytes);
-        self.written.retain(|_, written| *written + self.limits.calm > now);
+        if now >= self.pruned_at + PRUNE_INTERVAL {
+            self.pruned_at = now;
+            self.written.retain(|_, written| *written + self.limits.calm > now);
+            self.expedited.retain(|_, until| *until > now);
+        }
         for (uid, exists) in uids {
             match exists {
                 true => self.written.insert(uid, now),
@@ -181,6 +216,10 @@ impl Budget {
 
     fn is_spent(&self, now: Instant) -> bool {
         self.left_at(now) < 0
+    }
+
+    fn has_half(&self, now: Instant) -> bool {
+        self.left_at(now) >= (self.per_hour / 2).cast_signed()
     }
 
     fn left_at(&self, now: Instant) -> i64 {

@@ -1,6 +1,6 @@
 //! The store's in-memory state, and the effect of a batch on it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use crate::batch::{Batch, Expect, Write};
@@ -43,7 +43,9 @@ pub(crate) struct State {
     /// An essential batch took effect in memory only.
     pub(crate) has_unwritten_batch: bool,
     /// Pods whose records are in that transaction: not pending, but not yet on disk.
-    pub(crate) writing: Vec<Arc<str>>,
+    pub(crate) writing: HashSet<Arc<str>>,
+    /// Number of transactions that have succeeded or failed.
+    pub(crate) ended_transactions: u64,
     /// Batches that were posted during that transaction.
     pub(crate) deferred: VecDeque<Batch>,
 }
@@ -62,8 +64,13 @@ pub(crate) struct Plan {
 impl State {
     /// Computes the effects of a batch, assigning versions from the next one on.
     pub(crate) fn plan(&self, batch: Batch) -> Result<Plan, CommitError> {
+        self.plan_after(self.version, batch)
+    }
+
+    /// Like [`plan`](Self::plan), for a batch that follows other plans which end at `version` and change other objects.
+    pub(crate) fn plan_after(&self, version: u64, batch: Batch) -> Result<Plan, CommitError> {
         let plan = Plan { is_essential: batch.is_essential, ..Plan::default() };
-        let mut draft = Draft { state: self, touched: BTreeMap::new(), version: self.version, plan };
+        let mut draft = Draft { state: self, touched: BTreeMap::new(), version, plan };
         for write in batch.writes {
             check(&write)?;
             draft.write(write)?;

@@ -1,5 +1,7 @@
 //! The `Store` type and its transactions.
 
+mod group;
+
 use std::fmt;
 use std::ops::Bound;
 use std::path::Path;
@@ -167,6 +169,12 @@ impl Store {
         Ok(Changes { version, changes })
     }
 
+    /// Frees most of the history of changes. Call it when nothing has changed for a while, so that running watches have
+    /// caught up. A watch that resumes from before the latest changes then expires.
+    pub fn shorten_history(&self) {
+        self.write().history.shorten();
+    }
+
     /// Returns a node metadata entry.
     pub fn fact(&self, name: &str) -> Option<Arc<[u8]>> {
         self.read().facts.get(name).cloned()
@@ -241,11 +249,18 @@ impl Store {
         state.pending.mark(now, uid, urgency);
     }
 
+    /// Makes the [urgent](Urgency::Soon) changes of a pod during the next five seconds due at once, because a client
+    /// waits for them. While less than half of the [hourly budget](crate::Limits::bytes_per_hour) is left, they are
+    /// batched for 50 ms.
+    pub fn expedite(&self, now: Instant, uid: &str) {
+        self.write().pending.expedite(now, uid.into());
+    }
+
     /// Deletes a pod's record. The write is deferred as for `persist`.
     pub fn forget(&self, now: Instant, uid: &str) {
         let mut state = self.write();
         if state.records.remove(uid).is_some() || state.committing {
-            state.pending.mark(now, uid.into(), Urgency::Soon);
+            state.pending.mark_removed(now, uid.into());
         }
     }
 
@@ -253,7 +268,13 @@ impl Store {
     /// nothing about the pod meanwhile never publishes state that a power loss could revert.
     pub fn is_pending(&self, uid: &str) -> bool {
         let state = self.read();
-        state.pending.is_urgent(uid) || state.writing.iter().any(|written| **written == *uid)
+        state.pending.is_urgent(uid) || state.writing.contains(uid)
+    }
+
+    /// Returns the number of transactions that have succeeded or failed. [`is_pending`](Self::is_pending) becomes false
+    /// only when it grows.
+    pub fn ended_transactions(&self) -> u64 {
+        self.read().ended_transactions
     }
 
     /// Returns whether the last transaction failed. Pending writes are then delayed indefinitely.
@@ -331,7 +352,8 @@ impl Store {
         let bytes = self.meter.read().flash_bytes - before;
         let mut state = self.write();
         state.committing = false;
-        state.writing.clear();
+        state.writing = Default::default();
+        state.ended_transactions += 1;
         let result = match written {
             Ok(()) => {
                 let uids = transaction.rows.iter().filter_map(|row| match row {

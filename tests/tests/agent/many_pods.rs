@@ -93,3 +93,33 @@ fn two_hundred_pods_start_and_stop_without_leaks() {
     assert_eq!(opened.records.iter().map(|record| record.uid().clone()).collect::<Vec<_>>(), []);
     assert_eq!(opened.store.list(husk_store::Scope { resource: "pods", namespace: None }).objects.len(), 0);
 }
+
+#[test]
+fn concurrent_writes_survive_a_kill_and_are_listed_in_pages() {
+    const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+    let mut world = World::new(&[]);
+    let create = |name: String| {
+        let metadata = json!({"name": name, "labels": {"own": "yes", "is-last": name.ends_with('9').to_string()}});
+        world.send("POST", MAPS, &json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata})).code
+    };
+    // Every name is requested by two clients at once.
+    let codes: Vec<u16> = std::thread::scope(|scope| {
+        let client = |client: usize| (0..20).map(|n| create(format!("c{}-{n:02}", client / 2))).collect::<Vec<_>>();
+        let clients: Vec<_> = (0..16).map(|index| scope.spawn(move || client(index))).collect();
+        clients.into_iter().flat_map(|client| client.join().expect("no panic")).collect()
+    });
+    assert_eq!([201, 409].map(|wanted| codes.iter().filter(|code| **code == wanted).count()), [160, 160]);
+    world.kill();
+    world.start();
+    for (selector, expected) in [("own=yes", 160), ("is-last=true", 16)] {
+        let (mut names, mut next) = (Vec::new(), String::new());
+        for _ in 0..expected / 8 {
+            let page = world.get(&format!("{MAPS}?labelSelector={selector}&limit=8{next}")).expect("a response").ok();
+            names.extend(
+                page["items"].as_array().expect("items").iter().map(|item| item["metadata"]["name"].to_string()),
+            );
+            next = page["metadata"]["continue"].as_str().map(|token| format!("&continue={token}")).unwrap_or_default();
+        }
+        assert!(next.is_empty() && names.len() == expected && names.is_sorted_by(|a, b| a < b), "{names:?}");
+    }
+}

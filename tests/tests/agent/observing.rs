@@ -39,7 +39,7 @@ fn health_checks_are_listed_by_name() {
     let mut ignores_term = shell("trap '' TERM; echo deaf; while true; do sleep 1; done");
     ignores_term["terminationGracePeriodSeconds"] = 1000.into();
     world.create("deaf", &ignores_term);
-    world.wait_until_running("deaf");
+    world.until("it ignores SIGTERM", |world| world.container_log("deaf", "app").filter(|log| log == "deaf\n"));
     world.signal("TERM");
     let not_ready = |world: &World| world.get("/readyz").filter(|response| response.code == 500);
     let response = world.until("it is not ready any more", not_ready);

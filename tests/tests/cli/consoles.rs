@@ -261,6 +261,7 @@ fn stdin_once_closes_after_first_client() {
     let test_agent = TestAgent::start();
     test_agent.apply(&ECHO_POD.replace("stdin: true", "stdin: true\n    stdinOnce: true"));
     test_agent.wait_until_ready("answers");
+    until("it reads", || Some(test_agent.husk(&["logs", "answers"]).out).filter(|log| log == "up\n"));
     let output = test_agent.with_input(&["attach", "-i", "answers"], "a word\n");
     assert_eq!((output.code, output.out.as_str(), output.err.as_str()), (0, "got a word\n", "over\n"));
     test_agent.husk(&["wait", "--for=jsonpath={.status.phase}=Succeeded", "pod/answers", "--timeout=60s"]).ok();

@@ -2,6 +2,7 @@
 
 mod config;
 mod error;
+mod heap;
 mod listen;
 mod start;
 pub(crate) mod tasks;

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_apiserver::{
-    Api, Listener, Memory, NODE_METRICS, Objects, POD_METRICS, Registry, ServiceConfig, controllers, serve_connections,
+    Api, Listener, Memory, NODE_METRICS, Objects, POD_METRICS, PackedMemory, Registry, ServiceConfig, controllers,
+    serve_connections,
 };
 use husk_core::event::EventKind;
 use husk_core::record::Interruption;
@@ -14,7 +15,7 @@ use husk_images::bundle::{ForNode, pods_dir};
 use husk_node::host::clock::Clock;
 use husk_node::net::NetworkConfig;
 use husk_node::pod::directory::remove;
-use husk_node::{Kubelet, KubeletConfig, RestoredState, volumes};
+use husk_node::{Kubelet, KubeletConfig, KubeletOptions, RestoredState, volumes};
 use husk_store::{Opened, Options, Store};
 use tokio::sync::watch;
 
@@ -106,7 +107,9 @@ impl Daemon {
         state.references.set_authority(authority.clone());
 
         let node_config = KubeletConfig { references: state.references.clone(), ..config.node.clone() };
-        let kubelet = Kubelet::start_with_logs(node_config, network, Some(restored), options.logs)?;
+        let mut kubelet_options = KubeletOptions::default();
+        (kubelet_options.logs, kubelet_options.fuel_counter) = (options.logs, options.fuel_counter);
+        let kubelet = Kubelet::start_with_options(node_config, network, Some(restored), kubelet_options)?;
         let node = Arc::new(LocalNode::from(kubelet));
         state.objects = with_resource_metrics(state.objects, &node);
         let inspector = Arc::new(NodeInspector::new(&node, state.clock, &config.node.data_dir));
@@ -148,6 +151,7 @@ impl Daemon {
         tasks.spawn(named("the node's state", node_status.run()));
         tasks.spawn(named("the devices", node.peripherals().clone().monitor()));
         tasks.spawn(named("the records", state.records.clone().run(state.version.clone())));
+        tasks.spawn(named("the heap", super::heap::trim_periodically(state.store.clone())));
         let encrypting = encryption::complete(state.store.clone(), husk_update::is_on_trial);
         tasks.spawn(named("the encryption of Secrets", async {
             encrypting.await;
@@ -250,7 +254,7 @@ impl State {
         // Events are numerous and short-lived, and the node's lease is renewed every ten seconds, so both stay in
         // memory.
         let objects = Objects::new(Arc::new(storage))
-            .with("events", Arc::new(Memory::default()))
+            .with("events", Arc::new(PackedMemory::default()))
             .with("leases.coordination.k8s.io", Arc::new(Memory::new(LEASE_HISTORY)));
         let records = Arc::new(RecordWriter::new(store.clone(), clock, health.clone()));
         let references = Arc::new(StoredReferences::new(store.clone(), data_dir));

@@ -87,6 +87,7 @@ impl PodSync {
             return;
         }
         if is_new || before.is_some_and(|before| pod_object::desired_state_changed(before, object)) {
+            self.records.expedite(&uid);
             match husk_api::from_json(object) {
                 Ok(pod) if is_new => drop(self.node.apply(pod, self.base.clone())),
                 // The node may have removed the pod by now, and must not run it a second time.
@@ -102,6 +103,7 @@ impl PodSync {
         if is_terminating(object)
             && before.is_none_or(|before| !is_terminating(before) || grace(before) != grace(object))
         {
+            self.records.expedite(&uid);
             self.node.send_input(pod_object::deletion(object));
         }
     }

@@ -1,13 +1,14 @@
 //! From the kubelet to the API: writes statuses and events, and removes the objects of terminated pods.
 
+use futures_util::future::join_all;
 use husk_api::static_pod::FILE_ANNOTATION;
-use husk_apiserver::{EventTimes, Key, StorageError, revision_of};
+use husk_apiserver::{EventTimes, Key, Shared, StorageError, revision_of};
 use husk_core::event::Event;
 use husk_core::io::PodUid;
 use serde_json::{Value, json};
 
-use super::PodSync;
 use super::mirrors::Attempt;
+use super::{KnownPod, PodSync};
 use crate::node_events;
 use crate::pod_sync::status_queue::PendingUpdate;
 use crate::status::pod_object::{self, State, uid_of};
@@ -26,8 +27,11 @@ impl PodSync {
     pub(super) async fn write_if(&mut self, is_durable: impl Fn(&PodUid) -> bool) {
         let events = std::mem::take(&mut self.pending.node_events);
         node_events::record(&self.objects, self.node.node_name(), events).await;
-        let ready = self.pending.take_ready(is_durable);
+        let mut ready = self.pending.take_ready(is_durable);
         let mut write_error = None;
+        if ready.len() > 1 && !self.last_write_failed {
+            self.write_concurrently(&mut ready).await;
+        }
         for (uid, mut update) in ready {
             if write_error.is_some() && update.needs_disk() {
                 self.pending.requeue(uid, update);
@@ -46,6 +50,32 @@ impl PodSync {
             Some(_) | None => {}
         }
         self.last_write_failed = write_error.is_some() || self.last_write_failed && !self.pending.is_empty();
+    }
+
+    /// Writes the statuses and removals of pods from the API at the same time, so that they share transactions. What
+    /// fails stays in `ready`. So do the updates of static pods, whose order matters because their mirrors share names.
+    async fn write_concurrently(&mut self, ready: &mut [(PodUid, PendingUpdate)]) {
+        let this = &*self;
+        let writes = ready.iter_mut().map(|(uid, update)| async move {
+            let known = this.known.get(uid).filter(|known| !known.is_static && !update.replaces_predecessor)?;
+            let mut written = None;
+            if let Some(state) = &update.state {
+                written = this.write_object_status(uid, known, state).await.ok()?;
+                update.state = None;
+            }
+            while let Some(event) = update.events.first()
+                && this.write_event(event).await.is_ok()
+            {
+                update.events.remove(0);
+            }
+            if update.is_gone && update.events.is_empty() {
+                update.is_gone = this.remove_object(uid).await.is_err();
+            }
+            Some((uid.clone(), written?))
+        });
+        for (uid, object) in join_all(writes).await.into_iter().flatten() {
+            self.status_written(&uid, &object).await;
+        }
     }
 
     /// Writes a pod's pending updates, clearing each one that succeeds.
@@ -98,18 +128,35 @@ impl PodSync {
         if !self.known.contains_key(uid) && !self.make_mirror(uid, Attempt::First).await? {
             return Ok(());
         }
+        let Some(known) = self.known.get(uid) else { return Ok(()) };
+        if let Some(object) = self.write_object_status(uid, known, state).await? {
+            self.status_written(uid, &object).await;
+        }
+        Ok(())
+    }
+
+    /// Writes a status to the pod's object and returns the object, if it exists.
+    async fn write_object_status(
+        &self,
+        uid: &PodUid,
+        known: &KnownPod,
+        state: &State,
+    ) -> Result<Option<Shared>, StorageError> {
         let (wall, addresses) = (self.wall.now(), self.addresses());
-        let Some(known) = self.known.get_mut(uid) else { return Ok(()) };
         let written = self.objects.update(&known.key, |object| {
             uid_of(object) == *uid
                 && pod_object::apply_state(object, state, known.is_static, &wall, addresses.internal())
         });
-        let Some(object) = written.await?.filter(|object| uid_of(object) == *uid) else { return Ok(()) };
-        known.status_revision = revision_of(&object);
-        if let Err(error) = self.record_placement(&object).await {
+        Ok(written.await?.filter(|object| uid_of(object) == *uid))
+    }
+
+    async fn status_written(&mut self, uid: &PodUid, object: &Value) {
+        if let Some(known) = self.known.get_mut(uid) {
+            known.status_revision = revision_of(object);
+        }
+        if let Err(error) = self.record_placement(object).await {
             tracing::warn!(pod = %uid, %error, "cannot record a pod's placement until its next status");
         }
-        Ok(())
     }
 
     /// Records the manifest's file name in the mirror pod. After a restart, this identifies the pod of a file that
@@ -136,7 +183,7 @@ impl PodSync {
     }
 
     /// Removes the object of a pod that the node has terminated.
-    async fn remove_object(&mut self, uid: &PodUid) -> Result<(), StorageError> {
+    async fn remove_object(&self, uid: &PodUid) -> Result<(), StorageError> {
         let Some(known) = self.known.get(uid) else { return Ok(()) };
         if known.is_static {
             self.remove_mirror(&known.key, uid).await

@@ -17,6 +17,8 @@ use crate::status::pod_object::State;
 const DURABILITY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before a failed write is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// Maximum number of pods that are written together. Their changes must fit into the history of the watches.
+const MAX_READY: usize = 32;
 
 /// Pending updates in order, with only the latest status of each pod.
 #[derive(Default)]
@@ -25,6 +27,8 @@ pub(super) struct StatusQueue {
     by_pod: HashMap<PodUid, PendingUpdate>,
     /// Events for the node itself.
     pub(super) node_events: Vec<NodeEvent>,
+    /// Whether the last [`take_ready`](Self::take_ready) stopped at its limit.
+    pub(super) has_more_ready: bool,
 }
 
 /// The pending updates of one pod.
@@ -90,19 +94,20 @@ impl StatusQueue {
         update.is_forgotten |= is_forgotten;
     }
 
-    /// Removes and returns, in order, the updates that can be written: those whose pod satisfies the predicate and
+    /// Removes and returns, in order, the first updates that can be written: those whose pod satisfies the predicate and
     /// those whose deadline has passed.
     pub(super) fn take_ready(&mut self, is_durable: impl Fn(&PodUid) -> bool) -> Vec<(PodUid, PendingUpdate)> {
         let now = Instant::now();
         let mut ready = Vec::new();
         self.order.retain(|pod| {
             let waits = |update: &PendingUpdate| update.deadline > now && (update.write_failed || !is_durable(pod));
-            if self.by_pod.get(pod).is_some_and(waits) {
+            if ready.len() == MAX_READY || self.by_pod.get(pod).is_some_and(waits) {
                 return true;
             }
             ready.extend(self.by_pod.remove(pod).map(|update| (pod.clone(), update)));
             false
         });
+        self.has_more_ready = ready.len() == MAX_READY;
         ready
     }
 
@@ -115,6 +120,10 @@ impl StatusQueue {
 
     /// Returns the earliest deadline.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
+        // The others are not due before the ready ones have been written.
+        if self.has_more_ready {
+            return None;
+        }
         self.by_pod.values().map(|update| update.deadline).min()
     }
 

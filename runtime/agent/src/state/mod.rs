@@ -3,6 +3,8 @@
 mod accounts;
 pub(crate) mod boot;
 mod claims;
+mod commit_queue;
+mod decoded;
 pub(crate) mod encryption;
 pub(crate) mod records;
 pub(crate) mod recovery;

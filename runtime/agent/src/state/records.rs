@@ -3,6 +3,7 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use husk_core::Instant;
 use husk_core::io::{PodUid, Urgency};
@@ -23,7 +24,7 @@ pub(crate) struct RecordWriter {
     wake: Notify,
     /// Held during a write, so that many waiting containers share a transaction and do not each block a thread.
     writing: Mutex<()>,
-    /// A counter that is incremented whenever records may have been written.
+    /// The number of transactions that have ended.
     written: watch::Sender<u64>,
 }
 
@@ -48,6 +49,11 @@ impl RecordWriter {
         self.store.is_pending(&pod.0)
     }
 
+    /// Writes the pod's next changes without the batching delay, because a client has just changed the pod.
+    pub(crate) fn expedite(&self, pod: &PodUid) {
+        self.store.expedite(self.clock.now(), &pod.0);
+    }
+
     /// Removes the record of a pod whose containers and object are both gone.
     pub(crate) fn forget(&self, pod: &PodUid) {
         self.store.forget(self.clock.now(), &pod.0);
@@ -70,6 +76,8 @@ impl RecordWriter {
             let wait = self.store.next_wake().map(|at| self.clock.until(at));
             let due = async {
                 match wait {
+                    // A timer would add up to a millisecond.
+                    Some(Duration::ZERO) => {}
                     Some(wait) => tokio::time::sleep(wait).await,
                     None => std::future::pending().await,
                 }
@@ -80,7 +88,8 @@ impl RecordWriter {
                 _ = version.changed() => {}
                 () = due => log_failure(self.run_blocking(Store::advance).await),
             }
-            self.written.send_modify(|times| *times += 1);
+            let ended = self.store.ended_transactions();
+            self.written.send_if_modified(|known| std::mem::replace(known, ended) != ended);
         }
     }
 

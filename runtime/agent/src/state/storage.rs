@@ -4,12 +4,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use husk_apiserver::{Change, Expected, Feed, Key, Page, Scope, Shared, Storage, StorageError, Watch, set_revision};
+use husk_apiserver::{Change, Expected, Feed, Key, Page, Scan, Scope, Shared, Storage, StorageError, Watch};
 use husk_node::host::clock::Clock;
-use husk_store::{Batch, ChangeKind, CommitError, Committed, Expect, Object, ObjectKey, Store, WatchError};
+use husk_store::{Batch, ChangeKind, CommitError, Expect, ObjectKey, Store, WatchError};
 use serde_json::Value;
 use tokio::sync::watch;
 
+use super::commit_queue::CommitQueue;
+use super::decoded::{Decoded, decode};
 use super::volatile;
 use crate::health::Health;
 
@@ -19,7 +21,8 @@ const CHUNK: usize = 64;
 /// The API server's storage interface, implemented on the store.
 pub(crate) struct StoreStorage {
     store: Arc<Store>,
-    clock: Clock,
+    commits: Arc<CommitQueue>,
+    decoded: Decoded,
     /// Receives the store's version whenever it changes.
     version: watch::Receiver<u64>,
     health: Arc<Health>,
@@ -28,20 +31,22 @@ pub(crate) struct StoreStorage {
 impl StoreStorage {
     /// Creates the storage. `version` must be updated by the store.
     pub(crate) fn new(store: Arc<Store>, clock: Clock, version: watch::Receiver<u64>, health: Arc<Health>) -> Self {
-        Self { store, clock, version, health }
+        Self { commits: CommitQueue::new(store.clone(), clock), decoded: Decoded::default(), store, version, health }
     }
 
-    async fn commit(&self, batch: Batch) -> Result<Committed, StorageError> {
-        let (store, now) = (self.store.clone(), self.clock.now());
-        let written = husk_engine::task::spawn_blocking(move || store.commit(now, batch)).await;
-        written.map_err(|error| StorageError::Failed(error.to_string()))?.map_err(|error| match error {
+    /// Commits a batch, and returns the object that its last write produced.
+    async fn commit(&self, batch: Batch) -> Result<Shared, StorageError> {
+        let written =
+            self.commits.commit(batch).await.ok_or_else(|| StorageError::Failed("the store is closed".into()));
+        let committed = written?.map_err(|error| match error {
             CommitError::Conflict(_) => StorageError::Conflict,
             CommitError::Disk(disk_error) => {
                 self.health.store.record_failure(&disk_error);
                 StorageError::Failed(format!("the change was not stored: {disk_error}, then repeat the request"))
             }
             CommitError::Invalid(_) => StorageError::Failed(error.to_string()),
-        })
+        })?;
+        self.decoded.get(committed.objects.last().ok_or(StorageError::Conflict)?)
     }
 }
 
@@ -52,15 +57,20 @@ impl Storage for StoreStorage {
     }
 
     async fn get(&self, key: &Key) -> Result<Option<Shared>, StorageError> {
-        self.store.object(&key_of(key)).map(|object| value_of(&object)).transpose()
+        self.store.object(&key_of(key)).map(|object| self.decoded.get(&object)).transpose()
     }
 
     async fn list(&self, scope: &Scope, after: Option<&Key>) -> Result<Page, StorageError> {
-        let list =
+        self.scan(scope, after).await?.into_page()
+    }
+
+    async fn scan(&self, scope: &Scope, after: Option<&Key>) -> Result<Scan, StorageError> {
+        let mut list =
             self.store.list(husk_store::Scope { resource: &scope.resource, namespace: scope.namespace.as_deref() });
-        let after = after.map(key_of);
-        let remaining = list.objects.iter().filter(|object| after.as_ref().is_none_or(|after| object.key > *after));
-        Ok(Page { revision: list.version, items: remaining.map(|object| value_of(object)).collect::<Result<_, _>>()? })
+        if let Some(after) = after.map(key_of) {
+            list.objects.drain(..list.objects.partition_point(|object| object.key <= after));
+        }
+        Ok(Scan::new(list.version, list.objects.into_iter().map(|object| decode(&object))))
     }
 
     async fn put(&self, key: &Key, expected: Expected, mut object: Value) -> Result<Shared, StorageError> {
@@ -89,16 +99,17 @@ impl Storage for StoreStorage {
             }
             None => Batch::new().put(key, &uid, body, expect),
         };
-        written(self.commit(if is_deletion { batch.essential() } else { batch }).await?)
+        self.commit(if is_deletion { batch.essential() } else { batch }).await
     }
 
     async fn delete(&self, key: &Key, revision: u64) -> Result<Shared, StorageError> {
-        written(self.commit(Batch::new().delete(key_of(key), Expect::Version(revision)).essential()).await?)
+        self.commit(Batch::new().delete(key_of(key), Expect::Version(revision)).essential()).await
     }
 
     fn watch(&self, scope: Scope, since: u64) -> Result<Watch, StorageError> {
         let mut reader = Reader {
             store: self.store.clone(),
+            decoded: self.decoded.clone(),
             scope,
             fetched: since,
             delivered: since,
@@ -114,6 +125,7 @@ impl Storage for StoreStorage {
 /// A watch that reads the changes of one scope from the store.
 struct Reader {
     store: Arc<Store>,
+    decoded: Decoded,
     scope: Scope,
     /// Version up to which changes have been fetched from the store.
     fetched: u64,
@@ -144,7 +156,7 @@ impl Feed for Reader {
         loop {
             if let Some(change) = self.waiting.pop_front() {
                 self.delivered = change.version();
-                return change_of(&self.scope, &change).map(Arc::new);
+                return change_of(&self.scope, &change, &self.decoded).map(Arc::new);
             }
             self.delivered = self.fetched;
             self.version.mark_unchanged();
@@ -159,8 +171,9 @@ impl Feed for Reader {
     }
 }
 
-fn change_of(scope: &Scope, change: &husk_store::Change) -> Result<Change, StorageError> {
-    let (object, before) = (value_of(&change.object)?, change.previous.as_deref().map(value_of).transpose()?);
+fn change_of(scope: &Scope, change: &husk_store::Change, decoded: &Decoded) -> Result<Change, StorageError> {
+    let (object, before) =
+        (decoded.get(&change.object)?, change.previous.as_deref().map(|it| decoded.get(it)).transpose()?);
     let key = &change.object.key;
     let key = Key::new(scope.resource.clone(), key.namespace(), key.name());
     let (after, removed) = match change.kind {
@@ -174,26 +187,6 @@ fn key_of(key: &Key) -> ObjectKey {
     ObjectKey::new(&key.resource, &key.namespace, &key.name)
 }
 
-/// Returns an object as clients see it, with its resource version and status.
-fn value_of(object: &Object) -> Result<Shared, StorageError> {
-    let read = |bytes: &[u8]| {
-        let read = serde_json::from_slice::<Value>(bytes);
-        read.map_err(|error| StorageError::Failed(format!("{} is damaged in the store: {error}", object.key)))
-    };
-    let mut value = read(&object.body)?;
-    if let Some(part) = object.status.as_ref().filter(|_| value.is_object()) {
-        volatile::merge(object.key.resource(), &mut value, read(part)?);
-    }
-    set_revision(&mut value, object.version);
-    Ok(Arc::new(value))
-}
-
 fn bytes_of(value: &Value) -> Result<Vec<u8>, StorageError> {
     serde_json::to_vec(value).map_err(|error| StorageError::Failed(error.to_string()))
-}
-
-/// Returns the object that the last write of a batch produced.
-fn written(committed: Committed) -> Result<Shared, StorageError> {
-    let object = committed.objects.last().ok_or(StorageError::Conflict)?;
-    value_of(object)
 }

@@ -45,23 +45,33 @@ pub(crate) async fn list(api: &Api, req: &ObjectRequest) -> Result<Response, Api
     let storage = api.objects().storage(&scope.resource);
     check_requested_revision(req, start.is_some(), storage.revision())?;
     let after = start.as_ref().map(|start| resource.key(&start.namespace, &start.name));
-    let page = storage.list(&scope, after.as_ref()).await.map_err(|error| api_error(error, resource, ""))?;
-    let mut items: Vec<Shared> = page.items.into_iter().filter(|object| selection.matches(object)).collect();
+    let mut scan = storage.scan(&scope, after.as_ref()).await.map_err(|error| api_error(error, resource, ""))?;
     // Later pages show the current state but report the first page's revision, so that a watch from it replays all
     // changes since then.
-    let revision = start.map_or(page.revision, |start| start.revision);
+    let revision = start.map_or(scan.revision, |start| start.revision);
     let mut metadata = json!({"resourceVersion": revision.to_string()});
-    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-    if limit > 0 && items.len() > limit {
-        let remaining = items.len() - limit;
-        items.truncate(limit);
-        let last = &items[limit - 1]["metadata"];
-        let text = |field: &str| last[field].as_str().unwrap_or_default().to_owned();
-        let next = Continue { revision, namespace: text("namespace"), name: text("name") };
-        metadata["continue"] = next.encode().into();
-        if selection.is_everything() {
-            metadata["remainingItemCount"] = remaining.into();
+    let (mut items, mut json_items, mut count) = (Vec::new(), Vec::new(), 0);
+    let mut last: Option<Shared> = None;
+    while let Some(object) = scan.next() {
+        let object = object.map_err(|error| api_error(error, resource, ""))?;
+        if !selection.matches(&object) {
+            continue;
         }
+        if let Some(last) = last.filter(|_| count == limit) {
+            let text = |field: &str| last["metadata"][field].as_str().unwrap_or_default().to_owned();
+            let next = Continue { revision, namespace: text("namespace"), name: text("name") };
+            metadata["continue"] = next.encode().into();
+            if selection.is_everything() {
+                metadata["remainingItemCount"] = (scan.len() + 1).into();
+            }
+            break;
+        }
+        match req.form {
+            // The usual form needs only one parsed object at a time.
+            Form::Json => push_item(&mut json_items, &object),
+            _ => items.push(object.clone()),
+        }
+        (last, count) = (Some(object), count + 1);
     }
     let objects = items.iter().map(|item| &**item);
     Ok(match req.form {
@@ -72,7 +82,7 @@ pub(crate) async fn list(api: &Api, req: &ObjectRequest) -> Result<Response, Api
             let list = json!({"kind": kind, "apiVersion": "meta.k8s.io/v1", "metadata": metadata, "items": items});
             respond::json(200, &list)
         }
-        Form::Json => list_response(&list_head(req, &metadata), &items),
+        Form::Json => enclose_items(&list_head(req, &metadata), json_items),
         form => {
             let mut list = list_head(req, &metadata);
             list["items"] = objects.cloned().collect();
@@ -89,19 +99,29 @@ pub(crate) fn list_head(req: &ObjectRequest, metadata: &Value) -> Value {
 
 /// Builds a list response by serializing the shared objects without cloning them.
 pub(crate) fn list_response(head: &Value, items: &[Shared]) -> Response {
-    let mut bytes = serde_json::to_vec(head).unwrap_or_default();
-    // Replace the closing brace with the items.
-    bytes.pop();
-    bytes.extend_from_slice(b",\"items\":[");
-    for (index, item) in items.iter().enumerate() {
-        if index > 0 {
-            bytes.push(b',');
-        }
-        // Writing to a vector can't fail.
-        let _ = serde_json::to_writer(&mut bytes, &**item);
+    let mut bytes = Vec::new();
+    items.iter().for_each(|item| push_item(&mut bytes, item));
+    enclose_items(head, bytes)
+}
+
+/// Appends an object to comma-separated JSON values.
+fn push_item(items: &mut Vec<u8>, item: &Value) {
+    if !items.is_empty() {
+        items.push(b',');
     }
-    bytes.extend_from_slice(b"]}");
-    respond::bytes(200, "application/json", bytes.into())
+    // Writing to a vector can't fail.
+    let _ = serde_json::to_writer(items, item);
+}
+
+/// Builds a list response from its head and comma-separated items.
+fn enclose_items(head: &Value, mut items: Vec<u8>) -> Response {
+    let mut start = serde_json::to_vec(head).unwrap_or_default();
+    // Replace the closing brace with the items.
+    start.pop();
+    start.extend_from_slice(b",\"items\":[");
+    items.splice(..0, start);
+    items.extend_from_slice(b"]}");
+    respond::bytes(200, "application/json", items.into())
 }
 
 /// Checks the requested `resourceVersion`. An `Exact` match can be served only for the current revision.

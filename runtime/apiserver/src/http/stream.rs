@@ -15,7 +15,7 @@ use crate::http::selection::Selection;
 use crate::http::table::{Include, metadata_only, table};
 use crate::status::{ApiError, api_error};
 use crate::storage::changes::{Change, Watch};
-use crate::storage::{Shared, StorageError, set_revision};
+use crate::storage::{Scan, Shared, StorageError, set_revision};
 
 /// Number of frames buffered for a client, each as large as an object. A slower client falls behind and gets an
 /// `Expired` error once its changes are no longer retained.
@@ -51,12 +51,13 @@ pub(crate) async fn watch(api: &Api, req: &ObjectRequest) -> Result<Response, Ap
     }
     // Without a starting revision, the client first receives the existing objects.
     let (initial_objects, since) = if initial == Some(true) || (since == 0 && initial != Some(false)) {
-        let page = storage.list(&scope, None).await.map_err(|error| api_error(error, resource, ""))?;
-        (page.items, page.revision)
+        let scan = storage.scan(&scope, None).await.map_err(|error| api_error(error, resource, ""))?;
+        let revision = scan.revision;
+        (Some(scan), revision)
     } else if since == 0 {
-        (Vec::new(), storage.revision())
+        (None, storage.revision())
     } else {
-        (Vec::new(), since)
+        (None, since)
     };
     let watch = storage.watch(scope, since);
     let (frames, receiver) = mpsc::channel(QUEUE_LENGTH);
@@ -82,7 +83,7 @@ struct Disconnected;
 /// State of one watch request.
 struct Feed {
     writer: Writer,
-    initial_objects: Vec<Shared>,
+    initial_objects: Option<Scan>,
     since: u64,
     deadline: Instant,
     /// Whether the client accepts bookmarks.
@@ -93,9 +94,11 @@ struct Feed {
 
 impl Feed {
     async fn run(mut self, watch: Result<Watch, StorageError>) -> Result<(), Disconnected> {
-        for object in std::mem::take(&mut self.initial_objects) {
-            if self.writer.selection.matches(&object) {
-                self.writer.object("ADDED", &object).await?;
+        for object in self.initial_objects.take().into_iter().flatten() {
+            match object {
+                Ok(object) if self.writer.selection.matches(&object) => self.writer.object("ADDED", &object).await?,
+                Ok(_) => {}
+                Err(error) => return self.writer.error(error).await,
             }
         }
         if self.marks_initial {

@@ -45,8 +45,8 @@ pub(crate) struct EventFields<'a> {
 /// State for event aggregation and rate limiting.
 #[derive(Debug, Default)]
 pub(crate) struct Correlator {
-    /// Message hashes per group of similar events.
-    similar: LruCache<Vec<u64>>,
+    /// Message hashes per group of similar events. Zero marks an unused place.
+    similar: LruCache<[u32; AGGREGATION_THRESHOLD - 1]>,
     /// Per object, the time at which its token bucket is full again.
     full_at: LruCache<Option<Instant>>,
 }
@@ -62,15 +62,13 @@ impl Correlator {
     fn aggregate(&mut self, now: Instant, group: u64, message: u64) -> Verdict {
         let (before, messages) = self.similar.touch(now, group);
         if now.saturating_duration_since(before) > AGGREGATION_INTERVAL {
-            messages.clear();
+            messages.fill(0);
         }
-        if messages.contains(&message) {
-            return Verdict::Own;
-        }
-        if messages.len() + 1 == AGGREGATION_THRESHOLD {
+        let message = (message as u32).max(1);
+        let Some(place) = messages.iter_mut().find(|known| [message, 0].contains(known)) else {
             return Verdict::Combined;
-        }
-        messages.push(message);
+        };
+        *place = message;
         Verdict::Own
     }
 
@@ -95,18 +93,19 @@ pub(crate) fn hash<'a>(parts: impl IntoIterator<Item = &'a str>) -> u64 {
     hasher.finish()
 }
 
-/// A cache that evicts the least recently used entry.
+/// A cache that evicts the least recently used entries.
 #[derive(Debug, Default)]
 struct LruCache<T>(HashMap<u64, (Instant, T)>);
 
 impl<T: Default> LruCache<T> {
     /// Returns the time of the previous access (`now` for a new key) and the entry.
     fn touch(&mut self, now: Instant, key: u64) -> (Instant, &mut T) {
-        if self.0.len() >= CACHE_CAPACITY
-            && !self.0.contains_key(&key)
-            && let Some(oldest) = self.0.iter().min_by_key(|(_, (last_used, _))| *last_used).map(|(key, _)| *key)
-        {
-            self.0.remove(&oldest);
+        if self.0.len() >= CACHE_CAPACITY && !self.0.contains_key(&key) {
+            // Finding the oldest visits every entry, so several are evicted at once.
+            let mut ages: Vec<_> = self.0.iter().map(|(key, (last_used, _))| (*last_used, *key)).collect();
+            for (_, key) in ages.select_nth_unstable(CACHE_CAPACITY / 16).0 {
+                self.0.remove(key);
+            }
         }
         let (last_used, known) = self.0.entry(key).or_insert_with(|| (now, T::default()));
         (std::mem::replace(last_used, now), known)

@@ -1,27 +1,19 @@
-//! Records the events of `husk_core` as `Event` objects and limits their number. A series (the repeated occurrences of
+//! Records the events of `husk_core` as `Event` objects. A series (the repeated occurrences of
 //! one event) is stored as one object with a count.
 
 use std::sync::PoisonError;
-use std::sync::atomic::Ordering;
 use std::time;
 
 use husk_core::Instant;
 use husk_core::event::{Event, EventKind};
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::metadata::now;
 use crate::objects::Objects;
 use crate::objects::event_correlator::{EventFields, Verdict, hash};
 use crate::resources::{EVENTS, NAMESPACES};
-use crate::storage::{Key, Shared, StorageError};
-
-/// Time to live of an event, as upstream.
-const EVENT_TTL: SignedDuration = SignedDuration::from_hours(1);
-/// Maximum number of stored events. The oldest are deleted first.
-const MAX_EVENTS: usize = 1000;
-/// Number of new events between two garbage collections.
-const GC_INTERVAL_EVENTS: usize = 100;
+use crate::storage::{Key, StorageError};
 
 /// Wall-clock times of an event series.
 #[derive(Clone, Copy, Debug)]
@@ -206,29 +198,6 @@ impl Objects {
             Ok(_) | Err(StorageError::Conflict) => Ok(()),
             Err(error) => Err(error),
         }
-    }
-
-    /// Deletes expired and surplus events once per [`GC_INTERVAL_EVENTS`] new ones, because listing all events costs
-    /// much more than storing one.
-    pub(crate) async fn collect_old_events(&self) -> Result<(), StorageError> {
-        if !self.events.fetch_add(1, Ordering::Relaxed).is_multiple_of(GC_INTERVAL_EVENTS) {
-            return Ok(());
-        }
-        let mut events = self.list(&EVENTS.scope(None)).await?.items;
-        let last = |event: &Shared| {
-            let time = event["lastTimestamp"].as_str().or_else(|| event["metadata"]["creationTimestamp"].as_str());
-            time.and_then(|time| time.parse::<Timestamp>().ok()).unwrap_or(Timestamp::MIN)
-        };
-        events.sort_by_cached_key(last);
-        let limit = Timestamp::now().checked_sub(EVENT_TTL).unwrap_or(Timestamp::MIN);
-        let old = events.partition_point(|event| last(event) < limit);
-        let surplus = events.len().saturating_sub(MAX_EVENTS - GC_INTERVAL_EVENTS);
-        for event in events.iter().take(old.max(surplus)) {
-            let text = |field: &str| event["metadata"][field].as_str().unwrap_or_default();
-            let key = EVENTS.key(text("namespace"), text("name"));
-            self.remove(&key, text("uid")).await?;
-        }
-        Ok(())
     }
 }
 

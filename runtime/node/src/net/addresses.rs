@@ -10,6 +10,7 @@ use std::net::Ipv4Addr;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Number of addresses per user of the machine.
 const ADDRESSES: u32 = 65_534;
@@ -23,8 +24,8 @@ const NETS: u8 = 200;
 pub(crate) struct Addresses {
     /// The second octet of this user's range, `127.NET.0.0/16`.
     net: u8,
-    /// Index of the address at which the search starts.
-    first: u32,
+    /// Index of the address that is tried next, modulo the number of addresses.
+    next: AtomicU32,
 }
 
 /// An address that stays claimed until this value is dropped.
@@ -50,13 +51,14 @@ impl Addresses {
         // Agents start at different offsets, a multiplicative hash of the PID, so that one does not grab the addresses
         // that another releases while it restarts.
         let first = std::process::id().wrapping_mul(0x9E37_79B1) % ADDRESSES;
-        Ok(Self { net: FIRST_NET + offset, first })
+        Ok(Self { net: FIRST_NET + offset, next: first.into() })
     }
 
-    /// Claims the first free address from the start offset.
+    /// Claims the next free address. As in the `host-local` plugin of CNI, a released address is reused only after all
+    /// others.
     pub(crate) fn allocate(&self) -> io::Result<Address> {
-        for n in 0..ADDRESSES {
-            let host = 1 + (self.first + n) % ADDRESSES;
+        for _ in 0..ADDRESSES {
+            let host = 1 + self.next.fetch_add(1, Ordering::Relaxed) % ADDRESSES;
             let [_, _, third, fourth] = host.to_be_bytes();
             match self.claim_address(Ipv4Addr::new(127, self.net, third, fourth)) {
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
@@ -83,16 +85,17 @@ mod tests {
     #[test]
     fn address_is_exclusive_until_dropped() {
         // Two agents whose users share a range. No real user maps to this range.
-        let (one, other) = (Addresses { net: 250, first: 0 }, Addresses { net: 250, first: 0 });
+        let (one, other) = (Addresses { net: 250, next: 0.into() }, Addresses { net: 250, next: 0.into() });
         let first = one.allocate().expect("free");
         let second = other.allocate().expect("free");
         assert_ne!(first.ip(), second.ip());
         let ip = first.ip();
         drop(first);
-        assert_eq!(other.allocate().expect("free").ip(), ip);
+        assert_ne!(one.allocate().expect("free").ip(), ip, "not reused at once");
+        assert_eq!(other.claim_address(ip).expect("free").ip(), ip);
         assert_eq!(one.claim_address(second.ip()).expect_err("taken").kind(), io::ErrorKind::AddrInUse);
         drop(second);
-        let last = Addresses { net: 250, first: ADDRESSES - 1 };
+        let last = Addresses { net: 250, next: (ADDRESSES - 1).into() };
         let (end, wrapped) = (last.allocate().expect("free"), last.allocate().expect("free"));
         assert_eq!((end.ip(), wrapped.ip()), (Ipv4Addr::new(127, 250, 255, 254), Ipv4Addr::new(127, 250, 0, 1)));
         assert!(one.claim_address(Ipv4Addr::new(127, 250, 0, 2)).is_ok());

@@ -7,6 +7,7 @@ mod encryption;
 mod failures;
 mod files;
 mod format;
+mod groups;
 mod objects;
 mod power_loss;
 mod records;

@@ -121,6 +121,74 @@ fn exhausted_budget_slows_writes() {
 }
 
 #[test]
+fn expedited_changes_skip_the_window_for_five_seconds() {
+    let store = open(&Machine::default()).store;
+    let delay = |millis, uid, urgency| {
+        store.persist(at(millis), uid, vec![0, 1], urgency);
+        let due = store.next_wake().expect("due");
+        store.flush(at(millis)).expect("written");
+        due.saturating_since(at(millis)).as_millis() as u64
+    };
+    store.expedite(at(1000), "a");
+    assert_eq!(store.next_wake(), None);
+    assert_eq!(delay(1000, "a", Urgency::Soon), 0);
+    assert_eq!(delay(1001, "other", Urgency::Soon), WINDOW);
+    assert_eq!(delay(1002, "a", Urgency::Calm), 59_998);
+    assert_eq!(delay(5999, "a", Urgency::Soon), 0);
+    assert_eq!(delay(6000, "a", Urgency::Soon), WINDOW);
+
+    store.expedite(at(7000), "a");
+    store.forget(at(7000), "a");
+    assert_eq!(store.next_wake(), Some(at(7000 + WINDOW)));
+}
+
+#[test]
+fn expedited_records_share_a_transaction_and_are_durable() {
+    let machine = Machine::default();
+    let store = open(&machine).store;
+    let before = store.written();
+    for uid in ["a", "b"] {
+        store.expedite(at(1000), uid);
+        store.persist(at(1000), uid, vec![0, 1], Urgency::Soon);
+        assert!(store.is_pending(uid));
+    }
+    store.advance(at(1000)).expect("written");
+    assert_eq!((store.is_pending("a"), transactions_since(&store, before)), (false, 1));
+    drop(store);
+    assert_eq!(records(&machine), [("a".into(), vec![0, 1]), ("b".into(), vec![0, 1])]);
+}
+
+#[test]
+fn expedited_writes_use_half_of_the_budget() {
+    let limits = Limits { bytes_per_hour: 1 << 20, ..Limits::default() };
+    let store = Store::open_on(Machine::default().medium(), with_limits(limits.clone())).expect("open").store;
+    let before = store.written().flash_bytes;
+    let is_immediate = |i: &u8| {
+        store.expedite(at(0), "a");
+        store.persist(at(0), "a", vec![0, *i], Urgency::Soon);
+        let is_due = store.next_wake() == Some(at(0));
+        store.advance(at(0)).expect("written");
+        is_due
+    };
+    let immediate = (0..200).take_while(is_immediate).count() as u64;
+    let bytes = store.written().flash_bytes - before;
+    assert!(bytes.abs_diff(limits.bytes_per_hour / 2) <= 2 * bytes / immediate, "{bytes} in {immediate} writes");
+    assert_eq!(store.next_wake(), Some(at(50)));
+}
+
+#[test]
+fn expedited_write_waits_for_the_back_off() {
+    let machine = Machine::default();
+    let store = open(&machine).store;
+    machine.fail(Fault::Full);
+    store.expedite(at(1000), "a");
+    store.persist(at(1000), "a", vec![0, 1], Urgency::Soon);
+    store.advance(at(1000)).expect_err("the disk is full");
+    store.persist(at(1001), "a", vec![0, 2], Urgency::Soon);
+    assert_eq!(store.next_wake(), Some(at(2000)));
+}
+
+#[test]
 fn failed_writes_back_off_exponentially() {
     let machine = Machine::default();
     let store = open(&machine).store;

@@ -1,0 +1,65 @@
+//! Collects the writes that arrive during a transaction, so that the next transaction holds all of them.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use husk_node::host::clock::Clock;
+use husk_store::{Batch, CommitError, Committed, Store};
+use tokio::sync::oneshot;
+
+type Outcome = Result<Committed, CommitError>;
+type Waiting = Vec<(Batch, oneshot::Sender<Outcome>)>;
+
+/// The writes that wait for the disk.
+pub(super) struct CommitQueue {
+    store: Arc<Store>,
+    clock: Clock,
+    /// `None` while no thread is writing.
+    waiting: Mutex<Option<Waiting>>,
+}
+
+impl CommitQueue {
+    pub(super) fn new(store: Arc<Store>, clock: Clock) -> Arc<Self> {
+        Arc::new(Self { store, clock, waiting: Mutex::default() })
+    }
+
+    /// Commits a batch. The write continues if the future is dropped. Returns `None` if the agent is shutting down.
+    pub(super) async fn commit(self: &Arc<Self>, batch: Batch) -> Option<Outcome> {
+        let batch = match self.store.try_commit_in_memory(batch) {
+            Ok(outcome) => {
+                // A caller that writes in a loop must let the watches keep up.
+                tokio::task::coop::consume_budget().await;
+                return Some(outcome);
+            }
+            Err(batch) => batch,
+        };
+        let (sender, outcome) = oneshot::channel();
+        let is_idle = {
+            let mut waiting = self.waiting();
+            let is_idle = waiting.is_none();
+            waiting.get_or_insert_default().push((batch, sender));
+            is_idle
+        };
+        if is_idle {
+            let queue = self.clone();
+            husk_engine::task::detach(move || queue.write_until_empty());
+        }
+        outcome.await.ok()
+    }
+
+    fn write_until_empty(&self) {
+        loop {
+            let (batches, senders): (Vec<_>, Vec<_>) = match &mut *self.waiting() {
+                Some(waiting) if !waiting.is_empty() => std::mem::take(waiting).into_iter().unzip(),
+                idle => return *idle = None,
+            };
+            for (sender, outcome) in senders.into_iter().zip(self.store.commit_all(self.clock.now(), batches)) {
+                // The client may have disconnected.
+                let _ = sender.send(outcome);
+            }
+        }
+    }
+
+    fn waiting(&self) -> MutexGuard<'_, Option<Waiting>> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,81 @@
+//! Parses stored objects, and keeps the latest results for a moment.
+//!
+//! Every watch receives both versions of each change. Sharing them saves most of the parsing, but a parsed object
+//! takes several times the memory of its text, so the cache is small and is emptied when it is no longer used.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use husk_apiserver::{Shared, StorageError, set_revision};
+use husk_store::Object;
+use serde_json::Value;
+
+use super::volatile;
+
+/// Maximum total size of the cached objects' JSON, in bytes.
+const MAX_BYTES: usize = 384 << 10;
+/// Time after which the cache is emptied.
+const LIFETIME: Duration = Duration::from_secs(1);
+
+/// Recently parsed objects. Clones share them.
+#[derive(Clone, Default)]
+pub(super) struct Decoded(Arc<Mutex<Cache>>);
+
+#[derive(Default)]
+struct Cache {
+    /// The objects and the sizes of their JSON by version, which identifies one state of one object.
+    objects: BTreeMap<u64, (Shared, usize)>,
+    bytes: usize,
+}
+
+impl Decoded {
+    /// Returns an object as clients see it, and keeps it for other callers.
+    pub(super) fn get(&self, object: &Object) -> Result<Shared, StorageError> {
+        if let Some((value, _)) = self.cache().objects.get(&object.version) {
+            return Ok(value.clone());
+        }
+        let (value, size) = (decode(object)?, object.body.len() + object.status.as_ref().map_or(0, |part| part.len()));
+        if size > MAX_BYTES / 4 {
+            return Ok(value);
+        }
+        // Declared before the guard, so that these objects are freed after the lock is released.
+        let mut evicted = Vec::new();
+        let mut cache = self.cache();
+        if cache.objects.is_empty() {
+            let this = self.clone();
+            husk_engine::task::spawn(async move {
+                tokio::time::sleep(LIFETIME).await;
+                let _expired = std::mem::take(&mut *this.cache());
+            });
+        }
+        while cache.bytes + size > MAX_BYTES
+            && let Some((_, (oldest, size))) = cache.objects.pop_first()
+        {
+            cache.bytes -= size;
+            evicted.push(oldest);
+        }
+        if cache.objects.insert(object.version, (value.clone(), size)).is_none() {
+            cache.bytes += size;
+        }
+        Ok(value)
+    }
+
+    fn cache(&self) -> MutexGuard<'_, Cache> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Returns an object as clients see it, with its resource version and status.
+pub(super) fn decode(object: &Object) -> Result<Shared, StorageError> {
+    let read = |bytes: &[u8]| {
+        let read = serde_json::from_slice::<Value>(bytes);
+        read.map_err(|error| StorageError::Failed(format!("{} is damaged in the store: {error}", object.key)))
+    };
+    let mut value = read(&object.body)?;
+    if let Some(part) = object.status.as_ref().filter(|_| value.is_object()) {
+        volatile::merge(object.key.resource(), &mut value, read(part)?);
+    }
+    set_revision(&mut value, object.version);
+    Ok(Arc::new(value))
+}

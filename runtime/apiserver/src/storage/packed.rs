@@ -1,0 +1,248 @@
+//! In-memory storage that keeps objects as JSON text, which takes a fraction of the memory of a parsed object.
+//!
+//! Texts and keys are appended to shared chunks. As single allocations they would be scattered among those of the pods
+//! that they outlive, and keep many pages of the heap from being returned to the system.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use async_trait::async_trait;
+use bytes::{Bytes, BytesMut};
+use serde_json::Value;
+use tokio::sync::watch;
+
+use crate::storage::changes::{Change, Feed, Watch};
+use crate::storage::{Expected, Key, Page, Scan, Scope, Shared, Storage, StorageError, set_revision};
+
+/// Number of changes that are kept for watches.
+const HISTORY: usize = 1024;
+/// Size of a chunk in bytes. It is freed with the last object in it.
+const CHUNK: usize = 8 << 10;
+
+/// Like [`Memory`](crate::Memory), for many objects that are rarely read, such as events.
+#[derive(Debug)]
+pub struct PackedMemory(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    state: Mutex<State>,
+    revision: watch::Sender<u64>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The objects by [packed key](pack_key).
+    objects: BTreeMap<Bytes, Packed>,
+    /// The unused end of the latest chunk.
+    chunk: BytesMut,
+    /// The latest changes. Their revisions are consecutive.
+    history: VecDeque<PackedChange>,
+}
+
+#[derive(Clone, Debug)]
+struct Packed {
+    revision: u64,
+    json: Bytes,
+}
+
+#[derive(Clone, Debug)]
+struct PackedChange {
+    revision: u64,
+    key: Bytes,
+    before: Option<Packed>,
+    after: Option<Packed>,
+}
+
+impl Packed {
+    fn unpack(&self) -> Result<Shared, StorageError> {
+        let mut object = serde_json::from_slice(&self.json).map_err(|error| StorageError::Failed(error.to_string()))?;
+        set_revision(&mut object, self.revision);
+        Ok(Arc::new(object))
+    }
+}
+
+impl State {
+    fn append(&mut self, bytes: &[u8]) -> Bytes {
+        if self.chunk.capacity() < bytes.len() {
+            self.chunk = BytesMut::with_capacity(bytes.len().max(CHUNK));
+        }
+        self.chunk.extend_from_slice(bytes);
+        self.chunk.split().freeze()
+    }
+}
+
+/// Returns the parts of a key separated by NUL, which sorts in the order of the keys.
+fn pack_key(key: &Key) -> Vec<u8> {
+    [&*key.resource, &key.namespace, &key.name].join("\0").into_bytes()
+}
+
+fn unpack_key(packed: &[u8]) -> Key {
+    let text = String::from_utf8_lossy(packed);
+    let mut parts = text.splitn(3, '\0');
+    let [resource, namespace, name] = [(); 3].map(|()| parts.next().unwrap_or_default());
+    Key::new(resource, namespace, name)
+}
+
+impl Default for PackedMemory {
+    fn default() -> Self {
+        // Revision 0 means "any" to clients.
+        Self(Arc::new(Inner { state: Mutex::default(), revision: watch::Sender::new(1) }))
+    }
+}
+
+impl Inner {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Replaces or removes an object that meets the precondition. Returns the new revision and the previous object.
+    fn write(&self, key: &Key, expected: Expected, json: Option<&[u8]>) -> Result<(u64, Option<Packed>), StorageError> {
+        let (key, mut state) = (pack_key(key), self.state());
+        let before = state.objects.get(&*key).cloned();
+        if expected != before.as_ref().map_or(Expected::Absent, |before| Expected::Revision(before.revision)) {
+            return Err(StorageError::Conflict);
+        }
+        state.objects.remove(&*key);
+        let key = state.append(&key);
+        let revision = *self.revision.borrow() + 1;
+        let after = json.map(|json| Packed { revision, json: state.append(json) });
+        state.objects.extend(after.clone().map(|after| (key.clone(), after)));
+        if state.history.len() == HISTORY {
+            state.history.pop_front();
+        }
+        state.history.push_back(PackedChange { revision, key, before: before.clone(), after });
+        self.revision.send_replace(revision);
+        Ok((revision, before))
+    }
+
+    /// Returns the change that follows a revision, if there is one.
+    fn change_after(&self, since: u64) -> Result<Option<PackedChange>, StorageError> {
+        let state = self.state();
+        let current = *self.revision.borrow();
+        let oldest = current - state.history.len() as u64;
+        match since.checked_sub(oldest) {
+            _ if since > current => Err(StorageError::Future { asked: since, current }),
+            Some(index) => Ok(state.history.get(index as usize).cloned()),
+            None => Err(StorageError::Expired { asked: since, oldest }),
+        }
+    }
+}
+
+#[async_trait]
+impl Storage for PackedMemory {
+    fn revision(&self) -> u64 {
+        *self.0.revision.borrow()
+    }
+
+    async fn get(&self, key: &Key) -> Result<Option<Shared>, StorageError> {
+        let found = self.0.state().objects.get(&*pack_key(key)).cloned();
+        found.as_ref().map(Packed::unpack).transpose()
+    }
+
+    async fn list(&self, scope: &Scope, after: Option<&Key>) -> Result<Page, StorageError> {
+        self.scan(scope, after).await?.into_page()
+    }
+
+    async fn scan(&self, scope: &Scope, after: Option<&Key>) -> Result<Scan, StorageError> {
+        let prefix = match &scope.namespace {
+            Some(namespace) => format!("{}\0{namespace}\0", scope.resource),
+            None => format!("{}\0", scope.resource),
+        };
+        let (after, state) = (after.map(pack_key).unwrap_or_default(), self.0.state());
+        let selected =
+            state.objects.iter().filter(|(key, _)| key.starts_with(prefix.as_bytes()) && key[..] > after[..]);
+        let objects: Vec<Packed> = selected.map(|(_, object)| object.clone()).collect();
+        Ok(Scan::new(self.revision(), objects.into_iter().map(|object| object.unpack())))
+    }
+
+    async fn put(&self, key: &Key, expected: Expected, mut object: Value) -> Result<Shared, StorageError> {
+        let json = serde_json::to_vec(&object).map_err(|error| StorageError::Failed(error.to_string()))?;
+        let (revision, _) = self.0.write(key, expected, Some(&json))?;
+        set_revision(&mut object, revision);
+        Ok(Arc::new(object))
+    }
+
+    async fn delete(&self, key: &Key, revision: u64) -> Result<Shared, StorageError> {
+        let (revision, before) = self.0.write(key, Expected::Revision(revision), None)?;
+        Packed { revision, ..before.ok_or(StorageError::Conflict)? }.unpack()
+    }
+
+    fn watch(&self, scope: Scope, since: u64) -> Result<Watch, StorageError> {
+        self.0.change_after(since)?;
+        Ok(Box::new(Reader { storage: self.0.clone(), scope, seen: since }))
+    }
+}
+
+struct Reader {
+    storage: Arc<Inner>,
+    scope: Scope,
+    seen: u64,
+}
+
+#[async_trait]
+impl Feed for Reader {
+    async fn next(&mut self) -> Result<Arc<Change>, StorageError> {
+        let mut newest = self.storage.revision.subscribe();
+        loop {
+            let Some(PackedChange { revision, key, before, after }) = self.storage.change_after(self.seen)? else {
+                // This cannot fail, because `self.storage` owns the sender.
+                let _ = newest.changed().await;
+                continue;
+            };
+            self.seen = revision;
+            let key = unpack_key(&key);
+            if self.scope.has(&key) {
+                let removed = before.clone().filter(|_| after.is_none()).map(|last| Packed { revision, ..last });
+                let [before, after, removed] = [before, after, removed].map(|it| it.map(|it| it.unpack()).transpose());
+                let (before, after, removed) = (before?, after?, removed?);
+                return Ok(Arc::new(Change { revision, key, before, after, removed }));
+            }
+        }
+    }
+
+    fn revision(&self) -> u64 {
+        self.seen
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use serde_json::json;
+
+    use super::*;
+    use crate::Memory;
+
+    /// Applies the same writes to a storage, and returns everything that can be observed.
+    async fn observe(storage: &dyn Storage) -> Vec<String> {
+        let scope = |namespace: Option<&str>| Scope { resource: "events".into(), namespace: namespace.map(Into::into) };
+        let mut watch = storage.watch(scope(Some("a")), 1).expect("a watch");
+        let mut seen = Vec::new();
+        for step in 0..3000_u64 {
+            let key = Key::new("events", ["a", "b"][step as usize % 2], &format!("e{}", step % 7));
+            let current = storage.get(&key).await.expect("readable").map(|object| crate::revision_of(&object));
+            let revision = current.map(|revision| revision - u64::from(step % 11 == 0));
+            let object = json!({"metadata": {"name": key.name}, "count": step});
+            let result = match revision {
+                Some(revision) if step % 5 == 0 => storage.delete(&key, revision).await,
+                revision => storage.put(&key, revision.map_or(Expected::Absent, Expected::Revision), object).await,
+            };
+            let (change, page) = (watch.next().now_or_never(), storage.list(&scope(None), Some(&key)).await);
+            seen.push(format!("{result:?} {change:?} {} {page:?}", watch.revision()));
+        }
+        let last = storage.revision();
+        for since in [1, last - HISTORY as u64 - 1, last - HISTORY as u64, last, last + 1] {
+            seen.push(format!("{:?}", storage.watch(scope(None), since).err()));
+        }
+        seen
+    }
+
+    #[tokio::test]
+    async fn behaves_like_memory() {
+        let (packed, plain) = (observe(&PackedMemory::default()).await, observe(&Memory::default()).await);
+        assert!(
+            plain.iter().any(|line| line.contains("Conflict")) && plain.iter().any(|line| line.contains("Expired"))
+        );
+        packed.iter().zip(&plain).for_each(|(packed, plain)| assert_eq!(packed, plain));
+    }
+}
