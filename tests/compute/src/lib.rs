@@ -1,7 +1,6 @@
 //! CPU-bound programs for `cargo xtask bench compute`.
 //!
-//! Each program runs for a few milliseconds and returns a checksum that is the same on every target. The Wasm module
-//! exports each one under its name.
+//! Each program runs for a few milliseconds and returns a checksum that is the same on every target.
 
 mod bytes;
 mod calls;
@@ -17,14 +16,6 @@ macro_rules! programs {
     ($($module:ident::$name:ident),* $(,)?) => {
         /// The name and the entry point of each program.
         pub const PROGRAMS: &[(&str, Program)] = &[$((stringify!($name), $module::$name)),*];
-
-        $(
-            #[cfg(target_family = "wasm")]
-            #[unsafe(no_mangle)]
-            extern "C" fn $name() -> u64 {
-                $module::$name()
-            }
-        )*
     };
 }
 

@@ -1,30 +1,21 @@
-//! Runs one program as native code, and prints its checksum and the CPU time of its fastest run in nanoseconds.
+//! Runs every program several times, and prints a line with its name, its checksum and its fastest time in nanoseconds.
 
-use std::process::ExitCode;
+use std::hint::black_box;
+use std::time::{Duration, Instant};
 
 use husk_compute::PROGRAMS;
-use rustix::time::{ClockId, clock_gettime};
 
 /// Number of runs. The first one also pays for page faults.
-const RUNS: usize = 2;
+const RUNS: usize = 3;
 
-fn main() -> ExitCode {
-    let requested = std::env::args().nth(1).unwrap_or_default();
-    let Some((_, program)) = PROGRAMS.iter().find(|(name, _)| *name == requested) else {
-        eprintln!("unknown program {requested:?}; pass a name from src/lib.rs");
-        return ExitCode::FAILURE;
-    };
-    let (mut checksum, mut fastest) = (0, i64::MAX);
-    for _ in 0..RUNS {
-        let started = cpu_nanoseconds();
-        checksum = program();
-        fastest = fastest.min(cpu_nanoseconds() - started);
+fn main() {
+    for (name, program) in PROGRAMS {
+        let (mut checksum, mut fastest) = (0, Duration::MAX);
+        for _ in 0..RUNS {
+            let started = Instant::now();
+            checksum = black_box(program)();
+            fastest = fastest.min(started.elapsed());
+        }
+        println!("{name} {checksum} {}", fastest.as_nanos());
     }
-    println!("{checksum} {fastest}");
-    ExitCode::SUCCESS
-}
-
-fn cpu_nanoseconds() -> i64 {
-    let time = clock_gettime(ClockId::ThreadCPUTime);
-    time.tv_sec * 1_000_000_000 + time.tv_nsec
 }

@@ -1,14 +1,15 @@
 //! End-to-end timings of `husk run`, compared with other runtimes.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 
 use super::sample::Sample;
-use crate::run::{cargo, line as line_of, output, run, target_dir, which};
+use super::tools::{oci_bundle, wasmtime};
+use crate::run::{line as line_of, output, target_dir, which};
 
 /// Number of containers that run in sequence in the container lifecycle benchmark.
 const SEQUENTIAL_CONTAINERS: usize = 100;
@@ -60,7 +61,7 @@ pub(super) fn measure(husk: &Path, runs: usize) -> Result<()> {
         Ok(sample) => println!("  wasmtime run, cached        {sample}, {:.2} of husk", ratio_to_husk(&sample)),
         Err(error) => println!("  wasmtime run                does not work here: {error:#}"),
     }
-    let bundle = bundle(&dir)?;
+    let bundle = oci_bundle(&dir, &["/bin/echo", "hello"])?;
     for (runtime, flags) in OCI_RUNTIMES {
         let Some(program) = which(runtime) else {
             println!("  {runtime} run                    not installed: most distributions package it");
@@ -89,16 +90,6 @@ pub(super) fn measure(husk: &Path, runs: usize) -> Result<()> {
     Ok(())
 }
 
-/// Installs the wasmtime CLI from crates.io, in the major version that husk uses, and returns its path.
-fn wasmtime() -> Result<PathBuf> {
-    let tools = target_dir().join("bench").join("tools");
-    let program = tools.join("bin").join("wasmtime");
-    if !program.is_file() {
-        run(cargo().args(["install", "wasmtime-cli", "--version", "^48", "--locked", "--root"]).arg(&tools))?;
-    }
-    Ok(program)
-}
-
 /// Returns the time from a pod's first event to its guest's first log line.
 fn first_output(mut command: Command) -> Result<Duration> {
     let output = output(&mut command)?;
@@ -122,25 +113,4 @@ fn pod(name: &str, init: &str, apps: &str) -> String {
 
 fn container(name: &str, image: &Path, command: &str) -> String {
     format!("  - {{name: {name}, image: '{}', command: {command}}}\n", image.display())
-}
-
-/// Creates an OCI runtime bundle that bind-mounts the host's system directories.
-fn bundle(dir: &Path) -> Result<PathBuf> {
-    let bundle = dir.join("bundle");
-    fs::create_dir_all(bundle.join("root"))?;
-    let proc = r#"{"destination":"/proc","type":"proc","source":"proc"}"#.to_owned();
-    let mounts: Vec<String> = ["/bin", "/lib", "/lib64", "/usr"]
-        .iter()
-        .filter(|path| Path::new(path).exists())
-        .map(|path| format!(r#"{{"destination":"{path}","source":"{path}","options":["rbind","ro"]}}"#))
-        .chain([proc])
-        .collect();
-    let config = format!(
-        r#"{{"ociVersion":"1.0.0","root":{{"path":"root"}},"mounts":[{}],"process":{{"terminal":false,"cwd":"/",
-"user":{{"uid":0,"gid":0}},"env":["PATH=/bin:/usr/bin"],"args":["/bin/echo","hello"]}},
-"linux":{{"namespaces":[{{"type":"pid"}},{{"type":"mount"}},{{"type":"ipc"}},{{"type":"uts"}}]}}}}"#,
-        mounts.join(",")
-    );
-    fs::write(bundle.join("config.json"), config)?;
-    Ok(bundle)
 }

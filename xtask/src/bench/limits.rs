@@ -14,10 +14,6 @@ use crate::run::run;
 const REQUESTS: usize = 100;
 /// Number of CPU-bound guests.
 const BUSY_GUESTS: usize = 2;
-/// Number of background pods, number of pods started and stopped next to them, and number of rounds.
-const BACKGROUND_PODS: usize = 1000;
-const PODS_PER_ROUND: usize = 100;
-const ROUNDS: usize = 5;
 /// Number of pods in a day's churn, and number started at once.
 const PODS_PER_DAY: usize = 2880;
 const BATCH: usize = 40;
@@ -31,7 +27,6 @@ pub(super) fn measure(husk: &Path, examples: &Path) -> Result<()> {
     println!("\nlimits");
     let example = |name: &str| Command::new(examples.join(name));
     run(&mut example("shares"))?;
-    run(&mut example("fuel"))?;
     println!("time from KILL until the guest exits");
     run(example("kill").arg("200"))?;
     println!("probes next to CPU-bound guests, two per CPU");
@@ -44,34 +39,7 @@ pub(super) fn measure(husk: &Path, examples: &Path) -> Result<()> {
 pub(super) fn load(husk: &Path) -> Result<()> {
     println!("\nload");
     single_cpu(husk)?;
-    start_stop_rates(husk)?;
     churn(husk)
-}
-
-/// Measures the pod start and stop rates next to 1,000 running pods.
-fn start_stop_rates(husk: &Path) -> Result<()> {
-    let mut agent = BenchAgent::new(husk)?;
-    agent.start()?;
-    let names = |prefix: &str, count: usize| (0..count).map(|n| format!("{prefix}-{n}")).collect::<Vec<_>>();
-    apply(&agent, &names("idle", BACKGROUND_PODS))?;
-    agent.wait_for_running_containers(BACKGROUND_PODS)?;
-    let (mut starts, mut ends) = (Vec::new(), Vec::new());
-    for _ in 0..ROUNDS {
-        let started = Instant::now();
-        apply(&agent, &names("more", PODS_PER_ROUND))?;
-        agent.wait_for_running_containers(BACKGROUND_PODS + PODS_PER_ROUND)?;
-        starts.push(started.elapsed());
-        let started = Instant::now();
-        delete(&agent, &names("more", PODS_PER_ROUND))?;
-        ends.push(started.elapsed());
-    }
-    let rate = |times: Vec<Duration>| PODS_PER_ROUND as f64 / Sample::from(times).median().as_secs_f64();
-    println!(
-        "  with {BACKGROUND_PODS} idle pods, {PODS_PER_ROUND} more at once, medians of {ROUNDS}: {:.0} started and {:.0} deleted per second",
-        rate(starts),
-        rate(ends)
-    );
-    Ok(())
 }
 
 /// Measures resource leaks over a day's churn, at one pod every 30 seconds.

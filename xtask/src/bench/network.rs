@@ -2,7 +2,7 @@
 
 #[path = "../../../tests/guests/net-bench/src/client.rs"]
 mod client;
-mod http;
+pub(super) mod http;
 mod idle;
 mod readiness;
 mod tcp;

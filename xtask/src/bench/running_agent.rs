@@ -30,18 +30,25 @@ pub(super) struct BenchAgent {
     settings: Value,
     /// Further top-level lines of the configuration, for the next start.
     pub(super) kubelet_settings: &'static str,
+    /// `maxPods`, for the next start.
+    pub(super) max_pods: usize,
 }
 
 impl BenchAgent {
     /// Prepares an empty directory without starting the agent. The module cache is shared between instances.
     pub(super) fn new(husk: &Path) -> Result<Self> {
-        let dir = target_dir().join("bench").join("device");
+        Self::named(husk, "device")
+    }
+
+    /// Like [`new`](Self::new), for one of several agents that run at the same time.
+    pub(super) fn named(husk: &Path, name: &str) -> Result<Self> {
+        let dir = target_dir().join("bench").join(name);
         if dir.exists() {
             fs::remove_dir_all(&dir)?;
         }
         fs::create_dir_all(dir.join("manifests"))?;
         let settings = json!({"cacheDir": target_dir().join("bench").join("modules").to_string_lossy()});
-        Ok(Self { husk: husk.to_owned(), dir, agent: None, settings, kubelet_settings: "" })
+        Ok(Self { husk: husk.to_owned(), dir, agent: None, settings, kubelet_settings: "", max_pods: 2000 })
     }
 
     /// Sets a field in the `husk` section of the configuration, for the next start.
@@ -127,7 +134,7 @@ impl BenchAgent {
         self.send("GET", &format!("{path}?watch=1"), None, "application/json")
     }
 
-    fn send(&self, method: &str, path: &str, body: Option<&Value>, media_type: &str) -> Result<UnixStream> {
+    pub(super) fn send(&self, method: &str, path: &str, body: Option<&Value>, media_type: &str) -> Result<UnixStream> {
         let body = body.map(Value::to_string).unwrap_or_default();
         let mut stream = UnixStream::connect(self.socket())?;
         // With `Connection: close`, the response ends when the connection does.
@@ -190,9 +197,9 @@ impl BenchAgent {
     fn config(&self) -> Result<PathBuf> {
         let path = self.dir.join("config.yaml");
         let text = format!(
-            "apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\nmaxPods: 2000\nresolvConf: ''\n\
+            "apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\nmaxPods: {}\nresolvConf: ''\n\
              husk: {}\n{}",
-            self.settings, self.kubelet_settings
+            self.max_pods, self.settings, self.kubelet_settings
         );
         fs::write(&path, text)?;
         Ok(path)

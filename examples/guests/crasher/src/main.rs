@@ -23,6 +23,7 @@ modes:
   out-of-memory   allocate until memory runs out
   loop            spin forever
   sleep           sleep forever
+  idle            write a line, then sleep forever
   log COUNT       write COUNT lines, then exit with 0";
 
 fn main() {
@@ -72,6 +73,10 @@ fn crash(args: &[String]) -> Result<u8, String> {
             "stack-overflow" => return Ok((faults::stack_overflow(1) & 1) as u8),
             "out-of-memory" => faults::out_of_memory(),
             "loop" => faults::endless_loop(),
+            "idle" => {
+                println!("idle");
+                thread::sleep(std::time::Duration::MAX);
+            }
             "sleep" => thread::sleep(std::time::Duration::MAX),
             other => return Err(format!("{other}: unknown mode")),
         }

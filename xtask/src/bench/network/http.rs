@@ -11,39 +11,32 @@ use super::{
     ROUNDS, ServerProcess, find_tool, free_address, http_server_pod, median, median_ratio, print_header, start_agent,
     start_pod,
 };
+use crate::bench::tools::wasmtime;
 use crate::guests;
 use crate::run::output;
 
 /// Numbers of requests that one instance handles. The first is the default of both servers.
 const REQUESTS_PER_INSTANCE: [u32; 2] = [1, 128];
-/// Command that installs a wasmtime of the major version that Husk uses.
-const INSTALL_WASMTIME: &str = "cargo install wasmtime-cli --version ^48 --locked";
 
 /// Runs the benchmark and prints its table.
-pub(super) fn measure(husk: &Path) -> Result<()> {
+pub(in crate::bench) fn measure(husk: &Path) -> Result<()> {
     let Some(wrk) = find_tool("wrk", "apt-get install wrk") else { return Ok(()) };
-    let wasmtime = find_tool("wasmtime", INSTALL_WASMTIME);
-    let version = wasmtime.as_ref().map(|wasmtime| output(Command::new(wasmtime).arg("--version"))).transpose()?;
-    let version = version.as_deref().unwrap_or("wasmtime");
+    let wasmtime = wasmtime()?;
+    let version = output(Command::new(&wasmtime).arg("--version"))?;
     let agent = start_agent(husk)?;
     print_header(&["Requests per instance", "Husk, requests/s", &format!("{version}, requests/s"), "Ratio"]);
     for count in REQUESTS_PER_INSTANCE {
         let mut pod = http_server_pod(&format!("hello-{count}"));
         pod["metadata"]["annotations"] = json!({"husk.dev/http-requests-per-instance": count.to_string()});
         let container = start_pod(&agent, &pod)?;
-        let baseline = wasmtime.as_ref().map(|wasmtime| start_wasmtime(wasmtime, count)).transpose()?;
+        let (_server, address) = start_wasmtime(&wasmtime, count)?;
         let (mut rates, mut baseline_rates) = (Vec::new(), Vec::new());
         for _ in 0..ROUNDS {
             rates.push(request_rate(&wrk, container).context("wrk against Husk")?);
-            if let Some((_, address)) = baseline {
-                baseline_rates.push(request_rate(&wrk, address).context("wrk against wasmtime serve")?);
-            }
+            baseline_rates.push(request_rate(&wrk, address).context("wrk against wasmtime serve")?);
         }
-        let comparison = match baseline {
-            Some(_) => format!("{:.0} | {:.2}", median(&baseline_rates), median_ratio(&rates, &baseline_rates)),
-            None => "skipped |".into(),
-        };
-        println!("| {count} | {:.0} | {comparison} |", median(&rates));
+        let ratio = median_ratio(&rates, &baseline_rates);
+        println!("| {count} | {:.0} | {:.0} | {ratio:.2} |", median(&rates), median(&baseline_rates));
     }
     Ok(())
 }
