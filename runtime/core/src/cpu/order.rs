@@ -33,7 +33,12 @@ impl SchedEntity {
     }
 
     fn in_virtual_time(&self, used: Duration) -> VirtualTime {
-        used.as_nanos() * 1024 / VirtualTime::from(self.weight)
+        let scaled = used.as_nanos() * 1024;
+        // A 32-bit CPU divides 128-bit values one bit at a time, which takes thousands of instructions.
+        match u64::try_from(scaled) {
+            Ok(scaled) => (scaled / self.weight).into(),
+            Err(_) => scaled / VirtualTime::from(self.weight),
+        }
     }
 
     /// Returns the credit, which is limited to one short burst of CPU time regardless of weight.
@@ -107,6 +112,19 @@ impl<K: Copy + Ord> Order<K> {
         } else if self.ready.is_empty() {
             // The CPU was uncontended, so the other entities gain no credit from this usage.
             self.clock = self.clock.max(entity.virtual_runtime);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn virtual_time_is_exact_around_64_bits() {
+        for nanos in [0, 1_000_000, (1 << 54) - 1, 1 << 54, u64::MAX] {
+            let expected = VirtualTime::from(nanos) * 1024 / 3;
+            assert_eq!(SchedEntity::new(3).in_virtual_time(Duration::from_nanos(nanos)), expected);
         }
     }
 }
