@@ -32,11 +32,13 @@ const FLAGS: &[&str] = &[
     "-Clink-arg=-O2",
 ];
 
-/// Flags for the final binary's link-time code generation. Each was measured; together they save about a thirtieth.
+/// Outlines repeated code in all functions, in a single round: on 32-bit Arm, LLVM 22 clobbers the link register in a
+/// second round. Without this flag, LLVM outlines only in functions that are optimized for size.
+pub(crate) const OUTLINE_ALL: &str = "-Cllvm-args=-enable-machine-outliner=always";
+
+/// Flags for the final binary's link-time code generation. Each was measured; together with [`OUTLINE_ALL`] they save
+/// about a thirtieth.
 pub(crate) const FINAL_FLAGS: &[&str] = &[
-    // Outline repeated code in all functions, in a single round: on 32-bit Arm, LLVM 22 clobbers the link register in a
-    // second round.
-    "-Cllvm-args=-enable-machine-outliner=always",
     // Disable loop optimizations that increase code size.
     "-Cllvm-args=-disable-machine-licm -disable-lsr",
     // Inline functions with a single caller regardless of their size, and almost nothing else.

@@ -45,7 +45,7 @@ pub(super) fn build(board: &Board, flavour: Flavour) -> Result<PathBuf> {
     cargo.args(["--profile", PROFILE, "--target-dir"]).arg(&build_dir);
     // A copy is stripped below. The original keeps its symbols for debugging.
     cargo.args(["--", "-Cstrip=none", "-Clink-arg=-lgcc"]);
-    cargo.args(small::FINAL_FLAGS).args(cross.final_flags);
+    cargo.arg(small::OUTLINE_ALL).args(small::FINAL_FLAGS).args(cross.final_flags);
     let link_inputs = board.target.starts_with("riscv64").then(|| build_dir.join(format!("link-{flavour:?}.tar")));
     cargo.args(link_inputs.iter().map(|archive| format!("-Clink-arg=--reproduce={}", archive.display())));
     run_quietly(&mut cargo).with_context(|| format!("husk for {}", board.target))?;

@@ -24,6 +24,10 @@ const SERIAL_ADDRESS: &str = "127.0.0.1:14444";
 /// instead.
 const FLAGS: &[&str] = &["--cfg=pulley_disable_interp_simd", "-Zunstable-options", "-Cpanic=immediate-abort"];
 
+/// Makes the interpreter dispatch by guaranteed tail calls. Its default `match` loop is inlined into a function that is
+/// optimized for size, where LLVM computes the next address for every instruction length before each dispatch.
+const INTERPRETER_FLAGS: &str = "profile.release.package.pulley-interpreter.rustflags = ['--cfg=pulley_tail_calls']";
+
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Mcu {
@@ -102,6 +106,7 @@ pub(crate) fn clippy(tier: Tier) -> Result<()> {
 /// Returns a Cargo command with the flags, profile and target directory that all firmware for `target` is built with.
 pub(crate) fn cargo_for(verb: &str, target: &str) -> Result<Command> {
     let mut cargo = small::cargo_for(verb, &small::without_frame_pointer(target)?, "core,alloc", FLAGS)?;
+    cargo.args(["-Zprofile-rustflags", "--config", INTERPRETER_FLAGS]);
     cargo.args(["-Zjson-target-spec", "--release", "--target-dir"]).arg(target_dir().join("boards/firmware"));
     Ok(cargo)
 }
@@ -132,10 +137,13 @@ impl Mcu {
     /// Builds the firmware and checks it against the size budget.
     pub(super) fn build(&self) -> Result<()> {
         let board_dir = boards_dir().join(&self.board);
+        let is_riscv = self.target.starts_with("riscv");
         let mut build = self.cargo("rustc")?;
         build.args(["--", "-Dwarnings", "-L"]).arg(&board_dir).args(small::FINAL_FLAGS);
+        // Outlining adds calls to the interpreter's handlers, but RISC-V firmware exceeds its flash budget without it.
+        build.args(is_riscv.then_some(small::OUTLINE_ALL));
         // The linker script of cortex-m-rt includes the board's `memory.x` itself.
-        build.args(self.target.starts_with("riscv").then_some("-Clink-arg=-Tmemory.x")).arg("-Clink-arg=-Tlink.x");
+        build.args(is_riscv.then_some("-Clink-arg=-Tmemory.x")).arg("-Clink-arg=-Tlink.x");
         run_quietly(&mut build).with_context(|| format!("the firmware of {}", self.name))?;
 
         let bytes = fs::read(target_dir().join("boards/firmware").join(&self.target).join("release").join(&self.name))?;

@@ -16,7 +16,7 @@ use crate::calls::CallResult;
 use crate::instance::Instance;
 use crate::pods::{Process, Role};
 
-/// Fuel per slice, after which the agent regains control: one or two milliseconds on a Cortex-M4.
+/// Fuel per slice, after which the agent regains control: 50,000 to 130,000 instructions on a Cortex-M4.
 const SLICE_FUEL: u32 = 5000;
 /// Cost of suspending and resuming a guest, in fuel.
 const SWITCH_FUEL: u64 = 200;
