@@ -49,6 +49,7 @@ Usage: cargo xtask boards list
        cargo xtask boards run BOARD [--compiler] [--data DIR | --pods FILE...] [--version VERSION]
                               [--memory SIZE] [--u-boot]
        cargo xtask boards test BOARD [--compiler] [NAME...]
+       cargo xtask boards bench MICROCONTROLLER
        cargo xtask boards prepare [--all]
 
 build   fetches the kernel (a Debian package, unpacked but not installed), builds a static husk for the
@@ -62,6 +63,8 @@ run     builds and starts the board under QEMU; its serial console is your termi
         machine keeps the data partition from its last run.
 test    builds the board and runs its tests: power cuts, peripherals, hostile guests, kubectl,
         budgets. With NAMEs, runs only the tests whose names contain one of them.
+bench   counts the CPU instructions of compute guests on a microcontroller under QEMU: without
+        metering, with husk-meter and with wasmtime's fuel.
 prepare builds the boards that `cargo xtask test [--all]` tests, and installs their emulators.
 
 --compiler   build a husk that can compile modules, instead of the run-only one

@@ -1,5 +1,7 @@
 //! Microcontroller boards. Each is a crate in `boards/mcu` with a `machine.toml`.
 
+mod bench;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -88,17 +90,20 @@ pub(super) fn run_subcommand(subcommand: &str, boards: &[Mcu], mut arguments: Ar
     reject_extra_args(arguments)?;
     match (subcommand, boards) {
         ("build", _) => boards.iter().try_for_each(Mcu::build),
+        ("bench", _) => boards.iter().try_for_each(bench::measure),
         ("run", [board]) => board.run(pods),
-        _ => bail!("microcontrollers support build, test, and run (for a single board)"),
+        _ => bail!("microcontrollers support build, test, bench, and run (for a single board)"),
     }
 }
 
-/// Runs clippy on the firmware of each emulated board of the tier.
+/// Runs clippy on the regular and the benchmark firmware of each emulated board of the tier.
 pub(crate) fn clippy(tier: Tier) -> Result<()> {
     // Firmware for a real chip is linted by its build, because checking its register definitions again takes a minute.
     let all = Mcu::all()?;
     for board in all.iter().filter(|board| board.is_emulated() && tier::includes(tier, &board.name)) {
-        run_quietly(board.cargo("clippy")?.args(["--", "-D", "warnings"]))?;
+        for features in ["", bench::FEATURE] {
+            run_quietly(board.cargo("clippy")?.args(["--features", features, "--", "-D", "warnings"]))?;
+        }
     }
     Ok(())
 }
@@ -109,6 +114,10 @@ pub(crate) fn cargo_for(verb: &str, target: &str) -> Result<Command> {
     cargo.args(["-Zprofile-rustflags", "--config", INTERPRETER_FLAGS]);
     cargo.args(["-Zjson-target-spec", "--release", "--target-dir"]).arg(target_dir().join("boards/firmware"));
     Ok(cargo)
+}
+
+fn parse_elf(bytes: &[u8]) -> Result<ElfFile32<'_, LE>> {
+    ElfFile32::parse(bytes).ok().context("the firmware is not a valid ELF file")
 }
 
 impl Mcu {
@@ -134,21 +143,24 @@ impl Mcu {
         Ok(cargo)
     }
 
-    /// Builds the firmware and checks it against the size budget.
-    pub(super) fn build(&self) -> Result<()> {
-        let board_dir = boards_dir().join(&self.board);
+    /// Compiles and links the firmware with the given Cargo features, and returns the ELF file's contents.
+    fn link(&self, features: &[&str]) -> Result<Vec<u8>> {
         let is_riscv = self.target.starts_with("riscv");
         let mut build = self.cargo("rustc")?;
-        build.args(["--", "-Dwarnings", "-L"]).arg(&board_dir).args(small::FINAL_FLAGS);
+        build.args(features.iter().flat_map(|feature| ["--features", feature]));
+        build.args(["--", "-Dwarnings", "-L"]).arg(boards_dir().join(&self.board)).args(small::FINAL_FLAGS);
         // Outlining adds calls to the interpreter's handlers, but RISC-V firmware exceeds its flash budget without it.
         build.args(is_riscv.then_some(small::OUTLINE_ALL));
         // The linker script of cortex-m-rt includes the board's `memory.x` itself.
         build.args(is_riscv.then_some("-Clink-arg=-Tmemory.x")).arg("-Clink-arg=-Tlink.x");
         run_quietly(&mut build).with_context(|| format!("the firmware of {}", self.name))?;
+        Ok(fs::read(target_dir().join("boards/firmware").join(&self.target).join("release").join(&self.name))?)
+    }
 
-        let bytes = fs::read(target_dir().join("boards/firmware").join(&self.target).join("release").join(&self.name))?;
-        let elf = ElfFile32::<LE>::parse(&*bytes).ok().context("the firmware is not a valid ELF file")?;
-        let flat = self.flash_image(&elf).context("the firmware has segments outside the flash")?;
+    /// Builds the firmware and checks it against the size budget.
+    pub(super) fn build(&self) -> Result<()> {
+        let bytes = self.link(&[])?;
+        let (elf, flat) = (parse_elf(&bytes)?, self.flash_image(&bytes)?);
         let is_static = |kind| matches!(kind, SectionKind::Data | SectionKind::UninitializedData);
         let statics = elf.sections().filter(|section| is_static(section.kind()) && section.name() != Ok(".stack"));
         // The static `POOL` (`4POOL` in its mangled name) has a fixed size per board and does not count against the
@@ -156,7 +168,7 @@ impl Mcu {
         let pool = elf.symbols().find(|symbol| symbol.name().is_ok_and(|name| name.ends_with("4POOL")));
         let pool = pool.context("the firmware has no POOL symbol")?.size();
         let (flash, memory) = (flat.len() as u64, statics.map(|section| section.size()).sum::<u64>() - pool);
-        let budget: Budget = read(&board_dir.join("budget.toml"))?;
+        let budget: Budget = read(&boards_dir().join(&self.board).join("budget.toml"))?;
         let sizes = format!(
             "{}: flash {flash} of {} bytes, static memory and the agent's heap {memory} of {}",
             self.name, budget.flash, budget.memory
@@ -169,16 +181,17 @@ impl Mcu {
         Ok(())
     }
 
-    /// Returns the firmware as a flat flash image.
-    fn flash_image(&self, elf: &ElfFile32<'_, LE>) -> Option<Vec<u8>> {
-        let mut flat = Vec::new();
+    /// Converts the firmware's ELF file to a flat flash image.
+    fn flash_image(&self, bytes: &[u8]) -> Result<Vec<u8>> {
+        let (elf, mut flat) = (parse_elf(bytes)?, Vec::new());
         for segment in
             elf.elf_program_headers().iter().filter(|it| it.p_type(LE) == elf::PT_LOAD && it.p_filesz(LE) > 0)
         {
-            flat.resize(segment.p_paddr(LE).checked_sub(self.flash)? as usize, 0xff);
-            flat.extend(segment.data(LE, elf.data()).ok()?);
+            let offset = segment.p_paddr(LE).checked_sub(self.flash);
+            flat.resize(offset.context("the firmware has segments outside the flash")? as usize, 0xff);
+            flat.extend(segment.data(LE, bytes).ok().context("the firmware's ELF file is truncated")?);
         }
-        Some(flat)
+        Ok(flat)
     }
 
     /// Runs the board under QEMU with a fresh flash image that contains `pods`, or the example pods.

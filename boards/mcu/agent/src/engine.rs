@@ -11,9 +11,9 @@ use husk_mcu_wire::bundle::Bundle;
 use husk_mcu_wire::call::Call;
 use wasmtime::{Config, Engine, ExternType, InstancePre, Linker, Module, WasmFeatures};
 
-use crate::Processor;
 use crate::heap::Heap;
 use crate::instance::{self, RegionProvider};
+use crate::{Processor, fuel};
 
 /// A module with its imports resolved.
 pub(crate) type Program = InstancePre<RegionProvider>;
@@ -41,7 +41,7 @@ pub(crate) unsafe fn load(
 }
 
 unsafe fn programs(board: &Board, bundle: &Bundle<'static>) -> wasmtime::Result<&'static [Program]> {
-    let engine = engine(board)?;
+    let engine = engine(board, fuel::is_required(&bundle.manifest))?;
     let mut programs = Vec::with_capacity(bundle.manifest.modules.iter().count());
     for module in bundle.manifest.modules.iter() {
         // SAFETY: guaranteed by the caller.
@@ -65,9 +65,9 @@ unsafe fn programs(board: &Board, bundle: &Bundle<'static>) -> wasmtime::Result<
 /// Creates an engine with the settings that `husk-mcu-host` compiles for. Code compiled with other settings is
 /// rejected.
 #[inline(never)]
-fn engine(board: &Board) -> wasmtime::Result<Engine> {
+fn engine(board: &Board, consume_fuel: bool) -> wasmtime::Result<Engine> {
     let mut config = Config::new();
-    config.consume_fuel(true).wasm_custom_page_sizes(true);
+    config.consume_fuel(consume_fuel).wasm_custom_page_sizes(true);
     config.wasm_features(WasmFeatures::SIMD | WasmFeatures::RELAXED_SIMD, false);
     config.signals_based_traps(false).memory_init_cow(false);
     config.memory_reservation(0).memory_guard_size(0).memory_reservation_for_growth(0);

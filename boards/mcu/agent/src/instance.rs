@@ -18,10 +18,10 @@ use wasmtime::{
     Caller, LinearMemory, MemoryCreator, MemoryType, ResourceLimiter, StackCreator, StackMemory, Store, Val,
 };
 
-use crate::Processor;
 use crate::engine::Program;
 use crate::heap::Heap;
 use crate::memory::Memory;
+use crate::{Processor, fuel};
 
 /// Fill pattern of the stack guard, for CPUs that cannot protect it in hardware.
 const CANARY: u32 = 0x6875_736b;
@@ -183,8 +183,7 @@ fn kind_of(trap: wasmtime::Trap) -> Trap {
 async fn run_guest(program: &Program, function: &str, fuel: u64, slice: u32) -> wasmtime::Result<i32> {
     let mut store = Store::try_new(program.module().engine(), RegionProvider)?;
     store.limiter(|limiter| limiter);
-    store.set_fuel(fuel)?;
-    store.fuel_async_yield_interval(Some(slice.into()))?;
+    fuel::limit(&mut store, fuel, slice)?;
     let instance = program.instantiate_async(&mut store).await?;
     let function = instance.get_func(&mut store, function).ok_or(wasmtime::Trap::BadSignature)?;
     let (mut code, results) = ([Val::I32(0)], function.ty(&store).results().len());
@@ -200,7 +199,7 @@ pub(crate) async fn host_call(
     results: &mut [Val],
 ) -> wasmtime::Result<()> {
     let arguments = core::array::from_fn(|at| params.get(at).and_then(Val::i32).unwrap_or_default().cast_unsigned());
-    let (wide, fuel) = (params.iter().find_map(Val::i64).unwrap_or_default(), caller.get_fuel()?);
+    let (wide, fuel) = (params.iter().find_map(Val::i64).unwrap_or_default(), fuel::remaining(&caller)?);
     shared(|shared| (shared.pending_call, shared.fuel) = (Some(HostCall { call, arguments, wide }), fuel));
     embassy_futures::yield_now().await;
     results.fill(Val::I32(shared(|shared| shared.answer)));

@@ -19,6 +19,8 @@ mod calls;
 mod compat;
 mod devices;
 mod engine;
+#[cfg_attr(feature = "unmetered-benchmark", path = "fuel_benchmark.rs")]
+mod fuel;
 mod hardware;
 mod heap;
 mod instance;
