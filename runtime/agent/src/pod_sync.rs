@@ -93,8 +93,7 @@ impl PodSync {
         }
         // The collected statuses are durable after this write, even if their pods have changed again since.
         self.records.write_pending().await;
-        self.write_if(|_| true).await;
-        while self.pending.has_more_ready {
+        for _ in 0..self.pending.rounds().max(1) {
             self.write_if(|_| true).await;
         }
     }
@@ -124,11 +123,11 @@ impl PodSync {
             self.apply_desired(object, None);
         }
         let mut changes = self.objects.watch(scope, page.revision)?;
+        let mut written = self.records.written();
+        let mut saved = self.node.logs().store().map(LogStore::written);
         self.resync(&page.items).await;
         drop(page);
         self.health.is_restored.store(true, Ordering::Relaxed);
-        let mut written = self.records.written();
-        let mut saved = self.node.logs().store().map(LogStore::written);
         loop {
             // One write causes many changes, so the watch would expire if each got only one turn.
             for _ in 0..CHANGES_PER_TURN {

@@ -52,13 +52,21 @@ impl Runtimes {
         self.0.iter().filter_map(|runtime| runtime.engine.get())
     }
 
-    /// Loads code into the engine for which it was compiled. If all reject it, returns the error of the first.
+    /// Loads code into the engine for which it was compiled. If all reject it, returns the error of the first
+    /// engine that has the code's fuel counter.
     pub(crate) fn load<T>(
         &self,
         load: impl Fn(&wasmtime::Engine) -> wasmtime::Result<T>,
     ) -> wasmtime::Result<(T, &Runtime)> {
-        let attempt = |index: usize| Ok((load(self.0[index].engine()?)?, &self.0[index]));
-        attempt(0).or_else(|error| (1..self.0.len()).find_map(|index| attempt(index).ok()).ok_or(error))
+        let is_other_counter = |error: &wasmtime::Error| format!("{error:#}").contains("incompatible version");
+        let mut errors = Vec::new();
+        for runtime in &self.0 {
+            match runtime.engine().and_then(&load) {
+                Ok(code) => return Ok((code, runtime)),
+                Err(error) => errors.push(error),
+            }
+        }
+        Err(errors.swap_remove(errors.iter().position(|error| !is_other_counter(error)).unwrap_or(0)))
     }
 }
 

@@ -25,6 +25,9 @@ pub enum Error {
     /// Components may pass data to each other, and a function's result is too large to be copied for a fixed cost.
     #[error("the component's calls cannot be metered: a function's result has too many fields; return a list instead")]
     ResultTooLarge,
+    /// A constant expression creates an array whose length is large or computed.
+    #[error("the module's initialisation cannot be metered: it creates a long array; create it in a start function")]
+    CostlyInitializer,
 }
 
 /// A limit on the size of a binary. All but [`Nesting`](Self::Nesting) are those of `wasmparser`.

@@ -8,6 +8,9 @@ use wasmparser::{
 
 use crate::{Error, FEATURES};
 
+/// Maximum length of an array that a constant expression may create.
+const MAX_FREE_ELEMENTS: i32 = 256;
+
 /// The callers that a function can have.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Visibility {
@@ -115,11 +118,19 @@ fn add_elements(items: ElementItems<'_>, functions: &mut Vec<u32>) -> Result<(),
     Ok(())
 }
 
+/// Collects the functions that a constant expression refers to. Fails if evaluating it, which is free, may take long.
 fn add_references(expression: &ConstExpr<'_>, functions: &mut Vec<u32>) -> Result<(), Error> {
+    let mut is_short_length = false;
     for operator in expression.get_operators_reader() {
-        if let Operator::RefFunc { function_index } = operator? {
-            functions.push(function_index);
+        let operator = operator?;
+        match operator {
+            Operator::RefFunc { function_index } => functions.push(function_index),
+            Operator::ArrayNew { .. } | Operator::ArrayNewDefault { .. } if !is_short_length => {
+                return Err(Error::CostlyInitializer);
+            }
+            _ => {}
         }
+        is_short_length = matches!(operator, Operator::I32Const { value: 0..=MAX_FREE_ELEMENTS });
     }
     Ok(())
 }

@@ -39,7 +39,8 @@
 //! - A module reports fuel after it has consumed it: first after 256 units, then at intervals that grow by 1/32 of the
 //!   reported fuel up to [`MAX_REPORT_INTERVAL`]. The last interval of each core instance is not reported.
 //! - A function pays in advance for its likely path. If an exception or a trap ends it early, that is not refunded.
-//! - The initialisation of memories, tables and globals is free. Start functions are counted.
+//! - The initialisation of memories, tables and globals is free, and is rejected if it creates long arrays. Start
+//!   functions are counted.
 //! - If components may pass lists or strings to each other, each call of a `realloc` function costs one unit per byte.
 //!   That replaces the count of the copying code that wasmtime generates, and also applies to data from the host.
 

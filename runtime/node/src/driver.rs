@@ -337,12 +337,13 @@ impl Driver {
                         let known = known.into_mut();
                         let file = local.file().filter(|file| known.file() != Some(file)).map(str::to_owned);
                         known.update(*local);
+                        let volumes = known.refresh_target();
                         if let Some(file) = file {
                             let pod = PodUid::from(meta.uid.as_str());
                             self.notify(NodeUpdate::Moved { at: self.now(), pod, file });
                         }
                         // Downward API volumes may contain the labels and annotations.
-                        self.update_volumes();
+                        self.update_volumes_of(volumes.into_iter().collect());
                     }
                     Entry::Vacant(unknown) => {
                         unknown.insert(*local);

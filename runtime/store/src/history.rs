@@ -16,7 +16,7 @@ pub(crate) struct History {
     /// Approximate memory used by `changes`, in bytes.
     weight: usize,
     max_changes: usize,
-    max_bytes: usize,
+    pub(crate) max_bytes: usize,
 }
 
 impl History {

@@ -50,8 +50,8 @@ impl Default for Limits {
 /// Initial delay of the exponential back-off after a failed write.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
-/// Time after a client's change during which a pod's urgent changes skip the window. It covers a start or a stop, and
-/// ends before the first back-off of a crash loop does.
+/// Time after a client's change during which a pod's urgent changes skip the window. It covers a start or a stop. A
+/// crash loop that continues after it is batched like any other change.
 const EXPEDITE_PERIOD: Duration = Duration::from_secs(5);
 /// The window of such changes once half of the budget is spent. The client's own change was a write that no budget
 /// delays, so these add a few writes for each of those.

@@ -67,7 +67,11 @@ fn node_that_requires_signatures_pulls_only_signed_images() {
     world.create("app", &pod_with_image(&registry.name("app:1"), ""));
     world.wait_until_running("app");
     assert_eq!(compiled_count(&world), 0, "the pulled code is used");
-    assert_eq!(registry.requests("GET /v2/app/blobs/"), 3, "the config, the module and the code for this machine");
+    assert_eq!(
+        registry.requests("GET /v2/app/blobs/"),
+        4,
+        "the config, the module and both kinds of code for this machine"
+    );
     world.create("pinned", &pod_with_image(&registry.name(&format!("app@{index}")), "Always"));
     world.wait_until_running("pinned");
     for (pod, name, cause) in [
@@ -96,7 +100,7 @@ fn code_is_pulled_only_once_its_key_is_trusted() {
     fs::copy(world.path("release.pub.pem"), world.data.join("trust.d/release.pem")).expect("copied");
     for _ in 0..2 {
         assert!(pull().contains("pulled"));
-        assert_eq!(registry.requests("GET /v2/app/blobs/"), 3);
+        assert_eq!(registry.requests("GET /v2/app/blobs/"), 4);
     }
 }
 
@@ -120,6 +124,6 @@ fn push_needs_signature_and_credentials() {
     fs::write(world.path("logins.json"), logins.to_string()).expect("written");
     for _ in 0..2 {
         husk(&world, "bundle push --insecure --creds-file logins.json app.tar");
-        assert_eq!(registry.requests("PUT /v2/app/blobs/"), 4, "each blob is uploaded once");
+        assert_eq!(registry.requests("PUT /v2/app/blobs/"), 6, "each blob is uploaded once");
     }
 }

@@ -54,6 +54,7 @@ impl PodSync {
         let states = self.node.pods().await.unwrap_or_default();
         if let Some(state) = states.iter().find(|state| state.uid == uid).and_then(State::from_pod_state) {
             self.pending.state(&uid, state);
+            self.write().await;
         }
     }
 

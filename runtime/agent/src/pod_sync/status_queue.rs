@@ -127,6 +127,11 @@ impl StatusQueue {
         self.by_pod.values().map(|update| update.deadline).min()
     }
 
+    /// Returns the number of calls of [`take_ready`](Self::take_ready) that can return every update once.
+    pub(super) fn rounds(&self) -> usize {
+        self.order.len().div_ceil(MAX_READY)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.by_pod.is_empty()
     }

@@ -1,4 +1,4 @@
-//! In-memory storage, for short-lived nodes and for events.
+//! In-memory storage, for short-lived nodes and for leases.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

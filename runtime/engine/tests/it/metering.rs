@@ -138,6 +138,20 @@ async fn only_metered_code_is_loaded() {
     }
 }
 
+// spec: RES-05
+#[tokio::test]
+async fn long_arrays_in_initializers_are_charged() {
+    for length in ["(i32.const 1000000)", "(i32.mul (i32.const 1000000) (i32.const 1))"] {
+        let element = format!("(elem (table 0) (i32.const 0) anyref (array.new_default $bytes {length}))");
+        let items = format!("(type $bytes (array i8)) (table 1 anyref) {}", element.repeat(20));
+        let file = file("guest.wat", module(&items, ""));
+        for counter in COUNTERS {
+            let container = start(&engine(counter), Image::open(&file.path).expect("an image"), Some(BUDGET)).await;
+            assert_eq!(container.wait().await, Outcome::Trap(Trap::OutOfFuel), "{length}, {counter:?}");
+        }
+    }
+}
+
 #[test]
 fn module_without_room_is_not_precompiled_unmetered() {
     let binary = wat::parse_str(module(&"(table 0 funcref)".repeat(100), "")).expect("valid");

@@ -170,8 +170,16 @@ impl Driver {
             self.updating = Updating::RunningAndStale;
             return;
         }
-        let pods: Vec<RefreshTarget> = self.pods.values().filter_map(LocalPod::refresh_target).collect();
+        self.update_volumes_of(self.pods.values().filter_map(LocalPod::refresh_target).collect());
+    }
+
+    /// Updates the volumes of some pods. If an update is running, one of all pods follows it instead.
+    pub(super) fn update_volumes_of(&mut self, pods: Vec<RefreshTarget>) {
         if pods.is_empty() {
+            return;
+        }
+        if self.updating != Updating::Idle {
+            self.updating = Updating::RunningAndStale;
             return;
         }
         self.updating = Updating::Running;

@@ -4,6 +4,7 @@
 //! socket named after it. There is no file to trust or to leave behind, the claim applies to exactly the users of this
 //! loopback interface, and it is released however the owning process exits.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::net::Ipv4Addr;
@@ -11,6 +12,7 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// Number of addresses per user of the machine.
 const ADDRESSES: u32 = 65_534;
@@ -26,14 +28,26 @@ pub(crate) struct Addresses {
     net: u8,
     /// Index of the address that is tried next, modulo the number of addresses.
     next: AtomicU32,
+    released: Released,
 }
+
+/// The addresses that this agent has released, which are tried first.
+type Released = Arc<Mutex<BTreeSet<Ipv4Addr>>>;
 
 /// An address that stays claimed until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct Address {
     ip: Ipv4Addr,
     /// The bound socket that makes the claim visible to other agents.
-    _claim: UnixDatagram,
+    claim: Option<UnixDatagram>,
+    released: Released,
+}
+
+impl Drop for Address {
+    fn drop(&mut self) {
+        self.claim = None;
+        self.released.lock().unwrap_or_else(PoisonError::into_inner).insert(self.ip);
+    }
 }
 
 impl Address {
@@ -51,16 +65,18 @@ impl Addresses {
         // Agents start at different offsets, a multiplicative hash of the PID, so that one does not grab the addresses
         // that another releases while it restarts.
         let first = std::process::id().wrapping_mul(0x9E37_79B1) % ADDRESSES;
-        Ok(Self { net: FIRST_NET + offset, next: first.into() })
+        Ok(Self { net: FIRST_NET + offset, next: first.into(), released: Arc::default() })
     }
 
-    /// Claims the next free address. As in the `host-local` plugin of CNI, a released address is reused only after all
-    /// others.
+    /// Claims an address that this agent has released, or else the next free one.
     pub(crate) fn allocate(&self) -> io::Result<Address> {
-        for _ in 0..ADDRESSES {
-            let host = 1 + self.next.fetch_add(1, Ordering::Relaxed) % ADDRESSES;
-            let [_, _, third, fourth] = host.to_be_bytes();
-            match self.claim_address(Ipv4Addr::new(127, self.net, third, fourth)) {
+        let released = std::iter::from_fn(|| self.released.lock().unwrap_or_else(PoisonError::into_inner).pop_first());
+        let unused = (0..ADDRESSES).map(|_| {
+            let [_, _, third, fourth] = (1 + self.next.fetch_add(1, Ordering::Relaxed) % ADDRESSES).to_be_bytes();
+            Ipv4Addr::new(127, self.net, third, fourth)
+        });
+        for ip in released.chain(unused) {
+            match self.claim_address(ip) {
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
                 taken => return taken,
             }
@@ -74,7 +90,7 @@ impl Addresses {
             return Err(io::Error::other(format!("{ip} is not in this user's pod address range")));
         }
         let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(format!("husk/pod-address/{ip}"))?)?;
-        Ok(Address { ip, _claim: socket })
+        Ok(Address { ip, claim: Some(socket), released: self.released.clone() })
     }
 }
 
@@ -84,18 +100,19 @@ mod tests {
 
     #[test]
     fn address_is_exclusive_until_dropped() {
+        let starting_at = |next: u32| Addresses { net: 250, next: next.into(), released: Arc::default() };
         // Two agents whose users share a range. No real user maps to this range.
-        let (one, other) = (Addresses { net: 250, next: 0.into() }, Addresses { net: 250, next: 0.into() });
+        let (one, other) = (starting_at(0), starting_at(0));
         let first = one.allocate().expect("free");
         let second = other.allocate().expect("free");
         assert_ne!(first.ip(), second.ip());
         let ip = first.ip();
         drop(first);
-        assert_ne!(one.allocate().expect("free").ip(), ip, "not reused at once");
+        assert_eq!(one.allocate().expect("free").ip(), ip);
         assert_eq!(other.claim_address(ip).expect("free").ip(), ip);
         assert_eq!(one.claim_address(second.ip()).expect_err("taken").kind(), io::ErrorKind::AddrInUse);
         drop(second);
-        let last = Addresses { net: 250, next: (ADDRESSES - 1).into() };
+        let last = starting_at(ADDRESSES - 1);
         let (end, wrapped) = (last.allocate().expect("free"), last.allocate().expect("free"));
         assert_eq!((end.ip(), wrapped.ip()), (Ipv4Addr::new(127, 250, 255, 254), Ipv4Addr::new(127, 250, 0, 1)));
         assert!(one.claim_address(Ipv4Addr::new(127, 250, 0, 2)).is_ok());

@@ -8,7 +8,7 @@ use super::{Committed, Store, Transaction};
 use crate::batch::{Batch, Write};
 use crate::error::CommitError;
 use crate::key::ObjectKey;
-use crate::state::Plan;
+use crate::state::{Plan, State};
 
 type Outcome = Result<Committed, CommitError>;
 
@@ -19,7 +19,7 @@ impl Store {
         let mut outcomes = Vec::with_capacity(batches.len());
         while outcomes.len() < batches.len() {
             let rest = &batches[outcomes.len()..];
-            let group = &rest[..independent_prefix(rest).max(1)];
+            let group = &rest[..independent_prefix(&self.read(), rest).max(1)];
             // The handling of a full or failing disk depends on the batch, so each then gets its own attempt.
             match (group.len() > 1).then(|| self.commit_group(now, group)).flatten() {
                 Some(committed) => outcomes.extend(committed),
@@ -72,19 +72,25 @@ impl Store {
     }
 }
 
-/// Returns the number of leading batches that write only objects, none of which occurs in two of them.
-fn independent_prefix(batches: &[Batch]) -> usize {
-    let mut written = HashSet::new();
-    let is_independent = |batch: &&Batch| {
-        let keys: Option<HashSet<&ObjectKey>> = batch.writes.iter().map(object_key).collect();
-        keys.is_some_and(|keys| keys.into_iter().all(|key| written.insert(key.clone())))
+/// Returns the number of leading batches that write only objects, none of which occurs in two of them. Watches see none
+/// of a group's changes before all of them, so together they may fill only a quarter of the history.
+fn independent_prefix(state: &State, batches: &[Batch]) -> usize {
+    let (mut written, mut bytes) = (HashSet::new(), 0);
+    let fits = |batch: &&Batch| {
+        let Some(writes) = batch.writes.iter().map(object_write).collect::<Option<Vec<_>>>() else { return false };
+        let old_size = |key: &ObjectKey| state.objects.get(key).map_or(0, |object| object.weight());
+        bytes += writes.iter().map(|(key, size)| old_size(key).max(*size)).sum::<usize>();
+        let keys: HashSet<&ObjectKey> = writes.iter().map(|(key, _)| *key).collect();
+        bytes <= state.history.max_bytes / 4 && keys.into_iter().all(|key| written.insert(key.clone()))
     };
-    batches.iter().take_while(is_independent).count()
+    batches.iter().take_while(fits).count()
 }
 
-fn object_key(write: &Write) -> Option<&ObjectKey> {
+/// Returns the key and the number of new bytes, if the write is that of an object.
+fn object_write(write: &Write) -> Option<(&ObjectKey, usize)> {
     match write {
-        Write::Put { key, .. } | Write::Status { key, .. } | Write::Delete { key, .. } => Some(key),
+        Write::Put { key, body: bytes, .. } | Write::Status { key, status: bytes, .. } => Some((key, bytes.len())),
+        Write::Delete { key, .. } => Some((key, 0)),
         Write::Record { .. } | Write::Forget { .. } | Write::Fact { .. } => None,
     }
 }

@@ -66,6 +66,15 @@ fn independent_batches_and_due_records_share_one_transaction() {
 }
 
 #[test]
+fn large_batches_get_their_own_transactions() {
+    let store = open(&Machine::default()).store;
+    let before = store.written().transactions;
+    let batches = (0..4).map(|n| put(&format!("web-{n}"), &"x".repeat(800 << 10), Expect::Absent)).collect();
+    assert!(store.commit_all(Instant::ZERO, batches).iter().all(Result::is_ok));
+    assert_eq!(store.written().transactions - before, 4);
+}
+
+#[test]
 fn only_volatile_batches_commit_in_memory() {
     let store = open(&Machine::default()).store;
     let batch = store.try_commit_in_memory(put("web", "1", Expect::Absent)).expect_err("it needs the disk");
