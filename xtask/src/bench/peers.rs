@@ -81,7 +81,7 @@ fn measure_runc(program: &Path) -> Result<()> {
         let name = format!("husk-bench-{}-{name}", std::process::id());
         let mut command = containers.runc();
         command.args(["run", "--detach", "--bundle"]).arg(&bundle).arg("--pid-file").arg(containers.dir.join(&name));
-        ensure!(command.arg(&name).status()?.success(), "{} failed; it needs root", line(&command));
+        ensure!(command.arg(&name).status()?.success(), "{} failed; run it as root to see why", line(&command));
         containers.names.lock().unwrap_or_else(PoisonError::into_inner).push(name);
         Ok(())
     };

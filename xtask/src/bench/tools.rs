@@ -26,6 +26,8 @@ pub(super) fn oci_bundle(dir: &Path, command: &[&str]) -> Result<PathBuf> {
     let mounts: Vec<_> = directories
         .map(|path| json!({"destination": path, "source": path, "options": ["rbind", "ro"]}))
         .chain([json!({"destination": "/proc", "type": "proc", "source": "proc"})])
+        // Containers that start at the same time must not create their devices in the shared root.
+        .chain([json!({"destination": "/dev", "type": "tmpfs", "source": "tmpfs"})])
         .collect();
     let config = json!({
         "ociVersion": "1.0.0",

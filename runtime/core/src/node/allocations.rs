@@ -27,7 +27,7 @@ use crate::time::Instant;
 pub(super) struct Allocations {
     /// Sum of the allocated resources.
     used: ResourceList,
-    /// Pending pods, highest priority first.
+    /// Pending pods that a retry may admit, highest priority first.
     queue: BTreeSet<(Reverse<i32>, u64, PodUid)>,
     /// Pending pods that have pod affinity.
     with_affinity: BTreeSet<PodUid>,
@@ -107,6 +107,9 @@ impl Allocations {
             } else {
                 self.dequeue(pod);
             }
+        } else if queued && pod.spec.placement.gates.is_empty() {
+            // The pod has left the queue if it was gated until now.
+            self.queue.insert(queue_key(pod));
         }
         if queued && pod.nomination.is_some() {
             let reserved = (pod.spec.priority(), charge_of(pod));
@@ -310,6 +313,10 @@ impl Node {
                 self.with_pod(now, uid, |pod, context| pod.reject(reason, message, context))
             }
             UnschedulableReason::Gated => {
+                // Only an update of the pod can change the result, so no release of resources needs to retry it.
+                if !is_static && pod.spec.os.is_none() {
+                    self.allocations.queue.remove(&queue_key(pod));
+                }
                 self.mark_pending(now, uid, reasons::SCHEDULING_GATED, reasons::SCHEDULING_GATED_MESSAGE.into())
             }
             UnschedulableReason::Unsuitable(reason) => {

@@ -82,6 +82,20 @@ fn gated_pod_waits_for_last_gate() {
     assert_eq!(world.phase(), Phase::Running);
 }
 
+#[test]
+fn ungated_pod_is_retried_when_resources_are_freed() {
+    let (mut world, spec) = (world_with(&[("cpu", "1")]), pod_requesting(&[("cpu", "800m")]));
+    let mut gated = spec.clone();
+    gated.placement.gates = vec!["example.com/a".into()];
+    world.apply("p", "u1", spec.clone());
+    world.apply("q", "u2", gated);
+    world.apply("q", "u2", spec);
+    assert!(pending_message(&world, "u2").contains("Insufficient cpu"));
+    world.delete(Some(5));
+    world.run_until(20.0);
+    assert_eq!(world.status_of("u2").phase, Phase::Running);
+}
+
 // spec: META-10
 #[test]
 fn pod_affinity_waits_for_matching_pod() {
