@@ -45,9 +45,12 @@ fn agent_runs_and_debugs_with_the_packaged_configuration() {
     fs::write(installation.path("idle.yaml"), idle).expect("written");
     succeed(&mut installation.husk(&["apply", "-f", "idle.yaml"]));
     succeed(&mut installation.husk(&["wait", "--for=condition=Ready", "pod/idle", "--timeout", "5m"]));
-    let hosts =
-        succeed(&mut installation.husk(&["debug", "idle", "--image", "busybox", "-i", "--", "cat", "/etc/hosts"]));
-    assert!(hosts.contains("localhost"), "{hosts}");
+    // The command exits at about the time that the client attaches.
+    for _ in 0..10 {
+        let hosts =
+            succeed(&mut installation.husk(&["debug", "idle", "--image", "busybox", "-i", "--", "cat", "/etc/hosts"]));
+        assert_eq!(hosts.matches("# Kubernetes-managed").count(), 1, "{hosts}");
+    }
     let pod = json(&installation, &["get", "pod", "idle", "-o", "json"]);
     let pause = json(&installation, &["image", "inspect", "pause:3.9"]);
     assert_eq!(pod["status"]["containerStatuses"][0]["imageID"], pause[0]["digest"]);

@@ -1,5 +1,8 @@
 //! `husk debug`: adds an ephemeral container to a running pod.
 
+use std::cell::Cell;
+use std::time::Duration;
+
 use clap::Args;
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -16,6 +19,8 @@ use super::resources::Resources;
 use super::target::{Namespace, Target, pod_named};
 
 const PATCH: &str = "application/strategic-merge-patch+json";
+/// Maximum time between a container's exit, which fails an attach, and the status that reports it.
+const STATUS_DELAY: Duration = Duration::from_secs(6);
 /// Alphabet of Kubernetes' generated names: no vowels and no easily confused characters.
 const LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 
@@ -111,13 +116,32 @@ impl Debug {
             })
         });
         if let Some(ended) = started.await? {
-            return self.report_exited(&agent, namespace, &name, &container, &ended).await;
+            print_log(&agent, namespace, &name, &container).await?;
+            return exit_result(&container, &ended);
         }
         let options = StreamOptions { stdin: self.stdin, tty: self.tty };
         if !self.quiet {
             prompt_hint(options);
         }
-        attach(&agent, namespace, &name, &container, options).await
+        let has_output = Cell::new(false);
+        // A short command may write its output, or exit, between the status and the attach.
+        match attach(&agent, namespace, &name, &container, options, &has_output).await {
+            result @ (Ok(()) | Err(Failure::Exit(_))) if !has_output.get() => {
+                print_log(&agent, namespace, &name, &container).await.and(result)
+            }
+            Err(Failure::Server(status)) if status.code != 403 => {
+                let ended = until(&agent, &target, Some(namespace), |pod| {
+                    let state = pod.map(|pod| &containers::status(pod, &container)["state"]["terminated"]);
+                    Ok(state.filter(|state| state.is_object()).cloned())
+                });
+                let Ok(Ok(ended)) = tokio::time::timeout(STATUS_DELAY, ended).await else {
+                    return Err(Failure::Server(status));
+                };
+                print_log(&agent, namespace, &name, &container).await?;
+                exit_result(&container, &ended)
+            }
+            result => result,
+        }
     }
 
     /// Returns the spec of the ephemeral container.
@@ -149,24 +173,22 @@ impl Debug {
         }
         Ok(container)
     }
+}
 
-    /// Handles a container that exited before it could be attached to: prints its log and returns its exit code.
-    async fn report_exited(
-        &self,
-        agent: &super::connection::Agent,
-        namespace: &str,
-        pod: &str,
-        container: &str,
-        ended: &Value,
-    ) -> Result<(), Failure> {
-        let query = Query::default().with("container", container);
-        let request = ApiRequest::get(path(namespace, pod, "log")).query(query).accept("*/*");
-        let mut lines = super::stream::Lines::open(agent, request).await?;
-        while let Some(line) = lines.next().await? {
-            super::output::bytes(&line)?;
-        }
-        exit_result(container, ended)
+/// Prints the log of a container whose output was not received by attaching to it.
+async fn print_log(
+    agent: &super::connection::Agent,
+    namespace: &str,
+    pod: &str,
+    container: &str,
+) -> Result<(), Failure> {
+    let query = Query::default().with("container", container);
+    let request = ApiRequest::get(path(namespace, pod, "log")).query(query).accept("*/*");
+    let mut lines = super::stream::Lines::open(agent, request).await?;
+    while let Some(line) = lines.next().await? {
+        super::output::bytes(&line)?;
     }
+    Ok(())
 }
 
 fn random_suffix() -> String {

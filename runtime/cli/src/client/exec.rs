@@ -1,5 +1,7 @@
 //! `husk exec` and `husk attach`.
 
+use std::cell::Cell;
+
 use clap::Args;
 use serde_json::Value;
 
@@ -66,7 +68,9 @@ impl Exec {
         let query = Query::default().with("container", container);
         let query = self.command.iter().fold(query, |query, arg| query.with("command", arg));
         let options = StreamOptions { stdin: self.into.stdin, tty: self.into.tty };
-        stream_process(&agent, &path(self.into.namespace.name(), &name, "exec"), query, options).await.map(drop)
+        stream_process(&agent, &path(self.into.namespace.name(), &name, "exec"), query, options, &Cell::default())
+            .await
+            .map(drop)
     }
 }
 
@@ -80,7 +84,7 @@ impl Attach {
         if !self.into.quiet {
             prompt_hint(options);
         }
-        attach(&agent, self.into.namespace.name(), &name, &container, options).await
+        attach(&agent, self.into.namespace.name(), &name, &container, options, &Cell::default()).await
     }
 }
 
@@ -102,17 +106,19 @@ impl ExecTarget {
     }
 }
 
-/// Attaches to a container's main process and propagates its exit code.
+/// Attaches to a container's main process and propagates its exit code. Sets `has_output` if any is received.
 pub(crate) async fn attach(
     agent: &Agent,
     namespace: &str,
     pod: &str,
     container: &str,
     options: StreamOptions,
+    has_output: &Cell<bool>,
 ) -> Result<(), Failure> {
     let query = Query::default().with("container", container);
-    let container_id =
-        stream_process(agent, &path(namespace, pod, "attach"), query, options).await?.map_or(Value::Null, Value::from);
+    let container_id = stream_process(agent, &path(namespace, pod, "attach"), query, options, has_output)
+        .await?
+        .map_or(Value::Null, Value::from);
     // Like upstream, the server reports only that the stream ended. The exit code is in the pod status.
     let pods = Resources::discover(agent).await?.by_kind("v1", "Pod");
     let pods = pods.ok_or_else(|| Failure::other("the server doesn't have a resource type \"pods\""))?;

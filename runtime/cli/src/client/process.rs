@@ -1,5 +1,6 @@
 //! Streams a container process's I/O over a WebSocket.
 
+use std::cell::Cell;
 use std::io::Write;
 
 use base64::Engine as _;
@@ -51,12 +52,13 @@ const CONTAINER_ID: &str = "husk-container-id";
 
 /// Connects to a process and relays its streams. A non-zero exit code is returned as a failure.
 ///
-/// Returns the `containerID` if the process is a container's main process.
+/// Returns the `containerID` if the process is a container's main process. Sets `has_output` if any is received.
 pub(crate) async fn stream_process(
     agent: &Agent,
     path: &str,
     query: Query,
     options: StreamOptions,
+    has_output: &Cell<bool>,
 ) -> Result<Option<String>, Failure> {
     let query = query
         .flag("stdin", options.stdin)
@@ -81,7 +83,7 @@ pub(crate) async fn stream_process(
     let container_id = response.headers().get(CONTAINER_ID).and_then(|id| id.to_str().ok()).map(str::to_owned);
     let connection = hyper::upgrade::on(&mut response).await.map_err(Failure::other)?;
     let raw_mode = if options.tty && options.stdin { RawMode::enter() } else { None };
-    let status = relay(TokioIo::new(connection), options).await;
+    let status = relay(TokioIo::new(connection), options, has_output).await;
     // Leave raw mode first, so that newlines in further output return to the first column.
     drop(raw_mode);
     exit_result(&status?)?;
@@ -89,7 +91,11 @@ pub(crate) async fn stream_process(
 }
 
 /// Relays data in both directions until the process exits, and returns its `Status`.
-async fn relay<C: AsyncRead + AsyncWrite + Send>(connection: C, options: StreamOptions) -> Result<Value, Failure> {
+async fn relay<C: AsyncRead + AsyncWrite + Send>(
+    connection: C,
+    options: StreamOptions,
+    has_output: &Cell<bool>,
+) -> Result<Value, Failure> {
     let (reader, writer) = tokio::io::split(connection);
     let (reader, writer) = (Reader::new(reader, Role::Client).await, Writer::new(writer, Role::Client).await);
     let (pings, pongs) = mpsc::channel(MAX_PENDING_PINGS);
@@ -97,7 +103,7 @@ async fn relay<C: AsyncRead + AsyncWrite + Send>(connection: C, options: StreamO
     // Handle SIGTERM, so that the terminal is restored before exiting.
     let mut sigterm = signal(SignalKind::terminate())?;
     tokio::select! {
-        status = receive(reader, pings) => status,
+        status = receive(reader, pings, has_output) => status,
         // A send error is ignored: the process may exit before its input ends, and its output must still be read.
         // `receive` detects a broken connection.
         Ok(never) = send(writer, input, pongs, options.tty) => match never {},
@@ -105,7 +111,11 @@ async fn relay<C: AsyncRead + AsyncWrite + Send>(connection: C, options: StreamO
     }
 }
 
-async fn receive(mut reader: Reader<'_>, pings: mpsc::Sender<Bytes>) -> Result<Value, Failure> {
+async fn receive(
+    mut reader: Reader<'_>,
+    pings: mpsc::Sender<Bytes>,
+    has_output: &Cell<bool>,
+) -> Result<Value, Failure> {
     let mut status = None;
     loop {
         let message = match reader.next().await {
@@ -125,6 +135,7 @@ async fn receive(mut reader: Reader<'_>, pings: mpsc::Sender<Bytes>) -> Result<V
                     .ok_or_else(|| Failure::other("the agent closed the connection before the process exited"));
             }
         };
+        has_output.set(has_output.get() || matches!(*data, [STDOUT | STDERR, _, ..]));
         match data.split_first() {
             Some((&STDOUT, bytes)) => output::bytes(bytes)?,
             Some((&STDERR, bytes)) => {
@@ -204,6 +215,11 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(20)).await;
             server.write_all(&[0x82, 2, ERROR, b'4']).await
         });
-        assert_eq!(relay(join(from, to), StreamOptions { stdin: false, tty: false }).await.expect("a status"), 4);
+        assert_eq!(
+            relay(join(from, to), StreamOptions { stdin: false, tty: false }, &Cell::default())
+                .await
+                .expect("a status"),
+            4
+        );
     }
 }
