@@ -302,7 +302,7 @@ fn registry_with_token_server() {
         requests.iter().all(|path| path.contains("scope=repository%3Ateam%2Fapp%3Apull&service=test")),
         "{requests:?}"
     );
-    assert_eq!(registry.requests("GET /v2/team/app/manifests/1 HTTP/1.1\" 401"), 0, "{}", registry.log());
+    assert!(!registry.log().contains("GET /v2/team/app/manifests/1 HTTP/1.1\" 401"), "{}", registry.log());
 }
 
 /// Writes a certificate for the loopback address and its key, and returns both paths.

@@ -111,7 +111,7 @@ impl Registry {
             )
         });
         format!(
-            "version: 0.1\nlog: {{accesslog: {{disabled: false}}, level: info, formatter: text}}\nstorage: {{filesystem: {{rootdirectory: '{}'}}}}\n\
+            "version: 0.1\nlog: {{accesslog: {{disabled: false}}, level: debug, formatter: text}}\nstorage: {{filesystem: {{rootdirectory: '{}'}}}}\n\
              {}{}http:\n  addr: '{host}'\n{}",
             path_of("storage"),
             if setting.has_password { &*password } else { "" },
@@ -120,14 +120,21 @@ impl Registry {
         )
     }
 
-    /// Returns the registry's log, which has one line per request.
+    /// Returns the registry's log.
     pub(crate) fn log(&self) -> String {
         fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
     }
 
     /// Returns the number of requests that start with this text, such as `GET /v2/app/manifests/1`.
     pub(crate) fn requests(&self, request: &str) -> usize {
-        self.log().lines().filter(|line| line.contains(&format!("\"{request}"))).count()
+        let parse = |line: &str| {
+            let field = |name: &str| Some(line.split_once(name)?.1.split(' ').next()?.trim_matches('"'));
+            Some(format!("{} {}", field("http.request.method=")?, field("http.request.uri=")?))
+        };
+        // This line precedes the response. The access log's line follows it, so a client can finish first.
+        let log = self.log();
+        let received = log.lines().filter(|line| line.contains("msg=\"authorizing request\""));
+        received.filter_map(parse).filter(|line| line.starts_with(request)).count()
     }
 
     /// Returns the reference of an image in this registry.
