@@ -146,14 +146,17 @@ fn record(board: &mut Board) -> Recording {
 
 impl Recording {
     /// Returns `per_step` cuts for each step: one during and one after each write of the boot state, one during a
-    /// commit of the data partition's journal, and the others spread over the step.
+    /// commit of the data partition's journal, one during each write of its superblock, and the others spread over the
+    /// step.
     fn choose_cuts(&self, per_step: usize) -> Vec<Cut> {
         let critical = self.state_writes.map(|write| [write, self.log.flush_after(write) + 1]).concat();
         let mut cuts = Vec::new();
         for (step, range) in STEPS.into_iter().zip(&self.steps) {
             let mut requests: Vec<_> = critical.iter().copied().filter(|request| range.contains(request)).collect();
-            requests.dedup();
             requests.extend(range.clone().rfind(|request| self.log.is_journal_commit(*request)));
+            requests.extend(range.clone().filter(|request| self.log.is_superblock_write(*request)));
+            requests.sort_unstable();
+            requests.dedup();
             let parts = per_step.saturating_sub(requests.len());
             let random_in =
                 |part| range.start + (part * range.len() + random_below(range.len() as u64) as usize) / parts;
@@ -193,8 +196,10 @@ impl Recording {
         println!("{name}: version {version}, {}{}", status.phase, if is_repaired { ", repaired" } else { "" });
         assert!(self.allowed_versions(*request).contains(&version), "{name}: {status:?}");
         board.assert_slot_holds(status.slot, &version);
-        // Linux before 6.11 does not mount a journal that ends in a torn commit block. The repair must lose no data.
-        assert!(!is_repaired || self.log.is_journal_commit(*request), "{name}: the data partition was damaged");
+        // Linux does not mount a torn superblock, nor before 6.11 a journal that ends in a torn commit block. The
+        // repair must lose no data.
+        let may_need_repair = self.log.is_superblock_write(*request) || self.log.is_journal_commit(*request);
+        assert!(!is_repaired || may_need_repair, "{name}: the data partition was damaged");
 
         let is_earlier = |data: &&Acknowledged| self.log.requests_at(data.log_size) <= *request;
         let expected = self.acknowledged.iter().rfind(is_earlier).expect("data from before the update");

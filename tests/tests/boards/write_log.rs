@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-use husk_slots::layout::SELECTOR;
+use husk_slots::layout::{DATA_START, SELECTOR};
 use husk_slots::{Disk as _, SECTOR_SIZE};
 
 use crate::power_loss::random_below;
@@ -20,6 +20,8 @@ pub(crate) const PLAIN_WRITES: &str =
 const FLUSH: u64 = 1;
 /// The first bytes of a commit block in the journal of ext4: `JBD2_MAGIC_NUMBER` and `JBD2_COMMIT_BLOCK`.
 const COMMIT_HEADER: [u8; 8] = [0xc0, 0x3b, 0x39, 0x98, 0, 0, 0, 2];
+/// Offset of the second of the two sectors of the data partition's superblock. That sector holds the checksum.
+const SUPERBLOCK_MIDDLE: u64 = DATA_START + 1024 + SECTOR_SIZE;
 /// Stands for whatever a torn write leaves on the disk.
 const GARBAGE: u8 = 0x5a;
 
@@ -85,6 +87,11 @@ impl WriteLog {
         !range.is_empty() && self.file.read_sector(*position).expect("a sector").starts_with(&COMMIT_HEADER)
     }
 
+    /// Returns whether a request writes the superblock of the data partition.
+    pub(crate) fn is_superblock_write(&self, request: usize) -> bool {
+        self.entries[request].range.contains(&SUPERBLOCK_MIDDLE)
+    }
+
     /// Changes a copy of the original disk to a state that a power cut during the request `cut` may leave.
     pub(crate) fn replay(&self, disk: &File, cut: usize) {
         let flushed = self.entries[..cut].iter().rposition(|entry| entry.range.is_empty()).unwrap_or_default();
@@ -97,6 +104,9 @@ impl WriteLog {
             } else if index == cut && self.is_journal_commit(cut) {
                 // The worst case: a valid header before the remains of an older block, so that the checksum is wrong.
                 bytes[SECTOR_SIZE as usize..].fill(GARBAGE);
+            } else if index == cut && self.is_superblock_write(cut) {
+                // The worst case: new fields with the old checksum.
+                bytes.truncate((SUPERBLOCK_MIDDLE - range.start) as usize);
             } else if index == cut {
                 bytes.truncate((random_below(bytes.len() as u64 / SECTOR_SIZE + 1) * SECTOR_SIZE) as usize);
             } else if index > flushed && random_below(2) == 0 {
