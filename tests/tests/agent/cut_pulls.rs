@@ -12,6 +12,8 @@ use crate::world::World;
 
 /// Size in bytes of a layer that is downloaded in several parts.
 const BIG_LAYER_BYTES: u32 = 3 << 20;
+/// Configuration that outlasts every wait of a test, so that only cancellation ends a stalled pull.
+const LONG_PROGRESS_TIMEOUT: &str = "\"imagePullProgressTimeout\": \"1h\"";
 
 /// Starts an agent that pulls from this registry over plain HTTP. `more` is added to its configuration.
 fn world_with_registry(registry: &FaultyRegistry, more: &str) -> World {
@@ -102,7 +104,7 @@ fn silent_registry_times_out_without_blocking_agent() {
 fn pull_is_cancelled_when_its_pod_is_deleted() {
     let image = Image::big("unwanted", BIG_LAYER_BYTES);
     let registry = FaultyRegistry::start(&image, Fault::Stalled { after: 1000 });
-    let mut world = world_with_registry(&registry, "");
+    let mut world = world_with_registry(&registry, LONG_PROGRESS_TIMEOUT);
     world.create("app", &pod_with_image(&registry.name("app:1"), ""));
     let volume = serde_json::json!({
         "volumes": [{"name": "files", "image": {"reference": registry.name("files:1")}}],
@@ -128,7 +130,7 @@ fn pulls_are_serialized_by_default() {
     let (slow, fast) = (Image::big("slow", BIG_LAYER_BYTES), Image::sleeper("fast"));
     let registry = FaultyRegistry::start(&slow, Fault::Stalled { after: 1000 });
     let other = FaultyRegistry::start(&fast, Fault::None);
-    let config = insecure(&[&registry.host, &other.host], "");
+    let config = insecure(&[&registry.host, &other.host], LONG_PROGRESS_TIMEOUT);
     let mut world = World::configured(&config);
     world.create("slow", &pod_with_image(&registry.name("app:1"), ""));
     world.until("it is being pulled", |_| (layer_requests(&registry, &slow).len() == 1).then_some(()));

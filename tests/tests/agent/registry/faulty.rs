@@ -41,7 +41,7 @@ struct Shared {
     image: Image,
     fault: Fault,
     requests: Vec<String>,
-    /// Number of connections that the client closed in the middle of a response.
+    /// Number of connections that the client closed before the end of a stalled response.
     aborted: usize,
 }
 
@@ -167,12 +167,13 @@ fn layer(
         Fault::WrongLayer => *rest.last_mut().expect("not empty") ^= 1,
         _ => {}
     }
-    write!(stream, "HTTP/1.1 {status}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n")?;
-    stream.write_all(&rest)?;
-    if matches!(fault, Fault::Stalled { .. }) && !matches!(stream.read(&mut [0]), Ok(1..)) {
+    let sent = write!(stream, "HTTP/1.1 {status}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n")
+        .and_then(|()| stream.write_all(&rest));
+    // A write fails if the client has closed the connection before the response started.
+    if matches!(fault, Fault::Stalled { .. }) && (sent.is_err() || !matches!(stream.read(&mut [0]), Ok(1..))) {
         locked(shared).aborted += 1;
     }
-    Ok(())
+    sent
 }
 
 fn respond(stream: &mut TcpStream, status: &str, media_type: &str, body: &[u8]) -> std::io::Result<()> {
