@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::husk::command;
 use crate::static_pods::{MANIFEST, write_manifest};
-use crate::world::{World, restarts, shell};
+use crate::world::{World, restarts, shell, shell_with_trap};
 
 /// Length of a day in seconds, the unit of all clock offsets here.
 const DAY: i64 = 86_400;
@@ -98,10 +98,10 @@ fn edge_36_wall_clock_jump_changes_no_delay() {
     set_wall(&world, -2 * YEAR);
     write_manifest(&world, "beacon.yaml", MANIFEST);
     world.wait_until_running("beacon-edge-7");
-    let mut ignores_term = shell("trap '' TERM; while true; do sleep 1; done");
+    let mut ignores_term = shell_with_trap("");
     ignores_term["terminationGracePeriodSeconds"] = 3.into();
     world.create("deaf", &ignores_term);
-    world.wait_until_running("deaf");
+    world.wait_for_trap("deaf");
     world.delete("deaf");
     set_wall(&world, -4 * YEAR);
     world.wait_until_gone("deaf");
@@ -113,11 +113,11 @@ fn edge_36_wall_clock_jump_changes_no_delay() {
 fn agent_resumes_after_wall_clock_change() {
     let mut world = world_with_fake_clock();
     world.create("web", &shell("sleep 100000"));
-    let mut ignores_term = shell("trap '' TERM; while true; do sleep 1; done");
+    let mut ignores_term = shell_with_trap("");
     ignores_term["terminationGracePeriodSeconds"] = 600.into();
     world.create("deaf", &ignores_term);
     world.create("loops", &shell("exit 1"));
-    world.wait_until_running("deaf");
+    world.wait_for_trap("deaf");
     let mut before = world.wait_until_running("web");
     let mut loops = world.pod_until("loops", |pod| restarts(pod) >= 2);
     world.delete("deaf");

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::husk::output;
-use crate::world::{PODS, World, is_ready, restarts, shell};
+use crate::world::{PODS, World, is_ready, restarts, shell, shell_with_trap};
 
 // spec: TERM-11, STATE-04, NODE-04
 #[test]
@@ -68,10 +68,10 @@ fn restored_terminal_pod_does_not_reclaim_its_ip() {
 #[test]
 fn deletion_resumes_after_sigkill() {
     let mut world = World::new(&[]);
-    let mut spec = shell("trap '' TERM; echo deaf; while true; do sleep 1; done");
+    let mut spec = shell_with_trap("");
     spec["terminationGracePeriodSeconds"] = 60.into();
     world.create("web", &spec);
-    world.wait_until_running("web");
+    world.wait_for_trap("web");
     world.delete("web");
     world.pod_until("web", |pod| !pod["metadata"]["deletionTimestamp"].is_null());
     world.kill();
@@ -84,12 +84,12 @@ fn deletion_resumes_after_sigkill() {
 #[test]
 fn requests_just_before_a_crash_take_effect() {
     let mut world = World::new(&[]);
-    let mut spec = shell("trap '' TERM; while true; do sleep 1; done");
+    let mut spec = shell_with_trap("");
     spec["terminationGracePeriodSeconds"] = 600.into();
     for n in 0..5 {
         for name in [format!("changes-{n}"), format!("leaves-{n}")] {
             world.create(&name, &spec);
-            world.wait_until_running(&name);
+            world.wait_for_trap(&name);
         }
     }
     let image = |pod: &serde_json::Value| pod["status"]["containerStatuses"][0]["image"].clone();

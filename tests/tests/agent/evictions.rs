@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::husk::command;
 use crate::static_pods::{MANIFEST, write_manifest};
-use crate::world::{World, restarts, shell, sleeper};
+use crate::world::{World, restarts, shell, shell_with_trap, sleeper};
 
 /// Configuration with a threshold that is always exceeded, so the node is under memory pressure.
 const MEMORY_PRESSURE: &str = "evictionHard: {memory.available: 99.9%}\nevictionPressureTransitionPeriod: 1s\n";
@@ -124,11 +124,11 @@ fn hard_threshold_overrides_soft_grace_periods() {
         )
     };
     let mut world = World::configured(&soft("10h"));
-    let mut ignores_term = with_request("1Mi");
+    let mut ignores_term = shell_with_trap("");
     ignores_term["terminationGracePeriodSeconds"] = 3600.into();
-    ignores_term["containers"][0]["command"][2] = "trap '' TERM; while true; do sleep 1; done".into();
+    ignores_term["containers"][0]["resources"] = json!({"requests": {"memory": "1Mi"}});
     world.create("deaf", &ignores_term);
-    world.wait_until_running("deaf");
+    world.wait_for_trap("deaf");
     // The node reports pressure long before the soft grace period allows an eviction.
     wait_for_condition(&mut world, "MemoryPressure", "True");
     assert!(is_running(&world.pod("deaf").expect("there")));

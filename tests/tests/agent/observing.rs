@@ -8,7 +8,7 @@ use husk_store::{Boot, Options, Store};
 use serde_json::{Value, json};
 
 use crate::husk::command;
-use crate::world::{World, shell};
+use crate::world::{World, shell, shell_with_trap};
 
 const NODE_EVENTS: &str = "/api/v1/namespaces/default/events?fieldSelector=involvedObject.kind%3DNode";
 
@@ -36,10 +36,10 @@ fn health_checks_are_listed_by_name() {
     }
     assert_eq!(world.get("/readyz/etcd").expect("a response").code, 404);
     // A node that is shutting down is live but not ready.
-    let mut ignores_term = shell("trap '' TERM; echo deaf; while true; do sleep 1; done");
+    let mut ignores_term = shell_with_trap("");
     ignores_term["terminationGracePeriodSeconds"] = 1000.into();
     world.create("deaf", &ignores_term);
-    world.until("it ignores SIGTERM", |world| world.container_log("deaf", "app").filter(|log| log == "deaf\n"));
+    world.wait_for_trap("deaf");
     world.signal("TERM");
     let not_ready = |world: &World| world.get("/readyz").filter(|response| response.code == 500);
     let response = world.until("it is not ready any more", not_ready);

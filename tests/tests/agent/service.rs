@@ -8,7 +8,7 @@ use std::time::Duration;
 use husk_prerequisites::{SYSTEMD_ANALYZE, find_program};
 
 use crate::husk::{BAD_INPUT, command, output};
-use crate::world::{World, shell};
+use crate::world::{World, shell_with_trap};
 
 /// Timeout for a notification.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -52,10 +52,10 @@ fn systemd_gets_ready_watchdog_and_stopping() {
     for _ in 0..5 {
         assert_eq!(systemd.receive(), "WATCHDOG=1");
     }
-    let mut slow = shell("trap 'sleep 2; exit 0' TERM; while true; do sleep 1; done");
+    let mut slow = shell_with_trap("sleep 2; exit 0");
     slow["terminationGracePeriodSeconds"] = 20.into();
     world.create("slow", &slow);
-    world.wait_until_running("slow");
+    world.wait_for_trap("slow");
     // A reload does not stop the agent, so systemd is not notified.
     world.signal("HUP");
     world.until("the reload is logged", |world| world.log().contains("configuration unchanged").then_some(()));

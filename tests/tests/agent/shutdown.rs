@@ -4,14 +4,13 @@ use serde_json::{Value, json};
 
 use crate::husk::output;
 use crate::static_pods::{MANIFEST, write_manifest};
-use crate::world::{LOOPBACK_ONLY, PODS, World, is_ready, restarts, shell, sleeper};
+use crate::world::{LOOPBACK_ONLY, PODS, World, is_ready, restarts, shell, shell_with_trap, sleeper};
 
 const POD_COUNT: usize = 30;
 
 /// Returns a pod that, on SIGTERM, waits a second and then appends its name to a shared file.
 fn writer(world: &World, name: &str) -> Value {
-    let mut spec =
-        shell(&format!("trap 'sleep 1; echo {name} >> /shared/order; exit 0' TERM; while true; do sleep 1; done"));
+    let mut spec = shell_with_trap(&format!("sleep 1; echo {name} >> /shared/order; exit 0"));
     spec["terminationGracePeriodSeconds"] = 20.into();
     spec["volumes"] = json!([{"name": "shared", "hostPath": {"path": world.path("shared")}}]);
     spec["containers"][0]["volumeMounts"] = json!([{"name": "shared", "mountPath": "/shared"}]);
@@ -44,6 +43,9 @@ fn loaded_node_stops_in_order_and_rejects_second_agent() {
     let before = world.until("all are ready", all_ready);
     assert_eq!(before.len(), POD_COUNT + 1);
     assert!(before.iter().all(|pod| restarts(pod) == 0), "the second agent touched nothing");
+    for pod in &before {
+        world.wait_for_trap(pod["metadata"]["name"].as_str().expect("a name"));
+    }
     assert_eq!(world.terminate(), Some(0), "{}", world.log());
     let order = std::fs::read_to_string(world.path("shared/order")).expect("they wrote");
     let order: Vec<&str> = order.lines().collect();
@@ -59,7 +61,7 @@ fn loaded_node_stops_in_order_and_rejects_second_agent() {
 #[test]
 fn interrupted_shutdown_completes_after_restart() {
     let mut world = World::configured("shutdownGracePeriod: 30s\n");
-    let mut ignores_term = shell("trap '' TERM; while true; do sleep 1; done");
+    let mut ignores_term = shell_with_trap("");
     ignores_term["terminationGracePeriodSeconds"] = 600.into();
     for name in ["a", "b", "c"] {
         world.create(name, &ignores_term);
@@ -69,6 +71,9 @@ fn interrupted_shutdown_completes_after_restart() {
     world.create("once", &once);
     world.create("leaving", &ignores_term);
     let before = world.until("all are ready", |world| all_ready(world).filter(|pods| pods.len() == 5));
+    for pod in &before {
+        world.wait_for_trap(pod["metadata"]["name"].as_str().expect("a name"));
+    }
     world.delete("leaving");
     world.pod_until("leaving", |pod| !pod["metadata"]["deletionTimestamp"].is_null());
     world.signal("TERM");

@@ -255,6 +255,15 @@ impl World {
         self.pod_until(name, |pod| pod["status"]["phase"] == "Running" && is_ready(pod))
     }
 
+    /// Waits until a pod from [`shell_with_trap`] is running and handles SIGTERM. A pod is Running before its script
+    /// has set the trap.
+    pub(crate) fn wait_for_trap(&mut self, name: &str) {
+        self.wait_until_running(name);
+        self.until(&format!("the trap of {name}"), |world| {
+            world.container_log(name, "app").filter(|log| log == "trapped\n")
+        });
+    }
+
     /// Waits for an event of the named object with this reason and a message that contains the text. Returns the
     /// message.
     pub(crate) fn event(&mut self, pod: &str, reason: &str, text: &str) -> String {
@@ -350,6 +359,11 @@ pub(crate) fn shell(script: &str) -> Value {
         "terminationGracePeriodSeconds": 2,
         "containers": [{"name": "app", "image": "busybox", "command": ["sh", "-c", script]}],
     })
+}
+
+/// Returns the spec of a pod that runs a shell command on SIGTERM. An empty command ignores the signal.
+pub(crate) fn shell_with_trap(command: &str) -> Value {
+    shell(&format!("trap '{command}' TERM; echo trapped; while true; do sleep 1; done"))
 }
 
 /// Returns the text of a module that sleeps forever. The string is embedded to give the module a distinct digest.
