@@ -158,6 +158,11 @@ impl CodeConfig {
         self.preemption.fallback().map(|preemption| Self { preemption, ..self })
     }
 
+    /// Returns the settings of precompiled code that the node runs only if a module has no other.
+    pub(crate) fn last_resort(self) -> Option<Self> {
+        self.preemption.last_resort().map(|preemption| Self { preemption, ..self })
+    }
+
     /// Returns the configuration of an engine that generates and runs such code.
     pub(crate) fn to_wasmtime(self) -> wasmtime::Config {
         let mut wasm = wasmtime::Config::new();

@@ -27,7 +27,8 @@ pub enum FuelCounter {
     /// for wasmtime's counter, and uses that counter for a module that it cannot rewrite.
     #[default]
     Husk,
-    /// wasmtime's compiler inserts the counter. The engine runs no rewritten code.
+    /// wasmtime's compiler inserts the counter. The engine runs no rewritten code, unless it has no compiler and a
+    /// module has no other code.
     Wasmtime,
 }
 
@@ -60,6 +61,11 @@ impl Preemption {
     /// Returns the other kind of code that a node with this setting runs.
     pub(crate) fn fallback(self) -> Option<Self> {
         (self == Self::HuskFuel).then_some(Self::WasmtimeFuel)
+    }
+
+    /// Returns the kind of code that a node with this setting runs only if a module could not start otherwise.
+    pub(crate) fn last_resort(self) -> Option<Self> {
+        (self == Self::WasmtimeFuel && !crate::HAS_COMPILER).then_some(Self::HuskFuel)
     }
 
     pub(crate) fn configure(self, config: &mut wasmtime::Config) {

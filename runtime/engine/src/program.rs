@@ -174,8 +174,24 @@ impl Code {
                 tracing::warn!("{}: precompiled code is unusable ({error:#}); compiling the module", path.display());
                 None
             }
-            Err(error) => Some(Err(ImageError::OtherCode { path, detail: error.root_cause().to_string() })),
+            Err(error) => Some(
+                Self::from_other_counter(runtimes, file)
+                    .ok_or_else(|| ImageError::OtherCode { path, detail: error.root_cause().to_string() }),
+            ),
         }
+    }
+
+    /// Loads precompiled code for the fuel counter that the node has deselected. Without a compiler, the module could not
+    /// start otherwise.
+    fn from_other_counter<'a>(runtimes: &'a Runtimes, file: &ModuleFile) -> Option<(Self, &'a Runtime)> {
+        let mut intact = file.code.iter().filter(|code| check_precompiled(code).is_ok());
+        let loaded = intact.find_map(|code| runtimes.load_as_last_resort(|engine| Self::open(engine, &code.path)))?;
+        tracing::warn!(
+            "{}: no usable code for `husk.fuelCounter: Wasmtime`, and this husk has no compiler; using Husk's fuel \
+             counter. Build the bundle without `--fuel-counter husk` to use wasmtime's",
+            file.path.display()
+        );
+        Some(loaded)
     }
 
     /// Maps code that was produced by this node's compiler or by a trusted one.

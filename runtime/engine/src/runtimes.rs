@@ -13,8 +13,13 @@ use crate::compiler::CodeConfig;
 use crate::guest::Guest;
 use crate::{buffers, devices, http, lifecycle, random, sockets, vfs};
 
-/// All engines of a node. The first is for the code that the node's compiler usually produces.
-pub(crate) struct Runtimes(Vec<Runtime>);
+/// All engines of a node.
+pub(crate) struct Runtimes {
+    /// The engines that the node's settings select. The first is for the code that its compiler usually produces.
+    selected: Vec<Runtime>,
+    /// The engines for modules that have no code for a selected engine, on a node without a compiler.
+    last_resort: Vec<Runtime>,
+}
 
 /// An engine and the linkers that provide imports to its guests.
 pub(crate) struct Runtime {
@@ -28,31 +33,32 @@ impl Runtimes {
     /// Describes the engines of a node that compiles with `code`. With `accepts_default_reservation`, it also runs code
     /// that was precompiled for wasmtime's default memory reservation.
     pub(crate) fn new(code: CodeConfig, accepts_default_reservation: bool) -> Self {
-        let mut configs = Vec::new();
-        for code in [code].into_iter().chain(code.fallback()) {
-            configs.push(code.to_wasmtime());
+        let variants = |code: CodeConfig| {
+            let mut configs = vec![code.to_wasmtime()];
             #[cfg(feature = "wasi-p3")]
             configs.push(crate::p3::with_async(code.to_wasmtime()));
             if accepts_default_reservation {
                 configs.push(CodeConfig { memory_reservation: None, ..code }.to_wasmtime());
             }
+            configs.into_iter().map(Runtime::new)
+        };
+        Self {
+            selected: [code].into_iter().chain(code.fallback()).flat_map(variants).collect(),
+            last_resort: code.last_resort().into_iter().flat_map(variants).collect(),
         }
-        let runtime =
-            |config| Runtime { config, engine: OnceLock::new(), core: OnceLock::new(), component: OnceLock::new() };
-        Self(configs.into_iter().map(runtime).collect())
     }
 
     /// Returns the first engine.
     pub(crate) fn main_engine(&self) -> wasmtime::Result<&wasmtime::Engine> {
-        self.0[0].engine()
+        self.selected[0].engine()
     }
 
     /// Returns the engines that have been created.
     pub(crate) fn engines(&self) -> impl Iterator<Item = &wasmtime::Engine> {
-        self.0.iter().filter_map(|runtime| runtime.engine.get())
+        self.selected.iter().chain(&self.last_resort).filter_map(|runtime| runtime.engine.get())
     }
 
-    /// Loads code into the engine for which it was compiled. If all reject it, returns the error of the first
+    /// Loads code into the selected engine for which it was compiled. If all reject it, returns the error of the first
     /// engine that has the code's fuel counter.
     pub(crate) fn load<T>(
         &self,
@@ -60,7 +66,7 @@ impl Runtimes {
     ) -> wasmtime::Result<(T, &Runtime)> {
         let is_other_counter = |error: &wasmtime::Error| format!("{error:#}").contains("incompatible version");
         let mut errors = Vec::new();
-        for runtime in &self.0 {
+        for runtime in &self.selected {
             match runtime.engine().and_then(&load) {
                 Ok(code) => return Ok((code, runtime)),
                 Err(error) => errors.push(error),
@@ -68,9 +74,21 @@ impl Runtimes {
         }
         Err(errors.swap_remove(errors.iter().position(|error| !is_other_counter(error)).unwrap_or(0)))
     }
+
+    /// Loads code that the selected engines have rejected. Returns `None` if the node cannot run it at all.
+    pub(crate) fn load_as_last_resort<T>(
+        &self,
+        load: impl Fn(&wasmtime::Engine) -> wasmtime::Result<T>,
+    ) -> Option<(T, &Runtime)> {
+        self.last_resort.iter().find_map(|runtime| Some((runtime.engine().and_then(&load).ok()?, runtime)))
+    }
 }
 
 impl Runtime {
+    fn new(config: wasmtime::Config) -> Self {
+        Self { config, engine: OnceLock::new(), core: OnceLock::new(), component: OnceLock::new() }
+    }
+
     fn engine(&self) -> wasmtime::Result<&wasmtime::Engine> {
         get_or_try_init(&self.engine, || wasmtime::Engine::new(&self.config))
     }

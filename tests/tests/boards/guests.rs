@@ -1,10 +1,13 @@
 //! Guests are compiled to different code on each architecture. They must terminate on a board as they do on a
 //! workstation.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
 use crate::api::{PODS, app};
 use crate::board::Board;
+use crate::cluster::CONFIG;
 use crate::kind::BOARD_SPEC;
 use crate::wat::{forever, guest, guest_with, module};
 use crate::workstation::{Workstation, idle_pod, job, manifest};
@@ -89,8 +92,7 @@ fn attacks_terminate_and_foreign_code_is_not_run() {
     workstation.bundle("data/bundles/pods.tar", &manifest(&pods), &BOARD_SPEC.code);
     workstation.bundle("data/bundles/foreign.tar", &manifest(&[job("foreign", "vandal", &["twice"])]), "x86_64");
     // Otherwise an unsigned module is rejected before the agent checks for native code.
-    let config = include_str!("../../../boards/linux/rootfs/etc/husk/config.yaml");
-    workstation.write("data/config.yaml", config.replace("requireSignedBundles: true", "requireSignedBundles: false"));
+    workstation.write("data/config.yaml", CONFIG.replace("requireSignedBundles: true", "requireSignedBundles: false"));
     workstation.write("data/plain.wasm", ::wat::parse_str(module("", "")).expect("a module"));
     let mut board = Board::new(workstation);
     board.power_on();
@@ -108,4 +110,31 @@ fn attacks_terminate_and_foreign_code_is_not_run() {
         board.create(&job("plain", "/data/plain.wasm", &[]));
         board.wait_for_pod("plain", |pod| app(pod)["state"]["waiting"]["message"].to_string().contains(&remedy));
     }
+}
+
+#[test]
+fn deselected_fuel_counter_runs_only_as_a_last_resort() {
+    let workstation = Workstation::new();
+    for (name, flags) in [("both", &[][..]), ("rewritten", &["--fuel-counter", "husk"])] {
+        // The name makes the modules differ, so that they cannot share code.
+        let text = format!(r#"(module (func (export "_start") (export "{name}") (loop (br 0))))"#);
+        workstation.write(&format!("{name}.wasm"), ::wat::parse_str(text).expect(name));
+        let mut pod = job(name, name, &[]);
+        pod["spec"]["containers"][0]["resources"] = json!({"limits": {"husk.dev/fuel": "1M"}});
+        let flags = [&["--target", BOARD_SPEC.code.as_str()][..], flags].concat();
+        workstation.bundle_with_flags(&format!("data/bundles/{name}.tar"), &manifest(&[pod]), &flags);
+    }
+    workstation.write("data/config.yaml", format!("{CONFIG}  fuelCounter: Wasmtime\n"));
+    let mut board = Board::new(workstation);
+    board.power_on();
+    for pod in ["both-husk", "rewritten-husk"] {
+        let end = board.wait_for_exit(pod);
+        assert!(end.starts_with("152 "), "{pod} must run out of fuel: {end}");
+    }
+    let warning = if BOARD_SPEC.has_compiler { "compiling the module" } else { "using Husk's fuel counter" };
+    board.wait_for_console(warning);
+    let console = board.console();
+    let warnings = console.lines().filter(|line| line.contains(warning));
+    let modules: BTreeSet<_> = warnings.filter_map(|line| line.split(' ').find(|word| word.contains('/'))).collect();
+    assert_eq!(modules.len(), 1, "only one module lacks the selected code: {console}");
 }

@@ -56,6 +56,11 @@ impl Workstation {
     /// Builds a signed bundle with native code for a target. The image `NAME` is built from `NAME.wasm` in this
     /// directory, if that exists.
     pub(crate) fn bundle(&self, file: &str, manifest: &str, target: &str) {
+        self.bundle_with_flags(file, manifest, &["--target", target]);
+    }
+
+    /// Like [`bundle`](Self::bundle), with these flags of `husk bundle build`.
+    pub(crate) fn bundle_with_flags(&self, file: &str, manifest: &str, flags: &[&str]) {
         self.write("pods.yaml", manifest);
         fs::create_dir_all(self.path(file).parent().expect("a parent")).expect("made");
         let names = fs::read_dir(self.0.path())
@@ -67,7 +72,8 @@ impl Workstation {
             .filter(|name| manifest.contains(&format!("\"image\":\"{name}\"")))
             .map(|name| format!("--image={name}={name}.wasm"))
             .collect();
-        let mut args = vec!["bundle", "build", "pods.yaml", "--target", target, "-o", file];
+        let mut args = vec!["bundle", "build", "pods.yaml", "-o", file];
+        args.extend(flags);
         args.extend(images.iter().map(String::as_str));
         self.husk(&args);
         self.husk(&["bundle", "sign", file, "--key", "key.pem"]);

@@ -51,7 +51,7 @@ impl Pools {
     pub(crate) fn new(code: CodeConfig) -> Self {
         // A pooled memory cannot outgrow its reservation, and the epoch timer does not serve the pool.
         let is_possible = code.memory_reservation.is_none() && code.preemption != Preemption::Epochs && slots() > 0;
-        let kinds = [code].into_iter().chain(code.fallback()).filter(|_| is_possible);
+        let kinds = [code].into_iter().chain(code.fallback()).chain(code.last_resort()).filter(|_| is_possible);
         Self(kinds.map(|code| (code, Mutex::default())).collect())
     }
 
