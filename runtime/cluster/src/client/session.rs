@@ -81,7 +81,20 @@ impl Session {
     }
 
     /// Returns the open connection, or dials unless the last attempt was too recent.
-    pub(super) async fn connection(&self) -> Result<Arc<Connection>, Error> {
+    pub(super) async fn connection(self: &Arc<Self>) -> Result<Arc<Connection>, Error> {
+        if let Some(known) = self.without_dialing() {
+            return known;
+        }
+
+        // A caller may stop polling its request without dropping it, as a `Watcher` in a `select!` does. If that
+        // request held the lock, or were next in its queue, it would block all others.
+        let session = Arc::clone(self);
+        let dialed = tokio::spawn(async move { session.dial().await }).await;
+        dialed.map_err(|error| Error::unreachable(format!("the attempt to connect was interrupted: {error}")))?
+    }
+
+    /// Opens a connection, unless a concurrent call has just tried to. It must run in a task of its own.
+    async fn dial(&self) -> Result<Arc<Connection>, Error> {
         let _dialing = self.dialing.lock().await;
         let mut changes = self.credentials.subscribe();
         loop {

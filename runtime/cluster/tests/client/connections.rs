@@ -44,6 +44,21 @@ async fn requests_share_one_connection() {
 }
 
 #[tokio::test]
+async fn suspended_request_blocks_no_other() {
+    let mut server = Server::start().await;
+    let client = server.client();
+    let mut suspended = std::pin::pin!(client.get("/b"));
+    tokio::select! {
+        biased;
+        _ = &mut suspended => panic!("the request must wait for its connection"),
+        () = std::future::ready(()) => {}
+    }
+
+    exchange(&mut server, &client, 200, &[]).await.expect("a response");
+    assert_eq!(server.link.connections(), 1);
+}
+
+#[tokio::test]
 async fn silent_connection_is_replaced() {
     let mut server = Server::start().await;
     let client = server.client();
