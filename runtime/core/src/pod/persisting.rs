@@ -180,15 +180,16 @@ impl Serialize for Slots<'_> {
 }
 
 /// A slot without its pending actions and probe counters, which do not survive an agent restart.
+///
+/// The retries of a failed pull or creation are left out too, so that a waiting pod causes no writes. After a restart
+/// they only come earlier. The end of a crash-loop back-off follows from `last_exit` and `backoff`.
 #[derive(Serialize)]
 struct DurableSlot {
     stopped_for: Option<StopReason>,
-    retry_at: Option<Instant>,
     restarts: u32,
     started_hash: Option<u64>,
     last_exit: Option<Instant>,
     backoff: Backoff,
-    image_backoff: Backoff,
 }
 
 impl From<&Slot> for DurableSlot {
@@ -201,12 +202,10 @@ impl From<&Slot> for DurableSlot {
         };
         Self {
             stopped_for,
-            retry_at: slot.hold.as_ref().and_then(|hold| hold.retry_at),
             restarts: slot.restarts,
             started_hash: slot.started_hash,
             last_exit: slot.last_exit,
             backoff: slot.backoff,
-            image_backoff: slot.image_backoff,
         }
     }
 }
