@@ -21,6 +21,7 @@ use rustix::fs::{Mode, OFlags};
 use sha2::{Digest as _, Sha256};
 
 use crate::image::{PrecompiledCode, hex};
+use crate::shortage::Shortage;
 
 /// Directory mode that grants access to the owner only.
 const PRIVATE: u32 = 0o700;
@@ -50,16 +51,28 @@ impl Cache {
     /// Opens the cache directory, creating it if needed. `compatibility` identifies the engine configuration that the
     /// code is valid for.
     pub(crate) fn open(directory: &Path, limit: u64, compatibility: String) -> Result<Self, CacheError> {
+        let cache = Self { directory: directory.to_path_buf(), limit, compatibility };
+        match cache.ensure_directory() {
+            // Code stays in memory until the disk has space for the directory.
+            Err(CacheError::Io { cause, .. }) if Shortage::from_error(&cause).is_some() => Ok(cache),
+            ensured => ensured.map(|()| cache),
+        }
+    }
+
+    /// Creates the directory if it is missing, and checks that it is private.
+    fn ensure_directory(&self) -> Result<(), CacheError> {
+        let directory = self.directory.as_path();
         let failed = |cause| CacheError::Io { path: directory.to_path_buf(), cause };
         fs::DirBuilder::new().recursive(true).mode(PRIVATE).create(directory).map_err(failed)?;
         if !is_private(&fs::metadata(directory).map_err(failed)?) {
             return Err(CacheError::NotPrivate { path: directory.to_path_buf() });
         }
-        Ok(Self { directory: directory.to_path_buf(), limit, compatibility })
+        Ok(())
     }
 
     /// Returns the path of a module's compiled code, if it is cached and intact.
     pub(crate) fn load(&self, module: &[u8; 32]) -> Option<PathBuf> {
+        self.ensure_directory().ok()?;
         let prefix = self.prefix(module);
         for entry in fs::read_dir(&self.directory).ok()?.flatten() {
             let name = entry.file_name();
@@ -68,6 +81,7 @@ impl Cache {
             };
             match check(&entry.path(), digest, is_private) {
                 Ok(()) => return Some(entry.path()),
+                Err(error) if Shortage::from_error(&error).is_some() => {}
                 Err(error) => {
                     tracing::warn!("{}: cached code rejected ({error}); recompiling", entry.path().display());
                     let _ = fs::remove_file(entry.path());
@@ -87,6 +101,7 @@ impl Cache {
     /// Stores a module's compiled code atomically and returns its path.
     pub(crate) fn store(&self, module: &[u8; 32], code: &[u8]) -> io::Result<PathBuf> {
         static ATTEMPTS: AtomicU64 = AtomicU64::new(0);
+        self.ensure_directory().map_err(io::Error::other)?;
         let attempt = ATTEMPTS.fetch_add(1, Ordering::Relaxed);
         let unfinished = self.directory.join(format!(".{}-{attempt}{UNFINISHED}", std::process::id()));
         let name = format!("{}{}{SUFFIX}", self.prefix(module), hex(&Sha256::digest(code)));

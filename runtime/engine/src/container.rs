@@ -210,9 +210,11 @@ impl Container {
             return Err(StartError { reason: "CreateContainerError", message });
         }
         let acts_as = config.owner.as_ref().map(|owner| engine.owners().threads_for(owner)).transpose()?;
-        let mut scratch = root::add(&mut config, engine.scratch())?;
+        let area = engine.scratch();
+        let dir = area.dir().map_err(|source| root::RootError::Root { dir: area.place().to_owned(), source })?;
+        let mut scratch = root::add(&mut config, &dir)?;
         let has_private_root = !scratch.is_empty();
-        let message_file = TerminationMessageFile::prepare(&mut config, engine.scratch(), &mut scratch)?;
+        let message_file = TerminationMessageFile::prepare(&mut config, &dir, &mut scratch)?;
         if let Some(owner) = &config.owner {
             root::chown_all(&scratch, owner)?;
         }

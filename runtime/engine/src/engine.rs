@@ -3,7 +3,7 @@
 mod programs;
 
 use std::collections::HashMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -25,12 +25,12 @@ use crate::metering::{FuelCounter, Metering, Preemption};
 use crate::net::{Attachment, Ports, Standalone};
 use crate::owner::Owners;
 use crate::pod::Pod;
-use crate::remove::Scratch;
 use crate::runtimes::Runtimes;
 use crate::scheduler::CpuScheduler;
+use crate::scratch::ScratchArea;
 use crate::threads::Threads;
 use crate::ticker::Ticker;
-use crate::{address_space, http, root};
+use crate::{address_space, http};
 
 /// Configuration of an [`Engine`]. Start from `EngineConfig::default()`.
 #[derive(Clone, Debug)]
@@ -130,7 +130,7 @@ pub(crate) struct Inner {
     compiled: AtomicU64,
     /// Compiled programs, by the module's SHA-256.
     programs: Mutex<HashMap<[u8; 32], Slot>>,
-    scratch: Scratch,
+    scratch: ScratchArea,
     scheduler: CpuScheduler,
     pub(crate) handles: Arc<HandlePool>,
     memory: Arc<Account>,
@@ -177,7 +177,7 @@ impl Engine {
             None => None,
         };
         let scratch =
-            root::scratch(config.scratch_dir.as_deref(), config.leftovers_after).map_err(EngineError::Scratch)?;
+            ScratchArea::open(config.scratch_dir.as_deref(), config.leftovers_after).map_err(EngineError::Scratch)?;
         let workers = config.workers.max(1);
         let threads = Threads::start(workers, || {}).map_err(EngineError::Threads)?;
         let ticker = match config.metering {
@@ -255,8 +255,8 @@ impl Engine {
     }
 
     /// Returns the directory that holds containers' root directories.
-    pub(crate) fn scratch(&self) -> &Path {
-        self.0.scratch.path()
+    pub(crate) fn scratch(&self) -> &ScratchArea {
+        &self.0.scratch
     }
 
     /// Returns the runtime that guests run on.

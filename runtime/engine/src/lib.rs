@@ -69,6 +69,8 @@ mod remove;
 mod root;
 mod runtimes;
 mod scheduler;
+mod scratch;
+mod shortage;
 mod signal;
 mod sockets;
 #[cfg(feature = "compile")]
@@ -115,6 +117,12 @@ pub use remove::{remove_tree, remove_tree_in};
 pub use signal::{Delivery, UnknownSignal};
 pub use target::{ENGINE_VERSION, Target, UnknownTarget};
 pub use toolbox::ToolboxSource;
+
+/// Items for the other Husk crates. They may change in any version.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::shortage::{Shortage, check_descriptors};
+}
 
 #[allow(deprecated)]
 pub use compat::*;

@@ -58,7 +58,10 @@ impl Program {
             Some(code) => Ok(code),
             None => Code::from_image(runtimes, file)?,
         };
-        Some(code.and_then(|(code, runtime)| code.link(runtime, file)).map(Arc::new))
+        Some(code.and_then(|(code, runtime)| {
+            code.create_memory_images().map_err(|error| compiler_error(&error, file))?;
+            code.link(runtime, file).map(Arc::new)
+        }))
     }
 
     /// Fails if code that this node's compiler has produced has an import that the linkers do not provide.
@@ -84,6 +87,7 @@ impl Program {
             .and_then(|cached| runtimes.load(|engine| Code::open(engine, &cached)).ok());
         let code = cached.map_or_else(|| runtimes.load(|engine| Code::read(engine, code)), Ok);
         let (code, runtime) = code.map_err(|error| compiler_error(&error, file))?;
+        code.create_memory_images().map_err(|error| compiler_error(&error, file))?;
         code.link(runtime, file).map(Arc::new)
     }
 
@@ -208,6 +212,15 @@ impl Code {
                 }
                 None => Err(wasmtime::Error::msg("not compiled code")),
             }
+        }
+    }
+
+    /// Creates the initial contents of the memories, which may need descriptors. If the first instance did that, a
+    /// shortage would count as a failed run of its container.
+    fn create_memory_images(&self) -> wasmtime::Result<()> {
+        match self {
+            Self::Core(module) => module.initialize_copy_on_write_image(),
+            Self::Component(component, _) => component.initialize_copy_on_write_image(),
         }
     }
 

@@ -8,8 +8,6 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::lchown;
 use std::path::{Component, Path, PathBuf};
-use std::thread;
-use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
@@ -18,10 +16,7 @@ use crate::container::ContainerConfig;
 use crate::image::follow_symlinks;
 use crate::mount::Mount;
 use crate::owner::Owner;
-use crate::remove::{Scratch, remove_tree};
-
-/// Name prefix of an engine's scratch directory. The PID and boot ID follow.
-const PREFIX: &str = "husk-";
+use crate::remove::Scratch;
 
 const DIR_FLAGS: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 
@@ -44,46 +39,6 @@ pub(crate) enum RootError {
         "workingDir {path}: does not exist, and {place} is read-only; mount a volume there, or create the directory in the source of {place}"
     )]
     ReadOnly { path: String, place: String },
-}
-
-/// Maximum number of abandoned scratch directories for which removal is delayed.
-const MAX_ABANDONED: usize = 4;
-
-/// Creates this engine's scratch directory in `place`, or in the system's temporary directory.
-///
-/// Directories abandoned by engines that died are removed in the background after `removed_after`. A node that boots
-/// after a power failure has more urgent disk I/O, and some file systems create files slowly just after many were
-/// removed. There is no delay if abandoned directories have piled up.
-pub(crate) fn scratch(place: Option<&Path>, removed_after: Duration) -> io::Result<Scratch> {
-    let temporary = std::env::temp_dir();
-    let place = place.unwrap_or(&temporary);
-    fs::create_dir_all(place)?;
-    let entries = fs::read_dir(place)?.flatten().filter(|entry| entry.file_name().to_str().is_some_and(is_abandoned));
-    let abandoned: Vec<PathBuf> =
-        entries.map(|entry| entry.path()).filter(|path| path.is_dir() && !path.is_symlink()).collect();
-    if !abandoned.is_empty() {
-        let wait = if abandoned.len() > MAX_ABANDONED { Duration::ZERO } else { removed_after };
-        thread::Builder::new().name("husk-leftovers".into()).spawn(move || {
-            thread::sleep(wait);
-            for path in abandoned {
-                let _ = remove_tree(&path);
-            }
-        })?;
-    }
-    Scratch::new(&format!("{PREFIX}{}-{}-", std::process::id(), boot_id()), place)
-}
-
-/// Returns whether `name` is the scratch directory of an engine whose process has exited.
-fn is_abandoned(name: &str) -> bool {
-    let parts: Vec<&str> = name.strip_prefix(PREFIX).unwrap_or_default().split('-').collect();
-    // PIDs repeat from one boot to the next, so the boot ID is checked too.
-    let is_from_another_boot = matches!(parts[..], [_, id, _] if id != boot_id());
-    parts[0].parse::<u32>().is_ok() && (is_from_another_boot || !Path::new("/proc").join(parts[0]).exists())
-}
-
-/// Returns a prefix of the kernel's boot ID.
-fn boot_id() -> String {
-    fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().chars().take(8).collect()
 }
 
 /// Adds a root directory to a container's mounts unless one is mounted at `/`, and creates the working directory.
@@ -211,17 +166,4 @@ pub(crate) fn relative_path(path: &str) -> PathBuf {
         }
     }
     relative
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn directory_from_earlier_boot_is_abandoned() {
-        let name = |boot: &str| format!("{PREFIX}{}-{boot}-AbCdEf", std::process::id());
-        assert!(is_abandoned(&name("earlier")));
-        assert!(!is_abandoned(&name(&boot_id())));
-        assert!(!is_abandoned("husk-of-somebody-else") && !is_abandoned("other"));
-    }
 }

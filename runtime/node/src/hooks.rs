@@ -1,10 +1,16 @@
 //! Execution of lifecycle hooks: exec in the container, and HTTP GET.
 
+use std::time::Duration;
+
+use husk_engine::internal::Shortage;
 use k8s_openapi::api::core::v1::{HTTPGetAction, LifecycleHandler};
 
 use crate::container::instance::{ExecFailure, exec};
 use crate::probes::http::{self, Caller, GetError};
 use crate::probes::{AddressMap, ConnectionError, Endpoint, Target};
+
+/// Delay before a hook that lacked resources is started again.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The result of a hook that ran, with an optional warning.
 pub(crate) type HookOutcome = Option<HookWarning>;
@@ -19,16 +25,33 @@ pub(crate) struct HookWarning {
 }
 
 /// Runs a hook to completion. `sleep` hooks are timed by the core.
+///
+/// A hook that cannot start for lack of descriptors or memory is retried, because its failure would kill the container.
 pub(crate) async fn run(handler: &LifecycleHandler, target: Target<'_>) -> Result<HookOutcome, String> {
+    loop {
+        match attempt(handler, &target).await {
+            Err(ExecFailure::NotRun(message)) if Shortage::from_message(&message) == Some(Shortage::Transient) => {
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+            Err(ExecFailure::Failed(message) | ExecFailure::NotRun(message)) => return Err(message),
+            Ok(outcome) => return Ok(outcome),
+        }
+    }
+}
+
+async fn attempt(handler: &LifecycleHandler, target: &Target<'_>) -> Result<HookOutcome, ExecFailure> {
     match (&handler.exec, &handler.http_get) {
         (Some(action), _) => {
             let done = exec(target.running, action.command.as_deref().unwrap_or_default()).await;
-            done.map(|()| None).map_err(|(ExecFailure::Failed(message) | ExecFailure::NotRun(message))| message)
+            done.map(|()| None)
         }
         (None, Some(action)) => {
-            get(action, &target.endpoint(action.host.as_deref(), &action.port)?, &target.address_map()).await
+            let endpoint = target.endpoint(action.host.as_deref(), &action.port).map_err(ExecFailure::Failed)?;
+            get(action, &endpoint, &target.address_map()).await.map_err(ExecFailure::NotRun)
         }
-        (None, None) => Err("this kind of hook is not supported yet: use exec, httpGet or sleep".into()),
+        (None, None) => {
+            Err(ExecFailure::Failed("this kind of hook is not supported yet: use exec, httpGet or sleep".into()))
+        }
     }
 }
 

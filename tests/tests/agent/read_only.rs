@@ -1,12 +1,13 @@
 //! A data directory on a read-only file system, either from the start or after a disk error.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use serde_json::json;
 
+use crate::ext4::{Disk, succeeds};
 use crate::static_pods::{MANIFEST, write_manifest};
 use crate::world::{PODS, World, restarts, shell};
 
@@ -22,49 +23,6 @@ const READ_ONLY: &[&str] = &[
     "-c",
     "mount --bind \"$HUSK_TEST_PLACE\" \"$HUSK_TEST_PLACE\" && mount -o remount,bind,ro \"$HUSK_TEST_PLACE\" && exec \"$0\" \"$@\"",
 ];
-
-/// An ext4 file system on a loop device, which becomes read-only after an error.
-struct Disk {
-    image: PathBuf,
-    mount_point: PathBuf,
-}
-
-impl Disk {
-    /// Creates and mounts the file system. Returns `None` if that is not permitted.
-    fn new(world: &World) -> Option<Self> {
-        let disk = Self { image: world.path("disk.img"), mount_point: world.data.clone() };
-        fs::File::create(&disk.image).and_then(|file| file.set_len(32 << 20)).expect("a file");
-        fs::create_dir(&disk.mount_point).expect("a directory");
-        let is_made = succeeds(Command::new("mkfs.ext4").arg("-q").arg(&disk.image)) && disk.mount();
-        husk_prerequisites::LOOP_DEVICE.check(is_made).then_some(disk)
-    }
-
-    fn mount(&self) -> bool {
-        succeeds(Command::new("mount").args(["-o", "loop"]).args([&self.image, &self.mount_point]))
-    }
-
-    /// Aborts the file system, as the kernel does when it detects an error.
-    fn fail(&self) {
-        assert!(succeeds(Command::new("mount").args(["-o", "remount,abort"]).arg(&self.mount_point)));
-        let error = fs::write(self.mount_point.join("try"), "").expect_err("it is read-only");
-        assert_eq!(error.kind(), std::io::ErrorKind::ReadOnlyFilesystem);
-    }
-
-    fn remount(&self) {
-        assert!(succeeds(Command::new("umount").arg(&self.mount_point)) && self.mount());
-    }
-}
-
-impl Drop for Disk {
-    fn drop(&mut self) {
-        // Unmount lazily, because it may still be in use.
-        let _ = Command::new("umount").arg("--lazy").arg(&self.mount_point).output();
-    }
-}
-
-fn succeeds(command: &mut Command) -> bool {
-    command.output().is_ok_and(|output| output.status.success())
-}
 
 fn can_be_read_only(mount_point: &Path) -> bool {
     let is_mounted =

@@ -3,21 +3,27 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::DirBuilderExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use husk_api::{DEFAULT_NAMESPACE, KUBERNETES_SERVICE};
-use husk_apiserver::{Authority, Listener, Objects, SERVICES};
+use husk_apiserver::{Api, Authority, Listener, Objects, SERVICES, serve_connections};
+use husk_engine::internal::Shortage;
 use husk_node::net::NetworkConfig;
 
 use super::{DaemonConfig, DaemonError};
 
 /// Name of the file, in the data directory, with the key and the certificate of the node's authority.
 const AUTHORITY_FILE: &str = "authority.pem";
+/// Interval between attempts to create the Unix socket on a full disk.
+const BIND_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The open sockets of the API.
 pub(super) struct Listeners {
     pub(super) all: Vec<Listener>,
+    /// The path of the Unix socket, if its disk had no space for it.
+    pub(super) late_socket: Option<PathBuf>,
     /// The address that is served without authentication.
     pub(super) unauthenticated: Option<SocketAddr>,
     /// The address that is served with TLS.
@@ -27,12 +33,14 @@ pub(super) struct Listeners {
 /// Binds the Unix socket and the configured TCP addresses.
 pub(super) async fn listen(config: &DaemonConfig) -> Result<Listeners, DaemonError> {
     let socket = &config.socket;
-    if let Some(dir) = socket.parent() {
-        let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
-        created.map_err(|error| DaemonError::Listen { place: socket.display().to_string(), error })?;
-    }
-    let unix = Listener::unix(socket);
-    let mut listeners = vec![unix.map_err(|error| DaemonError::Listen { place: socket.display().to_string(), error })?];
+    let (mut listeners, late_socket) = match bind_socket(socket) {
+        Ok(listener) => (vec![listener], None),
+        Err(error) if Shortage::from_error(&error).is_some() => {
+            tracing::warn!("cannot create {} yet: {error}; put husk.socket on a tmpfs such as /run", socket.display());
+            (Vec::new(), Some(socket.clone()))
+        }
+        Err(error) => return Err(DaemonError::Listen { place: socket.display().to_string(), error }),
+    };
     let (mut unauthenticated, mut secure) = (None, None);
     if let Some(address) = config.listen {
         let tcp = Listener::tcp(address).await;
@@ -57,7 +65,24 @@ pub(super) async fn listen(config: &DaemonConfig) -> Result<Listeners, DaemonErr
             }
         }
     }
-    Ok(Listeners { all: listeners, unauthenticated, secure })
+    Ok(Listeners { all: listeners, late_socket, unauthenticated, secure })
+}
+
+fn bind_socket(path: &Path) -> io::Result<Listener> {
+    if let Some(dir) = path.parent() {
+        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    }
+    Listener::unix(path)
+}
+
+/// Serves the API on the Unix socket as soon as that can be created.
+pub(super) async fn serve_late_socket(api: Api, path: PathBuf) {
+    loop {
+        tokio::time::sleep(BIND_INTERVAL).await;
+        if let Ok(listener) = bind_socket(&path) {
+            return serve_connections(api, vec![listener]).await;
+        }
+    }
 }
 
 impl Listeners {

@@ -138,6 +138,9 @@ impl Daemon {
             api.set_system_updates(Arc::new(workers.clone()));
             tasks.spawn(named("the system updates", workers.serve_node(state.objects.clone(), name.into())));
         }
+        if let Some(path) = listeners.late_socket {
+            tasks.spawn(named("the API's socket", super::listen::serve_late_socket(api.clone(), path)));
+        }
         tasks.spawn(named("the API", serve_api(api.clone(), listeners.all)));
         tasks.spawn(named("the controllers", controllers::run(api.registry().clone())));
         tasks.spawn(named("the access controller", api.clone().run_access_controller()));

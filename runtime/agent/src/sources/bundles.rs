@@ -1,6 +1,7 @@
 //! Runs the bundle inbox: watches the drop directory and records the outcome of each import as a node event.
 
 pub(crate) mod inbox;
+mod retry;
 
 use std::path::Path;
 

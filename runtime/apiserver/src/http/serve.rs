@@ -80,7 +80,13 @@ impl Listener {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        let listener = UnixListener::bind(&new)?;
+        let listener = match UnixListener::bind(&new) {
+            // The stale socket may hold the last inode.
+            Err(error) if error.kind() == io::ErrorKind::StorageFull && std::fs::remove_file(path).is_ok() => {
+                UnixListener::bind(&new)?
+            }
+            bound => bound?,
+        };
         std::fs::set_permissions(&new, std::fs::Permissions::from_mode(0o600))?;
         std::fs::rename(&new, path)?;
         Ok(Self::Unix(listener))

@@ -12,6 +12,7 @@ use super::Engine;
 use crate::compiler::CodeConfig;
 use crate::image::{Image, ImageError, ModuleFile};
 use crate::program::Program;
+use crate::shortage::Shortage;
 
 /// Number of compiled modules in memory above which unused ones are evicted.
 const MAX_IDLE_PROGRAMS: usize = 64;
@@ -185,6 +186,8 @@ impl Engine {
     fn remember_failure(&self, module: &ModuleFile, error: &ImageError) {
         let failure = match error {
             ImageError::TooCostly { most, .. } => Failure::TooCostly(most.clone()),
+            // No compiler has run, so the next attempt costs nothing.
+            ImageError::Compiler { detail, .. } if Shortage::from_message(detail).is_some() => return,
             ImageError::Compiler { detail, .. } => Failure::Compiler(detail.clone(), std::time::Instant::now()),
             _ => return,
         };

@@ -28,12 +28,15 @@ struct Allocation {
     /// The eviction thresholds, which are not allocatable.
     evictions: EvictionConfig,
     allocatable: Arc<ResourceList>,
+    /// The last capacity that could be measured.
+    capacity: ResourceList,
 }
 
 impl ThisMachine {
     /// Creates the state. The reserved resources and the eviction thresholds are subtracted from the capacity.
     pub(crate) fn new(data_dir: &Path, reserved: ResourceList, evictions: EvictionConfig) -> Self {
-        let allocation = RwLock::new(Allocation { reserved, evictions, allocatable: Arc::default() });
+        let allocation =
+            RwLock::new(Allocation { reserved, evictions, allocatable: Arc::default(), capacity: ResourceList::new() });
         let machine = Self(Arc::new(Inner { data_dir: data_dir.to_owned(), allocation }));
         machine.refresh();
         machine
@@ -51,8 +54,14 @@ impl ThisMachine {
     /// Measures and returns the capacity, and updates the allocatable resources. Disks can grow and memory can be
     /// hot-plugged.
     pub fn refresh(&self) -> ResourceList {
-        let capacity = capacity(&self.0.data_dir);
+        let measured = capacity(&self.0.data_dir);
         let mut allocation = self.0.allocation.write().unwrap_or_else(PoisonError::into_inner);
+        // Without a descriptor, /proc is unreadable. A node that reported no memory then would reject pods.
+        if measured.contains_key("memory") || !allocation.capacity.contains_key("memory") {
+            allocation.capacity = measured;
+        }
+
+        let capacity = allocation.capacity.clone();
         let left = subtract(&capacity, &eviction_reserve(&allocation.evictions, &capacity));
         allocation.allocatable = Arc::new(subtract(&left, &allocation.reserved));
         capacity

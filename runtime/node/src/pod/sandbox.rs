@@ -107,6 +107,10 @@ impl Sandbox {
         dir: &Path,
     ) -> Result<Self, (&'static str, String)> {
         let failed = |message: String| ("FailedCreatePodSandBox", message);
+        // The steps below would fall back to the disk, or omit a file, for the rest of the pod's life.
+        husk_engine::internal::check_descriptors()
+            .map_err(|error| failed(format!("cannot open files for the pod: {error}; raise the agent's limit")))?;
+
         let users = deps.users.range(pod, dir);
         let users = users.map_err(|error| failed(format!("cannot allocate user IDs for the pod: {error}")))?;
         let (volume_context, owner) = (deps.volume_context(pod, &images), VolumeOwner::of(pod, users));

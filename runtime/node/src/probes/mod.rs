@@ -95,7 +95,11 @@ pub(crate) async fn run(probe: &Probe, target: Target<'_>, limit: Duration) -> V
         Ok(warning) if warning.is_empty() => (ProbeOutcome::Success, warning),
         // A success with a warning.
         Ok(warning) => (ProbeOutcome::Warning, warning),
-        Err(ProbeFailure::Failed(message)) => (ProbeOutcome::Failure, message),
+        // Guests share the agent's descriptors, so a healthy one cannot accept a connection or open a file without them.
+        Err(ProbeFailure::Failed(message)) => match husk_engine::internal::check_descriptors() {
+            Ok(()) => (ProbeOutcome::Failure, message),
+            Err(error) => (ProbeOutcome::Error, format!("{message}; the agent is short of resources: {error}")),
+        },
         Err(ProbeFailure::NotRun(message)) => (ProbeOutcome::Error, message),
     }
 }

@@ -13,7 +13,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use husk_engine::Owner;
+use husk_engine::internal::Shortage;
 use k8s_openapi::api::core::v1::{Container, LinuxContainerUser, Pod};
+use rustix::fs::{MemfdFlags, memfd_create};
 
 use crate::security::{self, RequestedUser};
 
@@ -210,8 +212,13 @@ fn parse_image_user(written: &str) -> Result<(i64, Option<i64>), &str> {
 fn can_chown(data_dir: &Path, ids_per_pod: u32) -> bool {
     let chowned =
         UserRange::new(1, ids_per_pod).ok_or_else(|| io::Error::other("idsPerPod is too large")).and_then(|range| {
-            let probe = tempfile::tempdir_in(data_dir)?;
-            lchown(probe.path(), Some(range.first), Some(range.last))
+            match tempfile::tempdir_in(data_dir) {
+                // The result lasts for the whole run, and a full disk must not make pods run as root. Only the privilege is tested then.
+                Err(error) if Shortage::from_error(&error).is_some() => {
+                    fchown(memfd_create("probe", MemfdFlags::CLOEXEC)?, Some(range.first), Some(range.last))
+                }
+                probe => lchown(probe?.path(), Some(range.first), Some(range.last)),
+            }
         });
     chowned
         .inspect_err(|error| {

@@ -56,7 +56,11 @@ pub fn is_claim_mounted(data_dir: &Path, claim_uid: &str) -> bool {
 }
 
 fn is_marked_in(pods_dir: &Path, claim_uid: &str) -> bool {
-    let mut pods = fs::read_dir(pods_dir).into_iter().flatten().flatten();
+    let mut pods = match fs::read_dir(pods_dir) {
+        Ok(pods) => pods.flatten(),
+        // The data of a claim that may be mounted must not be deleted.
+        Err(error) => return error.kind() != io::ErrorKind::NotFound,
+    };
     !claim_uid.is_empty() && pods.any(|pod| pod.path().join(MARKERS_DIR).join(claim_uid).exists())
 }
 

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use husk_api::containers;
+use husk_engine::internal::Shortage;
 use k8s_openapi::api::core::v1::{Pod, Volume};
 use rustix::fs::StatVfsMountFlags;
 
@@ -38,11 +39,12 @@ impl Disk {
         Ok(Self { number, needs_write: is_mounted_writable && !is_node_disk && !is_read_only(path)? })
     }
 
-    /// Checks that the volume is still usable: a directory can be listed and a file exists. Permission errors are
-    /// ignored, because they do not show that the disk has failed.
+    /// Checks that the volume is still usable: a directory can be listed and a file exists. Permission errors and
+    /// shortages are ignored, because they do not show that the disk has failed.
     pub(super) fn check(self, path: &Path) -> io::Result<()> {
         match self.probe(path) {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+            Err(error) if Shortage::from_error(&error).is_some() => Ok(()),
             result => result,
         }
     }

@@ -17,6 +17,7 @@ use husk_images::bundle::{BundleError, BundleHeader, ForNode, TakenBundle, Trust
 use husk_images::{Digest, is_layout};
 use tokio::sync::Notify;
 
+use super::retry::Retry;
 use crate::sources::dir_watcher::DirWatcher;
 
 /// Maximum number of inbox entries that are scanned.
@@ -97,6 +98,8 @@ struct EntryState {
     is_done: bool,
     /// Name and digest of the bundle, if it was rejected.
     refused: Option<(String, Digest)>,
+    /// The condition for another attempt, if a resource was short.
+    retry: Option<Retry>,
 }
 
 /// Fingerprint that distinguishes versions of a file or directory without reading its contents.
@@ -173,9 +176,13 @@ impl Inbox {
                 since: now,
                 is_done: false,
                 refused: None,
+                retry: None,
             });
             if seen.stamp != stamp {
-                *seen = EntryState { stamp, since: now, is_done: false, refused: None };
+                *seen = EntryState { stamp, since: now, is_done: false, refused: None, retry: None };
+            }
+            if seen.retry.take_if(|retry| retry.is_due(&self.data_dir)).is_some() {
+                (seen.is_done, seen.refused) = (false, None);
             }
             let is_old = age(&seen.stamp, wall_time).is_some_and(|age| age >= self.config.settle);
             let is_stable = is_old || now.saturating_duration_since(seen.since) >= self.config.settle;
@@ -202,7 +209,12 @@ impl Inbox {
                 Ok(None) => {}
                 // The same directory may also be used for plain images.
                 Err(BundleError::NoBundle { .. }) => tracing::debug!("{}: not a bundle", path.display()),
-                Err(error) => events.push(InboxEvent::Rejected(error)),
+                Err(error) => {
+                    if let Some(seen) = self.seen.get_mut(&path) {
+                        seen.retry = Retry::after(&error, &self.data_dir);
+                    }
+                    events.push(InboxEvent::Rejected(error));
+                }
             }
         }
         events

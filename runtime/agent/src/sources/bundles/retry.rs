@@ -1,0 +1,42 @@
+//! Decides when an import that failed for lack of a resource is attempted again.
+
+use std::path::Path;
+
+use husk_engine::internal::{Shortage, check_descriptors};
+use husk_images::bundle::BundleError;
+
+/// Number of blocks or inodes that must have been freed. A bundle that never fits must not be written at every scan.
+const MIN_FREED: u64 = 64;
+
+/// The event that a failed import waits for.
+#[derive(Clone, Copy)]
+pub(super) enum Retry {
+    Descriptors,
+    /// More space than the disk had after the failure.
+    Space {
+        blocks: u64,
+        inodes: u64,
+    },
+}
+
+impl Retry {
+    /// Returns the condition for another attempt, or `None` if the bundle itself is at fault.
+    pub(super) fn after(error: &BundleError, data_dir: &Path) -> Option<Self> {
+        match Shortage::from_message(&error.to_string())? {
+            Shortage::Transient => Some(Self::Descriptors),
+            Shortage::DiskFull => {
+                let disk = rustix::fs::statvfs(data_dir).ok()?;
+                Some(Self::Space { blocks: disk.f_bavail, inodes: disk.f_favail })
+            }
+        }
+    }
+
+    pub(super) fn is_due(self, data_dir: &Path) -> bool {
+        match self {
+            Self::Descriptors => check_descriptors().is_ok(),
+            Self::Space { blocks, inodes } => rustix::fs::statvfs(data_dir).is_ok_and(|disk| {
+                disk.f_bavail.saturating_sub(blocks).max(disk.f_favail.saturating_sub(inodes)) >= MIN_FREED
+            }),
+        }
+    }
+}
