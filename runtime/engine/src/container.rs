@@ -27,8 +27,8 @@ use crate::net::{Attachment, Egress, Interface, Protocol};
 use crate::outcome::Ended;
 use crate::owner::{Owner, OwnerError};
 use crate::pod::Pod;
-use crate::remove::Scratch;
 use crate::root;
+use crate::scratch::ContainerDirs;
 use crate::signal::{self, Control, Delivery, UnknownSignal};
 use crate::stdio::Stdio;
 use crate::termination_message::TerminationMessageFile;
@@ -210,15 +210,14 @@ impl Container {
             return Err(StartError { reason: "CreateContainerError", message });
         }
         let acts_as = config.owner.as_ref().map(|owner| engine.owners().threads_for(owner)).transpose()?;
-        let area = engine.scratch();
-        let dir = area.dir().map_err(|source| root::RootError::Root { dir: area.place().to_owned(), source })?;
-        let mut scratch = root::add(&mut config, &dir)?;
-        let has_private_root = !scratch.is_empty();
-        let message_file = TerminationMessageFile::prepare(&mut config, &dir, &mut scratch)?;
+        let mut scratch = ContainerDirs::new(engine.scratch().clone(), &config)?;
+        root::add(&mut config, &scratch.dirs)?;
+        let has_private_root = !scratch.dirs.is_empty();
+        let message_file = TerminationMessageFile::prepare(&mut config, &scratch.parent, &mut scratch.dirs)?;
         if let Some(owner) = &config.owner {
-            root::chown_all(&scratch, owner)?;
+            root::chown_all(&scratch.dirs, owner)?;
         }
-        let namespace = Arc::new(Namespace::new(&config, has_private_root)?);
+        let namespace = Arc::new(Namespace::new(&config, has_private_root, scratch.root_use.clone())?);
         let Attachment { network, client, server } = attachment;
         let interface = Arc::new(Interface {
             lingering: Interface::linger_permits(),
@@ -297,7 +296,7 @@ impl Container {
         };
 
         let inner = Inner {
-            scratch_dirs: scratch.iter().map(|scratch| scratch.path().to_path_buf()).collect(),
+            scratch_dirs: scratch.dirs.iter().map(|scratch| scratch.path().to_path_buf()).collect(),
             id: new_id(),
             support,
             control,
@@ -313,7 +312,7 @@ impl Container {
         let engine = context.engine.clone();
         engine.threads().spawn(async move {
             // The guard notifies waiters however this task ends.
-            let end = ExitGuard { context, log, scratch };
+            let end = ExitGuard { context, log, scratch: Some(scratch) };
             let ended = main_process.await;
             end.context.devices.release().await;
             end.log.flush();
@@ -424,7 +423,7 @@ impl Container {
         self.0.control.handles_signals
     }
 
-    /// Returns the container's scratch directories, which back its writable root and are deleted when it exits.
+    /// Returns the container's scratch directories, which back its writable root until it exits.
     pub fn scratch_dirs(&self) -> &[PathBuf] {
         &self.0.scratch_dirs
     }
@@ -511,7 +510,7 @@ impl Container {
 struct ExitGuard {
     context: Arc<ExecContext>,
     log: Log,
-    scratch: Vec<Scratch>,
+    scratch: Option<ContainerDirs>,
 }
 
 impl Drop for ExitGuard {
@@ -525,9 +524,8 @@ impl Drop for ExitGuard {
         let devices = self.context.devices.clone();
         self.context.engine.threads().spawn(async move { devices.release().await });
         // Removing a large directory is slow, so do it in the background.
-        let scratch = std::mem::take(&mut self.scratch);
-        if !scratch.is_empty() {
-            self.context.engine.threads().spawn_blocking(move || drop(scratch));
+        if let Some(scratch) = self.scratch.take() {
+            self.context.engine.threads().spawn_blocking(move || scratch.release());
         }
     }
 }

@@ -43,7 +43,8 @@ pub struct EngineConfig {
     pub cache_bytes: u64,
     /// Directory for containers' root directories. If `None`, one is created in the system's temporary directory.
     pub scratch_dir: Option<PathBuf>,
-    /// Delay after startup before scratch directories left by earlier engines are removed.
+    /// Delay after startup before scratch directories left by earlier engines are removed. Unless it is zero,
+    /// the engine also keeps the unchanged root directories of exited containers, for reuse.
     pub leftovers_after: Duration,
     /// Number of threads that run guests.
     pub workers: usize,
@@ -130,7 +131,7 @@ pub(crate) struct Inner {
     compiled: AtomicU64,
     /// Compiled programs, by the module's SHA-256.
     programs: Mutex<HashMap<[u8; 32], Slot>>,
-    scratch: ScratchArea,
+    scratch: Arc<ScratchArea>,
     scheduler: CpuScheduler,
     pub(crate) handles: Arc<HandlePool>,
     memory: Arc<Account>,
@@ -200,7 +201,7 @@ impl Engine {
             compilers: Arc::new(Semaphore::new(config.compilers.max(1))),
             compiled: AtomicU64::new(0),
             programs: Mutex::default(),
-            scratch,
+            scratch: Arc::new(scratch),
             scheduler,
             handles: Arc::new(HandlePool::new(config.bounds.handles, open_files)),
             memory: Arc::new(Account::for_node(None)),
@@ -255,7 +256,7 @@ impl Engine {
     }
 
     /// Returns the directory that holds containers' root directories.
-    pub(crate) fn scratch(&self) -> &ScratchArea {
+    pub(crate) fn scratch(&self) -> &Arc<ScratchArea> {
         &self.0.scratch
     }
 

@@ -122,6 +122,11 @@ pub use toolbox::ToolboxSource;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::shortage::{Shortage, check_descriptors};
+
+    /// Returns the number of root directories that the engine has created on the disk since the last call.
+    pub fn take_new_roots(engine: &crate::Engine) -> u32 {
+        engine.scratch().take_new_roots()
+    }
 }
 
 #[allow(deprecated)]

@@ -1,12 +1,12 @@
 //! A container's root directory.
 //!
-//! The root is a scratch directory that is deleted when the container exits. The files of a directory image are its
+//! The root is a scratch directory whose changes end with the container. The files of a directory image are its
 //! [lower layer](crate::vfs). It has a `/tmp`, and a missing working directory is created, as in runc.
 
 use std::fs;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::lchown;
+use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags};
@@ -41,9 +41,9 @@ pub(crate) enum RootError {
     ReadOnly { path: String, place: String },
 }
 
-/// Adds a root directory to a container's mounts unless one is mounted at `/`, and creates the working directory.
-/// Returns the scratch directory of the root, if there is one, which is removed on drop.
-pub(crate) fn add(config: &mut ContainerConfig, dir: &Path) -> Result<Vec<Scratch>, RootError> {
+/// Mounts the container's private root, which is the first of `scratch_dirs` if there is one, and creates the working
+/// directory.
+pub(crate) fn add(config: &mut ContainerConfig, scratch_dirs: &[Scratch]) -> Result<(), RootError> {
     let has_root = find_mount("/", &config.mounts).is_some();
     let image = config.image.root().filter(|_| !has_root).map(Path::to_path_buf);
     // An outer mount moves first, so that the mounts below it follow the same symlink.
@@ -57,17 +57,16 @@ pub(crate) fn add(config: &mut ContainerConfig, dir: &Path) -> Result<Vec<Scratc
     if let Some(target) = image.as_ref().and_then(|image| target_in_image(image, config.last_words.as_ref()?, config)) {
         config.last_words = Some(target);
     }
-    let root = (!has_root).then(|| add_root(config, dir)).transpose();
-    let scratch_dirs = Vec::from_iter(root.map_err(|source| RootError::Root { dir: dir.to_path_buf(), source })?);
+    config.mounts.extend(scratch_dirs.first().map(|root| Mount::new(root.path(), "/", config.read_only_root)));
     if let Some(path) = &config.working_dir {
         let target = image.as_ref().and_then(|image| target_in_image(image, path, config));
         let path = target.as_ref().unwrap_or(path);
         let is_in_root = find_mount(path, &config.mounts).is_some_and(|(_, mount)| mount.guest == "/");
         if !(is_in_root && image.is_some_and(|image| image.join(relative_path(path)).is_dir())) {
-            add_working_dir(path, &config.mounts, &scratch_dirs)?;
+            add_working_dir(path, &config.mounts, scratch_dirs)?;
         }
     }
-    Ok(scratch_dirs)
+    Ok(())
 }
 
 /// Returns the path to which the image's symlinks lead, if they change `path` and no volume hides them.
@@ -79,16 +78,12 @@ fn target_in_image(image: &Path, path: &str, config: &ContainerConfig) -> Option
     target?.to_str().map(String::from)
 }
 
-fn add_root(config: &mut ContainerConfig, dir: &Path) -> io::Result<Scratch> {
+/// Creates a private root in `dir`.
+pub(crate) fn create(config: &ContainerConfig, dir: &Path) -> io::Result<Scratch> {
     let root = Scratch::new("container-", dir)?;
     // A directory in this layer would hide a symlink of the image.
     let tmp = config.image.root().and_then(|image| follow_symlinks(image, Path::new("/tmp")));
     create_dir_all_nofollow(root.path(), &relative_path(tmp.as_deref().and_then(Path::to_str).unwrap_or("/tmp")))?;
-    if !config.read_only_root {
-        // On a full disk the container waits and reports the cause, instead of failing at its first write.
-        io::Write::write_all(&mut tempfile::tempfile_in(root.path())?, &[0])?;
-    }
-    config.mounts.push(Mount::new(root.path(), "/", config.read_only_root));
     Ok(root)
 }
 
@@ -151,6 +146,10 @@ fn chown_tree(path: &Path, owner: &Owner) -> Result<(), RootError> {
         if entry.file_type().map_err(failed)?.is_dir() {
             chown_tree(&entry.path(), owner)?;
         }
+    }
+    // A reused root has its owner already, and `chown` would write its inodes all the same.
+    if fs::symlink_metadata(path).is_ok_and(|now| (now.uid(), now.gid()) == (owner.user, owner.group)) {
+        return Ok(());
     }
     lchown(path, Some(owner.user), Some(owner.group)).map_err(failed)
 }

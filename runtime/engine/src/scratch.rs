@@ -2,12 +2,21 @@
 //!
 //! An engine starts without it on a full disk, and creates it when a container needs it.
 
+mod reuse;
+
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc::{self, Sender};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fs, io, thread};
 
+use rustix::io::Errno;
+use rustix::process::{Resource, getrlimit};
+
+use self::reuse::IdleRoots;
+pub(crate) use self::reuse::{ContainerDirs, RootUse};
 use crate::remove::{Scratch, remove_tree};
 use crate::shortage::Shortage;
 
@@ -23,6 +32,11 @@ const MIN_AVAILABLE: u64 = 256;
 #[derive(Debug)]
 pub(crate) struct ScratchArea {
     place: PathBuf,
+    reuses_roots: bool,
+    idle: Mutex<IdleRoots>,
+    new_roots: AtomicU32,
+    /// The free blocks and inodes at which the last test write failed.
+    full_at: Mutex<Option<(u64, u64)>>,
     own: Mutex<Option<Scratch>>,
     /// Ends the delay before abandoned directories are removed.
     remove_now: Sender<()>,
@@ -37,7 +51,15 @@ impl ScratchArea {
     pub(crate) fn open(place: Option<&Path>, removed_after: Duration) -> io::Result<Self> {
         let place = place.map_or_else(std::env::temp_dir, Path::to_path_buf);
         let remove_now = remove_abandoned(&place, removed_after)?;
-        let area = Self { place, own: Mutex::default(), remove_now };
+        let area = Self {
+            place,
+            reuses_roots: !removed_after.is_zero(),
+            idle: Mutex::default(),
+            new_roots: AtomicU32::new(0),
+            full_at: Mutex::default(),
+            own: Mutex::default(),
+            remove_now,
+        };
 
         match area.dir() {
             Err(error) if Shortage::from_error(&error).is_none() => Err(error),
@@ -45,16 +67,39 @@ impl ScratchArea {
         }
     }
 
-    /// Returns the parent of the scratch directory.
-    pub(crate) fn place(&self) -> &Path {
-        &self.place
+    /// Returns the number of roots that were created since the last call.
+    pub(crate) fn take_new_roots(&self) -> u32 {
+        self.new_roots.swap(0, Ordering::Relaxed)
+    }
+
+    /// Fails if a file cannot be written in `dir`. A container then waits and reports the cause, instead of failing at its
+    /// first write. The test is a write itself, so it is made only when its result is in doubt.
+    fn check_space(&self, dir: &Path) -> io::Result<()> {
+        let free = || rustix::fs::statvfs(dir).ok().map(|disk| (disk.f_bfree, disk.f_ffree));
+        let mut full_at = self.full_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if !is_nearly_full(dir) && getrlimit(Resource::Fsize).current.is_none() {
+            return Ok(());
+        }
+        if full_at.is_some() && *full_at == free() {
+            return Err(Errno::NOSPC.into());
+        }
+
+        let written = tempfile::tempfile_in(dir).and_then(|mut file| file.write_all(&[0]));
+        let is_full = written.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::StorageFull);
+        *full_at = free().filter(|_| is_full);
+        written
+    }
+
+    fn idle(&self) -> MutexGuard<'_, IdleRoots> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the scratch directory, and creates it if it is missing.
-    pub(crate) fn dir(&self) -> io::Result<PathBuf> {
+    fn dir(&self) -> io::Result<PathBuf> {
         if is_nearly_full(&self.place) {
             // The receiver is gone if nothing remains to be removed.
             let _ = self.remove_now.send(());
+            self.idle().clear();
         }
 
         let mut own = self.own.lock().unwrap_or_else(PoisonError::into_inner);
@@ -71,7 +116,7 @@ impl ScratchArea {
 }
 
 /// Returns whether the file system of `dir` has few blocks or inodes left. One without such a limit reports a total of 0.
-pub(crate) fn is_nearly_full(dir: &Path) -> bool {
+fn is_nearly_full(dir: &Path) -> bool {
     rustix::fs::statvfs(dir).is_ok_and(|disk| {
         (disk.f_blocks > 0 && disk.f_bavail < MIN_AVAILABLE) || (disk.f_files > 0 && disk.f_favail < MIN_AVAILABLE)
     })

@@ -120,6 +120,11 @@ impl TerminationMessageFile {
 
     /// Replaces anything left by a previous instance with an empty file.
     fn clear(&self) -> Result<(), Errno> {
+        // A reused root has the file already.
+        if self.open().is_some_and(|(_, metadata)| metadata.len() == 0) {
+            return Ok(());
+        }
+
         let errno = |error: io::Error| Errno::from_io_error(&error).unwrap_or(Errno::IO);
         let dir = open_dir_nofollow(&self.host, &self.dir).map_err(errno)?;
         match rustix::fs::unlinkat(&dir, &self.name, AtFlags::empty()) {

@@ -95,6 +95,12 @@ impl Files {
         self.routes.get(&Arc::as_ptr(&dir.dir).addr()).map(|(_, route)| route.clone())
     }
 
+    /// Announces a change below a plain directory. It may be in the root, unless it is the preopen of a volume.
+    fn begin_plain_change(&self, dir: &Dir) -> rustix::io::Result<()> {
+        let is_volume = self.view.dirs.iter().skip(1).any(|preopen| Arc::ptr_eq(&preopen.dir, &dir.dir));
+        if is_volume { Ok(()) } else { self.view.namespace.root_use.begin_change() }
+    }
+
     /// Records that a directory is routed, and from time to time forgets those that have been closed.
     fn add_route(&mut self, dir: &Dir, route: Route) {
         if self.routes.len().is_power_of_two() {

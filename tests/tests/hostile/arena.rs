@@ -228,8 +228,15 @@ fn held_resources(world: &World) -> HeldResources {
         }
     }
     // `containers` has one directory per engine, which contains the directories of its containers.
+    // A root that its guest has not changed is kept for reuse.
+    let is_unchanged = |root: &PathBuf| {
+        entries(root.clone()).count() == 2
+            && entries(root.clone()).flat_map(entries).count() == 1
+            && fs::metadata(root.join("dev/termination-log")).is_ok_and(|file| file.len() == 0)
+    };
     let engines = entries(world.data.join("containers"));
-    let directories = engines.flat_map(entries).chain(entries(world.data.join("pods"))).collect();
+    let directories =
+        engines.flat_map(entries).filter(|root| !is_unchanged(root)).chain(entries(world.data.join("pods"))).collect();
     let status = fs::read_to_string(process.join("status")).expect("it runs");
     let kib =
         status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB")?.parse::<u64>().ok());

@@ -14,6 +14,7 @@ use super::streams::Stream;
 use crate::container::ContainerConfig;
 use crate::mount::Mount;
 use crate::root::{RootError, relative_path};
+use crate::scratch::RootUse;
 use crate::working_dir::{self, Support};
 
 /// The devices of every container, each with the host's device that implements it.
@@ -57,6 +58,8 @@ pub(crate) struct Namespace {
     pub(super) directories: Vec<(PathBuf, Mount)>,
     /// Whether the root is a scratch directory, and not a volume.
     pub(super) has_private_root: bool,
+    /// Tracks changes of the root, which is reused if there are none.
+    pub(super) root_use: Arc<RootUse>,
     /// The files of the image, which are the lower layer of a private root.
     pub(super) image: Option<Arc<File>>,
     pub(super) working_dir: PathBuf,
@@ -69,7 +72,11 @@ pub(crate) struct Namespace {
 
 impl Namespace {
     /// Creates the namespace of a container that has a directory mounted at `/`.
-    pub(crate) fn new(config: &ContainerConfig, has_private_root: bool) -> Result<Self, RootError> {
+    pub(crate) fn new(
+        config: &ContainerConfig,
+        has_private_root: bool,
+        root_use: Arc<RootUse>,
+    ) -> Result<Self, RootError> {
         let mut mounts: BTreeMap<_, _> = built_in().map(|(path, leaf)| (path.into(), Mounted::Leaf(leaf))).collect();
         let mut ordered: Vec<_> = config.mounts.iter().map(|mount| (relative_path(&mount.guest), mount)).collect();
         ordered.sort_by_key(|(path, mount)| (!path.as_os_str().is_empty(), mount.guest == Mount::SERVICE_ACCOUNT_DIR));
@@ -97,6 +104,7 @@ impl Namespace {
             mounts,
             directories,
             has_private_root,
+            root_use,
             image: image.transpose()?,
             working_dir: relative_path(config.working_dir.as_deref().unwrap_or_default()),
             hidden: Mutex::default(),

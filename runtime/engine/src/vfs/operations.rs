@@ -80,6 +80,9 @@ pub(super) async fn resolve(guest: &mut impl WithGuest, at: At, intent: Intent) 
         let caller = Arc::downgrade(&alive);
         return spawn_blocking(move || view.prepare(&route, &path, follow, intent, &caller)).await.map_err(to_error);
     }
+    if intent != Intent::Read {
+        guest.with(|guest| guest.files.begin_plain_change(&dir)).map_err(to_error)?;
+    }
     if intent == Intent::Read || !dir.perms.write_not_permitted() {
         return Ok(Target::At { dir, path, is_resolved: false, routed: None });
     }

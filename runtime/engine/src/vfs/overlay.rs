@@ -88,6 +88,15 @@ impl View {
     }
 
     fn prepare_found(&self, found: Found, has_slash: bool, intent: Intent, caller: &Caller) -> Result<Target> {
+        let may_be_in_root = match &found {
+            Found::Entry(Entry { parent: dir, .. }) | Found::Current(dir) | Found::Pinned(dir) => dir.mount == 0,
+            // The termination message file of a read-only root is mounted on its own.
+            Found::Leaf(leaf) => matches!(leaf, Leaf::File { .. }),
+        };
+        if may_be_in_root && intent != Intent::Read {
+            self.namespace.root_use.begin_change()?;
+        }
+
         match (found, intent) {
             // The host would follow a symlink before a trailing slash, so the slash is checked here.
             (Found::Entry(entry), _) if has_slash && intent.uses_object() => match entry.kind() {
@@ -200,6 +209,9 @@ impl View {
     pub(super) fn create_upper(&self, dir: &Directory) -> Result<Arc<File>> {
         if let Some(upper) = &dir.upper {
             return Ok(upper.clone());
+        }
+        if dir.mount == 0 {
+            self.namespace.root_use.begin_change()?;
         }
         let depth = self.namespace.directories[dir.mount].0.iter().count();
         dir.path.iter().skip(depth).try_fold(
