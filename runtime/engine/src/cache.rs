@@ -15,6 +15,7 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
 use rustix::fs::{Mode, OFlags};
@@ -34,6 +35,8 @@ pub(crate) struct Cache {
     limit: u64,
     /// The engine's compatibility hash, in hexadecimal.
     compatibility: String,
+    /// The modules whose use this engine has recorded.
+    used: Mutex<HashSet<[u8; 32]>>,
 }
 
 /// Error returned when a directory cannot be used as the cache.
@@ -51,7 +54,7 @@ impl Cache {
     /// Opens the cache directory, creating it if needed. `compatibility` identifies the engine configuration that the
     /// code is valid for.
     pub(crate) fn open(directory: &Path, limit: u64, compatibility: String) -> Result<Self, CacheError> {
-        let cache = Self { directory: directory.to_path_buf(), limit, compatibility };
+        let cache = Self { directory: directory.to_path_buf(), limit, compatibility, used: Mutex::default() };
         match cache.ensure_directory() {
             // Code stays in memory until the disk has space for the directory.
             Err(CacheError::Io { cause, .. }) if Shortage::from_error(&cause).is_some() => Ok(cache),
@@ -80,7 +83,10 @@ impl Cache {
                 continue;
             };
             match check(&entry.path(), digest, is_private) {
-                Ok(()) => return Some(entry.path()),
+                Ok(()) => {
+                    self.record_use(module, &entry.path());
+                    return Some(entry.path());
+                }
                 Err(error) if Shortage::from_error(&error).is_some() => {}
                 Err(error) => {
                     tracing::warn!("{}: cached code rejected ({error}); recompiling", entry.path().display());
@@ -89,6 +95,14 @@ impl Cache {
             }
         }
         None
+    }
+
+    /// Records the first use of a module for `prune`. One that cannot be linked is loaded again at every retry.
+    fn record_use(&self, module: &[u8; 32], path: &Path) {
+        if self.used.lock().unwrap_or_else(PoisonError::into_inner).insert(*module) {
+            // If this fails, the time of writing is used instead.
+            let _ = File::open(path).and_then(|file| file.set_modified(SystemTime::now()));
+        }
     }
 
     /// Returns whether the cache has a file for the module, without verifying it.
@@ -245,7 +259,5 @@ fn check(path: &Path, digest: &str, is_ours: fn(&fs::Metadata) -> bool) -> io::R
     if hex(&hash.finalize()) != digest {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "digest mismatch"));
     }
-    // Record the use for `prune`. If this fails, the time of writing is used instead.
-    let _ = file.set_modified(SystemTime::now());
     Ok(())
 }

@@ -62,6 +62,12 @@ pub(crate) fn sync_dir(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
+/// Returns whether a file was modified in the last six hours. Marking it as used again is then not worth a write.
+pub(crate) fn is_recent(file: &File) -> bool {
+    let modified = file.metadata().and_then(|metadata| metadata.modified());
+    modified.is_ok_and(|time| time.elapsed().is_ok_and(|age| age.as_secs() < 6 * 3600))
+}
+
 /// Removes a file or a directory tree. Succeeds if it does not exist.
 pub(crate) fn remove(path: &Path) -> io::Result<()> {
     let removed = match fs::symlink_metadata(path) {

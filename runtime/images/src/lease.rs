@@ -29,8 +29,14 @@ impl Lease {
         Ok(Some(Arc::new(lease)))
     }
 
-    /// Sets the image's last-used time to the current time.
+    /// Updates the image's last-used time if that is old. While the image is leased, the time matters only after a crash.
     pub(crate) fn touch(&self) {
+        if !crate::files::is_recent(&self.0) {
+            self.record_use();
+        }
+    }
+
+    fn record_use(&self) {
         if let Err(error) = self.0.set_modified(SystemTime::now()) {
             tracing::debug!("failed to record an image's last use: {error}");
         }
@@ -39,7 +45,10 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        self.touch();
+        // The exclusive lock succeeds only for the last user.
+        if self.0.try_lock().is_ok() {
+            self.record_use();
+        }
     }
 }
 

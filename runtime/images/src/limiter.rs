@@ -15,6 +15,8 @@ use crate::registry::{Failure, PullErrorKind, PullFailure, Retry};
 /// Time for which an unreachable registry is assumed to stay unreachable. Meanwhile, an image that is already on the
 /// node is used without contacting it.
 const BACKOFF: Duration = Duration::from_secs(60);
+/// Time without a pull after which an unusable image is forgotten.
+const REFUSAL_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
 /// Limit on the number of parallel pulls.
 #[derive(Clone, Debug)]
@@ -37,6 +39,29 @@ type Account = (String, Vec<String>);
 /// The failures that came with `Retry-After`, each with the time until which it applies.
 #[derive(Debug, Default)]
 pub(crate) struct RateLimits(Mutex<BTreeMap<Account, (Instant, String)>>);
+
+/// The latest unusable download of each image name. It is not unpacked again while the name refers to it.
+#[derive(Debug, Default)]
+pub(crate) struct Refusals(Mutex<BTreeMap<String, (Instant, Failure)>>);
+
+impl Refusals {
+    pub(crate) fn record(&self, image: &Reference, failure: &Failure) {
+        if failure.unusable.is_some() {
+            let mut refusals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            refusals.insert(image.to_string(), (Instant::now(), failure.clone()));
+        }
+    }
+
+    /// Returns the failure for a name, and keeps it for another [`REFUSAL_LIFETIME`].
+    pub(crate) fn get(&self, image: &Reference) -> Option<Failure> {
+        let mut refusals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        refusals.retain(|_, (used, _)| used.elapsed() < REFUSAL_LIFETIME);
+
+        let (used, failure) = refusals.get_mut(&image.to_string())?;
+        *used = Instant::now();
+        Some(failure.clone())
+    }
+}
 
 impl PullLimiter {
     /// Creates a limiter for the given number of parallel pulls, or an unlimited one for `None`.

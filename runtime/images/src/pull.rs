@@ -23,7 +23,7 @@ use crate::digest::Digest;
 use crate::error::StoreError;
 use crate::gc::Collected;
 use crate::lease::Lease;
-use crate::limiter::{ImageLocks, PullLimiter, RateLimits, RegistryBackoff};
+use crate::limiter::{ImageLocks, PullLimiter, RateLimits, Refusals, RegistryBackoff};
 use crate::names::{ImageTable, Resolution, is_agent_state};
 use crate::reference::Reference;
 use crate::registry::{Keyring, Pull, PullErrorKind, PullFailure, Registries};
@@ -50,6 +50,7 @@ struct Inner {
     image_locks: ImageLocks,
     backoff: RegistryBackoff,
     rate_limits: RateLimits,
+    refusals: Refusals,
     /// Leases on the images of the pods on this node, whether or not they have started.
     reserved: sync::Mutex<BTreeMap<PodUid, Vec<Arc<Lease>>>>,
 }
@@ -127,6 +128,7 @@ impl Images {
             image_locks,
             backoff,
             rate_limits,
+            refusals: Refusals::default(),
             reserved,
         }))
     }
@@ -323,7 +325,8 @@ impl Images {
             (self.0.store.clone(), reference.clone(), registries.clone(), context.keys.clone());
         let pull = blocking(move || Pull::new(&store, &named, &settings, &keys)).await?;
         let pull = pull.with_trusted_keys(&self.0.trusted_keys.lock().unwrap_or_else(PoisonError::into_inner));
-        let pull = if lookup.present.is_some() { pull.with_response_timeout(UPDATE_CHECK_TIMEOUT) } else { pull };
+        let mut pull = if lookup.present.is_some() { pull.with_response_timeout(UPDATE_CHECK_TIMEOUT) } else { pull };
+        pull.refused = self.0.refusals.get(reference);
         let account = (host.to_owned(), pull.users());
         self.0.rate_limits.check(&account)?;
         let pulled = match &registries.puller {
@@ -331,6 +334,7 @@ impl Images {
             None => pull.run_in_process().await,
         };
         let pulled = pulled.inspect_err(|failure| self.0.rate_limits.record(account, failure));
+        let pulled = pulled.inspect_err(|failure| self.0.refusals.record(reference, failure));
         let pulled = pulled.map_err(|failure| failure.reported);
         self.0.backoff.record(host, pulled.as_ref().err());
         let pulled = pulled.inspect_err(|error| tracing::warn!(image = %reference, "pull failed: {error}"))?;

@@ -1,6 +1,7 @@
 //! The kubelet's state for one pod: the object and the resources created for it.
 
 pub mod directory;
+pub(crate) mod job;
 pub(crate) mod preflight;
 pub(crate) mod process;
 pub(crate) mod sandbox;

@@ -43,6 +43,16 @@ pub(crate) struct Failure {
     pub(crate) reported: PullFailure,
     #[serde(default)]
     pub(crate) retry: Option<Retry>,
+    /// The image, if its complete download turned out to be unusable.
+    #[serde(default)]
+    pub(crate) unusable: Option<Box<Candidate>>,
+}
+
+/// The inputs that decide whether a downloaded image is usable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Candidate {
+    pub(super) manifest: crate::Digest,
+    pub(super) signed_by: Option<crate::Digest>,
 }
 
 /// The reason why a failed request is worth repeating.
@@ -72,7 +82,7 @@ impl Failure {
 
 impl<E: Into<PullFailure>> From<E> for Failure {
     fn from(error: E) -> Self {
-        Self { reported: error.into(), retry: None }
+        Self { reported: error.into(), retry: None, unusable: None }
     }
 }
 

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::client::Registry;
 use super::download::{download, lock_partial};
-use super::failure::{Failure, PullErrorKind, PullFailure};
+use super::failure::{Candidate, Failure, PullErrorKind, PullFailure};
 use super::finished;
 use super::pull::{Progress, Pull};
 use super::transport::Transport;
@@ -55,11 +55,21 @@ pub(super) async fn pull(request: &Pull, progress: &mut dyn FnMut(Progress)) -> 
     let code = CodeSelection::new(&manifest, signed_by.is_some()).map_err(|detail| registry.refused(detail))?;
     let blobs: Vec<_> = manifest.blobs().chain(manifest.code().filter(|layer| code.keeps(layer.digest))).collect();
     let (partials, missing_blobs) = (store.partials(), missing(&store, &registry, &blobs)?);
+    let candidate = Candidate { manifest: digest, signed_by };
+    let mut is_downloaded = false;
     let import = async {
         finished::touch(&partials, &missing_blobs);
+        if let Some(refused) =
+            request.refused.as_ref().filter(|refused| refused.unusable.as_deref() == Some(&candidate))
+        {
+            return Err(refused.reported.clone().into());
+        }
+        // These checks precede the first write, because waiting pods repeat the pull for as long as it fails.
+        drop(store.lock_swept()?);
+        check_free_space(&store, &missing_blobs)?;
+
         let staging = Staging::begin(&store)?;
         staging.put(MANIFEST, &text)?;
-        check_free_space(&store, &missing_blobs)?;
         let mut bytes =
             Progress { done: 0, total: missing_blobs.iter().map(|blob| blob.size).fold(0, u64::saturating_add) };
         for blob in &missing_blobs {
@@ -72,6 +82,7 @@ pub(super) async fn pull(request: &Pull, progress: &mut dyn FnMut(Progress)) -> 
             fetch(&registry, &store, &staging, blob, is_layer, &mut report).await?;
             report(blob.size);
         }
+        is_downloaded = true;
         let mut staged = store.validate(staging, digest, Path::new(&request.image), &names, signed_by)?;
         // An image that cannot run here must not replace one that does.
         if !HAS_COMPILER && !staged.has_code_named(&request.metering) {
@@ -86,7 +97,10 @@ pub(super) async fn pull(request: &Pull, progress: &mut dyn FnMut(Progress)) -> 
         store.commit(vec![staged], |_| Ok(()), || Ok(()))?;
         Ok::<_, Failure>(imported)
     };
-    let result = import.await;
+    let result = import.await.map_err(|failure| {
+        let is_unusable = is_downloaded && failure.why() == PullErrorKind::Refused;
+        Failure { unusable: is_unusable.then(|| Box::new(candidate)), ..failure }
+    });
     match &result {
         Err(failure) if failure.why() != PullErrorKind::NoRoom => finished::touch(&partials, &missing_blobs),
         _ => finished::remove(&partials, blobs.iter().copied()),

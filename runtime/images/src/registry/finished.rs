@@ -56,7 +56,9 @@ pub(super) fn downloaded(dir: &Path, blob: &Descriptor) -> u64 {
 pub(super) fn touch(dir: &Path, blobs: &[&Descriptor]) {
     for path in blobs.iter().flat_map(|blob| both_paths(dir, blob)) {
         // A missing file has not been started. Any other error only makes the file expire sooner.
-        let _ = File::open(path).and_then(|file| file.set_modified(SystemTime::now()));
+        if let Some(file) = File::open(path).ok().filter(|file| !files::is_recent(file)) {
+            let _ = file.set_modified(SystemTime::now());
+        }
     }
 }
 

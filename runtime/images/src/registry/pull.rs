@@ -39,6 +39,9 @@ pub struct Pull {
     pub(super) trusted_keys: Vec<PathBuf>,
     /// Name of the metering mode that precompiled code must have.
     pub(super) metering: String,
+    /// The failure of an earlier pull of this name whose download was unusable.
+    #[serde(default)]
+    pub(crate) refused: Option<Failure>,
 }
 
 /// Progress of a pull.
@@ -98,6 +101,7 @@ impl Pull {
             idle: registries.patience,
             trusted_keys: Vec::new(),
             metering: String::new(),
+            refused: None,
         })
     }
 

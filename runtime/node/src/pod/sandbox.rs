@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use husk_engine::Quota;
 use husk_images::{Images, Keyring};
 use k8s_openapi::api::core::v1::Pod;
 
@@ -15,7 +16,10 @@ use crate::net::node_files::NodeFiles;
 use crate::references::{References, references_for};
 use crate::security::users::{UserRange, Users, VolumeOwner};
 use crate::service_accounts::{AccountDir, accounts_for, is_automounted};
-use crate::volumes::{MemoryVolumes, MountedClaims, MountedImages, VolumeContext, VolumeError, Volumes};
+use crate::volumes::{MemoryVolumes, MountedClaims, MountedImages, VolumeContext, VolumeError, Volumes, quota_usage};
+
+/// Maximum size to which containers can grow the node-provided files while those are in memory.
+const MAX_FILES_IN_MEMORY: u64 = 256 << 10;
 
 /// A pod's address and volumes.
 #[derive(Debug)]
@@ -30,6 +34,8 @@ pub(crate) struct Sandbox {
     pub(crate) users: Option<UserRange>,
     /// The node-provided files, such as `/etc/hosts`.
     pub(crate) files: NodeFiles,
+    /// The size limit of those files, if they are in memory.
+    files_quota: Option<Arc<Quota>>,
     /// The directory with the token of the pod's ServiceAccount.
     pub(crate) account: Option<AccountDir>,
 }
@@ -125,11 +131,22 @@ impl Sandbox {
                 .inspect_err(|error| tracing::warn!(pod = pod.metadata.name, %error, "cannot write the pod's token"))
                 .ok()
         });
-        let files =
-            NodeFiles::write(dir.join("node"), pod, address.ip(), resolv_conf, is_automounted && account.is_none())
-                .map_err(|error| {
-                    failed(format!("can't write the node-provided files into {}: {error}", dir.display()))
-                })?;
-        Ok(Self { address, volumes, _images: images, users, files, account })
+        let on_disk = dir.join("node");
+        let in_memory = deps.memory.create_for_job(pod, &on_disk, ".node");
+        let files_quota = in_memory.clone().map(|dir| Arc::new(Quota::new(dir, MAX_FILES_IN_MEMORY, quota_usage)));
+        let files = NodeFiles::write(
+            in_memory.unwrap_or(on_disk),
+            pod,
+            address.ip(),
+            resolv_conf,
+            is_automounted && account.is_none(),
+        )
+        .map_err(|error| failed(format!("can't write the node-provided files into {}: {error}", dir.display())))?;
+        Ok(Self { address, volumes, _images: images, users, files, files_quota, account })
+    }
+
+    /// Returns the size limits that apply to the pod's containers.
+    pub(crate) fn quotas(&self) -> Vec<Arc<Quota>> {
+        self.volumes.quotas().into_iter().chain(self.files_quota.clone()).collect()
     }
 }

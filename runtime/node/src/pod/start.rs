@@ -100,7 +100,7 @@ impl Start {
         config.stdin = container.stdin.unwrap_or(false);
         config.tty = container.tty.unwrap_or(false);
         config.cpu = allocated.as_ref().map(shares::of_container).unwrap_or_default();
-        config.pod = share.map(|share| share.with_quotas(sandbox.volumes.quotas()));
+        config.pod = share.map(|share| share.with_quotas(sandbox.quotas()));
         config.devices = deps.devices.claimed_by(&container)?;
         config.fuel_budget = allocated.as_ref().and_then(shares::fuel_budget);
         config.memory_limit = allocated.as_ref().and_then(shares::memory_limit);

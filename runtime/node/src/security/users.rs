@@ -279,7 +279,12 @@ impl VolumeOwner {
 
     /// Changes the owner of a file or directory, to one of the pod's users if `user` is set.
     pub(crate) fn chown_path(self, path: &Path, user: Option<u32>) -> io::Result<()> {
-        self.chown_with(user, |user, group| lchown(path, user, group))
+        self.chown_with(user, |user, group| {
+            // A waiting pod repeats its setup, and `chown` writes the inode even if it changes nothing.
+            let now = fs::symlink_metadata(path)?;
+            let is_set = user.is_none_or(|user| user == now.uid()) && group.is_none_or(|group| group == now.gid());
+            if is_set { Ok(()) } else { lchown(path, user, group) }
+        })
     }
 
     /// Changes the owner of an open file.

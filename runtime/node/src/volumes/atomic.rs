@@ -28,7 +28,7 @@ const NEW_DATA: &str = "..data_tmp";
 /// Updates the directory to contain exactly these files, unless it already does. Only the node writes to it.
 pub(super) fn write(dir: &Path, files: &FilesByPath, owner: VolumeOwner) -> io::Result<()> {
     fs::create_dir_all(dir)?;
-    fs::set_permissions(dir, Permissions::from_mode(0o755))?;
+    super::set_mode(dir, 0o755)?;
     let old = fs::read_link(dir.join(DATA)).ok().map(OsString::from);
     let with_final_mode = |file: &File| File { mode: mode_for(file.mode, owner), ..file.clone() };
     let files: FilesByPath = files.iter().map(|(path, file)| (path.clone(), with_final_mode(file))).collect();

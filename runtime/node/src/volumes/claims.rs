@@ -4,9 +4,9 @@
 //! markers survive a restart, so a restored pod keeps a `ReadWriteOncePod` claim and a claim that is being deleted.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -218,7 +218,7 @@ fn check_available(claim: &BoundClaim, volume: &Volume, pod: &Pod, pod_dir: &Pat
 /// Gives the pod's `fsGroup` access to the top of a volume. New files inherit the group.
 fn apply_fs_group(path: &Path, owner: VolumeOwner) -> io::Result<()> {
     owner.chown_path(path, None)?;
-    match fs::set_permissions(path, Permissions::from_mode(fs::metadata(path)?.mode() | 0o2070)) {
+    match super::set_mode(path, fs::metadata(path)?.mode() & 0o7777 | 0o2070) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
         done => done,
     }

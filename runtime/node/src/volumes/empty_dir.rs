@@ -1,8 +1,7 @@
 //! `emptyDir` volumes: directories that have the lifetime of their pod.
 
-use std::fs::{self, Permissions};
+use std::fs;
 use std::io;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
@@ -39,7 +38,7 @@ pub(super) fn create(dir: &Path, source: &EmptyDirVolumeSource, owner: VolumeOwn
     owner.chown_path(dir, None)?;
     // Set the setgid bit so that new files belong to the group too.
     let mode = if owner.has_group() { mode | 0o2070 } else { mode };
-    fs::set_permissions(dir, Permissions::from_mode(mode))
+    super::set_mode(dir, mode)
 }
 
 /// The size limits of a pod's volumes (RES-06).

@@ -20,11 +20,13 @@ use std::sync::Arc;
 
 use husk_core::io::PodUid;
 use husk_engine::remove_tree_in;
+use k8s_openapi::api::core::v1::Pod;
 use rustix::fs::{CWD, Dir, Mode, OFlags};
 use rustix::io::Errno;
 use uuid::Uuid;
 
 use self::shared::SharedDir;
+use crate::pod::job::job_name;
 
 /// The `statfs` magic number of tmpfs.
 const TMPFS: u32 = 0x0102_1994;
@@ -95,6 +97,15 @@ impl MemoryVolumes {
     pub(crate) fn create_for_secrets(&self, pod: &str) -> io::Result<PathBuf> {
         self.create(pod)
             .or_else(|first| self.shared.create(pod).map_err(|second| io::Error::other(format!("{first}; {second}"))))
+    }
+
+    /// Returns a path in memory for files of a Job's pod that can be written again, unless they exist at `on_disk`.
+    /// Half of the tmpfs is left to the volumes that must be there.
+    pub(crate) fn create_for_job(&self, pod: &Pod, on_disk: &Path, name: &str) -> Option<PathBuf> {
+        job_name(pod).filter(|_| !on_disk.exists())?;
+        let dir = self.create_for_secrets(pod.metadata.uid.as_deref()?).and_then(fs::canonicalize).ok()?;
+        let tmpfs = rustix::fs::statvfs(&dir).ok()?;
+        (tmpfs.f_bavail >= tmpfs.f_blocks / 2).then(|| dir.join(name))
     }
 
     /// Removes a pod's directory.

@@ -24,7 +24,7 @@ mod usage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder};
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -50,7 +50,7 @@ pub use self::disk::is_read_only;
 pub(crate) use self::empty_dir::Limits;
 pub(crate) use self::image::MountedImages;
 pub use self::memory::MemoryVolumes;
-pub(crate) use self::usage::DiskUsage;
+pub(crate) use self::usage::{DiskUsage, quota_usage};
 
 /// The volumes that were created for one pod.
 #[derive(Debug, Default)]
@@ -275,9 +275,11 @@ fn make(
     quotas: &mut BTreeMap<String, Arc<Quota>>,
 ) -> Result<CreatedVolume, FieldError> {
     let kind = kind(volume)?;
-    if matches!(kind, Kind::EmptyDir(_) | Kind::Files(_)) {
-        create_private_dir(dir).map_err(|error| ("", format!("can't make {}: {error}", dir.display())))?;
-    }
+    // A pod whose volumes are all in memory gets no directory on the disk.
+    let create_parent = |path: &Path| match path.starts_with(dir) {
+        true => create_private_dir(dir).map_err(|error| ("", format!("can't make {}: {error}", dir.display()))),
+        false => Ok(()),
+    };
     let own_dir = dir.join(&volume.name);
     let disk_of = |path: &Path| {
         let disk = Disk::for_volume(path, volume, context.pod, dir);
@@ -287,6 +289,7 @@ fn make(
         Kind::EmptyDir(source) => {
             let in_memory = empty_dir::in_memory(&own_dir, source, context);
             let path = in_memory.clone().unwrap_or(own_dir);
+            create_parent(&path)?;
             empty_dir::create(&path, source, owner)
                 .map_err(|error| ("", format!("can't make {}: {error}", path.display())))?;
             let disk =
@@ -309,8 +312,13 @@ fn make(
             Ok(CreatedVolume { path: context.images.dir(volume)?, disk: None, read_only: true, tracks_objects: false })
         }
         Kind::Files(files) => {
-            let own_dir = if files.has_secrets() { secrets::location(own_dir, &volume.name, context) } else { own_dir };
+            let own_dir = if files.has_secrets() {
+                secrets::location(own_dir, &volume.name, context)
+            } else {
+                context.memory.create_for_job(context.pod, &own_dir, &volume.name).unwrap_or(own_dir)
+            };
             let files = files.collect(context).map_err(|why| ("", why))?;
+            create_parent(&own_dir)?;
             if let Err(why) = write(&own_dir, &files, owner) {
                 if !atomic::is_populated(&own_dir) {
                     return Err(("", why));
@@ -336,6 +344,14 @@ fn check(volume: &Volume, context: VolumeContext<'_>) -> Result<(), FieldError> 
 
 fn write(dir: &Path, files: &files::FilesByPath, owner: VolumeOwner) -> Result<(), String> {
     atomic::write(dir, files, owner).map_err(|error| format!("can't write {}: {error}", dir.display()))
+}
+
+/// Sets a file's mode unless it has it. A waiting pod repeats its setup, and each `chmod` writes the inode.
+fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
+    if fs::metadata(path)?.permissions().mode() & 0o7777 == mode {
+        return Ok(());
+    }
+    fs::set_permissions(path, fs::Permissions::from_mode(mode))
 }
 
 /// Creates a directory that only the agent's user can access.

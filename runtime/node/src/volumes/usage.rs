@@ -62,7 +62,7 @@ pub(super) fn usage(volume: &Path, max_bytes: u64) -> io::Result<u64> {
 }
 
 /// Returns the size of a volume as a [`Quota`] counts it: by the lengths of its files, whatever the file system.
-pub(super) fn quota_usage(volume: &Path) -> io::Result<u64> {
+pub(crate) fn quota_usage(volume: &Path) -> io::Result<u64> {
     let mut walk = Walk { min_entry_bytes: Quota::BLOCK, counts_lengths: true, ..Walk::new(volume)? };
     while walk.step().is_some() {}
     Ok(walk.bytes)
