@@ -13,6 +13,7 @@ mod limits;
 mod logs;
 mod network;
 pub(crate) mod paths;
+mod writes;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -396,15 +397,17 @@ impl AgentConfiguration {
         let mut settings = husk_api::Settings::parse(text)?;
         let cluster = ClusterSettings::decode(&settings);
         let log_policy = logs::decode(&settings);
+        let writes_per_day = writes::decode(&settings);
         let fuel_counter = fuel_counter::decode(&settings);
         if let Some(husk) = settings.json_mut().get_mut("husk").and_then(Value::as_object_mut) {
-            husk.retain(|field, _| !["cluster", "logs", "fuelCounter"].contains(&field.as_str()));
+            husk.retain(|field, _| !["cluster", "logs", "fuelCounter", "writesPerDay"].contains(&field.as_str()));
         }
         let mut ignored = kubelet_only::remove(settings.json_mut());
         let mut read: Self = settings.decode()?;
         cluster?;
         log_policy?;
         fuel_counter?;
+        writes_per_day?;
         read.default_zero_durations(!ignored.is_empty());
         ignored.retain(|field| !cluster::KUBELET_FIELDS.contains(&field.as_str()));
         read.check().map_err(InvalidConfiguration::Value)?;

@@ -176,6 +176,7 @@ impl Agent {
             daemon.set_config_file(path.clone());
         }
         let (cluster, logs, counter) = (self.cluster_settings(), self.log_policy().ok(), self.fuel_counter().ok());
+        let writes = self.writes_per_day().ok().flatten();
         tracing::info!(socket = %socket.display(), "ready");
         notify_systemd(NotifyState::Ready);
         tokio::spawn(feed_watchdog(Arc::downgrade(daemon.node())));
@@ -183,7 +184,7 @@ impl Agent {
             tokio::select! {
                 _ = terminate.recv() => break None,
                 _ = interrupt.recv() => break None,
-                _ = hang_up.recv() => self.reload(&mut file, cluster.as_ref(), logs, counter, &mut daemon),
+                _ = hang_up.recv() => self.reload(&mut file, cluster.as_ref(), logs, counter, writes, &mut daemon),
                 cause = daemon.task_exited() => break Some(cause),
             }
         };
@@ -223,6 +224,7 @@ impl Agent {
     fn daemon_options(&self, file: &AgentConfiguration) -> Result<DaemonOptions> {
         let mut options = DaemonOptions::default();
         (options.network, options.logs) = (file.network(), self.log_policy()?);
+        options.writes_per_day = self.writes_per_day()?;
         options.fuel_counter = self.fuel_counter()?;
         Ok(options)
     }
@@ -230,6 +232,11 @@ impl Agent {
     /// Returns the settings under `husk.logs` in the configuration file.
     fn log_policy(&self) -> Result<LogPolicy> {
         Ok(self.config.as_deref().map(AgentConfiguration::read_log_policy).transpose()?.unwrap_or_default())
+    }
+
+    /// Returns `husk.writesPerDay` in the configuration file.
+    fn writes_per_day(&self) -> Result<Option<u64>> {
+        Ok(self.config.as_deref().map(AgentConfiguration::read_writes_per_day).transpose()?.flatten())
     }
 
     /// Returns `husk.fuelCounter` in the configuration file.
@@ -249,6 +256,7 @@ impl Agent {
         cluster: Option<&ClusterSettings>,
         logs: Option<LogPolicy>,
         counter: Option<FuelCounter>,
+        writes: Option<u64>,
         daemon: &mut Daemon,
     ) {
         daemon.rescan();
@@ -265,6 +273,9 @@ impl Agent {
         }
         if self.fuel_counter().ok() != counter {
             differences.push(("husk.fuelCounter".into(), false));
+        }
+        if self.writes_per_day().ok().flatten() != writes {
+            differences.push(("husk.writesPerDay".into(), false));
         }
         for (field, takes_effect) in &differences {
             match takes_effect {

@@ -5,12 +5,13 @@ use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use husk_core::io::Urgency;
+use husk_core::io::{PodUid, Urgency};
 use husk_core::record::{Interruption, PodRecord};
 use husk_core::{Input, Instant};
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::volumes::MemoryVolumes;
+use crate::write_budget::WriteBudget;
 
 /// The state from the agent's previous run with which a node resumes.
 pub struct RestoredState {
@@ -51,5 +52,17 @@ pub trait Checkpointer: Send + Sync {
     /// Returns a future that makes all records persisted so far durable. The default does nothing.
     fn flush(&self) -> Pin<Box<dyn Future<Output = io::Result<()>> + Send + '_>> {
         Box::pin(std::future::ready(Ok(())))
+    }
+
+    /// Like [`flush`](Self::flush), but the records of other pods may keep waiting.
+    #[doc(hidden)]
+    fn flush_pod(&self, _pod: &PodUid) -> Pin<Box<dyn Future<Output = io::Result<()>> + Send + '_>> {
+        self.flush()
+    }
+
+    /// Returns the budget that the records share with the kubelet's files.
+    #[doc(hidden)]
+    fn write_budget(&self) -> WriteBudget {
+        WriteBudget::default()
     }
 }

@@ -174,13 +174,16 @@ impl Kubelet {
         let node_name = config.node_name.clone();
         let clock = Clock::starting_at(restored.as_ref().map_or(Instant::ZERO, |state| state.now));
         let epoch = SystemTime::now() - clock.now().since_epoch();
-        let log_store = restored.is_some().then(|| LogStore::new(path, options.logs, config.limits.log, clock));
+        let budget = restored.as_ref().map(|state| state.keeper.write_budget()).unwrap_or_default();
+        let log_store =
+            restored.is_some().then(|| LogStore::new(path, options.logs, config.limits.log, clock, budget.clone()));
         let (logs, weak_sender) = (Logs::new(config.limits.log, log_store.clone()), updates.downgrade());
         let (measures, histories) = (UsageSampler::new(clock.now()), Histories::new(clock, log_store));
         let (event_sender, network_events) = mpsc::unbounded_channel();
         let unauthenticated_api = network.unauthenticated_api;
         let network = NodeNetwork::new(network, engine.clone(), clock, event_sender);
-        let metrics = Metrics::new(&node_name, epoch, measures.clone(), network.clone(), deps.claims.clone());
+        let metrics =
+            Metrics::new(&node_name, epoch, measures.clone(), network.clone(), deps.claims.clone(), budget, clock);
         let pressure_conditions = watch::Sender::new(BTreeSet::new());
         let driver_deps = DriverDeps {
             deps: deps.clone(),

@@ -23,6 +23,14 @@ pub mod shares;
 pub mod stats;
 mod updates;
 pub mod volumes;
+mod write_budget;
+
+/// Items for the other Husk crates. They may change in any version.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::pod::job::JOB_NAME_LABEL;
+    pub use crate::write_budget::{WriteBudget, WriteClass, WriteSource};
+}
 
 pub use checkpoint::{Checkpointer, Restored, RestoredState};
 pub use config::{KubeletConfig, KubeletOptions, NodeLimits};

@@ -30,6 +30,7 @@ pub(crate) enum Write {
 pub struct Batch {
     pub(crate) writes: Vec<Write>,
     pub(crate) is_essential: bool,
+    pub(crate) is_deferred: bool,
 }
 
 impl Batch {
@@ -77,6 +78,13 @@ impl Batch {
     /// not enough, it takes effect in memory and becomes durable with the next transaction that succeeds.
     pub fn essential(self) -> Self {
         Self { is_essential: true, ..self }
+    }
+
+    /// Marks a batch of object writes that its author would repeat after a crash. It may take effect in memory, and
+    /// become durable with the next transaction. No later write is ever durable without it.
+    #[doc(hidden)]
+    pub fn deferred(self) -> Self {
+        Self { is_deferred: true, ..self }
     }
 
     /// Returns whether the batch has no writes.

@@ -8,13 +8,17 @@
 //! The record of a pod that a client has just changed skips the window while at least half of that budget is left, and
 //! has a short one otherwise. Such records are still batched under load, because each transaction takes all that changed
 //! during the previous one.
+//!
+//! Deferred objects and records join the next transaction, and cause one only after [`MAX_DEFERRAL`].
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use husk_core::Instant;
 use husk_core::io::Urgency;
+
+use crate::key::ObjectKey;
 
 /// Limits on the write frequency and on the watch history.
 #[derive(Clone, Debug)]
@@ -58,6 +62,10 @@ const EXPEDITE_PERIOD: Duration = Duration::from_secs(5);
 const EXPEDITED_WINDOW: Duration = Duration::from_millis(50);
 /// Minimum interval between two removals of expired entries, which visit all pods.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum time for which a deferred write waits for a transaction. It spans the period of a minutely CronJob.
+const MAX_DEFERRAL: Duration = Duration::from_secs(90);
+/// Maximum number of objects with deferred writes. It limits the size of the transaction that a client waits for.
+const MAX_DEFERRED_OBJECTS: usize = 64;
 
 #[derive(Debug)]
 pub(crate) struct Pending {
@@ -67,6 +75,8 @@ pub(crate) struct Pending {
     written: HashMap<Arc<str>, Instant>,
     /// End of the [`EXPEDITE_PERIOD`] of each pod that is in one.
     expedited: HashMap<Arc<str>, Instant>,
+    /// The objects that have changed in memory only, and the deadline of their write.
+    objects: Option<(BTreeSet<ObjectKey>, Instant)>,
     pruned_at: Instant,
     budget: Budget,
     failures: u32,
@@ -78,13 +88,25 @@ pub(crate) struct Pending {
 pub(crate) struct Due {
     at: Instant,
     urgency: Urgency,
+    /// Whether any earlier transaction takes the record along.
+    joins_next: bool,
 }
 
 impl Pending {
     pub(crate) fn new(now: Instant, limits: Limits) -> Self {
         let budget = Budget { left: limits.bytes_per_hour.cast_signed(), per_hour: limits.bytes_per_hour, at: now };
         let (written, expedited) = (HashMap::new(), HashMap::new());
-        Self { limits, due: BTreeMap::new(), written, expedited, pruned_at: now, budget, failures: 0, retry_at: None }
+        Self {
+            limits,
+            due: BTreeMap::new(),
+            written,
+            expedited,
+            objects: None,
+            pruned_at: now,
+            budget,
+            failures: 0,
+            retry_at: None,
+        }
     }
 
     /// Lets the urgent changes of a pod skip the window for the [`EXPEDITE_PERIOD`].
@@ -103,7 +125,27 @@ impl Pending {
             Urgency::Soon => soon,
             Urgency::Calm => self.written.get(&uid).map_or(soon, |written| soon.max(*written + self.limits.calm)),
         };
-        self.mark_due(uid, Due { at, urgency });
+        self.mark_due(uid, Due { at, urgency, joins_next: false });
+    }
+
+    /// Schedules a write of a pod's record with the next transaction, or for the time `not_before`.
+    pub(crate) fn defer_record(&mut self, now: Instant, uid: Arc<str>, not_before: Option<Instant>) {
+        let at = not_before.unwrap_or(now + MAX_DEFERRAL);
+        self.mark_due(uid, Due { at, urgency: Urgency::Calm, joins_next: not_before.is_none() });
+    }
+
+    /// Adds objects to the next transaction, unless too many are waiting or the disk is failing.
+    pub(crate) fn try_defer_objects(&mut self, now: Instant, keys: Vec<ObjectKey>) -> bool {
+        let is_accepted = self.retry_at.is_none() && self.deferred_objects().count() < MAX_DEFERRED_OBJECTS;
+        if is_accepted {
+            self.objects.get_or_insert_with(|| (BTreeSet::new(), now + MAX_DEFERRAL)).0.extend(keys);
+        }
+        is_accepted
+    }
+
+    /// Returns the objects that every transaction must include until one has succeeded.
+    pub(crate) fn deferred_objects(&self) -> impl Iterator<Item = &ObjectKey> {
+        self.objects.iter().flat_map(|(keys, _)| keys)
     }
 
     /// Schedules the removal of a pod's record. No client waits for it, so it is always batched.
@@ -116,7 +158,7 @@ impl Pending {
     /// anyway.
     pub(crate) fn take(&mut self, now: Instant) -> Vec<(Arc<str>, Due)> {
         let until = now + self.window(now);
-        self.due.extract_if(.., |_, due| due.at <= until).collect()
+        self.due.extract_if(.., |_, due| due.joins_next || due.at <= until).collect()
     }
 
     /// Removes and returns all pending records, regardless of their deadlines.
@@ -141,6 +183,7 @@ impl Pending {
     pub(crate) fn succeeded(&mut self, now: Instant, uids: impl Iterator<Item = (Arc<str>, bool)>, bytes: u64) {
         self.failures = 0;
         self.retry_at = None;
+        self.objects = None;
         self.budget.spend(now, bytes);
         if now >= self.pruned_at + PRUNE_INTERVAL {
             self.pruned_at = now;
@@ -173,7 +216,7 @@ impl Pending {
 
     /// Returns the time at which the next record is due.
     pub(crate) fn next_wake(&self) -> Option<Instant> {
-        let due = self.due.values().map(|due| due.at).min()?;
+        let due = self.due.values().map(|due| due.at).chain(self.objects.as_ref().map(|(_, at)| *at)).min()?;
         Some(self.retry_at.map_or(due, |retry| due.max(retry)))
     }
 
@@ -184,7 +227,11 @@ impl Pending {
 
     fn mark_due(&mut self, uid: Arc<str>, due: Due) {
         let sooner = |before: &mut Due| {
-            *before = Due { at: due.at.min(before.at), urgency: due.urgency.min(before.urgency) };
+            *before = Due {
+                at: due.at.min(before.at),
+                urgency: due.urgency.min(before.urgency),
+                joins_next: due.joins_next || before.joins_next,
+            };
         };
         self.due.entry(uid).and_modify(sooner).or_insert(due);
     }

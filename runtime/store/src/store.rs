@@ -1,5 +1,6 @@
 //! The `Store` type and its transactions.
 
+mod deferred;
 mod group;
 
 use std::fmt;
@@ -204,8 +205,9 @@ impl Store {
         let reserved = if needs_reserve { disk.reserve() } else { Ok(()) };
         let (plan, transaction) = {
             let mut state = self.write();
+            let may_defer = batch.is_deferred && disk.is_open() && reserved.is_ok();
             let plan = state.plan(batch)?;
-            if plan.rows.is_empty() {
+            if plan.rows.is_empty() || (may_defer && state.try_defer(now, &plan)) {
                 let objects = state.apply(plan);
                 return Ok(self.committed(state, objects));
             }
@@ -442,7 +444,8 @@ impl Transaction {
     ) -> Self {
         let mut taken = take(&mut state.pending);
         let records = taken.iter().map(|(uid, _)| Row::Record(uid.clone(), state.records.get(uid).cloned()));
-        let mut rows: Vec<Row> = planned.iter().cloned().chain(records).collect();
+        // The deferred rows come first, so that a planned row with the same key wins.
+        let mut rows: Vec<Row> = state.deferred_rows().chain(planned.iter().cloned()).chain(records).collect();
         let mut reserved = state.reserved;
         if state.needs_transaction() {
             reserved = state.version.saturating_add(RESERVE);

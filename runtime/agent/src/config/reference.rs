@@ -15,7 +15,8 @@ const INTRODUCTION: &str = "\
 <!-- Generated from runtime/agent/src/config.rs. CONTRIBUTING.md has the command that updates this page. -->
 
 This page lists the fields of the [agent's configuration file](agent.md#configuration), except for those of a
-[node in a cluster](cluster.md#settings), of [saved logs](logs.md#settings) and of the
+[node in a cluster](cluster.md#settings), of [saved logs](logs.md#settings), of the
+[write budget](flash-wear.md#the-budget) and of the
 [fuel counter](limits.md#fuel-counters). All fields are optional. The
 kubelet's other fields cause a warning, and an unknown field is an error. A dot in a name denotes nesting:
 `husk.nodeName` is `nodeName` under `husk`.

@@ -1,5 +1,6 @@
 //! The loop that runs the workload controllers and the garbage collector of `husk_controllers`.
 
+mod budget;
 mod migration;
 mod unknown_time;
 mod watches;
@@ -15,11 +16,13 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use self::watches::{Watches, resource};
+use crate::state::wear::Wear;
 
 /// The state of the loop.
 struct Controllers {
     registry: Registry,
     store: Arc<Store>,
+    wear: Wear,
     node_name: String,
     manager: Manager,
     watches: Watches,
@@ -28,11 +31,11 @@ struct Controllers {
 
 /// Runs the controllers until the future is dropped. The statuses of restored pods must have been published, because a
 /// finished pod without a status would count as active.
-pub(crate) async fn run(registry: Registry, store: Arc<Store>, node_name: String) {
+pub(crate) async fn run(registry: Registry, store: Arc<Store>, wear: Wear, node_name: String) {
     let watches = Watches::new(registry.objects().clone(), store.clone());
     migration::complete(registry.objects(), &store, &watches.served()).await;
     let manager = Manager::new(watches.served());
-    let mut controllers = Controllers { registry, store, node_name, manager, watches, started: Instant::now() };
+    let mut controllers = Controllers { registry, store, wear, node_name, manager, watches, started: Instant::now() };
     loop {
         controllers.watches.catch_up(&mut controllers.manager).await;
         match controllers.manager.next_task(controllers.now()) {
@@ -64,7 +67,7 @@ impl Controllers {
         };
         let mut events = plan.events.as_slice();
         for write in &plan.writes {
-            let result = writes::perform(&self.registry, write).await;
+            let result = budget::perform(&self.registry, &self.wear, task, write).await;
             if let Some(event) = task.event(write, result.as_deref()) {
                 writes::record(&self.registry, &self.node_name, &task.target, &event).await;
             }

@@ -49,6 +49,8 @@ pub struct DaemonOptions {
     pub network: NetworkConfig,
     /// The limits of saved logs.
     pub logs: LogPolicy,
+    /// Bytes that the agent may write in a day on its own account. The default is 384 MiB plus the limit of the logs.
+    pub writes_per_day: Option<u64>,
     /// The code that counts the fuel of guests.
     pub fuel_counter: husk_engine::FuelCounter,
     /// The cluster that the agent has joined or may join later. The start does not wait for it.

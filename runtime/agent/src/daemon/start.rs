@@ -13,6 +13,7 @@ use husk_core::event::EventKind;
 use husk_core::record::Interruption;
 use husk_images::bundle::{ForNode, pods_dir};
 use husk_node::host::clock::Clock;
+use husk_node::internal::WriteBudget;
 use husk_node::net::NetworkConfig;
 use husk_node::pod::directory::remove;
 use husk_node::{Kubelet, KubeletConfig, KubeletOptions, RestoredState, volumes};
@@ -39,6 +40,7 @@ use crate::state::records::RecordWriter;
 use crate::state::recovery::{self, Bases, RecoveredPods};
 use crate::state::references::StoredReferences;
 use crate::state::storage::StoreStorage;
+use crate::state::wear::{self, Wear};
 use crate::status::disk_full::DiskMonitor;
 use crate::status::metrics_storage::MetricsStorage;
 use crate::status::node_status::NodeStatusUpdater;
@@ -95,7 +97,8 @@ impl Daemon {
         let (on_change, version) = watch::channel(0);
         let opened = open_store(&config.node, on_change).await?;
         let mut events = node_events::for_start(&opened, &config.node.node_name, &boot().id);
-        let (mut state, restored, mut recovery) = recover(&config, opened, version).await;
+        let budget = wear::budget(options.writes_per_day, options.logs.writes_per_day);
+        let (mut state, restored, mut recovery) = recover(&config, opened, version, budget).await;
 
         // Guests must never reach the unauthenticated port, so it must be known before any of them starts.
         let mut listeners = listen(&config).await?;
@@ -147,7 +150,12 @@ impl Daemon {
         #[cfg(feature = "controllers")]
         tasks.spawn(named(
             "the workload controllers",
-            crate::controllers::run(api.registry().clone(), state.store.clone(), name.into()),
+            crate::controllers::run(
+                api.registry().clone(),
+                state.store.clone(),
+                state.records.wear.clone(),
+                name.into(),
+            ),
         ));
         tasks.spawn(named("the pods", pod_sync.run()));
         tasks.spawn(named("the pod groups", scheduling.run()));
@@ -226,9 +234,10 @@ async fn recover(
     config: &DaemonConfig,
     opened: Opened,
     version: watch::Receiver<u64>,
+    budget: WriteBudget,
 ) -> (State, RestoredState, RecoveredPods) {
     let Opened { store, now, interruption, records, unreadable, degraded, .. } = opened;
-    let state = State::new(store, Clock::starting_at(now), version, &config.node.data_dir);
+    let state = State::new(store, Clock::starting_at(now), version, &config.node.data_dir, budget);
     if let Some(error) = &degraded {
         state.health.store.record_failure(error);
     }
@@ -251,15 +260,16 @@ async fn recover(
 }
 
 impl State {
-    fn new(store: Store, clock: Clock, version: watch::Receiver<u64>, data_dir: &Path) -> Self {
+    fn new(store: Store, clock: Clock, version: watch::Receiver<u64>, data_dir: &Path, budget: WriteBudget) -> Self {
         let (store, health) = (Arc::new(store), Arc::new(Health::default()));
-        let storage = StoreStorage::new(store.clone(), clock, version.clone(), health.clone());
+        let wear = Wear::new(budget, &store, clock);
+        let storage = StoreStorage::new(store.clone(), clock, version.clone(), health.clone(), wear.clone());
         // Events are numerous and short-lived, and the node's lease is renewed every ten seconds, so both stay in
         // memory.
         let objects = Objects::new(Arc::new(storage))
             .with("events", Arc::new(PackedMemory::default()))
             .with("leases.coordination.k8s.io", Arc::new(Memory::new(LEASE_HISTORY)));
-        let records = Arc::new(RecordWriter::new(store.clone(), clock, health.clone()));
+        let records = Arc::new(RecordWriter::new(store.clone(), clock, health.clone(), wear));
         let references = Arc::new(StoredReferences::new(store.clone(), data_dir));
         Self { store, version, objects, records, references, clock, wall: Arc::new(WallClock::new(clock)), health }
     }

@@ -3,23 +3,27 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use husk_node::host::clock::Clock;
+use husk_node::internal::WriteSource;
 use husk_store::{Batch, CommitError, Committed, Store};
 use tokio::sync::oneshot;
 
+use super::wear::{self, Wear};
+
 type Outcome = Result<Committed, CommitError>;
-type Waiting = Vec<(Batch, oneshot::Sender<Outcome>)>;
+type Waiting = Vec<(Batch, (WriteSource, oneshot::Sender<Outcome>))>;
 
 /// The writes that wait for the disk.
 pub(super) struct CommitQueue {
     store: Arc<Store>,
     clock: Clock,
+    wear: Wear,
     /// `None` while no thread is writing.
     waiting: Mutex<Option<Waiting>>,
 }
 
 impl CommitQueue {
-    pub(super) fn new(store: Arc<Store>, clock: Clock) -> Arc<Self> {
-        Arc::new(Self { store, clock, waiting: Mutex::default() })
+    pub(super) fn new(store: Arc<Store>, clock: Clock, wear: Wear) -> Arc<Self> {
+        Arc::new(Self { store, clock, wear, waiting: Mutex::default() })
     }
 
     /// Commits a batch. The write continues if the future is dropped. Returns `None` if the agent is shutting down.
@@ -36,7 +40,7 @@ impl CommitQueue {
         let is_idle = {
             let mut waiting = self.waiting();
             let is_idle = waiting.is_none();
-            waiting.get_or_insert_default().push((batch, sender));
+            waiting.get_or_insert_default().push((batch, (wear::source(), sender)));
             is_idle
         };
         if is_idle {
@@ -52,7 +56,10 @@ impl CommitQueue {
                 Some(waiting) if !waiting.is_empty() => std::mem::take(waiting).into_iter().unzip(),
                 idle => return *idle = None,
             };
-            for (sender, outcome) in senders.into_iter().zip(self.store.commit_all(self.clock.now(), batches)) {
+            for ((source, sender), outcome) in senders.into_iter().zip(self.store.commit_all(self.clock.now(), batches))
+            {
+                // A shared transaction counts for its first writer.
+                self.wear.charge(&self.store, source);
                 // The client may have disconnected.
                 let _ = sender.send(outcome);
             }

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use husk_core::Instant;
@@ -10,9 +10,12 @@ use husk_core::io::{PodUid, Urgency};
 use husk_core::record::PodRecord;
 use husk_node::Checkpointer;
 use husk_node::host::clock::Clock;
+use husk_node::internal::{WriteBudget, WriteClass, WriteSource};
 use husk_store::{DiskError, Store};
 use tokio::sync::{Mutex, Notify, watch};
 
+use super::milestones::{Importance, Milestones};
+use super::wear::Wear;
 use crate::health::Health;
 
 /// Persists the node's pod records.
@@ -20,6 +23,8 @@ pub(crate) struct RecordWriter {
     store: Arc<Store>,
     clock: Clock,
     health: Arc<Health>,
+    pub(crate) wear: Wear,
+    milestones: std::sync::Mutex<Milestones>,
     /// Wakes the write loop when a record has changed or a write has finished.
     wake: Notify,
     /// Held during a write, so that many waiting containers share a transaction and do not each block a thread.
@@ -30,18 +35,43 @@ pub(crate) struct RecordWriter {
 
 impl Checkpointer for RecordWriter {
     fn persist(&self, now: Instant, record: &PodRecord, urgency: Urgency) {
-        self.store.persist(now, &record.uid().0, record.to_bytes(), urgency);
+        let uid = &record.uid().0;
+        let importance = self.milestones().update(record);
+        match (importance, self.wear.blocked_until(WriteClass::Records)) {
+            (Importance::Milestone, _) | (Importance::Ordinary, None) => {
+                self.store.persist(now, uid, record.to_bytes(), urgency)
+            }
+            (_, not_before) => self.store.defer_record(now, uid, Some(record.to_bytes()), not_before),
+        }
         self.wake.notify_one();
     }
 
     fn flush(&self) -> Pin<Box<dyn Future<Output = io::Result<()>> + Send + '_>> {
         Box::pin(self.run_blocking(Store::flush))
     }
+
+    fn flush_pod(&self, pod: &PodUid) -> Pin<Box<dyn Future<Output = io::Result<()>> + Send + '_>> {
+        let uid = pod.0.clone();
+        Box::pin(self.run_blocking(move |store, now| store.flush_record(now, &uid)))
+    }
+
+    fn write_budget(&self) -> WriteBudget {
+        self.wear.budget.clone()
+    }
 }
 
 impl RecordWriter {
-    pub(crate) fn new(store: Arc<Store>, clock: Clock, health: Arc<Health>) -> Self {
-        Self { store, clock, health, wake: Notify::new(), writing: Mutex::new(()), written: watch::Sender::new(0) }
+    pub(crate) fn new(store: Arc<Store>, clock: Clock, health: Arc<Health>, wear: Wear) -> Self {
+        Self {
+            store,
+            clock,
+            health,
+            wear,
+            milestones: Default::default(),
+            wake: Notify::new(),
+            writing: Mutex::new(()),
+            written: watch::Sender::new(0),
+        }
     }
 
     /// Returns whether a pod has a change that must be durable and is not on disk yet.
@@ -56,7 +86,11 @@ impl RecordWriter {
 
     /// Removes the record of a pod whose containers and object are both gone.
     pub(crate) fn forget(&self, pod: &PodUid) {
-        self.store.forget(self.clock.now(), &pod.0);
+        let importance = self.milestones().remove(pod);
+        match importance {
+            Importance::Derived => self.store.defer_record(self.clock.now(), &pod.0, None, None),
+            Importance::Milestone | Importance::Ordinary => self.store.forget(self.clock.now(), &pod.0),
+        }
         self.wake.notify_one();
     }
 
@@ -98,10 +132,18 @@ impl RecordWriter {
         log_failure(self.run_blocking(Store::flush).await);
     }
 
-    async fn run_blocking(&self, work: fn(&Store, Instant) -> Result<(), DiskError>) -> io::Result<()> {
+    fn milestones(&self) -> MutexGuard<'_, Milestones> {
+        self.milestones.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn run_blocking(
+        &self,
+        work: impl FnOnce(&Store, Instant) -> Result<(), DiskError> + Send + 'static,
+    ) -> io::Result<()> {
         let _writing = self.writing.lock().await;
         let (store, now) = (self.store.clone(), self.clock.now());
         let written = husk_engine::task::spawn_blocking(move || work(&store, now)).await.map_err(io::Error::other)?;
+        self.wear.charge(&self.store, WriteSource::Store);
         // Wakes the write loop, which reports the write to the pods' statuses and schedules a retry.
         self.wake.notify_one();
         written.inspect_err(|error| self.health.store.record_failure(error)).map_err(io::Error::other)

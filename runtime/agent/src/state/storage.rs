@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use super::commit_queue::CommitQueue;
 use super::decoded::{Decoded, decode};
 use super::volatile;
+use super::wear::{Wear, is_deferrable};
 use crate::health::Health;
 
 /// Maximum number of changes that a watch fetches from the store at once.
@@ -30,8 +31,20 @@ pub(crate) struct StoreStorage {
 
 impl StoreStorage {
     /// Creates the storage. `version` must be updated by the store.
-    pub(crate) fn new(store: Arc<Store>, clock: Clock, version: watch::Receiver<u64>, health: Arc<Health>) -> Self {
-        Self { commits: CommitQueue::new(store.clone(), clock), decoded: Decoded::default(), store, version, health }
+    pub(crate) fn new(
+        store: Arc<Store>,
+        clock: Clock,
+        version: watch::Receiver<u64>,
+        health: Arc<Health>,
+        wear: Wear,
+    ) -> Self {
+        Self {
+            commits: CommitQueue::new(store.clone(), clock, wear),
+            decoded: Decoded::default(),
+            store,
+            version,
+            health,
+        }
     }
 
     /// Commits a batch, and returns the object that its last write produced.
@@ -86,6 +99,7 @@ impl Storage for StoreStorage {
         // Marking an object for deletion and removing its finalizers have to work on a full disk.
         let is_deletion =
             !object["metadata"]["deletionTimestamp"].is_null() || husk_api::storage::is_claim_deleted(&object);
+        let may_wait = is_deferrable(&key.resource, Some(&object));
         let (key, body) = (key_of(key), bytes_of(&object)?);
         let before = self.store.object(&key);
         let same_body = before.is_some_and(|before| *before.uid == *uid && *before.body == *body);
@@ -99,11 +113,13 @@ impl Storage for StoreStorage {
             }
             None => Batch::new().put(key, &uid, body, expect),
         };
+        let batch = if may_wait { batch.deferred() } else { batch };
         self.commit(if is_deletion { batch.essential() } else { batch }).await
     }
 
     async fn delete(&self, key: &Key, revision: u64) -> Result<Shared, StorageError> {
-        self.commit(Batch::new().delete(key_of(key), Expect::Version(revision)).essential()).await
+        let batch = Batch::new().delete(key_of(key), Expect::Version(revision)).essential();
+        self.commit(if is_deferrable(&key.resource, None) { batch.deferred() } else { batch }).await
     }
 
     fn watch(&self, scope: Scope, since: u64) -> Result<Watch, StorageError> {

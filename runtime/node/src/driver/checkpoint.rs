@@ -27,7 +27,8 @@ impl Driver {
         let (sender, instance) = (self.result_sender.clone(), instance.clone());
         async move {
             let Some(checkpointer) = checkpointer else { return };
-            let Err(error) = checkpointer.flush().await else { return };
+            let pod = instance.pod.clone();
+            let Err(error) = checkpointer.flush_pod(&pod).await else { return };
             if !is_required {
                 return;
             }
@@ -36,7 +37,7 @@ impl Driver {
                 sender.send(TaskResult::Input(Input::Remark { instance, reason: "FailedCheckpoint".into(), message }));
             loop {
                 tokio::time::sleep(RETRY_INTERVAL).await;
-                if checkpointer.flush().await.is_ok() {
+                if checkpointer.flush_pod(&pod).await.is_ok() {
                     return;
                 }
             }

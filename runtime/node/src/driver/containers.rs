@@ -169,6 +169,7 @@ impl Driver {
         version: u64,
         result: Result<(Container, LinuxContainerUser), StartError>,
     ) {
+        self.charge_directories(&instance.pod, husk_engine::internal::take_new_roots(&self.engine));
         let slot = self.instances.remove(&instance);
         let (container, user) = match result {
             Ok(created) => created,

@@ -13,11 +13,13 @@ use tokio::sync::Notify;
 
 use super::{Driver, TaskResult};
 use crate::pod::directory::{pod_dir, remove};
+use crate::pod::job::job_name;
 use crate::pod::sandbox::Sandbox;
 use crate::pod::upkeep::{self, RefreshTarget, Updating};
 use crate::pod::{LocalPod, SandboxOperation};
 use crate::shares;
 use crate::volumes::{Limits, MountedImages};
+use crate::write_budget::{DIRECTORY_BYTES, WriteSource};
 
 impl Driver {
     pub(super) fn set_up(&mut self, pod: PodUid, attempt: u32) {
@@ -87,6 +89,9 @@ impl Driver {
             self.attach(&pod, &sandbox).map_err(|message| ("FailedCreatePodSandBox", message))?;
             Ok(sandbox)
         });
+        if result.as_ref().is_ok_and(|sandbox| sandbox.is_on_disk) {
+            self.charge_directories(&pod, 1);
+        }
         // The pod is forgotten only after its teardown, which waits for this setup.
         let Some(local) = self.pods.get_mut(&pod) else { return };
         let work = std::mem::take(&mut local.operation);
@@ -115,6 +120,16 @@ impl Driver {
         if version != self.deps.references_version() {
             self.references_changed();
         }
+    }
+
+    /// Charges new directories of a pod or of its containers to the write budget.
+    pub(super) fn charge_directories(&self, pod: &PodUid, count: u32) {
+        let Some(checkpointer) = &self.checkpointer else { return };
+        let source = match self.pods.get(pod).and_then(|local| job_name(&local.pod)) {
+            Some(_) => WriteSource::JobDirectories,
+            None => WriteSource::PodDirectories,
+        };
+        checkpointer.write_budget().charge(self.now(), source, u64::from(count) * DIRECTORY_BYTES);
     }
 
     /// Starts tasks that terminate the pod if its volumes exceed their size limits.

@@ -58,7 +58,8 @@ impl Driver {
     pub(super) fn save_exits(&mut self) {
         let Some(saved) = &mut self.saved_logs else { return };
         for (instance, exit, has_failed) in std::mem::take(&mut saved.exits) {
-            saved.store.exited(&instance, exit, has_failed);
+            let cron_job = self.pods.get(&instance.pod).and_then(|local| crate::pod::job::cron_job(&local.pod));
+            saved.store.exited(&instance, exit, has_failed, cron_job);
         }
     }
 

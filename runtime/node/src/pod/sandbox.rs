@@ -38,6 +38,8 @@ pub(crate) struct Sandbox {
     files_quota: Option<Arc<Quota>>,
     /// The directory with the token of the pod's ServiceAccount.
     pub(crate) account: Option<AccountDir>,
+    /// Whether the pod has a directory on the disk.
+    pub(crate) is_on_disk: bool,
 }
 
 /// The node-wide dependencies that are needed to create pods and start their containers.
@@ -142,7 +144,7 @@ impl Sandbox {
             is_automounted && account.is_none(),
         )
         .map_err(|error| failed(format!("can't write the node-provided files into {}: {error}", dir.display())))?;
-        Ok(Self { address, volumes, _images: images, users, files, files_quota, account })
+        Ok(Self { address, volumes, _images: images, users, files, files_quota, account, is_on_disk: dir.exists() })
     }
 
     /// Returns the size limits that apply to the pod's containers.

@@ -6,6 +6,7 @@ mod network;
 mod pods;
 mod restarts;
 mod usage;
+mod writes;
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -23,10 +24,13 @@ use self::machine::ThisProcess;
 use self::network::NetworkCollector;
 use self::pods::Pods;
 use self::usage::UsageCollector;
+use self::writes::WriteCollector;
+use crate::host::clock::Clock;
 use crate::net::NodeNetwork;
 use crate::stats::usage::{UsageSample, UsageSampler};
 use crate::updates::NodeUpdate;
 use crate::volumes::MountedClaims;
+use crate::write_budget::WriteBudget;
 
 /// The metrics of a node.
 #[derive(Clone, Debug)]
@@ -55,6 +59,8 @@ impl Metrics {
         measures: UsageSampler,
         network: NodeNetwork,
         claims: MountedClaims,
+        budget: WriteBudget,
+        clock: Clock,
     ) -> Self {
         let mut registry = Registry::default();
         let pods = Pods::new(&mut registry, node_name, epoch);
@@ -62,6 +68,7 @@ impl Metrics {
         registry.register_collector(Box::new(UsageCollector(measures.clone())));
         registry.register_collector(Box::new(NetworkCollector(network)));
         registry.register_collector(Box::new(ClaimCollector::new(claims)));
+        registry.register_collector(Box::new(WriteCollector(budget, clock)));
         Self(Arc::new(Inner { registry, pods: Mutex::new(pods), sampler: measures }))
     }
 

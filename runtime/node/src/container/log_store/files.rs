@@ -178,7 +178,7 @@ impl Writer {
                 let _ = fs::remove_file(path);
             }
         }
-        ignore_missing(fs::remove_dir_all(dir))
+        ignore_missing(fs::remove_dir_all(dir).map(|()| self.cost += ENTRY_OVERHEAD))
     }
 
     /// Deletes the logs of all pods except the given ones.

@@ -29,6 +29,7 @@ pub use self::policy::{LogPersistence, LogPolicy};
 use self::queue::{Chunk, Queue, Step};
 use crate::host::clock::Clock;
 use crate::stats::histories::Histories;
+use crate::write_budget::WriteBudget;
 
 /// Name of the directory in the data directory.
 const LOGS_DIR: &str = "pod-logs";
@@ -90,14 +91,21 @@ impl Drop for Source {
 
 impl LogStore {
     /// Creates the store without accessing the disk. `memory` holds the limits of the logs in memory.
-    pub(crate) fn new(data_dir: &Path, policy: LogPolicy, memory: LogConfig, clock: Clock) -> Self {
+    pub(crate) fn new(
+        data_dir: &Path,
+        policy: LogPolicy,
+        memory: LogConfig,
+        clock: Clock,
+        budget: WriteBudget,
+    ) -> Self {
         let in_memory = memory.max_bytes as u64;
         let chunk_limit = match policy.persist {
             LogPersistence::Tail => policy.tail_size,
             // One write must not spend more than an hour's budget, or it could delay the tail of a failed container.
             LogPersistence::All => (2 * in_memory).min(policy.writes_per_day / 24).max(policy.tail_size),
         };
-        let queue = Queue::new(policy.writes_per_day, chunk_limit);
+        let mut queue = Queue::new(policy.writes_per_day, chunk_limit);
+        queue.budget.node = budget;
         Self(Arc::new(Shared {
             directory: Directory(data_dir.join(LOGS_DIR)),
             policy,
@@ -165,12 +173,14 @@ impl LogStore {
     }
 
     /// Saves the remaining output of an instance. Unless its first run has succeeded, also saves the pod's timeline.
-    pub(crate) fn exited(&self, instance: &InstanceRef, exit: SavedExit, has_failed: bool) {
+    pub(crate) fn exited(&self, instance: &InstanceRef, exit: SavedExit, has_failed: bool, cron_job: Option<String>) {
         let (now, mut state) = (self.0.clock.now(), self.state());
         let Some(mut source) = state.running.remove(instance) else { return };
         let priority = if has_failed { state.queue.failure_priority(now, &instance.pod) } else { Priority::Exit };
         let chunk = source.take(&instance.container, Some(exit));
-        state.queue.push(now, &instance.pod, chunk, priority, has_failed || instance.attempt > 0);
+        let routine = cron_job.filter(|_| !has_failed && self.0.policy.persist == LogPersistence::Tail);
+        let due = routine.map_or(now, |cron_job| state.queue.success_due(now, &instance.pod, cron_job));
+        state.queue.push(due, &instance.pod, chunk, priority, has_failed || instance.attempt > 0);
         self.0.wake.notify_one();
     }
 

@@ -19,6 +19,10 @@ use super::format::{self, SavedExit};
 pub(super) const MAX_INSTANCES: usize = 3;
 /// Time after a pod's failure during which its further failures have a lower priority.
 const REPEAT_WINDOW: Duration = Duration::from_secs(3600);
+/// Maximum time between the successful runs of a CronJob that counts as frequent.
+const FREQUENT_RUNS: Duration = Duration::from_secs(6 * 60);
+/// Delay of the log of such a run. With the default history of three Jobs, its pod is removed by then.
+const FREQUENT_RUN_DELAY: Duration = Duration::from_secs(20 * 60);
 /// Delay before a failed write is attempted again.
 pub(super) const RETRY_DELAY: Duration = Duration::from_secs(60);
 
@@ -61,6 +65,8 @@ pub(super) struct Queue {
     chunk_limit: u64,
     pending: HashMap<PodUid, Batch>,
     last_failures: HashMap<PodUid, Instant>,
+    /// For each CronJob that has succeeded recently, the first pod of that series and the time of the last success.
+    successes: HashMap<String, (PodUid, Instant)>,
 }
 
 impl Chunk {
@@ -108,7 +114,13 @@ impl Batch {
 
 impl Queue {
     pub(super) fn new(bytes_per_day: u64, chunk_limit: u64) -> Self {
-        Self { budget: Budget::new(bytes_per_day), chunk_limit, pending: HashMap::new(), last_failures: HashMap::new() }
+        Self {
+            budget: Budget::new(bytes_per_day),
+            chunk_limit,
+            pending: HashMap::new(),
+            last_failures: HashMap::new(),
+            successes: HashMap::new(),
+        }
     }
 
     /// Returns the priority for a failure of the pod at `now`, and records the failure.
@@ -117,6 +129,14 @@ impl Queue {
             Some(last) if now.saturating_since(last) < REPEAT_WINDOW => Priority::Exit,
             _ => Priority::Failure,
         }
+    }
+
+    /// Returns when to save the log of a CronJob's successful run, and records the run.
+    pub(super) fn success_due(&mut self, now: Instant, pod: &PodUid, cron_job: String) -> Instant {
+        self.successes.retain(|_, (_, last)| now.saturating_since(*last) < FREQUENT_RUNS);
+        let (first, last) = self.successes.entry(cron_job).or_insert_with(|| (pod.clone(), now));
+        *last = now;
+        if first == pod { now } else { now + FREQUENT_RUN_DELAY }
     }
 
     pub(super) fn push(&mut self, now: Instant, pod: &PodUid, chunk: Chunk, priority: Priority, timeline: bool) {

@@ -1,0 +1,70 @@
+//! Charges the store's writes to the node's write budget, and distinguishes the controllers' writes from those of clients.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use husk_node::host::clock::Clock;
+use husk_node::internal::{JOB_NAME_LABEL, WriteBudget, WriteClass, WriteSource};
+use husk_store::Store;
+use serde_json::Value;
+
+/// Default of `husk.writesPerDay`, without the share of the logs.
+const DEFAULT_WITHOUT_LOGS: u64 = 384 << 20;
+
+tokio::task_local! {
+/// The source of the current task's writes, if they are not those of a client. The registry lies between the
+/// controllers and the storage, and has no parameter for it.
+pub(crate) static SOURCE: WriteSource;
+}
+
+/// The write budget, and the part of the store's writes that has been charged to it. Clones share the same state.
+#[derive(Clone)]
+pub(crate) struct Wear {
+    pub(super) budget: WriteBudget,
+    clock: Clock,
+    charged: Arc<AtomicU64>,
+}
+
+/// Returns the budget for the settings `husk.writesPerDay` and `husk.logs.writesPerDay`.
+pub(crate) fn budget(total: Option<u64>, logs: u64) -> WriteBudget {
+    WriteBudget::new(total.unwrap_or(DEFAULT_WITHOUT_LOGS.saturating_add(logs)))
+}
+
+impl Wear {
+    pub(crate) fn new(budget: WriteBudget, store: &Store, clock: Clock) -> Self {
+        Self { budget, clock, charged: Arc::new(store.written().flash_bytes.into()) }
+    }
+
+    /// Charges everything that the store has written since the last call.
+    pub(super) fn charge(&self, store: &Store, source: WriteSource) {
+        let written = store.written().flash_bytes;
+        let before = self.charged.fetch_max(written, Ordering::Relaxed);
+        self.budget.charge(self.clock.now(), source, written.saturating_sub(before));
+    }
+
+    /// Returns the time until which work of this class must wait, if it must.
+    pub(crate) fn blocked_until(&self, class: WriteClass) -> Option<husk_core::Instant> {
+        Some(self.budget.ready_at(class)).filter(|ready| *ready > self.clock.now())
+    }
+}
+
+/// Returns the source of the current task's writes.
+pub(super) fn source() -> WriteSource {
+    SOURCE.try_with(|source| *source).unwrap_or(WriteSource::Api)
+}
+
+/// Returns whether a write may join a later transaction. `object` is `None` for a deletion.
+///
+/// That holds for the controllers' bookkeeping of Jobs, which they derive again from the pod records after a crash.
+pub(super) fn is_deferrable(resource: &str, object: Option<&Value>) -> bool {
+    source() != WriteSource::Api
+        && match (resource, object) {
+            ("cronjobs.batch", _) | ("jobs.batch" | "pods", None) => true,
+            // A client may be waiting for the outcome of a Job that it has created.
+            ("jobs.batch", Some(job)) => {
+                job["metadata"]["ownerReferences"][0]["kind"] == "CronJob" || job["status"]["conditions"][0].is_null()
+            }
+            ("pods", Some(pod)) => pod["metadata"]["labels"][JOB_NAME_LABEL].is_string(),
+            _ => false,
+        }
+}

@@ -1,0 +1,56 @@
+//! Writes that get no transaction of their own, and join the next one that is necessary.
+
+use std::sync::Arc;
+
+use husk_core::Instant;
+
+use super::Store;
+use crate::disk::Row;
+use crate::error::DiskError;
+use crate::state::{Plan, State};
+
+impl Store {
+    /// Stores a pod's record, or deletes it if it is `None`. The write joins the next transaction, or waits until
+    /// `not_before` if that is given. It does not make the pod [pending](Self::is_pending).
+    #[doc(hidden)]
+    pub fn defer_record(&self, now: Instant, uid: &str, record: Option<Vec<u8>>, not_before: Option<Instant>) {
+        let uid: Arc<str> = uid.into();
+        let mut state = self.write();
+        match record {
+            Some(record) => state.records.insert(uid.clone(), record.into()),
+            None => state.records.remove(&uid),
+        };
+        state.pending.defer_record(now, uid, not_before);
+    }
+
+    /// Makes one pod's record durable, together with the writes that are due.
+    ///
+    /// # Errors
+    /// Fails if the disk write fails. The record stays pending.
+    #[doc(hidden)]
+    pub fn flush_record(&self, now: Instant, uid: &str) -> Result<(), DiskError> {
+        let state = self.read();
+        if !state.pending.is_marked(uid) && !state.writing.contains(uid) {
+            return Ok(());
+        }
+        drop(state);
+
+        self.write_records(now, |pending| pending.unmark(uid).into_iter().chain(pending.take(now)).collect())
+    }
+}
+
+impl State {
+    /// Leaves the rows of a plan to the next transaction. Returns `false` if they must be written now.
+    pub(super) fn try_defer(&mut self, now: Instant, plan: &Plan) -> bool {
+        let keys = plan.rows.iter().map(|row| match row {
+            Row::Object(key, _) => Some(key.clone()),
+            Row::Record(..) | Row::Fact(..) => None,
+        });
+        keys.collect::<Option<_>>().is_some_and(|keys| self.pending.try_defer_objects(now, keys))
+    }
+
+    /// Returns the current rows of the objects whose writes were deferred.
+    pub(super) fn deferred_rows(&self) -> impl Iterator<Item = Row> {
+        self.pending.deferred_objects().map(|key| Row::Object(key.clone(), self.objects.get(key).cloned()))
+    }
+}
