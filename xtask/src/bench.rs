@@ -14,6 +14,7 @@ mod running_agent;
 mod sample;
 mod scale;
 mod tools;
+mod wear;
 mod workloads;
 
 use std::fs;
@@ -32,7 +33,7 @@ pub(crate) const TASK: Task = Task {
     help: "\
 Usage: cargo xtask bench [--runs N] [--husk FILE] [--minutes N] [--agents N] [--pods N]... [SECTION...]
 
-Measures the named sections, or all except fleet in one run:
+Measures the named sections, or all except wear and fleet in one run:
 
   core     time per event and memory per pod in the lifecycle engine, with 10,
            1,000 and 10,000 idle pods; needs only its own short build
@@ -59,6 +60,8 @@ Measures the named sections, or all except fleet in one run:
            routing; uses haproxy and wrk from the PATH, and skips those that are missing
   workloads
            time and disk writes of a rolling update of 10 and 100 replicas, and of 100 and 1,000 Jobs
+  wear     writes to an ext4 loop device over --minutes (default: 15), for 1,000 waiting pods and for
+           minutely CronJobs; needs root, and fails if a target is missed
   fleet    nodes of a real control plane: idle traffic over --minutes (default: 15), then joining,
            rollouts and reconnection of --agents (default: 200); 0 skips either part. The first
            needs ip, unshare, nsenter and the right to create user and network namespaces
@@ -68,7 +71,7 @@ instead, and only engine, probes and limits build anything. If wasmtime is not o
 section that needs it installs it in the target directory.
 
 Results are medians with their spread; for core and compute, the minimum of several runs;
-for fleet, one run.
+for wear and fleet, one run.
 Compare results within one run only, not across machines or days.",
     run: bench,
 };
@@ -93,10 +96,11 @@ enum Section {
     Logs,
     Network,
     Workloads,
+    Wear,
     Fleet,
 }
 
-const SECTIONS: [(&str, Section); 15] = [
+const SECTIONS: [(&str, Section); 16] = [
     ("core", Section::Core),
     ("compute", Section::Compute),
     ("peers", Section::Peers),
@@ -111,6 +115,7 @@ const SECTIONS: [(&str, Section); 15] = [
     ("logs", Section::Logs),
     ("network", Section::Network),
     ("workloads", Section::Workloads),
+    ("wear", Section::Wear),
     ("fleet", Section::Fleet),
 ];
 
@@ -135,7 +140,7 @@ fn bench(mut arguments: Arguments) -> Result<()> {
         return Ok(());
     }
     setup::targets(&[WASIP2, WASIP1])?;
-    if selected != [Section::Fleet] {
+    if selected != [Section::Fleet] && selected != [Section::Wear] {
         guests::build_all_rust()?;
     }
     let release = target_dir().join("release");
@@ -188,6 +193,9 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     }
     if is_selected(Section::Workloads) {
         workloads::measure(&husk)?;
+    }
+    if selected.contains(&Section::Wear) {
+        wear::measure(&husk, fleet.minutes)?;
     }
     if selected.contains(&Section::Fleet) {
         fleet.measure(&husk)?;

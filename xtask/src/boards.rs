@@ -8,7 +8,7 @@ mod card;
 mod cpio;
 pub(crate) mod cross;
 mod data;
-mod disk;
+pub(crate) mod disk;
 mod dynamic;
 mod fat;
 mod husk;

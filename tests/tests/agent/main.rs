@@ -68,4 +68,5 @@ mod tokens;
 mod unwritable;
 mod usage;
 mod users;
+mod wear;
 mod world;

@@ -386,7 +386,7 @@ fn image_volumes_are_pulled_as_well() {
 }
 
 /// Returns a tar archive of regular files.
-fn tar_archive(files: &[(&str, &[u8])]) -> Vec<u8> {
+pub(crate) fn tar_archive(files: &[(&str, &[u8])]) -> Vec<u8> {
     let mut tar = Vec::new();
     for (name, content) in files {
         let mut head = [0_u8; 512];

@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
@@ -11,10 +12,15 @@ use serde_json::{Value, json};
 use crate::ext4::{Disk, succeeds};
 use crate::world::{World, restarts, shell, sleeper};
 
-/// Returns the spec of a pod with an emptyDir whose module compiles quickly.
-fn with_volume(world: &World) -> Value {
+fn write_module(world: &World) -> PathBuf {
     let image = world.path("sleeper.wasm");
     fs::write(&image, wat::parse_str(sleeper("shortage")).expect("a module")).expect("written");
+    image
+}
+
+/// Returns the spec of a pod with an emptyDir whose module compiles quickly.
+fn with_volume(world: &World) -> Value {
+    let image = write_module(world);
     json!({
         "securityContext": {"runAsUser": 1234},
         "volumes": [{"name": "spool", "emptyDir": {}}],
@@ -96,10 +102,16 @@ fn socket_on_a_full_disk_does_not_prevent_the_start() {
 fn bundle_is_imported_once_there_is_space() {
     let mut world = World::without_agent(&[]);
     let Some(disk) = Disk::new(&world) else { return };
-    let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}, "spec": with_volume(&world)});
+    let spec = json!({"containers": [{"name": "app", "image": "sleeper:1"}]});
+    let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}, "spec": spec});
+    write_module(&world);
     fs::write(world.path("pod.json"), pod.to_string()).expect("written");
     fs::create_dir(world.path("inbox")).expect("a directory");
-    assert!(succeeds(world.husk(&["bundle", "build", "pod.json", "-o", "a.tar"]).current_dir(world.path("."))));
+    assert!(succeeds(
+        world
+            .husk(&["bundle", "build", "pod.json", "-o", "a.tar", "--image", "sleeper:1=sleeper.wasm"])
+            .current_dir(world.path("."))
+    ));
     world.configure(&json!({"husk": {"bundlesPath": world.path("inbox")}}).to_string());
     world.start();
 

@@ -11,7 +11,7 @@ use crate::setup;
 
 /// The extent of the two parts. Zero skips a part.
 pub(super) struct Settings {
-    minutes: u16,
+    pub(super) minutes: u16,
     agents: u16,
 }
 

@@ -81,7 +81,7 @@ impl BenchAgent {
                 command
             }
         };
-        command.args(["agent", "--node-name", "bench", "--data-dir"]).arg(self.dir.join("data"));
+        command.args(["agent", "--node-name", "bench", "--data-dir"]).arg(self.data_dir());
         command.arg("--socket").arg(self.socket()).arg("--static-pods").arg(self.dir.join("manifests"));
         command.arg("--config").arg(self.config()?);
         for guest in ["pause", "crasher", "hello-http", "net-bench"] {
@@ -188,6 +188,10 @@ impl BenchAgent {
         let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
         let value = line.and_then(|line| line.split_whitespace().next());
         value.and_then(|value| value.parse().ok()).with_context(|| format!("no {name} in {file}"))
+    }
+
+    pub(super) fn data_dir(&self) -> PathBuf {
+        self.dir.join("data")
     }
 
     fn socket(&self) -> PathBuf {

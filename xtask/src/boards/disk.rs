@@ -20,7 +20,7 @@ use crate::run::run;
 const UUID: &str = "68757368-0000-4000-8000-626f61726473";
 
 /// Creates a file system in a byte range of an image, and fills it from the `content` directory.
-pub(super) fn make(image: &Path, range: Range<u64>, content: Option<&Path>) -> Result<()> {
+pub(crate) fn make(image: &Path, range: Range<u64>, content: Option<&Path>) -> Result<()> {
     let (offset, time) = (range.start, [("E2FSPROGS_FAKE_TIME", BUILD_TIME.to_string())]);
     let mut make = debian::program("mke2fs", "e2fsprogs")?;
     make.env("MKE2FS_CONFIG", boards_dir().join("mke2fs.conf"));

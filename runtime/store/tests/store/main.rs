@@ -3,6 +3,7 @@
 mod cuts;
 mod damage;
 mod day;
+mod deferred;
 mod encryption;
 mod failures;
 mod files;
