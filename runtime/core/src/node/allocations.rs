@@ -334,10 +334,11 @@ impl Node {
                 });
             }
             UnschedulableReason::InsufficientResources(lacking) => {
+                let may_wait = is_resumed || (is_static && self.claims_configured_peripheral(pod));
                 let is_preempting = (!is_static || critical) && self.preempt_for(now, uid);
                 match lacking.first() {
                     // Static and bound pods bypass the scheduler, so they are rejected instead of queued.
-                    Some(first) if (is_static || self.bound.contains(uid)) && !is_preempting && !is_resumed => {
+                    Some(first) if (is_static || self.bound.contains(uid)) && !is_preempting && !may_wait => {
                         let (reason, message) = (first.status_reason(), first.message());
                         self.with_pod(now, uid, |pod, context| pod.reject(reason, message, context));
                     }
@@ -348,6 +349,13 @@ impl Node {
                 }
             }
         }
+    }
+
+    /// Returns whether a pod requests an extended resource that the node lists, even with the amount 0. A static pod
+    /// waits for such a peripheral, and then for any resource that other pods have been given in the meantime.
+    fn claims_configured_peripheral(&self, pod: &Pod) -> bool {
+        let Some(allocatable) = &self.state.allocatable else { return false };
+        charge_of(pod).keys().any(|name| name.as_bytes().contains(&b'/') && allocatable.contains_key(name.as_str()))
     }
 
     pub(super) fn mark_pending(&mut self, now: Instant, uid: &PodUid, reason: &'static str, message: String) {

@@ -200,6 +200,25 @@ fn peripheral_is_exclusive_until_teardown() {
     assert_eq!(unscheduled_reason(&world, "u2"), None);
 }
 
+// spec: RES-14
+#[test]
+fn static_pod_waits_only_for_configured_peripheral() {
+    const MISSING: &str = "serial.husk.dev/meter";
+    const HELD: &str = "gpio.husk.dev/relay-1";
+    let mut world = world_with(&[(MISSING, "0"), (HELD, "1")]);
+    world.apply("p", "u1", pod_requesting(&[(HELD, "1")]));
+    for (uid, resource) in [("u2", HELD), ("u3", MISSING), ("u4", "spi.husk.dev/unknown")] {
+        world.apply_as(static_meta(uid, uid), pod_requesting(&[(resource, "1")]));
+    }
+    world.run_until(10.0);
+    assert_eq!(unscheduled_reason(&world, "u3"), unschedulable("1 Insufficient serial.husk.dev/meter"));
+    assert_eq!(&*world.status_of("u4").reason, "OutOfspi.husk.dev/unknown");
+
+    world.delete(None);
+    world.run_until(20.0);
+    assert_eq!(world.status_of("u2").phase, Phase::Running);
+}
+
 // spec: RES-05
 #[test]
 fn exhausted_fuel_exits_with_152() {
