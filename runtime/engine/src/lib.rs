@@ -134,3 +134,9 @@ pub use compat::*;
 
 /// Whether this build includes a compiler. A build without one runs only precompiled code.
 pub const HAS_COMPILER: bool = cfg!(feature = "compile");
+
+/// Items for Husk's own crates. They are not part of the public API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::devices::{serial_with_hang_up, with_connection_check};
+}

@@ -155,14 +155,14 @@ fn peripheral_is_exclusive_to_one_container() {
             "{pod}"
         );
     }
-    // A static pod does not wait. It is rejected, as in upstream.
+    // A static pod does not wait for a peripheral that is not configured. It is rejected, as in upstream.
     let manifest = json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "beacon"},
-        "spec": pod(vec![tool("app", &[FAN], &["names"])]),
+        "spec": pod(vec![tool("app", &["gpio.husk.dev/relay-9"], &["names"])]),
     });
     write_manifest(&world, "beacon.json", &manifest.to_string());
     let refused = world.pod_until("beacon-edge-7", |pod| pod["status"]["phase"] == "Failed");
-    assert_eq!(refused["status"]["reason"], format!("OutOf{FAN}"));
+    assert_eq!(refused["status"]["reason"], "OutOfgpio.husk.dev/relay-9");
     // An exec process shares its container's peripherals. A container without claims has none.
     let exec = world.husk_stdout(&["exec", "first", "--", "device-tool", "names"]);
     assert_eq!(exec, format!("{FAN}\n"));
@@ -353,6 +353,26 @@ fn configured_polarity_overrides_initial_polarity() {
     assert_eq!(fs::read_to_string(&polarity).expect("a file"), "inversed");
 }
 
+// spec: RES-14
+#[test]
+fn claimed_output_is_set_up_again_after_replug() {
+    let mut world = world_with_peripherals("");
+    world.start();
+    world.create("web", &pod(vec![tool("app", &[FAN], &["pwm", "fan", "75", "forever"])]));
+    world.until("the fan runs", |world| (duty_cycle_ns(world) > 700_000).then_some(()));
+
+    fs::rename(world.path("pwmchip0"), world.path("unplugged")).expect("moved");
+    world.event("edge-7", "DeviceUnavailable", FAN);
+    fs::write(world.path("unplugged/pwm0/enable"), "0").expect("written");
+    fs::rename(world.path("unplugged"), world.path("pwmchip0")).expect("moved");
+    world.event("edge-7", "DeviceAvailable", FAN);
+    assert_eq!(fs::read_to_string(world.path("pwmchip0/pwm0/enable")).expect("a file"), "1");
+    assert_eq!(duty_cycle_ns(&world), SAFE_DUTY);
+
+    world.husk_stdout(&["exec", "web", "--", "device-tool", "pwm", "fan", "75"]);
+    assert!(duty_cycle_ns(&world) > 700_000);
+}
+
 #[test]
 fn hung_peripheral_does_not_block_shutdown() {
     let mut world = world_with_peripherals("");
@@ -364,11 +384,11 @@ fn hung_peripheral_does_not_block_shutdown() {
 }
 
 /// Opens a pseudo-terminal and returns its master and the path of its slave.
-fn terminal() -> (File, PathBuf) {
+pub(crate) fn terminal() -> (File, PathBuf) {
     let mut name = [0; 64];
     // SAFETY: the descriptor is new and has no other owner, and `ptsname_r` is given the length of the buffer.
     let master = unsafe {
-        let master = libc::posix_openpt(libc::O_RDWR | libc::O_NOCTTY);
+        let master = libc::posix_openpt(libc::O_RDWR | libc::O_NOCTTY | libc::O_CLOEXEC);
         assert!(master >= 0 && libc::grantpt(master) == 0 && libc::unlockpt(master) == 0, "a pseudo-terminal");
         assert_eq!(libc::ptsname_r(master, name.as_mut_ptr(), name.len()), 0);
         File::from_raw_fd(master)

@@ -9,6 +9,7 @@ mod namespace;
 #[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod servers;
 
+mod adapters;
 mod agreement;
 mod bad_pods;
 mod bad_requests;

@@ -9,7 +9,7 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 
 use super::hardware::Hardware;
-use super::peripheral::{Kind, Peripheral, State};
+use super::peripheral::{Holder, Kind, Peripheral, State};
 
 /// Timeout for a previous holder's hardware call to return, both when releasing a peripheral and when claiming it.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -62,7 +62,7 @@ impl Claims {
             let opened = claims.threads.spawn_blocking(move || {
                 let opened = opening.ensure_open(&mut state).map(drop);
                 if opened.is_ok() {
-                    state.holder = Some(id);
+                    state.holder = Some(Holder { id, runtime: Handle::current() });
                 }
                 opened
             });
@@ -85,18 +85,23 @@ impl Claims {
     }
 
     /// Runs `work` on a peripheral in a blocking thread. Returns `None` if the container has lost its claim or the
-    /// driver has failed permanently.
+    /// peripheral is unplugged.
     pub(super) async fn with<T: Send + 'static>(
         &self,
         device: &Peripheral,
         work: impl FnOnce(&mut Hardware) -> T + Send + 'static,
     ) -> Option<T> {
         let mut state = device.state().clone().lock_owned().await;
-        if state.holder != Some(self.id) {
+        if !state.is_held_by(self.id) {
             return None;
         }
+
+        let device = device.clone();
         // If this future is dropped, the blocking task continues and keeps the lock.
-        let working = self.threads.spawn_blocking(move || state.hardware.as_mut().map(work));
+        let working = self.threads.spawn_blocking(move || {
+            device.reconnect(&mut state);
+            state.hardware.as_mut().map(work)
+        });
         working.await.inspect_err(|error| tracing::error!(%error, "hardware call panicked or was cancelled")).ok()?
     }
 
@@ -119,7 +124,7 @@ impl Claims {
         let (id, threads) = (self.id, self.threads.clone());
         self.threads.spawn(async move {
             let state = device.state().clone().lock_owned().await;
-            if state.holder == Some(id) {
+            if state.is_held_by(id) {
                 let _ = threads.spawn_blocking(move || make_safe(&device, state)).await;
             }
         })
@@ -139,6 +144,7 @@ impl Drop for Claims {
 }
 
 fn make_safe(device: &Peripheral, mut state: OwnedMutexGuard<State>) {
+    device.close_if_disconnected(&mut state);
     let made = state.hardware.as_mut().map_or(Ok(()), Hardware::make_safe);
     if let Err(error) = &made {
         tracing::error!(device = device.name(), error, "a device may not be in its safe state");

@@ -53,6 +53,7 @@ pub struct InPin(Opened);
 /// A guest's subscription to the edges of a pin.
 #[expect(unreachable_pub, reason = "re-exported by the generated bindings")]
 pub struct Watch {
+    pin: InPin,
     edges: tokio::sync::OwnedMutexGuard<Box<dyn Edges>>,
     active_low: bool,
     /// An event that has been received but not yet returned to the guest.
@@ -65,17 +66,17 @@ impl From<bool> for PinState {
     }
 }
 
-/// Looks up a claimed pin, and returns it with whether it is an output.
-async fn direction(claims: &Arc<Claims>, name: &str) -> Result<(Opened, bool), OpenError> {
+/// Looks up a claimed pin, and returns it with whether it is an output, which is unknown while it is unplugged.
+async fn direction(claims: &Arc<Claims>, name: &str) -> Result<(Opened, Option<bool>), OpenError> {
     let opened = Opened::find(claims, Kind::Gpio, name).ok_or(OpenError::NotClaimed)?;
     let is_output = opened.with(|hardware| matches!(hardware.0, Driver::Output(_))).await;
-    Ok((opened, is_output.ok_or(OpenError::NotClaimed)?))
+    Ok((opened, is_output))
 }
 
 impl OutPin {
     pub(super) async fn open(claims: &Arc<Claims>, name: &str) -> Result<Self, OpenError> {
         let (opened, is_output) = direction(claims, name).await?;
-        if is_output { Ok(Self(opened)) } else { Err(OpenError::WrongDirection) }
+        if is_output == Some(false) { Err(OpenError::WrongDirection) } else { Ok(Self(opened)) }
     }
 
     pub(super) async fn set(&self, is_active: bool) -> Result<(), ErrorCode> {
@@ -98,7 +99,7 @@ impl OutPin {
 impl InPin {
     pub(super) async fn open(claims: &Arc<Claims>, name: &str) -> Result<Self, OpenError> {
         let (opened, is_output) = direction(claims, name).await?;
-        if is_output { Err(OpenError::WrongDirection) } else { Ok(Self(opened)) }
+        if is_output == Some(true) { Err(OpenError::WrongDirection) } else { Ok(Self(opened)) }
     }
 
     pub(super) async fn get(&self) -> Result<bool, ErrorCode> {
@@ -121,7 +122,7 @@ impl InPin {
         for before in std::iter::from_fn(|| try_next_edge(&mut **edges)).take(MAX_STALE_EDGES) {
             before.map_err(|_| ErrorCode::Other)?;
         }
-        Ok(Watch { edges, active_low, pending: None })
+        Ok(Watch { pin: self.clone(), edges, active_low, pending: None })
     }
 }
 
@@ -210,7 +211,17 @@ impl HostDigitalInPin for Guest {
 
 impl HostEdgeWatch for Guest {
     async fn next(&mut self, this: Resource<Watch>) -> wasmtime::Result<Result<Option<Edge>, ErrorCode>> {
-        Ok(self.ctx().table.get_mut(&this)?.take())
+        let WasiCtxView { table, .. } = self.ctx();
+        let watch = table.get_mut(&this)?;
+        let edge = watch.take();
+
+        // A chip that has been plugged in again has a new source of edges.
+        if edge.is_err()
+            && let Ok(renewed) = watch.pin.watch().await
+        {
+            *watch = renewed;
+        }
+        Ok(edge)
     }
 
     async fn subscribe(&mut self, this: Resource<Watch>) -> wasmtime::Result<Resource<DynPollable>> {

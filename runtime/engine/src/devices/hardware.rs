@@ -11,9 +11,10 @@ use embedded_hal::{digital, i2c, pwm, spi};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Mutex;
 
+use super::bindings::serial::ErrorCode;
 use super::gpio::Edges;
 use super::peripheral::Kind;
-use super::serial::Port;
+use super::port::Port;
 
 /// An ADC channel. embedded-hal 1.0 has no trait for this.
 pub trait Adc: Send {
@@ -34,7 +35,25 @@ pub struct Sample {
 }
 
 /// The driver of a peripheral.
-pub struct Hardware(pub(super) Driver);
+pub struct Hardware(pub(super) Driver, Option<Box<IsConnected>>);
+
+/// Function that returns whether the hardware that a driver has opened is still connected.
+type IsConnected = dyn Fn() -> bool + Send;
+
+/// Adds a check that runs before each use of a driver. Once it returns false, the peripheral is opened again.
+pub fn with_connection_check(hardware: Hardware, is_connected: impl Fn() -> bool + Send + 'static) -> Hardware {
+    Hardware(hardware.0, Some(Box::new(is_connected)))
+}
+
+/// Wraps a serial port that is closed as soon as `hang_up` completes. Must be called within a Tokio runtime.
+pub fn serial_with_hang_up(
+    port: impl AsyncRead + AsyncWrite + Send + 'static,
+    hang_up: impl Future<Output = ()> + Send + 'static,
+) -> Hardware {
+    let port = Arc::new(Port::new(port, hang_up));
+    crate::task::spawn(port.clone().close_on_hang_up());
+    Hardware::new(Driver::Serial(port))
+}
 
 pub(super) enum Driver {
     Output(OutputLine),
@@ -86,40 +105,44 @@ pub(super) struct PwmChannel {
 }
 
 impl Hardware {
+    fn new(driver: Driver) -> Self {
+        Self(driver, None)
+    }
+
     /// Wraps an output pin. The wiring takes effect with the first call.
     pub fn output(pin: impl OutputPin + Send + 'static, wiring: Output) -> Self {
-        Self(Driver::Output(OutputLine { pin: Box::new(Erased(pin)), wiring, is_active: wiring.safe }))
+        Self::new(Driver::Output(OutputLine { pin: Box::new(Erased(pin)), wiring, is_active: wiring.safe }))
     }
 
     /// Wraps an input pin. If `active_low` is set, the low level is the active one.
     pub fn input(pin: impl InputPin + Send + 'static, active_low: bool, edges: Option<Box<dyn Edges>>) -> Self {
         let edges = edges.map(|edges| Arc::new(Mutex::new(edges)));
-        Self(Driver::Input(InputLine { pin: Box::new(Erased(pin)), active_low, edges }))
+        Self::new(Driver::Input(InputLine { pin: Box::new(Erased(pin)), active_low, edges }))
     }
 
     /// Wraps an I2C bus. Access is restricted to `addresses` if they are given.
     pub fn i2c(bus: impl I2c + Send + 'static, addresses: Option<Vec<u8>>) -> Self {
-        Self(Driver::I2c(I2cBus { bus: Box::new(Erased(bus)), addresses }))
+        Self::new(Driver::I2c(I2cBus { bus: Box::new(Erased(bus)), addresses }))
     }
 
     /// Wraps an SPI device with its own chip select.
     pub fn spi(device: impl SpiDevice + Send + 'static) -> Self {
-        Self(Driver::Spi(Box::new(Erased(device))))
+        Self::new(Driver::Spi(Box::new(Erased(device))))
     }
 
     /// Wraps a PWM output. `safe` is the duty cycle while it is unclaimed.
     pub fn pwm(channel: impl SetDutyCycle + Send + 'static, safe: u16) -> Self {
-        Self(Driver::Pwm(PwmChannel { channel: Box::new(Erased(channel)), safe }))
+        Self::new(Driver::Pwm(PwmChannel { channel: Box::new(Erased(channel)), safe }))
     }
 
     /// Wraps an ADC channel.
     pub fn adc(channel: impl Adc + 'static) -> Self {
-        Self(Driver::Adc(Box::new(channel)))
+        Self::new(Driver::Adc(Box::new(channel)))
     }
 
     /// Wraps a serial port.
     pub fn serial(port: impl AsyncRead + AsyncWrite + Send + 'static) -> Self {
-        Self(Driver::Serial(Arc::new(Port::new(port))))
+        Self::new(Driver::Serial(Arc::new(Port::new(port, std::future::pending()))))
     }
 
     /// Returns the kind of peripheral.
@@ -134,6 +157,21 @@ impl Hardware {
         }
     }
 
+    /// Returns false if the hardware has been unplugged since it was opened, even if it is back.
+    pub(super) fn is_connected(&self) -> bool {
+        let has_hung_up = matches!(&self.0, Driver::Serial(port) if port.is_closed());
+        !has_hung_up && self.1.as_ref().is_none_or(|is_connected| is_connected())
+    }
+
+    /// Closes the driver of hardware that is no longer connected.
+    pub(super) fn disconnect(mut self) {
+        match &self.0 {
+            Driver::Serial(port) => port.close(ErrorCode::Closed),
+            // This succeeds if only a symlink has changed, and the output still exists.
+            _ => drop(self.make_safe()),
+        }
+    }
+
     /// Puts the peripheral in its safe state, which it has while unclaimed.
     pub(super) fn make_safe(&mut self) -> Result<(), String> {
         match &mut self.0 {
@@ -144,7 +182,7 @@ impl Hardware {
                 channel.set(channel.safe).map_err(|error| format!("cannot set safe state: {error}"))
             }
             Driver::Serial(port) => {
-                port.close();
+                port.close(ErrorCode::Other);
                 Ok(())
             }
             Driver::Input(_) | Driver::I2c(_) | Driver::Spi(_) | Driver::Adc(_) => Ok(()),

@@ -258,7 +258,8 @@ impl Call<'_> {
         with_timeout(timeout_ms, watch.ready()).await;
         let taken = watch.take();
         if let Handle::In(_, kept) = self.handle(handle)? {
-            *kept = Some(watch);
+            // After an error, the next call subscribes again, because the chip may have been plugged in again.
+            *kept = taken.is_ok().then_some(watch);
         }
         Ok(match taken? {
             None => 0,

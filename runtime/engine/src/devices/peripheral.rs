@@ -1,11 +1,16 @@
 //! A peripheral of the node, independent of which container claims it.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
+use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 
 use super::hardware::Hardware;
+
+/// Minimum time between two attempts to reopen a claimed peripheral, however often its guest calls.
+const REOPEN_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Kind of a peripheral, which determines the prefix of its resource name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -64,13 +69,36 @@ struct Inner {
     /// Health check. If `None`, the peripheral is checked by opening it.
     probe: Option<Box<Probe>>,
     state: Arc<Mutex<State>>,
+    health: std::sync::Mutex<Health>,
+}
+
+/// The availability of a peripheral. It has its own lock, so that it can be read during a hardware call.
+#[derive(Default)]
+struct Health {
+    /// The error of the last attempt to open or check the peripheral.
+    error: Option<String>,
+    /// Whether the peripheral has been disconnected since the last probe.
+    was_disconnected: bool,
 }
 
 /// A peripheral's driver and current holder. The lock on this state serialises hardware calls.
 pub(super) struct State {
     pub(super) hardware: Option<Hardware>,
-    /// ID of the claim that holds the peripheral.
-    pub(super) holder: Option<u64>,
+    pub(super) holder: Option<Holder>,
+    last_reopen: Option<Instant>,
+}
+
+/// The claim that holds a peripheral.
+pub(super) struct Holder {
+    pub(super) id: u64,
+    /// The runtime with which the driver registers its descriptors.
+    pub(super) runtime: Handle,
+}
+
+impl State {
+    pub(super) fn is_held_by(&self, id: u64) -> bool {
+        self.holder.as_ref().is_some_and(|holder| holder.id == id)
+    }
 }
 
 /// Error for a peripheral that cannot be used now. A retry may succeed, for example after a USB adapter is reconnected.
@@ -106,8 +134,8 @@ impl Peripheral {
 
     fn from_parts(kind: Kind, label: &str, open: Box<Open>, probe: Option<Box<Probe>>) -> Self {
         let name = format!("{}/{label}", kind.domain());
-        let state = Arc::new(Mutex::new(State { hardware: None, holder: None }));
-        Self(Arc::new(Inner { kind, name, open, probe, state }))
+        let state = Arc::new(Mutex::new(State { hardware: None, holder: None, last_reopen: None }));
+        Self(Arc::new(Inner { kind, name, open, probe, state, health: Health::default().into() }))
     }
 
     /// Returns the kind of peripheral.
@@ -125,38 +153,73 @@ impl Peripheral {
         self.0.name.split_once('/').map_or("", |(_, label)| label)
     }
 
-    /// Checks that the peripheral is usable by opening it and putting it in its safe state. Does nothing while it is
-    /// claimed. May block.
+    /// Checks that the peripheral is usable by opening it and putting it in its safe state. A claimed one is only
+    /// reopened if it was disconnected. The first check after a disconnection fails, even if that is over. May block.
     pub fn probe(&self) -> Result<(), Unusable> {
-        self.check_hardware().map_err(|reason| Unusable { reason })
+        // While a call is in progress, the last result applies.
+        if let Ok(mut state) = self.0.state.try_lock() {
+            if state.holder.is_some() {
+                self.reconnect(&mut state);
+            } else {
+                let checked = self.check_unclaimed(&mut state);
+                self.health().error = checked.err();
+            }
+        }
+
+        let mut health = self.health();
+        let disconnected = std::mem::take(&mut health.was_disconnected)
+            .then(|| "disconnected briefly; if this recurs, check its cable and power supply".to_owned());
+        health.error.clone().or(disconnected).map_or(Ok(()), |reason| Err(Unusable { reason }))
     }
 
-    fn check_hardware(&self) -> Result<(), String> {
-        // A holder learns of failures from its own calls. A previous holder's call may also still be in progress.
-        let Ok(mut state) = self.0.state.try_lock() else { return Ok(()) };
-        if state.holder.is_some() {
-            return Ok(());
-        }
+    fn check_unclaimed(&self, state: &mut State) -> Result<(), String> {
         if let Some(probe) = &self.0.probe {
             return probe();
         }
-        let checked = self.ensure_open(&mut state).and_then(Hardware::make_safe);
+        let checked = self.ensure_open(state).and_then(Hardware::make_safe);
         if checked.is_err() || !state.hardware.as_ref().is_some_and(Hardware::stays_open) {
             state.hardware = None;
         }
         checked
     }
 
+    /// Closes the driver if its hardware has been unplugged.
+    pub(super) fn close_if_disconnected(&self, state: &mut State) {
+        if let Some(hardware) = state.hardware.take_if(|hardware| !hardware.is_connected()) {
+            hardware.disconnect();
+            self.health().was_disconnected = true;
+        }
+    }
+
+    /// Replaces the driver of a claimed peripheral that has been unplugged. It has none until the hardware is back.
+    pub(super) fn reconnect(&self, state: &mut State) {
+        self.close_if_disconnected(state);
+        if state.hardware.is_some() || state.last_reopen.is_some_and(|at| at.elapsed() < REOPEN_INTERVAL) {
+            return;
+        }
+
+        let runtime = state.holder.as_ref().map(|holder| holder.runtime.clone());
+        let _entered = runtime.as_ref().map(Handle::enter);
+        // The next probe reports the error.
+        let _ = self.ensure_open(state);
+        state.last_reopen = Some(Instant::now());
+    }
+
     /// Returns the hardware, opening it if needed.
     pub(super) fn ensure_open<'a>(&self, state: &'a mut State) -> Result<&'a mut Hardware, String> {
-        let hardware = match state.hardware.take() {
-            Some(hardware) => hardware,
-            None => (self.0.open)()?,
-        };
+        self.close_if_disconnected(state);
+        let opened = state.hardware.take().map_or_else(&self.0.open, Ok);
+        self.health().error = opened.as_ref().err().cloned();
+
+        let hardware = opened?;
         if hardware.kind() != self.0.kind {
             return Err(format!("opened as the wrong kind: {:?}", hardware.kind()));
         }
         Ok(state.hardware.insert(hardware))
+    }
+
+    fn health(&self) -> MutexGuard<'_, Health> {
+        self.0.health.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn state(&self) -> &Arc<Mutex<State>> {

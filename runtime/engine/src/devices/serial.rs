@@ -1,11 +1,7 @@
 //! Serial ports (`husk:devices/serial`).
 
-use std::pin::pin;
-use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
-use tokio::sync::{Mutex, watch};
 use wasmtime::component::Resource;
 use wasmtime_wasi::p2::{DynPollable, Pollable, subscribe};
 use wasmtime_wasi::{WasiCtxView, WasiView as _};
@@ -15,126 +11,80 @@ use super::bindings::serial::{ErrorCode, Host, HostSerialPort};
 use super::claim::{Claims, Opened};
 use super::hardware::Driver;
 use super::peripheral::Kind;
+use super::port::Port;
 use crate::guest::Guest;
 
 /// Maximum number of bytes returned by one read.
 const MAX_BYTES: usize = 64 << 10;
 
-/// A port opened for one container. The next container opens it again.
-pub(super) struct Port {
-    reader: Mutex<BufReader<Box<dyn AsyncRead + Send + Unpin>>>,
-    writer: Mutex<Box<dyn AsyncWrite + Send + Unpin>>,
-    is_closed: watch::Sender<bool>,
-}
-
-impl Port {
-    pub(super) fn new(port: impl AsyncRead + AsyncWrite + Send + 'static) -> Self {
-        let (reader, writer) = tokio::io::split(port);
-        Self {
-            reader: Mutex::new(BufReader::new(Box::new(reader))),
-            writer: Mutex::new(Box::new(writer)),
-            is_closed: watch::Sender::new(false),
-        }
-    }
-
-    /// Closes the port, which fails all pending and later reads and writes.
-    pub(super) fn close(&self) {
-        self.is_closed.send_replace(true);
-    }
-
-    /// Runs `work`, or fails if the port is closed first.
-    async fn while_open<T>(&self, work: impl Future<Output = Result<T, ErrorCode>>) -> Result<T, ErrorCode> {
-        let mut is_closed = self.is_closed.subscribe();
-        tokio::select! {
-            biased;
-            _ = is_closed.wait_for(|is_closed| *is_closed) => Err(ErrorCode::Other),
-            done = work => done,
-        }
-    }
-
-    /// Waits until data is available.
-    async fn readable(&self) -> Result<(), ErrorCode> {
-        let filling = async {
-            match self.reader.lock().await.fill_buf().await {
-                Ok([]) => Err(ErrorCode::Closed),
-                Ok(_) => Ok(()),
-                Err(error) => Err(to_error_code(&error)),
-            }
-        };
-        self.while_open(filling).await
-    }
-
-    async fn try_read(&self, max_len: usize) -> Result<Vec<u8>, ErrorCode> {
-        match pin!(self.readable()).poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(readable) => readable?,
-            Poll::Pending => return Ok(Vec::new()),
-        }
-        let mut reader = self.reader.lock().await;
-        let taken: Vec<u8> = reader.buffer().iter().copied().take(max_len).collect();
-        reader.consume(taken.len());
-        Ok(taken)
-    }
-
-    async fn write_all(&self, data: &[u8]) -> Result<(), ErrorCode> {
-        let writing = async {
-            let mut writer = self.writer.lock().await;
-            let written = async {
-                writer.write_all(data).await?;
-                writer.flush().await
-            };
-            written.await.map_err(|error| to_error_code(&error))
-        };
-        self.while_open(writing).await
-    }
-}
-
-fn to_error_code(error: &std::io::Error) -> ErrorCode {
-    tracing::debug!(%error, "serial port I/O failed");
-    match error.kind() {
-        std::io::ErrorKind::BrokenPipe | std::io::ErrorKind::UnexpectedEof => ErrorCode::Closed,
-        // A terminal returns EIO after its peer has hung up.
-        _ if error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error()) => ErrorCode::Closed,
-        _ => ErrorCode::Other,
-    }
-}
-
+/// A guest's handle to a serial port. After a hang-up it returns `closed` at least once, so that the guest can
+/// initialise its peer again, and it works again when the adapter is back.
 #[derive(Clone)]
 #[expect(unreachable_pub, reason = "re-exported by the generated bindings")]
-pub struct OpenPort(Arc<Port>);
+pub struct OpenPort {
+    opened: Opened,
+    /// The connection that the handle uses until an operation has reported its hang-up.
+    current: Arc<Mutex<Option<Arc<Port>>>>,
+}
 
 impl OpenPort {
+    /// Returns a handle, even while the adapter is unplugged.
     pub(super) async fn open(claims: &Arc<Claims>, name: &str) -> Result<Self, OpenError> {
         let opened = Opened::find(claims, Kind::Serial, name).ok_or(OpenError::NotClaimed)?;
-        let port = opened.with(|hardware| match &hardware.0 {
+        let handle = Self { opened, current: Arc::default() };
+        let _ = handle.connect().await;
+        Ok(handle)
+    }
+
+    fn current(&self) -> MutexGuard<'_, Option<Arc<Port>>> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn connect(&self) -> Result<Arc<Port>, ErrorCode> {
+        if let Some(port) = self.current().clone() {
+            return Ok(port);
+        }
+
+        let port = self.opened.with(|hardware| match &hardware.0 {
             Driver::Serial(port) => Some(port.clone()),
             _ => None,
         });
-        port.await.flatten().map(Self).ok_or(OpenError::NotClaimed)
+        let port = port.await.flatten().ok_or(ErrorCode::Closed)?;
+        Ok(self.current().insert(port).clone())
+    }
+
+    /// Makes the operation after a hang-up connect again.
+    fn reset_if_closed<T>(&self, result: Result<T, ErrorCode>) -> Result<T, ErrorCode> {
+        self.current().take_if(|_| matches!(result, Err(ErrorCode::Closed)));
+        result
     }
 
     /// Reads the available data without blocking.
     pub(super) async fn read(&self, max_len: u64) -> Result<Vec<u8>, ErrorCode> {
         match usize::try_from(max_len).unwrap_or(usize::MAX).min(MAX_BYTES) {
             0 => Ok(Vec::new()),
-            max_len => self.0.try_read(max_len).await,
+            max_len => self.reset_if_closed(self.connect().await?.try_read(max_len)),
         }
     }
 
     /// Waits until data is available.
     pub(super) async fn readable(&self) -> Result<(), ErrorCode> {
-        self.0.readable().await
+        self.reset_if_closed(self.connect().await?.readable().await)
     }
 
     pub(super) async fn write(&self, data: &[u8]) -> Result<(), ErrorCode> {
-        self.0.write_all(data).await
+        self.reset_if_closed(self.connect().await?.write_all(data).await)
     }
 }
 
 #[async_trait::async_trait]
 impl Pollable for OpenPort {
     async fn ready(&mut self) {
-        // The next read reports any error.
-        let _ = self.readable().await;
+        // The next read reports any error. Connecting here would never finish for a guest that polls without waiting.
+        let port = self.current().clone();
+        if let Some(port) = port {
+            let _ = port.readable().await;
+        }
     }
 }
 
@@ -157,6 +107,10 @@ impl HostSerialPort for Guest {
     }
 
     async fn subscribe(&mut self, this: Resource<OpenPort>) -> wasmtime::Result<Resource<DynPollable>> {
+        // Without a connection the pollable is always ready.
+        let port = self.get_resource(&this)?;
+        let _ = port.connect().await;
+
         let WasiCtxView { table, .. } = self.ctx();
         subscribe(table, this)
     }

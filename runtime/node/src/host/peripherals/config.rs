@@ -9,6 +9,8 @@ use husk_engine::PeripheralKind;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, Visitor};
 use serde::{Deserialize, Serialize};
 
+use super::usb::Selector;
+
 /// Default baud rate of a serial port.
 const BAUD_RATE: u32 = 115_200;
 /// Default SPI clock rate, which every chip supports.
@@ -144,7 +146,7 @@ pub struct AdcChannel {
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SerialPort {
-    /// Path of the port, such as `/dev/ttyUSB0`.
+    /// Path of the port, such as `/dev/ttyUSB0`, or a USB selector, such as `usb:serial=A50285BI`.
     pub path: PathBuf,
     /// Baud rate in bits per second. Defaults to 115200.
     #[serde(default = "baud_rate")]
@@ -210,7 +212,20 @@ impl NamedPeripherals {
 }
 
 impl PeripheralConfiguration {
+    /// Returns the field that locates the hardware, which holds a name, a path or a USB selector.
+    pub(super) fn location_mut(&mut self) -> &mut PathBuf {
+        match self {
+            Self::Gpio(GpioLine { chip, .. }) | Self::Pwm(PwmChannel { chip, .. }) => chip,
+            Self::I2c(I2cBus { path, .. })
+            | Self::Spi(SpiChip { path, .. })
+            | Self::Serial(SerialPort { path, .. }) => path,
+            Self::Adc(AdcChannel { device, .. }) => device,
+        }
+    }
+
     fn check(&self) -> Result<(), String> {
+        Selector::parse(self.clone().location_mut()).map_err(|error| format!(": {error}"))?;
+
         match self {
             Self::Gpio(GpioLine { direction: Direction::Input, safe: Some(_), .. }) => {
                 Err(".safe: an input is not driven: leave it out, or set `direction: output`".into())

@@ -7,6 +7,7 @@
 
 pub mod config;
 mod linux;
+mod usb;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -24,6 +25,8 @@ pub use self::linux::serial::serial_port;
 
 /// Interval between availability checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval between the checks of an unavailable peripheral, for which a pod may be waiting.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Time after which a peripheral that has not opened is considered unresponsive.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -60,7 +63,12 @@ impl Peripherals {
     /// Checks which peripherals are available and puts unclaimed ones in their safe state. Does not wait for one that
     /// hangs.
     pub async fn check(&self) {
-        let checks: Vec<_> = self.0.all.values().map(|device| (device.name(), self.start_check(device))).collect();
+        self.check_only(self.0.all.values().collect()).await;
+    }
+
+    /// Checks some peripherals. All others count as available.
+    async fn check_only(&self, devices: Vec<&Peripheral>) {
+        let checks: Vec<_> = devices.into_iter().map(|device| (device.name(), self.start_check(device))).collect();
         let deadline = Instant::now() + CHECK_TIMEOUT;
         let mut unusable = BTreeMap::new();
         for (name, check) in checks {
@@ -110,9 +118,19 @@ impl Peripherals {
             return std::future::pending().await;
         }
         loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            self.recheck_until(Instant::now() + CHECK_INTERVAL).await;
             self.check().await;
         }
+    }
+
+    /// Checks the unavailable peripherals repeatedly, and returns at the deadline.
+    async fn recheck_until(&self, deadline: Instant) {
+        while Instant::now() + RECHECK_INTERVAL < deadline && !self.0.unusable.borrow().is_empty() {
+            tokio::time::sleep(RECHECK_INTERVAL).await;
+            let devices = self.0.unusable.borrow().keys().filter_map(|name| self.0.all.get(name)).collect();
+            self.check_only(devices).await;
+        }
+        tokio::time::sleep_until(deadline).await;
     }
 
     /// Returns a receiver for the unavailable peripherals, each with the reason.

@@ -134,6 +134,8 @@ impl InputPin for Line {
 enum Events {
     Unregistered(OwnedFd),
     Registered(AsyncFd<OwnedFd>),
+    /// The chip has been removed. An open descriptor would keep its number in use.
+    Closed,
 }
 
 impl Events {
@@ -145,7 +147,7 @@ impl Events {
         }
         match self {
             Self::Registered(file) => Ok(file),
-            Self::Unregistered(_) => Err(io::ErrorKind::NotFound.into()),
+            Self::Unregistered(_) | Self::Closed => Err(io::ErrorKind::NotFound.into()),
         }
     }
 
@@ -169,7 +171,11 @@ impl Events {
 #[async_trait]
 impl Edges for Events {
     async fn next(&mut self) -> Result<Change, EdgeError> {
-        self.read().await.map_err(|error| EdgeError(error.to_string()))
+        let change = self.read().await;
+        if change.as_ref().is_err_and(|error| Errno::from_io_error(error) == Some(Errno::NODEV)) {
+            *self = Self::Closed;
+        }
+        change.map_err(|error| EdgeError(error.to_string()))
     }
 }
 

@@ -11,12 +11,15 @@ mod sysfs;
 use std::fmt::Display;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::path::Path;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 
+use husk_engine::internal::with_connection_check;
 use husk_engine::{Hardware, Peripheral, PeripheralKind};
 use tokio::io::unix::AsyncFd;
 
 use crate::host::peripherals::config::PeripheralConfiguration;
+use crate::host::peripherals::usb::Selector;
 
 /// Creates the peripheral with the given name and configuration.
 pub fn peripheral(name: &str, configuration: &PeripheralConfiguration) -> Peripheral {
@@ -30,21 +33,52 @@ pub fn peripheral(name: &str, configuration: &PeripheralConfiguration) -> Periph
         PeripheralConfiguration::Adc(_) => PeripheralKind::Adc,
         PeripheralConfiguration::Serial(port) => {
             let check = serial::availability_check(port.clone());
-            return Peripheral::with_probe(PeripheralKind::Serial, label, move || open(&configuration), check);
+            let kind = PeripheralKind::Serial;
+            return Peripheral::with_probe(kind, label, move || open(kind, &configuration), check);
         }
     };
-    Peripheral::new(kind, label, move || open(&configuration))
+    Peripheral::new(kind, label, move || open(kind, &configuration))
 }
 
-fn open(configuration: &PeripheralConfiguration) -> Result<Hardware, String> {
-    match configuration {
-        PeripheralConfiguration::Gpio(line) => gpio::open(line),
-        PeripheralConfiguration::I2c(bus) => i2c::open(bus),
-        PeripheralConfiguration::Spi(chip) => spi::open(chip),
-        PeripheralConfiguration::Pwm(channel) => pwm::open(channel),
-        PeripheralConfiguration::Adc(channel) => adc::open(channel),
-        PeripheralConfiguration::Serial(port) => serial::open(port),
-    }
+fn open(kind: PeripheralKind, configuration: &PeripheralConfiguration) -> Result<Hardware, String> {
+    let mut configuration = configuration.clone();
+    let location = configuration.location_mut();
+    *location = resolve(kind, location)?;
+
+    let (hardware, file) = match configuration {
+        PeripheralConfiguration::Gpio(line) => (gpio::open(&line)?, line.chip()),
+        PeripheralConfiguration::I2c(bus) => (i2c::open(&bus)?, bus.path),
+        PeripheralConfiguration::Spi(chip) => (spi::open(&chip)?, chip.path),
+        PeripheralConfiguration::Pwm(channel) => (pwm::open(&channel)?, channel.chip()),
+        PeripheralConfiguration::Adc(channel) => (adc::open(&channel)?, channel.device()),
+        PeripheralConfiguration::Serial(port) => (serial::open(&port)?, port.path),
+    };
+
+    // Hardware that is plugged in again may get the same name, but its file has a new inode.
+    let inode = move || std::fs::metadata(&file).ok().map(|file| (file.dev(), file.ino()));
+    let opened = inode();
+    Ok(with_connection_check(hardware, move || opened.is_some() && inode() == opened))
+}
+
+/// Returns the current path of the hardware that a USB selector matches. Any other location is returned unchanged.
+fn resolve(kind: PeripheralKind, location: &Path) -> Result<PathBuf, String> {
+    let failed = with_path(location);
+    let Some(selector) = Selector::parse(location).map_err(&failed)? else { return Ok(location.to_owned()) };
+
+    let class = Path::new(match kind {
+        PeripheralKind::Gpio => "/sys/bus/gpio/devices",
+        PeripheralKind::I2c => "/sys/class/i2c-dev",
+        PeripheralKind::Spi => "/sys/class/spidev",
+        PeripheralKind::Pwm => "/sys/class/pwm",
+        PeripheralKind::Adc => "/sys/bus/iio/devices",
+        PeripheralKind::Serial => "/sys/class/tty",
+    });
+    let name = selector.find(class).map_err(failed)?;
+    Ok(match kind {
+        PeripheralKind::Pwm | PeripheralKind::Adc => class.join(name),
+        // In sysfs, `!` stands for a slash in the name of a device file.
+        _ => Path::new("/dev").join(name.replace('!', "/")),
+    })
 }
 
 /// Registers a non-blocking file with the current runtime.

@@ -6,24 +6,28 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 use std::pin::Pin;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 
-use husk_engine::Hardware;
+use husk_engine::internal::serial_with_hang_up;
+use husk_engine::{Hardware, PeripheralKind};
 use rustix::fs::OFlags;
 use rustix::termios::{ControlModes, OptionalActions, QueueSelector, tcflush, tcgetattr, tcsetattr};
 use tokio::io::unix::AsyncFd;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 
-use super::{registered, with_path};
+use super::{registered, resolve, with_path};
 use crate::host::peripherals::config::SerialPort;
 
-struct Terminal(AsyncFd<OwnedFd>);
+struct Terminal(Arc<AsyncFd<OwnedFd>>);
 
 pub(super) fn open(configuration: &SerialPort) -> Result<Hardware, String> {
     let failed = with_path(&configuration.path);
     let file = serial_port(&configuration.path, configuration.baud_rate).map_err(&failed)?;
-    Ok(Hardware::serial(Terminal(registered(file.into()).map_err(failed)?)))
+    let file = Arc::new(registered(file.into()).map_err(failed)?);
+
+    // A terminal that has hung up reports `EPOLLERR`.
+    Ok(serial_with_hang_up(Terminal(file.clone()), async move { drop(file.ready(Interest::ERROR).await) }))
 }
 
 /// Returns a function that checks whether a port is usable. Opening and closing a port toggles DTR, which resets an
@@ -32,12 +36,13 @@ pub(super) fn open(configuration: &SerialPort) -> Result<Hardware, String> {
 pub(super) fn availability_check(port: SerialPort) -> impl Fn() -> Result<(), String> {
     let last_verified = Mutex::new(None);
     move || {
-        let failed = with_path(&port.path);
-        let file = std::fs::metadata(&port.path).map_err(&failed)?;
+        let path = resolve(PeripheralKind::Serial, &port.path)?;
+        let failed = with_path(&path);
+        let file = std::fs::metadata(&path).map_err(&failed)?;
         let identity = Some((file.ino(), file.rdev(), file.mode(), file.uid(), file.gid()));
         let mut last_verified = last_verified.lock().unwrap_or_else(PoisonError::into_inner);
         if *last_verified != identity {
-            serial_port(&port.path, port.baud_rate).map_err(&failed)?;
+            serial_port(&path, port.baud_rate).map_err(&failed)?;
             *last_verified = identity;
         }
         Ok(())
