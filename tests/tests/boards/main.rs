@@ -15,6 +15,7 @@ mod husk;
 #[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod wat;
 
+mod adapters;
 mod api;
 mod board;
 mod boot;

@@ -15,8 +15,9 @@ use super::kernel::Unpacked;
 use super::strip::strip;
 use super::{BUILD_TIME, Board, card, disk, husk, kernel, loader, own_modules, programs, roots};
 
-/// Kernel modules that init needs on every board. ext4 requests its checksum module only at mount time.
-const COMMON_MODULES: &[&str] = &["crc32c_generic", "ext4", "overlay", "i2c-dev"];
+/// Kernel modules that init needs on every board. ext4 requests its checksum module only at mount time. The USB host
+/// is among them because pods and the network may depend on a USB adapter.
+const COMMON_MODULES: &[&str] = &["crc32c_generic", "ext4", "overlay", "i2c-dev", "xhci-pci"];
 /// Kernel modules for USB drives.
 const USB_MODULES: &[&str] = &[
     "vfat",
@@ -29,7 +30,6 @@ const USB_MODULES: &[&str] = &[
     "sd_mod",
     "usb-storage",
     "uas",
-    "xhci-pci",
 ];
 
 /// Size in bytes of a `virt` machine's disk, which consists only of the data partition.
