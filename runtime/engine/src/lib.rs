@@ -121,6 +121,7 @@ pub use toolbox::ToolboxSource;
 /// Items for the other Husk crates. They may change in any version.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::devices::{serial_with_hang_up, with_connection_check};
     pub use crate::shortage::{Shortage, check_descriptors};
 
     /// Returns the number of root directories that the engine has created on the disk since the last call.
@@ -134,9 +135,3 @@ pub use compat::*;
 
 /// Whether this build includes a compiler. A build without one runs only precompiled code.
 pub const HAS_COMPILER: bool = cfg!(feature = "compile");
-
-/// Items for Husk's own crates. They are not part of the public API.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::devices::{serial_with_hang_up, with_connection_check};
-}
