@@ -10,6 +10,7 @@ use husk_core::event::EventKind;
 use husk_node::host::clock::Clock;
 use husk_node::volumes::is_read_only;
 use husk_store::{Batch, CommitError, DiskError, Store};
+use husk_util::internal::Supervisor;
 use tokio::sync::Notify;
 
 use crate::node::LocalNode;
@@ -91,13 +92,19 @@ impl Health {
     pub(crate) fn checks(self: &Arc<Self>, node: &Arc<LocalNode>, store: &Arc<Store>, clock: Clock) -> Vec<Check> {
         let (node, store) = (Arc::downgrade(node), Arc::downgrade(store));
         let (health, restore_health, shutdown_health) = (self.clone(), self.clone(), self.clone());
+        let supervisor = Supervisor::current().unwrap_or_default();
         vec![
             Check {
                 name: "syncloop",
                 is_vital: true,
                 look: Box::new(move || {
                     let node = node.clone();
+                    let failed = supervisor.failed();
                     Box::pin(async move {
+                        if !failed.is_empty() {
+                            return Err(format!("stalled loops: {}; restart the agent", failed.join(", ")));
+                        }
+
                         let node = node.upgrade().ok_or("the node has ended")?;
                         match tokio::time::timeout(RESPONSE_TIMEOUT, node.is_responsive()).await {
                             Ok(true) => Ok(()),

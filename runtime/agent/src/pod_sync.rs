@@ -20,6 +20,7 @@ use husk_core::io::PodUid;
 use husk_node::container::log_store::LogStore;
 use husk_node::net::NodeAddresses;
 use husk_node::{NodeUpdate, PodState};
+use husk_util::internal::{RestartableLoop, idle};
 use serde_json::Value;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
@@ -100,14 +101,19 @@ impl PodSync {
 
     /// Runs for the lifetime of the agent.
     pub(crate) async fn run(mut self) {
+        let mut supervised = RestartableLoop::new("pod-sync");
         let mut is_restart = false;
+        while supervised.run(self.follow_with_retries(&mut is_restart)).await.is_none() {}
+    }
+
+    async fn follow_with_retries(&mut self, is_restart: &mut bool) {
         loop {
-            match self.follow(std::mem::replace(&mut is_restart, true)).await {
+            match self.follow(std::mem::replace(is_restart, true)).await {
                 Ok(()) => return,
                 // The retry starts with a fresh list, so no change is missed.
                 Err(error) => tracing::warn!(%error, "restarting the watch of pods"),
             }
-            tokio::time::sleep(RETRY_DELAY).await;
+            idle(tokio::time::sleep(RETRY_DELAY)).await;
         }
     }
 
@@ -144,7 +150,7 @@ impl PodSync {
                 _ = written.changed(), if due.is_some() => self.write().await,
                 Some(()) = async { saved.as_mut()?.changed().await.ok() }, if due.is_some() => self.write().await,
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => self.write().await,
-                update = self.updates.recv() => {
+                update = idle(self.updates.recv()) => {
                     let has_lagged = match update {
                         Ok(update) => self.receive(update),
                         Err(RecvError::Lagged(_)) => true,

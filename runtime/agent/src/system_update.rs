@@ -15,6 +15,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use husk_apiserver::{Objects, SystemUpdates};
 use husk_update::{Operation, Reply, RunDir, Status, WORKER_SUBCOMMAND};
+use husk_util::internal::supervise;
 use tokio::sync::{mpsc, watch};
 
 /// Starts the worker processes of a board.
@@ -38,7 +39,10 @@ impl Workers {
     /// Reports the status on the Node, and carries out the Node's requests. Never returns.
     pub(crate) async fn serve_node(self, objects: Objects, node_name: String) {
         let (sender, receiver) = watch::channel(Ok(None));
-        tokio::join!(node::run(&self.run_dir, &objects, &node_name, &sender), requests::run(&self, receiver));
+        tokio::join!(
+            supervise("update-status", || node::run(&self.run_dir, &objects, &node_name, &sender)),
+            supervise("update-requests", || requests::run(&self, receiver.clone()))
+        );
     }
 
     fn spawn(&self, operation: &Operation, body: Bytes) -> Replies {

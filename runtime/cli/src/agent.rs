@@ -18,6 +18,7 @@ use husk_images::bundle::trusted_keys;
 use husk_images::{CAN_PULL, ImageTable, ImagesConfig};
 use husk_node::container::log_store::LogPolicy;
 use husk_node::{KubeletConfig, MemoryReferences, check_open_files};
+use husk_util::internal::Supervisor;
 use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::filter::{LevelFilter, Targets};
@@ -30,6 +31,8 @@ use crate::{INTERNAL, compile, pull};
 const SHUTDOWN_GRACE_CRITICAL: Duration = Duration::from_secs(10);
 /// Extra time requested from the service manager for the agent's own shutdown, on top of the pods' grace period.
 const SHUTDOWN_MARGIN: Duration = Duration::from_secs(60);
+/// Time for which an exiting agent waits for its blocking threads.
+const THREAD_EXIT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Default of `maxPods`.
 const MAX_PODS: u32 = 1_000;
 /// Log filter used if `HUSK_LOG` is not set. wasmtime-wasi is silenced because it warns on every unsupported call, and
@@ -90,7 +93,11 @@ impl Agent {
         check_open_files(config.max_pods);
         crate::agent_user::warn_if_foreign(&config.node.data_dir);
         let runtime = tokio::runtime::Runtime::new().context("cannot start the async runtime")?;
-        runtime.block_on(self.serve(file, config))
+        let result = runtime.block_on(self.serve(file, config));
+
+        // Dropping the runtime would wait forever for a thread that is blocked on a lock or a dead disk.
+        runtime.shutdown_timeout(THREAD_EXIT_TIMEOUT);
+        result
     }
 
     fn read_config_file(&self) -> Result<AgentConfiguration> {
@@ -171,7 +178,8 @@ impl Agent {
         let mut interrupt = signal(SignalKind::interrupt()).context("cannot install signal handler")?;
         let mut hang_up = signal(SignalKind::hangup()).context("cannot install signal handler")?;
         let socket = config.socket.clone();
-        let mut daemon = self.start(&file, config).await?;
+        let supervisor = Supervisor::default();
+        let mut daemon = supervisor.scope(self.start(&file, config)).await?;
         if let Some(path) = &self.config {
             daemon.set_config_file(path.clone());
         }
@@ -179,7 +187,7 @@ impl Agent {
         let writes = self.writes_per_day().ok().flatten();
         tracing::info!(socket = %socket.display(), "ready");
         notify_systemd(NotifyState::Ready);
-        tokio::spawn(feed_watchdog(Arc::downgrade(daemon.node())));
+        tokio::spawn(feed_watchdog(Arc::downgrade(daemon.node()), supervisor));
         let failure = loop {
             tokio::select! {
                 _ = terminate.recv() => break None,
@@ -192,7 +200,12 @@ impl Agent {
         notify_systemd(NotifyState::Stopping);
         let stop_timeout = daemon.shutdown_timeout().saturating_add(SHUTDOWN_MARGIN);
         notify_systemd(NotifyState::Custom(&format!("EXTEND_TIMEOUT_USEC={}", stop_timeout.as_micros())));
-        daemon.shut_down().await?;
+        let failure = match tokio::time::timeout(stop_timeout, daemon.shut_down()).await {
+            Ok(result) => result.map(|()| failure)?,
+            Err(_) => {
+                Some(format!("the shutdown did not finish within {stop_timeout:?}; check the data directory's disk"))
+            }
+        };
         match failure {
             None => Ok(ExitCode::SUCCESS),
             Some(cause) => {
@@ -312,17 +325,20 @@ fn notify_systemd(state: NotifyState<'_>) {
     }
 }
 
-/// Feeds the systemd watchdog as long as the node responds, so that a hung agent is restarted.
+/// Feeds the systemd watchdog as long as the node responds and no loop has failed, so that a hung agent is restarted.
 ///
 /// Holds only a weak reference: the node keeps the state store open, and only its sole owner can close the store
 /// cleanly.
-async fn feed_watchdog(node: Weak<LocalNode>) {
+async fn feed_watchdog(node: Weak<LocalNode>, supervisor: Supervisor) {
     let Some(watchdog_timeout) = sd_notify::watchdog_enabled() else { return };
     let mut ticks = tokio::time::interval(watchdog_timeout / 3);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         let Some(is_responsive) = node.upgrade().map(|node| node.is_responsive()) else { return };
-        if matches!(tokio::time::timeout(watchdog_timeout / 3, is_responsive).await, Ok(true)) {
+        if matches!(tokio::time::timeout(watchdog_timeout / 3, is_responsive).await, Ok(true))
+            && supervisor.failed().is_empty()
+        {
             notify_systemd(NotifyState::Watchdog);
         }
     }

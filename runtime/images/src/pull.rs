@@ -15,6 +15,7 @@ use husk_core::io::PodUid;
 use husk_core::reasons;
 use husk_core::spec::PullPolicy;
 use husk_engine::{Image, ImageError, Metering};
+use husk_util::internal::run_blocking;
 use tokio::task::JoinError;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
@@ -396,7 +397,7 @@ impl Images {
     pub async fn collect(&self, wanted: BTreeSet<String>) -> Result<Collected, StoreError> {
         let images = self.clone();
         let collect = move || images.0.store.collect(&images.settings().config, &wanted);
-        match husk_engine::task::spawn_blocking(collect).await {
+        match run_blocking(collect).await {
             Ok(collected) => collected,
             Err(panic) => std::panic::resume_unwind(panic.into_panic()),
         }

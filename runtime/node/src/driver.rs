@@ -29,6 +29,7 @@ use husk_core::io::{Hook, InstanceRef, PodUid, Urgency};
 use husk_core::{Action, Input, Instant, Node, NodeConfig};
 use husk_engine::{Container, Engine, StartError};
 use husk_images::ResolvedImage;
+use husk_util::internal::idle;
 use k8s_openapi::api::core::v1::LinuxContainerUser;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
@@ -281,7 +282,7 @@ impl Driver {
                 }
             };
             tokio::select! {
-                command = commands.recv() => match command {
+                command = idle(commands.recv()) => match command {
                     Some(Command::End) | None => return self.kill_all_and_clean_up().await,
                     Some(command) => self.command(command),
                 },

@@ -11,6 +11,7 @@ use husk_core::io::PodUid;
 use husk_core::{Input, Instant};
 use husk_engine::{Engine, EngineConfig, EngineError, Log};
 use husk_images::Images;
+use husk_util::internal::{inherit, monitor};
 use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -203,7 +204,7 @@ impl Kubelet {
         if let Some(state) = restored {
             driver.restore(state);
         }
-        let driver = husk_engine::task::spawn(driver.run(command_receiver));
+        let driver = husk_engine::task::spawn(inherit(monitor("kubelet", driver.run(command_receiver))));
         Ok(Self {
             commands,
             updates: weak_sender,

@@ -8,6 +8,7 @@ use std::time::Duration;
 use husk_apiserver::{Key, Objects, StorageError};
 use husk_controllers::ServedKind;
 use husk_store::Store;
+use husk_util::internal::idle;
 use serde_json::{Value, json};
 
 use super::watches::resource;
@@ -27,7 +28,7 @@ pub(super) async fn complete(objects: &Objects, store: &Store, served: &[ServedK
         if !std::mem::replace(&mut is_logged, true) {
             tracing::error!(%error, "cannot migrate owner references; the workload controllers wait until it succeeds");
         }
-        tokio::time::sleep(RETRY_DELAY).await;
+        idle(tokio::time::sleep(RETRY_DELAY)).await;
     }
 }
 

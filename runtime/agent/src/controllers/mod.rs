@@ -11,6 +11,7 @@ use std::sync::Arc;
 use husk_apiserver::{Registry, StorageError};
 use husk_controllers::{Event, Failure, Manager, Now, Plan, Target, Task, Write};
 use husk_store::{ObjectKey, Store};
+use husk_util::internal::{idle, progress};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -37,12 +38,13 @@ pub(crate) async fn run(registry: Registry, store: Arc<Store>, wear: Wear, node_
     let manager = Manager::new(watches.served());
     let mut controllers = Controllers { registry, store, wear, node_name, manager, watches, started: Instant::now() };
     loop {
+        progress();
         controllers.watches.catch_up(&mut controllers.manager).await;
         match controllers.manager.next_task(controllers.now()) {
             Some(task) => controllers.perform(&task).await,
             None => {
                 let timeout = controllers.manager.next_wake(controllers.now());
-                controllers.watches.wait(&mut controllers.manager, timeout).await;
+                idle(controllers.watches.wait(&mut controllers.manager, timeout)).await;
             }
         }
     }

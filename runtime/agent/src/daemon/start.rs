@@ -18,10 +18,11 @@ use husk_node::net::NetworkConfig;
 use husk_node::pod::directory::remove;
 use husk_node::{Kubelet, KubeletConfig, KubeletOptions, RestoredState, volumes};
 use husk_store::{Opened, Options, Store};
+use husk_util::internal::{Supervisor, monitor};
 use tokio::sync::watch;
 
 use super::listen::listen;
-use super::tasks::{Tasks, named};
+use super::tasks::{Tasks, named, restartable};
 use super::{Daemon, DaemonConfig, DaemonError, DaemonOptions, grace};
 #[cfg(feature = "cluster")]
 use crate::cluster::ClusterConfig;
@@ -45,7 +46,7 @@ use crate::status::disk_full::DiskMonitor;
 use crate::status::metrics_storage::MetricsStorage;
 use crate::status::node_status::NodeStatusUpdater;
 use crate::status::wall_clock::WallClock;
-use crate::status::{manifests, service_events};
+use crate::status::{manifests, service_events, stalls};
 
 /// Number of lease changes that are retained for watches.
 const LEASE_HISTORY: usize = 16;
@@ -91,8 +92,18 @@ impl Daemon {
     }
 
     /// Like [`start`](Self::start), with the given options.
-    #[cfg_attr(not(feature = "cluster"), expect(unused_mut))]
     pub async fn start_with_options(config: DaemonConfig, options: DaemonOptions) -> Result<Self, DaemonError> {
+        // `husk agent` supplies the supervisor, because its watchdog depends on it.
+        let supervisor = Supervisor::current().unwrap_or_default();
+        supervisor.scope(Box::pin(Self::start_supervised(config, options, supervisor.clone()))).await
+    }
+
+    #[cfg_attr(not(feature = "cluster"), expect(unused_mut))]
+    async fn start_supervised(
+        config: DaemonConfig,
+        options: DaemonOptions,
+        supervisor: Supervisor,
+    ) -> Result<Self, DaemonError> {
         let mut network = options.network;
         let (on_change, version) = watch::channel(0);
         let opened = open_store(&config.node, on_change).await?;
@@ -135,6 +146,8 @@ impl Daemon {
         #[cfg(feature = "controllers")]
         let volumes = crate::volumes::VolumeController::new(api.registry().clone(), &config.node.data_dir, name).await;
         let mut tasks = Tasks::new();
+        tasks.spawn(named("the supervisor", supervisor.clone().run()));
+        tasks.spawn(named("the stall events", stalls::report(supervisor, state.objects.clone(), name.into())));
         #[cfg(feature = "controllers")]
         tasks.spawn(named("the volumes", volumes.run()));
         if let Some(workers) = crate::system_update::Workers::detect() {
@@ -148,29 +161,27 @@ impl Daemon {
         tasks.spawn(named("the controllers", controllers::run(api.registry().clone())));
         tasks.spawn(named("the access controller", api.clone().run_access_controller()));
         #[cfg(feature = "controllers")]
-        tasks.spawn(named(
-            "the workload controllers",
-            crate::controllers::run(
-                api.registry().clone(),
-                state.store.clone(),
-                state.records.wear.clone(),
-                name.into(),
-            ),
-        ));
+        {
+            let inputs = (api.registry().clone(), state.store.clone(), state.records.wear.clone(), name.to_owned());
+            let run = |(registry, store, wear, name)| crate::controllers::run(registry, store, wear, name);
+            tasks.spawn(named("the workload controllers", restartable("workloads", inputs, run)));
+        }
         tasks.spawn(named("the pods", pod_sync.run()));
         tasks.spawn(named("the pod groups", scheduling.run()));
         tasks.spawn(named("the node's state", node_status.run()));
-        tasks.spawn(named("the devices", node.peripherals().clone().monitor()));
-        tasks.spawn(named("the records", state.records.clone().run(state.version.clone())));
-        tasks.spawn(named("the heap", super::heap::trim_periodically(state.store.clone())));
+        tasks.spawn(named("the devices", restartable("peripherals", node.peripherals().clone(), |all| all.monitor())));
+        tasks.spawn(named("the records", monitor("records", state.records.clone().run(state.version.clone()))));
+        tasks.spawn(named("the heap", restartable("heap", state.store.clone(), super::heap::trim_periodically)));
         let encrypting = encryption::complete(state.store.clone(), husk_update::is_on_trial);
         tasks.spawn(named("the encryption of Secrets", async {
-            encrypting.await;
+            monitor("encryption", encrypting).await;
             std::future::pending::<()>().await;
         }));
         tasks.spawn(named("the references", state.references.clone().follow(state.objects.clone())));
-        let service_events =
-            service_events::report(node.network().service_problems(), state.objects.clone(), name.into());
+        let inputs = (node.network().service_problems(), state.objects.clone(), name.to_owned());
+        let service_events = restartable("service-events", inputs, |(problems, objects, name)| {
+            service_events::report(problems, objects, name)
+        });
         tasks.spawn(named("the Services", service_events));
         let mut cluster_tasks = Tasks::new();
         #[cfg(feature = "cluster")]
@@ -363,7 +374,7 @@ async fn start_bundles(
     let (name, metering) = (node.node_name().to_owned(), config.node.limits.metering);
     let target = ForNode { name, gates: config.gates, metering, ..ForNode::default() };
     let (inbox, importer) = bundles::start(source, &config.node.data_dir, target, objects).await;
-    tasks.spawn(named("the bundles", importer));
+    tasks.spawn(named("the bundles", monitor("bundles", importer)));
     Some(inbox)
 }
 
@@ -393,7 +404,10 @@ fn start_static_pods(
     let name = node.node_name().to_owned();
     let reconciler = crate::sources::objects::reconcile::run(snapshots, registry.clone(), name.clone());
     tasks.spawn(named("the objects of manifests", reconciler));
-    let reporter = manifests::report_errors(static_pods.problems(), registry.objects().clone(), name);
+    let inputs = (static_pods.problems(), registry.objects().clone(), name);
+    let reporter = restartable("manifest-events", inputs, |(problems, objects, name)| {
+        manifests::report_errors(problems, objects, name)
+    });
     tasks.spawn(named("the manifests", reporter));
     Some(static_pods)
 }

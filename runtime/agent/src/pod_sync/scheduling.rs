@@ -8,6 +8,7 @@ use husk_apiserver::{BUDGETS, COMPOSITE_POD_GROUPS, Change, Objects, POD_GROUPS,
 use husk_core::Input;
 use husk_core::disruption::BudgetAllowance;
 use husk_core::group::{Group, GroupName};
+use husk_util::internal::{RestartableLoop, idle};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde_json::Value;
 
@@ -34,11 +35,16 @@ impl SchedulingSync {
 
     /// Runs for the lifetime of the agent.
     pub(crate) async fn run(mut self) {
+        let mut supervised = RestartableLoop::new("pod-groups");
+        while supervised.run(self.follow_with_retries()).await.is_none() {}
+    }
+
+    async fn follow_with_retries(&mut self) {
         loop {
             if let Err(error) = self.follow().await {
                 tracing::warn!(%error, "restarting the watch of pod groups and disruption budgets");
             }
-            tokio::time::sleep(RETRY_DELAY).await;
+            idle(tokio::time::sleep(RETRY_DELAY)).await;
         }
     }
 
@@ -48,7 +54,7 @@ impl SchedulingSync {
         self.send_all().await?;
         loop {
             tokio::select! {
-                change = groups.next() => self.handle_group_change(&*change?),
+                change = idle(groups.next()) => self.handle_group_change(&*change?),
                 change = composites.next() => self.handle_group_change(&*change?),
                 change = budgets.next() => {
                     change?;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use husk_apiserver::{Authority, Objects, PODS, SERVICE_ACCOUNTS, TokenClaims};
 use husk_node::ServiceAccounts;
 use husk_store::{ObjectKey, Store};
+use husk_util::internal::{idle, supervise};
 use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection};
 use serde_json::Value;
 use tokio::sync::{Notify, watch};
@@ -41,7 +42,10 @@ impl StoredAccounts {
 
     /// Notifies the kubelet of changed accounts and of tokens that are due, for the lifetime of the agent.
     pub(crate) async fn follow(self: Arc<Self>, objects: Objects) {
-        tokio::join!(self.follow_accounts(&objects), self.expire_tokens());
+        tokio::join!(
+            supervise("service-accounts", || self.follow_accounts(&objects)),
+            supervise("token-expiry", || self.expire_tokens())
+        );
     }
 
     async fn follow_accounts(&self, objects: &Objects) {
@@ -54,11 +58,11 @@ impl StoredAccounts {
             let watch = objects.watch(scope.clone(), objects.storage(&scope.resource).revision());
             notify();
             if let Ok(mut watch) = watch {
-                while watch.next().await.is_ok() {
+                while idle(watch.next()).await.is_ok() {
                     notify();
                 }
             }
-            tokio::task::yield_now().await;
+            idle(tokio::time::sleep(super::references::REWATCH_DELAY)).await;
         }
     }
 
@@ -66,12 +70,12 @@ impl StoredAccounts {
     async fn expire_tokens(&self) {
         loop {
             let Some(due) = self.projected().values().map(|(_, due)| *due).min() else {
-                self.has_issued.notified().await;
+                idle(self.has_issued.notified()).await;
                 continue;
             };
             let now = Authority::uptime();
             if due > now {
-                tokio::time::sleep((due - now).min(MAX_SLEEP)).await;
+                idle(tokio::time::sleep((due - now).min(MAX_SLEEP))).await;
             } else {
                 // Tokens that are due soon are included, so that many pods cause few updates.
                 self.projected().retain(|_, (_, due)| *due > now + MAX_SLEEP);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_store::{OpenError, Opened, Options, Store};
+use husk_util::internal::{idle, run_blocking};
 
 /// Interval between checks for the end of a trial, and the first delay after a failure.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -26,18 +27,18 @@ pub(crate) fn open(path: &Path, options: Options, is_on_trial: bool) -> Result<O
 /// Encrypts the store once the trial is over, and retries after failures. Returns when the store is encrypted.
 pub(crate) async fn complete(store: Arc<Store>, is_on_trial: impl Fn() -> bool) {
     while is_on_trial() {
-        tokio::time::sleep(INTERVAL).await;
+        idle(tokio::time::sleep(INTERVAL)).await;
     }
     let mut delay = INTERVAL;
     loop {
         let store = store.clone();
-        let error = match husk_engine::task::spawn_blocking(move || store.encrypt()).await {
+        let error = match run_blocking(move || store.encrypt()).await {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),
             Err(error) => error.to_string(),
         };
         tracing::warn!(error, "cannot encrypt the stored Secrets; retrying in {} s", delay.as_secs());
-        tokio::time::sleep(delay).await;
+        idle(tokio::time::sleep(delay)).await;
         delay = (delay * 2).min(MAX_BACKOFF);
     }
 }

@@ -12,6 +12,7 @@ use husk_node::Checkpointer;
 use husk_node::host::clock::Clock;
 use husk_node::internal::{WriteBudget, WriteClass, WriteSource};
 use husk_store::{DiskError, Store};
+use husk_util::internal::idle;
 use tokio::sync::{Mutex, Notify, watch};
 
 use super::milestones::{Importance, Milestones};
@@ -117,7 +118,7 @@ impl RecordWriter {
                 }
             };
             tokio::select! {
-                () = self.wake.notified() => {}
+                () = idle(self.wake.notified()) => {}
                 // The sender is owned by the store, which `self` keeps alive, so this cannot fail.
                 _ = version.changed() => {}
                 () = due => log_failure(self.run_blocking(Store::advance).await),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
 
 use husk_api::replica::is_replica;
 use husk_api::{NetworkObjects, from_json};
@@ -15,6 +16,7 @@ use husk_core::selector::Labels;
 use husk_node::volumes::{BoundClaim, ClaimError};
 use husk_node::{References, ServiceAccounts};
 use husk_store::{Object, ObjectKey, Scope, Store};
+use husk_util::internal::{idle, inherit, supervise};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -25,6 +27,9 @@ use super::accounts::StoredAccounts;
 use super::volatile::is_derived;
 #[cfg(feature = "cluster")]
 use crate::cluster::references::{ClusterReferences, FILE_KINDS, NETWORK_KINDS};
+
+/// Delay before a failed watch is started again, so that a lasting failure does not occupy a CPU.
+pub(super) const REWATCH_DELAY: Duration = Duration::from_millis(50);
 
 /// Resolves references from the store.
 pub(crate) struct StoredReferences {
@@ -80,7 +85,7 @@ impl StoredReferences {
             }
         }
         if let Some(accounts) = self.accounts.get() {
-            watches.spawn(accounts.clone().follow(objects));
+            watches.spawn(inherit(accounts.clone().follow(objects)));
         }
         watches.join_next().await;
     }
@@ -104,14 +109,22 @@ impl StoredReferences {
 }
 
 /// Notifies subscribers of each change of a resource. Never returns.
-async fn notify_of_changes(objects: Objects, scope: husk_apiserver::Scope, subscribers: watch::Sender<u64>) {
+fn notify_of_changes(
+    objects: Objects,
+    scope: husk_apiserver::Scope,
+    subscribers: watch::Sender<u64>,
+) -> impl Future<Output = ()> {
+    inherit(supervise("references", move || forward_changes(objects.clone(), scope.clone(), subscribers.clone())))
+}
+
+async fn forward_changes(objects: Objects, scope: husk_apiserver::Scope, subscribers: watch::Sender<u64>) {
     let notify = || subscribers.send_modify(|count| *count += 1);
     loop {
         // Start the watch before notifying, so that a change made while subscribers read triggers another notification.
         let watch = objects.watch(scope.clone(), objects.storage(&scope.resource).revision());
         notify();
         if let Ok(mut watch) = watch {
-            while let Ok(change) = watch.next().await {
+            while let Ok(change) = idle(watch.next()).await {
                 let Change { before, after, .. } = &*change;
                 // The kubelet knows its pods' readiness before the endpoints that are derived from it.
                 if !before.iter().chain(after).all(|object| is_derived(&scope.resource, object)) {
@@ -119,7 +132,7 @@ async fn notify_of_changes(objects: Objects, scope: husk_apiserver::Scope, subsc
                 }
             }
         }
-        tokio::task::yield_now().await;
+        idle(tokio::time::sleep(REWATCH_DELAY)).await;
     }
 }
 

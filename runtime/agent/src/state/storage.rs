@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use husk_apiserver::{Change, Expected, Feed, Key, Page, Scan, Scope, Shared, Storage, StorageError, Watch};
 use husk_node::host::clock::Clock;
 use husk_store::{Batch, ChangeKind, CommitError, Expect, ObjectKey, Store, WatchError};
+use husk_util::internal::progress;
 use serde_json::Value;
 use tokio::sync::watch;
 
@@ -51,6 +52,8 @@ impl StoreStorage {
     async fn commit(&self, batch: Batch) -> Result<Shared, StorageError> {
         let written =
             self.commits.commit(batch).await.ok_or_else(|| StorageError::Failed("the store is closed".into()));
+        // A loop that writes many objects to a slow disk has not stalled.
+        progress();
         let committed = written?.map_err(|error| match error {
             CommitError::Conflict(_) => StorageError::Conflict,
             CommitError::Disk(disk_error) => {

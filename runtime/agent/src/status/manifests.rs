@@ -8,6 +8,7 @@ use std::time::Duration;
 use husk_api::static_pod::PodName;
 use husk_apiserver::{Involved, Objects};
 use husk_core::event::EventKind;
+use husk_util::internal::idle;
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::{Instant, interval_at};
@@ -25,13 +26,14 @@ type Messages = BTreeMap<Option<PodName>, String>;
 /// Records events for manifest errors for as long as the agent runs. No event is recorded when an error is fixed.
 pub(crate) async fn report_errors(mut problems: watch::Receiver<Vec<ManifestProblem>>, objects: Objects, node: String) {
     let mut repeat = interval_at(Instant::now() + REPEAT_INTERVAL, REPEAT_INTERVAL);
+    repeat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut reported = Messages::new();
     loop {
         tokio::select! {
-            changed = problems.changed() => match changed {
+            changed = idle(problems.changed()) => match changed {
                 Ok(()) => {}
                 // The static pod reconciler has stopped.
-                Err(_) => std::future::pending().await,
+                Err(_) => idle(std::future::pending()).await,
             },
             _ = repeat.tick() => reported.clear(),
         }

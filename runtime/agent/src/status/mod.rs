@@ -6,5 +6,6 @@ pub(crate) mod metrics_storage;
 pub(crate) mod node_status;
 pub(crate) mod pod_object;
 pub(crate) mod service_events;
+pub(crate) mod stalls;
 pub(crate) mod time;
 pub(crate) mod wall_clock;

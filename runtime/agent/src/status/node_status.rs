@@ -11,6 +11,7 @@ use husk_core::admission::NodeState;
 use husk_core::eviction::Pressure;
 use husk_core::quantity::{Notation, Quantity};
 use husk_core::spec::ResourceList;
+use husk_util::internal::{idle, supervise};
 use k8s_openapi::api::core::v1::Node;
 use tokio::sync::watch;
 
@@ -54,11 +55,15 @@ impl NodeStatusUpdater {
 
     /// Runs for the lifetime of the agent.
     pub(crate) async fn run(self) {
+        supervise("node-status", || self.follow_with_retries()).await;
+    }
+
+    async fn follow_with_retries(&self) {
         loop {
             if let Err(error) = self.follow().await {
                 tracing::warn!(%error, "restarting the watch of the Node object");
             }
-            tokio::time::sleep(RETRY_DELAY).await;
+            idle(tokio::time::sleep(RETRY_DELAY)).await;
         }
     }
 
@@ -67,6 +72,7 @@ impl NodeStatusUpdater {
         let mut changes = self.objects.watch(scope.clone(), self.objects.storage(&scope.resource).revision())?;
         self.report().await;
         let mut ticks = tokio::time::interval(UPDATE_INTERVAL);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut max_pods = self.max_pods.clone();
         let mut pressure = self.node.pressure_conditions();
         let mut addresses = self.node.network().addresses();
@@ -75,7 +81,7 @@ impl NodeStatusUpdater {
         self.report_devices(&mut reported, current).await;
         loop {
             tokio::select! {
-                _ = ticks.tick() => {
+                _ = idle(ticks.tick()) => {
                     self.poll_disk().await?;
                     self.objects.renew_lease(self.node.node_name()).await?;
                 }

@@ -2,6 +2,7 @@
 
 use husk_apiserver::Objects;
 use husk_node::net::ServiceProblem;
+use husk_util::internal::idle;
 use serde_json::json;
 use tokio::sync::watch;
 
@@ -20,7 +21,7 @@ pub(crate) async fn report(mut problems: watch::Receiver<Vec<ServiceProblem>>, o
             }
         }
         reported = current;
-        if problems.changed().await.is_err() {
+        if idle(problems.changed()).await.is_err() {
             return;
         }
     }

@@ -8,6 +8,7 @@ use husk_api::system_update::{ALLOW_DOWNGRADE, STAGE_ONLY, STATUS, URL, VERSION_
 use husk_apiserver::{NODES, Objects, StorageError};
 use husk_core::event::EventKind;
 use husk_update::{Install, Phase, RunDir, Status};
+use husk_util::internal::idle;
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use serde_json::Value;
 use tokio::io::Interest;
@@ -32,7 +33,7 @@ pub(super) async fn run(run_dir: &RunDir, objects: &Objects, name: &str, request
         if let Err(error) = follow(run_dir, notifications.as_ref(), objects, name, requests).await {
             tracing::warn!(%error, "cannot report the update status on the Node; retrying");
         }
-        tokio::time::sleep(RETRY_DELAY).await;
+        idle(tokio::time::sleep(RETRY_DELAY)).await;
     }
 }
 
@@ -65,7 +66,7 @@ async fn follow(
         }
         node_events::record(objects, name, events).await;
         tokio::select! {
-            change = changes.next() => drop(change?),
+            change = idle(changes.next()) => drop(change?),
             () = changed(notifications) => {}
         }
     }

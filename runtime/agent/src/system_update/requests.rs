@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use husk_update::{Install, Operation, Reply};
+use husk_util::internal::idle;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::watch;
 
@@ -19,7 +20,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(3600);
 
 /// Handles each new request, until the sender is dropped.
 pub(super) async fn run(workers: &Workers, mut requests: watch::Receiver<Request>) {
-    while requests.changed().await.is_ok() {
+    while idle(requests.changed()).await.is_ok() {
         let request = requests.borrow_and_update().clone();
         let Ok(request) = request else { continue };
         // This clone detects a newer request, without hiding it from the loop.
@@ -27,7 +28,7 @@ pub(super) async fn run(workers: &Workers, mut requests: watch::Receiver<Request
         let mut backoff = INITIAL_BACKOFF;
         while needs_retry(workers, request.clone(), &mut newer).await {
             tokio::select! {
-                () = tokio::time::sleep(backoff) => backoff = (backoff * 2).min(MAX_BACKOFF),
+                () = idle(tokio::time::sleep(backoff)) => backoff = (backoff * 2).min(MAX_BACKOFF),
                 _ = newer.changed() => break,
             }
         }
@@ -40,15 +41,16 @@ async fn needs_retry(workers: &Workers, request: Option<Install>, newer: &mut wa
     let mut reply = replies.next().await;
     if reply == Reply::Started {
         reply = tokio::select! {
-            biased;
-            reply = replies.next() => reply,
-            _ = newer.changed() => {
-                if let Some(worker) = workers.run_dir.busy_worker().and_then(Pid::from_raw) {
-                    let _ = kill_process(worker, Signal::KILL);
-                }
-                return false;
-            }
-        };
+                    biased;
+                    // A download may take days. The worker has its own timeouts.
+        reply = idle(replies.next()) => reply,
+                    _ = newer.changed() => {
+                        if let Some(worker) = workers.run_dir.busy_worker().and_then(Pid::from_raw) {
+                            let _ = kill_process(worker, Signal::KILL);
+                        }
+                        return false;
+                    }
+                };
     }
     match reply {
         Reply::Conflict(error) | Reply::Failed(error) => {

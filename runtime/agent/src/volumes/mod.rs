@@ -20,6 +20,7 @@ use husk_controllers::Event;
 use husk_controllers::volumes::{Action, Consumer, Snapshot, Step, default_class, reconcile};
 use husk_core::event::EventKind;
 use husk_node::volumes::is_claim_mounted;
+use husk_util::internal::{RestartableLoop, idle, run_blocking};
 use serde_json::Value;
 
 use self::watches::Watches;
@@ -59,13 +60,18 @@ impl VolumeController {
 
     /// Reconciles claims and volumes for the lifetime of the agent.
     pub(crate) async fn run(mut self) {
+        let mut supervised = RestartableLoop::new("volumes");
+        while supervised.run(self.follow_with_retries()).await.is_none() {}
+    }
+
+    async fn follow_with_retries(&mut self) {
         loop {
             let Err(error) = self.follow().await;
             if matches!(error, StorageError::Expired { .. }) {
                 tokio::task::yield_now().await;
             } else {
                 tracing::warn!(%error, "restarting the volume controller");
-                tokio::time::sleep(self.next_retry_delay()).await;
+                idle(tokio::time::sleep(self.next_retry_delay())).await;
             }
         }
     }
@@ -92,8 +98,8 @@ impl VolumeController {
                 Some(self.next_retry_delay())
             };
             match timeout {
-                Some(timeout) => tokio::time::timeout(timeout, watches.changed()).await.unwrap_or(Ok(()))?,
-                None => watches.changed().await?,
+                Some(timeout) => tokio::time::timeout(timeout, idle(watches.changed())).await.unwrap_or(Ok(()))?,
+                None => idle(watches.changed()).await?,
             }
         }
     }
@@ -157,7 +163,7 @@ impl VolumeController {
     ) -> Result<T, StorageError> {
         let root = self.data_dir.join(VOLUMES_DIR);
         let work = move || work(&root).map_err(|error| format!("{}: {error}", root.display()));
-        let done = husk_engine::task::spawn_blocking(work).await;
+        let done = run_blocking(work).await;
         done.unwrap_or_else(|error| Err(error.to_string())).map_err(StorageError::Failed)
     }
 

@@ -3,6 +3,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use husk_util::internal::{idle, supervise};
+
 use crate::access::namespace_defaults::{DEFAULT_ACCOUNT, ROOT_CA, ensure_account, ensure_root_ca};
 use crate::access::{roles, text};
 use crate::objects::Objects;
@@ -18,6 +20,10 @@ const MAX_RESTART_DELAY: Duration = Duration::from_secs(30);
 
 /// Runs the controller until the future is dropped. `certificate` is published in each namespace.
 pub(crate) async fn run(objects: &Objects, certificate: &str) {
+    supervise("access", || reconcile_with_retries(objects, certificate)).await;
+}
+
+async fn reconcile_with_retries(objects: &Objects, certificate: &str) {
     let (mut delay, mut is_installed) = (RESTART_DELAY, false);
     loop {
         let started = tokio::time::Instant::now();
@@ -29,7 +35,7 @@ pub(crate) async fn run(objects: &Objects, certificate: &str) {
         if delay == RESTART_DELAY && !matches!(error, StorageError::Expired { .. }) {
             tracing::warn!(%error, "cannot write the built-in roles or the default objects of a namespace; retrying");
         }
-        tokio::time::sleep(delay).await;
+        idle(tokio::time::sleep(delay)).await;
         delay = (delay * 2).min(MAX_RESTART_DELAY);
     }
 }
@@ -52,7 +58,7 @@ async fn reconcile(objects: &Objects, certificate: &str, is_installed: &mut bool
     roles::aggregate(objects).await?;
     loop {
         let namespace = tokio::select! {
-            change = namespaces.next() => Some(change?.key.name.clone()),
+            change = idle(namespaces.next()) => Some(change?.key.name.clone()),
             change = accounts.next() => {
                 Some(change?).filter(|change| change.key.name == DEFAULT_ACCOUNT).map(|change| change.key.namespace.clone())
             }

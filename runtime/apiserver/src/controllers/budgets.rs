@@ -2,6 +2,7 @@
 
 use husk_core::event::EventKind;
 use husk_core::selector::Labels;
+use husk_util::internal::idle;
 use serde_json::Value;
 
 use crate::metadata::labels;
@@ -27,7 +28,7 @@ pub(crate) async fn run_controller(objects: &Objects, node: &str) -> Result<(), 
     }
     loop {
         tokio::select! {
-            change = changes.next() => {
+            change = idle(changes.next()) => {
                 let change = change?;
                 if change.after.is_some() {
                     update(objects, node, &change.key).await?;

@@ -6,7 +6,10 @@ mod services;
 
 use std::time::Duration;
 
+use husk_util::internal::{idle, supervise};
+
 use crate::registry::Registry;
+use crate::storage::StorageError;
 
 /// Delay before the controllers restart after a storage error.
 const RESTART_DELAY: Duration = Duration::from_millis(500);
@@ -15,7 +18,12 @@ const MAX_RESTART_DELAY: Duration = Duration::from_secs(30);
 
 /// Runs all controllers until the future is dropped.
 pub async fn run(registry: Registry) {
-    tokio::join!(run_namespaces_and_budgets(&registry), run_services(&registry));
+    let node = registry.node_info().node_name.clone();
+    tokio::join!(
+        run_with_retries("namespaces", || namespaces::run_controller(&registry)),
+        run_with_retries("disruption-budgets", || budgets::run_controller(registry.objects(), &node)),
+        supervise("services", || run_services(&registry))
+    );
 }
 
 /// Runs the Service controllers. They restart separately, so that a full disk does not delay namespace deletion.
@@ -29,21 +37,16 @@ async fn run_services(registry: &Registry) {
         if started.elapsed() > MAX_RESTART_DELAY {
             delay = RESTART_DELAY;
         }
-        tokio::time::sleep(delay).await;
+        idle(tokio::time::sleep(delay)).await;
         delay = (delay * 2).min(MAX_RESTART_DELAY);
     }
 }
 
-async fn run_namespaces_and_budgets(registry: &Registry) {
-    let node = registry.node_info().node_name.clone();
+/// Runs a controller again after each error. It lists its objects when it starts, so a restart misses no change.
+async fn run_with_retries<F: Future<Output = Result<(), StorageError>>>(name: &'static str, start: impl Fn() -> F) {
     loop {
-        let result = tokio::select! {
-            result = namespaces::run_controller(registry) => result,
-            result = budgets::run_controller(registry.objects(), &node) => result,
-        };
-        // Each controller lists its objects when it starts, so a restart misses no change.
-        if let Err(error) = result {
-            tracing::warn!(%error, "restarting the namespace and disruption controllers");
+        if let Err(error) = supervise(name, &start).await {
+            tracing::warn!(%error, controller = name, "restarting a controller");
         }
         tokio::time::sleep(RESTART_DELAY).await;
     }

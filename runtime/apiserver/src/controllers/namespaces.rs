@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use husk_util::internal::{idle, inherit, supervise};
 use serde_json::Value;
 use tokio::task::JoinSet;
 
@@ -23,7 +24,11 @@ pub(crate) async fn run_controller(registry: &Registry) -> Result<(), StorageErr
     let mut tasks = JoinSet::new();
     let spawn_if_terminating = |tasks: &mut JoinSet<()>, namespace: &Shared| {
         if is_terminating(namespace) {
-            tasks.spawn(terminate(registry.clone(), namespace.clone()));
+            let registry = registry.clone();
+            let namespace = namespace.clone();
+            tasks.spawn(inherit(supervise("namespace-deletion", move || {
+                terminate(registry.clone(), namespace.clone())
+            })));
         }
     };
     for namespace in registry.objects().list(&scope).await?.items {
@@ -31,7 +36,7 @@ pub(crate) async fn run_controller(registry: &Registry) -> Result<(), StorageErr
     }
     loop {
         tokio::select! {
-            change = changes.next() => {
+            change = idle(changes.next()) => {
                 let change = change?;
                 // Start only one task per namespace, when its deletion begins.
                 let was_terminating = change.before.as_ref().is_some_and(is_terminating);
@@ -60,7 +65,7 @@ async fn terminate(registry: Registry, namespace: Shared) {
         };
         let Err(error) = result else { return };
         tracing::warn!(namespace = %name, %error, "failed to delete namespace contents; retrying");
-        tokio::time::sleep(RETRY_DELAY).await;
+        idle(tokio::time::sleep(RETRY_DELAY)).await;
     }
 }
 
@@ -86,7 +91,7 @@ async fn clear(registry: &Registry, resource: &'static Resource, namespace: &str
     let mut was_empty = true;
     while let Some(revision) = delete_all(registry, resource, namespace).await? {
         was_empty = false;
-        match registry.objects().watch(scope.clone(), revision).map_err(failed)?.next().await {
+        match idle(registry.objects().watch(scope.clone(), revision).map_err(failed)?.next()).await {
             Ok(_) | Err(StorageError::Expired { .. }) => {}
             Err(error) => return Err(failed(error)),
         }

@@ -10,6 +10,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use husk_util::internal::{idle, inherit, monitor};
 use hyper::body::Incoming;
 use hyper::header::{HOST, ORIGIN};
 use hyper::server::conn::http1;
@@ -148,7 +149,7 @@ pub async fn serve_connections(api: Api, listeners: Vec<Listener>) {
             Listener::Tls(_, credentials) if credentials.is_for_pods => Arc::new(Semaphore::new(MAX_POD_CONNECTIONS)),
             Listener::Tls(..) => Arc::new(Semaphore::new(MAX_REMOTE_CONNECTIONS)),
         };
-        tasks.spawn(accept(api.clone(), listener, permits));
+        tasks.spawn(inherit(monitor("api-listener", accept(api.clone(), listener, permits))));
     }
     api.ended().await;
     while tasks.join_next().await.is_some() {}
@@ -175,6 +176,7 @@ async fn accept(api: Api, listener: Listener, permits: Arc<Semaphore>) {
     let mut connections = JoinSet::new();
     // Each connection holds a clone of its address's `Arc`, so the reference count tracks the connections per address.
     let mut addresses = HashMap::<IpAddr, Arc<()>>::new();
+    let mut is_failing = false;
     loop {
         let accepting = async {
             // The semaphore is never closed.
@@ -182,11 +184,12 @@ async fn accept(api: Api, listener: Listener, permits: Arc<Semaphore>) {
             (permit, accept_one(&listener).await)
         };
         let (permit, accepted) = tokio::select! {
-            accepted = accepting => accepted,
+            accepted = idle(accepting) => accepted,
             () = api.ended() => break,
         };
         while connections.try_join_next().is_some() {}
         let api = api.clone();
+        let was_failing = std::mem::replace(&mut is_failing, accepted.is_err());
         match accepted {
             Ok((stream, peer)) => {
                 addresses.retain(|_, address_slot| Arc::strong_count(address_slot) > 1);
@@ -206,7 +209,9 @@ async fn accept(api: Api, listener: Listener, permits: Arc<Semaphore>) {
             }
             Err(error) => {
                 // The most likely cause is running out of file descriptors.
-                tracing::warn!(%error, "failed to accept a connection");
+                if !was_failing {
+                    tracing::warn!(%error, "failed to accept a connection");
+                }
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         }

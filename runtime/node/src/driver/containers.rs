@@ -10,6 +10,7 @@ use husk_core::spec::{ProbeKind, PullPolicy, Resources};
 use husk_core::{Input, reasons};
 use husk_engine::{Container, StartError};
 use husk_images::{ImageUnavailable, PullContext, PullErrorKind, PullEvent, exec_programs};
+use husk_util::internal::{inherit, monitor};
 use k8s_openapi::api::core::v1::LinuxContainerUser;
 use tokio::task::AbortHandle;
 
@@ -114,7 +115,8 @@ impl Driver {
     pub(super) fn collect_images(&self) {
         let needed_images = self.pods.values().flat_map(LocalPod::image_names).collect();
         let images = self.deps.images.clone();
-        self.spawn_task(async move { TaskResult::Collected(images.collect_and_report(needed_images).await) });
+        let collection = async move { TaskResult::Collected(images.collect_and_report(needed_images).await) };
+        self.spawn_task(inherit(monitor("image-gc", collection)));
     }
 
     pub(super) fn pull_policy(&self, instance: &InstanceRef) -> Option<PullPolicy> {

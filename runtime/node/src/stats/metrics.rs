@@ -1,6 +1,7 @@
 //! Prometheus metrics, with the kubelet's names where they exist. A pod's series are removed with the pod.
 
 mod claims;
+mod loops;
 mod machine;
 mod network;
 mod pods;
@@ -15,11 +16,13 @@ use std::time::{Duration, SystemTime};
 use husk_core::eviction::Signal;
 use husk_core::io::{InstanceRef, PodUid, ProbeOutcome};
 use husk_core::spec::ProbeKind;
+use husk_util::internal::Supervisor;
 use k8s_openapi::api::core::v1::Pod;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
 
 use self::claims::ClaimCollector;
+use self::loops::LoopCollector;
 use self::machine::ThisProcess;
 use self::network::NetworkCollector;
 use self::pods::Pods;
@@ -69,6 +72,9 @@ impl Metrics {
         registry.register_collector(Box::new(NetworkCollector(network)));
         registry.register_collector(Box::new(ClaimCollector::new(claims)));
         registry.register_collector(Box::new(WriteCollector(budget, clock)));
+        if let Some(supervisor) = Supervisor::current() {
+            registry.register_collector(Box::new(LoopCollector(supervisor)));
+        }
         Self(Arc::new(Inner { registry, pods: Mutex::new(pods), sampler: measures }))
     }
 

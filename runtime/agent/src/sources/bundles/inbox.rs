@@ -15,6 +15,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use husk_images::bundle::{BundleError, BundleHeader, ForNode, TakenBundle, Trust, ledger};
 use husk_images::{Digest, is_layout};
+use husk_util::internal::{idle, run_blocking};
 use tokio::sync::Notify;
 
 use super::retry::Retry;
@@ -131,7 +132,7 @@ impl Inbox {
     pub(crate) async fn run<T: Future<Output = ()>>(mut self, mut report: impl FnMut(Vec<InboxEvent>) -> T) {
         loop {
             self.watcher.renew();
-            let scanned = husk_engine::task::spawn_blocking(move || {
+            let scanned = run_blocking(move || {
                 let (events, has_settled) = self.scan(Instant::now(), SystemTime::now());
                 (self, events, has_settled)
             });
@@ -148,7 +149,7 @@ impl Inbox {
                 // Ignore notifications, which arrive continuously while a file is being written.
                 false => (self.config.settle, Arc::new(Notify::new())),
             };
-            let _ = tokio::time::timeout(wait, wake.notified()).await;
+            let _ = tokio::time::timeout(wait, idle(wake.notified())).await;
         }
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use husk_api::manifest::template_path;
 use husk_apiserver::{Key, NAMESPACES, ObjectRef, Objects, Registry, Resource, Scope, WriteOptions};
 use husk_core::event::EventKind;
+use husk_util::internal::{RestartableLoop, idle};
 use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -30,6 +31,11 @@ type Desired<'a> = BTreeMap<&'a Key, Vec<&'a FileObject>>;
 
 /// Applies and prunes objects for as long as the agent runs. It sets a timer only while there is an error.
 pub(crate) async fn run(mut snapshots: Subscriber, registry: Registry, node: String) {
+    let mut supervised = RestartableLoop::new("manifest-objects");
+    while supervised.run(follow(&mut snapshots, &registry, &node)).await.is_none() {}
+}
+
+async fn follow(snapshots: &mut Subscriber, registry: &Registry, node: &str) {
     // The API server does this too, but may not have started yet. An error shows when the objects are applied.
     let _ = registry.create_default_namespaces().await;
     let mut reporter = Reporter { reported: BTreeSet::new(), since: Instant::now() };
@@ -44,17 +50,17 @@ pub(crate) async fn run(mut snapshots: Subscriber, registry: Registry, node: Str
         // Prune first, so that a renamed Service can reuse its addresses.
         let mut errors = Vec::new();
         if needs_pruning && snapshot.is_settled {
-            errors = prune(&registry, &snapshot, &|key| desired.contains_key(key)).await;
+            errors = prune(registry, &snapshot, &|key| desired.contains_key(key)).await;
             needs_pruning = !errors.is_empty();
         }
-        apply_all(&registry, &desired, &mut errors).await;
+        apply_all(registry, &desired, &mut errors).await;
         snapshots.applied.send_replace(snapshot.clone());
-        reporter.report(registry.objects(), &node, &errors).await;
+        reporter.report(registry.objects(), node, &errors).await;
         tokio::select! {
-            changed = snapshots.current.changed() => match changed {
+            changed = idle(snapshots.current.changed()) => match changed {
                 Ok(()) => (delay, needs_pruning) = (MIN_DELAY, true),
                 // The scan has stopped, because the agent is shutting down.
-                Err(_) => std::future::pending().await,
+                Err(_) => idle(std::future::pending()).await,
             },
             Some(_) = disturbances.join_next() => {}
             () = sleep(delay), if !errors.is_empty() => delay = (delay * 2).min(MAX_DELAY),

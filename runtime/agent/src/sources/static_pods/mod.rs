@@ -26,6 +26,7 @@ use husk_api::static_pod::{BUNDLE_PREFIX, Identity, StaticPod};
 use husk_core::io::PodUid;
 use husk_node::NodeUpdate;
 use husk_node::pod::directory::remove;
+use husk_util::internal::{idle, inherit, monitor, run_blocking};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
@@ -142,7 +143,7 @@ impl StaticPods {
             terminating: HashSet::new(),
             leftovers,
         };
-        Self { task: husk_engine::task::spawn(reconciler.run()), rescan, problems }
+        Self { task: husk_engine::task::spawn(inherit(monitor("static-pods", reconciler.run()))), rescan, problems }
     }
 
     /// Triggers a scan, as a change notification does.
@@ -200,7 +201,7 @@ impl StaticPodReconciler {
                     self.debounce().await;
                     next_scan = self.scan().await;
                 }
-                () = sleep_until(next_scan) => next_scan = self.scan().await,
+                () = idle(sleep_until(next_scan)) => next_scan = self.scan().await,
                 update = updates.recv() => match update {
                     Ok(NodeUpdate::Forgotten { pod, .. }) => self.handle_forgotten(&pod),
                     Ok(_) => {}
@@ -227,7 +228,7 @@ impl StaticPodReconciler {
         self.watchers.iter_mut().for_each(DirWatcher::renew);
         let Some(mut folder) = self.dirs.take() else { return Instant::now() + self.config.check };
         let running: HashSet<PodUid> = self.running.values().map(|pod| pod.uid.clone()).collect();
-        let scanned = husk_engine::task::spawn_blocking(move || {
+        let scanned = run_blocking(move || {
             let settled = folder.scan(std::time::Instant::now(), SystemTime::now());
             let problems = folder.choose(&running);
             (folder, settled, problems)
@@ -258,7 +259,7 @@ impl StaticPodReconciler {
         let named: HashSet<&OsStr> = folder.desired_pods().values().map(|pod| OsStr::new(&*pod.uid.0)).collect();
         leftovers.retain(|left| left.file_name().is_none_or(|name| !named.contains(name)));
         // If this is interrupted, the next start removes the rest.
-        let _ = husk_engine::task::spawn_blocking(move || leftovers.iter().for_each(|folder| remove(folder))).await;
+        let _ = run_blocking(move || leftovers.iter().for_each(|folder| remove(folder))).await;
     }
 
     fn report_problems(&self, problems: Vec<ManifestProblem>) {

@@ -17,6 +17,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::select_all;
 use husk_api::DEFAULT_NAMESPACE;
+use husk_util::internal::idle;
 use serde_json::Value;
 
 use crate::registry::Registry;
@@ -53,7 +54,7 @@ pub(crate) async fn run_controller(registry: &Registry) -> Result<(), ApiError> 
         }
         result?;
         while pending.is_empty() {
-            let change = next_change(&mut watches).await.map_err(failed)?;
+            let change = idle(next_change(&mut watches)).await.map_err(failed)?;
             enqueue(registry, &change, &mut pending).await.map_err(failed)?;
         }
         let mut batch_end = std::pin::pin!(tokio::time::sleep(BATCH_PERIOD));

@@ -19,6 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use husk_core::io::{InstanceRef, PodUid};
 use husk_engine::{Log, LogConfig};
 use husk_timeline::{SavedTimeline, Timeline};
+use husk_util::internal::{inherit, monitor};
 use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinHandle};
 
@@ -160,7 +161,7 @@ impl LogStore {
     /// Starts the writer, which first deletes the logs of all pods except `restored`. It exits after
     /// [`close`](Self::close).
     pub(crate) fn spawn_writer(&self, histories: Histories, restored: HashSet<PodUid>) -> JoinHandle<()> {
-        husk_engine::task::spawn(writing::run(self.clone(), histories, restored))
+        husk_engine::task::spawn(inherit(monitor("saved-logs", writing::run(self.clone(), histories, restored))))
     }
 
     /// Records the start of an instance whose output begins at line `first` of the log.

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::io;
 
 use husk_core::io::PodUid;
+use husk_util::internal::{idle, run_blocking};
 
 use super::LogStore;
 use super::budget::Priority;
@@ -24,20 +25,20 @@ struct Task {
 pub(super) async fn run(store: LogStore, histories: Histories, restored: HashSet<PodUid>) {
     let writer = Writer::new(store.0.directory.clone(), store.0.policy);
     let task = Task { store: store.clone(), histories, writer, is_failing: false };
-    let mut idle = task.run_blocking(move |task| task.writer.remove_others(&restored)).await;
-    while let Some(task) = idle {
+    let mut next = task.run_blocking(move |task| task.writer.remove_others(&restored)).await;
+    while let Some(task) = next {
         let is_closing = store.state().is_closing;
         if is_closing {
             return finish(task).await;
         }
-        idle = match store.next_step() {
+        next = match store.next_step() {
             Step::Write(pod, batch) => task.run_blocking(move |task| task.perform(pod, batch)).await,
             Step::SleepUntil(at) => {
-                let _ = tokio::time::timeout(store.0.clock.until(at), store.0.wake.notified()).await;
+                let _ = tokio::time::timeout(store.0.clock.until(at), idle(store.0.wake.notified())).await;
                 Some(task)
             }
             Step::Idle => {
-                store.0.wake.notified().await;
+                idle(store.0.wake.notified()).await;
                 Some(task)
             }
         };
@@ -56,7 +57,7 @@ async fn finish(mut task: Task) {
 impl Task {
     /// Runs `work` on a blocking thread. Returns `None` if the runtime is shutting down.
     async fn run_blocking(mut self, work: impl FnOnce(&mut Self) + Send + 'static) -> Option<Self> {
-        let working = husk_engine::task::spawn_blocking(move || {
+        let working = run_blocking(move || {
             work(&mut self);
             self
         });

@@ -16,6 +16,7 @@ use std::time::Duration;
 use husk_core::quantity::{Notation, Quantity};
 use husk_core::spec::ResourceList;
 use husk_engine::{Peripheral, PeripheralKind};
+use husk_util::internal::idle;
 use k8s_openapi::api::core::v1::Container;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -115,7 +116,7 @@ impl Peripherals {
     /// Checks the peripherals periodically.
     pub async fn monitor(self) {
         if self.0.all.is_empty() {
-            return std::future::pending().await;
+            return idle(std::future::pending()).await;
         }
         loop {
             self.recheck_until(Instant::now() + CHECK_INTERVAL).await;
@@ -126,11 +127,11 @@ impl Peripherals {
     /// Checks the unavailable peripherals repeatedly, and returns at the deadline.
     async fn recheck_until(&self, deadline: Instant) {
         while Instant::now() + RECHECK_INTERVAL < deadline && !self.0.unusable.borrow().is_empty() {
-            tokio::time::sleep(RECHECK_INTERVAL).await;
+            idle(tokio::time::sleep(RECHECK_INTERVAL)).await;
             let devices = self.0.unusable.borrow().keys().filter_map(|name| self.0.all.get(name)).collect();
             self.check_only(devices).await;
         }
-        tokio::time::sleep_until(deadline).await;
+        idle(tokio::time::sleep_until(deadline)).await;
     }
 
     /// Returns a receiver for the unavailable peripherals, each with the reason.
