@@ -12,6 +12,7 @@ mod world;
 
 mod access;
 mod dns;
+mod dns_faults;
 mod forward;
 mod http_client;
 mod http_server;

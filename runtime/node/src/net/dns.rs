@@ -38,12 +38,22 @@ pub(crate) struct DnsSettings {
     pub(super) timeout: Duration,
     /// Number of times that a query is sent.
     pub(super) attempts: usize,
+    /// Whether queries use only TCP (`use-vc`).
+    pub(super) uses_tcp: bool,
 }
 
 impl Default for DnsSettings {
     fn default() -> Self {
         let (node_servers, pod_servers, searches) = Default::default();
-        Self { node_servers, pod_servers, searches, ndots: 1, timeout: Duration::from_secs(5), attempts: 2 }
+        Self {
+            node_servers,
+            pod_servers,
+            searches,
+            ndots: 1,
+            timeout: Duration::from_secs(5),
+            attempts: 2,
+            uses_tcp: false,
+        }
     }
 }
 
@@ -64,6 +74,7 @@ impl DnsSettings {
             ScopedIp::V6(ip, zone) => SocketAddrV6::new(*ip, DNS_PORT, 0, zone.as_deref().map_or(0, zone_index)).into(),
         };
         let mut settings = Self { node_servers: config.nameservers.iter().map(address).collect(), ..Self::default() };
+        settings.uses_tcp = config.use_vc;
         settings.node_servers.truncate(MAX_SERVERS);
         settings.add_searches(config.get_last_search_or_domain());
         for (name, value) in [("ndots", config.ndots), ("timeout", config.timeout), ("attempts", config.attempts)] {
@@ -105,6 +116,12 @@ impl DnsSettings {
         names
     }
 
+    /// Returns the time that the queries for one name take if no server responds.
+    pub(super) fn time_per_name(&self) -> Duration {
+        let queries = (self.node_servers.len() + self.pod_servers.len()) * self.attempts;
+        self.timeout.saturating_mul(u32::try_from(queries).unwrap_or(u32::MAX))
+    }
+
     /// Returns the settings in the syntax of `resolv.conf`.
     pub(super) fn to_file(&self) -> String {
         let mut text = String::new();
@@ -115,7 +132,8 @@ impl DnsSettings {
             let _ = writeln!(text, "nameserver {server}");
         }
         let Self { ndots, timeout, attempts, .. } = self;
-        let _ = writeln!(text, "options ndots:{ndots} timeout:{} attempts:{attempts}", timeout.as_secs());
+        let tcp = if self.uses_tcp { " use-vc" } else { "" };
+        let _ = writeln!(text, "options ndots:{ndots} timeout:{} attempts:{attempts}{tcp}", timeout.as_secs());
         text
     }
 }
@@ -161,6 +179,7 @@ impl PodDns {
         settings.add_searches(self.config.searches.iter().flatten());
         settings.pod_servers = self.config.nameservers.iter().flatten().filter_map(|ip| ip.parse().ok()).collect();
         for option in self.config.options.iter().flatten() {
+            settings.uses_tcp |= option.name.as_deref() == Some("use-vc");
             if let (Some(name), Some(Ok(value))) = (&option.name, option.value.as_deref().map(str::parse)) {
                 settings.set_option(name, value);
             }

@@ -30,22 +30,35 @@ impl NodeSettings {
     }
 }
 
-/// The name servers of a pod, and its timing options.
+/// The name servers of a pod, and its options.
 #[cfg_attr(not(feature = "network"), expect(dead_code))]
 pub(super) struct Upstream {
     pub(super) servers: Vec<SocketAddr>,
     pub(super) timeout: Duration,
     pub(super) attempts: usize,
+    pub(super) uses_tcp: bool,
 }
 
-/// The addresses of a name, IPv4 first, and none if it does not exist. The error describes a failure of the servers.
-pub(super) type Answer = Result<Vec<IpAddr>, String>;
+/// A failure of all name servers.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum QueryError {
+    #[error("request timed out")]
+    #[cfg_attr(not(feature = "network"), allow(dead_code))]
+    Timeout,
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// The addresses of a name, IPv4 first, and none if it does not exist.
+pub(super) type Answer = Result<Vec<IpAddr>, QueryError>;
 
 #[cfg(feature = "network")]
 pub(super) use self::hickory::Resolvers;
 
 #[cfg(feature = "network")]
 mod hickory;
+#[cfg(feature = "network")]
+mod socket;
 
 /// The stand-in for a build without a DNS client.
 #[cfg(not(feature = "network"))]
@@ -55,6 +68,6 @@ pub(super) struct Resolvers(());
 #[cfg(not(feature = "network"))]
 impl Resolvers {
     pub(super) async fn query(&self, _: &Upstream, _: &str) -> Answer {
-        Err("this agent was built without the feature `network`".into())
+        Err(QueryError::Failed("this agent was built without the feature `network`".into()))
     }
 }

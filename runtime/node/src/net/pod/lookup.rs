@@ -12,10 +12,10 @@ use crate::net::dns::{DNS_PORT, DnsSettings, PodDns};
 use crate::net::names::{Record, in_cluster_domain};
 use crate::net::node::NodeNetwork;
 use crate::net::node_files;
-use crate::net::resolver::Upstream;
+use crate::net::resolver::{QueryError, Upstream};
 
-/// Maximum time for a lookup, including all search domains.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
+/// Time after which a timeout ends the search path, which leaves only the name itself.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of a pod's lookups that query name servers at the same time.
 const MAX_ACTIVE: usize = 8;
 /// Maximum number of a pod's lookups that are active or waiting.
@@ -75,9 +75,11 @@ impl Names {
         let this = self.clone();
         Resolution::Pending(Box::pin(async move {
             let _permit = permit;
-            let queries = tokio::time::timeout(LOOKUP_TIMEOUT, this.query(&settings, steps)).await;
+            // This leaves time for the wait behind other lookups, a dead search domain, and the name itself.
+            let limit = SEARCH_TIMEOUT + settings.time_per_name() * 3;
+            let queries = tokio::time::timeout(limit, this.query(&settings, &name, steps)).await;
             queries.unwrap_or_else(|_| {
-                this.fail(&format!("no response within {LOOKUP_TIMEOUT:?}; check the name servers and the link"))
+                this.fail(&format!("no response within {limit:?}; check the name servers and the link"))
             })
         }))
     }
@@ -119,18 +121,25 @@ impl Names {
         Step::NotFound
     }
 
-    async fn query(&self, settings: &DnsSettings, steps: Vec<Step>) -> Addresses {
+    async fn query(&self, settings: &DnsSettings, requested: &str, steps: Vec<Step>) -> Addresses {
         let upstream = self.upstream(settings);
         // The semaphore is never closed.
         let _permit = self.active.acquire().await;
+        let started = tokio::time::Instant::now();
+        let mut is_searching = true;
         let mut failure = None;
         for step in steps {
             match (step, &upstream) {
                 (Step::Found(addresses), _) => return Ok(addresses),
+                (Step::Query(name), _) if !is_searching && name != requested => {}
                 (Step::Query(name), Some(upstream)) => match self.node.0.resolvers.query(upstream, &name).await {
                     Ok(addresses) if addresses.is_empty() => {}
                     Ok(addresses) => return Ok(addresses),
-                    Err(error) => failure = Some((upstream, error)),
+                    Err(error) => {
+                        let is_dead_domain = matches!(error, QueryError::Timeout) && name != requested;
+                        is_searching &= !is_dead_domain || started.elapsed() < SEARCH_TIMEOUT;
+                        failure = Some((upstream, error));
+                    }
                 },
                 (Step::Query(_) | Step::NotFound, _) => {}
             }
@@ -166,7 +175,12 @@ impl Names {
                 Route::Host(address) => Some(address),
             }
         }));
-        (!servers.is_empty()).then_some(Upstream { servers, timeout: settings.timeout, attempts: settings.attempts })
+        (!servers.is_empty()).then_some(Upstream {
+            servers,
+            timeout: settings.timeout,
+            attempts: settings.attempts,
+            uses_tcp: settings.uses_tcp,
+        })
     }
 
     /// Reports a failed lookup. `cause` ends with the remedy.

@@ -1,18 +1,20 @@
 //! The DNS client. Each name server has its own resolver, because Hickory's timeout covers a whole list of servers: a
 //! server that hangs would leave no time for the next.
 
-use std::io;
-use std::net::{IpAddr, SocketAddr};
-use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use hickory_resolver::Resolver;
-use hickory_resolver::config::{LookupIpStrategy, NameServerConfig, ResolveHosts, ResolverConfig};
-use hickory_resolver::net::runtime::{RuntimeProvider, TokioRuntimeProvider};
-use hickory_resolver::proto::rr::Name;
+use hickory_resolver::config::{NameServerConfig, ResolveHosts, ResolverConfig};
+use hickory_resolver::net::NetError;
+use hickory_resolver::proto::rr::{Name, RecordType};
+use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{Answer, Upstream};
+use super::socket::Connector;
+use super::{Answer, QueryError, Upstream};
 
 /// Maximum number of servers with a cache. The least recently used one is dropped first.
 const MAX_SERVERS: usize = 12;
@@ -22,7 +24,10 @@ const CACHE_ENTRIES: u64 = 256;
 const MAX_TTL: Duration = Duration::from_secs(300);
 /// Maximum time for which the absence of a name is cached.
 const MAX_NEGATIVE_TTL: Duration = Duration::from_secs(30);
-/// Time for which a server that has failed is tried last.
+/// Time after which the next server is queried, if a server has recently timed out. The order never changes, because
+/// only the first server may have a site's own names.
+const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time for which [`SHORT_TIMEOUT`] applies.
 const PENALTY: Duration = Duration::from_secs(30);
 /// Maximum number of addresses that a lookup returns.
 const MAX_ADDRESSES: usize = 64;
@@ -34,33 +39,69 @@ pub(in crate::net) struct Resolvers(Mutex<Vec<Arc<Server>>>);
 struct Server {
     address: SocketAddr,
     timeout: Duration,
+    transport: Transport,
     resolver: Resolver<Connector>,
-    failed_at: Mutex<Option<Instant>>,
+    timed_out_at: Mutex<Option<Instant>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Transport {
+    /// UDP, and TCP after a truncated response. This is glibc's default.
+    Plain,
+    /// The same with EDNS, which some servers reject and some firewalls drop.
+    Edns,
+    Tcp,
 }
 
 impl Resolvers {
-    /// Resolves an absolute name with the first server that responds.
+    /// Resolves an absolute name with the first server that responds. A late response counts during the next attempt.
     pub(in crate::net) async fn query(&self, upstream: &Upstream, name: &str) -> Answer {
         // A search domain can make a name too long.
         let Ok(name) = Name::from_ascii(format!("{name}.")) else { return Ok(Vec::new()) };
-        let servers = upstream.servers.iter().map(|address| self.server(*address, upstream.timeout));
-        let servers = servers.collect::<Result<Vec<_>, _>>()?;
-        let (failing, working): (Vec<_>, Vec<_>) = servers.iter().partition(|server| server.has_failed_recently());
-        let mut answer = Ok(Vec::new());
-        for server in working.iter().chain(&failing).cycle().take(servers.len() * upstream.attempts) {
-            answer = server.query(name.clone()).await;
-            if answer.is_ok() {
-                break;
+        let count = upstream.servers.len();
+        let mut outstanding = FuturesUnordered::new();
+        let mut error = QueryError::Timeout;
+
+        for index in 0..count * upstream.attempts {
+            let server = self.server(upstream.servers[index % count], upstream)?;
+            let is_short = index + 1 < count && server.timed_out_at().is_some_and(|at| at.elapsed() < PENALTY);
+            let deadline = Instant::now() + if is_short { SHORT_TIMEOUT } else { upstream.timeout };
+            let query = server.clone().query(&name, index / count);
+            outstanding.push(async move { (index, query.await) });
+
+            loop {
+                let Ok(Some((finished, answer))) = timeout_at(deadline, outstanding.next()).await else {
+                    if !is_short {
+                        *server.timed_out_at() = Some(Instant::now());
+                    }
+                    break;
+                };
+                match answer {
+                    Ok(addresses) => return Ok(addresses),
+                    Err(QueryError::Timeout) => {}
+                    Err(failure) => error = failure,
+                }
+                if finished == index {
+                    break;
+                }
             }
         }
-        answer
+        Err(error)
     }
 
-    fn server(&self, address: SocketAddr, timeout: Duration) -> Result<Arc<Server>, String> {
+    fn server(&self, address: SocketAddr, upstream: &Upstream) -> Result<Arc<Server>, QueryError> {
+        let timeout = upstream.timeout;
+        let transport = if upstream.uses_tcp { Transport::Tcp } else { Transport::Plain };
+        let is_same =
+            |known: &Arc<Server>| (known.address, known.timeout, known.transport) == (address, timeout, transport);
+
         let mut servers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let server = match servers.iter().position(|known| (known.address, known.timeout) == (address, timeout)) {
+        let server = match servers.iter().position(is_same) {
             Some(index) => servers.remove(index),
-            None => Arc::new(Server::new(address, timeout)?),
+            None => {
+                let resolver = new_resolver(address, timeout * 2, transport)?;
+                Arc::new(Server { address, timeout, transport, resolver, timed_out_at: Mutex::default() })
+            }
         };
         servers.truncate(MAX_SERVERS - 1);
         servers.insert(0, server.clone());
@@ -69,73 +110,92 @@ impl Resolvers {
 }
 
 impl Server {
-    fn new(address: SocketAddr, timeout: Duration) -> Result<Self, String> {
-        let mut server = NameServerConfig::udp_and_tcp(address.ip());
-        server.connections.iter_mut().for_each(|connection| connection.port = address.port());
-        let config = ResolverConfig::from_name_servers(vec![server]);
-        let mut builder = Resolver::builder_with_config(config, Connector { address, tokio: Default::default() });
-        let options = builder.options_mut();
-        (options.timeout, options.attempts) = (timeout, 0);
-        options.ip_strategy = LookupIpStrategy::Ipv4AndIpv6;
-        options.use_hosts_file = ResolveHosts::Never;
-        options.cache_size = CACHE_ENTRIES;
-        (options.positive_max_ttl, options.negative_max_ttl) = (Some(MAX_TTL), Some(MAX_NEGATIVE_TTL));
-        options.os_port_selection = true;
-        let resolver = builder.build().map_err(|error| error.to_string())?;
-        Ok(Self { address, timeout, resolver, failed_at: Mutex::default() })
-    }
+    /// Queries both address families.
+    async fn query(self: Arc<Self>, name: &Name, attempt: usize) -> Answer {
+        // A resolver merges a query with an equal one that is outstanding, and would send nothing.
+        let resolver = match attempt {
+            0 => self.resolver.clone(),
+            _ => new_resolver(self.address, self.timeout * 2, self.transport)?,
+        };
 
-    async fn query(&self, name: Name) -> Answer {
-        let mut addresses: Vec<IpAddr> = match self.resolver.lookup_ip(name).await {
-            Ok(found) => found.iter().map(|ip| ip.to_canonical()).collect(),
-            Err(error) if error.is_no_records_found() => Vec::new(),
-            Err(error) => {
-                *self.failed_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
-                return Err(error.to_string());
-            }
+        // Some servers ignore the queries for one family. The other's answer must be returned within this attempt.
+        let grace = self.timeout / 2;
+        let mut v4 = pin!(self.query_family(&resolver, name, RecordType::A));
+        let mut v6 = pin!(self.query_family(&resolver, name, RecordType::AAAA));
+        let answers = tokio::select! {
+            v4 = &mut v4 => (v4, timeout(grace, v6).await.unwrap_or(Err(QueryError::Timeout))),
+            v6 = &mut v6 => match v6.as_ref().is_ok_and(|addresses| !addresses.is_empty()) {
+                true => (timeout(grace, v4).await.unwrap_or(Err(QueryError::Timeout)), v6),
+                false => (v4.await, v6),
+            },
+        };
+
+        let mut addresses = match answers {
+            (Ok(v4), v6) => [v4, v6.unwrap_or_default()].concat(),
+            (Err(_), Ok(v6)) if !v6.is_empty() => v6,
+            (Err(error), _) => return Err(error),
         };
         addresses.truncate(MAX_ADDRESSES);
-        let (v4, v6): (Vec<_>, Vec<_>) = addresses.into_iter().partition(IpAddr::is_ipv4);
-        Ok([v4, v6].concat())
+        Ok(addresses)
     }
 
-    fn has_failed_recently(&self) -> bool {
-        self.failed_at.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() < PENALTY)
+    /// Queries one family. Adds a query with EDNS if the plain one fails or is slow, as it is for a large answer where
+    /// TCP is blocked.
+    async fn query_family(&self, resolver: &Resolver<Connector>, name: &Name, family: RecordType) -> Answer {
+        let mut plain = pin!(lookup(resolver, name, family));
+        if self.transport == Transport::Tcp {
+            return plain.await;
+        }
+
+        let extended = async {
+            let resolver = new_resolver(self.address, self.timeout / 3, Transport::Edns).ok()?;
+            lookup(&resolver, name, family).await.ok().filter(|addresses| !addresses.is_empty())
+        };
+        match timeout(self.timeout / 3, &mut plain).await {
+            Ok(Ok(addresses)) => Ok(addresses),
+            Ok(Err(error)) => extended.await.ok_or(error),
+            Err(_) => tokio::select! {
+                answer = plain => answer,
+                Some(addresses) = extended => Ok(addresses),
+            },
+        }
+    }
+
+    fn timed_out_at(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.timed_out_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Opens the sockets for one server. Hickory's configuration has no field for the zone of a link-local address.
-#[derive(Clone)]
-struct Connector {
+async fn lookup(resolver: &Resolver<Connector>, name: &Name, family: RecordType) -> Answer {
+    match resolver.lookup(name.clone(), family).await {
+        Ok(found) => {
+            Ok(found.answers().iter().filter_map(|record| record.data.ip_addr()).map(|ip| ip.to_canonical()).collect())
+        }
+        Err(error) if error.is_no_records_found() => Ok(Vec::new()),
+        Err(NetError::Timeout) => Err(QueryError::Timeout),
+        Err(error) => Err(QueryError::Failed(error.to_string())),
+    }
+}
+
+fn new_resolver(
     address: SocketAddr,
-    tokio: TokioRuntimeProvider,
-}
+    timeout: Duration,
+    transport: Transport,
+) -> Result<Resolver<Connector>, QueryError> {
+    let mut server = match transport {
+        Transport::Plain | Transport::Edns => NameServerConfig::udp_and_tcp(address.ip()),
+        Transport::Tcp => NameServerConfig::tcp(address.ip()),
+    };
+    server.connections.iter_mut().for_each(|connection| connection.port = address.port());
+    let config = ResolverConfig::from_name_servers(vec![server]);
+    let mut builder = Resolver::builder_with_config(config, Connector::new(address));
 
-type Opening<T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send>>;
-
-impl RuntimeProvider for Connector {
-    type Handle = <TokioRuntimeProvider as RuntimeProvider>::Handle;
-    type Timer = <TokioRuntimeProvider as RuntimeProvider>::Timer;
-    type Udp = <TokioRuntimeProvider as RuntimeProvider>::Udp;
-    type Tcp = <TokioRuntimeProvider as RuntimeProvider>::Tcp;
-
-    fn create_handle(&self) -> Self::Handle {
-        self.tokio.create_handle()
-    }
-
-    fn connect_tcp(&self, _: SocketAddr, local: Option<SocketAddr>, timeout: Option<Duration>) -> Opening<Self::Tcp> {
-        self.tokio.connect_tcp(self.address, local, timeout)
-    }
-
-    fn bind_udp(&self, local: SocketAddr, _: SocketAddr) -> Opening<Self::Udp> {
-        let (binding, address) = (self.tokio.bind_udp(local, self.address), self.address);
-        Box::pin(async move {
-            let socket = binding.await?;
-            // Connecting binds the socket to the zone's interface, which then applies to every datagram.
-            if matches!(address, SocketAddr::V6(address) if address.scope_id() != 0) {
-                socket.connect(address).await?;
-            }
-            Ok(socket)
-        })
-    }
+    let options = builder.options_mut();
+    (options.timeout, options.attempts) = (timeout, 0);
+    options.edns0 = transport == Transport::Edns;
+    options.use_hosts_file = ResolveHosts::Never;
+    options.cache_size = CACHE_ENTRIES;
+    (options.positive_max_ttl, options.negative_max_ttl) = (Some(MAX_TTL), Some(MAX_NEGATIVE_TTL));
+    options.os_port_selection = true;
+    builder.build().map_err(|error| QueryError::Failed(error.to_string()))
 }
