@@ -40,7 +40,7 @@ mod relay;
 mod run;
 #[cfg(feature = "tools")]
 mod simulate;
-#[cfg(all(feature = "tools", target_env = "gnu", target_feature = "crt-static"))]
+#[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
 mod static_glibc;
 mod style;
 #[cfg(feature = "tools")]
@@ -258,7 +258,7 @@ Examples:
   husk completions fish > ~/.config/fish/completions/husk.fish";
 
 fn main() -> ExitCode {
-    #[cfg(all(feature = "tools", target_env = "gnu", target_feature = "crt-static"))]
+    #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
     static_glibc::disable_nss_modules();
     #[cfg(feature = "builtin-images")]
     husk_images::BuiltinImage::register(builtin::IMAGES);

@@ -25,3 +25,5 @@ mod policy;
 mod run;
 mod services;
 mod site;
+#[cfg(target_env = "gnu")]
+mod static_glibc;
