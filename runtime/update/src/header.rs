@@ -24,7 +24,7 @@ use crate::{Error, Release};
 
 const MAGIC: &[u8; 8] = b"HUSKUP1\n";
 /// The part of [`MAGIC`] that all versions of the format share.
-const MAGIC_PREFIX: &[u8] = b"HUSKUP";
+pub(crate) const MAGIC_PREFIX: &[u8] = b"HUSKUP";
 const MANIFEST_OFFSET: usize = MAGIC.len() + 4;
 /// The bytes that precede an Ed25519 key in its DER encoding (RFC 8410).
 const DER_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];

@@ -126,12 +126,8 @@ impl Updater<'_> {
 
     /// Stages an update and switches to it, as requested. `request` is the ID of the Node's request.
     fn install_requested(&self, install: &Install, request: Option<&str>) -> Result<Reply, Error> {
-        let has_scheme = |url: &str| {
-            let scheme = url.split_once("://").map_or("", |(scheme, _)| scheme);
-            scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("https")
-        };
         match &install.url {
-            Some(url) if has_scheme(url) => self.fetch_and_stage(url, install.allow_downgrade)?,
+            Some(url) if download::is_url(url) => self.fetch_and_stage(url, install.allow_downgrade)?,
             Some(_) => return Err(Error::Invalid("the update's URL must start with http:// or https://".into())),
             None => self.stage_upload(install.allow_downgrade)?,
         }

@@ -46,6 +46,8 @@ pub(super) struct State {
     pub(super) connection_limit: Option<usize>,
     /// The offset from which the server delivers nothing.
     pub(super) outage_at: Option<usize>,
+    /// The page that replaces the file in the next request for a range.
+    pub(super) portal: Option<Vec<u8>>,
     pub(super) requested_offsets: Vec<u64>,
     /// The engines that the installed image `app` has code for.
     pub(super) engines: BTreeSet<String>,
@@ -262,6 +264,9 @@ impl Host for Board {
     fn open(&self, _: &str, offset: u64) -> io::Result<Source> {
         let mut state = self.state();
         state.requested_offsets.push(offset);
+        if let Some(page) = state.portal.take_if(|_| offset > 0) {
+            return Ok(Source { size: Some(offset + page.len() as u64), reader: Box::new(io::Cursor::new(page)) });
+        }
         let (start, size) = (offset as usize, state.served.len());
         let limits = [state.connection_limit.map(|limit| start + limit), state.outage_at];
         let end = limits.into_iter().flatten().fold(size, usize::min).max(start);

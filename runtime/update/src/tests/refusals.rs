@@ -7,10 +7,10 @@ use super::{IMAGE_SIZE, System, board_and_update, install, message, request, sta
 use crate::{Files as _, Header, Install, Operation, Phase, Reply};
 
 /// Asserts that a board at version 1.0.0 refuses `file` without a write, and returns the reason.
-fn refused_unwritten(file: Vec<u8>) -> String {
+fn refused_unwritten(operation: &Operation, file: Vec<u8>) -> String {
     let board = Board::new(&System::new("1.0.0"));
     board.state().served = file;
-    let Reply::Refused(reason) = board.perform(&install()) else { panic!("not refused") };
+    let Reply::Refused(reason) = board.perform(operation) else { panic!("not refused") };
     assert_eq!(board.state().writes, 0, "{reason}");
     assert_eq!((board.status().phase, board.status().message), (Phase::Failed, Some(reason.clone())));
     reason
@@ -36,11 +36,10 @@ fn unsuitable_updates_are_refused_from_header() {
         (changed(|new| new.release.data_format -= 1).update(), "cannot read the newer format"),
         (changed(|new| new.image.resize(2 * IMAGE_SIZE, 0)).update(), "a slot holds only"),
         (new.update_with(Some(&other_build), &[]), "install the full update"),
-        (b"<html>Sign in</html>".to_vec(), "not a Husk update file"),
         (b"HUSKUP2\n".to_vec(), "newer format"),
         (b"HUSKUP1\r\n".to_vec(), "line endings"),
     ] {
-        let reason = refused_unwritten(file);
+        let reason = refused_unwritten(&install(), file);
         assert!(reason.contains(expected), "{reason}");
     }
 }
@@ -58,10 +57,13 @@ fn every_header_byte_is_signed() {
 }
 
 #[test]
-fn truncated_files_are_refused() {
+fn truncated_and_foreign_files_on_drives_are_refused() {
+    let from_drive = Operation::InstallFromDrive("/a".into());
+    assert!(refused_unwritten(&from_drive, b"<html>".to_vec()).contains("not a Husk update file"));
+
     let file = System::new("2.0.0").update();
     for size in [0, 3, 10, 50, 2000, file.len() - 1] {
-        let reason = refused_unwritten(file[..size].to_vec());
+        let reason = refused_unwritten(&from_drive, file[..size].to_vec());
         assert!(reason.contains(&format!("truncated: {size} bytes")), "{reason}");
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::board::{Board, Cache};
-use super::{System, board_and_update, install, message};
+use super::{System, board_and_update, install, message, request};
 use crate::{Files as _, Install, Operation, Phase, Reply};
 
 fn upload(board: &Board, offset: usize, bytes: &[u8]) -> Reply {
@@ -104,4 +104,37 @@ fn withdrawn_request_clears_failure() {
     let board = interrupted();
     assert_eq!(board.status().phase, Phase::Failed);
     assert_eq!((board.perform(&Operation::Reconcile(None)), board.status().phase), (Reply::Done, Phase::Idle));
+}
+
+#[test]
+fn request_outlasts_portal_and_short_file() {
+    let (board, new) = board_and_update();
+    let file = new.update();
+    let reconcile = Operation::Reconcile(Some(request()));
+
+    let short = [0, 3, 10, 50, 2000, file.len() - 1].map(|size| &file[..size]);
+    for response in short.into_iter().chain([&b"<html>Sign in</html>"[..]]) {
+        board.state().served = response.to_vec();
+        let reply = board.perform(&reconcile);
+        assert!(matches!(reply, Reply::Failed(_)), "{reply:?}");
+    }
+    assert_eq!(board.state().writes, 0);
+
+    board.state().served = file;
+    assert_eq!(board.perform(&reconcile), Reply::Reboot);
+}
+
+#[test]
+fn download_outlasts_portal_after_cut() {
+    // Only the smaller page can be recognized by its size.
+    for (size, failures) in [(1000, 0), (400_000, 1)] {
+        let (board, _) = board_and_update();
+        board.state().connection_limit = Some(20_000);
+        board.state().portal = Some(vec![b' '; size]);
+
+        for _ in 0..failures {
+            assert!(matches!(board.perform(&install()), Reply::Failed(_)));
+        }
+        assert_eq!(board.perform(&install()), Reply::Reboot);
+    }
 }

@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::{DOWNLOAD, Source, Updater};
+use crate::header::MAGIC_PREFIX;
 use crate::range::{self, BUFFER_SIZE, at_most};
 use crate::{Error, Header, Phase, Status};
 
@@ -26,20 +27,34 @@ impl Updater<'_> {
     /// Downloads the update at a URL or a path, and writes it to the other slot.
     pub(super) fn fetch_and_stage(&self, location: &str, allow_downgrade: bool) -> Result<(), Error> {
         let (start, Source { reader, size }) = self.read_start(location)?;
-        let header = self.admit(&start, allow_downgrade)?;
-        if let Some(size) = size.filter(|size| *size < header.file_size()) {
-            return Err(Error::Truncated { size, expected: header.file_size() });
-        }
+        let admitted =
+            self.admit(&start, allow_downgrade).and_then(|header| check_size(size, &header).map(|()| header));
+        let header = admitted.map_err(|error| match error {
+            // A captive portal, or a server that is still receiving the file, may deliver the update later.
+            Error::Truncated { .. } if is_url(location) => Error::Download(error.to_string()),
+            Error::Invalid(_) if is_url(location) && !start.starts_with(MAGIC_PREFIX) => {
+                Error::Download("the response is not a Husk update file, and may come from a captive portal".into())
+            }
+            error => error,
+        })?;
+
         if self.reuse_slot(&header)? {
             return Ok(());
         }
         let is_resumed = self.begin_download(&header)? > 0;
         let opened: Box<dyn Read> = Box::new(Cursor::new(start).chain(reader));
-        self.download(location, &header, (!is_resumed).then_some(opened))?;
-        match self.stage(&header) {
-            // A power cut may have damaged the earlier part, which has been discarded by now.
-            Err(Error::Corrupt) if is_resumed => {
-                self.download(location, &header, None).and_then(|()| self.stage(&header))
+        let mut connections = self.download(location, &header, (!is_resumed).then_some(opened))?;
+        let mut staged = self.stage(&header);
+
+        // A power cut may have damaged the earlier part, which has been discarded by now.
+        if is_resumed && matches!(staged, Err(Error::Corrupt)) {
+            connections = self.download(location, &header, None)?;
+            staged = self.stage(&header);
+        }
+        match staged {
+            // Only an uninterrupted transfer proves that the server's file is corrupt.
+            Err(Error::Corrupt) if connections > 1 && is_url(location) => {
+                Err(Error::Download("the resumed file does not match its signed digest".into()))
             }
             staged => staged,
         }
@@ -108,13 +123,15 @@ impl Updater<'_> {
         if needed > free { Err(Error::NoSpace { needed, free }) } else { Ok(size) }
     }
 
-    /// Completes the download, reconnecting for as long as that extends it. `opened` continues where it ends.
-    fn download(&self, location: &str, header: &Header, mut opened: Option<Box<dyn Read>>) -> Result<(), Error> {
+    /// Completes the download, reconnecting for as long as that extends it. `opened` continues where it ends. Returns
+    /// the number of connections that delivered data.
+    fn download(&self, location: &str, header: &Header, mut opened: Option<Box<dyn Read>>) -> Result<u64, Error> {
+        let mut connections = 0;
         let (mut size, mut failures) = (self.download_size()?, 0);
         while size < header.file_size() {
             self.publish_progress(header, Phase::Downloading, size, header.file_size());
             let before = size;
-            let reader = opened.take().map_or_else(|| self.host.open(location, size).map(|source| source.reader), Ok);
+            let reader = opened.take().map_or_else(|| self.reopen(location, header, size), Ok);
             let transferred = match reader {
                 Ok(mut reader) => self.transfer(&mut *reader, header, &mut size)?,
                 Err(error) => Err(error),
@@ -122,12 +139,20 @@ impl Updater<'_> {
             if size > before {
                 self.files.sync(DOWNLOAD).map_err(Error::io(STORAGE))?;
                 failures = 0;
+                connections += 1;
             }
             if let Err(error) = transferred {
                 self.back_off(&error, &mut failures, BODY_ATTEMPTS)?;
             }
         }
-        Ok(())
+        Ok(connections)
+    }
+
+    /// Opens a source at `offset`. Fails if it is too short to be the update, as the page of a captive portal is.
+    fn reopen(&self, location: &str, header: &Header, offset: u64) -> io::Result<Box<dyn Read>> {
+        let source = self.host.open(location, offset)?;
+        check_size(source.size, header).map_err(|error| io::Error::other(error.to_string()))?;
+        Ok(source.reader)
     }
 
     /// Appends the rest of the file, and advances `size`. The inner error is the source's, which may be retried.
@@ -200,5 +225,18 @@ impl Updater<'_> {
             delta: Some(header.base().is_some()),
             ..self.status()
         });
+    }
+}
+
+/// Returns whether a location is an HTTP or HTTPS URL.
+pub(super) fn is_url(location: &str) -> bool {
+    let scheme = location.split_once("://").map_or("", |(scheme, _)| scheme);
+    scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("https")
+}
+
+fn check_size(size: Option<u64>, header: &Header) -> Result<(), Error> {
+    match size {
+        Some(size) if size < header.file_size() => Err(Error::Truncated { size, expected: header.file_size() }),
+        _ => Ok(()),
     }
 }
