@@ -16,6 +16,7 @@ use rustix::time::{
 
 use crate::DATA;
 use crate::logging::log;
+use crate::progress::Step;
 
 /// Returns the path of the file whose mtime is a lower bound for the current time.
 fn stamp_path() -> PathBuf {
@@ -85,6 +86,7 @@ const RTC_TOLERANCE: Duration = Duration::from_secs(60);
 
 /// Records the current time on the data partition.
 pub(crate) fn save() {
+    let _step = Step::start("clock");
     let path = stamp_path();
     let opened = File::options().create(true).append(true).open(&path);
     // The disk may be full or read-only, which is reported elsewhere.

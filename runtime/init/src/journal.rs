@@ -11,6 +11,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use std::{mem, thread};
 
+use crate::progress::Step;
 use crate::stdio::err;
 use crate::{DATA, clock, mounts};
 
@@ -52,6 +53,7 @@ pub(crate) fn start() {
             let (started, mut written) = (Instant::now(), 0);
             while started.elapsed() < HOUR {
                 thread::sleep(Duration::from_secs(1));
+                let _step = Step::start("journal");
                 written += if written < MAX_FILE_SIZE { write() } else { 0 };
             }
             clock::save();

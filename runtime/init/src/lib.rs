@@ -19,6 +19,7 @@ mod modules;
 mod mounts;
 mod network;
 mod power;
+mod progress;
 mod repair;
 mod resolv_conf;
 pub mod slots;

@@ -17,6 +17,7 @@ use crate::console;
 use crate::logging::log;
 use crate::mounts::Mounted;
 use crate::power::{Power, watch_buttons};
+use crate::progress::StallMonitor;
 use crate::watchdog::Watchdog;
 use crate::{child, journal, usb};
 
@@ -77,6 +78,7 @@ pub(crate) fn run(board: &Board, config: &Path, data: Mounted, watchdog: &Watchd
     });
     let reboot_after = Duration::from_secs(board.watchdog().reboot_after_seconds.into());
     let mut last_healthy = Instant::now();
+    let mut stalls = StallMonitor::default();
     let (power, reason) = loop {
         match events.recv_timeout(POLL_INTERVAL) {
             Ok(Event::Shutdown(power, reason)) => break (power, reason),
@@ -91,8 +93,11 @@ pub(crate) fn run(board: &Board, config: &Path, data: Mounted, watchdog: &Watchd
             }
             Ok(Event::Restart) => {
                 log("restarting the agent under the new host name");
-                agent.stop(&events, watchdog);
+                let shutdown = agent.stop(&events, watchdog);
                 let _ = stopped.send(());
+                if let Some(request) = shutdown {
+                    break request;
+                }
             }
             Ok(Event::Heartbeat) => agent.last_heartbeat = Instant::now(),
             // The senders live as long as this process, so the channel never disconnects.
@@ -102,7 +107,7 @@ pub(crate) fn run(board: &Board, config: &Path, data: Mounted, watchdog: &Watchd
         watchdog.report_progress();
         // The board is unattended, so reboot it automatically. That recovers a stalled SD card and replays the file
         // system journal.
-        match data.problem().or((!agent.is_healthy).then_some("no healthy agent")) {
+        match data.problem().or((!agent.is_healthy).then_some("no healthy agent")).or(stalls.problem(Instant::now())) {
             Some(reason) if !reboot_after.is_zero() && last_healthy.elapsed() > reboot_after => {
                 break (Power::Reboot, reason);
             }
@@ -200,13 +205,17 @@ impl<'a> Agent<'a> {
     }
 
     /// Asks the agent to stop its pods and exit, and waits for as long as it requests. Kills it after that.
-    fn stop(&mut self, events: &Receiver<Event>, watchdog: &Watchdog) {
-        let Some(process) = &self.process else { return };
+    /// Returns any request for a shutdown that arrived meanwhile.
+    fn stop(&mut self, events: &Receiver<Event>, watchdog: &Watchdog) -> Option<(Power, &'static str)> {
+        let process = self.process.as_ref()?;
+        let mut shutdown = None;
         let _ = kill_process(Pid::from_child(process), Signal::TERM);
         let mut deadline = Instant::now() + HEARTBEAT_TIMEOUT;
         while self.process.is_some() && Instant::now() < deadline {
-            if let Ok(Event::ExtendTimeout(time)) = events.recv_timeout(POLL_INTERVAL) {
-                deadline = Instant::now() + time;
+            match events.recv_timeout(POLL_INTERVAL) {
+                Ok(Event::ExtendTimeout(time)) => deadline = Instant::now() + time,
+                Ok(Event::Shutdown(power, reason)) => shutdown = Some((power, reason)),
+                _ => {}
             }
             self.reap();
             watchdog.report_progress();
@@ -215,6 +224,7 @@ impl<'a> Agent<'a> {
             log("the agent did not stop in time; killing it");
             let _ = process.kill();
         }
+        shutdown
     }
 }
 

@@ -17,6 +17,7 @@ use self::query::{KISS_OF_DEATH, Sample, query};
 use self::schedule::Schedule;
 use crate::clock;
 use crate::logging::log;
+use crate::progress::Step;
 
 /// Maximum number of servers that are polled.
 const MAX_SERVERS: usize = 5;
@@ -76,7 +77,9 @@ impl Client {
         let (mut schedule, mut servers) = (Schedule::default(), Vec::new());
         loop {
             let delay = if servers.is_empty() { Duration::MAX } else { schedule.delay(Instant::now()) };
-            match changes.recv_timeout(delay) {
+            let change = changes.recv_timeout(delay);
+            let _step = Step::start("time");
+            match change {
                 Ok(uplink) => {
                     servers = self.servers(&uplink);
                     schedule.network_changed();

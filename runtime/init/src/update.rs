@@ -19,6 +19,7 @@ use self::host::System;
 pub use self::worker::run_update_worker;
 use crate::logging::log;
 use crate::mounts::Mounted;
+use crate::progress::Step;
 use crate::{child, slots};
 
 /// Interval at which the board's health is observed during a trial.
@@ -86,6 +87,7 @@ fn run_trial(system: &System, baseline: Baseline, settings: Settings, data: Moun
     let mut trial = Trial::new(baseline, seconds(settings.trial_seconds), seconds(settings.settle_seconds));
     let (started, mut published) = (Instant::now(), String::new());
     loop {
+        let _step = Step::start("update trial");
         if data != Mounted::Partition || data.problem().is_some() {
             return Err("the data partition is missing, damaged or read-only".into());
         }

@@ -11,6 +11,7 @@ use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
 use crate::join::{self, UsbJoin};
 use crate::logging::log;
+use crate::progress::Step;
 use crate::{DATA, child, disks, modules, update};
 
 /// Temporary mount point of a drive.
@@ -23,6 +24,8 @@ const BOOT_WINDOW: Duration = Duration::from_secs(30);
 /// File on the data partition that lists the bundles already seen on drives, and its maximum number of entries.
 const SEEN_FILE: &str = "sticks";
 const MAX_SEEN: usize = 100;
+/// Maximum time for importing the files of newly attached drives.
+const IMPORT_TIMEOUT: Duration = Duration::from_secs(4 * 3600);
 
 /// Starts a thread that watches for drives. Anyone can plug one in, so bundles must be signed by a key that `config`
 /// trusts.
@@ -34,6 +37,7 @@ pub(crate) fn watch(config: PathBuf, usb_join: UsbJoin, restart_agent: impl Fn()
         modules::load(modules::USB_ORDER);
         let (mut known, started) = (Vec::new(), Instant::now());
         loop {
+            let _step = Step::with_timeout("USB", IMPORT_TIMEOUT);
             // Another drive may have received the same name since the last poll, but its device file has a new inode.
             let with_inode = |disk: PathBuf| Some((fs::metadata(&disk).ok()?.ino(), disk));
             let present: Vec<_> =

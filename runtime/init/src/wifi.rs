@@ -16,6 +16,7 @@ use crate::link::Link;
 use crate::logging::log;
 use crate::modules;
 use crate::network::Event;
+use crate::progress::Step;
 
 const SUPPLICANT: &str = "/sbin/wpa_supplicant";
 /// Directory of the configuration file, which only root can read, and the path of that file.
@@ -61,6 +62,7 @@ struct Reporter {
 
 impl Reporter {
     fn report(&mut self, error: Option<String>) {
+        let _step = Step::start("Wi-Fi");
         if error != self.error {
             log(format_args!("Wi-Fi: {}", error.as_deref().unwrap_or("connected")));
             let _ = self.events.send(Event::Wifi(error.clone()));
