@@ -19,6 +19,8 @@ mod env;
 mod field_table;
 mod gates;
 mod hostname;
+#[doc(hidden)]
+pub mod internal;
 mod json;
 pub mod manifest;
 mod network;

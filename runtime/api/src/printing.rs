@@ -1,5 +1,7 @@
 //! The columns that `kubectl get pods` shows: Kubernetes' server-side table.
 
+use std::collections::BTreeSet;
+
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1 as k8s;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -96,9 +98,10 @@ impl ContainerSummary {
     /// Visits the init containers up to the first unfinished one. Returns whether there is one.
     fn read_init(&mut self, spec: &k8s::PodSpec, status: &k8s::PodStatus) -> bool {
         let count = spec.init_containers.as_ref().map_or(0, Vec::len);
+        let sidecars = sidecar_names(spec);
         for (index, container) in status.init_container_statuses.iter().flatten().enumerate() {
             self.restarts.count(container);
-            let is_sidecar = is_named_sidecar(spec, &container.name);
+            let is_sidecar = sidecars.contains(container.name.as_str());
             if is_sidecar {
                 self.sidecar_restarts.count(container);
             }
@@ -212,6 +215,7 @@ fn is_sidecar(container: &k8s::Container) -> bool {
     container.restart_policy.as_deref() == Some("Always")
 }
 
-fn is_named_sidecar(spec: &k8s::PodSpec, name: &str) -> bool {
-    spec.init_containers.iter().flatten().any(|container| container.name == name && is_sidecar(container))
+fn sidecar_names(spec: &k8s::PodSpec) -> BTreeSet<&str> {
+    let sidecars = spec.init_containers.iter().flatten().filter(|container| is_sidecar(container));
+    sidecars.map(|container| container.name.as_str()).collect()
 }

@@ -1,6 +1,8 @@
 //! Decoding of request bodies for the API server: one object at a time, without line numbers, and tolerating unknown
 //! fields.
 
+use std::fmt::Write as _;
+
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::Value as Json;
 
@@ -16,6 +18,9 @@ use crate::yaml::{self, MAX_DEPTH, MAX_VALUES, Parsed, WarningKind};
 
 /// Maximum number of duplicate keys to report.
 const MAX_REPEATED_KEYS: usize = 32;
+
+/// Maximum number of characters of one key in a reported path. The longest valid key, that of a label, has 317.
+const MAX_KEY_LENGTH: usize = 320;
 
 /// A document as JSON.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -99,20 +104,30 @@ impl RawObject {
 
 /// Collects the paths of duplicate keys in `found`, up to a limit.
 pub(crate) fn repeated_keys(node: &Node, path: &str, found: &mut Vec<String>) {
+    find_repeated_keys(node, &mut path.to_owned(), found);
+}
+
+/// Extends `path` in place for each child, because a copy would cost the length of the path for each value.
+fn find_repeated_keys(node: &Node, path: &mut String, found: &mut Vec<String>) {
+    let length = path.len();
     match &node.value {
         Value::List(items) => {
             for (index, item) in items.iter().enumerate() {
-                repeated_keys(item, &format!("{path}[{index}]"), found);
+                let _ = write!(path, "[{index}]");
+                find_repeated_keys(item, path, found);
+                path.truncate(length);
             }
         }
         Value::Map(entries) => {
+            let separator = if length == 0 { "" } else { "." };
             let mut keys = std::collections::BTreeSet::new();
             for entry in entries {
-                let path = if path.is_empty() { entry.key.clone() } else { format!("{path}.{}", entry.key) };
-                repeated_keys(&entry.value, &path, found);
+                let _ = write!(path, "{separator}{:.MAX_KEY_LENGTH$}", entry.key);
+                find_repeated_keys(&entry.value, path, found);
                 if !keys.insert(&entry.key) && found.len() < MAX_REPEATED_KEYS {
-                    found.push(path);
+                    found.push(path.clone());
                 }
+                path.truncate(length);
             }
         }
         _ => {}

@@ -13,6 +13,9 @@ use crate::tree::{Entry, Node, Value};
 /// Prefix of the message for an unsupported field. The reason follows it.
 pub(crate) const NOT_SUPPORTED: &str = "it is not supported: ";
 
+/// Number of errors after which unknown fields get no spelling suggestion, which is expensive to compute.
+const MAX_SUGGESTIONS: usize = 100;
+
 /// An error or a warning with its location.
 #[derive(Debug)]
 pub(crate) struct Finding {
@@ -208,7 +211,8 @@ impl Walk<'_> {
 
     fn report_unknown_field(&mut self, entry: &Entry, object: &Object, path: String) {
         let known = || object.fields.iter().map(|field| field.name);
-        let message = match suggest::nearest(&entry.key, known()) {
+        let suggestion = (self.findings.errors.len() < MAX_SUGGESTIONS).then(|| suggest::nearest(&entry.key, known()));
+        let message = match suggestion.flatten() {
             Some(name) => format!("unknown field; did you mean `{name}`?"),
             None if object.fields.len() <= 12 => {
                 format!("unknown field; {} has {}", object.name, known().collect::<Vec<_>>().join(", "))

@@ -16,6 +16,9 @@ use serde_json::{Number, Value};
 use crate::scalar::{self, Dialect};
 use crate::tree;
 
+/// Maximum memory for the list items of an incoming object. The three bytes `{},` can decode to several kilobytes.
+const MAX_ITEM_BYTES: usize = 32 << 20;
+
 /// A deserialization error and its field path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DecodeError {
@@ -41,15 +44,15 @@ impl std::error::Error for DecodeError {}
 /// # Errors
 /// Returns an error if a value has the wrong type or a required field is missing.
 pub fn from_json<'de, T: Deserialize<'de>>(json: &'de Value) -> Result<T, DecodeError> {
-    from_json_and_unknown(json).map(|(object, _)| object)
+    read(json, Context::default()).map(|(object, _)| object)
 }
 
 /// Deserializes a typed object and also returns the paths of unknown fields.
 ///
 /// # Errors
-/// Same as [`from_json`].
+/// Same as [`from_json`]. Also returns an error if the items of all lists would take more than 32 MiB of memory.
 pub fn from_json_and_unknown<'de, T: Deserialize<'de>>(json: &'de Value) -> Result<(T, Vec<String>), DecodeError> {
-    read(json, Context::default())
+    read(json, Context { item_budget: Some(MAX_ITEM_BYTES), ..Context::default() })
 }
 
 /// Like [`from_json`], but accepts a number for a string, as in `cpu: 1`, a word such as `yes` for a boolean, and null
@@ -83,6 +86,8 @@ struct Context {
     error_path: Option<String>,
     /// Paths of unknown fields.
     unknown: Vec<String>,
+    /// Remaining memory for list items in bytes, if it is limited.
+    item_budget: Option<usize>,
 }
 
 /// Path of a value, as a linked list of segments.
@@ -293,12 +298,28 @@ struct Items<'de, 'p> {
     parent: &'p ValueDeserializer<'de, 'p>,
 }
 
+impl<'de> Items<'de, '_> {
+    /// Returns the next item, and charges the size of its type to the budget.
+    #[inline(never)]
+    fn advance(&mut self, size: usize) -> Result<Option<&'de Value>, ErrorMessage> {
+        let Some(item) = self.items.get(self.next) else { return Ok(None) };
+        self.next += 1;
+
+        if let Some(budget) = &mut self.parent.context.borrow_mut().item_budget {
+            *budget = budget.checked_sub(size).ok_or_else(|| {
+                let limit = MAX_ITEM_BYTES >> 20;
+                ErrorMessage(format!("the object's lists need more than {limit} MiB of memory; shorten them").into())
+            })?;
+        }
+        Ok(Some(item))
+    }
+}
+
 impl<'de> SeqAccess<'de> for Items<'de, '_> {
     type Error = ErrorMessage;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, ErrorMessage> {
-        let Some(item) = self.items.get(self.next) else { return Ok(None) };
-        self.next += 1;
+        let Some(item) = self.advance(size_of::<S::Value>())? else { return Ok(None) };
         ValueDeserializer {
             json: item,
             path: ValuePath::Item(&self.parent.path, self.next - 1),

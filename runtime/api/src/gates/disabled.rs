@@ -1,5 +1,7 @@
 //! Dropping of fields whose feature gate is disabled.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::core::v1 as k8s;
 
 use super::{Gate, Gates};
@@ -66,7 +68,7 @@ impl FieldDropper {
             return;
         }
         let volumes = spec.volumes.iter().flatten().enumerate().filter(|(_, volume)| volume.image.is_some());
-        let (paths, names): (Vec<_>, Vec<_>) =
+        let (paths, names): (Vec<_>, BTreeSet<_>) =
             volumes.map(|(index, volume)| (format!("spec.volumes[{index}].image"), volume.name.clone())).unzip();
         if names.is_empty() {
             return;

@@ -1,5 +1,7 @@
 //! The fields of a Service that depend on its type and on its stored version, as in upstream's REST strategy.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -71,10 +73,10 @@ fn keep_allocated_values(spec: &mut ServiceSpec, old: &ServiceSpec) {
         spec.cluster_ips = spec.cluster_ips.take().or_else(|| old.cluster_ips.clone());
     }
     if allocates_node_ports(old) && allocates_node_ports(spec) {
-        let requested: Vec<i32> = node_ports(spec).collect();
+        let requested: BTreeSet<i32> = node_ports(spec).collect();
+        let previous: BTreeMap<_, _> = old.ports.iter().flatten().map(|port| (&port.name, port.node_port)).collect();
         for port in spec.ports.iter_mut().flatten().filter(|port| port.node_port.is_none()) {
-            let previous = old.ports.iter().flatten().find(|previous| previous.name == port.name);
-            port.node_port = previous.and_then(|port| port.node_port).filter(|number| !requested.contains(number));
+            port.node_port = previous.get(&port.name).copied().flatten().filter(|number| !requested.contains(number));
         }
     }
     if needs_health_check(old) && needs_health_check(spec) {
@@ -97,7 +99,7 @@ fn drop_type_dependent_fields(spec: &mut ServiceSpec, old: &ServiceSpec) {
     }
     if allows_node_ports(old)
         && !allows_node_ports(spec)
-        && node_ports(spec).all(|number| node_ports(old).any(|old| old == number))
+        && node_ports(spec).collect::<BTreeSet<_>>().is_subset(&node_ports(old).collect())
     {
         spec.ports.iter_mut().flatten().for_each(|port| port.node_port = None);
     }

@@ -1,6 +1,6 @@
 //! Validation of well-known pod annotations.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1 as k8s;
 
@@ -32,7 +32,11 @@ pub(super) fn validate(
     if annotations.contains_key(MIRROR) && text(&spec.node_name).is_empty() {
         errors.invalid(&path.key(MIRROR), "must set spec.nodeName if mirror pod annotation is set");
     }
-    if let Some(written) = annotations.get(TOLERATIONS).filter(|written| !written.is_empty()) {
+    // A longer annotation is rejected for its size.
+    if let Some(written) = annotations
+        .get(TOLERATIONS)
+        .filter(|written| (1..=super::metadata::MAX_ANNOTATION_BYTES).contains(&written.len()))
+    {
         match serde_json::from_str::<Option<Vec<k8s::Toleration>>>(written) {
             Ok(list) => placement::tolerations(&list.unwrap_or_default(), gates, &path.child(TOLERATIONS), errors),
             Err(error) => errors.invalid(path, error.to_string()),
@@ -44,13 +48,14 @@ pub(super) fn validate(
         let is_number = has_valid_prefix && cost.parse::<i32>().is_ok();
         errors.invalid_if(!is_number, &path.key(DELETION_COST), "must be a 32bit integer");
     }
+
+    let names: BTreeSet<&str> = containers(spec, &Path::new("spec")).map(|(_, name, _)| name).collect();
     for (key, profile) in annotations {
         if key == SECCOMP || key.starts_with(SECCOMP_CONTAINER_PREFIX) {
             seccomp(profile, &path.child(key), errors);
         }
         if let Some(container) = key.strip_prefix(APP_ARMOR) {
-            let exists = containers(spec, &Path::new("spec")).any(|(_, name, _)| name == container);
-            errors.invalid_if(!exists, &path.key(key), "container not found");
+            errors.invalid_if(!names.contains(container), &path.key(key), "container not found");
             let is_known = matches!(profile.as_str(), "" | "runtime/default" | "unconfined");
             let rule = format!("invalid AppArmor profile name: {profile:?}");
             errors.invalid_if(!is_known && !profile.starts_with(LOCALHOST), &path.key(key), &rule);
@@ -139,7 +144,7 @@ pub(super) fn changes(old: &Annotations, new: &Annotations, path: &Path, errors:
 fn containers<'a>(
     spec: &'a k8s::PodSpec,
     path: &Path,
-) -> impl Iterator<Item = (Path, &'a str, Option<&'a k8s::SecurityContext>)> {
+) -> impl Iterator<Item = (Path, &'a str, Option<&'a k8s::SecurityContext>)> + use<'a> {
     let (init, apps, ephemeral) =
         (path.child("initContainers"), path.child("containers"), path.child("ephemeralContainers"));
     let init = spec.init_containers.iter().flatten().enumerate().map(move |(index, container)| {

@@ -62,7 +62,8 @@ fn iscsi_name(name: &str, path: &Path, errors: &mut Errors) {
             && characters.all(|c| c.is_ascii_alphanumeric())
     };
     let is_valid = match (name.get(..3), name.get(3..)) {
-        (Some("iqn"), _) => name.match_indices("iqn.").any(|(at, _)| is_qualified_iscsi_name(&name[at + 4..])),
+        // Upstream's pattern can match anywhere in the name. Each attempt scans the rest, so only a few are made.
+        (Some("iqn"), _) => name.match_indices("iqn.").take(8).any(|(at, _)| is_qualified_iscsi_name(&name[at + 4..])),
         (Some("eui"), Some(rest)) => id(rest, 16),
         (Some("naa"), Some(rest)) => id(rest, 32),
         _ => return errors.invalid(path, "must be valid format starting with iqn, eui, or naa"),

@@ -29,6 +29,11 @@ pub(super) fn equal<T: serde::Serialize>(a: &T, b: &T) -> bool {
     json(a) == json(b)
 }
 
+/// Returns a text that is the same for two objects exactly if they are [`equal`].
+pub(super) fn canonical<T: serde::Serialize>(object: &T) -> String {
+    serde_json::to_value(object).map(normalize).unwrap_or_default().to_string()
+}
+
 fn normalize(json: Json) -> Json {
     match json {
         Json::Object(entries) => entries

@@ -2,6 +2,9 @@
 
 use core::fmt;
 
+/// Maximum number of errors that are reported for one object.
+const MAX_ERRORS: usize = 4096;
+
 /// A validation error for one field.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FieldError {
@@ -109,11 +112,16 @@ impl Path {
 #[derive(Debug, Default)]
 pub(super) struct Errors {
     list: Vec<FieldError>,
+    /// Number of errors, including those beyond [`MAX_ERRORS`].
+    count: usize,
 }
 
 impl Errors {
     pub(super) fn push(&mut self, kind: ErrorKind, path: &Path, detail: impl Into<String>) {
-        self.list.push(FieldError { kind, field: path.0.clone(), detail: detail.into() });
+        self.count += 1;
+        if self.count <= MAX_ERRORS {
+            self.list.push(FieldError { kind, field: path.0.clone(), detail: detail.into() });
+        }
     }
 
     pub(super) fn required(&mut self, path: &Path, detail: &str) {
@@ -202,12 +210,17 @@ impl Errors {
         self.invalid_if(value < 0, path, "must be greater than or equal to 0");
     }
 
-    /// Returns the number of errors.
-    pub(super) fn len(&self) -> usize {
-        self.list.len()
+    /// Returns whether further errors are no longer reported.
+    pub(super) fn is_full(&self) -> bool {
+        self.count >= MAX_ERRORS
     }
 
-    /// Returns all errors, sorted by field path.
+    /// Returns the number of errors.
+    pub(super) fn len(&self) -> usize {
+        self.count
+    }
+
+    /// Returns the first [`MAX_ERRORS`] errors, sorted by field path.
     pub(super) fn into_sorted(mut self) -> Vec<FieldError> {
         self.list.sort();
         self.list

@@ -7,7 +7,7 @@ use super::errors::{Errors, Path};
 use super::names;
 
 /// Maximum total size of an object's annotations.
-const MAX_ANNOTATION_BYTES: usize = 256 << 10;
+pub(super) const MAX_ANNOTATION_BYTES: usize = 256 << 10;
 /// Maximum length of a field manager name.
 const MAX_MANAGER_BYTES: usize = 128;
 /// Maximum length of a subresource name.
@@ -72,7 +72,8 @@ fn owners(owners: &[OwnerReference], path: &Path, errors: &mut Errors) {
             errors.invalid(path, "/v1, Kind=Event is disallowed from being an owner");
         }
         if owner.controller == Some(true) {
-            let name = format!("{}/{}", owner.kind, owner.name);
+            // The first name is repeated in each error, so its length is limited.
+            let name = format!("{:.253}/{:.253}", owner.kind, owner.name);
             match &controller {
                 Some(first) => errors.invalid(
                     path,
@@ -99,7 +100,11 @@ fn managed_fields(entry: &ManagedFieldsEntry, path: &Path, errors: &mut Errors) 
     if manager.len() > MAX_MANAGER_BYTES {
         errors.too_long(&manager_path, MAX_MANAGER_BYTES);
     }
-    for (at, _) in manager.char_indices().filter(|(_, c)| c.is_control() || (c.is_whitespace() && *c != ' ')) {
+    for (at, _) in manager
+        .char_indices()
+        .take(MAX_MANAGER_BYTES)
+        .filter(|(_, c)| c.is_control() || (c.is_whitespace() && *c != ' '))
+    {
         errors.invalid(&manager_path, format!("should only contain printable characters (at position {at})"));
     }
     if or_empty(&entry.subresource).len() > MAX_SUBRESOURCE_BYTES {

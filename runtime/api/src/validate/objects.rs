@@ -1,7 +1,7 @@
 //! Validation of objects other than pods: namespaces, nodes, ConfigMaps, Secrets, events, leases and disruption
 //! budgets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -83,18 +83,16 @@ impl ObjectRules for k8s::Node {
 
     fn rules(&self, Report(errors): &mut Report<'_>) {
         let taints = self.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
-        let mut known = Vec::new();
+        let mut known = BTreeSet::new();
         for (index, taint) in taints.enumerate() {
             let path = Path::new("spec.taints").index(index);
             errors.invalid_all(&path.child("key"), names::qualified(&taint.key));
             errors.invalid_all(&path.child("value"), names::label_value(taint.value.as_deref().unwrap_or_default()));
             let effects = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
             errors.required_one_of(Some(&taint.effect), &path.child("effect"), &effects);
-            let identity = (&taint.key, &taint.effect);
-            if known.contains(&identity) {
+            if !known.insert((&taint.key, &taint.effect)) {
                 errors.duplicate(&path);
             }
-            known.push(identity);
         }
     }
 }

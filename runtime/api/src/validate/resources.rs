@@ -171,7 +171,7 @@ fn claim_names(claims: &[k8s::ResourceClaim], pod_claim_names: &BTreeSet<&str>, 
             errors.duplicate(&path);
         } else {
             let overlaps = match request {
-                "" => known.iter().filter(|(other, _)| *other == name).count(),
+                "" => known.range((name, "")..).take_while(|(other, _)| *other == name).count(),
                 request => {
                     errors.invalid_all(&path.child("request"), names::label(request));
                     usize::from(known.contains(&(name, request)))
@@ -182,10 +182,11 @@ fn claim_names(claims: &[k8s::ResourceClaim], pod_claim_names: &BTreeSet<&str>, 
             }
             known.insert((name, request));
         }
-        if !pod_claim_names.contains(name) {
+        if !pod_claim_names.contains(name) && !errors.is_full() {
             // Limit the list. Otherwise memory use would grow with the number of errors times the number of claims.
-            let mut shown: Vec<&str> = pod_claim_names.iter().copied().take(MAX_LISTED_NAMES).collect();
-            shown.extend((pod_claim_names.len() > MAX_LISTED_NAMES).then_some("…"));
+            let mut shown: Vec<String> =
+                pod_claim_names.iter().take(MAX_LISTED_NAMES).map(|name| format!("{name:.64}")).collect();
+            shown.extend((pod_claim_names.len() > MAX_LISTED_NAMES).then(|| "…".into()));
             let which = if shown.is_empty() { " which is empty".into() } else { format!(": {}", shown.join(", ")) };
             let rule = format!("must be one of the names in pod.spec.resourceClaims{which}");
             errors.push(ErrorKind::NotFound, &path, rule);

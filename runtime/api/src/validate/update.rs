@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1 as k8s;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::equality::equal;
+use super::equality::{canonical, equal};
 use super::errors::{Errors, FieldError, Path};
 use super::pod::{metadata_and_spec, text, trimmed_image};
 use super::{annotations, metadata, placement, resize};
@@ -170,14 +170,11 @@ fn deadline(old: &k8s::PodSpec, new: &k8s::PodSpec, path: &Path, errors: &mut Er
 
 fn added_tolerations(old: &k8s::PodSpec, new: &k8s::PodSpec, gates: &Gates, path: &Path, errors: &mut Errors) {
     let new = new.tolerations.as_deref().unwrap_or_default();
-    for old in old.tolerations.iter().flatten() {
-        let is_kept = new.iter().any(|new| {
-            let same = k8s::Toleration { toleration_seconds: new.toleration_seconds, ..old.clone() };
-            equal(&same, new)
-        });
-        if !is_kept {
-            return errors.forbidden(path, "existing toleration can not be modified except its tolerationSeconds");
-        }
+    let identity =
+        |toleration: &k8s::Toleration| canonical(&k8s::Toleration { toleration_seconds: None, ..toleration.clone() });
+    let kept: BTreeSet<String> = new.iter().map(identity).collect();
+    if !old.tolerations.iter().flatten().all(|old| kept.contains(&identity(old))) {
+        return errors.forbidden(path, "existing toleration can not be modified except its tolerationSeconds");
     }
     placement::tolerations(new, gates, path, errors);
 }

@@ -19,11 +19,13 @@ pub(super) fn validate<'a>(
     path: &Path,
     errors: &mut Errors,
 ) -> BTreeMap<&'a str, &'a k8s::Volume> {
+    // Each ephemeral volume repeats the name. A name of this length is invalid with or without the rest.
+    let pod = format!("{:.512}", text(&metadata.name));
     let mut valid = BTreeMap::new();
     for (index, volume) in spec.volumes.iter().flatten().enumerate() {
         let path = path.index(index);
         let before = errors.len();
-        source(volume, metadata, &path, errors);
+        source(volume, &pod, &path, errors);
         if volume.name.is_empty() {
             errors.required(&path.child("name"), "");
         } else {
@@ -36,11 +38,11 @@ pub(super) fn validate<'a>(
             valid.insert(volume.name.as_str(), volume);
         }
     }
-    claim_conflicts(spec, text(&metadata.name), path, errors);
+    claim_conflicts(spec, &pod, path, errors);
     valid
 }
 
-fn source(volume: &k8s::Volume, metadata: &ObjectMeta, path: &Path, errors: &mut Errors) {
+fn source(volume: &k8s::Volume, pod: &str, path: &Path, errors: &mut Errors) {
     let mut first = None;
     for source in sources::configured(volume) {
         if first.is_some() {
@@ -53,7 +55,7 @@ fn source(volume: &k8s::Volume, metadata: &ObjectMeta, path: &Path, errors: &mut
     if first.is_none() {
         errors.required(path, "must specify a volume type");
     }
-    derived_names(volume, first == Some("ephemeral"), text(&metadata.name), path, errors);
+    derived_names(volume, first == Some("ephemeral"), pod, path, errors);
 }
 
 /// Validates the names derived from the volume's name.

@@ -11,6 +11,18 @@ pub const MAX_VALUES: usize = 100_000;
 /// Maximum number of bytes of text in one document after alias expansion, and in all aliases of one input.
 pub const MAX_UNFOLDED_BYTES: usize = 2 * MAX_BYTES;
 
+/// Maximum total length of the `%TAG` directives of a document. The parsers copy a directive's prefix for each tag.
+const MAX_TAG_DIRECTIVE_BYTES: usize = 4096;
+
+/// Returns an error message if the `%TAG` directives in a text are too long.
+pub(super) fn tag_directive_error(text: &str) -> Option<String> {
+    let lines = text[text.find("%TAG")?..].split(['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}']);
+    let is_directive = |line: &&str| line.strip_prefix("%TAG").is_some_and(|rest| rest.trim_start().starts_with('!'));
+    let bytes: usize = lines.filter(is_directive).map(str::len).sum();
+    (bytes > MAX_TAG_DIRECTIVE_BYTES)
+        .then(|| format!("the %TAG directives have more than {MAX_TAG_DIRECTIVE_BYTES} bytes; remove them"))
+}
+
 pub(super) fn too_deep() -> String {
     format!("values are nested deeper than {MAX_DEPTH}, which no Kubernetes object requires")
 }

@@ -42,6 +42,8 @@ pub(super) fn apply(entries: &mut Vec<Entry>, merges: Vec<Merge>) -> Vec<(String
     }
     let explicit = entries.len();
     let mut indices: HashMap<String, usize> = entries.iter().map(|entry| entry.key.clone()).zip(0..).collect();
+    // Many merge keys can repeat one key, so its value is converted only once.
+    let mut converted = HashMap::new();
     for merge in merges {
         let earlier_merges = explicit..entries.len();
         let mut seen = HashSet::new();
@@ -53,7 +55,10 @@ pub(super) fn apply(entries: &mut Vec<Entry>, merges: Vec<Merge>) -> Vec<(String
             let precedes = index < merge.position || earlier_merges.contains(&index);
             match entries.get(index) {
                 None => entries.push(entry),
-                Some(kept) if precedes && kept.value.to_json() != entry.value.to_json() => {
+                Some(kept)
+                    if precedes
+                        && *converted.entry(index).or_insert_with(|| kept.value.to_json()) != entry.value.to_json() =>
+                {
                     conflicts.push((entry.key, merge.line));
                 }
                 Some(_) => {}

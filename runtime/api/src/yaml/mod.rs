@@ -133,6 +133,12 @@ impl Parsed {
             }
             return;
         }
+        if let Some(message) = limits::tag_directive_error(&part.text) {
+            self.count += 1;
+            self.error = Some(self.problem(part.line, String::new(), message));
+            return;
+        }
+
         let (documents, warnings) = (self.documents.len(), self.warnings.len());
         let (count, aliased) = (self.count, self.aliased);
         let restart = |parsed: &mut Self| {

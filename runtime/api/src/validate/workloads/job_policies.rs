@@ -17,7 +17,7 @@ const MAX_INDEXES_BYTES: usize = 64 << 10;
 pub(super) fn pod_failure_policy(spec: &JobSpec, path: &Path, errors: &mut Errors) {
     let Some(policy) = &spec.pod_failure_policy else { return };
     at_most(policy.rules.len(), MAX_RULES, path, errors);
-    for (index, rule) in policy.rules.iter().enumerate() {
+    for (index, rule) in policy.rules.iter().enumerate().take(MAX_RULES + 1) {
         let path = path.index(index);
         choice(&rule.action, &["Count", "FailIndex", "FailJob", "Ignore"], &path.child("action"), errors);
         let lacks_limit = rule.action == "FailIndex" && spec.backoff_limit_per_index.is_none();

@@ -1,5 +1,7 @@
 //! Validation of StatefulSets and ControllerRevisions.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet, StatefulSetSpec, StatefulSetUpdateStrategy};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaimVolumeSource, PodTemplateSpec, Volume};
 
@@ -74,12 +76,15 @@ fn effective_template(spec: &StatefulSetSpec) -> PodTemplateSpec {
     let Some(pod) = &mut template.spec else { return template };
     (pod.hostname, pod.subdomain) = (None, None);
     let claims = spec.volume_claim_templates.iter().flatten().map(|claim| text(&claim.metadata.name));
+    let own = pod.volumes.as_deref().unwrap_or_default().iter().enumerate().rev();
+    let mut indexes: BTreeMap<String, usize> = own.map(|(index, volume)| (volume.name.clone(), index)).collect();
     for name in claims.filter(|name| names::label(name).is_empty()) {
         let source = PersistentVolumeClaimVolumeSource { claim_name: name.into(), read_only: None };
         let volume = Volume { name: name.into(), persistent_volume_claim: Some(source), ..Volume::default() };
         // The template's own volumes keep their indexes, which appear in field paths.
         let volumes = pod.volumes.get_or_insert_default();
-        match volumes.iter_mut().find(|volume| volume.name == name) {
+        let index = *indexes.entry(name.into()).or_insert(volumes.len());
+        match volumes.get_mut(index) {
             Some(replaced) => *replaced = volume,
             None => volumes.push(volume),
         }

@@ -1,0 +1,4 @@
+//! Items for Husk's other crates. They are not covered by the compatibility promise.
+
+pub mod deep_json;
+pub mod placeholder;
