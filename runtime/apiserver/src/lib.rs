@@ -24,6 +24,7 @@ mod objects;
 mod registry;
 mod resource;
 mod resources;
+mod size;
 mod status;
 mod storage;
 pub mod websocket;
@@ -66,3 +67,9 @@ pub use storage::changes::{Change, Changes, Feed, Watch};
 pub use storage::memory::Memory;
 pub use storage::packed::PackedMemory;
 pub use storage::{Expected, Key, Page, Scan, Scope, Shared, Storage, StorageError, revision_of, set_revision};
+
+/// Items for Husk's other crates. They are not covered by the compatibility promise.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::storage::packed::evicting_memory;
+}

@@ -6,6 +6,9 @@ use serde_json::{Map, Value, json};
 use crate::resource::Resource;
 use crate::storage::StorageError;
 
+/// Maximum number of invalid, unknown or conflicting fields that an error lists.
+pub(crate) const MAX_CAUSES: usize = 100;
+
 /// An error that is returned to a client.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[error("{message}")]
@@ -61,7 +64,9 @@ impl ApiError {
 
     /// Creates a 422 error for an object that failed validation.
     pub fn invalid(resource: &Resource, name: &str, errors: &[FieldError]) -> Self {
-        let list: Vec<String> = errors.iter().map(ToString::to_string).collect();
+        let (errors, omitted) = errors.split_at(errors.len().min(MAX_CAUSES));
+        let mut list: Vec<String> = errors.iter().map(ToString::to_string).collect();
+        list.extend((!omitted.is_empty()).then(|| "and more".into()));
         let summary = if let [only] = list.as_slice() { only.clone() } else { format!("[{}]", list.join(", ")) };
         let kind = resource.qualified_kind();
         let mut error = Self::new(422, "Invalid", format!("{kind} \"{name}\" is invalid: {summary}"));

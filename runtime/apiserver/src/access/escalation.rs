@@ -13,6 +13,8 @@ use crate::status::{ApiError, api_error};
 
 /// Maximum number of combinations of verb, group, resource and name that are checked for one role.
 const MAX_PERMISSIONS: usize = 20_000;
+/// Length of the list of missing permissions, in bytes, after which no more are added.
+const MAX_MESSAGE_BYTES: usize = 64 << 10;
 
 /// Checks that a user may write a role or a binding. Objects of other kinds pass.
 pub(crate) async fn check(
@@ -64,16 +66,22 @@ fn confirm_held(grants: &Grants, user: &User, rules: &Value) -> Result<(), Strin
         ));
     }
     let mut missing = Vec::new();
+    let mut bytes = 0;
     for rule in list(rules) {
         let verbs = texts(&rule["verbs"]);
         if verbs.is_empty() {
             continue;
         }
         let mut check = |target: Attributes<'_>| {
+            if bytes > MAX_MESSAGE_BYTES {
+                return;
+            }
             let is_missing = |verb: &&str| grants.allowing(&Attributes { verb, ..target }).is_none();
             let lacking: Vec<&str> = verbs.iter().copied().filter(is_missing).collect();
             if !lacking.is_empty() {
-                missing.push(describe(&target, &lacking));
+                let line = describe(&target, &lacking);
+                bytes += line.len();
+                missing.push(line);
             }
         };
         let names = Some(texts(&rule["resourceNames"])).filter(|names| !names.is_empty()).unwrap_or(vec![""]);

@@ -1,5 +1,7 @@
 //! Maintains ClusterRoles: installs the built-in ones, and fills in the rules of those with an `aggregationRule`.
 
+use std::collections::HashSet;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde_json::Value;
 
@@ -84,13 +86,14 @@ pub(super) async fn aggregate(objects: &Objects) -> Result<(), StorageError> {
 /// removed rule alive.
 fn aggregated_rules(role: &Value, all: &[&Value]) -> Option<Value> {
     role.get("aggregationRule")?;
+    let all_labels: Vec<_> = all.iter().map(|other| labels(other)).collect();
     let (mut reached, mut next) = (vec![role], 0);
     while let Some(&aggregate) = reached.get(next) {
         next += 1;
         for selector in list(&aggregate["aggregationRule"]["clusterRoleSelectors"]) {
             let selector = husk_api::from_json::<LabelSelector>(selector).ok();
             let Ok(selector) = husk_api::label_selector(selector.as_ref()) else { continue };
-            for other in all.iter().filter(|other| selector.matches(&labels(other))) {
+            for (other, _) in all.iter().zip(&all_labels).filter(|(_, labels)| selector.matches(labels)) {
                 if !reached.iter().any(|known| name(known) == name(other)) {
                     reached.push(other);
                 }
@@ -99,13 +102,8 @@ fn aggregated_rules(role: &Value, all: &[&Value]) -> Option<Value> {
     }
     reached.retain(|role| role["aggregationRule"].is_null());
     reached.sort_unstable_by_key(|role| name(role));
-    let mut rules = Vec::new();
-    for rule in reached.iter().flat_map(|role| list(&role["rules"])) {
-        if !rules.contains(rule) {
-            rules.push(rule.clone());
-        }
-    }
-    Some(rules.into())
+    let mut seen = HashSet::new();
+    Some(reached.iter().flat_map(|role| list(&role["rules"])).filter(|rule| seen.insert(*rule)).cloned().collect())
 }
 
 fn name(role: &Value) -> &str {

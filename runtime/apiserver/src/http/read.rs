@@ -2,6 +2,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use husk_api::internal::placeholder;
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -10,7 +12,8 @@ use crate::http::negotiate::Form;
 use crate::http::request::ObjectRequest;
 use crate::http::respond::{self, Response};
 use crate::http::selection::Selection;
-use crate::http::table::{Include, metadata_only, table};
+use crate::http::table::{Include, metadata_only, row, table};
+use crate::resources::put;
 use crate::status::{ApiError, api_error};
 use crate::storage::{Shared, StorageError};
 
@@ -19,7 +22,7 @@ pub(crate) async fn get(api: &Api, req: &ObjectRequest) -> Result<Response, ApiE
     let resource = req.location.resource;
     let found = api.objects().get(&req.key()).await.map_err(|error| api_error(error, resource, req.name()))?;
     let object = found.ok_or_else(|| ApiError::not_found(resource, req.name()))?;
-    object_response(req, 200, &object)
+    Ok(respond::with_warnings(object_response(req, 200, &object)?, placeholder::problem(&object).as_slice()))
 }
 
 /// Builds a response with one object in the negotiated format.
@@ -50,7 +53,13 @@ pub(crate) async fn list(api: &Api, req: &ObjectRequest) -> Result<Response, Api
     // changes since then.
     let revision = start.map_or(scan.revision, |start| start.revision);
     let mut metadata = json!({"resourceVersion": revision.to_string()});
-    let (mut items, mut json_items, mut count) = (Vec::new(), Vec::new(), 0);
+    let include = if req.form == Form::Table { Include::from_query(&req.query)? } else { Include::None };
+    let now = Timestamp::now();
+
+    // Items are collected as text, so that only one parsed object is in memory at a time.
+    let mut items = Vec::new();
+    let mut warnings = Vec::new();
+    let mut count = 0;
     let mut last: Option<Shared> = None;
     while let Some(object) = scan.next() {
         let object = object.map_err(|error| api_error(error, resource, ""))?;
@@ -67,28 +76,27 @@ pub(crate) async fn list(api: &Api, req: &ObjectRequest) -> Result<Response, Api
             break;
         }
         match req.form {
-            // The usual form needs only one parsed object at a time.
-            Form::Json => push_item(&mut json_items, &object),
-            _ => items.push(object.clone()),
+            Form::Table => push_item(&mut items, &row(resource, &object, include, now)),
+            Form::Metadata => push_item(&mut items, &metadata_only(&object)),
+            _ => push_item(&mut items, &object),
         }
+        warnings.extend(placeholder::problem(&object));
         (last, count) = (Some(object), count + 1);
     }
-    let objects = items.iter().map(|item| &**item);
-    Ok(match req.form {
-        Form::Table => respond::json(200, &table(resource, metadata, objects, Include::from_query(&req.query)?, true)),
+
+    let response = match req.form {
+        Form::Table => {
+            let mut head = table(resource, metadata, std::iter::empty(), include, true);
+            put(&mut head, "rows", Value::Null);
+            enclose_items(&head, "rows", items)
+        }
         Form::Metadata => {
-            let items: Vec<Value> = objects.map(metadata_only).collect();
             let kind = "PartialObjectMetadataList";
-            let list = json!({"kind": kind, "apiVersion": "meta.k8s.io/v1", "metadata": metadata, "items": items});
-            respond::json(200, &list)
+            enclose_items(&json!({"kind": kind, "apiVersion": "meta.k8s.io/v1", "metadata": metadata}), "items", items)
         }
-        Form::Json => enclose_items(&list_head(req, &metadata), json_items),
-        form => {
-            let mut list = list_head(req, &metadata);
-            list["items"] = objects.cloned().collect();
-            respond::in_form(200, &list, form)
-        }
-    })
+        form => respond::labelled_as(enclose_items(&list_head(req, &metadata), "items", items), form),
+    };
+    Ok(respond::with_warnings(response, &warnings))
 }
 
 /// Returns a list object without `items`.
@@ -101,7 +109,7 @@ pub(crate) fn list_head(req: &ObjectRequest, metadata: &Value) -> Value {
 pub(crate) fn list_response(head: &Value, items: &[Shared]) -> Response {
     let mut bytes = Vec::new();
     items.iter().for_each(|item| push_item(&mut bytes, item));
-    enclose_items(head, bytes)
+    enclose_items(head, "items", bytes)
 }
 
 /// Appends an object to comma-separated JSON values.
@@ -113,12 +121,12 @@ fn push_item(items: &mut Vec<u8>, item: &Value) {
     let _ = serde_json::to_writer(items, item);
 }
 
-/// Builds a list response from its head and comma-separated items.
-fn enclose_items(head: &Value, mut items: Vec<u8>) -> Response {
+/// Builds a list response from its head and the comma-separated items of `field`.
+fn enclose_items(head: &Value, field: &str, mut items: Vec<u8>) -> Response {
     let mut start = serde_json::to_vec(head).unwrap_or_default();
     // Replace the closing brace with the items.
     start.pop();
-    start.extend_from_slice(b",\"items\":[");
+    start.extend_from_slice(format!(",\"{field}\":[").as_bytes());
     items.splice(..0, start);
     items.extend_from_slice(b"]}");
     respond::bytes(200, "application/json", items.into())

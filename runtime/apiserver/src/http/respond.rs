@@ -65,7 +65,11 @@ pub(crate) fn json(code: u16, object: &Value) -> Response {
 
 /// Builds a JSON or YAML response. Only the content type differs, because JSON is valid YAML.
 pub(crate) fn in_form(code: u16, object: &Value, form: Form) -> Response {
-    let mut response = json(code, object);
+    labelled_as(json(code, object), form)
+}
+
+/// Sets the content type of a JSON response to YAML if the client has asked for that.
+pub(crate) fn labelled_as(mut response: Response, form: Form) -> Response {
     if form == Form::Yaml {
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/yaml"));
     }

@@ -39,23 +39,22 @@ pub(crate) fn table<'a>(
     with_columns: bool,
 ) -> Value {
     let now = Timestamp::now();
-    let row = |object: &Value| {
-        let mut row = json!({"cells": (resource.row)(object, now)});
-        match include {
-            Include::None => {}
-            Include::Metadata => row["object"] = metadata_only(object),
-            Include::Object => row["object"] = object.clone(),
-        }
-        row
-    };
     let columns: Value = if with_columns { resource.columns.iter().map(column).collect() } else { Value::Null };
-    json!({
-        "kind": "Table",
-        "apiVersion": "meta.k8s.io/v1",
-        "metadata": metadata,
-        "columnDefinitions": columns,
-        "rows": objects.map(row).collect::<Vec<_>>(),
-    })
+    let mut table =
+        json!({"kind": "Table", "apiVersion": "meta.k8s.io/v1", "metadata": metadata, "columnDefinitions": columns});
+    table["rows"] = objects.map(|object| row(resource, object, include, now)).collect();
+    table
+}
+
+/// Builds the row of one object.
+pub(crate) fn row(resource: &Resource, object: &Value, include: Include, now: Timestamp) -> Value {
+    let mut row = json!({"cells": (resource.row)(object, now)});
+    match include {
+        Include::None => {}
+        Include::Metadata => row["object"] = metadata_only(object),
+        Include::Object => row["object"] = object.clone(),
+    }
+    row
 }
 
 /// Converts an object to `PartialObjectMetadata`.

@@ -10,6 +10,7 @@ use crate::registry::patch::Applier;
 use crate::registry::{ObjectRef, Registry, WriteOptions, Written, replicas, services};
 use crate::resource::Resource;
 use crate::resources::NAMESPACES;
+use crate::size;
 use crate::status::{ApiError, Cause, api_error};
 use crate::storage::{Expected, Shared, StorageError};
 
@@ -57,6 +58,8 @@ pub(super) async fn create(
     if let Some(applier) = applier {
         applier.record_create(&decoded.value, &mut object, resource);
     }
+    drop(decoded);
+
     let prefix = object["metadata"]["generateName"].as_str().unwrap_or_default().to_owned();
     let is_generated = !prefix.is_empty() && object["metadata"]["name"].as_str().unwrap_or_default().is_empty();
     for attempt in 0..NAME_ATTEMPTS {
@@ -80,6 +83,7 @@ pub(super) async fn create(
         let key = resource.key(target.namespace, &name);
         let storage = registry.objects().storage(&key.resource);
         let allocation = services::allocate(registry, resource, &mut object, None).await?;
+        size::check(resource, &name, &object, None)?;
         let written = if options.dry_run {
             let existing = storage.get(&key).await.map_err(|error| api_error(error, resource, &name))?;
             if existing.is_some() { Err(StorageError::Conflict) } else { Ok(Shared::new(object.clone())) }

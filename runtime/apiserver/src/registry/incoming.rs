@@ -7,7 +7,7 @@ use husk_api::RawObject;
 use serde_json::Value;
 
 use crate::resource::{DecodedObject, Resource};
-use crate::status::ApiError;
+use crate::status::{ApiError, MAX_CAUSES};
 
 /// Handling of unknown and duplicate fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub(crate) fn read(
     };
     let reading = (resource.strategy.read)(object).map_err(|why| decode_error(&why))?;
     let mut warnings: Vec<String> = decoded.repeated.iter().map(|path| format!("duplicate field \"{path}\"")).collect();
-    warnings.extend(reading.unknown.iter().map(|path| format!("unknown field \"{path}\"")));
+    warnings.extend(reading.unknown.iter().take(MAX_CAUSES).map(|path| format!("unknown field \"{path}\"")));
     match validation {
         FieldValidation::Strict if !warnings.is_empty() => {
             Err(decode_error(&format!("strict decoding error: {}", warnings.join(", "))))

@@ -1,6 +1,9 @@
 //! The `update` and `patch` verbs, for objects and their subresources.
 
+use std::collections::BTreeSet;
+
 use husk_api::RawObject;
+use husk_api::internal::placeholder;
 use serde_json::Value;
 
 use crate::metadata::is_removable;
@@ -9,15 +12,17 @@ use crate::registry::incoming::{self, FieldValidation, apply_path_identity};
 use crate::registry::patch::{Applier, Patch};
 use crate::registry::{ObjectRef, Registry, WriteOptions, Written, create, replicas, services};
 use crate::resource::{Endpoint, Resource};
+use crate::resources::put;
 use crate::resources::workloads::trim_status_write;
+use crate::size;
 use crate::status::{ApiError, api_error};
 use crate::storage::{Expected, Shared, StorageError, revision_of};
 
 /// Maximum number of attempts for an unconditional update that conflicts with concurrent writes.
 const ATTEMPTS: usize = 8;
-/// Metadata that only the server changes.
-const SERVER_MANAGED_FIELDS: [&str; 6] =
-    ["creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "generation", "managedFields", "selfLink"];
+/// Metadata that only the server changes, apart from `managedFields`.
+const SERVER_MANAGED_FIELDS: [&str; 5] =
+    ["creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "generation", "selfLink"];
 
 /// Replaces an object.
 pub(super) async fn replace(
@@ -90,17 +95,21 @@ async fn change(
     let updated = |object, warnings| Written { object, warnings, is_created: false };
     let storage = registry.objects().storage(&key.resource);
     let failed = |error| api_error(error, resource, target.name);
-    let mut decoded = RawObject { value: Value::Null, repeated: requested.repeated.clone() };
     for _ in 0..ATTEMPTS {
         let current = storage.get(&key).await.map_err(failed)?;
         let current = current.ok_or_else(|| ApiError::not_found(resource, target.name))?;
         replicas::check_writable(resource, &current)?;
-        decoded.value = desired(&current)?;
+        let mut decoded = RawObject { value: desired(&current)?, repeated: requested.repeated.clone() };
         trim_status_write(resource, target.subresource, &mut decoded.value);
-        let (object, warnings) = candidate(registry, target, &requested, &current, &decoded).await?;
+        let (object, warnings) =
+            match placeholder::problem(&current).filter(|_| !placeholder::is_repairable(resource.kind)) {
+                None => candidate(registry, target, &requested, &current, decoded).await?,
+                Some(problem) => (Some(finalized_placeholder(&current, &decoded.value, problem)?), Vec::new()),
+            };
         let Some(mut object) = object else { return Ok(updated(current, warnings)) };
         (resource.strategy.settle)(&mut object, registry.node_info());
         let allocation = services::allocate(registry, resource, &mut object, Some(&current)).await?;
+        size::check(resource, target.name, &object, Some(&current))?;
         if requested.dry_run {
             return Ok(updated(Shared::new(object), warnings));
         }
@@ -122,6 +131,14 @@ async fn change(
     Err(ApiError::outdated(resource, target.name))
 }
 
+/// Returns a deleted placeholder without its finalizers, if the update removes them. Any other update fails, because
+/// it would turn the placeholder into a valid object that lacks the original's content.
+fn finalized_placeholder(current: &Value, desired: &Value, problem: String) -> Result<Value, ApiError> {
+    let mut object = current.clone();
+    object["metadata"]["finalizers"] = desired["metadata"]["finalizers"].clone();
+    if is_removable(&object) { Ok(object) } else { Err(ApiError::bad_request(problem)) }
+}
+
 /// Computes and validates the updated object. Returns `None` for a no-op update, and also returns warnings for the
 /// client.
 async fn candidate(
@@ -129,19 +146,29 @@ async fn candidate(
     target: ObjectRef<'_>,
     requested: &UpdateOptions,
     current: &Shared,
-    decoded: &RawObject,
+    mut decoded: RawObject,
 ) -> Result<(Option<Value>, Vec<String>), ApiError> {
     let (resource, validation) = (target.resource, requested.validation);
     let endpoint = target.subresource.map_or(Endpoint::Main, |subresource| subresource.door);
-    let (reading, mut warnings) = incoming::read(resource, decoded, validation)?;
+    if placeholder::is_placeholder(current) {
+        put(&mut decoded.value, placeholder::FIELD, Value::Null);
+    }
+    // `managedFields` comes from the server and can be most of the object, so it bypasses decoding.
+    let submitted = decoded.value.pointer_mut("/metadata/managedFields").map(Value::take);
+    let managed = if requested.is_apply { submitted } else { current["metadata"].get("managedFields").cloned() };
+
+    let (reading, mut warnings) = incoming::read(resource, &decoded, validation)?;
+    drop(decoded);
     let mut object = reading.object;
     apply_path_identity(resource, &mut object, target.namespace, target.name)?;
     preconditions(resource, target.name, current, &object)?;
     replicas::remove_marks(&mut object);
     let has_findings = !warnings.is_empty() || !reading.refused.is_empty();
     let old = has_findings.then(|| (resource.strategy.read)(current).ok()).flatten().unwrap_or_default();
-    warnings.retain(|warning| !old.remarks.contains(warning));
-    for field in SERVER_MANAGED_FIELDS.into_iter().filter(|field| !(requested.is_apply && *field == "managedFields")) {
+    let old_remarks = BTreeSet::from_iter(old.remarks);
+    let old_refused = BTreeSet::from_iter(old.refused);
+    warnings.retain(|warning| !old_remarks.contains(warning));
+    for field in SERVER_MANAGED_FIELDS {
         let kept = current["metadata"].get(field).cloned();
         if let Some(metadata) = object["metadata"].as_object_mut() {
             match kept {
@@ -150,16 +177,10 @@ async fn candidate(
             };
         }
     }
-    // Most subresources replace the new object with the old one, but `managedFields` must be preserved for all of them.
-    let managed = object["metadata"]["managedFields"].take();
     let mut strategy_warnings = (resource.strategy.prepare_update)(current, &mut object, endpoint);
     strategy_warnings.extend((resource.strategy.drop_disabled)(Some(current), &mut object, registry.node_info()));
-    if let Some(metadata) = object["metadata"].as_object_mut() {
-        match managed {
-            Value::Null => metadata.remove("managedFields"),
-            managed => metadata.insert("managedFields".into(), managed),
-        };
-    }
+    // Most subresources replace the new object with the old one, but `managedFields` must be preserved for all of them.
+    put(&mut object["metadata"], "managedFields", managed.unwrap_or_default());
     if validation != FieldValidation::Ignore {
         warnings.extend(strategy_warnings);
     }
@@ -181,7 +202,11 @@ async fn candidate(
     if object == **current {
         return Ok((None, warnings));
     }
-    let mut errors: Vec<_> = reading.refused.into_iter().filter(|error| !old.refused.contains(error)).collect();
+    if requested.is_apply {
+        requested.applier.record_change(&mut object);
+    }
+
+    let mut errors: Vec<_> = reading.refused.into_iter().filter(|error| !old_refused.contains(error)).collect();
     errors.extend((resource.strategy.validate_update)(current, &object, endpoint, registry.node_info()));
     if errors.is_empty() {
         Ok((Some(object), warnings))

@@ -16,6 +16,10 @@ use crate::storage::{Expected, Key, Page, Scan, Scope, Shared, Storage, StorageE
 
 /// Number of changes that are kept for watches.
 const HISTORY: usize = 1024;
+/// Maximum total size of those changes in bytes. The latest change is kept whatever its size.
+const HISTORY_BYTES: usize = 4 << 20;
+/// Size in bytes above which an object is evicted before all smaller ones.
+const LARGE: usize = 16 << 10;
 /// Size of a chunk in bytes. It is freed with the last object in it.
 const CHUNK: usize = 8 << 10;
 
@@ -37,6 +41,11 @@ struct State {
     chunk: BytesMut,
     /// The latest changes. Their revisions are consecutive.
     history: VecDeque<PackedChange>,
+    history_bytes: usize,
+    /// Total size of the objects' JSON.
+    bytes: usize,
+    /// The total size above which objects are evicted.
+    max_bytes: Option<usize>,
 }
 
 #[derive(Clone, Debug)]
@@ -61,7 +70,39 @@ impl Packed {
     }
 }
 
+impl PackedChange {
+    fn bytes(&self) -> usize {
+        self.before.iter().chain(&self.after).map(|object| object.json.len()).sum()
+    }
+}
+
 impl State {
+    /// Replaces or removes an object, and adds the change to the history.
+    fn apply(&mut self, revision: u64, key: &[u8], json: Option<&[u8]>) {
+        let before = self.objects.remove(key);
+        let key = self.append(key);
+        let after = json.map(|json| Packed { revision, json: self.append(json) });
+        self.objects.extend(after.clone().map(|after| (key.clone(), after)));
+        self.bytes += json.map_or(0, <[u8]>::len);
+        self.bytes -= before.as_ref().map_or(0, |before| before.json.len());
+
+        let change = PackedChange { revision, key, before, after };
+        self.history_bytes += change.bytes();
+        while (self.history.len() == HISTORY || self.history_bytes > HISTORY_BYTES)
+            && let Some(oldest) = self.history.pop_front()
+        {
+            self.history_bytes -= oldest.bytes();
+        }
+        self.history.push_back(change);
+    }
+
+    /// Returns the key of the next object to evict, if the limit is exceeded. The object of revision `kept` stays.
+    fn victim(&self, kept: u64) -> Option<Bytes> {
+        self.max_bytes.filter(|max| self.bytes > *max)?;
+        let others = self.objects.iter().filter(|(_, object)| object.revision != kept);
+        others.min_by_key(|(_, object)| (object.json.len() <= LARGE, object.revision)).map(|(key, _)| key.clone())
+    }
+
     fn append(&mut self, bytes: &[u8]) -> Bytes {
         if self.chunk.capacity() < bytes.len() {
             self.chunk = BytesMut::with_capacity(bytes.len().max(CHUNK));
@@ -83,6 +124,14 @@ fn unpack_key(packed: &[u8]) -> Key {
     Key::new(resource, namespace, name)
 }
 
+/// Returns a storage that deletes objects to stay within `max_bytes` of JSON: first the large ones, then the least
+/// recently written.
+pub fn evicting_memory(max_bytes: usize) -> PackedMemory {
+    let storage = PackedMemory::default();
+    storage.0.state().max_bytes = Some(max_bytes);
+    storage
+}
+
 impl Default for PackedMemory {
     fn default() -> Self {
         // Revision 0 means "any" to clients.
@@ -102,16 +151,16 @@ impl Inner {
         if expected != before.as_ref().map_or(Expected::Absent, |before| Expected::Revision(before.revision)) {
             return Err(StorageError::Conflict);
         }
-        state.objects.remove(&*key);
-        let key = state.append(&key);
+
         let revision = *self.revision.borrow() + 1;
-        let after = json.map(|json| Packed { revision, json: state.append(json) });
-        state.objects.extend(after.clone().map(|after| (key.clone(), after)));
-        if state.history.len() == HISTORY {
-            state.history.pop_front();
+        state.apply(revision, &key, json);
+
+        let mut latest = revision;
+        while let Some(victim) = state.victim(revision) {
+            latest += 1;
+            state.apply(latest, &victim, None);
         }
-        state.history.push_back(PackedChange { revision, key, before: before.clone(), after });
-        self.revision.send_replace(revision);
+        self.revision.send_replace(latest);
         Ok((revision, before))
     }
 
@@ -157,6 +206,8 @@ impl Storage for PackedMemory {
 
     async fn put(&self, key: &Key, expected: Expected, mut object: Value) -> Result<Shared, StorageError> {
         let json = serde_json::to_vec(&object).map_err(|error| StorageError::Failed(error.to_string()))?;
+        // One object that cannot be parsed would fail every list.
+        serde_json::from_slice::<Value>(&json).map_err(|error| StorageError::Failed(error.to_string()))?;
         let (revision, _) = self.0.write(key, expected, Some(&json))?;
         set_revision(&mut object, revision);
         Ok(Arc::new(object))
@@ -235,6 +286,26 @@ mod tests {
             seen.push(format!("{:?}", storage.watch(scope(None), since).err()));
         }
         seen
+    }
+
+    #[tokio::test]
+    async fn large_objects_are_evicted_first_and_watches_see_it() {
+        let storage = evicting_memory(350_000);
+        let scope = Scope { resource: "events".into(), namespace: None };
+        let mut watch = storage.watch(scope.clone(), 1).expect("a watch");
+        let mut deleted = 0;
+        for index in 0..50 {
+            let object = json!({"index": index, "message": "x".repeat(if index == 0 { 1 } else { 100_000 })});
+            storage.put(&Key::new("events", "a", &index.to_string()), Expected::Absent, object).await.expect("stored");
+            while let Some(change) = watch.next().now_or_never() {
+                deleted += usize::from(change.expect("retained").removed.is_some());
+            }
+        }
+
+        let kept = storage.list(&scope, None).await.expect("readable").items;
+        assert_eq!(kept.iter().map(|object| &object["index"]).collect::<Vec<_>>(), [0, 47, 48, 49]);
+        assert_eq!(deleted, 46);
+        assert!(storage.0.state().history.iter().map(PackedChange::bytes).sum::<usize>() <= HISTORY_BYTES);
     }
 
     #[tokio::test]

@@ -5,6 +5,7 @@ mod bad_input;
 mod changes;
 mod client;
 mod conventions;
+mod cost;
 mod deletion;
 mod endpoints;
 mod events;

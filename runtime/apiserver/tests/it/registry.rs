@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use husk_api::RawObject;
-use husk_apiserver::{DeleteOptions, Memory, NodeInfo, ObjectRef, Objects, PODS, Registry, WriteOptions};
+use husk_apiserver::{DeleteOptions, Memory, NodeInfo, ObjectRef, Objects, PODS, Registry, SECRETS, WriteOptions};
 use serde_json::{Value, json};
 
 async fn registry() -> Registry {
@@ -80,4 +80,26 @@ async fn propagation_has_no_effect_without_a_collector() {
         let options = husk_apiserver::DeleteOptions { propagation_policy: Some(policy.into()), ..Default::default() };
         assert!(registry.delete(target, &options).await.expect("deleted").is_gone, "{policy}");
     }
+}
+
+#[tokio::test]
+async fn apply_sets_its_time_only_if_it_changes_the_object() {
+    const LONG_AGO: &str = "2001-01-01T00:00:00Z";
+    let registry = registry().await;
+    let options = WriteOptions { field_manager: Some("m".into()), ..WriteOptions::default() };
+    // `stringData` is not stored, so the applied value always differs from the stored one.
+    let apply = async |value: &str| {
+        let secret = json!({"stringData": {"key": value}});
+        let written = registry.server_side_apply(ObjectRef::new(&SECRETS, "default", "s"), secret, &options).await;
+        written.expect("applied").object["metadata"]["managedFields"][0]["time"].clone()
+    };
+    apply("1").await;
+    let backdate = |secret: &mut Value| {
+        secret["metadata"]["managedFields"][0]["time"] = LONG_AGO.into();
+        true
+    };
+    registry.objects().update(&SECRETS.key("default", "s"), backdate).await.expect("written");
+
+    assert_eq!(apply("1").await, LONG_AGO);
+    assert!(apply("2").await.as_str() > Some(LONG_AGO));
 }

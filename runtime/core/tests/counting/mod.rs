@@ -5,6 +5,7 @@ use std::cell::Cell;
 
 thread_local! {
     static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
+    static TOTAL_BYTES: Cell<i64> = const { Cell::new(0) };
     static LIVE_BYTES: Cell<i64> = const { Cell::new(0) };
 }
 
@@ -15,6 +16,7 @@ static COUNTING: Counting = Counting;
 
 fn count(allocations: u64, bytes: i64) {
     ALLOCATIONS.set(ALLOCATIONS.get() + allocations);
+    TOTAL_BYTES.set(TOTAL_BYTES.get() + bytes.max(0));
     LIVE_BYTES.set(LIVE_BYTES.get() + bytes);
 }
 
@@ -54,4 +56,10 @@ pub(crate) fn allocations<T>(run: impl FnOnce() -> T) -> (u64, T) {
 /// Returns the number of bytes currently allocated.
 pub(crate) fn live_bytes() -> i64 {
     LIVE_BYTES.get()
+}
+
+#[allow(dead_code, reason = "each target uses only part of this module")]
+/// Returns the number of bytes allocated so far, including those that have been freed.
+pub(crate) fn total_bytes() -> i64 {
+    TOTAL_BYTES.get()
 }

@@ -44,7 +44,7 @@ impl Groups {
         for pod in pods.iter().filter(|pod| is_selected(service, pod) && !has_ended(pod)) {
             if let Some(backend) = pod_backend(service, pod) {
                 let ports = items(&service["spec"]["ports"]).iter().filter_map(|port| target_port(port, pod));
-                groups.insert(ports.collect(), backend);
+                groups.insert(&ports.collect::<Vec<_>>(), vec![backend]);
             }
         }
         groups
@@ -55,20 +55,23 @@ impl Groups {
         let mut groups = Self::default();
         for subset in items(subsets) {
             for (field, is_ready) in [("addresses", true), ("notReadyAddresses", false)] {
-                for address in items(&subset[field]) {
-                    let backend = Backend { address: address.clone(), is_ready, pod_state: None };
-                    groups.insert(items(&subset["ports"]).to_vec(), backend);
-                }
+                let backend = |address: &Value| Backend { address: address.clone(), is_ready, pod_state: None };
+                groups.insert(items(&subset["ports"]), items(&subset[field]).iter().map(backend).collect());
             }
         }
         groups
     }
 
-    fn insert(&mut self, ports: Vec<Value>, backend: Backend) {
-        let is_ipv6 = backend.address["ip"].as_str().is_some_and(|ip| ip.contains(':'));
-        let address_type = if is_ipv6 { "IPv6" } else { "IPv4" };
-        let key = (address_type, ports.iter().map(Value::to_string).collect());
-        self.0.entry(key).or_insert(Group { address_type, ports, backends: Vec::new() }).backends.push(backend);
+    fn insert(&mut self, ports: &[Value], backends: Vec<Backend>) {
+        let is_ipv6 = |backend: &Backend| backend.address["ip"].as_str().is_some_and(|ip| ip.contains(':'));
+        let (ipv6, ipv4): (Vec<_>, Vec<_>) = backends.into_iter().partition(is_ipv6);
+        for (address_type, backends) in [("IPv4", ipv4), ("IPv6", ipv6)] {
+            if !backends.is_empty() {
+                let key = (address_type, ports.iter().map(Value::to_string).collect());
+                let new = || Group { address_type, ports: ports.to_vec(), backends: Vec::new() };
+                self.0.entry(key).or_insert_with(new).backends.extend(backends);
+            }
+        }
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Group> {

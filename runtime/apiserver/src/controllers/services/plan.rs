@@ -76,7 +76,7 @@ impl Plan {
         let groups = Groups::from_subsets(&subsets);
         self.endpoints.push(endpoints(service, json!({SKIP_MIRROR: "true"}), subsets));
         let mut slice = object(&ENDPOINT_SLICES, service, json!({SERVICE_NAME: KUBERNETES_SERVICE}));
-        self.slices.extend(slice_contents(&groups).into_iter().next().map(|contents| {
+        self.slices.extend(slice_contents(&groups).next().map(|contents| {
             contents.write_to(&mut slice);
             slice
         }));
@@ -163,19 +163,16 @@ impl SliceContents {
 }
 
 /// Splits the backends into slices. Without backends the result is one empty slice, like upstream's placeholder.
-fn slice_contents(groups: &Groups) -> Vec<SliceContents> {
-    let mut all = Vec::new();
-    for group in groups.iter() {
-        all.extend(group.backends.chunks(MAX_SLICE_ENDPOINTS).map(|backends| SliceContents {
+fn slice_contents(groups: &Groups) -> impl Iterator<Item = SliceContents> {
+    let filled = groups.iter().flat_map(|group| {
+        group.backends.chunks(MAX_SLICE_ENDPOINTS).map(|backends| SliceContents {
             address_type: group.address_type,
             endpoints: backends.iter().map(Backend::slice_endpoint).collect(),
             ports: group.slice_ports(),
-        }));
-    }
-    if all.is_empty() {
-        all.push(SliceContents { address_type: "IPv4", endpoints: json!([]), ports: json!([]) });
-    }
-    all
+        })
+    });
+    let empty = || SliceContents { address_type: "IPv4", endpoints: json!([]), ports: json!([]) };
+    filled.chain(groups.iter().next().is_none().then(empty))
 }
 
 /// Returns the slices of `owner`, which is a Service or a mirrored Endpoints object.
@@ -202,7 +199,14 @@ fn slices(owner: &Value, labels: &Value, groups: &Groups, manager: &str) -> Vec<
         contents.write_to(&mut slice);
         slice
     };
-    (0..).zip(slice_contents(groups)).map(slice).collect()
+
+    // Each slice repeats the labels and the ports, so all slices together can be far larger than their owner.
+    let mut bytes = 0;
+    let fits = |slice: &Value| {
+        bytes += crate::size::json_bytes(slice);
+        bytes <= husk_api::MAX_BYTES
+    };
+    (0..).zip(slice_contents(groups)).map(slice).take_while(fits).collect()
 }
 
 /// Returns `current` with the fields that the controllers own taken from `desired`, or `None` if they are equal.

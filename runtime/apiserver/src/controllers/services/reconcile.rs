@@ -103,6 +103,15 @@ impl Store<'_> {
         let (key, objects) = (self.key(resource, name(&desired)), self.registry.objects());
         let written = match current {
             Some(current) if plan::updated(current, &desired).is_none() => return Ok(()),
+            // A retry cannot help, and an error would delay the endpoints of all other Services.
+            _ if crate::size::check(resource, &key.name, &desired, None).is_err() => {
+                tracing::warn!(
+                    namespace = key.namespace,
+                    name = key.name,
+                    "endpoints are too large; split the Service"
+                );
+                return Ok(());
+            }
             Some(_) => {
                 let update = |object: &mut Value| plan::updated(object, &desired).map(|new| *object = new).is_some();
                 objects.update(&key, update).await.map(drop)

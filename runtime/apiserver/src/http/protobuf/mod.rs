@@ -14,6 +14,7 @@ use serde_json::{Map, Value};
 
 use self::table::{Field, Item, Shape, Table};
 use self::wire::{Reader, Wire};
+use crate::size::Extent;
 
 /// Prefix of every Kubernetes protobuf body.
 const MAGIC: &[u8] = b"k8s\0";
@@ -124,7 +125,12 @@ impl Decoder<'_> {
             (Item::MicroTime, Wire::Bytes(bytes)) => well_known::time(bytes, 6)?,
             (Item::Quantity, Wire::Bytes(bytes)) => well_known::quantity(bytes)?,
             (Item::IntOrString, Wire::Bytes(bytes)) => well_known::int_or_string(bytes)?,
-            (Item::Json, Wire::Bytes(bytes)) => well_known::json(bytes)?,
+            (Item::Json, Wire::Bytes(bytes)) => {
+                let json = well_known::json(bytes)?;
+                self.values += Extent::measure(&json).values - 1;
+                self.count_value()?;
+                json
+            }
             (Item::TextList, Wire::Bytes(bytes)) => {
                 let (mut reader, mut items) = (Reader(bytes), Vec::new());
                 while let Some((number, wire)) = reader.field()? {

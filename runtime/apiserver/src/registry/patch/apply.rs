@@ -2,17 +2,17 @@
 //!
 //! Tracking starts with the first apply. Objects that were never applied have no `managedFields`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use super::fields::{FieldSet, Path, Step, display_path, remove_at, value_at};
+use super::fields::FieldSet;
 use super::lists::Lists;
 use super::strategic;
-use crate::metadata::now;
+use crate::metadata::{now, remove_metadata};
 use crate::resource::Resource;
 use crate::resources::apply_lists;
-use crate::status::{ApiError, Cause};
+use crate::status::{ApiError, Cause, MAX_CAUSES};
 
 /// Identity of a field manager: name, operation and subresource.
 type Manager = (String, String, String);
@@ -34,41 +34,42 @@ impl Applier {
     }
 
     /// Applies a configuration to an existing object.
-    pub(crate) fn apply(&self, applied: &Value, current: &Value, resource: &Resource) -> Result<Value, ApiError> {
-        let lists = Lists(apply_lists(resource));
-        let mut managed = Managed::from_object(current);
-        let manager_key = self.key("Apply");
-        let before = managed.0.remove(&manager_key).map(|owned| owned.set).unwrap_or_default();
-        let set = FieldSet::from_object(applied, lists);
-        let conflicts = managed.conflicts(&set, applied, current);
+    pub(crate) fn apply(&self, applied: &Value, mut object: Value, resource: &Resource) -> Result<Value, ApiError> {
+        let mut managed = Managed::from_object(&object);
+        remove_metadata(&mut object, &["managedFields"]);
+        let before = managed.0.remove(&self.key("Apply")).unwrap_or_default();
+        let set = FieldSet::from_object(applied, Lists(apply_lists(resource)));
+
+        let conflicts = managed.extract(&set.differing(applied, &object));
         if !conflicts.is_empty() && !self.force {
             return Err(conflict_error(&conflicts, resource));
         }
-        for (owner, path) in &conflicts {
-            if let Some(owned) = managed.0.get_mut(owner) {
-                owned.set.0.remove(path);
-            }
-        }
-        let mut object = current.clone();
         strategic::apply(applied, &mut object, apply_lists(resource))?;
-        // Visit parents first, so that an item is removed as a whole. An item that remains keeps its merge key.
-        for path in before.0.iter().filter(|path| !set.0.contains(*path) && !is_key(path)) {
-            let is_owned =
-                |set: &FieldSet| set.0.range(path.clone()..).next().is_some_and(|next| next.starts_with(path));
-            if !is_owned(&set) && !managed.0.values().any(|owned| is_owned(&owned.set)) {
-                remove_at(&mut object, path);
-            }
+
+        if set == before.set {
+            // Only defaulting shows whether a value changes, so the time is left to `record_change`.
+            managed.0.insert(self.key("Apply"), Owned { version: resource.api_version(), ..before });
+        } else {
+            managed.0.insert(self.key("Apply"), Owned::new(set, resource));
+            before.set.remove_from(&mut object, &managed.all_fields());
         }
-        managed.put(manager_key, set, current, resource);
         managed.write(&mut object);
         Ok(object)
     }
 
+    /// Sets the time of this manager's entry, after an apply has changed the object.
+    pub(crate) fn record_change(&self, object: &mut Value) {
+        let key = self.key("Apply");
+        let entries = object.pointer_mut("/metadata/managedFields").and_then(Value::as_array_mut);
+        if let Some(entry) = entries.into_iter().flatten().find(|entry| manager_of(entry) == key) {
+            entry["time"] = now().to_string().into();
+        }
+    }
+
     /// Records the field ownership of a new object.
     pub(crate) fn record_create(&self, applied: &Value, object: &mut Value, resource: &Resource) {
-        let mut managed = Managed::default();
-        managed.put(self.key("Apply"), FieldSet::from_object(applied, Lists(apply_lists(resource))), object, resource);
-        managed.write(object);
+        let set = FieldSet::from_object(applied, Lists(apply_lists(resource)));
+        Managed([(self.key("Apply"), Owned::new(set, resource))].into()).write(object);
     }
 
     /// Records a write other than an apply. The writer becomes the owner of the changed fields.
@@ -77,28 +78,29 @@ impl Applier {
         if managed.0.is_empty() {
             return;
         }
+        let key = self.key("Update");
+        let before = managed.0.get(&key).cloned().unwrap_or_default();
+
         let lists = Lists(apply_lists(resource));
-        let (before, after) = (FieldSet::from_object(current, lists), FieldSet::from_object(object, lists));
-        let is_same = |path: &Path| value_at(current, path) == value_at(object, path);
-        let is_item = |path: &Path| matches!(path.last(), Some(Step::Item(..)));
-        let changed: BTreeSet<&Path> =
-            after.0.iter().filter(|path| !before.0.contains(*path) || !is_item(path) && !is_same(path)).collect();
-        for owned in managed.0.values_mut() {
-            owned.set.0.retain(|path| !changed.contains(path) && value_at(object, path).is_some());
-        }
+        let mut added = FieldSet::from_object(object, lists);
+        let existing = added.extract(&FieldSet::from_object(current, lists));
+        let changed = FieldSet::union(vec![added, existing.differing(current, object)]);
+        managed.extract(&changed);
+        managed.extract(&managed.all_fields().missing_in(object));
+
         if !changed.is_empty() {
-            let manager_key = self.key("Update");
-            let mut set = managed.0.remove(&manager_key).map(|owned| owned.set).unwrap_or_default();
-            set.0.extend(changed.into_iter().cloned());
-            managed.put(manager_key, set, current, resource);
+            let set = FieldSet::union(vec![managed.0.remove(&key).unwrap_or_default().set, changed]);
+            // A new time would turn each change of a status that is kept in memory into a write to flash.
+            let keeps_time = self.subresource == "status" && set == before.set;
+            managed.0.insert(key, if keeps_time { before } else { Owned::new(set, resource) });
         }
         managed.write(object);
     }
 }
 
-/// Returns whether the path is the merge key of a list item.
-fn is_key(path: &Path) -> bool {
-    matches!(path.as_slice(), [.., Step::Item(name, _), Step::Field(field)] if name == field)
+/// Returns the manager of an entry of `managedFields`.
+fn manager_of(entry: &Value) -> Manager {
+    ["manager", "operation", "subresource"].map(|field| entry[field].as_str().unwrap_or_default().to_owned()).into()
 }
 
 /// The fields owned by one manager.
@@ -107,6 +109,12 @@ struct Owned {
     set: FieldSet,
     version: String,
     time: String,
+}
+
+impl Owned {
+    fn new(set: FieldSet, resource: &Resource) -> Self {
+        Self { set, version: resource.api_version(), time: now().to_string() }
+    }
 }
 
 /// All managers of an object.
@@ -120,36 +128,27 @@ impl Managed {
             let text = |field: &str| entry[field].as_str().unwrap_or_default().to_owned();
             let owned =
                 Owned { set: FieldSet::read(&entry["fieldsV1"]), version: text("apiVersion"), time: text("time") };
-            ((text("manager"), text("operation"), text("subresource")), owned)
+            (manager_of(entry), owned)
         };
         Self(entries.map(read).collect())
     }
 
-    /// Sets the fields of a manager. If they are unchanged, the timestamp is kept, so that the apply is a no-op.
-    fn put(&mut self, manager: Manager, set: FieldSet, current: &Value, resource: &Resource) {
-        let before = Self::from_object(current).0.remove(&manager).filter(|owned| owned.set == set);
-        let time = before.map_or_else(|| now().to_string(), |owned| owned.time);
-        self.0.insert(manager, Owned { set, version: resource.api_version(), time });
+    /// Returns the fields that have an owner.
+    fn all_fields(&self) -> FieldSet {
+        FieldSet::union(self.0.values().map(|owned| owned.set.clone()).collect())
     }
 
-    /// Returns the fields that other managers own and whose values would change.
-    fn conflicts(&self, set: &FieldSet, applied: &Value, current: &Value) -> Vec<(Manager, Path)> {
-        let theirs = self.0.iter().flat_map(|(manager, owned)| owned.set.0.iter().map(move |path| (manager, path)));
-        let differs = |path: &Path| {
-            let is_item = matches!(path.last(), Some(Step::Item(..)));
-            !is_item && value_at(applied, path) != value_at(current, path)
-        };
-        theirs
-            .filter(|(_, path)| set.0.contains(*path) && differs(path))
-            .map(|(manager, path)| (manager.clone(), path.clone()))
-            .collect()
+    /// Removes fields from all managers. Returns the managers that owned some, each with those fields.
+    fn extract(&mut self, fields: &FieldSet) -> Vec<(Manager, FieldSet)> {
+        let extracted = self.0.iter_mut().map(|(manager, owned)| (manager.clone(), owned.set.extract(fields)));
+        extracted.filter(|(_, set)| !set.is_empty()).collect()
     }
 
     fn write(self, object: &mut Value) {
         let entries: Vec<Value> = self
             .0
             .into_iter()
-            .filter(|(_, owned)| !owned.set.0.is_empty())
+            .filter(|(_, owned)| !owned.set.is_empty())
             .map(|((manager, operation, subresource), owned)| {
                 let mut entry = json!({
                     "manager": manager,
@@ -157,8 +156,8 @@ impl Managed {
                     "apiVersion": owned.version,
                     "time": owned.time,
                     "fieldsType": "FieldsV1",
-                    "fieldsV1": owned.set.to_json(),
                 });
+                entry["fieldsV1"] = owned.set.to_json();
                 if !subresource.is_empty() {
                     entry["subresource"] = subresource.into();
                 }
@@ -178,24 +177,21 @@ impl Managed {
     }
 }
 
-fn conflict_error(conflicts: &[(Manager, Path)], resource: &Resource) -> ApiError {
-    let with = |((manager, operation, _), _): &(Manager, Path)| match operation.as_str() {
-        "Apply" => format!("conflict with \"{manager}\""),
-        _ => format!("conflict with \"{manager}\" using {}", resource.api_version()),
-    };
-    let describe = |conflict: &(Manager, Path)| format!("{}: {}", with(conflict), display_path(&conflict.1));
-    let message = match conflicts {
-        [only] => format!("Apply failed with 1 conflict: {}", describe(only)),
-        all => {
-            let lines: Vec<String> = all.iter().map(describe).collect();
-            format!("Apply failed with {} conflicts: {}", all.len(), lines.join("\n"))
-        }
-    };
-    let causes = conflicts.iter().map(|conflict| Cause {
-        reason: "FieldManagerConflict",
-        message: with(conflict),
-        field: display_path(&conflict.1),
-    });
+fn conflict_error(conflicts: &[(Manager, FieldSet)], resource: &Resource) -> ApiError {
+    let mut causes = Vec::new();
+    for ((manager, operation, _), fields) in conflicts {
+        let message = match operation.as_str() {
+            "Apply" => format!("conflict with \"{manager}\""),
+            _ => format!("conflict with \"{manager}\" using {}", resource.api_version()),
+        };
+        let cause = |field| Cause { reason: "FieldManagerConflict", message: message.clone(), field };
+        causes.extend(fields.display(MAX_CAUSES - causes.len()).into_iter().map(cause));
+    }
+
+    let count: usize = conflicts.iter().map(|(_, fields)| fields.len()).sum();
+    let noun = if count == 1 { "conflict" } else { "conflicts" };
+    let lines: Vec<String> = causes.iter().map(|cause| format!("{}: {}", cause.message, cause.field)).collect();
+    let message = format!("Apply failed with {count} {noun}: {}", lines.join("\n"));
     ApiError::new(409, "Conflict", message).causes(causes)
 }
 
@@ -225,12 +221,12 @@ mod tests {
             pod(json!({"a": "1", "b": "2"}), json!([{"name": "x", "image": "i"}, {"name": "y", "image": "j"}])),
         );
         let other = pod(json!({"b": "2"}), json!([]));
-        let live = applier("n", false).apply(&other, &live, &PODS).expect("the same value is no conflict");
+        let live = applier("n", false).apply(&other, live, &PODS).expect("the same value is no conflict");
         let less = pod(json!({}), json!([{"name": "y", "image": "j"}]));
-        let live = applier("m", false).apply(&less, &live, &PODS).expect("no conflict");
+        let live = applier("m", false).apply(&less, live, &PODS).expect("no conflict");
         assert_eq!(live["metadata"]["labels"], json!({"b": "2"}));
         assert_eq!(live["spec"]["containers"], json!([{"name": "y", "image": "j"}]));
-        let again = applier("m", false).apply(&less, &live, &PODS).expect("no conflict");
+        let again = applier("m", false).apply(&less, live.clone(), &PODS).expect("no conflict");
         assert_eq!(again, live);
     }
 
@@ -238,7 +234,7 @@ mod tests {
     fn fields_of_other_managers_conflict_unless_forced() {
         let live = created("m", pod(json!({"a": "1"}), json!([{"name": "x", "image": "i"}])));
         let applied = pod(json!({"a": "2"}), json!([{"name": "x", "image": "k"}]));
-        let error = applier("n", false).apply(&applied, &live, &PODS).expect_err("a conflict");
+        let error = applier("n", false).apply(&applied, live.clone(), &PODS).expect_err("a conflict");
         assert_eq!((error.code, error.reason), (409, "Conflict"));
         let causes = error.details["causes"].as_array().expect("causes").clone();
         assert_eq!(
@@ -246,10 +242,10 @@ mod tests {
             json!({"reason": "FieldManagerConflict", "message": "conflict with \"m\"", "field": ".metadata.labels.a"})
         );
         assert_eq!(causes[1]["field"], ".spec.containers[name=\"x\"].image");
-        let forced = applier("n", true).apply(&applied, &live, &PODS).expect("forced");
+        let forced = applier("n", true).apply(&applied, live, &PODS).expect("forced");
         assert_eq!(forced["metadata"]["labels"]["a"], "2");
         // The first manager no longer owns the field, so omitting it does not remove it.
-        let first = applier("m", false).apply(&pod(json!({}), json!([])), &forced, &PODS).expect("no conflict");
+        let first = applier("m", false).apply(&pod(json!({}), json!([])), forced, &PODS).expect("no conflict");
         assert_eq!(first["metadata"]["labels"]["a"], "2");
     }
 
@@ -260,7 +256,7 @@ mod tests {
         changed["metadata"]["labels"]["a"] = "2".into();
         applier("kubectl-edit", false).record_update(&live, &mut changed, &PODS);
         let error =
-            applier("m", false).apply(&pod(json!({"a": "1"}), json!([])), &changed, &PODS).expect_err("a conflict");
+            applier("m", false).apply(&pod(json!({"a": "1"}), json!([])), changed, &PODS).expect_err("a conflict");
         assert_eq!(
             error.message,
             "Apply failed with 1 conflict: conflict with \"kubectl-edit\" using v1: .metadata.labels.a"

@@ -1,6 +1,6 @@
 //! Field sets, as stored in `managedFields`.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde_json::{Map, Value};
@@ -19,11 +19,20 @@ pub(crate) enum Step {
     Member(String),
 }
 
-pub(crate) type Path = Vec<Step>;
-
-/// A set of field paths.
+/// A set of field paths, as a tree. Each operation visits a node once, however many paths share it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct FieldSet(pub(crate) BTreeSet<Path>);
+pub(crate) struct FieldSet {
+    /// Whether the path to this node is in the set.
+    is_member: bool,
+    /// The non-empty subtrees, sorted by their distinct steps.
+    children: Vec<(Step, FieldSet)>,
+}
+
+/// The values at one path in two objects.
+type Pair<'a> = [Option<&'a Value>; 2];
+
+/// Maximum number of characters of one step in a message.
+const MAX_DISPLAYED_STEP: usize = 320;
 
 /// Identity and server-managed metadata fields, which no manager owns.
 const UNOWNED_FIELDS: [&str; 12] = [
@@ -42,84 +51,190 @@ const UNOWNED_FIELDS: [&str; 12] = [
 ];
 
 impl FieldSet {
-    /// Collects all ownable fields of an object.
-    pub(crate) fn from_object(object: &Value, lists: Lists) -> Self {
-        let mut set = Self::default();
-        for (key, value) in object.as_object().into_iter().flatten() {
-            match key.as_str() {
-                "apiVersion" | "kind" => {}
-                "metadata" => {
-                    for (field, value) in value.as_object().into_iter().flatten() {
-                        if !UNOWNED_FIELDS.contains(&field.as_str()) {
-                            set.add(value, &mut vec![Step::Field(key.clone()), Step::Field(field.clone())], lists);
-                        }
-                    }
-                }
-                _ => set.add(value, &mut vec![Step::Field(key.clone())], lists),
-            }
+    /// Builds a node from children in any order. Children with the same step are united.
+    fn new(is_member: bool, mut unsorted: Vec<(Step, Self)>) -> Self {
+        unsorted.retain(|(_, child)| !child.is_empty());
+        unsorted.sort_by(|a, b| a.0.cmp(&b.0));
+        for same in unsorted.chunk_by_mut(|a, b| a.0 == b.0).filter(|same| same.len() > 1) {
+            same[0].1 = Self::union(same.iter_mut().map(|(_, child)| std::mem::take(child)).collect());
         }
-        set
+        unsorted.retain(|(_, child)| !child.is_empty());
+        Self { is_member, children: unsorted }
     }
 
-    fn add(&mut self, value: &Value, path: &mut Path, lists: Lists) {
-        match (value, lists.rule_of(path)) {
-            (Value::Null, _) => {}
-            (Value::Object(fields), _) if !fields.is_empty() => {
+    /// Collects all ownable fields of an object.
+    pub(crate) fn from_object(object: &Value, lists: Lists) -> Self {
+        Self { is_member: false, ..Self::from_value(object, &mut Vec::new(), lists) }
+    }
+
+    /// Collects the fields of the value at `path`, in which `*` stands for a list item.
+    fn from_value<'a>(value: &'a Value, path: &mut Vec<&'a str>, lists: Lists) -> Self {
+        let rule = value.is_array().then(|| lists.rule(path)).flatten();
+        let mut children = Vec::new();
+        match (value, rule, path.as_slice()) {
+            (Value::Null, ..) | (.., ["apiVersion" | "kind"]) => {}
+            (.., ["metadata", field]) if UNOWNED_FIELDS.contains(field) => {}
+            (Value::Object(fields), ..) if !fields.is_empty() => {
                 for (key, value) in fields {
-                    path.push(Step::Field(key.clone()));
-                    self.add(value, path, lists);
+                    path.push(key);
+                    children.push((Step::Field(key.clone()), Self::from_value(value, path, lists)));
                     path.pop();
                 }
             }
-            (Value::Array(items), Some(rule)) => {
+            (Value::Array(items), Some(rule), _) => {
+                path.push("*");
                 for item in items {
-                    path.push(step_to(item, rule));
-                    self.0.insert(path.clone());
-                    if item.is_object() {
-                        self.add(item, path, lists);
-                    }
-                    path.pop();
+                    children
+                        .push((step_to(item, rule), Self { is_member: true, ..Self::from_value(item, path, lists) }));
                 }
+                path.pop();
             }
-            _ => {
-                self.0.insert(path.clone());
-            }
+            (.., ["metadata"]) => {}
+            _ => return Self { is_member: true, children },
         }
+        Self::new(false, children)
     }
 
     /// Parses `fieldsV1`.
     pub(crate) fn read(fields: &Value) -> Self {
-        let mut set = Self::default();
-        set.read_children(fields, &mut Vec::new());
-        set
+        Self { is_member: false, ..Self::read_node(fields) }
     }
 
-    fn read_children(&mut self, fields: &Value, path: &mut Path) {
-        let children = fields.as_object().filter(|fields| !fields.is_empty());
-        let Some(children) = children else {
-            if !path.is_empty() {
-                self.0.insert(path.clone());
-            }
-            return;
-        };
-        for (key, fields) in children {
-            if key == "." {
-                self.0.insert(path.clone());
-            } else if let Some(step) = Step::read(key) {
-                path.push(step);
-                self.read_children(fields, path);
-                path.pop();
-            }
-        }
+    fn read_node(fields: &Value) -> Self {
+        let fields = fields.as_object();
+        let children =
+            fields.into_iter().flatten().filter_map(|(key, child)| Some((Step::read(key)?, Self::read_node(child))));
+        Self::new(fields.is_none_or(|fields| fields.is_empty() || fields.contains_key(".")), children.collect())
     }
 
     /// Serializes the set as `fieldsV1`.
     pub(crate) fn to_json(&self) -> Value {
-        let mut root = Map::new();
-        for path in &self.0 {
-            write(path, &mut root);
+        let mut fields = Map::new();
+        for (step, child) in &self.children {
+            let mut json = child.to_json();
+            if child.is_member && matches!(step, Step::Item(..)) {
+                json["."] = Map::new().into();
+            }
+            fields.insert(step.to_string(), json);
         }
-        Value::Object(root)
+        fields.into()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        !self.is_member && self.children.is_empty()
+    }
+
+    /// Returns the number of paths.
+    pub(crate) fn len(&self) -> usize {
+        usize::from(self.is_member) + self.children.iter().map(|(_, child)| child.len()).sum::<usize>()
+    }
+
+    fn child(&self, step: &Step) -> Option<&Self> {
+        self.children.binary_search_by(|(other, _)| other.cmp(step)).ok().map(|index| &self.children[index].1)
+    }
+
+    /// Returns the paths that are in any of the sets.
+    pub(crate) fn union(sets: Vec<Self>) -> Self {
+        let is_member = sets.iter().any(|set| set.is_member);
+        Self::new(is_member, sets.into_iter().flat_map(|set| set.children).collect())
+    }
+
+    /// Removes the paths that are also in `other`, and returns them.
+    pub(crate) fn extract(&mut self, other: &Self) -> Self {
+        let is_member = other.is_member && std::mem::take(&mut self.is_member);
+        let mut extracted = Vec::new();
+        self.children.retain_mut(|(step, child)| {
+            extracted.extend(other.child(step).map(|other| (step.clone(), child.extract(other))));
+            !child.is_empty()
+        });
+        Self::new(is_member, extracted)
+    }
+
+    /// Returns the paths whose values differ in two objects. A list item is not a value: only its fields can differ.
+    pub(crate) fn differing(&self, a: &Value, b: &Value) -> Self {
+        self.select([Some(a), Some(b)], |step, [a, b]| !matches!(step, Step::Item(..)) && a != b)
+    }
+
+    /// Returns the paths that have no value in an object.
+    pub(crate) fn missing_in(&self, object: &Value) -> Self {
+        self.select([Some(object), None], |_, [value, _]| value.is_none())
+    }
+
+    /// Returns the paths below this node whose last step and values satisfy a predicate.
+    fn select(&self, values: Pair<'_>, predicate: fn(&Step, Pair<'_>) -> bool) -> Self {
+        let items = values.map(|value| self.items_by_step(value));
+        let mut children = Vec::new();
+        for (step, child) in &self.children {
+            let below = [0, 1].map(|side| match step {
+                Step::Field(name) => values[side]?.get(name),
+                _ => items[side].get(step).copied(),
+            });
+            let selected =
+                Self { is_member: child.is_member && predicate(step, below), ..child.select(below, predicate) };
+            if !selected.is_empty() {
+                children.push((step.clone(), selected));
+            }
+        }
+        Self { is_member: false, children }
+    }
+
+    /// Indexes the list at this node. Of several items with one key, the first counts.
+    fn items_by_step<'a>(&self, list: Option<&'a Value>) -> BTreeMap<Step, &'a Value> {
+        let mut index = BTreeMap::new();
+        for item in list.and_then(Value::as_array).into_iter().flatten() {
+            let Some(step) = self.identify(item) else { break };
+            index.entry(step).or_insert(item);
+        }
+        index
+    }
+
+    /// Returns the step to an item of the list at this node. All items of a list have the same merge key.
+    fn identify(&self, item: &Value) -> Option<Step> {
+        match &self.children.last()?.0 {
+            Step::Field(_) => None,
+            Step::Item(name, _) => Some(Step::Item(name.clone(), item[name].to_string())),
+            Step::Member(_) => Some(Step::Member(item.to_string())),
+        }
+    }
+
+    /// Removes the values at these paths from an object, unless `kept` has the path or one below it.
+    pub(crate) fn remove_from(&self, object: &mut Value, kept: &Self) {
+        self.remove_children(object, Some(kept), None);
+    }
+
+    /// `last` is the step to `value`.
+    fn remove_children(&self, value: &mut Value, kept: Option<&Self>, last: Option<&Step>) {
+        let remains = |step: Step, value: &mut Value| {
+            let Some(child) = self.child(&step) else { return true };
+            let kept = kept.and_then(|kept| kept.child(&step));
+            let is_merge_key = matches!((last, &step), (Some(Step::Item(key, _)), Step::Field(name)) if key == name);
+            if child.is_member && kept.is_none() && !is_merge_key {
+                return false;
+            }
+            child.remove_children(value, kept, Some(&step));
+            true
+        };
+        match value {
+            Value::Object(fields) => fields.retain(|name, value| remains(Step::Field(name.clone()), value)),
+            Value::Array(items) => items.retain_mut(|item| self.identify(item).is_none_or(|step| remains(step, item))),
+            _ => {}
+        }
+    }
+
+    /// Formats the first `limit` paths for messages, as in `.spec.containers[name="main"].image`.
+    pub(crate) fn display(&self, limit: usize) -> Vec<String> {
+        let mut paths = Vec::from_iter((self.is_member && limit > 0).then(String::new));
+        for (step, child) in &self.children {
+            if paths.len() == limit {
+                break;
+            }
+            paths.extend(child.display(limit - paths.len()).iter().map(|rest| match step {
+                Step::Field(name) => format!(".{name:.MAX_DISPLAYED_STEP$}{rest}"),
+                Step::Item(name, value) => format!("[{name}={value:.MAX_DISPLAYED_STEP$}]{rest}"),
+                Step::Member(value) => format!("[={value:.MAX_DISPLAYED_STEP$}]{rest}"),
+            }));
+        }
+        paths
     }
 }
 
@@ -137,15 +252,6 @@ impl Step {
             _ => None,
         }
     }
-
-    /// Returns the index of the item that this step identifies.
-    pub(crate) fn index_in(&self, items: &[Value]) -> Option<usize> {
-        items.iter().position(|item| match self {
-            Self::Field(_) => false,
-            Self::Item(name, value) => to_json(&item[name]) == *value,
-            Self::Member(value) => to_json(item) == *value,
-        })
-    }
 }
 
 impl fmt::Display for Step {
@@ -158,67 +264,10 @@ impl fmt::Display for Step {
     }
 }
 
-fn write(path: &[Step], fields: &mut Map<String, Value>) {
-    let Some((step, rest)) = path.split_first() else { return };
-    let children = fields.entry(step.to_string()).or_insert_with(|| Value::Object(Map::new()));
-    let Value::Object(children) = children else { return };
-    if rest.is_empty() && matches!(step, Step::Item(..)) {
-        children.insert(".".into(), Value::Object(Map::new()));
-    }
-    write(rest, children);
-}
-
-/// Formats a path for messages, as in `.spec.containers[name="main"].image`.
-pub(crate) fn display_path(path: &[Step]) -> String {
-    let step = |step: &Step| match step {
-        Step::Field(name) => format!(".{name}"),
-        Step::Item(name, value) => format!("[{name}={value}]"),
-        Step::Member(value) => format!("[={value}]"),
-    };
-    path.iter().map(step).collect()
-}
-
-/// Returns the value at a path.
-pub(crate) fn value_at<'a>(object: &'a Value, path: &[Step]) -> Option<&'a Value> {
-    path.iter().try_fold(object, |value, step| match step {
-        Step::Field(name) => value.get(name),
-        step => value.as_array().and_then(|items| items.get(step.index_in(items)?)),
-    })
-}
-
-/// Removes the value at a path.
-pub(crate) fn remove_at(object: &mut Value, path: &[Step]) {
-    let Some((last, parents)) = path.split_last() else { return };
-    let parent = parents.iter().try_fold(object, |value, step| match step {
-        Step::Field(name) => value.get_mut(name),
-        step => {
-            let items = value.as_array_mut()?;
-            let place = step.index_in(items)?;
-            items.get_mut(place)
-        }
-    });
-    match (parent, last) {
-        (Some(Value::Object(fields)), Step::Field(name)) => {
-            fields.remove(name);
-        }
-        (Some(Value::Array(items)), step) => {
-            if let Some(place) = step.index_in(items) {
-                items.remove(place);
-            }
-        }
-        _ => {}
-    }
-}
-
-/// Returns the JSON text by which a value is identified.
-fn to_json(value: &Value) -> String {
-    value.to_string()
-}
-
 fn step_to(item: &Value, rule: ListMerge) -> Step {
     match rule {
-        ListMerge::Set => Step::Member(to_json(item)),
-        ListMerge::ByKey(name) | ListMerge::ByKeyRetaining(name) => Step::Item(name.into(), to_json(&item[name])),
+        ListMerge::Set => Step::Member(item.to_string()),
+        ListMerge::ByKey(name) | ListMerge::ByKeyRetaining(name) => Step::Item(name.into(), item[name].to_string()),
     }
 }
 
@@ -246,9 +295,10 @@ mod tests {
         });
         assert_eq!(set.to_json(), expected);
         assert_eq!(FieldSet::read(&expected), set);
-        let image = set.0.iter().find(|path| display_path(path).ends_with("args")).expect("the path exists");
-        assert_eq!(display_path(image), ".spec.containers[name=\"c\"].args");
-        assert_eq!(value_at(&pod, image), Some(&json!(["1"])));
+
+        let mut changed = pod.clone();
+        changed["spec"]["containers"][0]["args"] = json!(["2"]);
+        assert_eq!(set.differing(&pod, &changed).display(9), [".spec.containers[name=\"c\"].args"]);
     }
 
     #[test]

@@ -1,17 +1,18 @@
 //! JSON patch (RFC 6902).
 
+use husk_api::{MAX_DEPTH, MAX_VALUES};
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::size::{Extent, exceeded, json_bytes};
 use crate::status::ApiError;
 
 /// Maximum number of operations in a patch, as upstream.
 const MAX_OPERATIONS: usize = 10_000;
 /// Maximum total number of bytes copied. Without it, a small patch could produce a huge object.
 const MAX_COPIED_BYTES: usize = 3 << 20;
-/// Maximum nesting depth of the result, so that recursive traversals cannot overflow the stack. Request bodies cannot
-/// be deeper either.
-const MAX_DEPTH: usize = 128;
+/// Maximum total number of list items that insertions and removals shift.
+const MAX_SHIFTED_ITEMS: usize = 100_000_000;
 
 /// A JSON patch operation.
 #[derive(Debug, Deserialize)]
@@ -70,30 +71,61 @@ pub(super) fn read(patch: Value) -> Result<Vec<Operation>, ApiError> {
     Ok(operations)
 }
 
+/// The work of a patch that its own size does not limit.
+#[derive(Default)]
+struct Work {
+    copied_bytes: usize,
+    /// Number of values that were copied, or moved to a deeper level.
+    values: usize,
+    shifted_items: usize,
+}
+
+impl Work {
+    fn check(&self) -> Result<(), ApiError> {
+        if self.copied_bytes > MAX_COPIED_BYTES {
+            Err(ApiError::too_large(MAX_COPIED_BYTES))
+        } else if self.values > MAX_VALUES {
+            Err(exceeded(format!("the patch copies or moves more than {MAX_VALUES} values; split it")))
+        } else if self.shifted_items > MAX_SHIFTED_ITEMS {
+            Err(exceeded(format!("the patch shifts more than {MAX_SHIFTED_ITEMS} list items; replace the whole list")))
+        } else {
+            Ok(())
+        }
+    }
+}
+
 /// Applies the operations in order.
 pub(super) fn apply(operations: &[Operation], object: &mut Value) -> Result<(), ApiError> {
-    let mut copied = 0;
+    let mut work = Work::default();
     for operation in operations {
+        work.check()?;
         match operation {
-            Operation::Add { path, value } => add(object, path, value.clone())?,
+            Operation::Add { path, value } => {
+                check_depth(path, value)?;
+                add(object, path, value.clone(), &mut work)?;
+            }
             Operation::Remove { path } => {
-                remove(object, path)?;
+                remove(object, path, &mut work)?;
             }
             Operation::Replace { path, value } => {
                 check_depth(path, value)?;
                 *object.pointer_mut(path).ok_or_else(|| missing("replace", path))? = value.clone();
             }
             Operation::Move { from, path } => {
-                let value = remove(object, from)?;
-                add(object, path, value)?;
+                let value = remove(object, from, &mut work)?;
+                if levels(path) > levels(from) {
+                    work.values += check_depth(path, &value)?.values;
+                }
+                add(object, path, value, &mut work)?;
             }
             Operation::Copy { from, path } => {
-                let value = object.pointer(from).ok_or_else(|| missing("copy", from))?.clone();
-                copied += value.to_string().len();
-                if copied > MAX_COPIED_BYTES {
-                    return Err(ApiError::too_large(MAX_COPIED_BYTES));
-                }
-                add(object, path, value)?;
+                let source = object.pointer(from).ok_or_else(|| missing("copy", from))?;
+                work.values += check_depth(path, source)?.values;
+                work.copied_bytes += json_bytes(source);
+                work.check()?;
+
+                let value = source.clone();
+                add(object, path, value, &mut work)?;
             }
             Operation::Test { path, value } => {
                 if object.pointer(path).unwrap_or(&Value::Null) != value {
@@ -105,8 +137,7 @@ pub(super) fn apply(operations: &[Operation], object: &mut Value) -> Result<(), 
     Ok(())
 }
 
-fn add(object: &mut Value, path: &str, value: Value) -> Result<(), ApiError> {
-    check_depth(path, &value)?;
+fn add(object: &mut Value, path: &str, value: Value, work: &mut Work) -> Result<(), ApiError> {
     let Some((parent, key)) = path.rsplit_once('/') else {
         if path.is_empty() {
             *object = value;
@@ -121,6 +152,7 @@ fn add(object: &mut Value, path: &str, value: Value) -> Result<(), ApiError> {
         Value::Array(items) => {
             let index = if key == "-" { Some(items.len()) } else { index(key) };
             let index = index.filter(|index| *index <= items.len()).ok_or_else(|| missing("add", path))?;
+            work.shifted_items += items.len() - index;
             items.insert(index, value);
         }
         _ => return Err(missing("add", path)),
@@ -128,32 +160,31 @@ fn add(object: &mut Value, path: &str, value: Value) -> Result<(), ApiError> {
     Ok(())
 }
 
-fn remove(object: &mut Value, path: &str) -> Result<Value, ApiError> {
+fn remove(object: &mut Value, path: &str, work: &mut Work) -> Result<Value, ApiError> {
     let (parent, key) = path.rsplit_once('/').ok_or_else(|| missing("remove", path))?;
     let removed = match object.pointer_mut(parent) {
         Some(Value::Object(fields)) => fields.remove(&unescaped(key)),
-        Some(Value::Array(items)) => index(key).filter(|index| *index < items.len()).map(|index| items.remove(index)),
+        Some(Value::Array(items)) => index(key).filter(|index| *index < items.len()).map(|index| {
+            work.shifted_items += items.len() - index;
+            items.remove(index)
+        }),
         _ => None,
     };
     removed.ok_or_else(|| missing("remove", path))
 }
 
-/// Checks that placing `value` at `path` does not exceed the depth limit.
-fn check_depth(path: &str, value: &Value) -> Result<(), ApiError> {
-    let above = path.bytes().filter(|byte| *byte == b'/').count();
-    if above + depth(value) <= MAX_DEPTH {
-        return Ok(());
+/// Checks that `value` at `path` is no deeper than a request body may be, and returns its extent.
+fn check_depth(path: &str, value: &Value) -> Result<Extent, ApiError> {
+    let extent = Extent::measure(value);
+    if extent.depth == 0 || levels(path) + extent.depth <= MAX_DEPTH {
+        return Ok(extent);
     }
     Err(unprocessable(format!("the value at {path} would nest deeper than {MAX_DEPTH} levels")))
 }
 
-/// Returns the nesting depth of a value. The recursion is safe because all accepted values are depth-limited.
-fn depth(value: &Value) -> usize {
-    match value {
-        Value::Object(fields) => 1 + fields.values().map(depth).max().unwrap_or(0),
-        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
-        _ => 0,
-    }
+/// Returns the number of maps and lists around the value at a path.
+fn levels(path: &str) -> usize {
+    path.bytes().filter(|byte| *byte == b'/').count()
 }
 
 fn index(key: &str) -> Option<usize> {
@@ -214,6 +245,16 @@ mod tests {
         ] {
             assert_eq!(patched(object.clone(), patch.clone()), Ok(result), "{patch}");
         }
+    }
+
+    #[test]
+    fn repeated_work_on_a_long_list_is_refused() {
+        let object = json!({"l": vec![0; 50_000], "m": {}});
+        let moves = |a, b| [(a, b), (b, a)].map(|(from, path)| json!({"op": "move", "from": from, "path": path}));
+        let repeated = |pair: [Value; 2]| pair.into_iter().cycle().take(MAX_OPERATIONS).collect::<Value>();
+        assert_eq!(patched(object.clone(), repeated(moves("/l", "/m/l"))), Err(413));
+        assert_eq!(patched(object.clone(), repeated(moves("/l/0", "/l/1"))), Err(413));
+        assert_eq!(patched(object.clone(), repeated(moves("/l", "/k"))), Ok(object));
     }
 
     #[test]

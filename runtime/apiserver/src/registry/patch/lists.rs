@@ -1,6 +1,5 @@
 //! Merge strategies for the lists in a resource, by path.
 
-use super::fields::Step;
 use crate::resource::ListMerge;
 
 /// The list merge rules of a resource.
@@ -22,18 +21,6 @@ impl Lists {
             _ => {}
         }
         self.0.iter().find(|(pattern, _)| matches(pattern, path)).map(|(_, rule)| *rule)
-    }
-
-    /// Returns the merge rule of the list at a field path.
-    pub(crate) fn rule_of(self, path: &[Step]) -> Option<ListMerge> {
-        let steps: Vec<&str> = path
-            .iter()
-            .map(|step| match step {
-                Step::Field(name) => name.as_str(),
-                Step::Item(..) | Step::Member(_) => "*",
-            })
-            .collect();
-        self.rule(&steps)
     }
 }
 

@@ -45,7 +45,7 @@ impl Patch {
             Self::Json(operations) => json_patch::apply(operations, &mut object)?,
             Self::Merge(patch) => merge::apply(patch, &mut object),
             Self::Strategic(patch) => strategic::apply(patch, &mut object, resource.lists)?,
-            Self::Apply { object: applied, .. } => return applier.apply(applied, current, resource),
+            Self::Apply { object: applied, .. } => object = applier.apply(applied, object, resource)?,
         }
         Ok(object)
     }

@@ -1,11 +1,12 @@
 //! Strategic merge patch: a merge patch that merges lists by key and supports directives such as `$patch`.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use serde_json::{Map, Value};
 
 use super::lists::Lists;
 use crate::resource::ListMerge;
+use crate::size::{exceeded, json_bytes};
 use crate::status::ApiError;
 
 /// Directive with the value `replace`, `delete` or `merge`.
@@ -16,6 +17,9 @@ const RETAIN: &str = "$retainKeys";
 const DELETE_FROM: &str = "$deleteFromPrimitiveList/";
 /// Prefix of the directive that sets the order of a list.
 const ORDER: &str = "$setElementOrder/";
+/// Maximum total size of the list items that are merged again because the patch repeats their key. Each repetition
+/// can cost as much as the whole item.
+const MAX_REVISITED_BYTES: usize = husk_api::MAX_BYTES;
 
 /// Applies a strategic merge patch.
 pub(super) fn apply(
@@ -23,7 +27,7 @@ pub(super) fn apply(
     object: &mut Value,
     lists: &'static [(&'static str, ListMerge)],
 ) -> Result<(), ApiError> {
-    let merge = Merge { lists: Lists(lists) };
+    let mut merge = Merge { lists: Lists(lists), revisited_bytes: 0 };
     match patch {
         Value::Object(fields) => merge.object(fields, object, &mut Vec::new()),
         _ => Err(ApiError::bad_request("the patch must be an object")),
@@ -32,12 +36,13 @@ pub(super) fn apply(
 
 struct Merge {
     lists: Lists,
+    revisited_bytes: usize,
 }
 
 impl Merge {
     /// Merges an object. `path` is its location, with `*` for a list item.
     fn object<'a>(
-        &self,
+        &mut self,
         patch: &'a Map<String, Value>,
         target: &mut Value,
         path: &mut Vec<&'a str>,
@@ -60,11 +65,12 @@ impl Merge {
         let Some(fields) = target.as_object_mut() else { return Ok(()) };
         if let Some(retained) = patch.get(RETAIN) {
             let retained = retained.as_array().ok_or_else(|| malformed(RETAIN))?;
-            fields.retain(|key, _| retained.iter().any(|kept| kept == key));
+            let retained: HashSet<&str> = retained.iter().filter_map(Value::as_str).collect();
+            fields.retain(|key, _| retained.contains(key.as_str()));
         }
         for (key, value) in patch {
             if let Some(name) = key.strip_prefix(DELETE_FROM) {
-                let removed = value.as_array().ok_or_else(|| malformed(key))?;
+                let removed: HashSet<&Value> = value.as_array().ok_or_else(|| malformed(key))?.iter().collect();
                 if let Some(items) = fields.get_mut(name).and_then(Value::as_array_mut) {
                     items.retain(|item| !removed.contains(item));
                 }
@@ -87,7 +93,7 @@ impl Merge {
     }
 
     fn field<'a>(
-        &self,
+        &mut self,
         key: &'a str,
         value: &'a Value,
         fields: &mut Map<String, Value>,
@@ -113,7 +119,9 @@ impl Merge {
                     };
                     match rule {
                         ListMerge::Set => {
-                            let new: Vec<Value> = patch.iter().filter(|item| !items.contains(item)).cloned().collect();
+                            let present: HashSet<&Value> = items.iter().collect();
+                            let new: Vec<Value> =
+                                patch.iter().filter(|item| !present.contains(item)).cloned().collect();
                             items.extend(new);
                         }
                         ListMerge::ByKey(name) | ListMerge::ByKeyRetaining(name) => {
@@ -133,7 +141,7 @@ impl Merge {
 
     /// Merges a list of objects by the merge key `name`.
     fn items<'a>(
-        &self,
+        &mut self,
         patch: &'a [Value],
         items: &mut Vec<Value>,
         name: &str,
@@ -151,6 +159,7 @@ impl Merge {
         for (index, item) in items.iter().enumerate() {
             indices.entry(item[name].to_string()).or_insert(index);
         }
+        let mut visited = HashSet::new();
         path.push("*");
         for item in patch {
             let Some(fields) = item.as_object() else {
@@ -160,6 +169,13 @@ impl Merge {
                 ApiError::bad_request(format!("map: {item} does not contain declared merge key: {name}"))
             })?;
             let index = indices.get(&key.to_string()).copied();
+            if !visited.insert(key) {
+                self.revisited_bytes += index.map_or(0, |index| json_bytes(&items[index]));
+                if self.revisited_bytes > MAX_REVISITED_BYTES {
+                    let list = path.join(".");
+                    return Err(exceeded(format!("{list}: too many items have the same {name}; list each item once")));
+                }
+            }
             match (fields.get(DIRECTIVE).and_then(Value::as_str), index.and_then(|index| items.get_mut(index))) {
                 (Some("delete"), Some(found)) => {
                     *found = Value::Null;
@@ -200,7 +216,7 @@ fn reorder(items: &mut Vec<Value>, order: &[Value], rule: Option<ListMerge>) {
     let ranks: HashMap<String, usize> = order.iter().enumerate().map(|(n, item)| (identity(item), n)).collect();
     let rank = |(_, item): &(usize, Value)| ranks.get(&identity(item)).copied();
     let (mut named, unnamed): (Vec<_>, Vec<_>) = items.drain(..).enumerate().partition(|item| rank(item).is_some());
-    named.sort_by_key(rank);
+    named.sort_by_cached_key(rank);
     let (mut named, mut unnamed) = (named.into_iter().peekable(), unnamed.into_iter().peekable());
     loop {
         let next = match (named.peek(), unnamed.peek()) {
@@ -296,6 +312,14 @@ mod tests {
         reorder(&mut items, &[json!({"name": "b"}), json!({"name": "a"})], Some(ListMerge::ByKey("name")));
         let names: Vec<&str> = items.iter().filter_map(|item| item["name"].as_str()).collect();
         assert_eq!(names, ["s", "t", "b", "a"]);
+    }
+
+    #[test]
+    fn many_repetitions_of_a_large_item_are_refused() {
+        let mut object = json!({"spec": {"containers": [{"name": "a", "image": "i".repeat(100_000)}]}});
+        let patch = |count| json!({"spec": {"containers": vec![json!({"name": "a"}); count]}});
+        assert_eq!(apply(&patch(2), &mut object, PODS.lists), Ok(()));
+        assert_eq!(apply(&patch(100), &mut object, PODS.lists).map_err(|error| error.code), Err(413));
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! The update strategy for pods: which fields each endpoint may change. All other fields keep their old values.
 //! The strategy for creating pods is in the parent module.
 
+use std::collections::BTreeSet;
+
 use husk_api::{ErrorKind, FieldError};
 use husk_core::reasons::BUILT_IN_CONDITIONS;
 use serde_json::Value;
@@ -73,7 +75,9 @@ fn status(old: &Value, new: &mut Value) -> Vec<String> {
     let mut conditions = items(&requested["conditions"]).to_vec();
     // A built-in condition that the request omits is kept, so that replacing the list does not make the pod unready.
     let built_in = items(&kept["conditions"]).iter().filter(|condition| is_built_in(condition));
+    let mut seen = BTreeSet::new();
     let mut merged: Vec<Value> = built_in
+        .filter(|current| seen.insert(current["type"].to_string()))
         .map(|current| match conditions.iter().position(|condition| condition["type"] == current["type"]) {
             Some(index) => conditions.remove(index),
             None => current.clone(),

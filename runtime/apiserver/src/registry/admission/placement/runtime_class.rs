@@ -1,5 +1,7 @@
 //! Adds the overhead and the scheduling constraints of its RuntimeClass to a new pod (META-09).
 
+use std::collections::BTreeSet;
+
 use husk_core::quantity::Quantity;
 use serde_json::Value;
 
@@ -37,11 +39,8 @@ fn merge(class: &Value, spec: &mut Value) -> Result<(), String> {
 
     if let Some(added) = class["scheduling"]["tolerations"].as_array() {
         let mut tolerations = spec["tolerations"].as_array().cloned().unwrap_or_default();
-        for toleration in added {
-            if !tolerations.contains(toleration) {
-                tolerations.push(toleration.clone());
-            }
-        }
+        let mut known: BTreeSet<String> = tolerations.iter().map(ToString::to_string).collect();
+        tolerations.extend(added.iter().filter(|toleration| known.insert(toleration.to_string())).cloned());
         spec["tolerations"] = tolerations.into();
     }
     Ok(())
