@@ -1,5 +1,7 @@
 //! The Jobs of a CronJob in its status, and the history limits.
 
+use std::collections::BTreeMap;
+
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use serde_json::{Value, json};
@@ -14,9 +16,10 @@ use crate::timing::stamp;
 /// Sets `status.active` and `status.lastSuccessfulTime`, and reports the Jobs that are no longer active.
 pub(super) fn report(cron_job: &CronJob, jobs: &[Job], now: Timestamp, status: &mut StatusDraft, plan: &mut Plan) {
     let stored = cron_job.status.as_ref();
+    let by_uid: BTreeMap<_, _> = jobs.iter().map(|job| (&job.metadata.uid, job)).collect();
     for reference in stored.and_then(|stored| stored.active.as_ref()).into_iter().flatten() {
         let name = reference.name.as_deref().unwrap_or_default();
-        match jobs.iter().find(|job| job.metadata.uid == reference.uid).map(terminal_condition) {
+        match by_uid.get(&reference.uid).copied().map(terminal_condition) {
             Some(Some(condition)) => {
                 plan.normal("SawCompletedJob", format!("Saw completed job: {name}, condition: {}", condition.type_));
             }

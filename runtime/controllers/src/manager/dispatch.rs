@@ -2,6 +2,7 @@
 
 use husk_api::{DecodeError, from_json};
 use jiff::Timestamp;
+use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
@@ -50,7 +51,11 @@ pub(super) fn reconcile(
             job::reconcile_with(context, &job, &pods, job::Holds { backoff_end, is_awaited })
         }
         CRON_JOB => {
-            let jobs: Vec<_> = owned(JOB).map(from_json).collect::<Result<_, _>>()?;
+            // The specs are most of the Jobs' size, and the controller does not read them.
+            let without_spec = |job: &Value| -> Result<Job, DecodeError> {
+                Ok(Job { metadata: from_json(&job["metadata"])?, status: from_json(&job["status"])?, ..Job::default() })
+            };
+            let jobs: Vec<_> = owned(JOB).map(without_spec).collect::<Result<_, _>>()?;
             cron_job::reconcile(context, &from_json(object)?, &jobs)
         }
         DAEMON_SET => {

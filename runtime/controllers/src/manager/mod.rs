@@ -14,6 +14,7 @@ mod task;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use husk_api::internal::placeholder::{self, is_placeholder};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
@@ -143,6 +144,14 @@ impl Manager {
             }
             return plan;
         }
+        if let Some(problem) = placeholder::problem(object) {
+            let mut plan = Plan::default();
+            plan.warning("FailedSync", problem);
+            return plan;
+        }
+        // The agent reports the Node's labels again, and a DaemonSet cannot do without them.
+        loaded.retain(|other| !is_placeholder(other) || other["kind"] == kinds::NODE.name);
+
         let writes = adoption::claim(&self.index, entry, object, &loaded);
         if !writes.is_empty() {
             return Plan { writes, ..Plan::default() };

@@ -100,7 +100,7 @@ impl Manager {
                 self.queue.push(Role::Collect, dependent);
             }
         }
-        let is_relevant = differs(|a, b| a.pod.is_none() || a.pod != b.pod);
+        let is_relevant = differs(|a, b| (a.pod.is_none() || a.pod != b.pod) && !is_job_progress(a, b));
         let has_new_offers = differs(|a, b| a.kind == CLAIM || a.offers != b.offers);
         for entry in before.into_iter().chain(after).filter(|_| is_relevant) {
             self.notify_owners(entry);
@@ -151,6 +151,13 @@ impl Manager {
             self.failed_pods.push((owner.uid.clone(), entry.sequence, cause));
         }
     }
+}
+
+/// Returns whether a change leaves a Job active under the same owners. Its CronJob, whose reconciliation reads all its
+/// Jobs, does not depend on such a change.
+fn is_job_progress(before: &Entry, after: &Entry) -> bool {
+    let is_active = |job: &Entry| job.kind == JOB && !job.is_finished_job && job.deletion == Deletion::NotRequested;
+    is_active(before) && is_active(after) && before.owners == after.owners && before.offers == after.offers
 }
 
 /// Returns the reason why the node has ended a pod, if it has.

@@ -8,12 +8,17 @@ use super::object::{
     volume_name, with_finalizer,
 };
 use super::{Action, Object, Planner};
+use crate::json::has_finalizer;
 
 const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
 
 impl<'a> Planner<'a> {
     /// Plans the next step for a claim that is not being deleted.
     pub(super) fn bind(&mut self, claim: &'a Object) {
+        if self.is_settled(claim) {
+            return;
+        }
+
         let mut admitted = with_finalizer(claim, CLAIM_PROTECTION, true);
         if storage::class_name(claim).is_none()
             && volume_name(claim).is_none()
@@ -31,6 +36,17 @@ impl<'a> Planner<'a> {
             (None, Some(volume)) => self.complete(claim, volume),
             (None, None) => self.bind_any(claim),
         }
+    }
+
+    /// Returns whether a claim is bound and up to date. Nearly all claims are, so this check copies nothing.
+    fn is_settled(&self, claim: &Value) -> bool {
+        let Some(volume) = volume_name(claim).and_then(|name| self.volumes_by_name.get(name)) else { return false };
+        [phase(claim), phase(volume)] == ["Bound"; 2]
+            && claim_uid(volume) == uid(claim)
+            && has_finalizer(claim, CLAIM_PROTECTION)
+            && volume["status"]["message"].is_null()
+            && ["accessModes", "capacity"].iter().all(|field| claim["status"][field] == volume["spec"][field])
+            && storage::requested_bytes(claim) <= storage::capacity_bytes(volume)
     }
 
     fn bind_named(&mut self, claim: &'a Object, wanted: &str) {
@@ -160,9 +176,9 @@ impl<'a> Planner<'a> {
 /// A provisioned volume whose claim disappeared without a deletion stays reserved for a claim of the same name.
 fn is_free_for(volume: &Value, claim: &Value) -> bool {
     let reference = &volume["spec"]["claimRef"];
-    let has_lost_claim = storage::provisioned_directory(volume).is_some() && !storage::is_claim_deleted(volume);
+    let has_lost_claim = || storage::provisioned_directory(volume).is_some() && !storage::is_claim_deleted(volume);
     reference.is_null()
         || reference["namespace"] == namespace(claim)
             && reference["name"] == name(claim)
-            && (claim_uid(volume).is_empty() || has_lost_claim)
+            && (claim_uid(volume).is_empty() || has_lost_claim())
 }

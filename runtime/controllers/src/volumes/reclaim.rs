@@ -7,13 +7,14 @@ use super::object::{
     volume_name, with_finalizer,
 };
 use super::{Action, Object, Planner};
+use crate::json::has_finalizer;
 
 impl<'a> Planner<'a> {
     /// Plans the next step for a volume that no claim's step changes.
     pub(super) fn sync_volume(&mut self, volume: &'a Object) {
         match self.claims_by_uid.get(claim_uid(volume)) {
             Some(claim) if volume_name(claim).is_some_and(|bound| bound != name(volume)) => self.unbind(volume),
-            Some(_) if is_terminating(volume) => {}
+            Some(_) if is_terminating(volume) || has_finalizer(volume, VOLUME_PROTECTION) => {}
             Some(_) => {
                 self.update(volume, with_finalizer(volume, VOLUME_PROTECTION, true));
             }

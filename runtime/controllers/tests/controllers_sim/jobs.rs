@@ -164,3 +164,18 @@ fn foreign_job_adopts_nothing() {
         assert_eq!(metadata.any(|it| it["finalizers"].is_array() || it["ownerReferences"].is_array()), is_adopted);
     }
 }
+
+#[test]
+fn change_of_an_active_job_does_not_read_its_siblings() {
+    let mut world = World::new(0);
+    let template = json!({"spec": job_spec("task", json!({"suspend": true}))});
+    world.create(object("CronJob", "cron", json!({"spec": {"schedule": "* * * * *", "jobTemplate": template}})));
+    world.run(30 * 60 + 10);
+    let jobs = world.api.list("Job");
+    assert_eq!(jobs.len(), 30);
+
+    let before = world.work;
+    world.patch(&jobs[0], json!({"spec": {"backoffLimit": 9}}));
+    world.run(1);
+    assert!((1..jobs.len()).contains(&(world.work - before)), "{}", world.work - before);
+}
