@@ -28,6 +28,7 @@ pub(crate) fn for_start(opened: &Opened, node: &str, boot_id: &str) -> Vec<NodeE
         let message = format!("pod {}: {}", unreadable.uid, unreadable.error);
         events.push((EventKind::Warning, "StateUnreadable", message));
     }
+    events.extend(crate::state::unreadable::report(&opened.store));
     if let Some(error) = &opened.degraded {
         events.push((EventKind::Warning, "StateNotWritten", error.to_string()));
     }

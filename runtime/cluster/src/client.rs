@@ -198,7 +198,7 @@ impl Client {
     /// Reads and parses a whole body.
     pub(crate) async fn json(&self, body: Body) -> Result<Value, Error> {
         let bytes = self.bytes(body).await?;
-        let object = serde_json::from_slice::<Value>(&bytes).ok().filter(Value::is_object);
+        let object = husk_api::internal::deep_json::parse(&bytes).ok().filter(Value::is_object);
         object.ok_or_else(|| Error::Invalid("the response is not a JSON object; check the server's address".into()))
     }
 

@@ -249,7 +249,11 @@ impl Stream {
                 let rest = self.buffer.split_off(std::mem::take(&mut self.scanned) + at + 1);
                 match std::mem::replace(&mut self.buffer, rest).trim_ascii() {
                     [] => continue,
-                    line => return serde_json::from_slice(line).map(Some).map_err(|_| malformed("watch event")),
+                    line => {
+                        return husk_api::internal::deep_json::parse(line)
+                            .map(Some)
+                            .map_err(|_| malformed("watch event"));
+                    }
                 }
             }
             self.scanned = self.buffer.len();

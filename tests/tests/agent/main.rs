@@ -66,6 +66,7 @@ mod storage;
 mod system_update;
 mod time;
 mod tokens;
+mod unreadable;
 mod unwritable;
 mod usage;
 mod users;

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_apiserver::{
-    Api, Listener, Memory, NODE_METRICS, Objects, POD_METRICS, PackedMemory, Registry, ServiceConfig, controllers,
-    serve_connections,
+    Api, Listener, Memory, NODE_METRICS, Objects, POD_METRICS, Registry, ServiceConfig, controllers, serve_connections,
 };
 use husk_core::event::EventKind;
 use husk_core::record::Interruption;
@@ -50,6 +49,8 @@ use crate::status::{manifests, service_events, stalls};
 
 /// Number of lease changes that are retained for watches.
 const LEASE_HISTORY: usize = 16;
+/// Maximum total size of the stored events, as JSON.
+const MAX_EVENT_BYTES: usize = 4 << 20;
 /// Name of the store's file in the data directory.
 const STATE_FILE: &str = "state.redb";
 /// Maximum delay between attempts to create the default namespaces.
@@ -144,7 +145,13 @@ impl Daemon {
         node.set_evictions(config.node.limits.evictions.clone());
 
         #[cfg(feature = "controllers")]
-        let volumes = crate::volumes::VolumeController::new(api.registry().clone(), &config.node.data_dir, name).await;
+        let volumes = crate::volumes::VolumeController::new(
+            api.registry().clone(),
+            state.store.clone(),
+            &config.node.data_dir,
+            name,
+        )
+        .await;
         let mut tasks = Tasks::new();
         tasks.spawn(named("the supervisor", supervisor.clone().run()));
         tasks.spawn(named("the stall events", stalls::report(supervisor, state.objects.clone(), name.into())));
@@ -278,7 +285,7 @@ impl State {
         // Events are numerous and short-lived, and the node's lease is renewed every ten seconds, so both stay in
         // memory.
         let objects = Objects::new(Arc::new(storage))
-            .with("events", Arc::new(PackedMemory::default()))
+            .with("events", Arc::new(husk_apiserver::internal::evicting_memory(MAX_EVENT_BYTES)))
             .with("leases.coordination.k8s.io", Arc::new(Memory::new(LEASE_HISTORY)));
         let records = Arc::new(RecordWriter::new(store.clone(), clock, health.clone(), wear));
         let references = Arc::new(StoredReferences::new(store.clone(), data_dir));

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use husk_api::internal::placeholder::is_placeholder;
 use husk_apiserver::{Change, Shared, StorageError};
 use husk_core::Input;
 use husk_core::io::PodUid;
@@ -79,7 +80,7 @@ impl PodSync {
     /// Passes a pod's desired state to the node. `before` is the previous version of the object.
     pub(super) fn apply_desired(&mut self, object: &Shared, before: Option<&Shared>) {
         let uid = uid_of(object);
-        if is_mirror_pod(object) {
+        if is_mirror_pod(object) || is_placeholder(object) {
             return;
         }
         let is_new = !self.known.contains_key(&uid);

@@ -7,11 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use husk_apiserver::{Shared, StorageError, set_revision};
+use husk_apiserver::{Shared, set_revision};
 use husk_store::Object;
-use serde_json::Value;
 
-use super::volatile;
+use super::{unreadable, volatile};
 
 /// Maximum total size of the cached objects' JSON, in bytes.
 const MAX_BYTES: usize = 384 << 10;
@@ -31,13 +30,13 @@ struct Cache {
 
 impl Decoded {
     /// Returns an object as clients see it, and keeps it for other callers.
-    pub(super) fn get(&self, object: &Object) -> Result<Shared, StorageError> {
+    pub(super) fn get(&self, object: &Object) -> Shared {
         if let Some((value, _)) = self.cache().objects.get(&object.version) {
-            return Ok(value.clone());
+            return value.clone();
         }
-        let (value, size) = (decode(object)?, object.body.len() + object.status.as_ref().map_or(0, |part| part.len()));
+        let (value, size) = (decode(object), object.body.len() + object.status.as_ref().map_or(0, |part| part.len()));
         if size > MAX_BYTES / 4 {
-            return Ok(value);
+            return value;
         }
         // Declared before the guard, so that these objects are freed after the lock is released.
         let mut evicted = Vec::new();
@@ -58,7 +57,7 @@ impl Decoded {
         if cache.objects.insert(object.version, (value.clone(), size)).is_none() {
             cache.bytes += size;
         }
-        Ok(value)
+        value
     }
 
     fn cache(&self) -> MutexGuard<'_, Cache> {
@@ -66,16 +65,13 @@ impl Decoded {
     }
 }
 
-/// Returns an object as clients see it, with its resource version and status.
-pub(super) fn decode(object: &Object) -> Result<Shared, StorageError> {
-    let read = |bytes: &[u8]| {
-        let read = serde_json::from_slice::<Value>(bytes);
-        read.map_err(|error| StorageError::Failed(format!("{} is damaged in the store: {error}", object.key)))
-    };
-    let mut value = read(&object.body)?;
-    if let Some(part) = object.status.as_ref().filter(|_| value.is_object()) {
-        volatile::merge(object.key.resource(), &mut value, read(part)?);
+/// Returns an object as clients see it, with its resource version and status. A damaged one becomes a placeholder.
+pub(crate) fn decode(object: &Object) -> Shared {
+    let mut value = unreadable::body_or_placeholder(object);
+    // This process has written the status, and has checked that it can be parsed.
+    if let Some(part) = object.status.as_ref().and_then(|part| serde_json::from_slice(part).ok()) {
+        volatile::merge(object.key.resource(), &mut value, part);
     }
     set_revision(&mut value, object.version);
-    Ok(Arc::new(value))
+    Arc::new(value)
 }

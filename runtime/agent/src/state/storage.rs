@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 use super::commit_queue::CommitQueue;
 use super::decoded::{Decoded, decode};
+use super::unreadable::readable_bytes;
 use super::volatile;
 use super::wear::{Wear, is_deferrable};
 use crate::health::Health;
@@ -62,7 +63,7 @@ impl StoreStorage {
             }
             CommitError::Invalid(_) => StorageError::Failed(error.to_string()),
         })?;
-        self.decoded.get(committed.objects.last().ok_or(StorageError::Conflict)?)
+        Ok(self.decoded.get(committed.objects.last().ok_or(StorageError::Conflict)?))
     }
 }
 
@@ -73,7 +74,7 @@ impl Storage for StoreStorage {
     }
 
     async fn get(&self, key: &Key) -> Result<Option<Shared>, StorageError> {
-        self.store.object(&key_of(key)).map(|object| self.decoded.get(&object)).transpose()
+        Ok(self.store.object(&key_of(key)).map(|object| self.decoded.get(&object)))
     }
 
     async fn list(&self, scope: &Scope, after: Option<&Key>) -> Result<Page, StorageError> {
@@ -86,7 +87,7 @@ impl Storage for StoreStorage {
         if let Some(after) = after.map(key_of) {
             list.objects.drain(..list.objects.partition_point(|object| object.key <= after));
         }
-        Ok(Scan::new(list.version, list.objects.into_iter().map(|object| decode(&object))))
+        Ok(Scan::new(list.version, list.objects.into_iter().map(|object| Ok(decode(&object)))))
     }
 
     async fn put(&self, key: &Key, expected: Expected, mut object: Value) -> Result<Shared, StorageError> {
@@ -103,16 +104,17 @@ impl Storage for StoreStorage {
         let is_deletion =
             !object["metadata"]["deletionTimestamp"].is_null() || husk_api::storage::is_claim_deleted(&object);
         let may_wait = is_deferrable(&key.resource, Some(&object));
-        let (key, body) = (key_of(key), bytes_of(&object)?);
+        let (key, body) = (key_of(key), readable_bytes(&object)?);
+        drop(object);
         let before = self.store.object(&key);
         let same_body = before.is_some_and(|before| *before.uid == *uid && *before.body == *body);
         let batch = match status {
             // A change of only the status needs no disk write.
             Some(status) if same_body && expected != Expected::Absent => {
-                Batch::new().status(key, bytes_of(&status)?, expect)
+                Batch::new().status(key, readable_bytes(&status)?, expect)
             }
             Some(status) => {
-                Batch::new().put(key.clone(), &uid, body, expect).status(key, bytes_of(&status)?, Expect::Present)
+                Batch::new().put(key.clone(), &uid, body, expect).status(key, readable_bytes(&status)?, Expect::Present)
             }
             None => Batch::new().put(key, &uid, body, expect),
         };
@@ -175,7 +177,7 @@ impl Feed for Reader {
         loop {
             if let Some(change) = self.waiting.pop_front() {
                 self.delivered = change.version();
-                return change_of(&self.scope, &change, &self.decoded).map(Arc::new);
+                return Ok(Arc::new(change_of(&self.scope, &change, &self.decoded)));
             }
             self.delivered = self.fetched;
             self.version.mark_unchanged();
@@ -190,22 +192,18 @@ impl Feed for Reader {
     }
 }
 
-fn change_of(scope: &Scope, change: &husk_store::Change, decoded: &Decoded) -> Result<Change, StorageError> {
-    let (object, before) =
-        (decoded.get(&change.object)?, change.previous.as_deref().map(|it| decoded.get(it)).transpose()?);
+fn change_of(scope: &Scope, change: &husk_store::Change, decoded: &Decoded) -> Change {
+    let object = decoded.get(&change.object);
+    let before = change.previous.as_deref().map(|previous| decoded.get(previous));
     let key = &change.object.key;
     let key = Key::new(scope.resource.clone(), key.namespace(), key.name());
     let (after, removed) = match change.kind {
         ChangeKind::Added | ChangeKind::Modified => (Some(object), None),
         ChangeKind::Deleted => (None, Some(object)),
     };
-    Ok(Change { revision: change.version(), key, before, after, removed })
+    Change { revision: change.version(), key, before, after, removed }
 }
 
 fn key_of(key: &Key) -> ObjectKey {
     ObjectKey::new(&key.resource, &key.namespace, &key.name)
-}
-
-fn bytes_of(value: &Value) -> Result<Vec<u8>, StorageError> {
-    serde_json::to_vec(value).map_err(|error| StorageError::Failed(error.to_string()))
 }

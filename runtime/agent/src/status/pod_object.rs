@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use husk_api::internal::placeholder::is_placeholder;
 use husk_api::{WallClockEpoch, status_object};
 use husk_apiserver::{Key, PODS, STATIC_POD_UID, node_pod_uid};
 use husk_core::deletion::Deletion;
@@ -52,6 +53,9 @@ pub(crate) fn object_uid(object: &Value) -> &str {
 
 /// Returns the pod that the node runs for an object, or `None` if the object is not a valid pod.
 pub(crate) fn pod_of(object: &Value) -> Option<Pod> {
+    if is_placeholder(object) {
+        return None;
+    }
     let mut pod: Pod = husk_api::from_json(object).ok()?;
     if is_mirror_pod(object) {
         pod.metadata.uid = Some(node_pod_uid(object).to_owned());
@@ -111,7 +115,7 @@ pub(crate) fn fail_if_kept(object: &mut Value) -> bool {
 
 /// Returns the conditions that clients set or changed since `before`. The node owns none of them (COND-05).
 pub(crate) fn changed_client_conditions(after: &Value, before: Option<&std::sync::Arc<Value>>) -> Vec<Condition> {
-    let known = before.map(|before| conditions(before)).unwrap_or_default();
+    let known: std::collections::HashSet<&Value> = before.into_iter().flat_map(|before| conditions(before)).collect();
     let changed =
         conditions(after).iter().filter(|condition| is_client_condition(condition) && !known.contains(condition));
     changed

@@ -1,6 +1,7 @@
 //! Runs the volume controller of `husk_controllers`: reads its input from the store and the disk, and performs its
 //! plans.
 
+mod cache;
 mod directories;
 mod watches;
 
@@ -20,9 +21,11 @@ use husk_controllers::Event;
 use husk_controllers::volumes::{Action, Consumer, Snapshot, Step, default_class, reconcile};
 use husk_core::event::EventKind;
 use husk_node::volumes::is_claim_mounted;
+use husk_store::Store;
 use husk_util::internal::{RestartableLoop, idle, run_blocking};
 use serde_json::Value;
 
+use self::cache::Cache;
 use self::watches::Watches;
 
 /// Delay before the first retry after a failure. It doubles with each further failure.
@@ -30,10 +33,16 @@ const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// Interval between checks while a deletion waits for the kubelet to unmount a claim.
 const UNMOUNT_PERIOD: Duration = Duration::from_secs(1);
+/// Time without changes after which the cache is dropped.
+const CACHE_LIFETIME: Duration = Duration::from_secs(2);
+/// Pause after a reconciliation, for each claim and volume. A reconciliation visits all of them, so the pause keeps its
+/// share of the CPU constant, and lets the next one handle more changes at once.
+const PAUSE_PER_OBJECT: Duration = Duration::from_micros(50);
 
 /// The driver of the volume controller.
 pub(crate) struct VolumeController {
     registry: Registry,
+    store: Arc<Store>,
     data_dir: PathBuf,
     node_name: String,
     /// Whether a StorageClass has existed since the agent started.
@@ -45,9 +54,10 @@ pub(crate) struct VolumeController {
 
 impl VolumeController {
     /// Creates the driver, and the default StorageClass if there is no class.
-    pub(crate) async fn new(registry: Registry, data_dir: &Path, node_name: &str) -> Self {
+    pub(crate) async fn new(registry: Registry, store: Arc<Store>, data_dir: &Path, node_name: &str) -> Self {
         let mut controller = Self {
             registry,
+            store,
             data_dir: data_dir.canonicalize().unwrap_or_else(|_| data_dir.to_owned()),
             node_name: node_name.to_owned(),
             has_had_class: false,
@@ -78,16 +88,28 @@ impl VolumeController {
 
     async fn follow(&mut self) -> Result<std::convert::Infallible, StorageError> {
         let mut watches = Watches::start(self.registry.objects()).await?;
+        let mut cache = Cache::default();
         loop {
             watches.drain().await?;
             self.ensure_class().await;
             let consumers = watches.consumers();
-            let plan = reconcile(&self.snapshot(consumers).await?, jiff::Timestamp::now());
+            let snapshot = self.snapshot(consumers, &mut cache).await?;
+            let plan = reconcile(&snapshot, jiff::Timestamp::now());
+            let count = u32::try_from(snapshot.claims.len() + snapshot.volumes.len()).unwrap_or(u32::MAX);
+            cache.directories = (count > 0).then(|| snapshot.directories.clone());
+            drop(snapshot);
+
             let mut completed = 0;
             for step in &plan.steps {
-                completed += usize::from(self.perform(step).await);
+                if self.perform(step).await {
+                    completed += 1;
+                    cache.record(&step.action);
+                } else {
+                    cache.directories = None;
+                }
             }
             self.report(&plan.conditions).await;
+            idle(tokio::time::sleep(PAUSE_PER_OBJECT * count)).await;
             if completed > 0 {
                 continue;
             }
@@ -97,6 +119,14 @@ impl VolumeController {
             } else {
                 Some(self.next_retry_delay())
             };
+            if timeout.is_none()
+                && let Ok(changed) = tokio::time::timeout(CACHE_LIFETIME, idle(watches.changed())).await
+            {
+                changed?;
+                continue;
+            }
+
+            cache = Cache::default();
             match timeout {
                 Some(timeout) => tokio::time::timeout(timeout, idle(watches.changed())).await.unwrap_or(Ok(()))?,
                 None => idle(watches.changed()).await?,
@@ -127,11 +157,11 @@ impl VolumeController {
         Ok(self.registry.objects().list(&resource.scope(None)).await?.items)
     }
 
-    async fn snapshot(&self, consumers: Vec<Arc<Consumer>>) -> Result<Snapshot, StorageError> {
+    async fn snapshot(&self, consumers: Vec<Arc<Consumer>>, cache: &mut Cache) -> Result<Snapshot, StorageError> {
         let mut snapshot = Snapshot {
-            claims: self.list(&PERSISTENT_VOLUME_CLAIMS).await?,
-            volumes: self.list(&PERSISTENT_VOLUMES).await?,
-            classes: self.list(&STORAGE_CLASSES).await?,
+            claims: cache.list(&self.store, &PERSISTENT_VOLUME_CLAIMS),
+            volumes: cache.list(&self.store, &PERSISTENT_VOLUMES),
+            classes: cache.list(&self.store, &STORAGE_CLASSES),
             consumers,
             node: self.registry.objects().get(&NODES.key("", &self.node_name)).await?.unwrap_or_default(),
             ..Snapshot::default()
@@ -140,6 +170,7 @@ impl VolumeController {
             return Ok(snapshot);
         }
         let data_dir = self.data_dir.clone();
+        let known = cache.directories.take();
         self.on_disk(move |root| {
             let is_deleted = |object: &Value| !object["metadata"]["deletionTimestamp"].is_null();
             let claims = snapshot.claims.iter().filter(|claim| is_deleted(claim)).map(|claim| &claim["metadata"]);
@@ -148,7 +179,7 @@ impl VolumeController {
             let deleted = claims.chain(released.map(|volume| &volume["spec"]["claimRef"]));
             let uids = deleted.filter_map(|claim| claim["uid"].as_str());
             snapshot.mounted = uids.filter(|uid| is_claim_mounted(&data_dir, uid)).map(str::to_owned).collect();
-            snapshot.directories = directories::scan(root)?;
+            snapshot.directories = known.map_or_else(|| directories::scan(root), Ok)?;
             snapshot.disk_bytes = directories::disk_bytes(root)?;
             snapshot.root = root.display().to_string();
             Ok(snapshot)

@@ -193,7 +193,7 @@ impl Agent {
         let response = self.open(api_request).await?;
         let code = response.status().as_u16();
         let bytes = response.into_body().collect().await.map_err(Failure::other)?.to_bytes();
-        Ok((code, serde_json::from_slice(&bytes).map_err(Failure::other)?))
+        Ok((code, husk_api::internal::deep_json::parse(&bytes).map_err(Failure::other)?))
     }
 
     /// Sends a request and returns the JSON body.

@@ -86,7 +86,9 @@ pub(crate) fn empty_copy((namespace, name): &Name) -> Value {
 pub(crate) async fn get(objects: &Objects, kind: CopyKind, name: &Name) -> Result<Option<(Key, Shared)>, StorageError> {
     for resource in kind.resources() {
         let key = Key::new(resource, &name.0, &name.1);
-        if let Some(copy) = objects.get(&key).await?.filter(|object| is_replica(object)) {
+        // A damaged copy has lost its mark, but the hidden resource holds only copies.
+        let is_hidden = resource == kind.hidden_resource();
+        if let Some(copy) = objects.get(&key).await?.filter(|object| is_hidden || is_replica(object)) {
             return Ok(Some((key, copy)));
         }
     }

@@ -1,5 +1,6 @@
 //! Deletes the objects whose documents have been removed.
 
+use husk_api::internal::placeholder::is_placeholder;
 use husk_api::static_pod::BUNDLE_PREFIX;
 use husk_apiserver::{ApiError, DeleteOptions, Key, ObjectRef, Preconditions, Registry, Resource};
 use serde_json::Value;
@@ -70,10 +71,12 @@ fn was_applied_here(object: &Value) -> bool {
 
 /// Deletes an object and, in the background, its dependents. Does nothing if the object is already gone.
 pub(super) async fn delete(registry: &Registry, resource: &'static Resource, object: &Value) -> Result<(), ApiError> {
+    // A placeholder is about to be replaced, and the new object adopts its dependents.
+    let policy = if is_placeholder(object) { "Orphan" } else { "Background" };
     let text = |field: &str| object["metadata"][field].as_str().unwrap_or_default();
     let options = DeleteOptions {
         preconditions: Some(Preconditions { uid: Some(text("uid").into()), resource_version: None }),
-        propagation_policy: Some("Background".into()),
+        propagation_policy: Some(policy.into()),
         ..DeleteOptions::default()
     };
     match registry.delete(ObjectRef::new(resource, text("namespace"), text("name")), &options).await {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use husk_api::internal::placeholder::{self, is_placeholder};
 use husk_api::manifest::template_path;
 use husk_apiserver::{Key, NAMESPACES, ObjectRef, Objects, Registry, Resource, Scope, WriteOptions};
 use husk_core::event::EventKind;
@@ -155,7 +156,14 @@ async fn apply(
         if is_current || !metadata["deletionTimestamp"].is_null() {
             return Ok(());
         }
+        match placeholder::problem(stored).filter(|_| !placeholder::is_repairable(resource.kind)) {
+            // The Job may have finished, and a new one would run again.
+            Some(problem) if resource.kind == "Job" => return Err(problem),
+            Some(_) => return delete(registry, resource, stored).await.map_err(|error| error.message),
+            None => {}
+        }
     }
+    let stored = stored.filter(|stored| !is_placeholder(stored));
     let mut object: Value = serde_json::from_str(&desired.json).map_err(|error| error.to_string())?;
     if let Some(stored) = stored.filter(|stored| file_of(stored).is_none() && !is_built_in(resource, &desired.key)) {
         if resource.kind == "Namespace" && contains(stored, &object) {
