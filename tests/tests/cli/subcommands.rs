@@ -143,6 +143,16 @@ fn wait_ends_on_condition_or_timeout() {
     assert_eq!(err, "error: timed out waiting for the condition on pods/web\n");
     let not_ready = ["wait", "--for=condition=ready=false", "pod", "-l", "app=web"];
     assert_eq!(agent.husk(&not_ready).ok(), "pod/web condition met\n");
+
+    let once = |condition, pod| agent.husk(&["wait", "--timeout=0", "--for", condition, pod]);
+    for condition in ["condition=Ready=false", "jsonpath={.status.phase}=Running", "create"] {
+        assert_eq!(once(condition, "pod/web").ok(), "pod/web condition met\n");
+    }
+    for (condition, pod) in [("condition=Ready", "pod/web"), ("delete", "pod/web"), ("create", "pod/other")] {
+        assert!(once(condition, pod).failed().contains("timed out"), "{condition}");
+    }
+    assert_eq!(once("delete", "pod/other").ok(), "");
+
     let mut gone = agent.command(&["wait", "--for=delete", "pod/web", "--timeout=60s"]);
     let gone = gone.stdout(Stdio::piped()).spawn().expect("husk starts");
     assert_eq!(agent.husk(&["delete", "pods", "--all", "--wait=false"]).ok(), "pod \"web\" deleted\n");

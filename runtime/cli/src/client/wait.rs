@@ -1,5 +1,6 @@
 //! `husk wait`: waits for a condition on objects.
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use clap::Args;
@@ -18,6 +19,8 @@ use super::target::Target;
 
 /// Timeout used if `--timeout` is negative.
 const WEEK: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+/// Minimum timeout for the first check of an object.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Arguments of `husk wait`.
 #[derive(Args, Debug)]
@@ -118,10 +121,20 @@ impl Wait {
             let timed_out = || {
                 Failure::Other(format!("timed out waiting for the condition on {}/{name}", target.resource.qualified()))
             };
-            let remaining = deadline.saturating_duration_since(tokio::time::Instant::now());
-            match with_timeout(Some(remaining), self.wait_for_object(&agent, target, namespace.as_deref()), timed_out)
-                .await?
-            {
+
+            // The first check has a timeout of its own, because the deadline may have passed already.
+            let remaining = || deadline.saturating_duration_since(tokio::time::Instant::now());
+            let check = self.check(&agent, target, namespace.as_deref());
+            let met = match with_timeout(Some(remaining().max(CHECK_TIMEOUT)), check, timed_out).await? {
+                ControlFlow::Break(met) => met,
+                ControlFlow::Continue(_) if remaining().is_zero() => return Err(timed_out()),
+                ControlFlow::Continue(uid) => {
+                    let wait = self.wait_for_object(&agent, target, namespace.as_deref(), &uid);
+                    with_timeout(Some(remaining()), wait, timed_out).await?
+                }
+            };
+
+            match met {
                 Met::Now => line(format_args!("{} condition met", named(&target.resource, name))),
                 Met::Before => Ok(()),
             }
@@ -129,17 +142,38 @@ impl Wait {
         .await
     }
 
-    async fn wait_for_object(&self, agent: &Agent, target: &Target, namespace: Option<&str>) -> Result<Met, Failure> {
-        let request = || super::connection::ApiRequest::get(target.path(namespace));
+    /// Checks the condition once. If it is not met, continues with the object's uid.
+    async fn check(
+        &self,
+        agent: &Agent,
+        target: &Target,
+        namespace: Option<&str>,
+    ) -> Result<ControlFlow<Met, Value>, Failure> {
+        let request = super::connection::ApiRequest::get(target.path(namespace));
+        let object = match self.wanted {
+            WaitFor::Create | WaitFor::Delete => agent.find(request).await?,
+            // A missing object is an immediate error.
+            _ => Some(agent.json(request).await?),
+        };
+
+        Ok(match object {
+            Some(object) if self.wanted.is_met(&object) => ControlFlow::Break(Met::Now),
+            None if matches!(self.wanted, WaitFor::Delete) => ControlFlow::Break(Met::Before),
+            object => ControlFlow::Continue(object.unwrap_or_default()["metadata"]["uid"].clone()),
+        })
+    }
+
+    async fn wait_for_object(
+        &self,
+        agent: &Agent,
+        target: &Target,
+        namespace: Option<&str>,
+        uid: &Value,
+    ) -> Result<Met, Failure> {
         match self.wanted {
-            WaitFor::Delete => match agent.find(request()).await? {
-                Some(object) => until_gone(agent, target, namespace, &object["metadata"]["uid"]).await?,
-                None => return Ok(Met::Before),
-            },
+            WaitFor::Delete => until_gone(agent, target, namespace, uid).await?,
             WaitFor::Create => until(agent, target, namespace, |object| Ok(object.map(|_| ()))).await?,
             _ => {
-                // A missing object is an immediate error.
-                agent.json(request()).await?;
                 let check = |object: Option<&Value>| match object {
                     Some(object) => Ok(self.wanted.is_met(object).then_some(())),
                     None => Err(Failure::Other(format!(
