@@ -66,3 +66,31 @@ fn invalid_scenario_is_rejected() {
     let stderr = String::from_utf8_lossy(&simulation.stderr);
     assert!(stderr.contains("bad.yaml") && stderr.contains("containers.nobody"), "{stderr}");
 }
+
+#[test]
+fn times_after_reboots_are_those_of_the_scenario() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let [manifest, scenario] =
+        ["pod.yaml", "scenario.yaml"].map(|name| directory.path().join(name).display().to_string());
+    let pod = "{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {containers: [{name: app, image: pause}]}}";
+    let facts = "facts:
+- {at: 100s, what: {restart: {after: Reboot, takes: 30s}}}
+- {at: 200s, what: {restart: {after: Reboot, takes: 10s}}}
+- {at: 300s, what: {exit: {pod: p, container: app, exit: 1}}}
+- {at: 400s, what: {restart: {after: AgentRestart, takes: 5s}}}
+- {at: 500s, what: {delete: {pod: p}}}";
+    std::fs::write(&manifest, pod).and_then(|()| std::fs::write(&scenario, facts)).expect("written");
+
+    let seconds = |entries: &Value, what: Option<&str>| -> Vec<u64> {
+        let matching = entries.as_array().expect("a list").iter().filter(|entry| entry["what"].as_str() == what);
+        matching.map(|entry| entry["seconds"].as_f64().expect("a time") as u64).collect()
+    };
+    let whole = simulate(&manifest, &["--scenario", &scenario]);
+    assert_eq!(seconds(&whole["changes"], Some("NodeRebooted")), [100, 200]);
+    assert_eq!(seconds(&whole["changes"], Some("Started"))[..2], [0, 130]);
+    assert_eq!(seconds(&whole["changes"], Some("delete")), [500]);
+    assert_eq!(seconds(&whole["containers"][0]["exits"], None), [100, 200, 300, 400, 500]);
+
+    let cut = simulate(&manifest, &["--scenario", &scenario, "--until", "250s"]);
+    assert_eq!(seconds(&cut["containers"][0]["exits"], None), [100, 200]);
+}

@@ -75,7 +75,7 @@ impl Simulate {
         let mut recorders = Recorders::new(&subjects);
         let (end, violation) = match husk_sim::play(&subjects, &scenario, until.0, &mut recorders) {
             Ok(end) => (end, None),
-            Err(violation) => (End::Cut(violation.at), Some(violation)),
+            Err(violation) => (End::Cut(recorders.scenario_time(violation.at)), Some(violation)),
         };
         let timelines = recorders.timelines(end);
         match self.output {

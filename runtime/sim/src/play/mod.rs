@@ -25,7 +25,7 @@ const MAX_STEPS: u64 = 5_000_000;
 /// pods.
 const CHECK_ALL: (u64, u64) = (64, 8);
 
-/// An observer of a simulation.
+/// An observer of a simulation. It receives the times of the node's clock.
 pub trait Watch {
     /// Called for each input to the core.
     fn input(&mut self, now: Instant, input: &Input);
@@ -33,9 +33,11 @@ pub trait Watch {
     fn action(&mut self, now: Instant, action: &Action);
     /// Called after all actions of a step have been drained.
     fn settled(&mut self, now: Instant, node: &Node);
+    /// Called when the agent or the node stops. From then on, the node's clock is `lag` behind the scenario's time.
+    fn interrupted(&mut self, _now: Instant, _cause: Cause, _lag: Duration) {}
 }
 
-/// How a simulation ended.
+/// How a simulation ended, in the scenario's time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
     /// Nothing happens after this instant.
@@ -116,6 +118,7 @@ fn play_until(
         checker: InvariantChecker::new(subjects),
         restored: None,
         now: Instant::ZERO,
+        lag: Duration::ZERO,
         steps: 0,
         inputs: 0,
         records,
@@ -139,6 +142,8 @@ struct Simulation<'s, W, R> {
     checker: InvariantChecker,
     restored: Option<RestoredNode>,
     now: Instant,
+    /// The time that the node's clock has lost in reboots.
+    lag: Duration,
     steps: u64,
     /// Number of inputs sent so far.
     inputs: u64,
@@ -159,17 +164,17 @@ impl<W: Watch, R: Records> Simulation<'_, W, R> {
         }
         while self.steps < MAX_STEPS {
             if stop == Stop::Gone && self.gone.len() == self.subjects.len() {
-                return Ok(End::Over(self.now));
+                return Ok(End::Over(self.now + self.lag));
             }
             let next = match (self.world.next_due(), self.node.next_wake()) {
                 (Some(due), Some(wake)) => due.min(wake),
                 (Some(at), None) | (None, Some(at)) => at,
                 (None, None) => {
                     self.checker.check_end(self.now, &self.node)?;
-                    return Ok(End::Over(self.now));
+                    return Ok(End::Over(self.now + self.lag));
                 }
             };
-            if next > until {
+            if next + self.lag > until {
                 return Ok(End::Cut(until));
             }
             self.steps += 1;
@@ -361,7 +366,11 @@ impl<W: Watch, R: Records> Simulation<'_, W, R> {
             // Without a battery-backed clock, time resumes from the newest record.
             Cause::Reboot => records.iter().map(PodRecord::saved_at).max().unwrap_or(self.now),
         };
-        self.world.drop_in_flight(self.now + duration - resume_at);
+
+        let lost = self.now + duration - resume_at;
+        self.lag = self.lag.saturating_add(lost);
+        self.watch.interrupted(self.now, cause, self.lag);
+        self.world.drop_in_flight(lost);
         self.now = resume_at;
         self.checker.interrupted(interruption);
         records.iter().for_each(|record| _ = self.gone.remove(record.uid()));
