@@ -2,7 +2,6 @@
 //!
 //! Both only write to the data directory. The agent requests the certificate, because only it knows the node's name.
 
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -122,8 +121,8 @@ impl Join {
         let words: Vec<&str> = self.server.iter().map(String::as_str).collect();
         Ok(match (&self.file, words.as_slice()) {
             (Some(path), _) if path == "-" => {
-                let mut bytes = Vec::new();
-                std::io::stdin().take(MAX_INPUT_BYTES).read_to_end(&mut bytes).context("cannot read standard input")?;
+                let bytes = husk_util::internal::read_limited(std::io::stdin(), MAX_INPUT_BYTES)
+                    .context("cannot read standard input")?;
                 Bootstrap::parse(&bytes, Path::new("standard input"))?
             }
             (Some(path), _) => Bootstrap::read(path)?,

@@ -1,10 +1,12 @@
 //! Utilities that Husk's crates share. This crate has no public API.
 
+mod limited;
 mod progress;
 
 /// Items for Husk's other crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::limited::{check_size, read_file_limited, read_limited};
     pub use crate::progress::blocking::run_blocking;
     pub use crate::progress::supervisor::{LoopStatus, STALL_TIMEOUT, Supervisor};
     pub use crate::progress::{RestartableLoop, idle, inherit, monitor, progress, supervise};

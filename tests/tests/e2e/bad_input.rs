@@ -200,3 +200,28 @@ fn check_reports_location_and_exits_with_2() {
     let rejection = String::from_utf8_lossy(&checked.stderr);
     assert!(rejection.contains("pod.yaml:6: error: spec.containers[0].name"), "{rejection}");
 }
+
+#[test]
+fn oversized_input_is_rejected_with_its_limit() {
+    let directory = tempfile::tempdir().expect("a directory");
+    fs::write(directory.path().join("pod.yaml"), with_image("pause")).expect("written");
+    fs::File::create(directory.path().join("big")).and_then(|file| file.set_len(100 << 20)).expect("a sparse file");
+
+    for (line, mebibytes) in [
+        ("simulate pod.yaml --scenario big", 3),
+        ("simulate pod.yaml --scenario /dev/zero", 3),
+        ("check -", 3),
+        ("run pod.yaml --config big", 1),
+        ("run pod.yaml --config /dev/zero", 1),
+        ("join --data-dir data --file -", 1),
+        ("board apply big", 64),
+    ] {
+        let stdin = fs::File::open(directory.path().join("big")).expect("opened");
+        let refused = command().args(line.split(' ')).current_dir(&directory).stdin(stdin).output().expect("husk runs");
+        let message = String::from_utf8_lossy(&refused.stderr);
+        assert!(
+            !refused.status.success() && message.contains(&format!("{} bytes", mebibytes << 20)),
+            "{line}: {message}"
+        );
+    }
+}

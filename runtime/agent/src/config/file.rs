@@ -40,11 +40,7 @@ pub enum InvalidConfiguration {
 /// Returns the text of a configuration file.
 pub(super) fn read_text(path: &Path) -> Result<String, ConfigurationError> {
     let unreadable = |error| ConfigurationError::Unreadable { path: path.to_owned(), error };
-    let size = std::fs::metadata(path).map_err(unreadable)?.len();
-    if size > MAX_FILE_BYTES {
-        return Err(unreadable(std::io::Error::other(format!("configuration file is too large: {size} bytes"))));
-    }
-    let bytes = std::fs::read(path).map_err(unreadable)?;
+    let bytes = husk_util::internal::read_file_limited(path, MAX_FILE_BYTES).map_err(unreadable)?;
     let wrong = |error| ConfigurationError::Wrong { path: path.to_owned(), message: format!("the file {error}") };
     Ok(husk_api::decode_text(&bytes).map_err(wrong)?.into_owned())
 }

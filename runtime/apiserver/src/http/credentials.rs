@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::{fmt, fs, io};
+use std::{fmt, io};
 
 use sha2::{Digest as _, Sha256};
 use tokio_rustls::TlsAcceptor;
@@ -60,14 +60,19 @@ impl Credentials {
     /// # Errors
     /// Returns an error that names the file if one is missing or malformed.
     pub fn read(dir: &Path) -> io::Result<Self> {
+        const MAX_PEM_BYTES: u64 = 1 << 20;
+
         let file_error =
             |file: &str, error: &dyn fmt::Display| io::Error::other(format!("{}: {error}", dir.join(file).display()));
-        let read = |file: &str| fs::read_to_string(dir.join(file)).map_err(|error| file_error(file, &error));
-        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(read(Self::CERTIFICATE)?.as_bytes()).collect();
+        let read = |file: &str| {
+            husk_util::internal::read_file_limited(&dir.join(file), MAX_PEM_BYTES)
+                .map_err(|error| file_error(file, &error))
+        };
+        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(Self::CERTIFICATE)?).collect();
         let chain = chain.ok().filter(|chain| !chain.is_empty());
         let chain = chain.ok_or_else(|| file_error(Self::CERTIFICATE, &"no certificate in PEM"))?;
-        let key = PrivateKeyDer::from_pem_slice(read(Self::KEY)?.as_bytes())
-            .map_err(|_| file_error(Self::KEY, &"no key in PEM"))?;
+        let key =
+            PrivateKeyDer::from_pem_slice(&read(Self::KEY)?).map_err(|_| file_error(Self::KEY, &"no key in PEM"))?;
         let credentials = Self::new(chain, key, None).map_err(|error| file_error(Self::KEY, &error))?;
         let tokens = TokenFile::new(&dir.join(Self::TOKENS));
         tokens.list()?;

@@ -10,7 +10,7 @@ use husk_images::Digest;
 use husk_images::bundle::{PrivateKey, Trust};
 use husk_mcu_wire::bundle::{Bundle, BundleError, MAGIC, SIGNATURE};
 
-/// Maximum number of bytes read from a file. Larger than any board's flash.
+/// Maximum size of a file in bytes. Larger than any board's flash.
 const MAX_FILE_SIZE: u64 = 64 << 20;
 
 /// Returns the contents of a file if it starts with the magic number of a microcontroller bundle.
@@ -21,11 +21,7 @@ pub(super) fn bundle_at(path: &Path) -> Option<Vec<u8>> {
 }
 
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    File::open(path)
-        .and_then(|file| file.take(MAX_FILE_SIZE).read_to_end(&mut bytes))
-        .with_context(|| path.display().to_string())?;
-    Ok(bytes)
+    husk_util::internal::read_file_limited(path, MAX_FILE_SIZE).with_context(|| path.display().to_string())
 }
 
 /// Writes a file atomically.

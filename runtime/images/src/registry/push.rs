@@ -1,9 +1,9 @@
 //! Pushes an image of a bundle, with its precompiled code and the bundle's signatures, to a registry.
 
-use std::io::Read as _;
 use std::time::Duration;
 
 use bytes::Bytes;
+use husk_util::internal::{check_size, read_limited};
 use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION};
 use reqwest::{Method, Response, Url};
 
@@ -68,6 +68,9 @@ async fn upload(registry: &Registry<'_>, image: &SignedImage<'_>) -> Result<Dige
     Ok(digest)
 }
 
+/// Maximum size of a blob, which is held in memory during its upload.
+const MAX_BLOB_BYTES: u64 = 4 << 30;
+
 /// Uploads a blob in one request, unless the registry has it.
 async fn upload_blob(registry: &Registry<'_>, image: &SignedImage<'_>, blob: &Descriptor) -> Result<(), Failure> {
     const BINARY: &str = "application/octet-stream";
@@ -80,9 +83,9 @@ async fn upload_blob(registry: &Registry<'_>, image: &SignedImage<'_>, blob: &De
     let url = location.and_then(|location| started.url().join(location).ok());
     let mut url = url.ok_or_else(|| registry.session.invalid(started.url(), "names no location for the upload"))?;
     url.query_pairs_mut().append_pair("digest", &digest);
-    let mut content = Vec::new();
-    let read = image.layout.blob(blob.digest)?.read_to_end(&mut content);
-    read.map_err(|error| PullFailure::from_io(image.layout.path(), &error))?;
+    let stored = image.layout.blob(blob.digest)?;
+    let read = check_size(blob.size, MAX_BLOB_BYTES).and_then(|()| read_limited(stored, blob.size));
+    let content = read.map_err(|error| PullFailure::from_io(image.layout.path(), &error))?;
     send(registry, Method::PUT, &url, BINARY, content).await.map(drop)
 }
 

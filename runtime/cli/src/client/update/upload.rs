@@ -18,6 +18,8 @@ use crate::out::err;
 /// Minimum and maximum size of a part in bytes. The first part must hold the header.
 const MIN_PART: usize = 2 * Header::MAX_SIZE;
 const MAX_PART: usize = 2 << 20;
+/// Maximum size of a file in bytes. It is held in memory.
+const MAX_FILE_SIZE: u64 = 4 << 30;
 /// The size of the parts doubles while one takes less than this. The agent allows a minute for the body of a request.
 const FAST: Duration = Duration::from_secs(10);
 
@@ -66,6 +68,7 @@ fn read(path: &Path) -> Result<(Bytes, Header), Error> {
     // The header comes first, because a card image or a device that was named by mistake may not fit into memory.
     (&reader).take(Header::MAX_SIZE as u64).read_to_end(&mut file).map_err(Error::io(SUBJECT))?;
     let header = Header::parse_unverified(&file)?;
+    husk_util::internal::check_size(header.file_size(), MAX_FILE_SIZE).map_err(Error::io(SUBJECT))?;
     reader.take(header.file_size()).read_to_end(&mut file).map_err(Error::io(SUBJECT))?;
     let (size, expected) = (file.len() as u64, header.file_size());
     if size < expected {
