@@ -15,6 +15,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use crate::account::{InUse, MemoryUse};
 use crate::attach::{Attached, ContainerOutput};
 use crate::context::{ExecContext, GuestParts, ServerParts};
+use crate::conventions::{Conventions, Warnings};
 use crate::devices::{ClaimError, Claims, Peripheral};
 use crate::engine::Engine;
 use crate::exec::{Exec, Process, Streams};
@@ -32,7 +33,7 @@ use crate::scratch::ContainerDirs;
 use crate::signal::{self, Control, Delivery, UnknownSignal};
 use crate::stdio::Stdio;
 use crate::termination_message::TerminationMessageFile;
-use crate::toolbox::ToolboxSource;
+use crate::toolbox::{Searches, ToolboxSource};
 use crate::vfs::Namespace;
 use crate::wasi;
 use crate::working_dir::Support;
@@ -202,6 +203,7 @@ impl Container {
         engine: Engine,
         mut config: ContainerConfig,
         attachment: Attachment,
+        conventions: Conventions,
         log: Log,
     ) -> Result<Self, StartError> {
         apply_defaults(&mut config);
@@ -217,7 +219,9 @@ impl Container {
         if let Some(owner) = &config.owner {
             root::chown_all(&scratch.dirs, owner)?;
         }
-        let namespace = Arc::new(Namespace::new(&config, has_private_root, scratch.root_use.clone())?);
+        let warnings = Warnings::default();
+        let namespace =
+            Arc::new(Namespace::new(&config, has_private_root, scratch.root_use.clone(), warnings.clone())?);
         let Attachment { network, client, server } = attachment;
         let interface = Arc::new(Interface {
             lingering: Interface::linger_permits(),
@@ -254,6 +258,9 @@ impl Container {
             engine,
             config,
             namespace,
+            conventions,
+            warnings,
+            searches: Searches::default(),
             toolbox: OnceLock::new(),
             interface,
             server,
@@ -268,6 +275,8 @@ impl Container {
         let (module, argv) = context.module(&context.config.command, &context.config.args)?;
         let program = context.engine.program(module).await?;
         let support = program.working_dir;
+        context.find_paths_into_volumes(module, &program, &argv).await;
+        let layout = context.layout(&program);
 
         let (stdin, guest_stdin) = match context.config.stdin {
             true => Some(mpsc::channel(STDIN_CHUNKS)).unzip(),
@@ -280,7 +289,7 @@ impl Container {
             let (context, stdout, stderr, ready) = (context.clone(), stdout.clone(), stderr.clone(), ready.clone());
             match program.handler.clone() {
                 Some(handler) => {
-                    let parts = ServerParts { argv, stdout, stderr, signals, ready, support, start, stop };
+                    let parts = ServerParts { argv, stdout, stderr, signals, ready, layout, start, stop };
                     Box::pin(async move {
                         // The reference marks the program as in use.
                         let _program = program;
@@ -289,7 +298,7 @@ impl Container {
                 }
                 None => {
                     let stdio = Stdio { stdin: guest_stdin, stdout, stderr, is_terminal: tty };
-                    let guest = Box::new(context.guest(GuestParts { argv: &argv, stdio, signals, ready, support })?);
+                    let guest = Box::new(context.guest(GuestParts { argv: &argv, stdio, signals, ready, layout })?);
                     Box::pin(async move { context.run(program, guest, start, stop).await })
                 }
             }

@@ -10,26 +10,27 @@ use crate::attach::ContainerOutput;
 use crate::buffers::Buffers;
 use crate::call_hook::HostCallHook;
 use crate::container::{ContainerConfig, StartError};
+use crate::conventions::{Conventions, PreopenOrder, Warnings};
 use crate::devices::Claims;
 use crate::engine::Engine;
 use crate::guest::Guest;
 use crate::handles::Lease;
 use crate::http::{self, Outbound};
-use crate::image::{ModuleFile, Search};
+use crate::image::{ModuleFile, Search, literals};
 use crate::limits::MemoryLimiter;
 use crate::metering::{FuelAccount, Preemption};
 use crate::net::{Interface, ServerConfig};
 use crate::outcome::Ended;
 use crate::owner::OwnerThreads;
+use crate::preopens::Layout;
 use crate::program::Program;
 use crate::quota::{Quota, Quotas};
 use crate::scheduler::SchedEntity;
 use crate::signal::{self, Pending};
 use crate::stdio::Stdio;
-use crate::toolbox::ToolboxSource;
+use crate::toolbox::{Searches, ToolboxSource};
 use crate::vfs::{Files, Namespace, Streams};
 use crate::wasi::{self, WasiConfig};
-use crate::working_dir::Support;
 
 /// State shared by all instances of a container: the main process and exec processes.
 #[derive(Debug)]
@@ -37,6 +38,9 @@ pub(crate) struct ExecContext {
     pub(crate) engine: Engine,
     pub(crate) config: ContainerConfig,
     pub(crate) namespace: Arc<Namespace>,
+    pub(crate) conventions: Conventions,
+    pub(crate) warnings: Warnings,
+    pub(crate) searches: Searches,
     /// The source of the commands that the image lacks.
     pub(crate) toolbox: OnceLock<Arc<dyn ToolboxSource>>,
     pub(crate) interface: Arc<Interface>,
@@ -65,8 +69,7 @@ pub(crate) struct GuestParts<'a> {
     pub(crate) stdio: Stdio,
     pub(crate) signals: Arc<Pending>,
     pub(crate) ready: watch::Sender<Option<bool>>,
-    /// The way in which the program learns its working directory.
-    pub(crate) support: Support,
+    pub(crate) layout: Layout,
 }
 
 /// Settings of a server container, whose instances are created per request.
@@ -78,7 +81,7 @@ pub(crate) struct ServerParts {
     /// The container's signals, which the server handles.
     pub(crate) signals: Arc<Pending>,
     pub(crate) ready: watch::Sender<Option<bool>>,
-    pub(crate) support: Support,
+    pub(crate) layout: Layout,
     pub(crate) start: watch::Receiver<bool>,
     pub(crate) stop: watch::Receiver<Option<i32>>,
 }
@@ -99,6 +102,34 @@ impl ExecContext {
         Search::new(&self.config.env, self.config.working_dir.as_deref())
     }
 
+    /// Selects the preopened directories for a program.
+    pub(crate) fn layout(&self, program: &Program) -> Layout {
+        let support = program.working_dir.for_directory(self.config.working_dir.as_deref());
+        Layout::select(&self.namespace, self.conventions.preopen_order, support, program.preopens)
+    }
+
+    /// Settles the order of the preopened directories if the main program has a path into a volume in its data or its
+    /// arguments. Such a path starts at the root.
+    pub(crate) async fn find_paths_into_volumes(&self, module: &ModuleFile, program: &Program, argv: &[String]) {
+        let is_open = self.conventions.preopen_order.is_none() && program.preopens.is_positional(program.working_dir);
+        if !is_open || self.namespace.first_volume().is_none() {
+            return;
+        }
+
+        let volumes: Vec<String> = self.namespace.volumes().map(|path| path.display().to_string()).collect();
+        let arguments = argv.get(1..).unwrap_or_default().join(" ");
+        let module = module.clone();
+        let search = move || {
+            let is_named = |binary: &[u8], dir: &str| {
+                literals::is_path_below(arguments.as_bytes(), dir) || literals::has_path_below(binary, dir)
+            };
+            module.inspect(|binary| volumes.iter().any(|dir| is_named(binary, dir)))
+        };
+        if let Ok(Some(true)) = self.engine.threads().spawn_blocking(search).await {
+            self.namespace.observe(PreopenOrder::RootFirst);
+        }
+    }
+
     /// Creates the store data for an instance.
     pub(crate) fn guest(&self, parts: GuestParts<'_>) -> Result<Guest, StartError> {
         let bounds = &self.engine.0.bounds;
@@ -114,15 +145,15 @@ impl ExecContext {
         }
         let buffers = Buffers::new(self.memory.clone(), bounds.socket_buffer, &parts.stdio);
         let streams = Streams::new(&parts.stdio, self.outputs.clone());
-        let support = parts.support.for_directory(self.config.working_dir.as_deref());
+        let preopens = self.namespace.preopens(parts.layout);
         let mut wasi = wasi::context(WasiConfig {
             argv: parts.argv,
             env: &self.config.env,
             working_dir: self.config.working_dir.as_deref(),
-            mounts: &self.namespace.preopens(support),
+            preopens: &preopens,
             stdio: parts.stdio,
         })?;
-        let files = Files::new(self.namespace.clone(), support, &mut wasi, streams)
+        let files = Files::new(self.namespace.clone(), preopens, &mut wasi, streams)
             .map_err(|error| StartError { reason: "CreateContainerError", message: format!("{error:#}") })?;
         Ok(Guest {
             wasi,

@@ -20,9 +20,10 @@ use crate::cache::Cache;
 use crate::compiler::{CodeConfig, Compiler};
 use crate::container::{Container, ContainerConfig, StartError};
 use crate::handles::HandlePool;
+use crate::internal::{self, Conventions};
 use crate::log::Log;
 use crate::metering::{FuelCounter, Metering, Preemption};
-use crate::net::{Attachment, Ports, Standalone};
+use crate::net::{Attachment, Ports};
 use crate::owner::Owners;
 use crate::pod::Pod;
 use crate::runtimes::Runtimes;
@@ -212,8 +213,7 @@ impl Engine {
 
     /// Creates a container without running it. [`Container::start`] runs it.
     pub async fn create(&self, config: ContainerConfig, log: Log) -> Result<Container, StartError> {
-        let attachment = Attachment::new(Arc::new(Standalone::from_config(&config)));
-        self.create_attached(config, attachment, log).await
+        internal::create_container(self, config, None, Conventions::default(), log).await
     }
 
     /// Like [`create`](Self::create), for a container whose routes and names come from a [`Network`](crate::net::Network).
@@ -223,7 +223,7 @@ impl Engine {
         attachment: Attachment,
         log: Log,
     ) -> Result<Container, StartError> {
-        Container::create(self.clone(), config, attachment, log).await
+        Container::create(self.clone(), config, attachment, Conventions::default(), log).await
     }
 
     /// Creates and starts a container. Returns when the guest's first instruction is about to run.

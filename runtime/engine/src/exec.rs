@@ -12,6 +12,7 @@ use crate::outcome::Ended;
 use crate::signal::{self, Control};
 use crate::stdio::{Channel, NullSink, Sink, Stdio};
 use crate::terminal;
+use crate::toolbox::Purpose;
 
 /// Maximum number of bytes of output captured. The rest is discarded.
 const MAX_OUTPUT: usize = 64 * 1024;
@@ -90,7 +91,9 @@ impl Process {
         if command.is_empty() {
             return Err(StartError { reason: "ExecError", message: "exec: the command is empty".into() });
         }
-        let (program, argv) = context.exec_program(command).await?;
+        // Only sessions count towards the limit.
+        let purpose = if permit.is_some() { Purpose::Session } else { Purpose::ProbeOrHook };
+        let (program, argv) = context.exec_program(command, purpose).await?;
         if !program.is_command() {
             let message = format!(
                 "exec: the image has no program `{}`, only an HTTP handler; use an httpGet probe or hook, or `kubectl debug`",
@@ -104,7 +107,7 @@ impl Process {
             stdio,
             signals: control.pending.clone(),
             ready: watch::Sender::new(None),
-            support: program.working_dir,
+            layout: context.layout(&program),
         })?;
         let (ended, receiver) = watch::channel(None);
         let (stopped, started) = (control.stop.subscribe(), watch::Sender::new(true).subscribe());

@@ -8,12 +8,13 @@ mod command;
 mod error;
 mod file;
 mod imports;
+pub(crate) mod literals;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use sha2::{Digest as _, Sha256};
 
@@ -21,7 +22,7 @@ use self::command::program_name;
 pub(crate) use self::command::{Search, follow_symlinks};
 pub use self::error::ImageError;
 #[cfg(feature = "compile")]
-pub(crate) use self::file::sections;
+pub(crate) use self::file::{core_modules, sections};
 use self::file::{declared_commands, is_module, read, read_bounded};
 
 /// Search path for commands when the container has no `PATH`.
@@ -266,6 +267,15 @@ impl ModuleFile {
         let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         let code = code.iter().filter(|code| code.module == digest).cloned().collect();
         Ok(Self { path: path.to_path_buf(), name, digest, commands, code })
+    }
+
+    /// Applies `search` to the module, or returns `None` if it cannot be read. This blocks.
+    pub(crate) fn inspect<T>(&self, search: impl FnOnce(&[u8]) -> T) -> Option<T> {
+        /// Keeps one module in memory at a time when many containers start together.
+        static READING: Mutex<()> = Mutex::new(());
+
+        let _reading = READING.lock().unwrap_or_else(PoisonError::into_inner);
+        self.read().ok().map(|binary| search(&binary))
     }
 
     /// Reads the module in binary format, and verifies that it has not changed since the image was opened.

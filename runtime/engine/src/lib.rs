@@ -36,6 +36,7 @@ mod compat;
 mod compiler;
 mod container;
 mod context;
+mod conventions;
 mod devices;
 mod engine;
 mod exec;
@@ -47,6 +48,8 @@ mod heap;
 #[cfg_attr(not(feature = "network"), path = "http/absent.rs")]
 mod http;
 mod image;
+#[doc(hidden)]
+pub mod internal;
 mod lifecycle;
 mod limits;
 mod log;
@@ -62,6 +65,7 @@ mod pod;
 mod precompile;
 #[cfg(feature = "compile")]
 mod preflight;
+mod preopens;
 mod program;
 mod quota;
 mod random;
@@ -117,18 +121,6 @@ pub use remove::{remove_tree, remove_tree_in};
 pub use signal::{Delivery, UnknownSignal};
 pub use target::{ENGINE_VERSION, Target, UnknownTarget};
 pub use toolbox::ToolboxSource;
-
-/// Items for the other Husk crates. They may change in any version.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::devices::{serial_with_hang_up, with_connection_check};
-    pub use crate::shortage::{Shortage, check_descriptors};
-
-    /// Returns the number of root directories that the engine has created on the disk since the last call.
-    pub fn take_new_roots(engine: &crate::Engine) -> u32 {
-        engine.scratch().take_new_roots()
-    }
-}
 
 #[allow(deprecated)]
 pub use compat::*;

@@ -14,6 +14,7 @@ use crate::http::Handler;
 use crate::image::{ImageError, ModuleFile, PrecompiledCode};
 use crate::lifecycle;
 use crate::outcome::Ended;
+use crate::preopens::Usage;
 use crate::runtimes::{Runtime, Runtimes};
 use crate::working_dir::Support;
 
@@ -34,6 +35,8 @@ pub(crate) struct Program {
     pub(crate) handles_signals: bool,
     /// The way in which it learns its working directory.
     pub(crate) working_dir: Support,
+    /// The evidence that it selects preopened directories by position.
+    pub(crate) preopens: Usage,
 }
 
 enum Entry {
@@ -255,6 +258,7 @@ impl Code {
                     handler: None,
                     handles_signals,
                     working_dir,
+                    preopens: Usage::from_exports(module.exports().map(|export| export.name())),
                 })
             }
             Self::Component(component, mapped) => {
@@ -280,6 +284,7 @@ impl Code {
                     handler,
                     handles_signals,
                     working_dir: Support::from_component(&component, engine),
+                    preopens: Usage::from_exports(component.component_type().exports(engine).map(|(name, _)| name)),
                 })
             }
         }

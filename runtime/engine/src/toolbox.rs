@@ -1,14 +1,18 @@
 //! Selection of the program for an exec. A well-known command or a shell script that the image cannot run goes to the
 //! toolbox, in the context of the container.
 
+mod shadowing;
+
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
 
+pub(crate) use self::shadowing::Searches;
 use crate::container::StartError;
 use crate::context::ExecContext;
+use crate::conventions::OWN_COMMANDS;
 use crate::image::Image;
 use crate::program::Program;
 use crate::well_known;
@@ -21,9 +25,25 @@ pub trait ToolboxSource: Debug + Send + Sync {
     async fn toolbox(&self) -> Option<Image>;
 }
 
+/// The reason for an exec.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    ProbeOrHook,
+    /// A user's command, which may have standard input.
+    Session,
+}
+
 impl ExecContext {
     /// Returns the program and the `argv` for an exec of a command that is not empty.
-    pub(crate) async fn exec_program(&self, command: &[String]) -> Result<(Arc<Program>, Vec<String>), StartError> {
+    pub(crate) async fn exec_program(
+        &self,
+        command: &[String],
+        purpose: Purpose,
+    ) -> Result<(Arc<Program>, Vec<String>), StartError> {
+        if self.conventions.is_own_command(&command[0]) == Some(true) {
+            return self.image_program(command).await;
+        }
+
         let (image, search) = (&self.config.image, self.search());
         let argv = [&self.expand_script(&command[0]).await, &command[1..]].concat();
         let name = &argv[0];
@@ -35,7 +55,14 @@ impl ExecContext {
             None => None,
         };
         let is_essential = well_known::is_essential(name);
-        let obstacle = match toolbox.as_ref().and_then(|toolbox| toolbox.declared_program(name)) {
+        let in_toolbox = toolbox.as_ref().and_then(|toolbox| toolbox.declared_program(name));
+        let lacks_toolbox = is_essential && toolbox.is_none() && self.toolbox.get().is_some();
+        let is_linux = in_toolbox.is_some() || lacks_toolbox || well_known::is_unavailable(name);
+        if is_linux && argv.len() == command.len() && self.entry_module_runs(command, purpose).await {
+            return self.image_program(command).await;
+        }
+
+        let obstacle = match in_toolbox {
             Some(module) => match self.engine.program(module).await {
                 Ok(program) => return Ok((program, argv)),
                 Err(error) => Some(format!("the image `toolbox` cannot run: {error}")),
@@ -44,17 +71,26 @@ impl ExecContext {
             None if argv.len() == command.len() && well_known::is_unavailable(name) => {
                 Some("the toolbox has none; use a probe or a command that needs no Linux program".to_owned())
             }
-            None => (is_essential && toolbox.is_none() && self.toolbox.get().is_some())
-                .then(|| "this node has no image `toolbox`; import a bundle that includes it".to_owned()),
+            None => {
+                lacks_toolbox.then(|| "this node has no image `toolbox`; import a bundle that includes it".to_owned())
+            }
         };
         if let Some(obstacle) = obstacle {
-            let message = format!("exec: the image has no program `{name}`, and {obstacle}");
+            let message = format!(
+                "exec: the image has no program `{name}`, and {obstacle}. If the image's entry module implements \
+                 the command, list it in the pod annotation {OWN_COMMANDS}"
+            );
             return self.released_program(command, &message).await.ok_or(StartError { reason: "ExecError", message });
         }
         if argv.len() > command.len() {
             let message = format!("exec: {}: the image has no interpreter `{name}`; use a shell script", command[0]);
             return Err(StartError { reason: "ExecError", message });
         }
+        self.image_program(command).await
+    }
+
+    /// Returns the module of the image that a command names, or else the entry module.
+    async fn image_program(&self, command: &[String]) -> Result<(Arc<Program>, Vec<String>), StartError> {
         let (module, argv) = self.module(command, &[])?;
         Ok((self.engine.program(module).await?, argv))
     }
@@ -63,13 +99,16 @@ impl ExecContext {
     pub(crate) fn command_warning(&self) -> Option<String> {
         let (image, name) = (&self.config.image, self.config.command.first()?);
         let is_linux = well_known::is_essential(name) || well_known::is_unavailable(name);
-        (is_linux && !image.is_named_toolbox() && image.own_program(name, self.search()).is_none()).then(|| {
-            format!(
-                "the image has no program `{name}`, so its module `{}` runs with the command as its arguments; \
+        let is_own = self.conventions.is_own_command(name) == Some(true);
+        (is_linux && !is_own && !image.is_named_toolbox() && image.own_program(name, self.search()).is_none()).then(
+            || {
+                format!(
+                    "the image has no program `{name}`, so its module `{}` runs with the command as its arguments; \
                  to run a shell script, use the image busybox",
-                image.entry_name()
-            )
-        })
+                    image.entry_name()
+                )
+            },
+        )
     }
 
     /// Returns the program that release 1 ran for a command, if the image is from that release. Its bundles have no

@@ -19,14 +19,15 @@ mod operations;
 mod overlay;
 #[cfg(feature = "wasi-p3")]
 pub(crate) mod p3;
+mod positions;
 mod script;
 mod statfs;
 mod streams;
+mod synchronized;
 mod walk;
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
-use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
 use wasmtime_wasi::filesystem::{Descriptor, Dir, WasiFilesystemView as _};
@@ -36,14 +37,13 @@ use wasmtime_wasi::p2::bindings::filesystem::preopens::Host as _;
 pub(crate) use self::components::add_to_components;
 pub(crate) use self::modules::{add_to_modules, enter};
 pub(crate) use self::namespace::Namespace;
+pub(crate) use self::positions::Preopen;
 use self::streams::Stream;
 pub(crate) use self::streams::Streams;
-use self::walk::{Origin, Route, View};
-use crate::mount::Mount;
-use crate::working_dir::{Lookup, Support};
+use self::walk::{Route, View};
 
 /// Number of the first preopened directory in preview 1.
-const FIRST_PREOPEN: u32 = 3;
+pub(crate) const FIRST_PREOPEN: u32 = 3;
 
 /// The file system state of one instance.
 pub(crate) struct Files {
@@ -54,6 +54,8 @@ pub(crate) struct Files {
     descriptors: BTreeMap<u32, Opened>,
     /// The remaining entries of each open listing of a routed directory, by handle.
     listings: HashMap<u32, std::vec::IntoIter<listing::Listed>>,
+    /// The listings that preview 1 descriptors have started.
+    snapshots: BTreeMap<u32, modules::Snapshot>,
     streams: Streams,
 }
 
@@ -65,10 +67,10 @@ enum Opened {
 }
 
 impl Files {
-    /// Creates the state of an instance. `wasi` must have the directories of [`Namespace::preopens`].
+    /// Creates the state of an instance. `wasi` must have the directories of `preopens`.
     pub(crate) fn new(
         namespace: Arc<Namespace>,
-        support: Support,
+        preopens: Vec<Preopen>,
         wasi: &mut WasiP1Ctx,
         streams: Streams,
     ) -> wasmtime::Result<Self> {
@@ -79,12 +81,20 @@ impl Files {
                 dirs.push(dir);
             }
         }
-        let routes = dirs.iter().enumerate();
-        let routes = routes.filter_map(|(n, dir)| Some((Arc::downgrade(&dir.dir), route(&namespace, n, support)?)));
+        let descriptors = (FIRST_PREOPEN..).zip(dirs.iter().cloned().map(Opened::Dir)).collect();
+
+        let mut routes = BTreeMap::new();
+        let mut mounted = BTreeMap::new();
+        for (dir, Preopen { index, route, .. }) in dirs.into_iter().zip(preopens) {
+            routes.extend(route.map(|route| (Arc::as_ptr(&dir.dir).addr(), (Arc::downgrade(&dir.dir), route))));
+            mounted.entry(index).or_insert(dir);
+        }
+
         Ok(Self {
-            routes: routes.map(|entry| (entry.0.as_ptr().addr(), entry)).collect(),
-            descriptors: (FIRST_PREOPEN..).zip(dirs.iter().cloned().map(Opened::Dir)).collect(),
-            view: Arc::new(View { namespace, dirs }),
+            routes,
+            descriptors,
+            view: Arc::new(View { namespace, dirs: mounted.into_values().collect() }),
+            snapshots: BTreeMap::new(),
             listings: HashMap::new(),
             streams,
         })
@@ -107,27 +117,5 @@ impl Files {
             self.routes.retain(|_, (known, _)| known.strong_count() > 0);
         }
         self.routes.insert(Arc::as_ptr(&dir.dir).addr(), (Arc::downgrade(&dir.dir), route));
-    }
-}
-
-/// Returns the route of the preopened directory with this index, or `None` if it is plain.
-fn route(namespace: &Namespace, index: usize, support: Support) -> Option<Route> {
-    let unconfined = |start: &PathBuf, origin| Route { start: start.clone(), floor: PathBuf::new(), origin };
-    let working_dir = &namespace.working_dir;
-    let Some((path, _)) = namespace.directories.get(index) else {
-        return Some(unconfined(working_dir, Origin::Directory));
-    };
-    match support {
-        Support::FirstPreopen if index == 0 => Some(unconfined(working_dir, Origin::WorkingDir)),
-        Support::Released(Lookup::FirstPreopen) if index == 0 => {
-            // In release 1, descriptor 3 was the first volume. Only a working directory in a volume replaces it.
-            let volume = namespace.directories.get(1).filter(|(_, mount)| mount.guest != Mount::SERVICE_ACCOUNT_DIR);
-            let volume = volume.filter(|_| namespace.innermost_directory(working_dir).1 == 0);
-            Some(unconfined(volume.map_or(working_dir, |(path, _)| path), Origin::WorkingDir))
-        }
-        Support::Missing if index == 0 => Some(unconfined(path, Origin::RootOrWorkingDir)),
-        // A relative path may leave the volume that contains the working directory. WASI confines all others.
-        _ if working_dir.starts_with(path) => Some(unconfined(path, Origin::Directory)),
-        _ => namespace.has_mounts_below(path).then(|| Route::confined(path.clone())),
     }
 }

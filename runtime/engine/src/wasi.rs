@@ -5,15 +5,15 @@ use std::path::PathBuf;
 use wasmtime_wasi::p1::WasiP1Ctx;
 use wasmtime_wasi::{FsPerms, WasiCtxBuilder};
 
-use crate::mount::Mount;
 use crate::stdio::{Input, Output, Stdio};
+use crate::vfs::Preopen;
 
 /// Settings for an instance's WASI context.
 pub(crate) struct WasiConfig<'a> {
     pub(crate) argv: &'a [String],
     pub(crate) env: &'a [(String, String)],
     pub(crate) working_dir: Option<&'a str>,
-    pub(crate) mounts: &'a [Mount],
+    pub(crate) preopens: &'a [Preopen],
     pub(crate) stdio: Stdio,
 }
 
@@ -33,7 +33,7 @@ pub(crate) fn context(config: WasiConfig<'_>) -> Result<WasiP1Ctx, MountError> {
     if let Some(directory) = config.working_dir {
         builder.initial_cwd(directory);
     }
-    for mount in config.mounts {
+    for Preopen { mount, .. } in config.preopens {
         let permissions = if mount.read_only { FsPerms::ReadOnly } else { FsPerms::ReadWrite };
         builder.preopened_dir(&mount.host, &mount.guest, permissions).map_err(|source| MountError {
             guest: mount.guest.clone(),

@@ -253,7 +253,7 @@ impl Instances {
     }
 
     async fn instantiate(&self) -> Result<Instance, Ended> {
-        let ServerParts { argv, stdout, stderr, ready, stop, support, .. } = &self.parts;
+        let ServerParts { argv, stdout, stderr, ready, stop, layout, .. } = &self.parts;
         let (stdout, stderr) = (stdout.clone(), stderr.clone());
         let stdio = Stdio { stdin: None, stdout, stderr, is_terminal: self.context.config.tty };
         let guest = self.context.guest(GuestParts {
@@ -261,7 +261,7 @@ impl Instances {
             stdio,
             signals: Arc::default(),
             ready: ready.clone(),
-            support: *support,
+            layout: *layout,
         });
         let instantiate = async {
             let (handler, slot) = match self.pooled.get().map(|pooled| (pooled, pooled.reserve())) {

@@ -53,6 +53,8 @@ pub(crate) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
     )?;
     linker.func_wrap(MODULE, "fd_fdstat_set_flags", |mut caller: Caller<'_, Guest>, fd: i32, flags: i32| {
         let (mut memory, guest) = enter(&mut caller)?;
+        // Linux ignores these flags here, so that a program can pass on the result of `F_GETFL`.
+        let flags = flags & !i32::from((Fdflags::SYNC | Fdflags::DSYNC | Fdflags::RSYNC).bits());
         let errno = p1::fd_fdstat_set_flags(&mut guest.wasi, &mut memory, fd, flags)?;
         if let Some(limited) = guest.quotas.descriptors.get_mut(&(fd as u32)).filter(|_| errno == SUCCESS) {
             limited.appends = appends(flags);

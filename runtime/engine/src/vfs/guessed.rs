@@ -6,14 +6,14 @@
 
 use std::collections::HashSet;
 use std::hash::BuildHasher as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
 use rustix::fs::FileType;
 use rustix::io::{Errno, Result};
 
 use super::overlay::Intent;
-use super::walk::{Entry, Found, Origin, Route, View};
+use super::walk::{Entry, Origin, Route, View};
 
 /// Maximum number of recorded paths. Further files cannot be removed through a guessed path.
 const MAX_WRITTEN: usize = 16 * 1024;
@@ -52,7 +52,7 @@ impl View {
     /// Returns the route for one path. It has [`Origin::Guessed`] if the path is taken to be relative.
     pub(super) fn guess(&self, route: &Route, path: &str) -> Route {
         match route.origin == Origin::RootOrWorkingDir && self.belongs_to_working_dir(path) {
-            true => Route { start: self.namespace.working_dir.clone(), floor: PathBuf::new(), origin: Origin::Guessed },
+            true => Route::unconfined(&self.namespace.working_dir, Origin::Guessed),
             false => route.clone(),
         }
     }
@@ -62,11 +62,7 @@ impl View {
         let working_dir = &self.namespace.working_dir;
         let first = path.split('/').find(|name| !matches!(*name, "" | "."));
         let Some(first) = first.filter(|_| !working_dir.as_os_str().is_empty()) else { return false };
-        let is_missing = |start: &Path| {
-            let route = Route { start: start.into(), floor: PathBuf::new(), origin: Origin::Directory };
-            matches!(self.walk(&route, first, false), Ok(Found::Entry(entry)) if entry.kind().is_none())
-        };
         let is_writable = !self.is_read_only(self.namespace.innermost_directory(working_dir).1);
-        first == ".." || (is_missing(Path::new("")) && (is_writable || !is_missing(working_dir)))
+        first == ".." || (self.lacks(Path::new(""), first) && (is_writable || !self.lacks(working_dir, first)))
     }
 }

@@ -17,6 +17,7 @@ use wasmtime_wasi::runtime::spawn_blocking;
 
 use super::namespace::{Leaf, Mounted};
 use super::operations::to_error;
+use super::overlay::Intent;
 use super::walk::{Directory, Found, View};
 use crate::account::Charge;
 use crate::guest::Guest;
@@ -41,6 +42,7 @@ pub(super) fn prepare(
     let find = move || -> Result<_> {
         let size = |dir: &File| dir.metadata().map_or(0, |metadata| metadata.len());
         let Some(route) = route else { return Ok((size(&host), None)) };
+        let route = view.disambiguate(&route, ".", Intent::Read);
         let Found::Current(dir) = view.walk(&route, ".", true)? else { return Err(Errno::NOTDIR) };
         let layers: u64 = dir.upper.iter().chain(&dir.lower).map(|layer| size(layer)).sum();
         Ok((size(&host).saturating_add(layers), Some((view, dir))))
@@ -60,9 +62,7 @@ impl View {
     fn list(&self, dir: &Directory) -> Result<Vec<Listed>> {
         let mut entries = BTreeMap::new();
         let _ = self.visit(dir, |layer, name| {
-            if let Ok(stat) = rustix::fs::statat(layer, name, AtFlags::SYMLINK_NOFOLLOW) {
-                entries.insert(name.to_owned(), describe(&stat));
-            }
+            entries.extend(describe_entry(layer, name).map(|entry| (name.to_owned(), entry)));
             ControlFlow::Continue(())
         })?;
         for (path, mounted) in self.namespace.mounts_below(&dir.path) {
@@ -92,22 +92,45 @@ impl View {
     fn visit(&self, dir: &Directory, mut each: impl FnMut(&File, &str) -> ControlFlow<()>) -> Result<ControlFlow<()>> {
         for (layer, is_image) in [(&dir.lower, true), (&dir.upper, false)] {
             let Some(layer) = layer else { continue };
-            let readable = rustix::fs::openat(layer, ".", OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
-            for entry in rustix::fs::Dir::new(readable)? {
-                let entry = entry?;
-                let name = entry.file_name().to_str().map_err(|_| Errno::ILSEQ)?;
+            let visited = visit_names(layer, |name| {
                 let is_hidden = is_image && self.namespace.hidden().contains(&dir.path.join(name));
-                if !matches!(name, "." | "..") && !is_hidden && each(layer, name).is_break() {
-                    return Ok(ControlFlow::Break(()));
-                }
+                if is_hidden { ControlFlow::Continue(()) } else { each(layer, name) }
+            })?;
+            if visited.is_break() {
+                return Ok(visited);
             }
         }
         Ok(ControlFlow::Continue(()))
     }
 }
 
+/// Calls `each` with the names in a directory of the host, except for `.` and `..`.
+pub(super) fn visit_names<B>(dir: &File, mut each: impl FnMut(&str) -> ControlFlow<B>) -> Result<ControlFlow<B>> {
+    let readable = rustix::fs::openat(dir, ".", OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
+    for entry in rustix::fs::Dir::new(readable)? {
+        let entry = entry?;
+        let name = entry.file_name().to_str().map_err(|_| Errno::ILSEQ)?;
+        if !matches!(name, "." | "..")
+            && let stop @ ControlFlow::Break(_) = each(name)
+        {
+            return Ok(stop);
+        }
+    }
+    Ok(ControlFlow::Continue(()))
+}
+
+/// Like [`describe`], for an entry of a directory. Returns `None` if the entry has been removed.
+pub(super) fn describe_entry(dir: &File, name: &str) -> Option<(DescriptorType, u64)> {
+    match rustix::fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW) {
+        Ok(stat) => Some(describe(&stat)),
+        Err(Errno::NOENT) => None,
+        // The guest gets the error when it uses the entry.
+        Err(_) => Some((DescriptorType::Unknown, hash(name))),
+    }
+}
+
 /// Returns the type of a file, and the inode number that wasmtime-wasi reports for it.
-fn describe(stat: &Stat) -> (DescriptorType, u64) {
+pub(super) fn describe(stat: &Stat) -> (DescriptorType, u64) {
     let kind = match FileType::from_raw_mode(stat.st_mode) {
         FileType::RegularFile => DescriptorType::RegularFile,
         FileType::Directory => DescriptorType::Directory,

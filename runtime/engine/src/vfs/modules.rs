@@ -2,6 +2,7 @@
 
 mod descriptors;
 mod paths;
+mod readdir;
 
 use wasmtime::{AsContextMut as _, Caller, Linker};
 use wasmtime_wasi::filesystem::Dir;
@@ -10,6 +11,7 @@ use wasmtime_wasi::p1::wasi_snapshot_preview1::WasiSnapshotPreview1 as _;
 use wasmtime_wasi::p2::bindings::filesystem::types::DescriptorType;
 use wiggle::GuestMemory;
 
+pub(super) use self::readdir::Snapshot;
 use super::Opened;
 use crate::guest::{Guest, memory_of};
 

@@ -5,17 +5,17 @@ use std::fs::File;
 use std::io;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use rustix::fs::{Mode, OFlags};
 
 use super::guessed::Written;
 use super::streams::Stream;
 use crate::container::ContainerConfig;
+use crate::conventions::{PreopenOrder, Warnings};
 use crate::mount::Mount;
 use crate::root::{RootError, relative_path};
 use crate::scratch::RootUse;
-use crate::working_dir::{self, Support};
 
 /// The devices of every container, each with the host's device that implements it.
 const DEVICES: [(&str, &str); 4] =
@@ -54,8 +54,13 @@ pub(super) enum Leaf {
 #[derive(Debug)]
 pub(crate) struct Namespace {
     mounts: BTreeMap<PathBuf, Mounted>,
-    /// The mounted directories in the order of their descriptors, starting with the root.
+    /// The mounted directories in the order [`PreopenOrder::RootFirst`].
     pub(super) directories: Vec<(PathBuf, Mount)>,
+    /// The indices of the mounted directories in the order [`PreopenOrder::VolumesFirst`].
+    pub(super) volumes_first: Vec<usize>,
+    /// The order that the container's paths imply.
+    pub(super) observed_order: OnceLock<PreopenOrder>,
+    pub(super) warnings: Warnings,
     /// Whether the root is a scratch directory, and not a volume.
     pub(super) has_private_root: bool,
     /// Tracks changes of the root, which is reused if there are none.
@@ -76,6 +81,7 @@ impl Namespace {
         config: &ContainerConfig,
         has_private_root: bool,
         root_use: Arc<RootUse>,
+        warnings: Warnings,
     ) -> Result<Self, RootError> {
         let mut mounts: BTreeMap<_, _> = built_in().map(|(path, leaf)| (path.into(), Mounted::Leaf(leaf))).collect();
         let mut ordered: Vec<_> = config.mounts.iter().map(|mount| (relative_path(&mount.guest), mount)).collect();
@@ -98,11 +104,21 @@ impl Namespace {
             };
             mounts.insert(path, mounted);
         }
+
+        let mut volumes_first = Vec::from_iter(0..directories.len());
+        volumes_first.sort_by_cached_key(|index| {
+            let guest = &directories[*index].1.guest;
+            (guest == Mount::SERVICE_ACCOUNT_DIR, config.mounts.iter().position(|mount| mount.guest == *guest))
+        });
+
         let image = config.image.root().filter(|_| has_private_root);
         let image = image.map(|dir| open_path(dir).map_err(|source| RootError::Root { dir: dir.into(), source }));
         Ok(Self {
             mounts,
             directories,
+            volumes_first,
+            observed_order: OnceLock::new(),
+            warnings,
             has_private_root,
             root_use,
             image: image.transpose()?,
@@ -110,24 +126,6 @@ impl Namespace {
             hidden: Mutex::default(),
             written: Written::default(),
         })
-    }
-
-    /// Returns the directories to preopen for a program, each under the name that the program needs.
-    pub(crate) fn preopens(&self, support: Support) -> Vec<Mount> {
-        let rename = |(path, mount): &(PathBuf, Mount)| {
-            let guest = match support {
-                _ if path.as_os_str().is_empty() => "/".into(),
-                // Go compares bytes, and would take `/database` for a path in `/data`.
-                Support::Pwd => format!("/{}/", path.display()),
-                _ => mount.guest.clone(),
-            };
-            Mount { guest, ..mount.clone() }
-        };
-        let mut preopens: Vec<Mount> = self.directories.iter().map(rename).collect();
-        if support == Support::Patched && !self.working_dir.as_os_str().is_empty() {
-            preopens.push(Mount { guest: working_dir::preopen_name(&self.working_dir), ..preopens[0].clone() });
-        }
-        preopens
     }
 
     /// Returns the object that is mounted exactly at `path`.

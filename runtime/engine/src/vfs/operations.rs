@@ -17,17 +17,14 @@ use wasmtime_wasi::p2::{FsError, FsResult};
 use wasmtime_wasi::runtime::spawn_blocking;
 use wasmtime_wasi::{FsPerms, OpenMode};
 
-use super::host_mount;
 use super::namespace::Leaf;
 use super::overlay::{Intent, Target};
 use super::streams::Stream;
+use super::{host_mount, synchronized};
 use crate::guest::WithGuest;
 use crate::quota::{self, Quota};
 
 const MODIFY: Intent = Intent::Write { create: false, truncate: false };
-/// The flags of `open` that wasmtime-wasi rejects.
-const SYNC_FLAGS: [DescriptorFlags; 3] =
-    [DescriptorFlags::FILE_INTEGRITY_SYNC, DescriptorFlags::DATA_INTEGRITY_SYNC, DescriptorFlags::REQUESTED_WRITE_SYNC];
 
 /// A path as the guest specifies it.
 pub(super) struct At {
@@ -112,10 +109,9 @@ pub(super) async fn open(
     how: OpenFlags,
     flags: DescriptorFlags,
 ) -> FsResult<Descriptor> {
-    // This must fail before a file of the image is replaced with an empty one.
-    if SYNC_FLAGS.into_iter().any(|flag| flags.contains(flag)) {
-        return Err(ErrorCode::Unsupported.into());
-    }
+    let is_synchronized = flags.intersects(synchronized::flags());
+    let flags = flags & !synchronized::flags();
+
     let (create, truncate) = (how.contains(OpenFlags::CREATE), how.contains(OpenFlags::TRUNCATE));
     let intent = match create && how.contains(OpenFlags::EXCLUSIVE) {
         _ if how.contains(OpenFlags::DIRECTORY) && (create || truncate) => return Err(ErrorCode::Invalid.into()),
@@ -127,7 +123,7 @@ pub(super) async fn open(
         at.lookup = PathFlags::empty();
     }
     let lookup = at.lookup;
-    let opened = match resolve(guest, at, intent).await? {
+    let mut opened = match resolve(guest, at, intent).await? {
         Target::At { dir, path, is_resolved, routed } => {
             let lookup = remaining(lookup, is_resolved);
             if create {
@@ -146,7 +142,10 @@ pub(super) async fn open(
         Target::Leaf(leaf) => open_leaf(guest, leaf, intent, flags.contains(DescriptorFlags::READ)).await?,
         Target::Removed => return Err(ErrorCode::NoEntry.into()),
     };
-    if let Descriptor::File(file) = &opened {
+    if let Descriptor::File(file) = &mut opened {
+        if is_synchronized {
+            synchronized::reopen(file).await?;
+        }
         guest.with(|guest| guest.quotas.track(&file.file));
     }
     Ok(opened)

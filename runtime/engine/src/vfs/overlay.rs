@@ -68,7 +68,8 @@ impl View {
         intent: Intent,
         caller: &Caller,
     ) -> Result<Target> {
-        let (route, has_slash) = (self.guess(route, path), path.ends_with('/'));
+        let route = self.disambiguate(&self.guess(route, path), path, intent);
+        let has_slash = path.ends_with('/');
         let mut found = self.walk(&route, path, follow || (has_slash && intent.uses_object()));
         if intent == Intent::Read && route.origin == Origin::WorkingDir {
             found = self.or_image_file(found, path, follow);

@@ -12,6 +12,7 @@ use rustix::io::{Errno, Result};
 use wasmtime_wasi::filesystem::Dir;
 
 use super::namespace::{Leaf, Mounted, Namespace};
+use crate::preopens::Ambiguity;
 
 /// Maximum length of a path in bytes, as on Linux.
 pub(super) const MAX_PATH: usize = 4095;
@@ -34,6 +35,7 @@ pub(super) struct Route {
     /// The directory that a path cannot leave.
     pub(super) floor: PathBuf,
     pub(super) origin: Origin,
+    pub(super) ambiguity: Ambiguity,
 }
 
 /// The meaning of a descriptor to the guest.
@@ -52,7 +54,12 @@ pub(super) enum Origin {
 impl Route {
     /// Returns the route of a directory that paths cannot leave.
     pub(super) fn confined(path: PathBuf) -> Self {
-        Self { start: path.clone(), floor: path, origin: Origin::Directory }
+        Self { start: path.clone(), floor: path, origin: Origin::Directory, ambiguity: Ambiguity::None }
+    }
+
+    /// Returns the route of a directory from which paths can lead anywhere in the container.
+    pub(super) fn unconfined(start: &Path, origin: Origin) -> Self {
+        Self { start: start.into(), floor: PathBuf::new(), origin, ambiguity: Ambiguity::None }
     }
 }
 

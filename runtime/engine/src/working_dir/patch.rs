@@ -11,7 +11,7 @@ use super::{PATCHED, UNPATCHED, USES_PWD, functions};
 use crate::split::is_component;
 
 /// Version of the patch, which is part of the cache key. Increment it whenever the output changes.
-pub(crate) const VERSION: u32 = 2;
+pub(crate) const VERSION: u32 = 3;
 
 /// Maximum nesting depth of components that is searched.
 const MAX_NESTING: usize = 8;
@@ -30,27 +30,31 @@ const TYPES: [u8; 8] = [0x60, 0, 0, 0x60, 1, 0x7f, 1, 0x7f];
 /// A section's ID and content.
 type Section<'a> = (u8, std::borrow::Cow<'a, [u8]>);
 
-/// Returns the binary with its marker and, if possible, the patch. Returns `None` only for a binary that cannot run.
+/// Returns the binary with its markers and, if possible, the patch. Returns `None` only for a binary that cannot run.
 pub(crate) fn apply(binary: &[u8]) -> Option<Vec<u8>> {
     let patched = if is_component(binary) { patch_component(binary, 0) } else { patch_module(binary, true) };
-    match patched {
+    let marked = match patched {
         // An invalid module could refer to the added functions and become valid.
         Some(patched) => Validator::new_with_features(WasmFeatures::all()).validate_all(binary).ok().map(|_| patched),
-        None => mark_unpatched(binary),
-    }
+        None => with_marker(binary, UNPATCHED),
+    }?;
+
+    let usage = crate::preopens::analysis::usage(binary).marker();
+    usage.and_then(|name| with_marker(&marked, &name)).or(Some(marked))
 }
 
-fn mark_unpatched(binary: &[u8]) -> Option<Vec<u8>> {
+/// Returns a module or component with an additional export of this name.
+fn with_marker(binary: &[u8], name: &str) -> Option<Vec<u8>> {
     let mut sections = split_sections(binary)?;
     if is_component(binary) {
-        mark_component(&mut sections, UNPATCHED);
+        mark_component(&mut sections, name);
     } else {
         // The module need not have a memory, but it has an entry point.
         let (_, exports) = sections.iter().find(|(id, _)| *id == SectionId::Export as u8)?;
         let exports = ExportSectionReader::new(BinaryReader::new(exports, 0)).ok()?;
         let start = exports.into_iter().map_while(Result::ok).find(|export| export.name == "_start")?;
         let index = (start.kind == wasmparser::ExternalKind::Func).then_some(start.index)?;
-        mark(&mut sections, UNPATCHED, ExportKind::Func, index)?;
+        mark(&mut sections, name, ExportKind::Func, index)?;
     }
     Some(join_sections(binary, &sections))
 }

@@ -1,7 +1,10 @@
 //! Tests of what a program finds in a container: its files, its working directory and its commands.
 
 mod commands;
+mod listing_and_sync;
 mod mounts;
+mod own_commands;
+mod preopens;
 mod released;
 mod root;
 mod support;

@@ -12,12 +12,18 @@ use crate::commands::{Toolbox, exec};
 use crate::support::{READS_NAMES, from_text, read, start, tree, with_path};
 
 /// Creates an image whose code is compiled as in release 1, without a patch or a marker.
-fn released(text: &str) -> (ContainerConfig, TempDir) {
-    let (dir, module) = (tree(&[]), wat::parse_str(text).expect("valid"));
+pub(crate) fn released(text: &str) -> (ContainerConfig, TempDir) {
+    let module = wat::parse_str(text).expect("valid");
     let is_fuel = EngineConfig::default().metering == Metering::Fuel;
     let mut settings = wasmtime::Config::new();
     settings.consume_fuel(is_fuel).epoch_interruption(!is_fuel).generate_address_map(false).concurrency_support(false);
     let code = wasmtime::Engine::new(&settings).and_then(|engine| engine.precompile_module(&module)).expect("compiled");
+    with_code(module, code)
+}
+
+/// Creates an image with precompiled code.
+pub(crate) fn with_code(module: Vec<u8>, code: Vec<u8>) -> (ContainerConfig, TempDir) {
+    let dir = tree(&[]);
     let [module_path, path] = ["app.wasm", "app.cwasm"].map(|name| dir.path().join(name));
     fs::write(&module_path, &module).and_then(|()| fs::write(&path, &code)).expect("written");
     let code = PrecompiledCode { module: Sha256::digest(module).into(), path, digest: Sha256::digest(code).into() };
@@ -27,7 +33,8 @@ fn released(text: &str) -> (ContainerConfig, TempDir) {
 
 #[tokio::test]
 async fn absolute_paths_are_not_redirected() {
-    let truncate = "(call $exit (call $open (i32.const 3) (i32.const 0) (i32.const 5) (i32.const 9) (i32.const 0)))";
+    // Descriptor 4 is the root, which follows the volume.
+    let truncate = "(call $exit (call $open (i32.const 4) (i32.const 0) (i32.const 5) (i32.const 9) (i32.const 0)))";
     let ((mut config, _image), data) = (released(&with_path(READS_NAMES, "cache", truncate)), tree(&["cache=kept"]));
     (config.mounts, config.working_dir) = (vec![Mount::new(data.path(), "/data", false)], Some("/data".into()));
     let container = start(config).await;
@@ -45,7 +52,7 @@ async fn descriptor_3_is_the_first_volume() {
 
 #[tokio::test]
 async fn entry_module_replaces_an_unusable_toolbox() {
-    // The main process has one argument and spins. An exec has two, and exits with `code`.
+    // The main process has one argument and spins. An exec has more, and exits with `code`.
     let application = |code: i32| {
         format!(
             r#"(module (import "wasi_snapshot_preview1" "args_sizes_get" (func $sizes (param i32 i32) (result i32)))
@@ -59,7 +66,7 @@ async fn entry_module_replaces_an_unusable_toolbox() {
         for ((config, _image), expected) in [(released(&application(7)), 7), (from_text(&application(8)), -1)] {
             let container = start(config).await;
             container.set_toolbox(Arc::new(Toolbox(toolbox.clone())));
-            let (code, message) = exec(&container, &["test", "ready"]).await;
+            let (code, message) = exec(&container, &["test", "-f", "ready"]).await;
             assert_eq!(code, expected, "{message}");
         }
     }

@@ -165,9 +165,9 @@ async fn absolute_symlink_can_be_read() {
 
 #[tokio::test]
 async fn rejected_open_does_not_truncate() {
-    // The module opens the file with `O_TRUNC | O_SYNC`, and exits with the file's size.
+    // The module opens the file with `O_TRUNC | O_DIRECTORY`, and exits with the file's size.
     let stat = r#"(import "wasi_snapshot_preview1" "path_filestat_get" (func $stat (param i32 i32 i32 i32 i32) (result i32)))"#;
-    let body = "(drop (call $open (i32.const 3) (i32.const 0) (i32.const 4) (i32.const 8) (i32.const 16)))
+    let body = "(drop (call $open (i32.const 3) (i32.const 0) (i32.const 4) (i32.const 10) (i32.const 0)))
         (drop (call $stat (i32.const 3) (i32.const 0) (i32.const 0) (i32.const 4) (i32.const 64)))
         (call $exit (i32.load (i32.const 96)))";
     let image = tree(&["file=old"]);

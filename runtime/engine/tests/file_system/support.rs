@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use husk_core::io::Outcome;
+use husk_engine::internal::{self, Conventions};
 use husk_engine::{Container, ContainerConfig, Engine, EngineConfig, Image, Log};
 use tempfile::TempDir;
 
@@ -90,6 +91,19 @@ pub(crate) fn words(words: &[&str]) -> Vec<String> {
 
 pub(crate) async fn start(config: ContainerConfig) -> Container {
     ENGINE.start(config, Log::default()).await.expect("started")
+}
+
+/// Starts a container whose pod may have the annotation `key`.
+pub(crate) async fn start_annotated(config: ContainerConfig, key: &str, value: Option<&str>) -> Container {
+    let annotations = value.iter().map(|value| (key.to_owned(), (*value).to_owned())).collect();
+    let conventions = Conventions::from_annotations(&annotations, "app").expect("valid");
+    let container = internal::create_container(&ENGINE, config, None, conventions, Log::default()).await;
+    container.inspect(Container::start).expect("created")
+}
+
+/// Returns whether a container has a warning that names the annotation `key`.
+pub(crate) fn asks_for(container: &Container, key: &str) -> bool {
+    internal::warnings(container).borrow().iter().any(|warning| warning.message.contains(key))
 }
 
 /// Runs a container with these arguments, and returns its output if it succeeds.

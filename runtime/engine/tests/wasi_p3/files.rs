@@ -1,10 +1,12 @@
 //! Mounts, the root directory, devices and quotas.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::{fs, io};
 
-use husk_engine::{ContainerConfig, Mount, Quota};
+use husk_engine::internal::{Conventions, create_container, warnings};
+use husk_engine::{ContainerConfig, Log, Mount, Quota};
 
 use crate::support::{engine, output, tool};
 
@@ -83,4 +85,31 @@ async fn quota_limits_streams_and_resizing() {
     let config = ContainerConfig { pod, ..with_volume(dir.path(), false, &operations) };
     assert_eq!(output(config).await, ["InsufficientSpace"; 3]);
     assert_eq!(fs::read(dir.path().join("a")).expect("written"), b"fits");
+}
+
+/// `get-flags` reports the flags of the host's descriptor.
+#[tokio::test]
+async fn sync_flags_reach_the_kernel() {
+    let dir = tempfile::tempdir().expect("a directory");
+    assert_eq!(
+        output(with_volume(dir.path(), false, &["write-sync /data/a one", "read /data/a"])).await,
+        ["true", "one"]
+    );
+}
+
+#[tokio::test]
+async fn first_preopen_warns_unless_the_order_is_set() {
+    let order = ("husk.dev/preopen-order".to_owned(), "VolumesFirst".to_owned());
+    for annotations in [BTreeMap::new(), BTreeMap::from([order])] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let config = with_volume(dir.path(), false, &["write-first /out x", "write /data/named x"]);
+        let conventions = Conventions::from_annotations(&annotations, "app").expect("valid");
+        let container = create_container(engine(), config, None, conventions, Log::default()).await.expect("created");
+        container.start();
+        container.wait().await;
+
+        let is_set = !annotations.is_empty();
+        assert_eq!(["out", "named"].map(|name| dir.path().join(name).exists()), [is_set, true]);
+        assert_eq!(warnings(&container).borrow().is_empty(), is_set);
+    }
 }

@@ -30,6 +30,18 @@ pub(crate) async fn perform(words: &[&str]) -> Result {
             completion.await?;
         }
         ("write", [text]) => writing().await?.write_via_stream(stream(*text), 0).await?,
+        ("write-sync", [text]) => {
+            let file =
+                open(full_path, OpenFlags::CREATE, DescriptorFlags::WRITE | DescriptorFlags::DATA_INTEGRITY_SYNC)
+                    .await?;
+            file.write_via_stream(stream(*text), 0).await?;
+            println!("{}", file.get_flags().await?.contains(DescriptorFlags::DATA_INTEGRITY_SYNC));
+        }
+        ("write-first", [text]) => {
+            let (first, _) = get_directories().remove(0);
+            let file = first.open_at(PathFlags::empty(), path, OpenFlags::CREATE, DescriptorFlags::WRITE).await?;
+            file.write_via_stream(stream(*text), 0).await?;
+        }
         ("append", [text]) => writing().await?.append_via_stream(stream(*text)).await?,
         ("fill", [size]) => writing().await?.write_via_stream(stream(vec![b'x'; size.parse()?]), 0).await?,
         ("resize", [size]) => writing().await?.set_size(size.parse()?).await?,

@@ -37,6 +37,13 @@ fn run(words: &[&str]) -> io::Result<String> {
             names.sort();
             return Ok(names.join(" "));
         }
+        ["drain", path] => {
+            for entry in fs::read_dir(path)? {
+                fs::remove_file(entry?.path())?;
+            }
+        }
+        ["hold", path, flags] => hold(path, flags.parse().expect("a number"))?,
+        ["sleep"] => std::thread::sleep(std::time::Duration::from_secs(3600)),
         ["cd", path] => env::set_current_dir(path)?,
         ["write", path] => fs::write(path, "new")?,
         ["append", path] => fs::OpenOptions::new().append(true).open(path)?.write_all(b"+")?,
@@ -50,4 +57,21 @@ fn run(words: &[&str]) -> io::Result<String> {
         _ => panic!("unknown operation {words:?}"),
     }
     Ok("ok".into())
+}
+
+/// Writes to a file with further flags of `open`, which the standard library lacks on WASI, and leaves it open.
+fn hold(path: &str, flags: i32) -> io::Result<()> {
+    const O_WRONLY_CREAT: i32 = 0x1000_1000;
+    unsafe extern "C" {
+        fn open(path: *const std::ffi::c_char, flags: i32, ...) -> i32;
+        fn write(fd: i32, bytes: *const u8, length: usize) -> isize;
+    }
+
+    let path = std::ffi::CString::new(path)?;
+    // SAFETY: the path is terminated, and the buffer has three bytes.
+    let is_written = unsafe {
+        let fd = open(path.as_ptr(), O_WRONLY_CREAT | flags, 0o644);
+        fd >= 0 && write(fd, b"new".as_ptr(), 3) == 3
+    };
+    if is_written { Ok(()) } else { Err(io::Error::last_os_error()) }
 }

@@ -10,15 +10,13 @@ use wasmtime_wasi::filesystem::{Descriptor, Dir};
 use wasmtime_wasi::p1::WasiP1Ctx;
 use wasmtime_wasi::p1::types::{Ciovec, Errno, Error, Fd, Fdflags, Filetype, Fstflags, Lookupflags, Oflags, Rights};
 use wasmtime_wasi::p1::wasi_snapshot_preview1::WasiSnapshotPreview1 as _;
-use wasmtime_wasi::p2::bindings::filesystem::types::DescriptorType;
 use wasmtime_wasi::p2::{DynOutputStream, FsError};
 use wasmtime_wasi::{FsPerms, OpenMode, WasiView as _};
 use wiggle::{GuestMemory, GuestPtr};
 
-use super::{directory, file_type, function};
+use super::{directory, function, readdir};
 use crate::guest::Guest;
 use crate::vfs::Opened;
-use crate::vfs::listing::{self, Listed};
 use crate::vfs::streams::Stream;
 use crate::{quota, scheduler};
 
@@ -30,12 +28,14 @@ const CHUNK: usize = 4096;
 pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
     function!(linker, "fd_close", |guest, memory, fd: u32| {
         guest.files.descriptors.remove(&fd);
+        guest.files.snapshots.remove(&fd);
         guest.quotas.descriptors.remove(&fd);
         guest.wasi.fd_close(memory, fd.into()).await
     });
     function!(linker, "fd_renumber", |guest, memory, from: u32, to: u32| {
         guest.wasi.fd_renumber(memory, from.into(), to.into()).await?;
         renumber(&mut guest.files.descriptors, from, to);
+        renumber(&mut guest.files.snapshots, from, to);
         renumber(&mut guest.quotas.descriptors, from, to);
         Ok(())
     });
@@ -61,14 +61,7 @@ pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
         }
     });
     function!(linker, "fd_readdir", |guest, memory, fd: u32, buffer: u32, room: u32, cookie: u64, result: u32| {
-        let dir = directory(guest, fd)?;
-        let (_charge, entries) = listing::prepare(guest, &dir).await?;
-        let Some(entries) = entries else {
-            let used = guest.wasi.fd_readdir(memory, fd.into(), GuestPtr::new(buffer), room, cookie).await?;
-            return Ok(memory.write(GuestPtr::new(result), used)?);
-        };
-        let inode = guest.wasi.fd_filestat_get(memory, fd.into()).await?.ino;
-        write_truncated(memory, &encode(inode, entries, cookie, room), (buffer, room), result)
+        write_truncated(memory, readdir::records(guest, fd, cookie).await?, (buffer, room), result)
     });
     Ok(())
 }
@@ -108,23 +101,6 @@ async fn write(
         return Ok(buf_len);
     }
     Ok(0)
-}
-
-/// Encodes a listing as `dirent` records, from the position `cookie` until at least `room` bytes are filled.
-fn encode(inode: u64, entries: Vec<Listed>, cookie: u64, room: u32) -> Vec<u8> {
-    let dots = [".", ".."].map(|name| Listed { name: name.into(), kind: DescriptorType::Directory, inode });
-    let mut bytes = Vec::new();
-    for (entry, next) in dots.into_iter().chain(entries).zip(1_u64..).skip_while(|(_, next)| *next <= cookie) {
-        if bytes.len() >= room as usize {
-            break;
-        }
-        bytes.extend(next.to_le_bytes());
-        bytes.extend(entry.inode.to_le_bytes());
-        bytes.extend((entry.name.len() as u32).to_le_bytes());
-        bytes.extend([file_type(entry.kind) as u8, 0, 0, 0]);
-        bytes.extend(entry.name.as_bytes());
-    }
-    bytes
 }
 
 /// Copies as many bytes as fit into a buffer of the guest, and stores their number at `result`.
