@@ -14,6 +14,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use husk_api::Gates;
 use husk_api::static_pod::{FILE_ANNOTATION, file};
 use husk_apiserver::{Key, Objects, PODS, Shared, StorageError};
 use husk_core::io::PodUid;
@@ -26,6 +27,7 @@ use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio::time::{Instant, sleep_until};
 
+use crate::daemon::DaemonConfig;
 use crate::health::Health;
 use crate::node::LocalNode;
 use crate::pod_sync::spec::has_zero_grace_period;
@@ -47,6 +49,7 @@ pub(crate) struct PodSync {
     wall: Arc<WallClock>,
     /// The directory against which the image paths of API pods are resolved.
     base: PathBuf,
+    gates: Gates,
     known: HashMap<PodUid, KnownPod>,
     records: Arc<RecordWriter>,
     updates: broadcast::Receiver<NodeUpdate>,
@@ -76,14 +79,26 @@ impl PodSync {
         node: Arc<LocalNode>,
         objects: Objects,
         wall: Arc<WallClock>,
-        base: PathBuf,
+        config: &DaemonConfig,
         records: Arc<RecordWriter>,
         restored: &[Shared],
         health: Arc<Health>,
     ) -> Self {
         let known = restored.iter().map(|object| (uid_of(object), KnownPod::from_object(object))).collect();
         let (updates, pending) = (node.watch(), StatusQueue::default());
-        Self { node, objects, wall, base, known, records, updates, pending, last_write_failed: false, health }
+        Self {
+            node,
+            objects,
+            wall,
+            base: config.node.data_dir.clone(),
+            gates: config.gates,
+            known,
+            records,
+            updates,
+            pending,
+            last_write_failed: false,
+            health,
+        }
     }
 
     /// Sets the status of every restored pod, before the API serves requests.

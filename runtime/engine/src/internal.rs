@@ -4,14 +4,14 @@ use tokio::sync::watch;
 
 pub use crate::conventions::{Conventions, InvalidOrder, Warning};
 pub use crate::devices::{serial_with_hang_up, with_connection_check};
+use crate::net::{Attachment, Standalone};
 pub use crate::shortage::{Shortage, check_descriptors};
+use crate::{Container, ContainerConfig, Engine, Log, StartError};
 
 /// Returns the number of root directories that the engine has created on the disk since the last call.
-pub fn take_new_roots(engine: &crate::Engine) -> u32 {
+pub fn take_new_roots(engine: &Engine) -> u32 {
     engine.scratch().take_new_roots()
 }
-use crate::net::{Attachment, Standalone};
-use crate::{Container, ContainerConfig, Engine, Log, StartError};
 
 /// Like [`Engine::create_attached`], or [`Engine::create`] without an attachment, with the pod's conventions.
 pub async fn create_container(

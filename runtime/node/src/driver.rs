@@ -516,6 +516,7 @@ impl Driver {
                 self.pods.remove(&pod);
                 self.declare(&pod);
                 self.deps.images.release(&pod);
+                self.deps.stop_signals.forget(&pod);
                 self.logs.forget(&pod);
                 self.delete_saved_logs(&pod);
                 self.notify(NodeUpdate::Forgotten { at: self.now(), pod });

@@ -90,7 +90,7 @@ pub struct Kubelet {
     histories: Histories,
     engine: Engine,
     network: NodeNetwork,
-    deps: NodeDeps,
+    pub(crate) deps: NodeDeps,
     node_name: String,
     epoch: SystemTime,
 }
@@ -170,8 +170,16 @@ impl Kubelet {
         let users = Users::new(path, config.limits.ids_per_pod);
         let memory = restored.as_ref().map_or_else(MemoryVolumes::none, |state| state.memory.clone());
         let (references, peripherals) = (config.references.clone(), config.devices.clone());
-        let deps =
-            NodeDeps { images, references, machine, devices: peripherals, users, memory, claims: Default::default() };
+        let deps = NodeDeps {
+            images,
+            references,
+            machine,
+            devices: peripherals,
+            users,
+            memory,
+            claims: Default::default(),
+            stop_signals: Default::default(),
+        };
         let node_name = config.node_name.clone();
         let clock = Clock::starting_at(restored.as_ref().map_or(Instant::ZERO, |state| state.now));
         let epoch = SystemTime::now() - clock.now().since_epoch();

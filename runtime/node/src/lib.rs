@@ -28,6 +28,7 @@ mod write_budget;
 /// Items for the other Husk crates. They may change in any version.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::container::stop_signals::{PodStopSignals, stop_signals};
     pub use crate::pod::job::JOB_NAME_LABEL;
     pub use crate::write_budget::{WriteBudget, WriteClass, WriteSource};
 }

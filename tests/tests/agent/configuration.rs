@@ -218,3 +218,17 @@ fn client_cannot_set_static_pod_annotations() {
     world.delete("web");
     world.wait_until_gone("web");
 }
+
+#[test]
+fn status_has_the_stop_signal_unless_its_gate_is_off() {
+    for (is_on, expected) in [(true, json!(["SIGUSR1", "SIGTERM"])), (false, json!([null, null]))] {
+        let mut world = World::configured(&format!("featureGates: {{ContainerStopSignals: {is_on}}}\n"));
+        let own = json!({"name": "app", "image": "pause", "lifecycle": {"stopSignal": "SIGUSR1"}});
+        let spec = json!({"os": {"name": "linux"}, "containers": [own, {"name": "plain", "image": "pause"}]});
+        world.send("POST", PODS, &pod_object("web", &spec)).ok();
+
+        let pod = world.wait_until_running("web");
+        let statuses = &pod["status"]["containerStatuses"];
+        assert_eq!(json!([statuses[0]["stopSignal"], statuses[1]["stopSignal"]]), expected);
+    }
+}

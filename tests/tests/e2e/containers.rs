@@ -83,3 +83,42 @@ fn id_reports_the_security_context() {
     let ended = succeed(json!({"securityContext": context, "containers": [app]}));
     assert_eq!(ended.log("app"), ["uid=1000 gid=3000 groups=3000,4000", "1000", "3000 4000", "x"]);
 }
+
+/// Creates `out` below descriptor 3, and serves until it is stopped if it has one argument.
+const RELEASE_1_GUEST: &str = r#"(module
+    (import "wasi_snapshot_preview1" "path_open" (func $open (param i32 i32 i32 i32 i32 i64 i64 i32 i32) (result i32)))
+    (import "wasi_snapshot_preview1" "args_sizes_get" (func $args (param i32 i32) (result i32)))
+    (import "husk:lifecycle" "signal_wait" (func $wait (param i64) (result i32)))
+    (memory (export "memory") 1) (data (i32.const 16) "out")
+    (func (export "_start")
+        (drop (call $open (i32.const 3) (i32.const 0) (i32.const 16) (i32.const 3) (i32.const 1)
+            (i64.const 64) (i64.const 0) (i32.const 0) (i32.const 0)))
+        (drop (call $args (i32.const 0) (i32.const 4)))
+        (if (i32.eq (i32.load (i32.const 0)) (i32.const 2)) (then (drop (call $wait (i64.const -1)))))))"#;
+
+#[test]
+fn guest_of_release_1_works_and_annotations_end_its_warnings() {
+    let explicit = json!({"husk.dev/preopen-order.app": "VolumesFirst", "husk.dev/own-commands": "test, ping"});
+    for (annotations, warns) in [(json!({}), true), (explicit, false)] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let app = json!({
+            "name": "app", "image": "./app.wat", "args": ["serve"], "volumeMounts": [{"name": "v", "mountPath": "/data"}],
+            "readinessProbe": {"exec": {"command": ["ping"]}, "periodSeconds": 1},
+        });
+        let spec = json!({"containers": [app], "volumes": [{"name": "v", "hostPath": {"path": dir.path()}}]});
+        let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p", "annotations": annotations}, "spec": spec});
+        std::fs::write(dir.path().join("app.wat"), RELEASE_1_GUEST).expect("written");
+        std::fs::write(dir.path().join("pod.json"), pod.to_string()).expect("written");
+
+        let mut run = start(&dir.path().join("pod.json"), &[]);
+        run.wait_for(|object| container(&object["status"], "app")["ready"] == true);
+        run.interrupt();
+        let ended = run.finish();
+
+        assert!(dir.path().join("out").exists());
+        assert_eq!(ended.container("app")["stopSignal"], "SIGTERM");
+        for reason in ["AmbiguousPreopenOrder", "AmbiguousCommand"] {
+            assert_eq!(ended.reasons("app").contains(&reason), warns, "{reason}");
+        }
+    }
+}

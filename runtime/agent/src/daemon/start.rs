@@ -330,7 +330,7 @@ async fn start_pod_sync(
         node.clone(),
         state.objects.clone(),
         state.wall.clone(),
-        config.node.data_dir.clone(),
+        config,
         state.records.clone(),
         &recovery.objects,
         state.health.clone(),

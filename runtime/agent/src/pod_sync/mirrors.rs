@@ -40,7 +40,14 @@ impl PodSync {
             object["metadata"]["uid"] = uuid::Uuid::new_v4().to_string().into();
             object["metadata"]["annotations"][STATIC_POD_UID] = (*uid.0).into();
         }
-        pod_object::apply_state(&mut object, &state, true, &self.wall.now(), self.addresses().internal());
+        pod_object::apply_state(
+            &mut object,
+            &state,
+            true,
+            &self.wall.now(),
+            self.addresses().internal(),
+            self.stop_signals(uid),
+        );
         match self.objects.create(&key, object).await {
             // On a conflict, this is called again when the other object with that name is deleted.
             Ok(_) | Err(StorageError::Conflict) => Ok(true),

@@ -1,10 +1,12 @@
 //! From the kubelet to the API: writes statuses and events, and removes the objects of terminated pods.
 
 use futures_util::future::join_all;
+use husk_api::Gate;
 use husk_api::static_pod::FILE_ANNOTATION;
 use husk_apiserver::{EventTimes, Key, Shared, StorageError, revision_of};
 use husk_core::event::Event;
 use husk_core::io::PodUid;
+use husk_node::internal::{PodStopSignals, stop_signals};
 use serde_json::{Value, json};
 
 use super::mirrors::Attempt;
@@ -145,9 +147,21 @@ impl PodSync {
         let (wall, addresses) = (self.wall.now(), self.addresses());
         let written = self.objects.update(&known.key, |object| {
             uid_of(object) == *uid
-                && pod_object::apply_state(object, state, known.is_static, &wall, addresses.internal())
+                && pod_object::apply_state(
+                    object,
+                    state,
+                    known.is_static,
+                    &wall,
+                    addresses.internal(),
+                    self.stop_signals(uid),
+                )
         });
         Ok(written.await?.filter(|object| uid_of(object) == *uid))
+    }
+
+    /// Returns the stop signals for a pod's status, unless their feature gate is off.
+    pub(super) fn stop_signals(&self, uid: &PodUid) -> Option<PodStopSignals> {
+        self.gates.has(Gate::ContainerStopSignals).then(|| stop_signals(&self.node, uid))
     }
 
     async fn status_written(&mut self, uid: &PodUid, object: &Value) {

@@ -267,7 +267,7 @@ impl Recovery<'_> {
         let views = ContainerView::for_terminated(pod.spec.as_ref());
         let state = State { status: Arc::new(status), views, deletion: None };
         self.set_status(object, |object| {
-            pod_object::apply_state(object, &state, is_mirror_pod(object), self.wall, &[])
+            pod_object::apply_state(object, &state, is_mirror_pod(object), self.wall, &[], None)
         })
         .await;
     }

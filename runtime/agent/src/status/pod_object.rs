@@ -12,6 +12,7 @@ use husk_core::io::PodUid;
 use husk_core::record::{Interruption, PodRecord};
 use husk_core::status::{Condition, ConditionStatus, PodStatus};
 use husk_core::{Input, Instant, Node, reasons};
+use husk_node::internal::PodStopSignals;
 use husk_node::{ContainerView, PodState};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
@@ -185,10 +186,14 @@ pub(crate) fn apply_state(
     is_static: bool,
     wall: &WallClockEpoch,
     host_ips: &[IpAddr],
+    stop_signals: Option<PodStopSignals>,
 ) -> bool {
     let State { status, views, deletion } = state;
     let mut new = status_object(status, wall);
     ContainerView::complete(views, &mut new);
+    if let Some(signals) = stop_signals {
+        with_earlier_signals(signals, object).complete(&mut new);
+    }
     let Ok(mut new) = serde_json::to_value(new) else { return false };
     let old = &object["status"];
     if let Some(merged) = new["conditions"].as_array_mut() {
@@ -229,6 +234,21 @@ pub(crate) fn apply_state(
     }
     object["status"] = new;
     true
+}
+
+/// Adds the stop signals that an object shows, for containers that the kubelet has forgotten or did not start itself.
+fn with_earlier_signals(mut signals: PodStopSignals, object: &Value) -> PodStopSignals {
+    let statuses = ["initContainerStatuses", "containerStatuses", "ephemeralContainerStatuses"];
+    let statuses = statuses.map(|list| &object["status"][list]);
+    let specs = ["initContainers", "containers"].map(|list| &object["spec"][list]);
+
+    for container in statuses.into_iter().chain(specs).filter_map(Value::as_array).flatten() {
+        let signal = container["stopSignal"].as_str().or(container["lifecycle"]["stopSignal"].as_str());
+        if let Some((name, signal)) = container["name"].as_str().zip(signal) {
+            signals.0.entry(name.into()).or_insert_with(|| signal.into());
+        }
+    }
+    signals
 }
 
 /// Returns the mirror pod for a static pod, or `None` for any other pod.

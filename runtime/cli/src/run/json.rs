@@ -59,9 +59,10 @@ impl Reporter for Json {
                 });
                 ("event", rest)
             }
-            Update::Status(status, views) => {
+            Update::Status(status, views, stop_signals) => {
                 let mut status = status_object(status, &self.wall);
                 ContainerView::complete(views, &mut status);
+                stop_signals.complete(&mut status);
                 ("status", json!({ "status": status }))
             }
             Update::Log(container, line) => {

@@ -47,7 +47,7 @@ impl Lines {
                 let times = if event.count > 1 { format!(" (x{})", event.count) } else { String::new() };
                 vec![self.line(elapsed, pod_ref, container, &format!("{reason}: {}{times}", printable(&event.message)))]
             }
-            Update::Status(status, _) => {
+            Update::Status(status, ..) => {
                 let ended = self.terminations.take_unreported(pod_ref.index, status);
                 let mut lines: Vec<_> = ended
                     .into_iter()

@@ -210,7 +210,7 @@ impl Reporter for Live {
     fn update(&mut self, elapsed: Duration, pod_ref: &PodRef, update: &Update) -> io::Result<()> {
         let pod = &mut self.pods[pod_ref.index];
         match update {
-            Update::Status(status, views) => {
+            Update::Status(status, views, _) => {
                 let (status, views) = (status.clone(), views.clone());
                 for (name, end) in self.terminations.take_unreported(pod_ref.index, &status) {
                     let color = if end.exit_code == 0 { Color::Green } else { Color::Red };

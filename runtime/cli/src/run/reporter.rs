@@ -8,6 +8,7 @@ use husk_core::event::Event;
 use husk_core::status::{ContainerState, ContainerStatus, PodStatus, Terminated};
 use husk_engine::Line;
 use husk_node::ContainerView;
+use husk_node::internal::PodStopSignals;
 
 /// Identifies a pod of the run.
 #[derive(Clone, Debug)]
@@ -24,7 +25,7 @@ pub(crate) enum Update {
     /// An event was recorded.
     Event(Arc<Event>),
     /// A pod's status changed.
-    Status(Arc<PodStatus>, Arc<[ContainerView]>),
+    Status(Arc<PodStatus>, Arc<[ContainerView]>, PodStopSignals),
     /// A container wrote a line.
     Log(Arc<str>, Line),
     /// This many lines of a container were dropped from its log before they could be displayed.

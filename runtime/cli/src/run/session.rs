@@ -11,6 +11,7 @@ use husk_core::duration::HumanDuration;
 use husk_core::io::PodUid;
 use husk_core::status::Phase;
 use husk_engine::{Follower, Line, Log};
+use husk_node::internal::{PodStopSignals, stop_signals};
 use husk_node::{NodeUpdate, PodHandle};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Notify, broadcast};
@@ -89,6 +90,8 @@ struct PodState {
     phase: Phase,
     /// Whether its deletion was requested after it finished.
     reaped: bool,
+    /// A copy of the kubelet's, which forgets the pod before its last status is shown.
+    stop_signals: PodStopSignals,
     gone: bool,
 }
 
@@ -112,7 +115,16 @@ impl Session {
                 let (pod_ref, follower) = (pod_ref.clone(), log.follow());
                 all_logs.push(FollowedLog { pod_ref, container: container.into(), follower, missed: 0 });
             }
-            pods.insert(uid, PodState { pod_ref, phase: Phase::Pending, reaped: false, gone: false });
+            pods.insert(
+                uid,
+                PodState {
+                    pod_ref,
+                    phase: Phase::Pending,
+                    reaped: false,
+                    stop_signals: PodStopSignals::default(),
+                    gone: false,
+                },
+            );
         }
         Self {
             node,
@@ -239,7 +251,11 @@ impl Session {
     fn on_node_update(&mut self, notice: NodeUpdate) {
         let (at, pod, update) = match notice {
             NodeUpdate::Event { at, event } => (at, event.pod.clone(), Update::Event(event)),
-            NodeUpdate::Status { at, pod, status, views, .. } => (at, pod, Update::Status(status, views)),
+            NodeUpdate::Status { at, pod, status, views, .. } => {
+                let Some(state) = self.pods.get_mut(&pod) else { return };
+                state.stop_signals.0.extend(stop_signals(&self.node, &pod).0);
+                (at, pod, Update::Status(status, views, state.stop_signals.clone()))
+            }
             NodeUpdate::Gone { at, pod } => (at, pod, Update::Gone),
             NodeUpdate::Moved { .. }
             | NodeUpdate::Forgotten { .. }
@@ -251,7 +267,7 @@ impl Session {
         let Some(state) = self.pods.get_mut(&pod) else { return };
         self.printer.update(at.since_epoch().saturating_sub(self.offset), &state.pod_ref, update.clone());
         match update {
-            Update::Status(status, _) => {
+            Update::Status(status, ..) => {
                 state.phase = status.phase;
                 if status.phase.is_terminal() && !state.reaped {
                     // Delete a finished pod at once, since it cannot be inspected later.

@@ -4,6 +4,7 @@
 use husk_core::io::Outcome;
 use husk_core::termination_message;
 use husk_engine::Container;
+use husk_engine::internal::{self, Warning};
 use k8s_openapi::api::core::v1::Container as Definition;
 
 /// Maximum number of bytes of an exec's output that are included in a message.
@@ -15,6 +16,26 @@ pub(crate) fn signal(container: &Container, name: &str) {
         // An image may specify an unknown signal, and the pod must still terminate.
         tracing::warn!(%error, "cannot send the stop signal; sending SIGTERM instead");
         let _ = container.signal("SIGTERM");
+    }
+}
+
+/// Waits for a container to exit, and passes each of its warnings to `report` before returning.
+pub(crate) async fn wait_with_warnings(container: &Container, mut report: impl FnMut(Warning)) -> Outcome {
+    let mut warnings = internal::warnings(container);
+    let mut reported = 0;
+    let mut outcome = None;
+    loop {
+        let new = warnings.borrow_and_update()[reported..].to_vec();
+        reported += new.len();
+        new.into_iter().for_each(&mut report);
+        if let Some(outcome) = outcome {
+            return outcome;
+        }
+
+        tokio::select! {
+            exited = container.wait() => outcome = Some(exited),
+            Ok(()) = warnings.changed() => {}
+        }
     }
 }
 

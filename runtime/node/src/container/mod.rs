@@ -4,4 +4,5 @@ pub(crate) mod ephemeral;
 pub mod instance;
 pub mod log_store;
 pub mod logs;
+pub(crate) mod stop_signals;
 pub(crate) mod toolbox;

@@ -8,6 +8,7 @@ use husk_core::io::{Hook, InstanceRef, PodUid, ProbeOutcome};
 use husk_core::memory::Throttle;
 use husk_core::spec::{ProbeKind, PullPolicy, Resources};
 use husk_core::{Input, reasons};
+use husk_engine::internal::{Warning, create_container};
 use husk_engine::{Container, StartError};
 use husk_images::{ImageUnavailable, PullContext, PullErrorKind, PullEvent, exec_programs};
 use husk_util::internal::{inherit, monitor};
@@ -150,8 +151,8 @@ impl Driver {
             let config = config
                 .unwrap_or_else(|error| Err(StartError { reason: "CreateContainerError", message: error.to_string() }));
             let result = match config {
-                Ok(Prepared { config, attachment, view, user }) => {
-                    engine.create_attached(config, attachment, log).await.map(|container| {
+                Ok(Prepared { config, attachment, conventions, view, user }) => {
+                    create_container(&engine, config, Some(attachment), conventions, log).await.map(|container| {
                         container.set_toolbox(toolbox);
                         if let Some(view) = view {
                             husk_engine::task::spawn(update_view_while_running(container.clone(), view));
@@ -196,6 +197,9 @@ impl Driver {
         if let Some(local) = self.pods.get_mut(&instance.pod) {
             local.users.insert(instance.container.to_string(), user);
         }
+        let spec = self.node.spec(&instance.pod).and_then(|spec| spec.container(&instance.container));
+        let own_signal = spec.and_then(|(_, container)| container.stop_signal.as_deref());
+        self.deps.stop_signals.record(&instance, own_signal, container.image_stop_signal());
         self.handle_input(Input::Started { instance: instance.clone(), id });
         self.report_warnings(&instance, &container);
         let checkpoint = self.checkpoint_before_start(&instance);
@@ -207,7 +211,11 @@ impl Driver {
                 () = checkpoint => container.start(),
                 _ = container.wait() => {}
             }
-            let outcome = container.wait().await;
+            let report = |Warning { reason, message }| {
+                let event = Input::Remark { instance: instance.clone(), reason: reason.into(), message };
+                let _ = sender.send(TaskResult::Input(event));
+            };
+            let outcome = instance::wait_with_warnings(&container, report).await;
             let message = instance::exit_message(&container, outcome, policy);
             let _ = sender.send(TaskResult::Input(Input::Exited { instance, outcome, message }));
         });

@@ -9,6 +9,7 @@ use husk_engine::Quota;
 use husk_images::{Images, Keyring};
 use k8s_openapi::api::core::v1::Pod;
 
+use crate::container::stop_signals::StopSignals;
 use crate::host::machine::ThisMachine;
 use crate::host::peripherals::Peripherals;
 use crate::net::addresses::Address;
@@ -59,6 +60,8 @@ pub(crate) struct NodeDeps {
     pub(crate) memory: MemoryVolumes,
     /// The claims that pods have mounted.
     pub(crate) claims: MountedClaims,
+    /// The effective stop signals of the containers.
+    pub(crate) stop_signals: StopSignals,
 }
 
 impl NodeDeps {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use husk_core::memory::Throttle;
 use husk_core::spec::Resources;
+use husk_engine::internal::Conventions;
 use husk_engine::net::Attachment;
 use husk_engine::{ContainerConfig, Image, StartError};
 use k8s_openapi::api::core::v1::{Container, LinuxContainerUser, Pod};
@@ -43,6 +44,7 @@ pub(crate) struct Start {
 pub(crate) struct Prepared {
     pub(crate) config: ContainerConfig,
     pub(crate) attachment: Attachment,
+    pub(crate) conventions: Conventions,
     /// An ephemeral container's view of its target.
     pub(crate) view: Option<TargetView>,
     /// The user that the container runs as, as shown in its status.
@@ -68,6 +70,9 @@ impl Start {
         let run_as = deps.users.run_as(&pod, &container, image.user(), sandbox.users)?;
         let (nodename, _) = node_files::identity(&pod)?;
         let mut attachment = network.attachment(server::config(&pod, &container)?);
+        let annotations = pod.metadata.annotations.as_ref();
+        let conventions = annotations.map(|all| Conventions::from_annotations(all, &container.name)).transpose();
+        let conventions = conventions.map_err(|error| error.to_string())?.unwrap_or_default();
         let sources = Sources::new(&pod, deps, Some(&sandbox.volumes));
         let process = Process::new(&pod, &container, &sources).map_err(|error| error.to_string())?;
         let mut mounts = sandbox.volumes.mounts(&container, &process.env)?;
@@ -105,6 +110,6 @@ impl Start {
         config.fuel_budget = allocated.as_ref().and_then(shares::fuel_budget);
         config.memory_limit = allocated.as_ref().and_then(shares::memory_limit);
         config.memory_throttle = throttle;
-        Ok(Prepared { config, attachment, view, user: run_as.shown })
+        Ok(Prepared { config, attachment, conventions, view, user: run_as.shown })
     }
 }

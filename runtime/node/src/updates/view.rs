@@ -7,7 +7,7 @@ use husk_api::containers;
 use husk_core::Instant;
 use husk_core::spec::ProbeKind;
 use k8s_openapi::api::core::v1::{
-    Container, ContainerUser, LinuxContainerUser, PodSpec, PodStatus, VolumeMount, VolumeMountStatus,
+    Container, ContainerStatus, ContainerUser, LinuxContainerUser, PodSpec, PodStatus, VolumeMount, VolumeMountStatus,
 };
 
 use crate::container::ephemeral::ephemeral_containers;
@@ -36,12 +36,7 @@ impl ContainerView {
 
     /// Fills in `user` and `volumeMounts` in a pod's status (STATE-05).
     pub fn complete(views: &[Self], status: &mut PodStatus) {
-        let lists = [
-            &mut status.init_container_statuses,
-            &mut status.container_statuses,
-            &mut status.ephemeral_container_statuses,
-        ];
-        for container in lists.into_iter().flatten().flatten() {
+        for container in container_statuses(status) {
             let Some(view) = views.iter().find(|view| view.name == container.name) else { continue };
             container.volume_mounts = (!view.mounts.is_empty()).then(|| view.mounts.clone());
             // As upstream, a container without an instance has no user.
@@ -49,6 +44,13 @@ impl ContainerView {
             container.user = user.map(|linux| ContainerUser { linux: Some(linux) });
         }
     }
+}
+
+/// Returns the statuses of all containers of a pod.
+pub(crate) fn container_statuses(status: &mut PodStatus) -> impl Iterator<Item = &mut ContainerStatus> {
+    let lists =
+        [&mut status.init_container_statuses, &mut status.container_statuses, &mut status.ephemeral_container_statuses];
+    lists.into_iter().flatten().flatten()
 }
 
 /// Returns a container's mount statuses. As upstream, `recursiveReadOnly` reflects the request, although every

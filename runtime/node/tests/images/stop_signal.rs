@@ -7,7 +7,9 @@ use crate::support::{Observed, TestNode, module};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn image_selects_the_stop_signal() {
-    for (signal, exit_code) in [("SIGQUIT", 131), ("2", 130), ("", 143), ("SIGNONSENSE", 143)] {
+    for (signal, name, exit_code) in
+        [("SIGQUIT", "SIGQUIT", 131), ("2", "SIGINT", 130), ("", "SIGTERM", 143), ("SIGNONSENSE", "SIGTERM", 143)]
+    {
         let test_node = TestNode::new();
         let config = format!(r#"{{"config": {{"StopSignal": "{signal}"}}}}"#);
         let layers = [Layer::Module("app.wasm", &module("(loop (br 0))"))];
@@ -17,6 +19,7 @@ async fn image_selects_the_stop_signal() {
         let pod = test_node.apply(&node, "app:1.0", "");
         let mut seen = Observed::new(updates, pod.clone());
         seen.until(Observed::is_running).await;
+        assert_eq!(Vec::from_iter(husk_node::internal::stop_signals(&node, &pod.uid).0.into_values()), [name]);
         node.delete(&pod.uid, None);
         seen.until(|seen| seen.exit_code().is_some()).await;
         assert_eq!(seen.exit_code(), Some(exit_code), "{signal}");
