@@ -82,6 +82,11 @@ pub(super) fn measure(husk: &Path, minutes: u16) -> Result<()> {
         nodes.push((agent, disk));
     }
 
+    // Compiling the image writes its code once, which must precede the window.
+    for (agent, disk) in &nodes {
+        agent.poll_until(Duration::from_secs(1), |_| Ok(fs::read_dir(disk.0.join("modules"))?.next().map(drop)))?;
+    }
+
     // The window starts and ends between two runs.
     let second = SystemTime::UNIX_EPOCH.elapsed()?.as_secs() % 60;
     sleep(Duration::from_secs(WARM_UP * 60 + 50 - second));
