@@ -202,7 +202,8 @@ fn spent_budget_stops_own_writes_but_not_clients() {
     let before = total(&world);
     let count = restarts(&world.pod("loops").expect("the pod exists"));
     world.pod_until("loops", |pod| restarts(pod) >= count + 10);
-    assert!(before < 3 << 19 && total(&world) - before < 128 << 10, "{before}, then {}", total(&world));
+    // The commit that spends the budget may also extend the files of the store.
+    assert!(before < 5 << 19 && total(&world) - before < 128 << 10, "{before}, then {}", total(&world));
 
     let mut once = shell("true");
     once["restartPolicy"] = "Never".into();
