@@ -2,23 +2,31 @@
 
 mod messages;
 mod reply;
+mod saved;
 mod state;
 mod transaction;
 
 use std::net::Ipv4Addr;
+use std::path::Path;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, channel};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
+use self::saved::{LeaseFile, Now};
 use self::state::{Client, Lease, Outcome, Step};
 use self::transaction::{REFUSED, Transaction};
 use crate::link::Link;
 use crate::logging::log;
 use crate::network::frames::Mac;
 use crate::network::{Event, packet};
+use crate::progress;
 
 /// A host that answers the probes for this many different addresses is a router with proxy ARP, and not their user.
 const PROXY_ARP_THRESHOLD: usize = 3;
+/// An address for documentation (RFC 5737). A host that answers a probe for it answers all probes.
+const UNUSED_ADDRESS: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 113);
+/// Interval at which the lease file is brought up to date, because the disk may have been full or the time unknown.
+const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 /// Error kind that represents a declined address.
 const CONFLICT: io::ErrorKind = io::ErrorKind::AlreadyExists;
 
@@ -28,6 +36,8 @@ pub(crate) struct Report {
     pub(crate) lease: Option<Lease>,
     /// Whether a server has granted the lease since the link came up.
     pub(crate) is_confirmed: bool,
+    /// Whether a server has granted any lease since boot.
+    pub(crate) has_reached_server: bool,
     /// The reason why the attempt failed.
     pub(crate) error: Option<String>,
 }
@@ -44,14 +54,31 @@ pub(crate) enum Change {
 /// Starts a client. The returned sender passes it each change, and ends it when dropped.
 pub(crate) fn start(link: Link, events: SyncSender<Event>) -> io::Result<Sender<Change>> {
     let (sender, changes) = channel();
-    let worker = Worker { link, client: Client::default(), trying_since: None, error: None, conflicts: Vec::new() };
-    thread::Builder::new().spawn(move || worker.run(&changes, &events))?;
+    let worker = Worker {
+        file: LeaseFile::new(Path::new(crate::DATA).join(format!("lease-{}", link.name))),
+        link,
+        events,
+        client: Client::default(),
+        is_withheld: false,
+        has_reached_server: false,
+        has_save_failed: false,
+        trying_since: None,
+        error: None,
+        conflicts: Vec::new(),
+    };
+    thread::Builder::new().spawn(move || worker.run(&changes))?;
     Ok(sender)
 }
 
 struct Worker {
     link: Link,
+    events: SyncSender<Event>,
     client: Client,
+    file: LeaseFile,
+    /// Whether the lease is from an earlier boot, and not in use yet because the board may be on another network.
+    is_withheld: bool,
+    has_reached_server: bool,
+    has_save_failed: bool,
     /// The start of the first attempt since the last lease or link change.
     trying_since: Option<Instant>,
     error: Option<String>,
@@ -60,10 +87,13 @@ struct Worker {
 }
 
 impl Worker {
-    fn run(mut self, changes: &Receiver<Change>, events: &SyncSender<Event>) {
+    fn run(mut self, changes: &Receiver<Change>) {
+        self.client.lease = self.file.load(self.link.mac, Now::read());
+        self.is_withheld = self.client.lease.is_some();
+
         let (mut has_carrier, mut delay) = (false, Duration::MAX);
         loop {
-            match changes.recv_timeout(delay) {
+            match self.wait(changes, delay) {
                 Ok(first) => {
                     for change in [first].into_iter().chain(changes.try_iter()) {
                         if let Change::Link { has_carrier: current } = change {
@@ -75,18 +105,53 @@ impl Worker {
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
+
+            let _step = progress::Step::start("DHCP");
             let left = self.client.expire(Instant::now());
             // An expired address must not stay in use during the attempt.
-            self.report(events);
+            self.report();
             delay = if has_carrier { self.attempt() } else { left.unwrap_or(Duration::MAX) };
-            self.report(events);
+            self.report();
         }
     }
 
-    fn report(&self, events: &SyncSender<Event>) {
-        let (lease, is_confirmed) = (self.client.lease.clone(), self.client.is_confirmed);
+    /// Waits for a change until the timeout, and keeps the lease file up to date meanwhile.
+    fn wait(&mut self, changes: &Receiver<Change>, timeout: Duration) -> Result<Change, RecvTimeoutError> {
+        let started = Instant::now();
+        loop {
+            self.save();
+            let left = timeout.saturating_sub(started.elapsed());
+            match changes.recv_timeout(left.min(SAVE_INTERVAL)) {
+                Err(RecvTimeoutError::Timeout) if left > SAVE_INTERVAL => {}
+                result => return result,
+            }
+        }
+    }
+
+    fn save(&mut self) {
+        // The expiry of a lease from an earlier boot may be a guess.
+        if self.client.lease.is_some() && !self.has_reached_server {
+            return;
+        }
+
+        let _step = progress::Step::start("DHCP");
+        let saved = self.file.save(self.client.lease.as_ref(), Now::read());
+        if let (Err(error), false) = (&saved, self.has_save_failed) {
+            log(format_args!("{}: cannot save the DHCP lease: {error}; retrying", self.file.path.display()));
+        }
+        self.has_save_failed = saved.is_err();
+    }
+
+    fn report(&self) {
+        let lease = self.client.lease.clone().filter(|_| !self.is_withheld);
+        let report = Report {
+            lease,
+            is_confirmed: self.client.is_confirmed,
+            has_reached_server: self.has_reached_server,
+            error: self.error.clone(),
+        };
         // The receiver lives as long as this process.
-        let _ = events.send(Event::Dhcp(self.link.index, Report { lease, is_confirmed, error: self.error.clone() }));
+        let _ = self.events.send(Event::Dhcp(self.link.index, Box::new(report)));
     }
 
     /// Performs the step that is due, and returns the delay until the next one.
@@ -107,33 +172,66 @@ impl Worker {
         }
         self.trying_since.take_if(|_| error.is_none());
         self.error = error;
+        self.has_reached_server |= matches!(outcome, Outcome::Granted(_));
+        self.is_withheld &= matches!(outcome, Outcome::Unanswered);
         self.client.finish(outcome, Instant::now())
     }
 
     fn perform(&mut self, step: Step) -> io::Result<Lease> {
-        let transaction = Transaction::new(&self.link, self.trying_since.get_or_insert_with(Instant::now).elapsed())?;
+        let link = self.link.clone();
+        let trying_since = *self.trying_since.get_or_insert_with(Instant::now);
+        let expiry = self.client.lease.as_ref().map(|lease| lease.times.expire);
+        let mut transaction = Transaction::new(&link, trying_since, expiry)?;
+
         let lease = match step {
-            Step::Renew { ip, server } => return transaction.extend(ip, server),
-            Step::Rebind(ip) => return transaction.extend(ip, Ipv4Addr::BROADCAST),
+            Step::Renew { ip, server } => return transaction.extend(ip, Some(server)),
+            Step::Rebind(ip) => return transaction.extend(ip, None),
             Step::Discover => transaction.discover(None)?,
-            Step::Confirm(ip) => match transaction.request(ip, None) {
-                Ok(lease) => lease,
-                // A server must stay silent about a lease that it has no record of (4.3.2).
-                Err(error) if error.kind() == io::ErrorKind::TimedOut => transaction.discover(Some(ip))?,
-                Err(error) => return Err(error),
+            Step::Confirm(ip) => match transaction.confirm(ip) {
+                Err(error) if error.kind() == io::ErrorKind::TimedOut => {
+                    self.use_saved_lease(ip);
+                    // With the same `xid`, a late DHCPNAK for the old address would refuse the new one.
+                    transaction = Transaction::new(&link, trying_since, expiry)?;
+                    transaction.discover(Some(ip))?
+                }
+                result => result?,
             },
         };
-        // Only a new address is probed. A probe that cannot be sent is no reason to stay without an address.
-        let is_new = step != Step::Confirm(lease.ip);
-        let Some(host) = is_new.then(|| packet::probe(&self.link, lease.ip).ok().flatten()).flatten() else {
-            return Ok(lease);
-        };
-        if is_proxy_arp(&mut self.conflicts, lease.ip, host) {
-            return Ok(lease);
+
+        let is_in_use = step == Step::Confirm(lease.ip) && !self.is_withheld;
+        if !is_in_use && let Some(host) = self.other_user(lease.ip) {
+            transaction.decline(&lease)?;
+            return Err(io::Error::new(CONFLICT, format!("declined {}, which {host} uses", lease.ip)));
         }
-        transaction.decline(&lease)?;
-        let host = host.map(|byte| format!("{byte:02x}")).join(":");
-        Err(io::Error::new(CONFLICT, format!("declined {}, which {host} uses", lease.ip)))
+        Ok(lease)
+    }
+
+    /// Starts using a withheld lease, unless another host has its address.
+    fn use_saved_lease(&mut self, ip: Ipv4Addr) {
+        if !self.is_withheld {
+            return;
+        }
+
+        let user = self.other_user(ip);
+        let name = &self.link.name;
+        match &user {
+            None => log(format_args!("{name}: no DHCP server has responded; using the saved lease of {ip}")),
+            Some(host) if self.error.is_none() => log(format_args!("{name}: {host} uses the saved address {ip}")),
+            Some(_) => {}
+        }
+        self.is_withheld = user.is_some();
+        self.report();
+    }
+
+    /// Returns the Ethernet address of another host that uses `ip`.
+    fn other_user(&mut self, ip: Ipv4Addr) -> Option<String> {
+        // A probe that cannot be sent is no reason to stay without an address.
+        let probe = |ip| packet::probe(&self.link, ip).ok().flatten();
+        let host = probe(ip)?;
+
+        // A modem in bridge mode has only one address to offer, so it never reaches the threshold.
+        let is_proxy = is_proxy_arp(&mut self.conflicts, ip, host) || probe(UNUSED_ADDRESS) == Some(host);
+        (!is_proxy).then(|| host.map(|byte| format!("{byte:02x}")).join(":"))
     }
 }
 

@@ -21,6 +21,7 @@ pub(crate) struct Link {
     /// The kernel's interface index. A re-enumerated interface has the same name, but a new index and no address.
     pub(crate) index: u32,
     pub(crate) mac: Mac,
+    pub(crate) mtu: u32,
     /// Whether it is a physical interface with Ethernet frames, which includes Wi-Fi and excludes CAN and tunnels.
     pub(crate) is_ethernet: bool,
     pub(crate) is_wireless: bool,
@@ -39,6 +40,11 @@ impl Link {
         links
     }
 
+    /// Returns the present count of carrier changes, or `None` if the interface has disappeared.
+    pub(crate) fn current_carrier_changes(&self) -> Option<u32> {
+        Self::read(&Path::new(INTERFACES).join(&self.name)).map(|link| link.carrier_changes)
+    }
+
     fn read(dir: &Path) -> Option<Self> {
         let text = |file: &str| fs::read_to_string(dir.join(file)).unwrap_or_default().trim().to_owned();
         let mac: Vec<u8> = text("address").split(':').filter_map(|byte| u8::from_str_radix(byte, 16).ok()).collect();
@@ -46,6 +52,7 @@ impl Link {
             name: dir.file_name()?.to_str()?.to_owned(),
             index: text("ifindex").parse().ok()?,
             mac: mac.try_into().unwrap_or_default(),
+            mtu: text("mtu").parse().unwrap_or_default(),
             is_ethernet: text("type") == "1" && dir.join("device").exists(),
             is_wireless: dir.join("phy80211").exists(),
             // Some drivers never report an operational state.

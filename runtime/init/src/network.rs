@@ -39,7 +39,7 @@ pub(crate) enum Event {
     /// A router has advertised DNS settings.
     Advertised(Advertisement),
     /// The DHCP client of the interface with this index has finished an attempt.
-    Dhcp(u32, dhcp::Report),
+    Dhcp(u32, Box<dhcp::Report>),
     /// The board has a new host name.
     Renamed,
     /// The Wi-Fi supplicant has failed for this reason, or has connected.
@@ -50,6 +50,10 @@ pub(crate) enum Event {
 pub(crate) fn start(board: &Board) {
     if let Err(error) = netlink::request(&messages::link_up(LOOPBACK_INDEX)) {
         log(format_args!("lo: cannot bring up the interface: {error}"));
+    }
+    // Behind a tunnel or a mobile router that drops ICMP, TCP would otherwise stall at its first large segment.
+    if let Err(error) = std::fs::write("/proc/sys/net/ipv4/tcp_mtu_probing", "1") {
+        log(format_args!("cannot enable tcp_mtu_probing: {error}"));
     }
     let time_client = time::start(board.time.clone().unwrap_or_default());
     let Some(network) = board.network.clone() else { return };

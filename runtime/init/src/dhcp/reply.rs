@@ -8,12 +8,16 @@ use std::time::Instant;
 
 use super::messages::{CHADDR, COOKIE, FILE, Identity, Kind, MAGIC_COOKIE, SNAME, XID, YIADDR, code};
 use super::state::{Lease, Times};
-use crate::network::address::Address;
+use crate::network::address::{Address, Route};
+use crate::network::frames::Mac;
 
-const BOOTREPLY: u8 = 2;
 /// Lease time in seconds and prefix length that are assumed if the server specifies none.
 const DEFAULT_LEASE_TIME: u32 = 3600;
 const DEFAULT_PREFIX: u8 = 24;
+/// Minimum lease time in seconds. A shorter lease could expire before it is renewed.
+const MIN_LEASE_TIME: u32 = 20;
+/// An MTU up to this value is ignored. Some modems specify it for links that carry full frames.
+const IMPLAUSIBLE_MTU: u16 = 576;
 /// Maximum number of addresses or domains that are read from one option.
 const MAX_ENTRIES: usize = 32;
 /// Maximum number of labels and compression pointers in one domain name.
@@ -25,14 +29,22 @@ pub(super) struct Reply {
     pub(super) ip: Ipv4Addr,
     /// The codes and values of the options, in order. A long option has several parts (RFC 3396).
     options: Vec<(u8, Vec<u8>)>,
+    datagram: Vec<u8>,
 }
 
 impl Reply {
     /// Parses a datagram. Returns `None` unless it is a reply in the transaction of `identity`.
     pub(super) fn parse(datagram: &[u8], identity: &Identity) -> Option<Self> {
+        datagram.get(XID..)?.strip_prefix(&identity.xid.to_be_bytes())?;
+        Self::parse_for(datagram, identity.mac)
+    }
+
+    /// Parses a message of any transaction of an interface. The field `op` is ignored, because the type implies it.
+    pub(super) fn parse_for(datagram: &[u8], mac: Mac) -> Option<Self> {
         let after = |offset: usize, expected: &[u8]| datagram.get(offset..)?.strip_prefix(expected);
-        after(0, &[BOOTREPLY]).and(after(XID, &identity.xid.to_be_bytes())).and(after(CHADDR, &identity.mac))?;
-        let mut reply = Self { ip: (*datagram.get(YIADDR..)?.first_chunk::<4>()?).into(), options: Vec::new() };
+        after(CHADDR, &mac)?;
+        let ip = (*datagram.get(YIADDR..)?.first_chunk::<4>()?).into();
+        let mut reply = Self { ip, options: Vec::new(), datagram: datagram.into() };
         reply.read_options(after(COOKIE, &MAGIC_COOKIE)?);
         // A server may continue the options in two fields of the header (RFC 2131, 4.1).
         let overload = reply.option(code::OVERLOAD).first().copied().unwrap_or(0);
@@ -87,17 +99,44 @@ impl Reply {
     pub(super) fn lease(&self, requested: Instant) -> Lease {
         let is_mask = |mask: &u32| *mask != 0 && mask.leading_ones() == mask.count_ones();
         let prefix = self.number(code::SUBNET_MASK).filter(is_mask).map(|mask| mask.leading_ones() as u8);
-        let gateway = self.addresses(code::ROUTER).first().copied().map(IpAddr::V4);
-        let duration = self.number(code::LEASE_TIME).unwrap_or(DEFAULT_LEASE_TIME);
+
+        let mut routes = self.routes();
+        let default = routes.iter().position(|route| route.prefix == 0 && route.gateway.is_some());
+        let gateway = default.and_then(|position| routes.remove(position).gateway).map(IpAddr::V4);
+
+        let mtu = self.option(code::MTU).first_chunk().copied().map(u16::from_be_bytes);
+        let duration = self.number(code::LEASE_TIME).unwrap_or(DEFAULT_LEASE_TIME).max(MIN_LEASE_TIME);
         Lease {
             address: Address { ip: self.ip.into(), prefix: prefix.unwrap_or(DEFAULT_PREFIX), gateway },
+            routes,
+            mtu: mtu.filter(|mtu| *mtu > IMPLAUSIBLE_MTU),
             nameservers: self.addresses(code::NAME_SERVER),
             searches: self.searches(),
             time_servers: self.addresses(code::NTP_SERVER),
             ip: self.ip,
             server: self.server().filter(is_unicast),
+            ack: self.datagram.clone(),
             times: Times::new(requested, duration, self.number(code::RENEWAL_TIME), self.number(code::REBINDING_TIME)),
         }
+    }
+
+    /// Returns the classless routes, with one default route at most.
+    fn routes(&self) -> Vec<Route> {
+        let mut lists = [code::CLASSLESS_ROUTES, code::MICROSOFT_ROUTES].into_iter().map(|code| self.option(code));
+        let list = lists.find(|list| !list.is_empty()).unwrap_or_default();
+        let mut rest = list.as_slice();
+        let (defaults, mut routes): (Vec<_>, Vec<_>) =
+            std::iter::from_fn(|| read_route(&mut rest)).partition(|route| route.prefix == 0);
+
+        // RFC 3442 ignores the router if there are routes, but then a list without a default route would cut the uplink.
+        let via = |router: &Ipv4Addr| Route { destination: Ipv4Addr::UNSPECIFIED, prefix: 0, gateway: Some(*router) };
+        routes.extend(defaults.first().copied().or_else(|| self.addresses(code::ROUTER).first().map(via)));
+
+        // The client's own address as the gateway means that the destination is on the link.
+        for route in &mut routes {
+            route.gateway.take_if(|gateway| *gateway == self.ip);
+        }
+        routes
     }
 
     fn searches(&self) -> Vec<String> {
@@ -110,6 +149,20 @@ impl Reply {
         }
         names
     }
+}
+
+/// Removes the first route from a list (RFC 3442), in which a destination has only its significant bytes.
+fn read_route(list: &mut &[u8]) -> Option<Route> {
+    let (&prefix, rest) = list.split_first().filter(|(prefix, _)| **prefix <= 32)?;
+    let (significant, rest) = rest.split_at_checked(prefix.div_ceil(8).into())?;
+    let (gateway, rest) = rest.split_first_chunk::<4>()?;
+    *list = rest;
+
+    let mut destination = [0; 4];
+    destination[..significant.len()].copy_from_slice(significant);
+    let mask = !u32::MAX.unbounded_shr(prefix.into());
+    let destination = Ipv4Addr::from_bits(u32::from_be_bytes(destination) & mask);
+    Some(Route { destination, prefix, gateway: Some(Ipv4Addr::from(*gateway)).filter(is_unicast) })
 }
 
 /// Reads a domain name that may be compressed (RFC 1035, 4.1.4), and advances `offset` to the next one.
@@ -141,17 +194,18 @@ pub(super) fn is_unicast(ip: &Ipv4Addr) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
     const IP: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 7);
-    const IDENTITY: Identity = Identity { xid: 7, mac: [2; 6], seconds: 0, hostname: None };
+    const IDENTITY: Identity = Identity { xid: 7, mac: [2; 6], seconds: 0, wants_broadcast: true, hostname: None };
     /// The example of RFC 3397, section 3: two compressed names in three parts.
     const SEARCH_LIST: &[u8] = b"\x77\x09\x03eng\x05appl\x77\x09e\x03com\0\x09ma\x77\x09rketing\xc0\x04";
 
-    fn datagram(options: &[u8]) -> Vec<u8> {
+    /// Returns a reply with these options, for the Ethernet address `[2; 6]`.
+    pub(crate) fn datagram(options: &[u8]) -> Vec<u8> {
         let mut datagram = IDENTITY.extension(IP);
-        datagram[0] = BOOTREPLY;
+        datagram[0] = 2;
         datagram.truncate(240);
         [&datagram, options].concat()
     }
@@ -203,7 +257,6 @@ mod tests {
     fn replies_to_other_clients_are_ignored() {
         let reply = datagram(&[53, 1, 5]);
         assert!(Reply::parse(&reply, &IDENTITY).is_some_and(|reply| reply.is(Kind::Ack) && !reply.is(Kind::Nak)));
-        assert!(Reply::parse(&IDENTITY.extension(IP), &IDENTITY).is_none());
         assert!(Reply::parse(&reply, &Identity { mac: [3; 6], ..IDENTITY }).is_none());
         assert!(Reply::parse(&reply, &Identity { xid: 8, ..IDENTITY }).is_none());
     }
@@ -211,7 +264,15 @@ mod tests {
     #[test]
     fn damaged_replies_give_valid_leases_or_none() {
         let times = [51, 4, 255, 255, 255, 255, 58, 4, 0, 0, 0, 9, 59, 4, 0, 0, 1, 0];
-        let whole = datagram(&[&[52, 1, 3, 1, 4, 255, 255, 0, 0, 3, 4, 10, 0, 0, 1][..], &times, SEARCH_LIST].concat());
+        let whole = datagram(
+            &[
+                &[52, 1, 3, 1, 4, 255, 255, 0, 0, 3, 4, 10, 0, 0, 1][..],
+                &times,
+                &[121, 6, 8, 10, 10, 0, 0, 1],
+                SEARCH_LIST,
+            ]
+            .concat(),
+        );
         for position in 0..whole.len() {
             assert_eq!(Reply::parse(&whole[..position], &IDENTITY).is_some(), position >= 240);
             for byte in 0..=u8::MAX {

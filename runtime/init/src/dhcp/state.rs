@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
-use crate::network::address::Address;
+use crate::network::address::{Address, Route};
 
 /// Initial and maximum delay between unanswered attempts to get a lease.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(2);
@@ -17,6 +17,9 @@ const DECLINE_DELAY: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Lease {
     pub(crate) address: Address,
+    /// The routes other than that through the gateway of `address`.
+    pub(crate) routes: Vec<Route>,
+    pub(crate) mtu: Option<u16>,
     pub(crate) nameservers: Vec<Ipv4Addr>,
     pub(crate) searches: Vec<String>,
     pub(crate) time_servers: Vec<Ipv4Addr>,
@@ -24,6 +27,8 @@ pub(crate) struct Lease {
     pub(super) ip: Ipv4Addr,
     /// The server that granted the lease, if it identified itself.
     pub(super) server: Option<Ipv4Addr>,
+    /// The DHCPACK that granted the lease.
+    pub(super) ack: Vec<u8>,
     pub(super) times: Times,
 }
 
@@ -32,7 +37,7 @@ pub(crate) struct Lease {
 pub(super) struct Times {
     renew: Instant,
     rebind: Instant,
-    expire: Instant,
+    pub(super) expire: Instant,
 }
 
 impl Times {
@@ -142,6 +147,9 @@ mod tests {
     fn granted(now: Instant, seconds: u32) -> Outcome {
         Outcome::Granted(Lease {
             address: Address { ip: IP.into(), prefix: 24, gateway: None },
+            routes: Vec::new(),
+            mtu: None,
+            ack: Vec::new(),
             nameservers: Vec::new(),
             searches: Vec::new(),
             time_servers: Vec::new(),

@@ -1,7 +1,7 @@
-//! The address of an interface.
+//! The addresses and routes of an interface.
 
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 /// An IPv4 or IPv6 address with its prefix length and its default gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,7 +11,21 @@ pub(crate) struct Address {
     pub(crate) gateway: Option<IpAddr>,
 }
 
+/// An IPv4 route. Without a gateway, its destination is on the link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Route {
+    pub(crate) destination: Ipv4Addr,
+    pub(crate) prefix: u8,
+    pub(crate) gateway: Option<Ipv4Addr>,
+}
+
 impl Address {
+    /// Returns whether both are IPv4 addresses, and the subnet of one contains the other.
+    pub(crate) fn overlaps(&self, other: &Self) -> bool {
+        let (IpAddr::V4(own), IpAddr::V4(theirs)) = (self.ip, other.ip) else { return false };
+        (own.to_bits() ^ theirs.to_bits()).leading_zeros() >= self.prefix.min(other.prefix).into()
+    }
+
     /// Parses a unicast address in CIDR notation.
     pub(crate) fn parse(text: &str, gateway: Option<IpAddr>) -> Option<Self> {
         let (ip, prefix) = text.split_once('/')?;

@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use husk_node::host::uplink::InterfaceStatus;
 
-use super::address::Address;
+use super::address::{Address, Route};
 use super::messages::{self, Advertisement, Change, DnsEntry};
 use super::{Event, netlink, packet};
 use crate::dhcp;
@@ -27,12 +27,19 @@ pub(super) struct Interface {
     client: Option<Sender<dhcp::Change>>,
     /// The last report of the DHCP client.
     pub(super) dhcp: dhcp::Report,
+    /// Whether the routes of the lease are wanted.
+    pub(super) uses_routes: bool,
     /// Whether the board has a new host name that the DHCP client has yet to send.
     pub(super) is_renamed: bool,
     /// Advertised DNS settings, each with its expiry.
     advertised: Vec<(DnsEntry, Instant)>,
     /// The addresses that init has given to the interface.
     pub(super) assigned: Vec<Address>,
+    /// The routes of the lease that init has added, apart from the default route of its address.
+    routes: Vec<Route>,
+    /// The MTU that the interface has unless a lease specifies one, and the MTU that was requested last.
+    default_mtu: u32,
+    requested_mtu: u32,
     /// All usable IPv6 addresses, which include those that the kernel has configured.
     ipv6: Vec<Address>,
     /// Whether the kernel's configuration is known to match `assigned`.
@@ -56,8 +63,12 @@ impl Interface {
         }
         Ok(Self {
             client: events.map(|events| dhcp::start(link.clone(), events)).transpose()?,
+            routes: Vec::new(),
+            default_mtu: link.mtu,
+            requested_mtu: link.mtu,
             link,
             dhcp: dhcp::Report::default(),
+            uses_routes: false,
             is_renamed: false,
             advertised: Vec::new(),
             assigned: Vec::new(),
@@ -141,6 +152,8 @@ impl Interface {
     pub(super) fn withdraw(&mut self, wanted: &[Address]) {
         let (index, metric) = (self.link.index, self.link.metric());
         for address in self.assigned.iter().filter(|address| !wanted.contains(address)) {
+            // The kernel drops all routes with the last address.
+            self.is_applied = false;
             // The kernel may have removed the route and the address already.
             if let Some(gateway) = address.gateway {
                 let _ = netlink::request(&messages::default_route(Change::Remove, index, gateway, metric));
@@ -156,12 +169,18 @@ impl Interface {
 
     /// Brings the interface up and gives it the wanted addresses, unless that has been done.
     pub(super) fn apply(&mut self, wanted: &[Address]) {
-        if !self.is_applied || self.assigned.len() != wanted.len() {
+        self.apply_mtu();
+
+        let lease = self.dhcp.lease.as_ref().filter(|_| self.uses_routes);
+        let routes = lease.map(|lease| lease.routes.clone()).unwrap_or_default();
+        if !self.is_applied || self.assigned.len() != wanted.len() || self.routes != routes {
             let mut result = netlink::request(&messages::link_up(self.link.index));
             for address in wanted {
                 // Each family is configured even if the other one fails.
                 result = result.and(self.add(address));
             }
+            self.apply_routes(routes);
+
             let error = result.err().map(|error| format!("cannot configure the interface: {error}"));
             if let Some(error) = error.as_ref().filter(|_| error != self.error) {
                 log(format_args!("{}: {error}", self.link.name));
@@ -174,6 +193,39 @@ impl Interface {
             log(format_args!("{}: {new}", self.link.name));
         }
         self.ipv6 = ipv6;
+    }
+
+    /// Sets the MTU of the lease, even if that is not in use. Some drivers reset the link for a new MTU, which suspends
+    /// the lease, so the two would otherwise alternate forever.
+    fn apply_mtu(&mut self) {
+        let mtu = self.dhcp.lease.as_ref().and_then(|lease| lease.mtu).map_or(self.default_mtu, u32::from);
+        if std::mem::replace(&mut self.requested_mtu, mtu) == mtu {
+            return;
+        }
+
+        // The kernel drops IPv6 addresses while the MTU is below 1280.
+        self.is_applied = false;
+        match netlink::request(&messages::link_mtu(self.link.index, mtu)) {
+            Ok(()) => log(format_args!("{}: MTU {mtu}", self.link.name)),
+            Err(error) => log(format_args!("{}: cannot use MTU {mtu}: {error}; check DHCP option 26", self.link.name)),
+        }
+    }
+
+    /// Replaces the routes of the lease. One that the kernel rejects does not affect the others.
+    fn apply_routes(&mut self, wanted: Vec<Route>) {
+        let link = &self.link;
+        let request = |change, route| netlink::request(&messages::route(change, link.index, route, link.metric()));
+        for &route in self.routes.iter().filter(|route| !wanted.contains(route)) {
+            let _ = request(Change::Remove, route);
+        }
+
+        for &route in &wanted {
+            if let Err(error) = request(Change::Add, route) {
+                let Route { destination, prefix, .. } = route;
+                log(format_args!("{}: cannot route {destination}/{prefix}: {error}; check DHCP option 121", link.name));
+            }
+        }
+        self.routes = wanted;
     }
 
     fn add(&mut self, address: &Address) -> io::Result<()> {
@@ -204,6 +256,7 @@ impl Interface {
         status.name.clone_from(&self.link.name);
         (status.wireless, status.carrier) = (self.link.is_wireless, self.link.has_carrier);
         status.address = ipv4.map(Address::to_string);
+        status.saved_lease = ipv4.is_some() && self.dhcp.lease.is_some() && !self.dhcp.has_reached_server;
         status.gateway = ipv4.and_then(|address| address.gateway).map(|gateway| gateway.to_string());
         status.ipv6 = self.ipv6.iter().map(Address::to_string).collect();
         status.error = self.error.clone().or_else(|| self.dhcp.error.clone().filter(|_| self.link.has_carrier));

@@ -12,6 +12,7 @@ use super::settings::Settings;
 use super::{Event, selection};
 use crate::link::Link;
 use crate::logging::log;
+use crate::progress::Step;
 use crate::resolv_conf::{self, ResolvConf};
 use crate::time::Uplink;
 
@@ -44,6 +45,7 @@ impl Manager {
     pub(super) fn run(mut self, events: &Receiver<Event>) -> ! {
         let mut warn_at = Some(Instant::now() + WARN_AFTER);
         loop {
+            let step = Step::start("network");
             let now = Instant::now();
             let is_complete = self.scan(now);
             self.configure();
@@ -57,6 +59,8 @@ impl Manager {
             let retry = has_failed.then(|| now + RETRY_DELAY);
             let wake = self.interfaces.iter().filter_map(Interface::next_expiry).chain(retry).chain(warn_at).min();
             let timeout = wake.map_or(Duration::MAX, |at| at.saturating_duration_since(Instant::now()));
+            drop(step);
+
             if let Ok(event) = events.recv_timeout(timeout) {
                 self.handle(event);
             }
@@ -73,7 +77,7 @@ impl Manager {
             }
             Event::Dhcp(index, report) => {
                 if let Some(interface) = self.find(index) {
-                    interface.dhcp = report;
+                    interface.dhcp = *report;
                 }
             }
             Event::Renamed => self.interfaces.iter_mut().for_each(|interface| interface.is_renamed = true),
@@ -118,10 +122,22 @@ impl Manager {
         let is_confirmed: Vec<bool> = interfaces.iter().map(|it| it.link.has_carrier && it.dhcp.is_confirmed).collect();
         let current = interfaces.iter().position(|it| it.assigned.iter().any(|one| static_addresses.contains(one)));
         let holder = selection::static_holder(&has_carrier, current);
+
+        let leased = |interface: &Interface| interface.dhcp.lease.as_ref().map(|lease| lease.address);
+        let mut in_use = Vec::new();
+        for (position, interface) in interfaces.iter_mut().enumerate() {
+            interface.uses_routes = selection::uses_lease(&is_confirmed, position);
+            in_use.extend(leased(interface).filter(|_| interface.uses_routes));
+        }
+
         let wanted = |position: usize, interface: &Interface| -> Vec<Address> {
-            let lease = interface.dhcp.lease.as_ref().filter(|_| selection::uses_lease(&is_confirmed, position));
+            let lease = match leased(interface) {
+                Some(address) if interface.uses_routes => Some(address),
+                Some(address) if interface.link.has_carrier => selection::subnet_only(address, &in_use),
+                _ => None,
+            };
             let fixed = static_addresses.iter().copied().filter(|_| position == holder);
-            lease.map(|lease| lease.address).into_iter().chain(fixed).collect()
+            lease.into_iter().chain(fixed).collect()
         };
         // An address that moves is removed first, so that it never conflicts with itself.
         for step in [Interface::withdraw, Interface::apply] {
@@ -132,10 +148,14 @@ impl Manager {
         }
     }
 
-    /// Returns the interfaces that have a link, or all of them if none has.
+    /// Returns the interfaces that have a link, or all of them if none has. Those whose lease yields to another are last.
     fn active(&self) -> impl Iterator<Item = &Interface> {
         let has_any = self.interfaces.iter().any(|interface| interface.link.has_carrier);
-        self.interfaces.iter().filter(move |interface| interface.link.has_carrier || !has_any)
+        let active = self.interfaces.iter().filter(move |interface| interface.link.has_carrier || !has_any);
+        active
+            .clone()
+            .filter(|interface| interface.uses_routes)
+            .chain(active.filter(|interface| !interface.uses_routes))
     }
 
     fn write_dns(&mut self) {

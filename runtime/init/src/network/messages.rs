@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
-use super::address::Address;
+use super::address::{Address, Route};
 
 const HEADER_SIZE: usize = 16;
 const NLMSG_ERROR: u16 = 2;
@@ -16,15 +16,18 @@ const RTM_NEWNDUSEROPT: u16 = 68;
 const REQUEST: u16 = 0x1 | 0x4;
 const NLM_F_CREATE: u16 = 0x400;
 const IFF_UP: u32 = 1;
+const IFLA_MTU: u16 = 4;
 const IFA_ADDRESS: u16 = 1;
 const IFA_LOCAL: u16 = 2;
 const IFA_BROADCAST: u16 = 4;
 const IFA_RT_PRIORITY: u16 = 9;
+const RTA_DST: u16 = 1;
 const RTA_OIF: u16 = 4;
 const RTA_GATEWAY: u16 = 5;
 const RTA_PRIORITY: u16 = 6;
 const RT_TABLE_MAIN: u8 = 254;
 const RTPROT_STATIC: u8 = 4;
+const RT_SCOPE_LINK: u8 = 253;
 const RTN_UNICAST: u8 = 1;
 const RTNH_F_ONLINK: u32 = 4;
 
@@ -44,6 +47,13 @@ pub(super) fn link_up(index: u32) -> Vec<u8> {
     message(RTM_SETLINK, 0, [0, index, IFF_UP, IFF_UP].map(u32::to_ne_bytes).as_flattened())
 }
 
+/// Returns the request that sets the MTU of an interface.
+pub(super) fn link_mtu(index: u32, mtu: u32) -> Vec<u8> {
+    let mut body = [0, index, 0, 0].map(u32::to_ne_bytes).concat();
+    attribute(&mut body, IFLA_MTU, &mtu.to_ne_bytes());
+    message(RTM_SETLINK, 0, &body)
+}
+
 /// Returns the request for an address. `metric` applies to the route to its subnet.
 pub(super) fn address(change: Change, index: u32, address: &Address, metric: u32) -> Vec<u8> {
     let (family, ip) = encode(address.ip);
@@ -60,11 +70,25 @@ pub(super) fn address(change: Change, index: u32, address: &Address, metric: u32
 
 /// Returns the request for a default route. The gateway may be outside the interface's subnet, as with a /32 lease.
 pub(super) fn default_route(change: Change, index: u32, gateway: IpAddr, metric: u32) -> Vec<u8> {
-    let (family, gateway) = encode(gateway);
-    let mut body = vec![family, 0, 0, 0, RT_TABLE_MAIN, RTPROT_STATIC, 0, RTN_UNICAST];
-    body.extend(RTNH_F_ONLINK.to_ne_bytes());
+    let any = if gateway.is_ipv4() { IpAddr::from([0_u8; 4]) } else { IpAddr::from([0_u8; 16]) };
+    route_to(change, index, (any, 0), Some(gateway), metric)
+}
+
+/// Returns the request for a route of a lease.
+pub(super) fn route(change: Change, index: u32, route: Route, metric: u32) -> Vec<u8> {
+    route_to(change, index, (route.destination.into(), route.prefix), route.gateway.map(IpAddr::V4), metric)
+}
+
+fn route_to(change: Change, index: u32, (ip, prefix): (IpAddr, u8), gateway: Option<IpAddr>, metric: u32) -> Vec<u8> {
+    let (family, destination) = encode(ip);
+    let (scope, flags) = if gateway.is_some() { (0, RTNH_F_ONLINK) } else { (RT_SCOPE_LINK, 0) };
+    let mut body = vec![family, prefix, 0, 0, RT_TABLE_MAIN, RTPROT_STATIC, scope, RTN_UNICAST];
+    body.extend(flags.to_ne_bytes());
+    attribute(&mut body, RTA_DST, &destination);
     attribute(&mut body, RTA_OIF, &index.to_ne_bytes());
-    attribute(&mut body, RTA_GATEWAY, &gateway);
+    if let Some(gateway) = gateway {
+        attribute(&mut body, RTA_GATEWAY, &encode(gateway).1);
+    }
     attribute(&mut body, RTA_PRIORITY, &metric.to_ne_bytes());
     request(change, RTM_NEWROUTE, &body)
 }

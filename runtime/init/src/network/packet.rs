@@ -41,6 +41,46 @@ fn with_address(
     if call((&raw const address).cast(), size_of_val(&address) as _) { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
+fn bind(socket: &OwnedFd, link: &Link, protocol: u16) -> io::Result<()> {
+    // SAFETY: the address is valid for its length during the call.
+    with_address(link, protocol, |address, length| unsafe { libc::bind(socket.as_raw_fd(), address, length) == 0 })
+}
+
+/// Returns a socket that receives the IPv4 packets for a UDP port, even those for an address that the link lacks.
+pub(crate) fn listen_udp(link: &Link, port: u16) -> io::Result<OwnedFd> {
+    use libc::{BPF_ABS, BPF_B, BPF_H, BPF_IND, BPF_JEQ, BPF_JMP, BPF_LD, BPF_LDX, BPF_MSH, BPF_RET};
+
+    // Without a filter, the traffic of pods would fill the socket's buffer. `jf` counts the instructions to skip.
+    let instruction = |code: u32, k: u32, jf: u8| libc::sock_filter { code: code as u16, jt: 0, jf, k };
+    let mut filter = [
+        // The protocol.
+        instruction(BPF_LD | BPF_B | BPF_ABS, 9, 0),
+        instruction(BPF_JMP | BPF_JEQ, frames::UDP.into(), 4),
+        // The destination port, after an IP header of any length.
+        instruction(BPF_LDX | BPF_B | BPF_MSH, 0, 0),
+        instruction(BPF_LD | BPF_H | BPF_IND, 2, 0),
+        instruction(BPF_JMP | BPF_JEQ, port.into(), 1),
+        // The number of bytes to deliver.
+        instruction(BPF_RET, u32::MAX, 0),
+        instruction(BPF_RET, 0, 0),
+    ];
+    let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
+
+    let socket = open()?;
+    set_option(&socket, libc::SO_ATTACH_FILTER, &program)?;
+    bind(&socket, link, IPV4)?;
+    Ok(socket)
+}
+
+/// Sets an option at the level `SOL_SOCKET`.
+pub(crate) fn set_option<T: ?Sized>(socket: &OwnedFd, option: libc::c_int, value: &T) -> io::Result<()> {
+    let length = size_of_val(value) as libc::socklen_t;
+    let value = std::ptr::from_ref(value).cast();
+    // SAFETY: the kernel only reads the value, which is valid for its length during the call.
+    let result = unsafe { libc::setsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, option, value, length) };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
 /// Sends a packet to all hosts of a link.
 pub(crate) fn broadcast(link: &Link, protocol: u16, packet: &[u8]) -> io::Result<()> {
     let socket = open()?;
@@ -60,8 +100,7 @@ pub(crate) fn announce(link: &Link, ip: Ipv4Addr) -> io::Result<()> {
 /// Returns another host of the link that uses the address, if one answers.
 pub(crate) fn probe(link: &Link, ip: Ipv4Addr) -> io::Result<Option<Mac>> {
     let socket = open()?;
-    // SAFETY: the address is valid for its length during the call.
-    with_address(link, ARP, |address, length| unsafe { libc::bind(socket.as_raw_fd(), address, length) == 0 })?;
+    bind(&socket, link, ARP)?;
     for _ in 0..PROBES {
         broadcast(link, ARP, &frames::arp_request(link.mac, Ipv4Addr::UNSPECIFIED, ip))?;
         let host = receive(&socket, PROBE_INTERVAL, |packet| frames::conflicting_host(packet, link.mac, ip))?;

@@ -113,6 +113,7 @@ mod tests {
             let links = ["eth0", "eth1", "can0", "wlan0", "wlan1"].into_iter().zip(2..).map(|(name, index)| Link {
                 name: name.into(),
                 index,
+                mtu: 1500,
                 mac: [2; 6],
                 is_ethernet: name != "can0",
                 is_wireless: name.starts_with('w'),

@@ -35,11 +35,17 @@ pub(super) fn observe(socket: &Path) -> Observation {
     let gateways: Vec<Ipv4Addr> = linked.filter_map(|interface| interface.gateway.as_ref()?.parse().ok()).collect();
     let checks = Checks {
         agent_ready: get(socket, "/readyz").is_some(),
-        uplink: network.has_uplink(),
+        uplink: network.interfaces.iter().any(is_connected),
         gateway: gateways.into_iter().any(responds_to_arp),
         cluster: json("/ui/status").is_some_and(|status| status["cluster"]["state"] == "Connected"),
     };
     Observation { pods, checks }
+}
+
+/// Returns whether an interface has a link and an address. A saved lease does not count, because it would let a system
+/// with a broken DHCP client pass its trial.
+fn is_connected(interface: &uplink::InterfaceStatus) -> bool {
+    interface.carrier && ((interface.address.is_some() && !interface.saved_lease) || !interface.ipv6.is_empty())
 }
 
 /// Returns the body of a successful response. With HTTP/1.0, it is not chunked and ends with the connection.

@@ -34,6 +34,9 @@ pub struct InterfaceStatus {
     pub carrier: bool,
     /// The IPv4 address with its prefix length.
     pub address: Option<String>,
+    /// Whether `address` is from the lease of an earlier boot, which no DHCP server has confirmed since.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub saved_lease: bool,
     /// The IPv4 default gateway.
     pub gateway: Option<String>,
     /// The IPv6 addresses with their prefix lengths, except link-local ones.
