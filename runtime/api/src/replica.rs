@@ -9,6 +9,11 @@ pub const ANNOTATION: &str = "husk.dev/replica";
 /// The finalizer that keeps the replica of a pod, with its final status, until the cluster has removed the pod.
 pub const FINALIZER: &str = "husk.dev/replica";
 
+/// The annotation of a pod that the node starts again after an eviction. The replica of a pod with the restart policy
+/// Always has it until the pod has a terminal phase in the cluster.
+#[doc(hidden)]
+pub const RESTART_IF_EVICTED: &str = "husk.dev/restart-if-evicted";
+
 /// The annotation that marks a static pod, whose manifest may contain any other annotation.
 const CONFIG_SOURCE: &str = "kubernetes.io/config.source";
 

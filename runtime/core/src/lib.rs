@@ -69,3 +69,9 @@ pub use io::{Action, Input};
 pub use node::{Node, NodeConfig};
 pub use record::PodRecord;
 pub use time::Instant;
+
+/// Items for Husk's other crates. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::node::bound::readmit_evicted;
+}

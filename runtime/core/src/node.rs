@@ -3,7 +3,7 @@
 //! Decisions that involve several pods, such as admission, preemption and eviction, are in the submodules.
 
 mod allocations;
-mod bound;
+pub(crate) mod bound;
 mod collect;
 mod groups;
 mod pods;

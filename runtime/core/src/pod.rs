@@ -8,6 +8,7 @@ mod generation;
 mod observe;
 mod persisting;
 mod probing;
+mod readmission;
 mod report;
 mod resize;
 mod restoring;

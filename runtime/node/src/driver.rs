@@ -11,6 +11,7 @@ mod disks;
 mod measuring;
 mod network;
 mod pressure;
+mod readmission;
 mod restore;
 mod sandboxes;
 mod saved_logs;
@@ -257,6 +258,7 @@ impl Driver {
     pub(crate) async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
         let mut collection = self.deps.images.gc_interval();
         let mut disk_checks = disks::timer();
+        let mut readmissions = readmission::timer();
         let mut measurements = measuring::measurements();
         let [mut memory, mut pressure] = pressure::timers();
         let mut storage = disk_usage::timer();
@@ -298,6 +300,7 @@ impl Driver {
                 () = sleep => self.node.advance(self.now()),
                 _ = collection.tick() => self.collect_images(),
                 _ = disk_checks.tick() => self.check_disks(),
+                _ = readmissions.tick(), if !self.pods.is_empty() => self.readmit_evicted_pods(),
                 _ = measurements.tick() => self.measure(),
                 _ = memory.tick(), if !self.instances.is_empty() => self.check_memory(),
                 _ = pressure.tick() => self.check_pressure(),

@@ -196,6 +196,7 @@ pub(crate) fn apply_state(
     }
     let Ok(mut new) = serde_json::to_value(new) else { return false };
     let old = &object["status"];
+    let is_readmitted = has_finished(object) && !status.phase.is_terminal();
     if let Some(merged) = new["conditions"].as_array_mut() {
         for condition in conditions(object) {
             let is_same = |other: &Value| other["type"] == condition["type"];
@@ -203,7 +204,7 @@ pub(crate) fn apply_state(
                 // A condition in the object is newer than the node's copy of it.
                 merged.retain(|other| !is_same(other));
                 merged.push(condition.clone());
-            } else if condition["type"] == reasons::DISRUPTION_TARGET && !merged.iter().any(is_same) {
+            } else if condition["type"] == reasons::DISRUPTION_TARGET && !is_readmitted && !merged.iter().any(is_same) {
                 // The Eviction API sets this condition before the node receives the deletion.
                 merged.push(condition.clone());
             }

@@ -2,6 +2,7 @@
 #![cfg(feature = "cluster")]
 
 mod device;
+mod evictions;
 mod images;
 mod node;
 mod offline;

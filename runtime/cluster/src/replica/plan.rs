@@ -1,6 +1,6 @@
 //! Decides what to do about one pod name, from the cluster's object and the node's. It does no I/O and reads no clock.
 
-use husk_api::replica::{ANNOTATION, FINALIZER, is_replica};
+use husk_api::replica::{ANNOTATION, FINALIZER, RESTART_IF_EVICTED, is_replica};
 use husk_apiserver::PODS;
 use husk_core::reasons::POD_SCHEDULED;
 use serde_json::{Value, json};
@@ -151,9 +151,13 @@ pub(super) fn update_replica(replica: &mut Value, remote: &Value) -> bool {
     let before = replica.clone();
     // These annotations would make the node treat the pod as static.
     let is_reserved = |key: &str| key.starts_with("kubernetes.io/config.") || key.starts_with("husk.dev/config.");
-    let annotations = fields(&remote["metadata"]["annotations"]).filter(|(key, _)| !is_reserved(key));
+    let annotations =
+        fields(&remote["metadata"]["annotations"]).filter(|(key, _)| !is_reserved(key) && *key != RESTART_IF_EVICTED);
     replica["metadata"]["annotations"] = annotations.map(|(key, value)| (key.clone(), value.clone())).collect();
     replica["metadata"]["annotations"][ANNOTATION] = "true".into();
+    if remote["spec"]["restartPolicy"] == "Always" && !has_finished(remote) {
+        replica["metadata"]["annotations"][RESTART_IF_EVICTED] = "true".into();
+    }
     if let Some(metadata) = replica["metadata"].as_object_mut() {
         for field in ["labels", "generation", "ownerReferences"] {
             match &remote["metadata"][field] {

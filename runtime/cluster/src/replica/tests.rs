@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use husk_api::replica::RESTART_IF_EVICTED;
 use husk_apiserver::{CONFIG_MAPS, Memory, Objects};
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -283,4 +284,20 @@ fn large_cluster_prefetches_only_own_namespaces() {
     let (own, other) = (BTreeSet::from(["ns".to_owned()]), BTreeSet::from(["other".to_owned()]));
     assert!(selection(3).is_prefetched(&name("0"), &other) && selection(200).is_prefetched(&name("0"), &own));
     assert!(!selection(200).is_prefetched(&name("0"), &other));
+}
+
+#[test]
+fn eviction_is_final_once_reported() {
+    let is_restarted = |replica: &Value| replica["metadata"]["annotations"][RESTART_IF_EVICTED].is_string();
+    let mut remote = in_phase(pod("a"), "Failed");
+    remote["status"]["reason"] = "Evicted".into();
+    remote["metadata"]["annotations"][RESTART_IF_EVICTED] = "true".into();
+
+    let mut local = replica("Failed");
+    assert!(is_restarted(&local));
+    assert!(update_replica(&mut local, &remote) && !is_restarted(&local));
+
+    // The node may have restarted the pod because the response to its report was lost.
+    assert_eq!(steps(Some(&remote), Some(&replica("Running"))), ["Stop(20)"]);
+    assert_eq!(status::for_cluster(&local["status"], &remote, false)["reason"], "Evicted");
 }

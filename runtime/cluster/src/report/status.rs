@@ -84,8 +84,10 @@ pub(crate) fn for_cluster(status: &Value, remote: &Value, is_relayed: bool) -> V
     if !current["startTime"].is_null() {
         new["startTime"] = current["startTime"].clone();
     }
-    // A terminal phase is final, whichever component has set it.
-    if matches!(text(&current["phase"]), "Succeeded" | "Failed") && current["phase"] != status["phase"] {
+    // A terminal phase is final, whichever component has set it. So is an eviction, even if the node restarted the pod
+    // because the response to its report was lost.
+    let is_kept = current["phase"] != status["phase"] || current["reason"] == reasons::EVICTED;
+    if matches!(text(&current["phase"]), "Succeeded" | "Failed") && is_kept {
         for field in ["phase", "reason", "message"] {
             new[field] = current[field].clone();
         }

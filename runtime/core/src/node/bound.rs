@@ -9,6 +9,7 @@ use super::allocations::{UnschedulableReason, charge_of};
 use crate::io::PodUid;
 use crate::pod::Pod;
 use crate::spec::ResourceList;
+use crate::time::Instant;
 use crate::{admission, host_ports};
 
 impl Node {
@@ -55,4 +56,26 @@ impl Node {
         let lacking = admission::insufficient(&self.state, used, &charge_of(pod));
         (!lacking.is_empty()).then_some(UnschedulableReason::InsufficientResources(lacking))
     }
+}
+
+/// Starts an evicted, bound pod again if its restart policy is Always and the node has room for it. Returns whether it
+/// did.
+///
+/// This is the only way out of a terminal phase, so the caller must know that the cluster has not received that phase.
+pub fn readmit_evicted(node: &mut Node, now: Instant, uid: &PodUid) -> bool {
+    let now = node.update_clock(now);
+    let is_ready = node.pods.get(uid).is_some_and(|pod| {
+        node.bound.contains(uid)
+            && pod.may_be_readmitted(now)
+            // Admission alone would accept a pod with requests while the memory pressure that evicted it lasts.
+            && (node.pressures.is_empty() || !pod.was_disrupted())
+            && node.unsuitable_for_bound(pod, &node.allocations.used_or_reserved(pod)).is_none()
+    });
+
+    if is_ready {
+        // The driver detects an eviction by a change of the victim.
+        node.victim.take_if(|victim| victim == uid);
+        node.with_pod(now, uid, Pod::readmit);
+    }
+    is_ready
 }

@@ -21,7 +21,7 @@ fn amount(text: &str) -> Quantity {
 }
 
 /// Reports pressure with the given usage per pod. Each pod has one container, `a0`.
-fn report_pressure(world: &mut World, pressure: Pressure, usage: &[(&str, &str)], grace_seconds: i64) {
+pub(crate) fn report_pressure(world: &mut World, pressure: Pressure, usage: &[(&str, &str)], grace_seconds: i64) {
     let shortage = shortage_with(usage, Some(grace_seconds), world.now);
     world.input(Input::Pressure { resource: pressure, shortage: Some(Box::new(shortage)) });
 }
@@ -39,7 +39,7 @@ fn shortage_with(usage: &[(&str, &str)], grace_seconds: Option<i64>, as_of: Inst
     Shortage { threshold, available, grace_seconds, as_of, usage }
 }
 
-fn pressure_ended(pressure: Pressure) -> Input {
+pub(crate) fn pressure_ended(pressure: Pressure) -> Input {
     Input::Pressure { resource: pressure, shortage: None }
 }
 

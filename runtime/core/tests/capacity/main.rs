@@ -7,6 +7,7 @@ mod eviction;
 mod eviction_sequence;
 mod placement;
 mod property;
+mod readmission;
 mod resize;
 mod support;
 #[path = "../world/mod.rs"]

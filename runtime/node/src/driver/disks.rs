@@ -65,6 +65,11 @@ impl Driver {
 }
 
 impl Disks {
+    /// Lets a further failure be reported for a pod that starts again.
+    pub(super) fn forget(&self, pod: &PodUid) {
+        self.state().reported.remove(pod);
+    }
+
     /// Drops the state of disks and pods that no longer exist.
     fn retain(&self, is_disk: impl Fn(DiskNumber) -> bool, is_pod: impl Fn(&PodUid) -> bool) {
         let mut state = self.state();
