@@ -176,6 +176,11 @@ impl Client {
         let response =
             response.ok_or_else(|| self.timed_out(&connection))?.map_err(|error| lost(&connection, &error))?;
         let (head, incoming) = response.into_parts();
+        match head.status.is_server_error() {
+            true => connection.record_failure(),
+            false => connection.record_success(),
+        }
+
         let header = |name| head.headers.get::<hyper::header::HeaderName>(name)?.to_str().ok();
         let date = header(DATE).and_then(|text| httpdate::parse_http_date(text).ok());
         let retry_after = header(RETRY_AFTER).and_then(|text| match text.parse() {
@@ -214,6 +219,7 @@ impl Client {
     }
 
     fn timed_out(&self, connection: &Connection) -> Error {
+        connection.record_failure();
         if connection.is_closed() {
             self.session.report_silence(connection);
         }

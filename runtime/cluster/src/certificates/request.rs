@@ -6,7 +6,7 @@ use std::time::Duration;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use serde_json::{Value, json};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_rustls::rustls::pki_types::PrivatePkcs8KeyDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 
@@ -16,6 +16,8 @@ use crate::{Client, Error, WatchEvent, Watcher};
 const PATH: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 /// Time after which a pending request is reported. Automatic approval and signing take less.
 const REPORT_DELAY: Duration = Duration::from_secs(2);
+/// Time after which the wait for a certificate ends, so that the caller can try other credentials.
+const SIGNING_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// A request for a node's client certificate or serving certificate.
 ///
@@ -48,9 +50,14 @@ impl Request<'_> {
         }
         let mut watcher = Watcher::new(client.clone(), PATH, &format!("metadata.name={name}")).metered(true);
         let mut unreported: Option<String> = None;
+        let deadline = Instant::now() + SIGNING_TIMEOUT;
         loop {
             let event = tokio::select! {
                 event = watcher.next() => event,
+                () = sleep_until(deadline) => {
+                    let remedy = format!("check it with `kubectl get csr {name}`");
+                    return Err(Error::unreachable(format!("certificate request {name} is not signed yet; {remedy}")));
+                }
                 () = sleep(REPORT_DELAY), if unreported.is_some() => {
                     pending(&unreported.take().unwrap_or_default());
                     continue;

@@ -4,8 +4,8 @@ use std::io;
 use std::net::{IpAddr, Shutdown};
 use std::os::fd::AsFd as _;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -18,9 +18,10 @@ use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::Credentials;
+use crate::replica::dependencies::MAX_WATCHES;
 
 /// Time without received data after which a ping is sent. It exceeds the usual lease intervals, so pings cost nothing
 /// while leases are renewed.
@@ -28,7 +29,10 @@ const PING_INTERVAL: Duration = Duration::from_secs(45);
 const PING_TIMEOUT: Duration = Duration::from_secs(15);
 /// Flow control windows, which limit the memory that unread responses occupy.
 const STREAM_WINDOW: u32 = 128 << 10;
-const CONNECTION_WINDOW: u32 = 4 << 20;
+/// This window covers every watch, so that watches that wait for a full disk cannot block the lease.
+const CONNECTION_WINDOW: u32 = (MAX_WATCHES as u32 + 16) * STREAM_WINDOW;
+/// Time for which all requests may time out or get a server error before their connection is replaced.
+const MAX_FAILING_TIME: Duration = Duration::from_secs(120);
 
 /// A connection to the API server.
 pub(super) struct Connection {
@@ -41,6 +45,8 @@ pub(super) struct Connection {
     socket: std::net::TcpStream,
     reads: Arc<AtomicUsize>,
     is_aborted: AtomicBool,
+    /// The time of the first failed request since the last one that the server handled.
+    failing_since: Mutex<Option<Instant>>,
 }
 
 impl Connection {
@@ -53,7 +59,16 @@ impl Connection {
         builder.initial_stream_window_size(STREAM_WINDOW).initial_connection_window_size(CONNECTION_WINDOW);
         let (sender, driver) = builder.handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
         tokio::spawn(driver);
-        Ok(Self { credentials, local_address, number, sender, socket, reads, is_aborted: AtomicBool::new(false) })
+        Ok(Self {
+            credentials,
+            local_address,
+            number,
+            sender,
+            socket,
+            reads,
+            is_aborted: AtomicBool::new(false),
+            failing_since: Mutex::default(),
+        })
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -65,6 +80,21 @@ impl Connection {
         self.is_aborted.store(true, Ordering::Relaxed);
         // The peer may have reset the connection already.
         let _ = self.socket.shutdown(Shutdown::Both);
+    }
+
+    /// Records that the server has handled a request.
+    pub(super) fn record_success(&self) {
+        *self.failing_since.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
+    /// Records a timeout or a server error, and closes a connection that has had nothing else for too long.
+    ///
+    /// A broken server may still answer pings, while a load balancer sends new connections to a working one.
+    pub(super) fn record_failure(&self) {
+        let since = *self.failing_since.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert_with(Instant::now);
+        if since.elapsed() >= MAX_FAILING_TIME {
+            self.abort();
+        }
     }
 
     /// Starts a request with the credentials. The server closes a connection that carries an anonymous request.

@@ -15,7 +15,7 @@ use super::connection::Counted;
 use crate::{Credentials, Server};
 
 /// Timeout for each step: the name lookup, the TCP handshake and the TLS handshake.
-const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a proxy's response.
 const MAX_PROXY_RESPONSE: usize = 8 << 10;
 

@@ -5,13 +5,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tokio_rustls::rustls;
 
 use super::connection::Connection;
 use super::tls;
 use crate::{Backoff, Credentials, Error};
 
+/// Timeout for all steps of a dial together.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Difference from the server's clock above which a warning is logged.
 const MAX_SKEW: Duration = Duration::from_secs(300);
 
@@ -103,8 +105,9 @@ impl Session {
                 return known;
             }
             let number = *self.connections.borrow() + 1;
+            let opening = timeout(DIAL_TIMEOUT, Box::pin(Connection::open(Arc::clone(&credentials), number)));
             let opened = tokio::select! {
-                opened = Box::pin(Connection::open(Arc::clone(&credentials), number)) => opened,
+                opened = opening => opened.unwrap_or_else(|elapsed| Err(elapsed.into())),
                 _ = changes.changed() => continue,
             };
             let mut state = self.state();

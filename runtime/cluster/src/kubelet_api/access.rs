@@ -16,6 +16,8 @@ use crate::{Backoff, Client, Error};
 
 /// Maximum number of reviews of one kind that run at a time.
 const MAX_CONCURRENT_REVIEWS: usize = 4;
+/// Maximum time for which a review waits for its turn.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of attempts for a review that fails with a transient error.
 const ATTEMPTS: usize = 3;
 /// Maximum length of a bearer token. It limits the traffic that an unauthenticated request can cause.
@@ -170,7 +172,9 @@ impl Reviewer {
             return Ok(positive(status));
         }
         // The semaphore is never closed.
-        let _permit = self.permits.acquire().await;
+        let _permit = tokio::time::timeout(QUEUE_TIMEOUT, self.permits.acquire())
+            .await
+            .map_err(|_| Error::unreachable("earlier reviews still await the API server; retry later".into()))?;
         // An equal request may have completed in the meantime.
         if let Some(status) = self.cache.get(&key) {
             return Ok(positive(status));

@@ -1,6 +1,7 @@
 //! `serverTLSBootstrap`: a serving certificate from the cluster, for the addresses that the Node reports.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use husk_apiserver::{Api, NODES, Page};
 use tokio::sync::watch;
@@ -9,6 +10,9 @@ use super::tls::ServingCertificate;
 use super::{KubeletApiConfig, KubeletEndpoint};
 use crate::node::object::detected_addresses;
 use crate::{Client, Identity, maintain_serving_certificate};
+
+/// Delay before the node's own Node is read again after a failure.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Keeps `certificate` signed by the cluster. Never returns.
 pub(super) async fn run(
@@ -32,18 +36,24 @@ pub(super) async fn run(
             if let Some(identity) = &*identities.borrow_and_update() {
                 certificate.replace(identity);
             }
-            let node_change = async { api.objects().watch(NODES.scope(None), nodes.revision).ok()?.next().await.ok() };
             tokio::select! {
                 Ok(()) = endpoint.changed() => {}
                 Ok(()) = identities.changed() => {}
                 Ok(()) = connections.changed() => {}
-                Some(_) = node_change => {}
-                else => break,
+                () = node_change(api, nodes.revision) => {}
             }
         }
     };
     let (dir, node_name) = (config.dir.clone(), config.node_name.clone());
     tokio::join!(follow, maintain_serving_certificate(client.clone(), dir, node_name, name_updates, identity));
+}
+
+/// Waits until the node's own Node may have changed since `revision`.
+async fn node_change(api: &Api, revision: u64) {
+    let change = async { api.objects().watch(NODES.scope(None), revision)?.next().await };
+    if change.await.is_err() {
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
 }
 
 /// Returns the addresses at which the cluster reaches the node. `nodes` are those of the local API, and

@@ -22,7 +22,7 @@ const TOLERATED_FAILURES: u32 = 3;
 const CONFIRM_AFTER: Duration = Duration::from_secs(60);
 /// Maximum number of ConfigMaps and Secrets that are watched. The others are polled, because the API server allows 100
 /// streams on a connection, and the lease and the statuses need some of them.
-pub(super) const MAX_WATCHES: usize = 64;
+pub(crate) const MAX_WATCHES: usize = 64;
 /// Interval at which an object that is not watched is read again, like the TTL of a kubelet's cache.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 const METERED_POLL_INTERVAL: Duration = Duration::from_secs(1800);

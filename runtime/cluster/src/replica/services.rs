@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use super::copies::{self, CopyKind};
 use super::json::{Name, items, name_of, object_path, pick};
 use super::{Context, log_failure, publish, store_error};
+use crate::client::dial::STEP_TIMEOUT;
 use crate::{Error, WatchEvent};
 
 /// Number of stored Services beyond which only those in the namespaces of the node's pods are added.
@@ -210,7 +211,8 @@ async fn refresh(context: &Context, name: &Name) -> Result<(), Error> {
 async fn api_endpoints(context: &Context) -> Option<Value> {
     let credentials = context.client.credentials().borrow().clone()?;
     let host = credentials.server.host.trim_matches(['[', ']']).to_owned();
-    let addresses = tokio::net::lookup_host((host, credentials.server.port)).await.ok()?;
+    let lookup = tokio::net::lookup_host((host, credentials.server.port));
+    let addresses = tokio::time::timeout(STEP_TIMEOUT, lookup).await.ok()?.ok()?;
     let is_ipv4 = context.client.local_address().is_none_or(|address| address.is_ipv4());
     let address = addresses.min_by_key(|address| (address.is_ipv4() != is_ipv4, *address))?;
     let ports = json!([{"name": "https", "port": address.port()}]);
