@@ -17,6 +17,20 @@ use crate::{Backoff, Bootstrap, Client, Credentials, Error};
 const MAX_ISSUE_DELAY: Duration = Duration::from_secs(3600);
 /// Time for which a request to join delays the use of older tokens.
 const JOIN_HEAD_START: Duration = Duration::from_secs(10);
+/// Interval between attempts to write a certificate that is only in memory.
+const STORE_RETRY_DELAY: Duration = Duration::from_secs(60);
+
+/// Credentials with a new certificate.
+struct Issued {
+    credentials: Credentials,
+    origin: Origin,
+}
+
+/// The means by which a certificate was requested, which determines its file.
+enum Origin {
+    Rotation,
+    Token,
+}
 
 /// The relation of a node to a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,7 +141,11 @@ impl CertificateManager {
         let Some(source) = &state.join else { return pending().await };
         loop {
             let joined = self.bootstrap(state, source, JOIN_KEY, &waiting).await;
-            let Err(error) = joined.and_then(|bootstrap| self.config.finish_join(&bootstrap)) else { return };
+            let stored = joined.and_then(|(credentials, bootstrap)| {
+                self.store_bootstrapped(&credentials)?;
+                self.config.finish_join(&bootstrap)
+            });
+            let Err(error) = stored else { return };
             let message = error.to_string();
             if log.is_new(&message) {
                 tracing::warn!("cannot join the cluster: {message}");
@@ -139,8 +157,6 @@ impl CertificateManager {
 
     /// Waits until the certificate must be replaced, and returns once a new one is stored.
     async fn maintain(&self, state: &State, not_before: Instant) {
-        let (log, mut retry) = (LogOnce::default(), Retry::new());
-        let current = self.client.credentials().borrow().clone();
         let name = &self.config.node_name;
         match &state.credentials {
             Some(Err(error)) => tracing::warn!("{error}"),
@@ -149,8 +165,31 @@ impl CertificateManager {
             ),
             _ => {}
         }
-        let mut rejected = self.client.rejected();
         sleep_until(not_before).await;
+
+        // A full disk must not lock the node out of the cluster, through which the pod that fills it is deleted.
+        let obtain = || self.obtain(state);
+        let mut issued = obtain().await;
+        while let Err(error) = self.store(&issued) {
+            tracing::warn!("the node's new certificate is kept in memory until it can be stored: {error}");
+            self.client.set_credentials(Some(issued.credentials.clone()));
+
+            let successor = async {
+                sleep(STORE_RETRY_DELAY).await;
+                obtain().await
+            };
+            issued = tokio::select! {
+                () = self.store_eventually(state, &issued) => return,
+                successor = successor => successor,
+            };
+        }
+    }
+
+    /// Waits until the certificate in use is due or rejected, and returns its successor.
+    async fn obtain(&self, state: &State) -> Issued {
+        let (log, mut retry) = (LogOnce::default(), Retry::new());
+        let current = self.client.credentials().borrow().clone();
+        let mut rejected = self.client.rejected();
         loop {
             let outcome = match &current {
                 Some(current) if !*rejected.borrow_and_update() => tokio::select! {
@@ -163,14 +202,17 @@ impl CertificateManager {
                     _ = rejected.changed() => continue,
                 },
             };
-            let Err(error) = outcome else { return };
+            let error = match outcome {
+                Ok(issued) => return issued,
+                Err(error) => error,
+            };
             log.warn(&format!("cannot obtain a certificate for the node: {error}"));
             retry.wait(&error).await;
         }
     }
 
     /// Renews a node's certificate with that certificate, when it is due.
-    async fn rotate(&self, state: &State, current: &Credentials, log: &LogOnce) -> Result<(), Error> {
+    async fn rotate(&self, state: &State, current: &Credentials, log: &LogOnce) -> Result<Issued, Error> {
         let identity = current.identity.as_ref().filter(|it| self.config.rotate && it.info().node_name().is_some());
         let Some(identity) = identity else { return pending().await };
         until_due(&self.client, identity).await;
@@ -183,13 +225,11 @@ impl CertificateManager {
         let request = Request { node_name, names: &[], key_file, replaces: Some(identity) };
         let issued = request.obtain(&self.client, &|message| log.info(message)).await?;
         self.check_unchanged(state)?;
-        self.config.store_rotated(&Credentials { identity: Some(issued), ..current.clone() })?;
-        tracing::info!("rotated the node's certificate");
-        files::remove(key_file)
+        Ok(Issued { credentials: Credentials { identity: Some(issued), ..current.clone() }, origin: Origin::Rotation })
     }
 
     /// Obtains a certificate with a token, because there is none or the cluster rejects it.
-    async fn recover(&self, state: &State, current: Option<&Credentials>, log: &LogOnce) -> Result<(), Error> {
+    async fn recover(&self, state: &State, current: Option<&Credentials>, log: &LogOnce) -> Result<Issued, Error> {
         // A request with a wrong token is never fulfilled, and must not keep the node out of its cluster.
         if state.join.is_some() {
             sleep(JOIN_HEAD_START).await;
@@ -206,30 +246,56 @@ impl CertificateManager {
         });
         for source in [state.recovery.as_ref(), configured].into_iter().flatten() {
             match self.bootstrap(state, source, CLIENT_KEY, &|message| log.info(message)).await {
-                Ok(_) => return files::remove(&self.config.dir.join(CLIENT_KEY)),
+                Ok((credentials, _)) => return Ok(Issued { credentials, origin: Origin::Token }),
                 Err(error) => failure = error,
             }
         }
         Err(failure)
     }
 
-    /// Obtains and stores a certificate with the credentials in `source`, and returns those credentials.
+    /// Obtains a certificate. Returns the node's new credentials, and those in `source` that requested them.
     async fn bootstrap(
         &self,
         state: &State,
         source: &Result<Bootstrap, Error>,
         key_name: &str,
         waiting: &(dyn Fn(&str) + Sync),
-    ) -> Result<Credentials, Error> {
+    ) -> Result<(Credentials, Credentials), Error> {
         let credentials = source.as_ref().map_err(Error::clone)?.resolve().await?;
         let current = self.client.credentials().borrow().as_ref().and_then(|current| current.identity.clone());
         let (node_name, key_file) = (&self.config.node_name, &self.config.dir.join(key_name));
         let request = Request { node_name, names: &[], key_file, replaces: current.as_ref() };
         let issued = request.obtain(&Client::quiet(credentials.clone()), waiting).await.map_err(explain)?;
         self.check_unchanged(state)?;
-        self.config.store_bootstrapped(&Credentials { identity: Some(issued), token: None, ..credentials.clone() })?;
-        tracing::info!("joined the cluster at {} as node {node_name}", credentials.server);
-        Ok(credentials)
+        Ok((Credentials { identity: Some(issued), token: None, ..credentials.clone() }, credentials))
+    }
+
+    /// Writes new credentials, and removes the key of their request.
+    fn store(&self, issued: &Issued) -> Result<(), Error> {
+        match issued.origin {
+            Origin::Rotation => {
+                self.config.store_rotated(&issued.credentials)?;
+                tracing::info!("rotated the node's certificate");
+            }
+            Origin::Token => self.store_bootstrapped(&issued.credentials)?,
+        }
+        files::remove(&self.config.dir.join(CLIENT_KEY))
+    }
+
+    fn store_bootstrapped(&self, credentials: &Credentials) -> Result<(), Error> {
+        self.config.store_bootstrapped(credentials)?;
+        tracing::info!("joined the cluster at {} as node {}", credentials.server, self.config.node_name);
+        Ok(())
+    }
+
+    /// Repeats a failed [`store`](Self::store) until it succeeds.
+    async fn store_eventually(&self, state: &State, issued: &Issued) {
+        loop {
+            sleep(STORE_RETRY_DELAY).await;
+            if self.check_unchanged(state).and_then(|()| self.store(issued)).is_ok() {
+                return;
+            }
+        }
     }
 
     /// Fails if the files have changed, because storing a certificate could then undo `husk leave` or `husk join`.

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_rustls::rustls::pki_types::PrivatePkcs8KeyDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 
+use super::state::CLIENT_KEY;
 use super::{Identity, digest, files, pem, read_file};
 use crate::{Client, Error, WatchEvent, Watcher};
 
@@ -103,8 +104,11 @@ impl Request<'_> {
             return Ok(key);
         }
         let key = KeyPair::generate().map_err(|error| Error::Invalid(format!("cannot generate a key: {error}")))?;
-        files::write(self.key_file, pem("PRIVATE KEY", key.serialized_der()).as_bytes())?;
-        Ok(key)
+        match files::write(self.key_file, pem("PRIVATE KEY", key.serialized_der()).as_bytes()) {
+            // Without the file, each attempt makes a new request. That is better than losing access to the cluster.
+            Err(_) if self.replaces.is_some() && self.key_file.ends_with(CLIENT_KEY) => Ok(key),
+            written => written.map(|()| key),
+        }
     }
 
     fn object(&self, name: &str, key: &KeyPair) -> Result<Value, Error> {
