@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use husk_util::internal::idle;
 use ring::rand::{SecureRandom as _, SystemRandom};
 
 use crate::Error;
@@ -49,6 +50,11 @@ impl Backoff {
     pub fn reset(&mut self) {
         self.step = self.initial;
     }
+}
+
+/// Sleeps between two attempts or renewals. However long that takes, it is not a stall of the calling loop.
+pub(crate) async fn pause(delay: Duration) {
+    idle(tokio::time::sleep(delay)).await;
 }
 
 /// Returns a random duration between `base` and `base * (1 + factor)`.

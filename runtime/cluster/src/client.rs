@@ -12,6 +12,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
+use husk_util::internal::{idle, progress};
 use hyper::Method;
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT, CONTENT_TYPE, DATE, RETRY_AFTER, USER_AGENT};
@@ -115,7 +116,7 @@ impl Client {
     /// Waits until the node has credentials.
     pub async fn ready(&self) {
         // The sender lives as long as `self`.
-        let _ = self.credentials().wait_for(Option::is_some).await;
+        let _ = idle(self.credentials().wait_for(Option::is_some)).await;
     }
 
     /// Returns a receiver of the credentials, which change when the node joins, rotates its certificate or leaves.
@@ -163,6 +164,8 @@ impl Client {
 
     /// Sends a request, and returns the unread body of a successful response.
     pub(crate) async fn send(&self, method: Method, path: &str, body: Option<(&str, &Value)>) -> Result<Body, Error> {
+        // Each attempt counts as progress, because being offline is not a stall.
+        progress();
         self.session.check_throttle(path)?;
         let connection = self.session.connection().await?;
         let request = connection.request(path).method(method).header(ACCEPT, self.accept);
@@ -248,6 +251,7 @@ impl Body {
     /// Returns the next part, or `None` at the end.
     pub(crate) async fn chunk(&mut self) -> Result<Option<Bytes>, Error> {
         let frame = self.incoming.frame().await.transpose().map_err(|error| lost(&self.connection, &error))?;
+        progress();
         Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
     }
 }

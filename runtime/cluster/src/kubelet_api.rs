@@ -20,11 +20,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_apiserver::Api;
+use husk_util::internal::{idle, supervise};
 use serde_json::Value;
 use tokio::sync::watch;
 
 use self::server::Server;
 use self::tls::ServingCertificate;
+use crate::backoff::pause;
 use crate::{Backoff, Client, Credentials, tunnel};
 
 /// The entries of a Node's `status.declaredFeatures` that [`serve_kubelet_api`] implements.
@@ -106,7 +108,7 @@ pub async fn serve_kubelet_api(
     let mut credentials = client.credentials();
     loop {
         // `client` keeps the channel open.
-        let current = credentials.wait_for(Option::is_some).await.ok().and_then(|current| current.clone());
+        let current = idle(credentials.wait_for(Option::is_some)).await.ok().and_then(|current| current.clone());
         let Some(current) = current else { return };
         let is_same_cluster = |new: &Arc<Credentials>| new.is_same_cluster(&current);
         tokio::select! {
@@ -131,7 +133,7 @@ async fn serve(
             Ok(ready) => break ready,
             Err(message) => failures.report(format!("cannot serve logs and exec to the cluster: {message}")),
         }
-        tokio::time::sleep(backoff.next_delay()).await;
+        pause(backoff.next_delay()).await;
     };
     let publish = |new: KubeletEndpoint| {
         endpoint.send_if_modified(|current| current.replace(new) != Some(new));
@@ -139,16 +141,16 @@ async fn serve(
     tokio::join!(
         async {
             match &config.relay {
-                None => listener::run(config, &server, &publish).await,
+                None => supervise("kubelet-api", || listener::run(config, &server, &publish)).await,
                 Some(_) if config.address.is_some() || config.port.is_some() => {
-                    listener::run(config, &server, &|_| {}).await;
+                    supervise("kubelet-api", || listener::run(config, &server, &|_| {})).await;
                 }
                 Some(_) => {}
             }
         },
         async {
             if let Some(relay) = &config.relay {
-                Box::pin(tunnel::run(relay, config, client, &server, &publish)).await;
+                supervise("cluster-tunnel", || Box::pin(tunnel::run(relay, config, client, &server, &publish))).await;
             }
         },
         async {

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use husk_util::internal::idle;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 
+use crate::backoff::pause;
 use crate::replica::json::{text, uid_of};
 use crate::replica::{Context, log_failure};
 use crate::{Backoff, Client, Error, Patch, encode, jitter};
@@ -33,7 +35,7 @@ pub(crate) async fn maintain(context: Arc<Context>) {
     let mut rejections = Backoff::new(Duration::from_secs(1), MAX_REJECTED_DELAY);
     let mut client = context.client.clone();
     loop {
-        let registered = node.wait_for(Option::is_some).await.ok().and_then(|node| node.clone());
+        let registered = idle(node.wait_for(Option::is_some)).await.ok().and_then(|node| node.clone());
         let Some(registered) = registered else { return };
         let result = lease.renew(&context, &client, uid_of(&registered)).await;
         // A retry has the normal timeout, because a slow link needs longer for a new connection.
@@ -51,7 +53,7 @@ pub(crate) async fn maintain(context: Arc<Context>) {
             }
         };
         context.record_connection(result.err().as_ref()).await;
-        tokio::time::sleep(delay).await;
+        pause(delay).await;
     }
 }
 

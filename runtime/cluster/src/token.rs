@@ -11,6 +11,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
+use crate::backoff::pause;
 use crate::replica::Context;
 use crate::replica::copies::{self, CopyKind};
 use crate::replica::dependencies::Progress;
@@ -100,7 +101,7 @@ pub(crate) async fn maintain(context: Arc<Context>, request: TokenRequest, mut p
                 backoff.delay_after(&error)
             }
         };
-        tokio::time::sleep(delay).await;
+        pause(delay).await;
     }
 }
 

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Full};
+use husk_util::internal::idle;
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use self::dial::{Failure, Sender, Tunnel};
+use crate::backoff::pause;
 use crate::kubelet_api::server::Server;
 use crate::kubelet_api::{FailureLog, Publish};
 use crate::relay::protocol::{self, Notice};
@@ -35,7 +37,7 @@ pub(crate) async fn run(
 ) {
     let Ok(address) = crate::Server::parse(relay) else {
         tracing::error!("--relay: {relay:?} is not a valid address; write it as HOST:PORT");
-        return std::future::pending().await;
+        return idle(std::future::pending()).await;
     };
     let mut credentials = client.credentials();
     let mut unreachable = Backoff::new(FIRST_DELAY, MAX_UNREACHABLE_DELAY);
@@ -64,7 +66,7 @@ pub(crate) async fn run(
         };
         failures.report(format!("relay {relay}: {message}"));
         tokio::select! {
-            () = tokio::time::sleep(delay) => {}
+            () = pause(delay) => {}
             // A new certificate may be the remedy.
             Ok(()) = credentials.changed() => {}
         }
@@ -75,7 +77,8 @@ pub(crate) async fn run(
 async fn serve(Tunnel { sender, mut notices, .. }: Tunnel, server: &Arc<Server>) -> String {
     let (mut connections, mut text) = (JoinSet::new(), Vec::new());
     loop {
-        match notices.frame().await {
+        // Pings end this wait if the connection is dead.
+        match idle(notices.frame()).await {
             Some(Ok(frame)) => text.extend_from_slice(&frame.into_data().unwrap_or_default()),
             Some(Err(error)) => return dial::describe(&error),
             None => return "the relay closed it".into(),

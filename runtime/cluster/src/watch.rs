@@ -4,10 +4,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use husk_util::internal::idle;
 use hyper::Method;
 use serde_json::Value;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
+use crate::backoff::pause;
 use crate::client::{Body, MAX_BODY_BYTES, too_large};
 use crate::{Backoff, Client, Error, encode, jitter};
 
@@ -139,7 +141,7 @@ impl Reflector {
         let client = &self.target.client;
         let mut credentials = client.credentials();
         tokio::select! {
-            () = sleep(std::mem::take(&mut self.delay)) => {}
+            () = pause(std::mem::take(&mut self.delay)) => {}
             _ = credentials.changed() => {}
         }
         client.ready().await;
@@ -257,7 +259,7 @@ impl Stream {
                 }
             }
             self.scanned = self.buffer.len();
-            let chunk = timeout_at(self.deadline, self.body.chunk()).await;
+            let chunk = idle(timeout_at(self.deadline, self.body.chunk())).await;
             match chunk.map_err(|_| Error::unreachable("the server did not end a watch in time".into()))?? {
                 Some(chunk) if self.buffer.len() + chunk.len() > MAX_BODY_BYTES => return Err(too_large()),
                 Some(chunk) => self.buffer.extend_from_slice(&chunk),

@@ -3,6 +3,7 @@
 use std::future::pending;
 use std::time::Duration;
 
+use husk_util::internal::{idle, supervise};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -71,6 +72,10 @@ impl CertificateManager {
 
     /// Obtains, rotates and replaces the certificate. The future never completes.
     pub async fn run(self) {
+        supervise("cluster-membership", || self.follow_files()).await;
+    }
+
+    async fn follow_files(&self) {
         let config = &self.config;
         let mut changes = Changes::default();
         let (mut pace, mut next_issue) = (Backoff::new(Duration::from_secs(2), MAX_ISSUE_DELAY), Instant::now());
@@ -84,14 +89,14 @@ impl CertificateManager {
             changes.update(config, is_member);
             let changed = async {
                 while config.load() == state {
-                    changes.next().await;
+                    idle(changes.next()).await;
                 }
             };
             // The futures are boxed so that a node outside any cluster does not hold their memory.
             tokio::select! {
                 biased;
                 () = changed => {}
-                () = async { Box::pin(self.join(&state)).await }, if state.join.is_some() => {}
+                () = supervise("cluster-join", || Box::pin(self.join(&state))), if state.join.is_some() => {}
                 () = async { Box::pin(self.maintain(&state, next_issue)).await }, if is_member => {
                     if next_issue.elapsed() > MAX_ISSUE_DELAY {
                         pace.reset();
@@ -138,7 +143,7 @@ impl CertificateManager {
                 self.config.report_progress(state, false, message);
             }
         };
-        let Some(source) = &state.join else { return pending().await };
+        let Some(source) = &state.join else { return idle(pending()).await };
         loop {
             let joined = self.bootstrap(state, source, JOIN_KEY, &waiting).await;
             let stored = joined.and_then(|(credentials, bootstrap)| {
@@ -165,10 +170,10 @@ impl CertificateManager {
             ),
             _ => {}
         }
-        sleep_until(not_before).await;
+        idle(sleep_until(not_before)).await;
 
         // A full disk must not lock the node out of the cluster, through which the pod that fills it is deleted.
-        let obtain = || self.obtain(state);
+        let obtain = || supervise("cluster-certificate", || self.obtain(state));
         let mut issued = obtain().await;
         while let Err(error) = self.store(&issued) {
             tracing::warn!("the node's new certificate is kept in memory until it can be stored: {error}");
@@ -196,7 +201,7 @@ impl CertificateManager {
                     rotated = self.rotate(state, current, &log) => rotated,
                     _ = rejected.changed() => continue,
                 },
-                None if state.join.is_some() => pending().await,
+                None if state.join.is_some() => idle(pending()).await,
                 _ => tokio::select! {
                     recovered = self.recover(state, current.as_deref(), &log) => recovered,
                     _ = rejected.changed() => continue,
@@ -214,7 +219,7 @@ impl CertificateManager {
     /// Renews a node's certificate with that certificate, when it is due.
     async fn rotate(&self, state: &State, current: &Credentials, log: &LogOnce) -> Result<Issued, Error> {
         let identity = current.identity.as_ref().filter(|it| self.config.rotate && it.info().node_name().is_some());
-        let Some(identity) = identity else { return pending().await };
+        let Some(identity) = identity else { return idle(pending()).await };
         until_due(&self.client, identity).await;
         // The local clock may be ahead, and any response reports the cluster's.
         if self.client.server_time().is_none() {

@@ -4,12 +4,14 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use husk_util::internal::{idle, supervise};
 use tokio::sync::watch;
 
 use super::request::Request;
 use super::state::{SERVING, SERVING_KEY};
 use super::timing::{LogOnce, until_due};
 use super::{Identity, digest, files, read_file};
+use crate::backoff::pause;
 use crate::{Backoff, Client, Error};
 
 /// Keeps a certificate from the signer `kubernetes.io/kubelet-serving` in `dir`, and publishes it in `current`.
@@ -31,8 +33,9 @@ pub async fn maintain_serving_certificate(
         let mut wanted: Vec<String> = names.borrow_and_update().iter().map(canonical).collect();
         wanted.sort();
         wanted.dedup();
+        let start = || rotate(&client, &dir, &node_name, cluster.clone(), &wanted, &current);
         tokio::select! {
-            () = rotate(&client, &dir, &node_name, cluster, &wanted, &current) => {}
+            () = supervise("cluster-serving-certificate", start) => {}
             Ok(()) = credentials.changed() => {}
             Ok(()) = names.changed() => {}
         }
@@ -55,12 +58,14 @@ async fn rotate(
     let mut backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(300));
     loop {
         current.send_if_modified(|current| std::mem::replace(current, identity.clone()) != identity);
-        let Some(header) = header.as_ref().filter(|_| !names.is_empty()) else { return std::future::pending().await };
+        let Some(header) = header.as_ref().filter(|_| !names.is_empty()) else {
+            return idle(std::future::pending()).await;
+        };
         if let Some(valid) = identity.as_ref().filter(|it| names.iter().all(|name| it.info().names.contains(name))) {
             until_due(client, valid).await;
         }
         // Also after a success, in case the signer issues certificates that are due at once.
-        tokio::time::sleep(backoff.next_delay()).await;
+        pause(backoff.next_delay()).await;
         let request = Request { node_name, names, key_file: &key_file, replaces: identity.as_ref() };
         let issued = request.obtain(client, &|message| log.info(message)).await.and_then(|issued| {
             files::write(&file, format!("{header}{}", issued.to_pem()).as_bytes())?;

@@ -3,9 +3,8 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::time::sleep;
-
 use super::Identity;
+use crate::backoff::pause;
 use crate::{Backoff, Client, Error, jitter};
 
 /// Interval at which a member rereads its files and the time, because not every change of them causes an event.
@@ -16,9 +15,9 @@ pub(super) async fn until_due(client: &Client, identity: &Identity) {
     let mut connections = client.connections();
     while let Ok(remaining) = identity.renew_at().duration_since(client.now()) {
         tokio::select! {
-            () = sleep(remaining.clamp(Duration::from_secs(1), RECHECK_INTERVAL)) => {}
+            () = pause(remaining.clamp(Duration::from_secs(1), RECHECK_INTERVAL)) => {}
             // The first response on a connection reports the time.
-            _ = connections.changed() => sleep(Duration::from_secs(1)).await,
+            _ = connections.changed() => pause(Duration::from_secs(1)).await,
         }
     }
 }
@@ -36,7 +35,7 @@ impl Retry {
 
     pub(super) async fn wait(&mut self, error: &Error) {
         let backoff = if error.is_transient() { &mut self.transient } else { &mut self.lasting };
-        sleep(backoff.next_delay().max(jitter(error.retry_after().unwrap_or_default(), 0.25))).await;
+        pause(backoff.next_delay().max(jitter(error.retry_after().unwrap_or_default(), 0.25))).await;
     }
 }
 

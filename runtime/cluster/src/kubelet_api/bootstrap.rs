@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use husk_apiserver::{Api, NODES, Page};
+use husk_util::internal::{idle, supervise};
 use tokio::sync::watch;
 
 use super::tls::ServingCertificate;
@@ -19,13 +20,15 @@ pub(super) async fn run(
     config: &KubeletApiConfig,
     client: &Client,
     api: &Api,
-    mut endpoint: watch::Receiver<Option<KubeletEndpoint>>,
+    endpoint: watch::Receiver<Option<KubeletEndpoint>>,
     certificate: &ServingCertificate,
 ) {
     let (names, name_updates) = watch::channel(Vec::new());
-    let (identity, mut identities) = watch::channel(None::<Identity>);
-    let mut connections = client.connections();
-    let follow = async {
+    let (identity, identities) = watch::channel(None::<Identity>);
+    let follow = || async {
+        let mut endpoint = endpoint.clone();
+        let mut identities = identities.clone();
+        let mut connections = client.connections();
         loop {
             let nodes = api.objects().list(&NODES.scope(None)).await.unwrap_or_default();
             let addresses = addresses(config, *endpoint.borrow_and_update(), &nodes, client.local_address());
@@ -40,12 +43,15 @@ pub(super) async fn run(
                 Ok(()) = endpoint.changed() => {}
                 Ok(()) = identities.changed() => {}
                 Ok(()) = connections.changed() => {}
-                () = node_change(api, nodes.revision) => {}
+                () = idle(node_change(api, nodes.revision)) => {}
             }
         }
     };
     let (dir, node_name) = (config.dir.clone(), config.node_name.clone());
-    tokio::join!(follow, maintain_serving_certificate(client.clone(), dir, node_name, name_updates, identity));
+    tokio::join!(
+        supervise("cluster-serving-names", follow),
+        maintain_serving_certificate(client.clone(), dir, node_name, name_updates, identity)
+    );
 }
 
 /// Waits until the node's own Node may have changed since `revision`.

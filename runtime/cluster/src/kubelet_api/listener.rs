@@ -5,12 +5,14 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use husk_util::internal::idle;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use super::server::Server;
 use super::{FailureLog, KubeletApiConfig, KubeletEndpoint, Publish, socket};
 use crate::Backoff;
+use crate::backoff::pause;
 
 /// The kubelet's default port.
 const DEFAULT_PORT: u16 = 10250;
@@ -32,13 +34,13 @@ pub(super) async fn run(config: &KubeletApiConfig, server: &Arc<Server>, publish
                 "cannot serve logs and exec to the cluster on port {port}: {error}; set another --address or --port"
             )),
         }
-        tokio::time::sleep(backoff.next_delay()).await;
+        pause(backoff.next_delay()).await;
     };
     tracing::info!(%address, "serving the kubelet API");
     publish(KubeletEndpoint { relay_address: None, port: address.port() });
     let mut connections = JoinSet::new();
     loop {
-        let (stream, from) = socket::accept(&listener).await;
+        let (stream, from) = idle(socket::accept(&listener)).await;
         while connections.try_join_next().is_some() {}
         connections.spawn(server.clone().serve(Box::new(stream), server.admit(from)));
     }

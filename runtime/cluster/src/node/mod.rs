@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use self::reservation::Reservation;
+use crate::backoff::pause;
 use crate::replica::json::{fields, is_outdated, now, pick, uid_of};
 use crate::replica::{Context, log_failure, publish, sleep_until, store_error};
 use crate::report::pacing::{Pace, Pacer};
@@ -63,7 +64,7 @@ pub(crate) async fn maintain(context: Arc<Context>) {
         if let Err(error) = state.follow(&mut watcher).await {
             tracing::debug!(%error, "watching the node's own Node again");
         }
-        tokio::time::sleep(RETRY_DELAY).await;
+        pause(RETRY_DELAY).await;
     }
 }
 
@@ -75,6 +76,7 @@ impl NodeLoop {
         let mut connections = context.client.connections();
         loop {
             let wake = if self.is_listed { self.reconcile_or_back_off().await } else { None };
+            // The watcher marks its own idle waits, so that its stall counts as one of this loop.
             tokio::select! {
                 event = watcher.next() => self.observe(event).await,
                 change = local.next() => drop(change?),

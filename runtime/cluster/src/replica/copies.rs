@@ -8,10 +8,12 @@ use std::time::Duration;
 
 use husk_api::replica::{ANNOTATION, is_replica};
 use husk_apiserver::{Expected, Key, Objects, Scope, Shared, StorageError, revision_of, set_revision};
+use husk_util::internal::progress;
 use serde_json::{Value, json};
 
 use super::json::{Name, name_of, pick, uid_of};
 use crate::Backoff;
+use crate::backoff::pause;
 
 /// A kind of object that the node copies from the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -112,6 +114,8 @@ pub(crate) async fn set(
     name: &Name,
     copy: Option<&Value>,
 ) -> Result<(), StorageError> {
+    // A slow disk may need minutes for all Services of a list.
+    progress();
     match (get(objects, kind, name).await?, copy) {
         (None, None) => Ok(()),
         (Some((key, stored)), None) => objects.remove(&key, uid_of(&stored)).await,
@@ -140,6 +144,6 @@ pub(crate) async fn set_eventually(objects: &Objects, kind: CopyKind, name: &Nam
     let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
     while let Err(error) = set(objects, kind, name, copy).await {
         tracing::warn!(?kind, namespace = name.0, name = name.1, %error, "cannot store an object of the cluster; retrying");
-        tokio::time::sleep(backoff.next_delay()).await;
+        pause(backoff.next_delay()).await;
     }
 }

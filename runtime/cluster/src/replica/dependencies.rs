@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use husk_apiserver::BoxFuture;
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -14,6 +15,7 @@ use super::copies::{self, CopyKind};
 use super::json::{Name, collection_path, object_path, pick, text};
 use super::references::Reference;
 use super::{Context, Task, log_failure, sleep_until};
+use crate::backoff::pause;
 use crate::{Backoff, Error, WatchEvent, encode, jitter, token};
 
 /// Number of failures that are not reported, because the Node authorizer learns of a new pod with a delay.
@@ -46,6 +48,7 @@ pub(super) struct Dependencies {
 }
 
 /// The handle through which a task reports whether its object is stored.
+#[derive(Clone)]
 pub(crate) struct Progress {
     reference: Reference,
     states: watch::Sender<BTreeMap<Reference, Readiness>>,
@@ -65,12 +68,7 @@ impl Dependencies {
         for reference in wanted {
             self.tasks.entry(reference).or_insert_with_key(|reference| {
                 let progress = Progress { reference: reference.clone(), states: self.states.clone(), failures: 0 };
-                let context = context.clone();
-                Task::spawn(match reference.clone() {
-                    Reference::Token(request) => Box::pin(token::maintain(context, request, progress)),
-                    Reference::Claim(name, _) => Box::pin(fetch_claim(context, name, progress)),
-                    Reference::Object(kind, name) => Box::pin(follow(context, kind, name, progress)),
-                })
+                Task::spawn("cluster-reference", context, move |context| maintain(context, progress.clone()))
             });
         }
         has_stopped
@@ -115,6 +113,15 @@ impl Progress {
     }
 }
 
+/// Returns the loop that stores the object of one reference.
+fn maintain(context: Arc<Context>, progress: Progress) -> BoxFuture<()> {
+    match progress.reference.clone() {
+        Reference::Token(request) => Box::pin(token::maintain(context, request, progress)),
+        Reference::Claim(name, _) => Box::pin(fetch_claim(context, name, progress)),
+        Reference::Object(kind, name) => Box::pin(follow(context, kind, name, progress)),
+    }
+}
+
 /// Watches or polls a ConfigMap or a Secret.
 async fn follow(context: Arc<Context>, kind: CopyKind, name: Name, mut progress: Progress) {
     let plural = kind.visible_resource().unwrap_or_default();
@@ -133,7 +140,7 @@ async fn follow(context: Arc<Context>, kind: CopyKind, name: Name, mut progress:
                     is_current = false;
                     progress.set(Readiness::Pending);
                 }
-                () = tokio::time::sleep(jitter(interval, 0.25)) => {}
+                () = pause(jitter(interval, 0.25)) => {}
             }
             if permit.is_none() {
                 watcher.relist();
@@ -177,7 +184,7 @@ async fn fetch_claim(context: Arc<Context>, name: Name, mut progress: Progress) 
             }
             Err(error) => {
                 progress.failed(&format!("use persistentvolumeclaim {}/{}", name.0, name.1), &error);
-                tokio::time::sleep(backoff.delay_after(&error)).await;
+                pause(backoff.delay_after(&error)).await;
             }
         }
     }

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use husk_apiserver::{BoxFuture, Involved, Objects, Registry, Resource, StorageError, Watch};
 use husk_core::event::EventKind;
 use husk_core::spec::ResourceList;
+use husk_util::internal::{idle, inherit, supervise};
 use serde_json::Value;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
@@ -99,8 +100,8 @@ impl Replicator {
         loop {
             let current = *membership.borrow_and_update();
             let _tasks = self.start(current);
-            if membership.wait_for(|new| *new != current).await.is_err() {
-                std::future::pending::<()>().await;
+            if idle(membership.wait_for(|new| *new != current)).await.is_err() {
+                idle(std::future::pending::<()>()).await;
             }
         }
     }
@@ -124,18 +125,20 @@ impl Replicator {
             events: EventQueue::default(),
             connection: self.connection.clone(),
         });
-        let pods = PodLoop::new(context.clone(), self.listed.clone());
+
+        let listed = self.listed.clone();
+        let pods = move |context| PodLoop::new(context, listed.clone());
         if membership == Membership::Left {
-            return vec![Task::spawn(Box::pin(pods.remove_all()))];
+            return vec![Task::spawn("cluster-pods", &context, move |context| pods(context).remove_all())];
         }
         vec![
-            Task::spawn(Box::pin(node::maintain(context.clone()))),
-            Task::spawn(Box::pin(lease::maintain(context.clone()))),
-            Task::spawn(Box::pin(pods.run())),
-            Task::spawn(Box::pin(services::replicate(context.clone()))),
-            Task::spawn(Box::pin(services::fetch_endpoints(context.clone()))),
-            Task::spawn(Box::pin(events::collect(context.clone()))),
-            Task::spawn(Box::pin(events::send(context))),
+            Task::spawn("cluster-node", &context, node::maintain),
+            Task::spawn("cluster-lease", &context, lease::maintain),
+            Task::spawn("cluster-pods", &context, move |context| pods(context).run()),
+            Task::spawn("cluster-services", &context, services::replicate),
+            Task::spawn("cluster-endpoints", &context, services::fetch_endpoints),
+            Task::spawn("cluster-event-queue", &context, events::collect),
+            Task::spawn("cluster-events", &context, events::send),
         ]
     }
 }
@@ -178,8 +181,16 @@ impl Context {
 pub(crate) struct Task(JoinHandle<()>);
 
 impl Task {
-    pub(crate) fn spawn(work: BoxFuture<()>) -> Self {
-        Self(tokio::spawn(work))
+    /// Runs the loop that `start` returns, and starts it again whenever it stalls.
+    pub(crate) fn spawn<F: Future<Output = ()> + Send + 'static>(
+        name: &'static str,
+        context: &Arc<Context>,
+        start: impl Fn(Arc<Context>) -> F + Send + 'static,
+    ) -> Self {
+        let context = context.clone();
+        // Erasing the types keeps a single copy of the task's code in the binary.
+        let start: Box<dyn Fn() -> BoxFuture<()> + Send> = Box::new(move || Box::pin(start(context.clone())));
+        Self(tokio::spawn(inherit(supervise(name, start))))
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use husk_api::replica::is_replica;
 use husk_apiserver::{PODS, StorageError};
 use husk_core::spec::ResourceList;
+use husk_util::internal::idle;
 use serde_json::Value;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -19,6 +20,7 @@ use super::queue::WorkQueue;
 use super::references::references;
 use super::steps::mark_deleted;
 use super::{Context, Task, log_failure, namespaces, publish, sleep_until};
+use crate::backoff::pause;
 use crate::node::reservation;
 use crate::report::pacing::Pacer;
 use crate::{WatchEvent, mirror};
@@ -70,10 +72,13 @@ impl PodLoop {
     /// Follows the cluster. Never returns.
     pub(super) async fn run(self) {
         let selector = format!("spec.nodeName={}", self.context.config.node_name);
-        let mut watcher = self.context.watcher("/api/v1/pods", &selector);
         // The watch has its own task, because an unread stream could stall the requests on the same connection.
         let (sender, events) = mpsc::unbounded_channel();
-        let _watching = Task::spawn(Box::pin(async move { while sender.send(watcher.next().await).is_ok() {} }));
+        let _watching = Task::spawn("cluster-pod-watch", &self.context, move |context| {
+            let mut watcher = context.watcher("/api/v1/pods", &selector);
+            let sender = sender.clone();
+            async move { while sender.send(watcher.next().await).is_ok() {} }
+        });
         self.follow(events).await;
     }
 
@@ -89,7 +94,7 @@ impl PodLoop {
             if let Err(error) = self.follow_local(&mut events).await {
                 tracing::debug!(%error, "listing the node's pods again");
             }
-            tokio::time::sleep(RETRY_DELAY).await;
+            pause(RETRY_DELAY).await;
         }
     }
 
@@ -106,7 +111,7 @@ impl PodLoop {
             tokio::select! {
                 biased;
                 Some(event) = events.recv() => self.observe_remote(event),
-                change = changes.next() => {
+                change = idle(changes.next()) => {
                     let change = change?;
                     self.observe_local((change.key.namespace.clone(), change.key.name.clone()), change.after.as_deref());
                 }
@@ -201,6 +206,8 @@ impl PodLoop {
             self.observe_local(name_of(&pod), Some(&pod));
         }
         removed.into_iter().for_each(|name| self.observe_local(name, None));
+        // A loop that was restarted may have missed the end of the last local pod.
+        publish(&self.context.local_requests, reservation::sum(self.local_requests.values()));
         Ok(())
     }
 

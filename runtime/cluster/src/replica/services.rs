@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use husk_util::internal::idle;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::copies::{self, CopyKind};
 use super::json::{Name, items, name_of, object_path, pick};
 use super::{Context, log_failure, publish, store_error};
+use crate::backoff::pause;
 use crate::client::dial::STEP_TIMEOUT;
 use crate::{Error, WatchEvent};
 
@@ -179,13 +181,13 @@ async fn declare_stored(context: &Context, selection: &Selection, namespaces: &B
 /// Fetches the requested Endpoints. A failure is not retried, because the next use repeats the request. Never returns.
 pub(super) async fn fetch_endpoints(context: Arc<Context>) {
     let mut requests = context.remote_services.subscribe();
-    while requests.wait_for(|wanted| !wanted.is_empty()).await.is_ok() {
+    while idle(requests.wait_for(|wanted| !wanted.is_empty())).await.is_ok() {
         for name in context.remote_services.send_replace(BTreeSet::new()) {
             if let Err(error) = refresh(&context, &name).await {
                 tracing::debug!(namespace = name.0, service = name.1, %error, "cannot fetch the Endpoints");
             }
         }
-        tokio::time::sleep(if context.config.metered { METERED_REFRESH_INTERVAL } else { REFRESH_INTERVAL }).await;
+        pause(if context.config.metered { METERED_REFRESH_INTERVAL } else { REFRESH_INTERVAL }).await;
     }
 }
 

@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use husk_api::replica::is_replica;
 use husk_apiserver::{PODS, Scope, Shared, StorageError};
+use husk_util::internal::idle;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
+use crate::backoff::pause;
 use crate::replica::Context;
 use crate::replica::json::{Name, collection_path, name_of, now, object_path, pick, text, uid_of};
 use crate::{Backoff, Error, Patch, mirror};
@@ -63,7 +65,7 @@ pub(crate) async fn collect(context: Arc<Context>) {
         if let Err(error) = follow(&context).await {
             tracing::debug!(%error, "listing the node's events again");
         }
-        tokio::time::sleep(RETRY_DELAY).await;
+        pause(RETRY_DELAY).await;
     }
 }
 
@@ -76,7 +78,7 @@ async fn follow(context: &Context) -> Result<(), StorageError> {
         offer(context, event).await?;
     }
     loop {
-        let change = changes.next().await?;
+        let change = idle(changes.next()).await?;
         if let Some(event) = &change.after {
             offer(context, event.clone()).await?;
         }
@@ -106,11 +108,11 @@ pub(crate) async fn send(context: Arc<Context>) {
     let (mut queue, mut backoff) = (context.events.0.subscribe(), Backoff::default());
     context.client.ready().await;
     loop {
-        let next = queue.wait_for(|queue| !queue.is_empty()).await.ok().and_then(|queue| queue.front().cloned());
+        let next = idle(queue.wait_for(|queue| !queue.is_empty())).await.ok().and_then(|queue| queue.front().cloned());
         let Some(event) = next else { return };
         match post(&context, &event).await {
             Err(error) if error.is_transient() => {
-                tokio::time::sleep(backoff.delay_after(&error)).await;
+                pause(backoff.delay_after(&error)).await;
                 continue;
             }
             Err(error) => tracing::debug!(%error, reason = text(&event["reason"]), "the cluster rejected an event"),
@@ -118,7 +120,7 @@ pub(crate) async fn send(context: Arc<Context>) {
         }
         // A newer state of the series stays queued.
         context.events.0.send_modify(|queue| queue.retain(|queued| !Arc::ptr_eq(queued, &event)));
-        tokio::time::sleep(PAUSE).await;
+        pause(PAUSE).await;
     }
 }
 
