@@ -5,7 +5,7 @@ use std::time::Duration;
 use husk_util::internal::idle;
 use ring::rand::{SecureRandom as _, SystemRandom};
 
-use crate::Error;
+use crate::{Error, simulation};
 
 /// Delays that double up to a maximum. Each is drawn from the upper half of the current step.
 #[derive(Clone, Debug)]
@@ -59,9 +59,14 @@ pub(crate) async fn pause(delay: Duration) {
 
 /// Returns a random duration between `base` and `base * (1 + factor)`.
 pub fn jitter(base: Duration, factor: f64) -> Duration {
+    let random = simulation::current().map_or_else(system_random, |simulation| simulation.random());
+    let fraction = f64::from(random) / f64::from(u32::MAX);
+    base.saturating_add(Duration::try_from_secs_f64(base.as_secs_f64() * factor * fraction).unwrap_or_default())
+}
+
+fn system_random() -> u32 {
     let mut bytes = [0x80; 4];
     // Without a source of randomness the delay is the middle of the range.
     let _ = SystemRandom::new().fill(&mut bytes);
-    let fraction = f64::from(u32::from_le_bytes(bytes)) / f64::from(u32::MAX);
-    base.saturating_add(Duration::try_from_secs_f64(base.as_secs_f64() * factor * fraction).unwrap_or_default())
+    u32::from_le_bytes(bytes)
 }

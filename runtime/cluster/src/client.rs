@@ -4,6 +4,7 @@ mod connection;
 pub(crate) mod dial;
 mod session;
 mod tls;
+pub(crate) mod transport;
 
 use std::fmt::{self, Write as _};
 use std::net::IpAddr;

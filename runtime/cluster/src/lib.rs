@@ -19,6 +19,7 @@ mod node;
 mod relay;
 mod replica;
 mod report;
+mod simulation;
 mod token;
 mod tunnel;
 mod watch;
@@ -38,3 +39,10 @@ pub use replica::copies::CopyKind;
 pub use replica::{ReplicaConfig, Replicator};
 pub use token::{stored_token, token_name};
 pub use watch::{WatchEvent, Watcher};
+
+/// Items for Husk's tests. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::client::transport::Transport;
+    pub use crate::simulation::{Simulation, simulate};
+}

@@ -1,12 +1,10 @@
 //! One HTTP/2 connection, and the detection of its silent death.
 
 use std::io;
-use std::net::{IpAddr, Shutdown};
-use std::os::fd::AsFd as _;
-use std::pin::{Pin, pin};
+use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,8 +14,6 @@ use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper::header::AUTHORIZATION;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
 use crate::Credentials;
@@ -41,8 +37,8 @@ pub(super) struct Connection {
     /// The position of this connection among those of its client.
     pub(super) number: u64,
     sender: SendRequest<Full<Bytes>>,
-    /// A second handle of the socket, with which all streams can be ended at once.
-    socket: std::net::TcpStream,
+    /// Closes the transport, which ends all streams at once.
+    close: Arc<dyn Fn() + Send + Sync>,
     reads: Arc<AtomicUsize>,
     is_aborted: AtomicBool,
     /// The time of the first failed request since the last one that the server handled.
@@ -52,8 +48,11 @@ pub(super) struct Connection {
 impl Connection {
     pub(super) async fn open(credentials: Arc<Credentials>, number: u64) -> io::Result<Self> {
         let stream = super::dial::dial(&credentials).await?;
-        let socket = std::net::TcpStream::from(stream.get_ref().0.stream.as_fd().try_clone_to_owned()?);
-        let (local_address, reads) = (socket.local_addr()?.ip(), Arc::clone(&stream.get_ref().0.reads));
+        let (transport, _) = stream.get_ref();
+        let local_address = transport.local_address;
+        let reads = Arc::clone(&transport.reads);
+        let close = Arc::clone(&transport.close);
+
         let mut builder = Builder::new(TokioExecutor::new());
         builder.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL).keep_alive_timeout(PING_TIMEOUT);
         builder.initial_stream_window_size(STREAM_WINDOW).initial_connection_window_size(CONNECTION_WINDOW);
@@ -64,7 +63,7 @@ impl Connection {
             local_address,
             number,
             sender,
-            socket,
+            close,
             reads,
             is_aborted: AtomicBool::new(false),
             failing_since: Mutex::default(),
@@ -78,8 +77,7 @@ impl Connection {
     /// Closes the connection, and makes its requests and watches fail.
     pub(super) fn abort(&self) {
         self.is_aborted.store(true, Ordering::Relaxed);
-        // The peer may have reset the connection already.
-        let _ = self.socket.shutdown(Shutdown::Both);
+        (self.close)();
     }
 
     /// Records that the server has handled a request.
@@ -138,51 +136,5 @@ impl Connection {
             self.abort();
         }
         output
-    }
-}
-
-/// A socket that counts its completed reads. It lies below TLS, because one record can take seconds on a slow link.
-pub(super) struct Counted {
-    stream: TcpStream,
-    reads: Arc<AtomicUsize>,
-}
-
-impl Counted {
-    pub(super) fn new(stream: TcpStream) -> Self {
-        Self { stream, reads: Arc::default() }
-    }
-}
-
-impl AsyncRead for Counted {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let polled = Pin::new(&mut self.stream).poll_read(cx, buf);
-        self.reads.fetch_add(usize::from(polled.is_ready()), Ordering::Relaxed);
-        polled
-    }
-}
-
-impl AsyncWrite for Counted {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, buf)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bufs: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, bufs)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }

@@ -11,8 +11,8 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-use super::connection::Counted;
-use crate::{Credentials, Server};
+use super::transport::Transport;
+use crate::{Credentials, Server, simulation};
 
 /// Timeout for each step: the name lookup, the TCP handshake and the TLS handshake.
 pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -20,7 +20,7 @@ pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_PROXY_RESPONSE: usize = 8 << 10;
 
 /// Returns a connection on which HTTP/2 has been negotiated.
-pub(super) async fn dial(credentials: &Credentials) -> io::Result<TlsStream<Counted>> {
+pub(super) async fn dial(credentials: &Credentials) -> io::Result<TlsStream<Transport>> {
     let stream = dial_tls(credentials, b"h2").await?;
     match stream.get_ref().1.alpn_protocol() {
         Some(b"h2") => Ok(stream),
@@ -36,13 +36,16 @@ impl Credentials {
 }
 
 /// Returns a TLS connection that offers one application protocol.
-async fn dial_tls(credentials: &Credentials, protocol: &[u8]) -> io::Result<TlsStream<Counted>> {
+async fn dial_tls(credentials: &Credentials, protocol: &[u8]) -> io::Result<TlsStream<Transport>> {
     let mut config = credentials.tls_config().map_err(io::Error::other)?;
     config.alpn_protocols = vec![protocol.to_vec()];
     let name = credentials.server_name.as_ref().unwrap_or(&credentials.server.host);
     let name = ServerName::try_from(name.clone()).map_err(|_| io::Error::other("tls-server-name is not a DNS name"))?;
-    let stream = dial_tcp(credentials).await?;
-    let handshake = timeout(STEP_TIMEOUT, TlsConnector::from(Arc::new(config)).connect(name, Counted::new(stream)));
+    let stream = match simulation::current() {
+        Some(simulation) => timeout(STEP_TIMEOUT, simulation.connect()).await??,
+        None => Transport::from_tcp(dial_tcp(credentials).await?)?,
+    };
+    let handshake = timeout(STEP_TIMEOUT, TlsConnector::from(Arc::new(config)).connect(name, stream));
     handshake.await.map_err(|_| timed_out("the TLS handshake"))?
 }
 

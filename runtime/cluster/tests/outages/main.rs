@@ -1,0 +1,59 @@
+//! Runs the cluster client through seeded, overlapping faults under a paused clock.
+//!
+//! `HUSK_SEEDS=0..10000` selects other seeds than the default ones.
+
+mod authority;
+mod cluster;
+mod network;
+mod node;
+mod play;
+mod schedule;
+mod server;
+mod world;
+
+use crate::play::play;
+use crate::schedule::{Change, Credential, DAY, Fault, Schedule};
+
+#[test]
+fn node_converges_after_random_faults() {
+    let seeds = std::env::var("HUSK_SEEDS").unwrap_or_else(|_| "0..40".into());
+    let range = seeds.split_once("..").and_then(|(first, end)| Some(first.parse::<u64>().ok()?..end.parse().ok()?));
+    let range = range.filter(|range| !range.is_empty()).expect("HUSK_SEEDS must be a range such as 0..100");
+
+    let failed: Vec<u64> = range.filter(|seed| !play(Schedule::random(*seed))).take(5).collect();
+    assert!(failed.is_empty(), "the first seeds that failed: {failed:?}");
+}
+
+#[test]
+fn status_report_during_an_outage_blocks_nothing() {
+    for seed in 0..3 {
+        let defaults = Schedule::new(seed).fault(10..370, Fault::BlackHole);
+        let metered = Schedule { is_metered: true, ..Schedule::new(seed) };
+        let metered = metered.fault(10..130, Fault::BlackHole).change(70, Change::Address);
+        let frequent = Schedule { report_seconds: Some(30), ..Schedule::new(seed) }.fault(10..70, Fault::BlackHole);
+        let slow = Schedule { report_seconds: Some(10), ..Schedule::new(seed) };
+        let slow = slow.fault(10..45, Fault::NoRoute).fault(45..120, Fault::Slow { bytes_per_second: 8000 });
+        assert_eq!([defaults, metered, frequent, slow].map(play), [true; 4]);
+    }
+}
+
+#[test]
+fn certificate_that_expired_offline_is_replaced() {
+    for credential in [Credential::Expiring, Credential::ExpiringOnFullDisk] {
+        for fault in [Fault::BlackHole, Fault::NoRoute] {
+            assert!(play(Schedule { credential, ..Schedule::new(0) }.fault(10..90 * DAY, fault)));
+        }
+    }
+}
+
+#[test]
+fn broken_server_behind_a_balancer_is_left() {
+    assert!(play(Schedule::new(0).change(10, Change::BrokenBackend)));
+}
+
+#[test]
+#[ignore = "fires every timer of a month, which takes about a minute"]
+fn month_offline_without_clock_jumps() {
+    let schedule = Schedule { credential: Credential::Expiring, skips_time: false, ..Schedule::new(0) };
+    assert!(play(schedule.fault(10..30 * DAY, Fault::BlackHole)));
+}
