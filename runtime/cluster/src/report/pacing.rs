@@ -50,12 +50,26 @@ impl Pacer {
 
     /// Records a successful patch. `residue` is the patch that the server's response would still need.
     pub(crate) fn sent(&mut self, patch: &Value, residue: Option<&Value>, now: Instant) {
+        // Any other difference is a change that the watch had not delivered yet, such as the loss of readiness during an
+        // outage. It must be repaired.
+        self.residue = residue.filter(|residue| is_part_of(residue, patch)).map(digest);
+
         let patch = digest(patch);
         if self.last.is_none_or(|(last, at, _)| last != patch || now > at + RESET_AFTER) {
             self.backoff.reset();
         }
         self.last = Some((patch, now, now + self.backoff.next_delay()));
-        self.residue = residue.map(digest);
+    }
+}
+
+/// Returns whether `patch` requests all changes that `part` does.
+fn is_part_of(part: &Value, patch: &Value) -> bool {
+    match (part, patch) {
+        (Value::Object(part), Value::Object(patch)) => {
+            part.iter().all(|(name, value)| patch.get(name).is_some_and(|sent| is_part_of(value, sent)))
+        }
+        (Value::Array(part), Value::Array(patch)) => part.iter().all(|item| patch.contains(item)),
+        _ => part == patch,
     }
 }
 

@@ -80,8 +80,8 @@ fn contested_or_ignored_patch_causes_no_busy_loop() {
     }
     assert!((30..70).contains(&sent), "{sent} patches in ten minutes");
     assert_eq!(pacer.check(&json!(2), start), Pace::Send);
-    pacer.sent(&json!(2), Some(&json!(3)), start);
-    assert_eq!(pacer.check(&json!(3), start), Pace::Skip);
+    pacer.sent(&json!({"kept": 2, "ignored": 3}), Some(&json!({"ignored": 3})), start);
+    assert_eq!(pacer.check(&json!({"ignored": 3}), start), Pace::Skip);
 }
 
 #[test]
@@ -103,4 +103,12 @@ fn event_names_sort_in_lifecycle_order() {
     let name = |reason, name| cluster_name(&json!({"metadata": {"name": name}, "reason": reason})).1;
     let names = [name("Pulled", "web.v1.ff"), name("Started", "web.v1.80"), name("Unhealthy", "web.v1.00")];
     assert_eq!(names, ["web.v1.3ff", "web.v1.580", "web.v1.600"]);
+}
+
+#[test]
+fn concurrent_change_is_not_taken_for_an_ignored_one() {
+    let mut pacer = Pacer::default();
+    let readiness = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+    pacer.sent(&json!({"hostIP": "192.0.2.1"}), Some(&readiness), Instant::now());
+    assert_eq!(pacer.check(&readiness, Instant::now()), Pace::Send);
 }
