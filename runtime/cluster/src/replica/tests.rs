@@ -248,7 +248,7 @@ fn finished_replicas_are_limited() {
     let all: Vec<Value> = (0..MAX_FINISHED + 2).map(finished).collect();
     assert_eq!(surplus(all.iter().rev().collect()), [&all[5], &all[0]]);
     let remote = in_phase(pod("a"), "Failed");
-    assert_eq!(steps(Some(&remote), Some(&replica("Failed"))), ["Report Failed"]);
+    assert_eq!(steps(Some(&remote), Some(&replica("Failed"))), ["Update", "Report Failed"]);
     assert_eq!(steps(Some(&remote), Some(&deleted(replica("Failed"), 0))), ["Report Failed", "Remove"]);
 }
 
