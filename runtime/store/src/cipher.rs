@@ -78,7 +78,7 @@ impl fmt::Debug for DeviceKey {
     }
 }
 
-fn random<const N: usize>() -> io::Result<[u8; N]> {
+pub(crate) fn random<const N: usize>() -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     let filled = SystemRandom::new().fill(&mut bytes);
     filled.map_err(|Unspecified| io::Error::other("the kernel provides no random numbers"))?;

@@ -1,10 +1,20 @@
-//! The redb tables, and how the database is opened, written and rebuilt.
+//! The files of a store, and how the database is opened, written and rebuilt.
+
+mod journaled;
+mod recovery;
+mod stamp;
+mod tables;
 
 use std::io;
 use std::sync::Arc;
 
-use redb::{Database, DatabaseError, ReadableDatabase, ReadableTable, StorageError, TableDefinition, TableError};
+use redb::{Database, DatabaseError};
 
+use self::journaled::Journaled;
+use self::tables::LoadError;
+pub(crate) use self::tables::format_row;
+use crate::internal::{Finding, Follow};
+use crate::rows::{Edit, RowKey, Rows, Table, to_number};
 use crate::cipher::ENCRYPTED_VERSION;
 use crate::error::{DiskError, OpenError, is_full};
 use crate::key::ObjectKey;
@@ -12,29 +22,13 @@ use crate::medium::{Medium, RawFile};
 use crate::meter::{Meter, Metered};
 use crate::object::Object;
 use crate::overlay::Overlay;
-use crate::secrets::{ENCRYPTED_FACT, Secrets};
+use crate::secrets::Secrets;
 
-/// Format version of the store. A newer agent reads all earlier versions; an older one quarantines the store.
-const FORMAT: u8 = 1;
-
-/// Maps `resource NUL namespace NUL name` to an [`Object`].
-const OBJECTS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("husk.objects");
-/// Maps a pod's UID to its record.
-const RECORDS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("husk.records");
-/// Maps a name to a metadata entry of the node, called a fact. [`FORMAT_KEY`] exists in every format version.
-const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("husk.meta");
-
-pub(crate) const FORMAT_KEY: &str = "store.format";
+/// End of the reason for rejecting a database of a later format.
+const FROM_NEWER_AGENT: &str = "it is from a newer agent";
 
 /// Size of redb's cache. All data is in memory anyway, so it only has to hold the pages of one transaction.
 const CACHE: usize = 1 << 20;
-
-/// Unused space that a file may have before it is compacted. Small values take up to four times their size in redb's
-/// pages.
-const SLACK: u64 = 4 << 20;
-
-/// Magic bytes at the start of every redb file.
-const MAGIC: &[u8] = b"redb\x1A\x0A\xA9\x0D\x0A";
 
 /// A row to write, or to delete if the value is `None`.
 #[derive(Clone, Debug)]
@@ -57,8 +51,10 @@ impl Row {
 /// The contents loaded from disk.
 #[derive(Debug, Default)]
 pub(crate) struct Loaded {
-    /// Size of the file in bytes.
-    pub(crate) size: u64,
+    /// Whether most of the file is unused.
+    pub(crate) is_sparse: bool,
+    /// Describes the objects that cannot be decoded.
+    unreadable: Vec<String>,
     pub(crate) objects: Vec<Arc<Object>>,
     /// The stored bytes of the objects that are still encrypted.
     pub(crate) encrypted: Vec<(ObjectKey, Vec<u8>)>,
@@ -67,12 +63,29 @@ pub(crate) struct Loaded {
 }
 
 impl Loaded {
-    /// Returns whether most of the file is unused. redb releases space only on a clean shutdown, which is rare on a
-    /// device.
-    pub(crate) fn is_sparse(&self) -> bool {
-        let objects = self.objects.iter().map(|object| object.weight() as u64);
-        let records = self.records.iter().map(|(_, record)| record.len() as u64);
-        self.size > SLACK + 6 * objects.chain(records).sum::<u64>()
+    fn new(rows: Rows) -> Self {
+        let mut loaded = Self::default();
+        for (RowKey(table, name), value) in rows {
+            match table {
+                Table::Facts => loaded.facts.push((name.into(), value.into())),
+                Table::Records => loaded.records.push((name.into(), value.into())),
+                Table::Objects => {
+                    if loaded.add_object(&name, value).is_none() {
+                        loaded.unreadable.push(format!("its object {} is unreadable", name.replace('\0', "/")));
+                    }
+                }
+            }
+        }
+        loaded
+    }
+
+    fn add_object(&mut self, name: &str, value: Vec<u8>) -> Option<()> {
+        let key = ObjectKey::from_bytes(name.as_bytes())?;
+        match value.first() {
+            Some(&ENCRYPTED_VERSION) => self.encrypted.push((key, value)),
+            _ => self.objects.push(Arc::new(Object::from_bytes(key, &value)?)),
+        }
+        Some(())
     }
 
     pub(crate) fn fact(&self, name: &str) -> Option<&[u8]> {
@@ -80,7 +93,7 @@ impl Loaded {
     }
 
     pub(crate) fn number(&self, name: &str) -> Option<u64> {
-        Some(u64::from_le_bytes(self.fact(name)?.try_into().ok()?))
+        to_number(self.fact(name)?)
     }
 }
 
@@ -88,12 +101,8 @@ impl Loaded {
 #[derive(Debug)]
 pub(crate) struct Corruption(pub(crate) String);
 
-/// The reason why a file could not be loaded.
-#[derive(Debug)]
-enum LoadError {
-    Damaged(Corruption),
-    Disk(io::Error),
-}
+/// The rows and the size of the database's file, or `None` if there is no file.
+type Stored = Result<Option<(Rows, u64)>, Corruption>;
 
 #[derive(Debug)]
 pub(crate) struct Disk {
@@ -103,11 +112,15 @@ pub(crate) struct Disk {
     medium: Box<dyn Medium>,
     meter: Arc<Meter>,
     pub(crate) secrets: Secrets,
+    journaled: Option<Journaled>,
+    pub(crate) findings: Vec<Finding>,
+    /// Describes the data that could not be recovered at opening.
+    pub(crate) losses: Vec<String>,
 }
 
 impl Disk {
     pub(crate) fn new(medium: Box<dyn Medium>, meter: Arc<Meter>) -> Self {
-        Self { database: None, medium, meter, secrets: Secrets::default() }
+        Self { database: None, medium, meter, secrets: Secrets::default(), journaled: None, findings: Vec::new(), losses: Vec::new() }
     }
 
     pub(crate) fn medium(&self) -> &dyn Medium {
@@ -116,6 +129,17 @@ impl Disk {
 
     /// Opens the existing file and reads all of it. Returns `None` if there is no file.
     pub(crate) fn load(&mut self) -> Result<Result<Option<Loaded>, Corruption>, OpenError> {
+        let load = |(rows, size)| Loaded { is_sparse: tables::is_sparse(&rows, size), ..Loaded::new(rows) };
+        let loaded = self.read_rows()?.map(|found| found.map(load));
+        if let Some(why) = loaded.iter().flatten().find_map(|loaded| loaded.unreadable.first()) {
+            self.database = None;
+            return Ok(Err(Corruption(why.clone())));
+        }
+        Ok(loaded)
+    }
+
+    /// Opens the database and reads its rows.
+    fn read_rows(&mut self) -> Result<Stored, OpenError> {
         let file = match self.medium.open() {
             Ok(Some(file)) => file,
             Ok(None) => return Ok(Ok(None)),
@@ -127,14 +151,14 @@ impl Disk {
                 Ok(Ok(Some(loaded)))
             }
             Err(LoadError::Damaged(damage)) => Ok(Err(damage)),
-            Err(LoadError::Disk(error)) if is_full(&error) => self.load_without_writing(),
+            Err(LoadError::Disk(error)) if is_full(&error) || self.medium.has_journal() => self.load_without_writing(),
             Err(LoadError::Disk(error)) => Err(self.open_error("open it", error)),
         }
     }
 
     /// Loads from a full disk, because pods must still run. redb's recovery writes go to memory, and the database stays
     /// closed.
-    fn load_without_writing(&self) -> Result<Result<Option<Loaded>, Corruption>, OpenError> {
+    fn load_without_writing(&self) -> Result<Stored, OpenError> {
         let file = self.medium.open().map_err(|error| self.open_error("open it", error))?;
         match file.map(|file| self.load_file(Box::new(Overlay::new(file)))).transpose() {
             Ok(loaded) => Ok(Ok(loaded.map(|(_, loaded)| loaded))),
@@ -143,9 +167,9 @@ impl Disk {
         }
     }
 
-    /// Returns whether the database is open for writing.
+    /// Returns whether the journal or the database is open for writing.
     pub(crate) fn is_open(&self) -> bool {
-        self.database.is_some()
+        self.has_journal() || self.database.is_some()
     }
 
     /// Writes all rows in one transaction. They are durable when this returns. After an error they may or may not be
@@ -156,7 +180,7 @@ impl Disk {
         };
         // This failure leaves the file untouched, so the database stays open.
         self.secrets.prepare(&*self.medium, rows).map_err(|error| self.error(error.into()))?;
-        match write(database, rows, &self.secrets, false) {
+        match tables::write(database, self.secrets.encode_rows(rows)) {
             Ok(()) => {
                 self.secrets.written(rows);
                 self.meter.transaction();
@@ -182,6 +206,10 @@ impl Disk {
     /// Replaces the file by one in which the current key encrypts all Secrets, and erases the old file. Does nothing
     /// but complete an interrupted erasure if the file already is such a one.
     pub(crate) fn encrypt(&mut self, rows: impl FnOnce() -> Vec<Row>) -> Result<(), DiskError> {
+        if self.has_journal() {
+            return self.encrypt_journal(rows);
+        }
+
         let was_encrypted = self.secrets.is_encrypted;
         if !was_encrypted || self.secrets.uses_old_key {
             // Only a transaction may reopen the database, because it also reserves versions.
@@ -212,8 +240,12 @@ impl Disk {
     }
 
     /// Allocates the space that is reserved for deletions and pod records. A failure leaves the database open.
-    pub(crate) fn reserve(&self) -> Result<(), DiskError> {
-        match self.medium.reserve() {
+    pub(crate) fn reserve(&mut self) -> Result<(), DiskError> {
+        let reserved = match &mut self.journaled {
+            Some(Journaled { journal, .. }) if journal.exists() => journal.reserve(),
+            _ => self.medium.reserve(),
+        };
+        match reserved {
             Err(error) if is_full(&error) => Err(self.error(error.into())),
             // Any other fault is reported by the write that follows.
             _ => Ok(()),
@@ -223,7 +255,7 @@ impl Disk {
     /// Extends the reserve after the file has grown, or restores it after redb has truncated the file.
     fn renew_reserve(&self) {
         // The next ordinary commit tries again and reports the error.
-        let _ = self.reserve();
+        let _ = self.medium.reserve();
     }
 
     /// Replaces a mostly empty file by a new one with these rows. Without space for that, it writes `changed` to the
@@ -239,6 +271,7 @@ impl Disk {
 
     /// Closes the database cleanly.
     pub(crate) fn close(&mut self) -> Result<(), DiskError> {
+        self.set_follow(Follow::EveryCommit)?;
         let closed = self.database.take().map(Database::close);
         self.renew_reserve();
         match closed {
@@ -251,17 +284,26 @@ impl Disk {
         OpenError::Io { name: self.medium.name(), doing: operation, error }
     }
 
-    fn load_file(&self, file: Box<dyn RawFile>) -> Result<(Database, Loaded), LoadError> {
-        let size = check_magic(&*file)?;
+    fn load_file(&self, file: Box<dyn RawFile>) -> Result<(Database, (Rows, u64)), LoadError> {
+        let size = tables::check_magic(&*file)?;
         let database = self.open_database(file)?;
-        let loaded = Loaded { size, ..read(&database)? };
-        Ok((database, loaded))
+        let rows = tables::read(&database)?;
+        Ok((database, (rows, size)))
     }
 
     fn build(&mut self, rows: &[Row], retires_old: bool) -> Result<Database, redb::Error> {
         self.secrets.prepare(&*self.medium, rows)?;
+        let database = self.create_database(self.secrets.encode_store(rows))?;
+        self.publish(database, retires_old)
+    }
+
+    fn create_database(&self, edits: impl Iterator<Item = io::Result<Edit>>) -> Result<Database, redb::Error> {
         let database = self.open_database(self.medium.create()?)?;
-        write(&database, rows, &self.secrets, true)?;
+        tables::write(&database, edits)?;
+        Ok(database)
+    }
+
+    fn publish(&mut self, database: Database, retires_old: bool) -> Result<Database, redb::Error> {
         if retires_old {
             self.medium.retire()?;
         }
@@ -287,122 +329,3 @@ impl Disk {
     }
 }
 
-/// Checks that the file is a redb file, and returns its size.
-fn check_magic(file: &dyn RawFile) -> Result<u64, LoadError> {
-    let len = file.size().map_err(LoadError::Disk)?;
-    if len == 0 {
-        return Err(damaged("it is empty"));
-    }
-    let mut start = [0; MAGIC.len()];
-    if len < MAGIC.len() as u64 {
-        return Err(damaged(format!("it is truncated after {len} bytes")));
-    }
-    file.read(0, &mut start).map_err(|error| damaged(format!("it can't be read: {error}")))?;
-    match start {
-        start if start == MAGIC => Ok(len),
-        [0, 0, 0, 0, 0, 0, 0, 0, 0] => Err(damaged("its header is all zeros")),
-        _ => Err(damaged("it is not a Husk store")),
-    }
-}
-
-fn read(database: &Database) -> Result<Loaded, LoadError> {
-    let transaction = database.begin_read().map_err(redb::Error::from)?;
-    let meta = transaction.open_table(META).map_err(|error| match error {
-        TableError::Storage(error) => LoadError::from(redb::Error::from(error)),
-        _ => damaged("it is a database of another application"),
-    })?;
-    let format = meta.get(FORMAT_KEY).map_err(redb::Error::from)?.map(|value| value.value().to_vec());
-    match format.as_deref() {
-        Some([FORMAT]) => {}
-        Some([version]) => {
-            return Err(damaged(format!(
-                "it has format version {version}, this agent supports {FORMAT}: it is from a newer agent"
-            )));
-        }
-        _ => return Err(damaged("it has no format version")),
-    }
-    let facts = meta.iter().map_err(redb::Error::from)?;
-    let facts = facts.map(|row| row.map(|(name, value)| (name.value().into(), value.value().into())));
-    let facts = facts.collect::<Result<_, _>>().map_err(redb::Error::from)?;
-    let records = transaction.open_table(RECORDS).map_err(redb::Error::from)?;
-    let records = records.iter().map_err(redb::Error::from)?;
-    let records = records.map(|row| row.map(|(uid, record)| (uid.value().into(), record.value().into())));
-    let records = records.collect::<Result<_, _>>().map_err(redb::Error::from)?;
-    let (mut objects, mut encrypted) = (Vec::new(), Vec::new());
-    for row in transaction.open_table(OBJECTS).map_err(redb::Error::from)?.iter().map_err(redb::Error::from)? {
-        let (key, value) = row.map_err(redb::Error::from)?;
-        let unreadable = || damaged(format!("its object {} is unreadable", String::from_utf8_lossy(key.value())));
-        let name = ObjectKey::from_bytes(key.value()).ok_or_else(unreadable)?;
-        if value.value().first() == Some(&ENCRYPTED_VERSION) {
-            encrypted.push((name, value.value().to_vec()));
-        } else {
-            objects.push(Arc::new(Object::from_bytes(name, value.value()).ok_or_else(unreadable)?));
-        }
-    }
-    Ok(Loaded { size: 0, objects, encrypted, records, facts })
-}
-
-/// Writes one transaction. That of a new file also has the marker of encryption and the locked objects.
-fn write(database: &Database, rows: &[Row], secrets: &Secrets, is_new_file: bool) -> Result<(), redb::Error> {
-    // One sync per transaction suffices: a page that did not reach the disk fails its checksum, and the previous
-    // transaction is used. Quick repair would add 50 % to every write, and the whole file is read and checked at
-    // startup anyway.
-    let transaction = database.begin_write()?;
-    {
-        let mut objects = transaction.open_table(OBJECTS)?;
-        let mut records = transaction.open_table(RECORDS)?;
-        let mut meta = transaction.open_table(META)?;
-        if is_new_file {
-            if secrets.is_encrypted {
-                meta.insert(ENCRYPTED_FACT, &[ENCRYPTED_VERSION][..])?;
-            }
-            for (key, bytes) in &secrets.locked {
-                objects.insert(&*key.to_bytes(), bytes.as_slice())?;
-            }
-        }
-        for row in rows {
-            match row {
-                Row::Object(key, Some(object)) => drop(objects.insert(&*key.to_bytes(), &*secrets.encode(object)?)?),
-                Row::Object(key, None) => drop(objects.remove(&*key.to_bytes())?),
-                Row::Record(uid, Some(record)) => drop(records.insert(&**uid, &**record)?),
-                Row::Record(uid, None) => drop(records.remove(&**uid)?),
-                Row::Fact(name, Some(value)) => drop(meta.insert(&**name, &**value)?),
-                Row::Fact(name, None) => drop(meta.remove(&**name)?),
-            }
-        }
-    }
-    Ok(transaction.commit()?)
-}
-
-/// Returns the row that records the format version.
-pub(crate) fn format_row() -> Row {
-    Row::Fact(FORMAT_KEY.into(), Some([FORMAT].into()))
-}
-
-fn damaged(why: impl Into<String>) -> LoadError {
-    LoadError::Damaged(Corruption(why.into()))
-}
-
-impl From<DatabaseError> for LoadError {
-    fn from(error: DatabaseError) -> Self {
-        redb::Error::from(error).into()
-    }
-}
-
-impl From<redb::Error> for LoadError {
-    fn from(error: redb::Error) -> Self {
-        match error {
-            // This error kind comes from redb itself or from a failed read: see `Metered`.
-            redb::Error::Io(error) if error.kind() == io::ErrorKind::InvalidData => damaged(error.to_string()),
-            redb::Error::Io(error) => Self::Disk(error),
-            redb::Error::Corrupted(why) => damaged(format!("it is damaged: {why}")),
-            other => damaged(other.to_string()),
-        }
-    }
-}
-
-impl From<StorageError> for LoadError {
-    fn from(error: StorageError) -> Self {
-        redb::Error::from(error).into()
-    }
-}

@@ -20,9 +20,8 @@ pub(crate) fn erase(path: &Path) -> io::Result<()> {
         for offset in (0..metadata.len()).step_by(BLOCK) {
             let len = usize::try_from(metadata.len() - offset).map_or(BLOCK, |left| left.min(BLOCK));
             let block = &mut buffer[..len];
-            file.read_exact_at(block, offset)?;
             // Writing to the holes of a sparse file would need free space.
-            if block.iter().any(|byte| *byte != 0) {
+            if file.read_exact_at(block, offset).is_err() || block.iter().any(|byte| *byte != 0) {
                 block.fill(0);
                 file.write_all_at(block, offset)?;
             }

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::rows::{RowKey, Table};
+
 /// Resource, namespace and name. Keys sort in this order, so that a list of a resource or of a namespace is a range.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ObjectKey {
@@ -39,7 +41,11 @@ impl ObjectKey {
     }
 
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
-        [&*self.resource, &*self.namespace, &*self.name].join("\0").into_bytes()
+        self.to_row().1.into_bytes()
+    }
+
+    pub(crate) fn to_row(&self) -> RowKey {
+        RowKey(Table::Objects, [&*self.resource, &*self.namespace, &*self.name].join("\0"))
     }
 
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {

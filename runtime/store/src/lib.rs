@@ -17,6 +17,11 @@
 //! * The in-memory state stays valid whatever the disk does. After a failure, the next transaction writes all of it to
 //!   a new file.
 //!
+//! # The journal
+//! The agent gives its store a journal: two files that each hold all contents, and repair each other. A transaction then
+//! costs one 4 KiB page in each, and the redb file is updated only for earlier versions. [`Store::open`] uses a journal
+//! that exists, but creates none.
+//!
 //! # Data that is only in memory
 //! Statuses ([`Object::status`]) and objects of volatile resources (events) change often and can be reconstructed, so
 //! they are not written. Their versions are reserved on disk in blocks of a million, so a version is still never issued
@@ -39,7 +44,7 @@
 //! 5. The store does not limit volatile objects, so delete old events.
 //!
 //! # Cost
-//! A transaction writes about 24 KiB to disk with few pods and 32 KiB with a thousand, because redb writes whole pages
+//! A redb transaction writes about 24 KiB with few pods and 32 KiB with a thousand, because redb writes whole pages
 //! on the path from a leaf to the root. A transaction with ten records writes 104 KiB.
 //! `cargo run -p husk-store --example figures` measures this. Record writes are batched for this reason.
 //!
@@ -71,6 +76,9 @@ mod disk;
 mod erase;
 mod error;
 mod history;
+#[doc(hidden)]
+pub mod internal;
+mod journal;
 mod key;
 mod medium;
 mod meter;
@@ -78,6 +86,7 @@ mod object;
 mod opening;
 mod overlay;
 mod pending;
+mod rows;
 mod secrets;
 mod state;
 mod store;

@@ -6,7 +6,7 @@ use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FallocateFlags, fallocate};
+use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 use rustix::io::Errno;
 
 use crate::erase::erase;
@@ -79,6 +79,21 @@ pub trait Medium: Debug + Send + Sync {
     fn erase_retired(&self) -> io::Result<()> {
         Ok(())
     }
+    /// Returns whether a file of the journal exists.
+    #[doc(hidden)]
+    fn has_journal(&self) -> bool {
+        false
+    }
+    /// Returns the name of copy 0 or 1 of the journal for use in messages.
+    #[doc(hidden)]
+    fn journal_name(&self, copy: usize) -> String {
+        format!("{}.journal-{copy}", self.name())
+    }
+    /// Opens or durably creates a copy of the journal.
+    #[doc(hidden)]
+    fn open_journal(&self, _copy: usize) -> io::Result<Box<dyn RawFile>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 }
 
 /// A file in a directory, locked against other agents while this value exists. It is created with mode 0600 because it
@@ -136,6 +151,10 @@ impl FileMedium {
         let mut numbers: Vec<u64> = names.filter_map(|name| name.strip_prefix(&prefix)?.parse().ok()).collect();
         numbers.sort_unstable();
         Ok(numbers)
+    }
+
+    fn journal_path(&self, copy: usize) -> PathBuf {
+        self.path.with_extension(format!("journal-{copy}"))
     }
 
     fn key_path(&self) -> PathBuf {
@@ -248,6 +267,7 @@ impl Medium for FileMedium {
         self.erase_retired()?;
         match fs::hard_link(&self.path, with_suffix(&self.path, RETIRED)) {
             Ok(()) => self.sync_directory(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             // Some file systems, such as FAT, have no hard links. Encrypting without erasing is still an improvement.
             Err(error) if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::Unsupported) => {
                 Ok(())
@@ -264,6 +284,24 @@ impl Medium for FileMedium {
         // The replacement must be durable first, or a power cut could bring back the erased file as the store.
         self.sync_directory()?;
         erase(&path)
+    }
+
+    fn has_journal(&self) -> bool {
+        (0..2).any(|copy| self.journal_path(copy).exists())
+    }
+
+    fn journal_name(&self, copy: usize) -> String {
+        self.journal_path(copy).display().to_string()
+    }
+
+    fn open_journal(&self, copy: usize) -> io::Result<Box<dyn RawFile>> {
+        let file = options().open(self.journal_path(copy))?;
+        if file.metadata()?.len() == 0 {
+            self.sync_directory()?;
+        }
+        // Verification must read the disk and not the page cache.
+        let _ = fadvise(&file, 0, None, Advice::DontNeed);
+        Ok(Box::new(PlainFile(file)))
     }
 }
 

@@ -12,6 +12,7 @@ use husk_core::record::{Interruption, PodRecord, RecordError};
 use crate::disk::{Corruption, Disk, Loaded, Row};
 use crate::error::{DiskError, OpenError};
 use crate::history::History;
+use crate::internal::{Follow, LOSS_FACT, loss_fact};
 use crate::medium::Medium;
 use crate::meter::Meter;
 use crate::pending::{Limits, Pending};
@@ -125,9 +126,24 @@ impl std::fmt::Debug for Options {
 
 /// Opens a store. `encrypts_new` determines whether a store that has to be created is encrypted.
 pub(crate) fn open(medium: Box<dyn Medium>, options: Options, encrypts_new: bool) -> Result<Opened, OpenError> {
+    let follow = medium.has_journal().then_some(Follow::EveryCommit);
+    open_with(medium, options, encrypts_new, follow)
+}
+
+/// Like [`open`]. With `follow`, the store has a journal.
+pub(crate) fn open_with(
+    medium: Box<dyn Medium>,
+    options: Options,
+    encrypts_new: bool,
+    follow: Option<Follow>,
+) -> Result<Opened, OpenError> {
     let meter = Arc::new(Meter::default());
     let mut disk = Disk::new(medium, meter.clone());
-    let (mut loaded, set_aside) = match disk.load()? {
+    let found = match follow {
+        Some(follow) => disk.recover(follow)?,
+        None => disk.load()?,
+    };
+    let (mut loaded, set_aside) = match found {
         Ok(loaded) => (loaded, None),
         Err(Corruption(why)) => {
             let name = disk.medium().name();
@@ -146,10 +162,17 @@ pub(crate) fn open(medium: Box<dyn Medium>, options: Options, encrypts_new: bool
             number.map_err(|error| disk.open_error("read its directory", error))?.saturating_mul(GENERATION_STRIDE)
         }
     };
+    // Lost transactions may have reserved versions.
+    let first_version = first_version.saturating_add(if disk.losses.is_empty() { 0 } else { GENERATION_STRIDE });
     let unwritten = unwritten_versions(&options.boot);
     let limits = options.limits;
-    let startup = Startup::new(loaded.as_ref(), options.boot);
-    let rewrite = loaded.as_ref().is_none_or(Loaded::is_sparse);
+    let mut startup = Startup::new(loaded.as_ref(), options.boot);
+    if let Some(loss) = describe_loss(&disk, set_aside.as_ref()).filter(|_| follow.is_some()) {
+        // The transaction that removes the evidence also records the loss.
+        let previous = loaded.as_ref().and_then(|loaded| loaded.fact(LOSS_FACT));
+        startup.facts.push((LOSS_FACT.into(), loss_fact(previous, &loss).into()));
+    }
+    let rewrite = loaded.as_ref().is_none_or(|loaded| loaded.is_sparse);
     let Loaded { objects, records, facts, .. } = loaded.unwrap_or_default();
     let startup_facts = startup.facts.iter().cloned();
     let mut state = State {
@@ -168,6 +191,7 @@ pub(crate) fn open(medium: Box<dyn Medium>, options: Options, encrypts_new: bool
         deferred: VecDeque::new(),
     };
     let written = match (disk.is_open(), rewrite) {
+        _ if disk.has_journal() => disk.commit(&startup.rows(state.reserved), || state.all_rows()),
         (true, false) => disk.write(&startup.rows(state.reserved)),
         (true, true) => disk.compact(&state.all_rows(), &startup.rows(state.reserved)),
         (false, _) => disk.rebuild(&state.all_rows()),
@@ -185,9 +209,17 @@ pub(crate) fn open(medium: Box<dyn Medium>, options: Options, encrypts_new: bool
         }
         Err(error) => return Err(disk.open_error("write to it", error.error)),
     };
+    if follow.is_some() && degraded.is_none() {
+        disk.maintain(&state.all_rows());
+    }
     let Startup { now, interruption, records, unreadable, .. } = startup;
     let store = Store::new(disk, state, meter, options.on_change);
     Ok(Opened { store, now, interruption, records, unreadable, set_aside, degraded })
+}
+
+fn describe_loss(disk: &Disk, set_aside: Option<&Quarantined>) -> Option<String> {
+    let partial = || (!disk.losses.is_empty()).then(|| format!("{}: {}", disk.medium().name(), disk.losses.join("; ")));
+    set_aside.map(Quarantined::to_string).or_else(partial)
 }
 
 /// Returns the offset from the stored version for a start that cannot write to disk. It depends on the boot ID and the
@@ -206,7 +238,7 @@ struct Startup {
     interruption: Option<Interruption>,
     records: Vec<PodRecord>,
     unreadable: Vec<Unreadable>,
-    facts: [(Arc<str>, Arc<[u8]>); 2],
+    facts: Vec<(Arc<str>, Arc<[u8]>)>,
 }
 
 impl Startup {
@@ -231,7 +263,7 @@ impl Startup {
             interruption: loaded.map(|_| if same_boot { Interruption::AgentRestart } else { Interruption::Reboot }),
             records,
             unreadable,
-            facts: [
+            facts: vec![
                 (BOOT_FACT.into(), boot.id.into_bytes().into()),
                 (CLOCK_FACT.into(), clock.as_nanos().to_le_bytes().into()),
             ],

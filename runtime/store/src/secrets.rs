@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::{fmt, io};
 
-use crate::cipher::DeviceKey;
+use crate::cipher::{DeviceKey, ENCRYPTED_VERSION};
+use crate::rows::{Edit, RowKey, Table};
 use crate::disk::{Loaded, Row};
 use crate::key::ObjectKey;
 use crate::medium::Medium;
 use crate::object::Object;
 
 /// Name of the metadata entry that marks a file to which no Secret was written in plain text.
-pub(crate) const ENCRYPTED_FACT: &str = "store.encrypted";
+const ENCRYPTED_FACT: &str = "store.encrypted";
 
 /// Returns whether an encrypted store encrypts the objects of a resource. It does so for `secrets` and `tokens` of any
 /// API group.
@@ -97,8 +98,25 @@ impl Secrets {
         Ok(())
     }
 
-    /// Returns the bytes to store for an object. Call [`prepare`](Self::prepare) first.
-    pub(crate) fn encode(&self, object: &Object) -> io::Result<Vec<u8>> {
+    /// Returns rows in their stored encoding. Call [`prepare`](Self::prepare) first.
+    pub(crate) fn encode_rows(&self, rows: &[Row]) -> impl Iterator<Item = io::Result<Edit>> {
+        rows.iter().map(|row| {
+            Ok(match row {
+                Row::Object(key, object) => (key.to_row(), object.as_ref().map(|it| self.encode(it)).transpose()?),
+                Row::Record(uid, record) => (RowKey(Table::Records, uid.to_string()), record.as_deref().map(Vec::from)),
+                Row::Fact(name, value) => (RowKey::fact(name), value.as_deref().map(Vec::from)),
+            })
+        })
+    }
+
+    /// Like [`encode_rows`](Self::encode_rows), preceded by the marker of encryption and the locked objects.
+    pub(crate) fn encode_store(&self, rows: &[Row]) -> impl Iterator<Item = io::Result<Edit>> {
+        let marker = self.is_encrypted.then(|| (RowKey::fact(ENCRYPTED_FACT), Some(vec![ENCRYPTED_VERSION])));
+        let locked = self.locked.iter().map(|(key, bytes)| (key.to_row(), Some(bytes.clone())));
+        marker.into_iter().chain(locked).map(Ok).chain(self.encode_rows(rows))
+    }
+
+    fn encode(&self, object: &Object) -> io::Result<Vec<u8>> {
         if !self.encrypts(&object.key) {
             return Ok(object.to_bytes());
         }
@@ -123,6 +141,24 @@ impl Secrets {
     fn encrypts(&self, key: &ObjectKey) -> bool {
         self.is_encrypted && is_secret_resource(key.resource())
     }
+}
+
+/// Encrypts data that is not an object with the first device key.
+pub(crate) fn seal(medium: &dyn Medium, plain: Vec<u8>) -> io::Result<Vec<u8>> {
+    let object = Object { key: sealed_key(), uid: "".into(), version: 0, body: plain.into(), status: None };
+    let failed = |error| io::Error::other(format!("key file {}: {error}", medium.key_name()));
+    read_or_create(medium).map_err(failed)?[0].encrypt(&object)
+}
+
+/// Decrypts the result of [`seal`].
+pub(crate) fn unseal(medium: &dyn Medium, sealed: &[u8]) -> io::Result<Arc<[u8]>> {
+    let object = read_or_create(medium)?.iter().find_map(|key| key.decrypt(&sealed_key(), sealed));
+    Ok(object.ok_or_else(|| io::Error::other("the data is damaged, or the device key has changed"))?.body)
+}
+
+/// Returns a key that no stored object can have.
+fn sealed_key() -> ObjectKey {
+    ObjectKey::new("", "", "sealed")
 }
 
 fn read_or_create(medium: &dyn Medium) -> io::Result<Vec<DeviceKey>> {

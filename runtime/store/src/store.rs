@@ -2,6 +2,7 @@
 
 mod deferred;
 mod group;
+pub(crate) mod upkeep;
 
 use std::fmt;
 use std::ops::Bound;
@@ -342,15 +343,7 @@ impl Store {
     /// Writes a transaction and applies its plan. `state.committing` must be set.
     fn run(&self, disk: &mut Disk, now: Instant, plan: Plan, transaction: Transaction) -> Result<Committed, DiskError> {
         let before = self.meter.read().flash_bytes;
-        let written = match disk.is_open() {
-            true => disk.write(&transaction.rows),
-            false => {
-                // If two rows have the same key, the later one wins.
-                let mut rows = self.read().all_rows();
-                rows.extend(transaction.rows.iter().cloned());
-                disk.rebuild(&rows)
-            }
-        };
+        let written = disk.commit(&transaction.rows, || self.read().all_rows());
         let bytes = self.meter.read().flash_bytes - before;
         let mut state = self.write();
         state.committing = false;

@@ -9,6 +9,7 @@ mod failures;
 mod files;
 mod format;
 mod groups;
+mod journal;
 mod objects;
 mod power_loss;
 mod records;

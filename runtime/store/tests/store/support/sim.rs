@@ -22,6 +22,10 @@ pub(crate) enum Fault {
     Sync,
     /// Reads fail.
     Read,
+    /// Reads fail if they include this offset of the named file.
+    Sector(&'static str, u64),
+    /// The disk is full, but existing data can be overwritten.
+    NoFreeBlock,
 }
 
 /// A machine with a disk.
@@ -112,10 +116,24 @@ impl Machine {
 
     /// Replaces the store's file with these bytes.
     pub(crate) fn replace_store(&self, bytes: Vec<u8>) {
+        self.replace(STORE, bytes);
+    }
+
+    /// Returns a machine with a copy of the named files.
+    pub(crate) fn with_files(&self, names: &[&str]) -> Self {
+        let copy = Self::default();
+        for (name, bytes) in names.iter().filter_map(|name| Some((name, self.file(name)?))) {
+            copy.replace(name, bytes);
+        }
+        copy
+    }
+
+    /// Replaces a file with these bytes.
+    pub(crate) fn replace(&self, name: &str, bytes: Vec<u8>) {
         let mut inner = self.inner();
         inner.files.push(SimFile { durable: bytes.clone(), cached: bytes, unsynced: Vec::new() });
         let file = inner.files.len() - 1;
-        inner.names.insert(STORE.into(), file);
+        inner.names.insert(name.into(), file);
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
@@ -261,6 +279,15 @@ impl Medium for Handle {
         Ok(inner.names.keys().filter(|name| name.starts_with("corrupt-")).count() as u64)
     }
 
+    // `has_journal` keeps its default, so `Store::open_on` ignores the journal as released versions do.
+    fn open_journal(&self, copy: usize) -> io::Result<Box<dyn RawFile>> {
+        let name = self.journal_name(copy);
+        if !self.inner()?.names.contains_key(&name) {
+            self.machine.replace(&name, Vec::new());
+        }
+        Ok(self.with_file(self.inner()?.names[&name]))
+    }
+
     fn read_key(&self) -> io::Result<Option<String>> {
         Ok(self.machine.file(KEY).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
     }
@@ -283,6 +310,12 @@ impl RawFile for Handle {
         if inner.fault == Some(Fault::Read) {
             return Err(io::Error::from_raw_os_error(5));
         }
+        if let Some(Fault::Sector(name, at)) = inner.fault
+            && inner.names.get(name) == self.file.as_ref()
+            && (offset..offset + out.len() as u64).contains(&at)
+        {
+            return Err(io::Error::from_raw_os_error(5));
+        }
         let from = usize::try_from(offset).unwrap_or(usize::MAX);
         let range = inner.files[self.index()].cached.get(from..from.saturating_add(out.len()));
         out.copy_from_slice(range.ok_or(io::ErrorKind::UnexpectedEof)?);
@@ -292,7 +325,8 @@ impl RawFile for Handle {
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let mut inner = self.inner()?;
         inner.operate()?;
-        if inner.fault == Some(Fault::Full) {
+        let is_new_block = offset + data.len() as u64 > inner.files[self.index()].durable.len() as u64;
+        if inner.fault == Some(Fault::Full) || (inner.fault == Some(Fault::NoFreeBlock) && is_new_block) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let offset = usize::try_from(offset).expect("a small file");
@@ -306,6 +340,9 @@ impl RawFile for Handle {
         let mut inner = self.inner()?;
         inner.operate()?;
         let len = usize::try_from(len).expect("a small file");
+        if inner.fault == Some(Fault::NoFreeBlock) && len > inner.files[self.index()].cached.len() {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         let file = &mut inner.files[self.index()];
         file.cached.resize(len, 0);
         file.unsynced.push(Unsynced::Len(len));

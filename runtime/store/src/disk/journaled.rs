@@ -1,0 +1,235 @@
+//! Writes to a store with a journal. The journal holds the state, and the database follows it for earlier agents.
+
+use std::io;
+
+use super::stamp::{self, Stamp};
+use super::{Disk, Row, tables};
+use crate::error::DiskError;
+use crate::internal::{Finding, Follow};
+use crate::journal::Journal;
+use crate::rows::{self, Edit, RowKey, Rows};
+use crate::state::RESERVED_FACT;
+
+/// Name of the fact with the reserved version of the last database that was imported into the journal.
+pub(super) const IMPORTED_FACT: &str = "store.imported";
+/// Name of the fact that exists while unused pages may hold Secrets in plain text or under an old key.
+pub(super) const ERASING_FACT: &str = "store.erasing";
+
+/// The journal of a store, and its relation to the database.
+#[derive(Debug)]
+pub(super) struct Journaled {
+    pub(super) journal: Journal,
+    follow: Follow,
+    /// The two facts above, which every snapshot repeats.
+    facts: Rows,
+    /// The stamp's `head`, unless the last update of the database failed.
+    followed: Option<u64>,
+    /// The stamp's `reserved`.
+    reserved: Option<u64>,
+}
+
+impl Journaled {
+    pub(super) fn new(journal: Journal, follow: Follow) -> Self {
+        Self { journal, follow, facts: Rows::new(), followed: None, reserved: None }
+    }
+
+    /// Takes note of the rows with which the store starts.
+    pub(super) fn adopt(&mut self, rows: &Rows) {
+        self.journal.measure(rows);
+        let keys = [IMPORTED_FACT, ERASING_FACT].map(RowKey::fact);
+        self.facts = keys.into_iter().filter_map(|key| Some((key.clone(), rows.get(&key)?.clone()))).collect();
+    }
+}
+
+impl Disk {
+    pub(crate) fn has_journal(&self) -> bool {
+        self.journaled.as_ref().is_some_and(|journaled| journaled.journal.exists())
+    }
+
+    /// Durably writes a transaction. `all` returns the rows before it, in case that everything has to be written.
+    pub(crate) fn commit(&mut self, rows: &[Row], all: impl FnOnce() -> Vec<Row>) -> Result<(), DiskError> {
+        // If two rows have the same key, the later one wins.
+        let all = || [all(), rows.to_vec()].concat();
+        match (self.has_journal(), self.is_open()) {
+            (true, _) => self.with_journal(|disk, journaled| disk.append(journaled, rows, all)),
+            (false, true) => self.write(rows),
+            (false, false) => self.rebuild(&all()),
+        }
+    }
+
+    /// Sets when the database is updated, and updates it if that is a change.
+    pub(crate) fn set_follow(&mut self, follow: Follow) -> Result<(), DiskError> {
+        self.with_journal(|disk, journaled| {
+            let is_changed = std::mem::replace(&mut journaled.follow, follow) != follow;
+            if journaled.journal.exists() && (is_changed || journaled.followed.is_none()) {
+                disk.update_database(journaled, None)?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Returns whether a copy is known to be incomplete.
+    pub(crate) fn needs_maintenance(&self) -> bool {
+        self.journaled.as_ref().is_some_and(|it| it.journal.needs_healing || it.followed.is_none())
+    }
+
+    /// Verifies and repairs the journal, and updates the database. The outcome is added to `findings`.
+    pub(crate) fn maintain(&mut self, all: &[Row]) {
+        let maintained = self.with_journal(|disk, journaled| {
+            let rows = disk.repair_journal(journaled, all)?;
+            if journaled.followed != Some(journaled.journal.head) {
+                disk.update_database(journaled, rows)?;
+            }
+            Ok(())
+        });
+        self.findings.extend(maintained.err().map(|error| Finding::Unprotected(error.to_string())));
+    }
+
+    /// Like [`encrypt`](Self::encrypt), for the journal and the database.
+    pub(super) fn encrypt_journal(&mut self, all: impl FnOnce() -> Vec<Row>) -> Result<(), DiskError> {
+        self.with_journal(|disk, journaled| {
+            let erasing = RowKey::fact(ERASING_FACT);
+            let was_encrypted = disk.secrets.is_encrypted;
+            if was_encrypted && !disk.secrets.uses_old_key && !journaled.facts.contains_key(&erasing) {
+                return disk.medium.erase_retired();
+            }
+
+            journaled.facts.insert(erasing.clone(), Vec::new());
+            disk.secrets.is_encrypted = true;
+            disk.snapshot(journaled, &all()).inspect_err(|_| disk.secrets.is_encrypted = was_encrypted)?;
+            disk.secrets.uses_old_key = false;
+            journaled.journal.erase_free()?;
+            disk.write_database(journaled, None, None)?;
+
+            journaled.facts.remove(&erasing);
+            journaled.journal.append(&[(erasing, None)])?;
+            disk.update_database(journaled, None)
+        })
+    }
+
+    /// Runs `work` if the store has or gets a journal.
+    fn with_journal(&mut self, work: impl FnOnce(&mut Self, &mut Journaled) -> io::Result<()>) -> Result<(), DiskError> {
+        let Some(mut journaled) = self.journaled.take() else { return Ok(()) };
+        let result = work(self, &mut journaled);
+        self.journaled = Some(journaled);
+        result.map_err(|error| self.error(error.into()))
+    }
+
+    fn append(&mut self, journaled: &mut Journaled, rows: &[Row], all: impl FnOnce() -> Vec<Row>) -> io::Result<()> {
+        self.secrets.prepare(&*self.medium, rows)?;
+        let edits: Vec<Edit> = self.secrets.encode_rows(rows).collect::<Result<_, _>>()?;
+
+        let is_followed = journaled.followed == Some(journaled.journal.head);
+        let is_appended = journaled.journal.append(&edits)?;
+        if !is_appended {
+            self.snapshot(journaled, &all())?;
+        }
+        self.secrets.written(rows);
+        self.meter.transaction();
+
+        let is_due = journaled.follow == Follow::EveryCommit;
+        if is_due && !(is_followed && is_appended && self.repeat_in_database(journaled, edits)) {
+            // The transaction is durable regardless. `maintain` retries, and reports the error.
+            let _ = self.update_database(journaled, None);
+        }
+        Ok(())
+    }
+
+    fn snapshot(&mut self, journaled: &mut Journaled, rows: &[Row]) -> io::Result<()> {
+        self.secrets.prepare(&*self.medium, rows)?;
+        let facts = journaled.facts.iter().map(|(key, value)| Ok((key.clone(), Some(value.clone()))));
+        journaled.journal.snapshot(facts.chain(self.secrets.encode_store(rows)))
+    }
+
+    /// Makes both files complete. Returns their rows, if it has read them.
+    fn repair_journal(&mut self, journaled: &mut Journaled, all: &[Row]) -> io::Result<Option<Rows>> {
+        journaled.journal.reopen(&*self.medium, &self.meter);
+        if !journaled.journal.exists() {
+            // The database has been the only copy, and must not be imported over what follows.
+            let reserved = all.iter().rev().find_map(|row| match row {
+                Row::Fact(name, Some(value)) if &**name == RESERVED_FACT => Some(value.to_vec()),
+                _ => None,
+            });
+            journaled.facts.extend(reserved.map(|value| (RowKey::fact(IMPORTED_FACT), value)));
+        }
+
+        let rows = journaled.journal.read().filter(|_| !journaled.journal.is_sparse());
+        if rows.is_none() {
+            self.snapshot(journaled, all)?;
+        }
+        if journaled.journal.is_sparse() {
+            // The first snapshot has freed the start of the files for this one.
+            self.snapshot(journaled, all)?;
+            journaled.journal.shrink()?;
+        }
+
+        for (copy, healed) in journaled.journal.heal()?.into_iter().enumerate() {
+            let name = self.medium.journal_name(copy);
+            self.findings.extend(match (healed.error, healed.damaged) {
+                (Some(error), _) => Some(Finding::Unprotected(DiskError { name, error }.to_string())),
+                (None, 0) => None,
+                (None, pages) => Some(Finding::Repaired(format!("{name}: rewrote {pages} damaged or missing pages"))),
+            });
+        }
+        Ok(rows)
+    }
+
+    /// Writes the journal's last transaction to the open database, and returns whether that succeeded.
+    fn repeat_in_database(&mut self, journaled: &mut Journaled, mut edits: Vec<Edit>) -> bool {
+        let key = RowKey::fact(RESERVED_FACT);
+        if let Some((_, value)) = edits.iter().rfind(|edit| edit.0 == key) {
+            journaled.reserved = value.as_deref().and_then(rows::to_number);
+        }
+        let head = journaled.journal.head;
+        edits.push(Stamp { head, reserved: journaled.reserved, digests: None }.to_edit());
+
+        let is_written = self.database.as_ref().is_some_and(|it| tables::write(it, edits.into_iter().map(Ok)).is_ok());
+        journaled.followed = is_written.then_some(head);
+        self.renew_reserve();
+        is_written
+    }
+
+    /// Gives the database the journal's rows, which are read unless they are passed.
+    fn update_database(&mut self, journaled: &mut Journaled, rows: Option<Rows>) -> io::Result<()> {
+        // redb verifies a file only when it opens it, and may panic on later damage.
+        self.database = None;
+        let old = self.read_rows().ok().and_then(Result::ok).flatten();
+        let is_sparse = old.as_ref().is_some_and(|(rows, size)| tables::is_sparse(rows, *size));
+        let old = old.map(|(rows, _)| rows).filter(|_| self.database.is_some());
+
+        self.write_database(journaled, old, rows)?;
+        if is_sparse {
+            let followed = journaled.followed;
+            // Without space for a new file, the old one stays valid.
+            let _ = self.write_database(journaled, None, None);
+            journaled.followed = followed;
+        }
+        Ok(())
+    }
+
+    /// Changes the open database from the rows `old` to those of the journal. Without `old`, it replaces and erases the
+    /// file.
+    fn write_database(&mut self, journaled: &mut Journaled, old: Option<Rows>, new: Option<Rows>) -> io::Result<()> {
+        journaled.followed = None;
+        let open = self.database.take().filter(|_| old.is_some());
+        let new = new.or_else(|| journaled.journal.read()).ok_or_else(|| io::Error::other("its journal is damaged"))?;
+
+        let head = journaled.journal.head;
+        let digests = (journaled.follow == Follow::Periodically).then(|| stamp::digests(&new));
+        journaled.reserved = rows::number(&new, RESERVED_FACT);
+        let mut edits = rows::difference(old.unwrap_or_default(), new);
+        edits.push(Stamp { head, reserved: journaled.reserved, digests }.to_edit());
+
+        let edits = edits.into_iter().map(Ok);
+        let written = match open {
+            Some(database) => tables::write(&database, edits).map(|()| database),
+            None => self.create_database(edits).and_then(|database| self.publish(database, true)),
+        };
+        let database = written.inspect_err(|_| self.medium.discard()).map_err(|error| self.error(error).error)?;
+        self.database = Some(database).filter(|_| journaled.follow == Follow::EveryCommit);
+        self.renew_reserve();
+
+        journaled.followed = Some(head);
+        self.medium.erase_retired()
+    }
+}

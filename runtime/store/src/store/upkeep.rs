@@ -1,0 +1,77 @@
+//! Operations on a store as a whole: verifying its files, and copying its contents. All but [`contents`] may block.
+
+use std::io;
+use std::sync::Arc;
+
+use super::Store;
+use crate::disk::Row;
+use crate::error::DiskError;
+use crate::internal::{Finding, Follow};
+use crate::object::Object;
+
+/// The durable contents of a store at one moment, with decrypted Secrets.
+#[derive(Debug, Default)]
+pub struct Contents {
+    /// The API objects.
+    pub objects: Vec<Arc<Object>>,
+    /// The pod records by UID.
+    pub records: Vec<(Arc<str>, Arc<[u8]>)>,
+    /// The facts by name, except the store's own.
+    pub facts: Vec<(Arc<str>, Arc<[u8]>)>,
+}
+
+/// Returns a consistent copy of the contents, including the records that are not written yet.
+pub fn contents(store: &Store) -> Contents {
+    let rows = store.read().all_rows();
+    let mut contents = Contents::default();
+    for row in rows {
+        match row {
+            Row::Object(_, Some(object)) => contents.objects.push(object),
+            Row::Record(uid, Some(record)) => contents.records.push((uid, record)),
+            Row::Fact(name, Some(value)) if !name.starts_with("store.") => contents.facts.push((name, value)),
+            _ => {}
+        }
+    }
+    contents
+}
+
+/// Reads the journal from the disk, repairs it, and updates the database. [`findings`] returns the outcome.
+pub fn maintain(store: &Store) {
+    let mut disk = store.disk();
+    let rows = store.read().all_rows();
+    disk.maintain(&rows);
+}
+
+/// Returns whether a copy is known to be incomplete, so that [`maintain`] should be called soon.
+pub fn needs_maintenance(store: &Store) -> bool {
+    store.disk().needs_maintenance()
+}
+
+/// Removes and returns the findings of opening and maintaining the store.
+pub fn findings(store: &Store) -> Vec<Finding> {
+    std::mem::take(&mut store.disk().findings)
+}
+
+/// Sets when the database is updated.
+///
+/// # Errors
+/// Fails if the database cannot be updated now. The setting takes effect regardless.
+pub fn set_follow(store: &Store, follow: Follow) -> Result<(), DiskError> {
+    store.disk().set_follow(follow)
+}
+
+/// Encrypts data with the device key, which is created if necessary.
+///
+/// # Errors
+/// Fails if the key file is unusable.
+pub fn seal(store: &Store, plain: Vec<u8>) -> io::Result<Vec<u8>> {
+    crate::secrets::seal(store.disk().medium(), plain)
+}
+
+/// Decrypts the result of [`seal`].
+///
+/// # Errors
+/// Fails if the key file is unusable, or if the data or the key has changed.
+pub fn unseal(store: &Store, sealed: &[u8]) -> io::Result<Arc<[u8]>> {
+    crate::secrets::unseal(store.disk().medium(), sealed)
+}
