@@ -10,6 +10,7 @@
 //! are mirror pods.
 
 mod backend;
+mod backup;
 #[cfg(feature = "cluster")]
 mod cluster;
 mod compat;
@@ -45,3 +46,11 @@ pub use inspector::files::diagnostic_files;
 pub use node::LocalNode;
 pub use sources::bundles::inbox::BundlesConfig;
 pub use sources::static_pods::{ManifestProblem, StaticPods, StaticPodsConfig};
+
+/// Items for Husk's other crates. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::backup::apply::is_restore_staged;
+    pub use crate::backup::format::{BackupSummary, verify_backup};
+    pub use crate::state::upkeep::protect_cluster_credentials;
+}

@@ -21,6 +21,7 @@ pub(crate) fn for_start(opened: &Opened, node: &str, boot_id: &str) -> Vec<NodeE
     if let Some(set_aside) = &opened.set_aside {
         events.push((EventKind::Warning, "StateSetAside", set_aside.to_string()));
     }
+    events.extend(crate::state::upkeep::events(&opened.store));
     if let Some(locked) = opened.store.locked_secrets() {
         events.push((EventKind::Warning, "SecretsLocked", locked.to_string()));
     }

@@ -71,5 +71,7 @@ pub use storage::{Expected, Key, Page, Scan, Scope, Shared, Storage, StorageErro
 /// Items for Husk's other crates. They are not covered by the compatibility promise.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::http::backup::{Backups, Claims, Existing, set_backups};
+    pub use crate::objects::node_object::ACKNOWLEDGE_LOSS;
     pub use crate::storage::packed::evicting_memory;
 }

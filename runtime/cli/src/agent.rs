@@ -2,6 +2,7 @@
 
 use std::io::IsTerminal;
 use std::net::SocketAddr;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::{Arc, Weak};
@@ -135,6 +136,7 @@ impl Agent {
         #[cfg(feature = "cluster")]
         let node_name = node_name.or_else(|| {
             let settings = self.cluster.settings(self.config.as_deref(), file).ok()?;
+            husk_agent::internal::protect_cluster_credentials(&data_dir);
             crate::join::certified_name(&crate::join::join_config(&settings, &data_dir))
         });
         let images = husk_config.images.clone().into_iter().chain(self.images.clone());
@@ -178,6 +180,7 @@ impl Agent {
         let mut interrupt = signal(SignalKind::interrupt()).context("cannot install signal handler")?;
         let mut hang_up = signal(SignalKind::hangup()).context("cannot install signal handler")?;
         let socket = config.socket.clone();
+        let data_dir = config.node.data_dir.clone();
         let supervisor = Supervisor::default();
         let mut daemon = supervisor.scope(self.start(&file, config)).await?;
         if let Some(path) = &self.config {
@@ -208,6 +211,7 @@ impl Agent {
         };
         match failure {
             None => Ok(ExitCode::SUCCESS),
+            Some(_) if husk_agent::internal::is_restore_staged(&data_dir) => restart(),
             Some(cause) => {
                 err(format_args!("husk agent failed: {cause}"));
                 Ok(ExitCode::from(INTERNAL))
@@ -316,6 +320,20 @@ fn images_config(file: &AgentConfiguration) -> ImagesConfig {
         registries.puller = pull::puller();
     }
     config
+}
+
+/// Starts the agent again, which completes a restore.
+fn restart() -> Result<ExitCode> {
+    /// `EX_TEMPFAIL`, after which a service manager restarts the agent even under `Restart=on-failure`.
+    const TRY_AGAIN: u8 = 75;
+
+    tracing::info!("restarting to restore a backup");
+    if std::env::var_os("NOTIFY_SOCKET").is_some() {
+        return Ok(ExitCode::from(TRY_AGAIN));
+    }
+    let program = std::env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into());
+    let error = std::process::Command::new(program).args(std::env::args_os().skip(1)).exec();
+    Err(error).context("cannot restart the agent; start it again to complete the restore")
 }
 
 fn notify_systemd(state: NotifyState<'_>) {

@@ -167,7 +167,8 @@ impl Kubeconfig {
             ownership::give(credentials, user)?;
         }
         let lacks_newline = fs::read(&tokens)?.last().is_some_and(|last| *last != b'\n');
-        append(&tokens, &format!("{}{entry}\n", if lacks_newline { "\n" } else { "" }))?;
+        let line = format!("{}{entry}\n", if lacks_newline { "\n" } else { "" });
+        husk_util::internal::spare::update_existing(&tokens, || append(&tokens, &line))?;
         let (authority, user) = (BASE64_STANDARD.encode(fs::read(&certificate)?), format!("{}@{host}", entry.user));
         out(serde_json::to_string_pretty(&json!({
             "apiVersion": "v1", "kind": "Config", "current-context": host,

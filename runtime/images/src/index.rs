@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use husk_util::internal::spare::{self, Removal};
 use serde::{Deserialize, Serialize};
 
 use crate::code::AcceptedCode;
@@ -79,8 +80,9 @@ pub(crate) struct Record {
 
 impl Index {
     /// Loads the index from a directory, or returns an empty one if there is none. Falls back to the previous version
-    /// if the file is corrupt.
+    /// if the file and its spare are corrupt.
     pub(crate) fn load(dir: &Path) -> Result<Self, StoreError> {
+        spare::repair(&current_path(dir), Removal::IsDamage, is_json);
         let damaged = match read(&current_path(dir)) {
             Ok(index) => return Ok(index),
             Err(ReadError::Missing) if !previous_path(dir).exists() => return Ok(Self::default()),
@@ -103,6 +105,11 @@ impl Index {
         }
     }
 
+    /// Repairs the index in a directory, and updates its spare.
+    pub(crate) fn protect(dir: &Path) {
+        spare::protect(&current_path(dir), Removal::IsDamage, is_json);
+    }
+
     /// Atomically replaces the index in a directory and syncs it to disk.
     pub(crate) fn save(&mut self, dir: &Path) -> Result<(), StoreError> {
         self.version = VERSION;
@@ -110,7 +117,7 @@ impl Index {
         let text = serde_json::to_vec_pretty(self).map_err(|error| io_error_at(&path)(error.into()))?;
         files::remove(&new).and_then(|()| files::write(&new, &text)).map_err(io_error_at(&new))?;
         keep_previous(dir).map_err(io_error_at(&previous_path(dir)))?;
-        fs::rename(&new, &path).and_then(|()| files::sync_dir(dir)).map_err(io_error_at(&path))
+        spare::update(&path, || fs::rename(&new, &path).and_then(|()| files::sync_dir(dir))).map_err(io_error_at(&path))
     }
 
     /// Resolves a name to a manifest digest. A digest in the name may also be that of an image index. Like a manifest's
@@ -162,6 +169,10 @@ fn read(path: &Path) -> Result<Index, ReadError> {
         return Err(ReadError::Newer(version));
     }
     serde_json::from_slice(&bytes).map_err(damaged)
+}
+
+fn is_json(text: &str) -> bool {
+    serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok()
 }
 
 fn newer_version_error(path: &Path, version: u32) -> StoreError {

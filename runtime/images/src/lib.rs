@@ -19,6 +19,7 @@ mod limiter;
 mod message;
 mod names;
 mod oci;
+mod parity;
 mod partials;
 mod pull;
 mod recent_files;
@@ -51,3 +52,9 @@ pub use registry::{HttpFile, push};
 pub use source::ImageSource;
 pub use store::{ImageStore, StoredImage};
 pub use toolbox::{TOOLBOX, exec_programs};
+
+/// Items for Husk's other crates. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::store::redundancy::protect_images;
+}

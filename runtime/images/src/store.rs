@@ -3,6 +3,7 @@
 //! ```text
 //! index.json       maps names to images; replaced atomically, and the previous version is kept
 //! blobs/sha256/    manifests, configs and layers by digest, shared between images
+//! parity/          one file per blob, from which a damaged sector is repaired
 //! roots/           unpacked file trees, recreated from the blobs if they are damaged
 //! leases/          one file per image that was used: locked while in use, its mtime is the last use
 //! staging/         imports in progress
@@ -16,6 +17,7 @@
 //! so a killed agent holds none, and `husk image` can work on the store of a running agent.
 
 mod other_engine;
+pub(crate) mod redundancy;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -278,7 +280,7 @@ impl ImageStore {
         code.sort_by_key(|code| code.metering != HUSK_FUEL);
         let to_precompiled = |code: &AcceptedCode| PrecompiledCode {
             module: code.module.bytes(),
-            path: self.blob(code.blob),
+            path: self.repaired_blob(code.blob),
             digest: code.blob.bytes(),
         };
         code.into_iter().map(to_precompiled).collect()
@@ -311,7 +313,7 @@ impl ImageStore {
 
     /// Verifies the digest of a blob and returns its path.
     pub(crate) fn checked_blob(&self, digest: Digest) -> Result<PathBuf, StoreError> {
-        let path = self.blob(digest);
+        let path = self.repaired_blob(digest);
         match Digest::of_file(&path) {
             Ok(found) if found == digest => Ok(path),
             Ok(found) => Err(StoreError::damaged(digest, format!("its content has the digest {found}"))),
@@ -320,7 +322,7 @@ impl ImageStore {
     }
 
     fn document(&self, digest: Digest) -> Result<Vec<u8>, StoreError> {
-        let bytes = files::read(&self.blob(digest), MAX_DOCUMENT);
+        let bytes = files::read(&self.repaired_blob(digest), MAX_DOCUMENT);
         let bytes = bytes.map_err(|error| StoreError::damaged(digest, error.to_string()))?;
         match Digest::of(&bytes) {
             found if found == digest => Ok(bytes),
@@ -358,6 +360,7 @@ impl ImageStore {
         }
         digests.iter().for_each(|digest| drop(self.opened().remove(digest)));
         self.sweep(&index);
+        self.add_parity(&index);
         result
     }
 
@@ -459,7 +462,9 @@ impl ImageStore {
     fn sweep(&self, index: &Index) {
         let blobs: BTreeSet<String> = index.images.values().flat_map(|record| &record.blobs).map(Digest::hex).collect();
         let images: BTreeSet<String> = index.images.keys().map(Digest::hex).collect();
-        for (folder, referenced) in [(self.blobs(), &blobs), (self.roots(), &images), (self.leases(), &images)] {
+        for (folder, referenced) in
+            [(self.blobs(), &blobs), (self.parity(), &blobs), (self.roots(), &images), (self.leases(), &images)]
+        {
             for entry in fs::read_dir(&folder).into_iter().flatten().flatten() {
                 let is_referenced = entry.file_name().to_str().is_some_and(|name| referenced.contains(name));
                 if !is_referenced && let Err(error) = files::remove(&entry.path()) {

@@ -13,15 +13,15 @@ use redb::{Database, DatabaseError};
 use self::journaled::Journaled;
 use self::tables::LoadError;
 pub(crate) use self::tables::format_row;
-use crate::internal::{Finding, Follow};
-use crate::rows::{Edit, RowKey, Rows, Table, to_number};
 use crate::cipher::ENCRYPTED_VERSION;
 use crate::error::{DiskError, OpenError, is_full};
+use crate::internal::{Finding, Follow};
 use crate::key::ObjectKey;
 use crate::medium::{Medium, RawFile};
 use crate::meter::{Meter, Metered};
 use crate::object::Object;
 use crate::overlay::Overlay;
+use crate::rows::{Edit, RowKey, Rows, Table, to_number};
 use crate::secrets::Secrets;
 
 /// End of the reason for rejecting a database of a later format.
@@ -120,7 +120,15 @@ pub(crate) struct Disk {
 
 impl Disk {
     pub(crate) fn new(medium: Box<dyn Medium>, meter: Arc<Meter>) -> Self {
-        Self { database: None, medium, meter, secrets: Secrets::default(), journaled: None, findings: Vec::new(), losses: Vec::new() }
+        Self {
+            database: None,
+            medium,
+            meter,
+            secrets: Secrets::default(),
+            journaled: None,
+            findings: Vec::new(),
+            losses: Vec::new(),
+        }
     }
 
     pub(crate) fn medium(&self) -> &dyn Medium {
@@ -328,4 +336,3 @@ impl Disk {
         DiskError { name: self.medium.name(), error }
     }
 }
-

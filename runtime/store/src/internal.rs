@@ -5,9 +5,7 @@ use std::path::Path;
 use crate::error::OpenError;
 use crate::medium::{FileMedium, Medium};
 use crate::opening::{self, Opened, Options};
-pub use crate::store::upkeep::{
-    Contents, contents, findings, maintain, needs_maintenance, seal, set_follow, unseal,
-};
+pub use crate::store::upkeep::{Contents, contents, findings, maintain, needs_maintenance, seal, set_follow, unseal};
 
 /// Name of the fact that describes a loss of data, until an administrator acknowledges it. See [`loss_fact`].
 pub const LOSS_FACT: &str = "node.loss";

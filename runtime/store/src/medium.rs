@@ -6,6 +6,7 @@ use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use husk_util::internal::spare;
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 use rustix::io::Errno;
 
@@ -257,7 +258,8 @@ impl Medium for FileMedium {
         let mut file = options().truncate(true).open(&new)?;
         file.write_all(contents.as_bytes())?;
         file.sync_all()?;
-        fs::rename(new, self.key_path())?;
+        let publish = || fs::rename(new, self.key_path());
+        if self.has_journal() { spare::update(&self.key_path(), publish) } else { publish() }?;
         // The caller does not use a key that may not be durable, so a later attempt must not find it.
         self.sync_directory().inspect_err(|_| drop(fs::remove_file(self.key_path())))
     }

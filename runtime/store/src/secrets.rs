@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use crate::cipher::{DeviceKey, ENCRYPTED_VERSION};
-use crate::rows::{Edit, RowKey, Table};
 use crate::disk::{Loaded, Row};
 use crate::key::ObjectKey;
 use crate::medium::Medium;
 use crate::object::Object;
+use crate::rows::{Edit, RowKey, Table};
 
 /// Name of the metadata entry that marks a file to which no Secret was written in plain text.
 const ENCRYPTED_FACT: &str = "store.encrypted";

@@ -2,10 +2,16 @@
 
 mod limited;
 mod progress;
+mod spare;
 
 /// Items for Husk's other crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    /// Spare copies of small files.
+    pub mod spare {
+        pub use crate::spare::{Removal, protect, repair, report_repair, take_repairs, update, update_existing};
+    }
+
     pub use crate::limited::{check_size, read_file_limited, read_limited};
     pub use crate::progress::blocking::run_blocking;
     pub use crate::progress::supervisor::{LoopStatus, STALL_TIMEOUT, Supervisor};

@@ -65,6 +65,7 @@ fn data_outlives_pod_crash_and_store() {
     assert_eq!(output(&mut world, "second"), "x\nx\nx\n");
 
     world.kill();
+    world.remove_journal();
     fs::write(world.data.join("state.redb"), "damaged").expect("written");
     world.start();
     create_claim(&world, &claim_spec("1Mi", "ReadWriteOnce"));
@@ -196,6 +197,7 @@ fn static_pod_uses_the_claim_of_its_manifest() {
     write_manifest(&world, "web.yaml", &manifest(&user("echo x >> /data/log; cat /data/log")));
     assert_eq!(output(&mut world, "web-edge-7"), "x\n");
     world.kill();
+    world.remove_journal();
     fs::remove_file(world.data.join("state.redb")).expect("removed");
     world.start();
     assert_eq!(output(&mut world, "web-edge-7"), "x\nx\n");

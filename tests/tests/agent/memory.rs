@@ -103,6 +103,7 @@ fn memory_volume_is_off_disk_and_survives_restart() {
     let left = world.create("again", &spec);
     world.wait_until_running("again");
     world.kill();
+    world.remove_journal();
     fs::remove_file(world.path("data/state.redb")).expect("removed");
     assert!(run.volumes(&left).exists());
     world.start();

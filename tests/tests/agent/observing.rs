@@ -74,6 +74,7 @@ fn the_node_has_events_and_a_lease() {
 
     // A corrupt state file is quarantined, and the node reports that in an event.
     world.kill();
+    world.remove_journal();
     std::fs::write(world.path("data/state.redb"), [0x5a; 70_000]).expect("written");
     world.start();
     let after = node_events(&world);

@@ -90,6 +90,7 @@ fn lost_key_locks_only_secrets() {
     world.kill();
     let (key, moved) = (world.data.join("state.key"), world.path("moved.key"));
     fs::rename(&key, &moved).expect("moved");
+    fs::remove_file(world.data.join(".state.key.spare")).expect("removed");
 
     world.start();
     world.event("edge-7", "SecretsLocked", "secrets/default/db");

@@ -198,6 +198,7 @@ fn corrupt_state_is_quarantined_and_static_pods_run() {
     world.wait_until_running("web");
     world.wait_until_running("beacon-edge-7");
     world.kill();
+    world.remove_journal();
     std::fs::write(world.path("data/state.redb"), [0x5a; 70_000]).expect("written");
     world.start();
     world.wait_until_running("beacon-edge-7");
@@ -235,6 +236,7 @@ fn corrupt_state_keeps_static_pod_volumes() {
     // In addition, the manifest disk is mounted late, and the agent restarts before that.
     let (directory, away) = (world.path("manifests"), world.path("away"));
     std::fs::rename(&directory, &away).expect("renamed");
+    world.remove_journal();
     std::fs::write(world.path("data/state.redb"), [0x5a; 70_000]).expect("written");
     for _ in 0..2 {
         world.start();

@@ -24,7 +24,7 @@ const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 
 /// Starts an agent that serves TLS, and returns it with the token of the administrator `root`. Returns `None` in the
 /// process that is not isolated.
-fn start() -> Option<(World, String)> {
+pub(crate) fn start() -> Option<(World, String)> {
     if !is_isolated() {
         return None;
     }
@@ -199,4 +199,21 @@ fn invalid_restrictions_create_no_token() {
         assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains(name), "{output:?}");
     }
     assert!(!world.path("credentials").exists());
+}
+
+#[test]
+fn damaged_credentials_keep_tokens_and_revocations() {
+    let Some((mut world, _)) = start() else { return };
+    new_token(&world, &["--user", "ada"]);
+    new_token(&world, &["--user", "bob"]);
+    world.send("DELETE", "/husk/tokens/ada", &json!({})).ok();
+    let listed = world.get("/husk/tokens").expect("a response").ok();
+    world.kill();
+
+    for name in ["tls.crt", "tls.key", "tokens"] {
+        fs::write(world.path("credentials").join(name), [0; 4096]).expect("written");
+    }
+    world.start();
+    assert_eq!(world.get("/husk/tokens").expect("a response").ok(), listed);
+    world.event("edge-7", "StateRepaired", "tls.key");
 }

@@ -92,7 +92,7 @@ impl World {
     /// otherwise.
     pub(crate) fn seed_code_cache(&self) {
         let shared = compiled_shell();
-        let file = NamedTempFile::new_in(self.dir.path()).expect("a file");
+        let file = NamedTempFile::new_in(&self.data).expect("a file");
         std::fs::copy(&shared, file.path()).expect("copied");
         file.persist(self.data.join("modules").join(shared.file_name().expect("a name"))).expect("moved");
     }
@@ -197,6 +197,13 @@ impl World {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("it runs");
         let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("a VmHWM line");
         line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") << 10
+    }
+
+    /// Removes both copies of the store's journal, so that `state.redb` is all that is left.
+    pub(crate) fn remove_journal(&self) {
+        for name in ["state.journal-0", "state.journal-1"] {
+            std::fs::remove_file(self.data.join(name)).expect("removed");
+        }
     }
 
     pub(crate) fn get(&self, path: &str) -> Option<Response> {

@@ -210,6 +210,9 @@ fn readiness_changes_do_not_rewrite_endpoints_on_disk() {
     site.set_ready("a", true);
     until_slices(&mut site, &json!({"a": [true, true, false]}));
     site.kill();
+    // Opening the store copies its compressed journal into the database.
+    let boot = husk_store::Boot { id: String::new(), uptime: std::time::Duration::ZERO };
+    husk_store::Store::open(&site.data.join("state.redb"), husk_store::Options::new(boot)).expect("it opens");
     let stored = std::fs::read(site.data.join("state.redb")).expect("the store");
     let contains = |text: &str| stored.windows(text.len()).any(|window| window == text.as_bytes());
     assert!(contains("\"EndpointSlice\"") && !contains("\"targetRef\""));

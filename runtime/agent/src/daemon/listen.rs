@@ -122,11 +122,12 @@ fn open_authority(path: &Path) -> io::Result<(Authority, bool)> {
         Err(error) => error,
     };
     let (authority, file) = (Authority::generate()?, path.display());
+    let save = || husk_util::internal::spare::update(path, || authority.save(path));
     let saved = match unreadable.kind() {
-        io::ErrorKind::NotFound => authority.save(path),
+        io::ErrorKind::NotFound => save(),
         io::ErrorKind::InvalidData => {
             tracing::warn!("{file}: {unreadable}; replacing it, which invalidates all service account tokens");
-            authority.save(path)
+            save()
         }
         _ => Err(unreadable),
     };

@@ -4,6 +4,7 @@ mod config;
 mod error;
 mod heap;
 mod listen;
+mod open;
 mod start;
 pub(crate) mod tasks;
 
@@ -142,14 +143,14 @@ impl Daemon {
             node.shutdown().await?;
         }
         drop(records);
-        // If a reader still holds the store, it stays open. No data is lost.
-        if let Some(store) = Arc::into_inner(store) {
-            let closed = husk_engine::task::spawn_blocking(move || store.close(clock.now())).await;
-            match closed {
-                Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::warn!(%error, "cannot close the store cleanly"),
-                Err(error) => return Err(DaemonError::Lost(error.to_string())),
-            }
+        let close = move || match Arc::try_unwrap(store) {
+            Ok(store) => store.close(clock.now()),
+            // A reader still holds the store. An earlier version may start next, so its file must be current.
+            Err(store) => husk_store::internal::set_follow(&store, husk_store::internal::Follow::EveryCommit),
+        };
+        let closed = husk_engine::task::spawn_blocking(close).await;
+        if let Err(error) = closed.map_err(|error| DaemonError::Lost(error.to_string()))? {
+            tracing::warn!(%error, "cannot close the store cleanly");
         }
         Ok(())
     }

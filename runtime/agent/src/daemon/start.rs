@@ -1,6 +1,5 @@
 //! Starts the agent: opens the store, restores the pods, and spawns the background tasks.
 
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,13 +15,15 @@ use husk_node::internal::WriteBudget;
 use husk_node::net::NetworkConfig;
 use husk_node::pod::directory::remove;
 use husk_node::{Kubelet, KubeletConfig, KubeletOptions, RestoredState, volumes};
-use husk_store::{Opened, Options, Store};
+use husk_store::{Opened, Store};
 use husk_util::internal::{Supervisor, monitor};
 use tokio::sync::watch;
 
 use super::listen::listen;
+use super::open::open_store;
 use super::tasks::{Tasks, named, restartable};
 use super::{Daemon, DaemonConfig, DaemonError, DaemonOptions, grace};
+use crate::backup::NodeBackups;
 #[cfg(feature = "cluster")]
 use crate::cluster::ClusterConfig;
 use crate::health::Health;
@@ -40,10 +41,12 @@ use crate::state::records::RecordWriter;
 use crate::state::recovery::{self, Bases, RecoveredPods};
 use crate::state::references::StoredReferences;
 use crate::state::storage::StoreStorage;
+use crate::state::upkeep::{self, ProtectedFiles};
 use crate::state::wear::{self, Wear};
 use crate::status::disk_full::DiskMonitor;
 use crate::status::metrics_storage::MetricsStorage;
 use crate::status::node_status::NodeStatusUpdater;
+use crate::status::state_loss::LossMonitor;
 use crate::status::wall_clock::WallClock;
 use crate::status::{manifests, service_events, stalls};
 
@@ -51,8 +54,6 @@ use crate::status::{manifests, service_events, stalls};
 const LEASE_HISTORY: usize = 16;
 /// Maximum total size of the stored events, as JSON.
 const MAX_EVENT_BYTES: usize = 4 << 20;
-/// Name of the store's file in the data directory.
-const STATE_FILE: &str = "state.redb";
 /// Maximum delay between attempts to create the default namespaces.
 const MAX_NAMESPACE_BACKOFF: Duration = Duration::from_secs(60);
 
@@ -107,7 +108,7 @@ impl Daemon {
     ) -> Result<Self, DaemonError> {
         let mut network = options.network;
         let (on_change, version) = watch::channel(0);
-        let opened = open_store(&config.node, on_change).await?;
+        let opened = open_store(&config.node, ProtectedFiles::new(&config), on_change).await?;
         let mut events = node_events::for_start(&opened, &config.node.node_name, &boot().id);
         let budget = wear::budget(options.writes_per_day, options.logs.writes_per_day);
         let (mut state, restored, mut recovery) = recover(&config, opened, version, budget).await;
@@ -135,7 +136,8 @@ impl Daemon {
 
         let max_pods = watch::Sender::new(config.max_pods);
         let disk = DiskMonitor::new(config.node.data_dir.clone(), state.health.clone(), &state.store, state.clock);
-        let node_status = NodeStatusUpdater::new(node.clone(), state.objects.clone(), max_pods.subscribe(), disk);
+        let loss = LossMonitor::new(&state.store, state.clock);
+        let node_status = NodeStatusUpdater::new(node.clone(), state.objects.clone(), max_pods.subscribe(), disk, loss);
         let scheduling = SchedulingSync::start(node.clone(), state.objects.clone()).await;
         let name = node.node_name();
         events.push((EventKind::Normal, "NodeReady", format!("Node {name} status is now: NodeReady")));
@@ -155,6 +157,7 @@ impl Daemon {
         let mut tasks = Tasks::new();
         tasks.spawn(named("the supervisor", supervisor.clone().run()));
         tasks.spawn(named("the stall events", stalls::report(supervisor, state.objects.clone(), name.into())));
+        start_upkeep(&config, &state, &api, &mut tasks);
         #[cfg(feature = "controllers")]
         tasks.spawn(named("the volumes", volumes.run()));
         if let Some(workers) = crate::system_update::Workers::detect() {
@@ -219,33 +222,6 @@ impl Daemon {
     }
 }
 
-/// Puts the peripherals into their safe state and opens the store.
-async fn open_store(config: &KubeletConfig, on_change: watch::Sender<u64>) -> Result<Opened, DaemonError> {
-    // A crash may have left an output active, so peripherals are reset before anything that can fail or be slow. If
-    // another agent is still running, they belong to it until it releases the store.
-    let is_only_agent = !Store::is_in_use(&config.data_dir.join(STATE_FILE));
-    if is_only_agent {
-        config.devices.check().await;
-    }
-    let opened = open(&config.data_dir, on_change).await?;
-    if !is_only_agent {
-        config.devices.check().await;
-    }
-    if let Some(set_aside) = &opened.set_aside {
-        tracing::error!("{set_aside}");
-    }
-    if let Some(locked) = opened.store.locked_secrets() {
-        tracing::error!("{locked}");
-    }
-    for unreadable in &opened.unreadable {
-        tracing::error!(pod = unreadable.uid, error = %unreadable.error, "cannot read a pod's record");
-    }
-    if let Some(error) = &opened.degraded {
-        tracing::error!(%error, "the disk is full: changes are kept in memory until there is space");
-    }
-    Ok(opened)
-}
-
 /// Reads the pods of the previous run from the store. Returns the part that the kubelet restores and the rest
 /// separately.
 async fn recover(
@@ -291,6 +267,17 @@ impl State {
         let references = Arc::new(StoredReferences::new(store.clone(), data_dir));
         Self { store, version, objects, records, references, clock, wall: Arc::new(WallClock::new(clock)), health }
     }
+}
+
+/// Serves backups, and starts the periodic verification of the agent's files.
+fn start_upkeep(config: &DaemonConfig, state: &State, api: &Api, tasks: &mut Tasks) {
+    let name = &config.node.node_name;
+    let backups = Arc::new(NodeBackups::new(&state.store, config.node.data_dir.clone(), name.clone()));
+    husk_apiserver::internal::set_backups(api, backups.clone());
+    tasks.spawn(named("the wait for a restore", backups.restart_requested()));
+
+    let verifying = upkeep::run(ProtectedFiles::new(config), state.store.clone(), state.objects.clone(), name.clone());
+    tasks.spawn(named("the verification of files", verifying));
 }
 
 /// Adds the resources of `metrics.k8s.io`, which are computed from the node's measurements.
@@ -417,19 +404,4 @@ fn start_static_pods(
     });
     tasks.spawn(named("the manifests", reporter));
     Some(static_pods)
-}
-
-/// Opens the store, creating the data directory with access for this user only.
-async fn open(data_dir: &Path, version_sender: watch::Sender<u64>) -> Result<Opened, DaemonError> {
-    let path = data_dir.to_owned();
-    let opening = husk_engine::task::spawn_blocking(move || {
-        let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&path);
-        created.map_err(|error| DaemonError::Data { path: path.clone(), error })?;
-        let options = Options {
-            on_change: Box::new(move |version| version_sender.send_modify(|known| *known = version)),
-            ..Options::new(boot())
-        };
-        Ok(encryption::open(&path.join(STATE_FILE), options, husk_update::is_on_trial())?)
-    });
-    opening.await.map_err(|error| DaemonError::Lost(error.to_string()))?
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use husk_store::internal::{self, Follow};
 use husk_store::{OpenError, Opened, Options, Store};
 use husk_util::internal::{idle, run_blocking};
 
@@ -16,9 +17,9 @@ const MAX_BACKOFF: Duration = Duration::from_secs(3600);
 /// Opens the store and, unless the system is on trial, tries to encrypt it before anything is written to it.
 pub(crate) fn open(path: &Path, options: Options, is_on_trial: bool) -> Result<Opened, OpenError> {
     if is_on_trial {
-        return Store::open(path, options);
+        return internal::open(path, options, Follow::EveryCommit);
     }
-    let opened = Store::open_encrypted(path, options)?;
+    let opened = internal::open(path, options, Follow::Periodically)?;
     // `complete` repeats a failed attempt and logs its error.
     let _ = opened.store.encrypt();
     Ok(opened)
@@ -32,7 +33,7 @@ pub(crate) async fn complete(store: Arc<Store>, is_on_trial: impl Fn() -> bool) 
     let mut delay = INTERVAL;
     loop {
         let store = store.clone();
-        let error = match run_blocking(move || store.encrypt()).await {
+        let error = match run_blocking(move || leave_trial(&store)).await {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),
             Err(error) => error.to_string(),
@@ -41,6 +42,12 @@ pub(crate) async fn complete(store: Arc<Store>, is_on_trial: impl Fn() -> bool) 
         idle(tokio::time::sleep(delay)).await;
         delay = (delay * 2).min(MAX_BACKOFF);
     }
+}
+
+fn leave_trial(store: &Store) -> Result<(), husk_store::DiskError> {
+    // The periodic verification repeats a failed update of the database.
+    let _ = internal::set_follow(store, Follow::Periodically);
+    store.encrypt()
 }
 
 #[cfg(test)]

@@ -12,5 +12,7 @@ pub(crate) mod recovery;
 pub(crate) mod references;
 pub(crate) mod storage;
 pub(crate) mod unreadable;
+pub(crate) mod unreadable_records;
+pub(crate) mod upkeep;
 mod volatile;
 pub(crate) mod wear;

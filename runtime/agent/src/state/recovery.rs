@@ -26,6 +26,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::Value;
 
+use super::unreadable_records::is_replacement;
 use crate::sources::static_pods::manifest_dir;
 use crate::status::pod_object::{self, State, is_mirror_pod, is_terminating, key_of, object_uid, uid_of};
 
@@ -118,7 +119,11 @@ pub(crate) async fn gather(
 /// start, unless it has run and must not run twice.
 fn is_admitted_again(record: &PodRecord) -> bool {
     let may_run = record.spec().restart_policy != RestartPolicy::Never || record.status().container_statuses.is_empty();
-    record.meta().is_static && !record.is_deleting() && record.ended_by_node().is_some() && may_run
+    record.meta().is_static
+        && !record.is_deleting()
+        && record.ended_by_node().is_some()
+        && may_run
+        && !is_replacement(record)
 }
 
 /// Returns whether a pod that a shutdown terminated may run again. The controller of a cluster's pod may be out of

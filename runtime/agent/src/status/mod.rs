@@ -7,5 +7,6 @@ pub(crate) mod node_status;
 pub(crate) mod pod_object;
 pub(crate) mod service_events;
 pub(crate) mod stalls;
+pub(crate) mod state_loss;
 pub(crate) mod time;
 pub(crate) mod wall_clock;

@@ -16,6 +16,7 @@ use k8s_openapi::api::core::v1::Node;
 use tokio::sync::watch;
 
 use super::disk_full::DiskMonitor;
+use super::state_loss::LossMonitor;
 use crate::node::LocalNode;
 use crate::node_events;
 
@@ -31,6 +32,7 @@ pub(crate) struct NodeStatusUpdater {
     /// The current `maxPods`.
     max_pods: watch::Receiver<u32>,
     disk: DiskMonitor,
+    loss: LossMonitor,
 }
 
 impl NodeStatusUpdater {
@@ -39,8 +41,9 @@ impl NodeStatusUpdater {
         objects: Objects,
         max_pods: watch::Receiver<u32>,
         disk: DiskMonitor,
+        loss: LossMonitor,
     ) -> Self {
-        Self { node, objects, max_pods, disk }
+        Self { node, objects, max_pods, disk, loss }
     }
 
     /// Publishes the node's status once. It is first called before any pod is admitted.
@@ -130,6 +133,8 @@ impl NodeStatusUpdater {
         };
         let addresses = self.node.network().addresses().borrow().clone();
         let mut conditions = vec![super::time::condition()];
+        let node = self.objects.get(&NODES.key("", &fields.name)).await?;
+        conditions.push(self.loss.condition(&fields.name, node.as_deref()).await);
         // The type and the reason are those of the node problem detector.
         conditions.extend(husk_node::host::storage::problem().map(|message| NodeCondition {
             kind: "ReadonlyFilesystem",

@@ -167,13 +167,23 @@ fn lost_store_is_not_an_empty_pod_list(plane: &ControlPlane, device: &mut Device
 
     device.link.cut();
     device.kill();
-    std::fs::remove_file(device.store()).expect("removed");
+    std::fs::write(device.store().with_file_name("cluster/kubeconfig"), [0; 4096]).expect("damaged");
+    for extension in ["redb", "journal-0", "journal-1"] {
+        std::fs::write(device.store().with_extension(extension), "").expect("truncated");
+    }
     device.start();
     device.link.restore();
     until("the start with the old volume", || device.output("starts"), |starts| starts == "nxxx");
     assert_eq!(observe(plane, &pod_path("counter"), is_ready)["metadata"]["uid"], uid);
     observe(plane, &pod_path("once"), |pod| pod["status"]["phase"] == "Failed");
     assert_eq!(device.output("once"), "x");
+
+    // The loss is reported to the cluster, and can be acknowledged there.
+    let node = observe(plane, NODE, |node| condition(node, "StateLost") == "True");
+    let lost = node["status"]["conditions"].as_array().into_iter().flatten().find(|it| it["type"] == "StateLost");
+    let id = lost.and_then(|lost| lost["message"].as_str()?.rsplit('=').next());
+    plane.patch(NODE, &json!({"metadata": {"annotations": {"husk.dev/acknowledge-state-loss": id}}}));
+    observe(plane, NODE, |node| condition(node, "StateLost") == "False");
 }
 
 /// Leaving the cluster ends its pods, even without a link.

@@ -162,7 +162,8 @@ impl TokenFile {
     /// # Errors
     /// Returns an error that names the file if it cannot be read or written.
     pub fn revoke(&self, id_or_user: &str) -> io::Result<Vec<ListedToken>> {
-        self.comment_out(id_or_user).map_err(|error| self.named(&error))
+        husk_util::internal::spare::update_existing(&self.path, || self.comment_out(id_or_user))
+            .map_err(|error| self.named(&error))
     }
 
     /// Replaces the first byte of each matching line by `#`. Unlike a rewrite, this needs no free space, cannot lose

@@ -8,6 +8,7 @@ use crate::access::authority::Authority;
 use crate::access::controller;
 use crate::access::token_file::TokenFile;
 use crate::backend::{Backend, BoxFuture};
+use crate::http::backup::Backups;
 use crate::http::credentials::Credentials;
 use crate::http::status_page::Inspector;
 use crate::http::system_update::SystemUpdates;
@@ -27,6 +28,7 @@ struct Inner {
     checks: OnceLock<Vec<Check>>,
     authority: OnceLock<Arc<Authority>>,
     inspector: OnceLock<Arc<dyn Inspector>>,
+    backups: OnceLock<Arc<dyn Backups>>,
     system_updates: OnceLock<Arc<dyn SystemUpdates>>,
     /// The credentials of the TLS listeners, for token reviews.
     credentials: OnceLock<Vec<Arc<Credentials>>>,
@@ -44,6 +46,7 @@ impl Api {
             checks,
             authority,
             inspector,
+            backups: OnceLock::new(),
             system_updates: OnceLock::new(),
             credentials,
         }))
@@ -85,6 +88,10 @@ impl Api {
 
     pub(crate) fn system_updates(&self) -> Option<&Arc<dyn SystemUpdates>> {
         self.0.system_updates.get()
+    }
+
+    pub(crate) fn backups(&self) -> &OnceLock<Arc<dyn Backups>> {
+        &self.0.backups
     }
 
     pub(crate) fn inspector(&self) -> Option<&Arc<dyn Inspector>> {

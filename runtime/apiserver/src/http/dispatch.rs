@@ -29,6 +29,8 @@ impl Api {
                 let result = health::serve(self, question, check.as_deref(), &query).await;
                 result.ok_or_else(ApiError::no_such_path)
             }
+            Some(Route::Backup) => super::backup::back_up(self, request).await,
+            Some(Route::Restore) => super::backup::restore(self, request).await,
             Some(Route::Time) => super::time::serve(self, request).await,
             Some(Route::StatusPage(route)) if request.method() == Method::GET => {
                 let query = Query::parse(request.uri().query().unwrap_or_default());
@@ -61,6 +63,8 @@ impl Api {
             Route::OpenApiV2 => openapi::v2(),
             Route::StatusPage(_)
             | Route::Objects(_)
+            | Route::Backup
+            | Route::Restore
             | Route::Time
             | Route::Tokens(_)
             | Route::SystemUpdate(_)

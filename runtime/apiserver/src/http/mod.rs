@@ -2,6 +2,7 @@
 
 pub(crate) mod api;
 mod auth;
+pub(crate) mod backup;
 mod bind;
 mod body;
 mod container;

@@ -26,6 +26,10 @@ pub(crate) enum Route {
     StatusPage(PageRoute),
     /// `/husk/tokens`, optionally followed by the ID or the user of a token.
     Tokens(Option<String>),
+    /// `/husk/backup`.
+    Backup,
+    /// `/husk/restore`.
+    Restore,
     /// `/husk/update`, followed by an action or by nothing.
     SystemUpdate(String),
     /// `/api`
@@ -95,6 +99,8 @@ pub(crate) fn route(path: &str) -> Option<Route> {
         ["husk", "diagnostics"] => Route::StatusPage(PageRoute::Diagnostics),
         ["husk", "tokens"] => Route::Tokens(None),
         ["husk", "tokens", selector @ ..] => Route::Tokens(Some(selector.join("/"))),
+        ["husk", "backup"] => Route::Backup,
+        ["husk", "restore"] => Route::Restore,
         ["husk", "update", action @ ..] => Route::SystemUpdate(action.join("/")),
         ["api"] => Route::CoreVersions,
         ["apis"] => Route::Groups,

@@ -35,6 +35,9 @@ pub struct NodeReport {
     pub pid_pressure: bool,
 }
 
+/// The annotation of a `Node` that clears its condition `StateLost`. Its value is the ID of the loss.
+pub const ACKNOWLEDGE_LOSS: &str = "husk.dev/acknowledge-state-loss";
+
 /// A condition of a `Node` besides the standard ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeCondition {

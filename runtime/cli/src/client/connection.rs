@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use clap::Args;
 use http_body_util::{BodyExt, Full};
+use husk_apiserver::Payload;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::handshake;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HOST, WARNING};
@@ -132,6 +133,14 @@ impl Agent {
 
     /// Sends a request and returns the response, regardless of its status.
     pub(crate) async fn send(&self, request: Request<Full<Bytes>>) -> Result<Response<Incoming>, Failure> {
+        let (head, body) = request.into_parts();
+        let Ok(body) = body.collect().await;
+        let body = Some(body.to_bytes()).filter(|bytes| !bytes.is_empty());
+        self.send_payload(Request::from_parts(head, Payload::Whole(body))).await
+    }
+
+    /// Like [`send`](Self::send), for a body that may be streamed.
+    pub(crate) async fn send_payload(&self, request: Request<Payload>) -> Result<Response<Incoming>, Failure> {
         #[cfg(feature = "mcu")]
         if let Some(board) = BOARD.get() {
             let (method, uri) = (request.method().clone(), request.uri().clone());
@@ -153,7 +162,7 @@ impl Agent {
     async fn send_remote(
         &self,
         kubeconfig: &std::path::Path,
-        mut request: Request<Full<Bytes>>,
+        mut request: Request<Payload>,
     ) -> Result<Response<Incoming>, Failure> {
         let credentials = husk_cluster::Credentials::read(kubeconfig).map_err(Failure::other)?;
         if let Some(token) = &credentials.token {
@@ -170,7 +179,7 @@ impl Agent {
     async fn send_over(
         &self,
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-        request: Request<Full<Bytes>>,
+        request: Request<Payload>,
     ) -> Result<Response<Incoming>, Failure> {
         let lost = |error| Failure::Other(format!("the agent closed the connection: {error}"));
         let (mut sender, connection) = handshake(TokioIo::new(stream)).await.map_err(lost)?;

@@ -3,6 +3,8 @@
 //! Each subcommand has its own file. [`connection`] is the HTTP client, and [`output`] and [`table`] format the output.
 
 mod apply;
+#[cfg(feature = "tools")]
+mod backup;
 mod connection;
 mod containers;
 mod create;
@@ -108,6 +110,14 @@ pub(crate) enum ClientCommand {
     #[command(after_help = diagnose::HELP)]
     #[cfg(feature = "tools")]
     Diagnose(diagnose::Diagnose),
+    /// Write the objects, pod states and images of a running node into a file
+    #[command(after_help = backup::HELP)]
+    #[cfg(feature = "tools")]
+    Backup(backup::Backup),
+    /// Replace the state of a running node with a backup
+    #[command(after_help = backup::HELP)]
+    #[cfg(feature = "tools")]
+    Restore(backup::Restore),
     /// Install a new system on a board, or return to the previous one
     #[command(after_help = update::HELP)]
     #[cfg(feature = "tools")]
@@ -179,6 +189,10 @@ impl ClientCommand {
             Self::Wait(wait) => wait.run().await,
             #[cfg(feature = "tools")]
             Self::Diagnose(diagnose) => diagnose.run().await,
+            #[cfg(feature = "tools")]
+            Self::Backup(backup) => backup.run().await,
+            #[cfg(feature = "tools")]
+            Self::Restore(restore) => restore.run().await,
             #[cfg(feature = "tools")]
             Self::Update(update) => update.run().await,
             #[cfg(feature = "tools")]

@@ -5,12 +5,17 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
+use husk_util::internal::spare;
+
 use crate::Error;
 
 /// Maximum size of a kubeconfig or of a file that it names.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 /// Extension of a file that is being written.
 const TEMPORARY: &str = "husk-tmp";
+/// The files in the data directory that the agent repairs from spares.
+const WITH_SPARE: [&str; 4] =
+    ["cluster/join", "cluster/kubeconfig", "cluster/kubelet-server-current.pem", "cluster/recovery"];
 
 /// Reads a small regular file.
 pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
@@ -45,13 +50,15 @@ pub fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 /// Like [`write_atomically`], with an error that names the file.
 pub(super) fn write(path: &Path, text: &[u8]) -> Result<(), Error> {
-    write_atomically(path, text).map_err(|error| unwritable(path, &error))
+    let write = || write_atomically(path, text);
+    let written = if WITH_SPARE.iter().any(|name| path.ends_with(name)) { spare::update(path, write) } else { write() };
+    written.map_err(|error| unwritable(path, &error))
 }
 
 /// Durably removes a file, if it exists, and any copy that an interrupted write has left.
 pub(super) fn remove(path: &Path) -> Result<(), Error> {
     let _ = fs::remove_file(path.with_added_extension(TEMPORARY));
-    match fs::remove_file(path) {
+    match spare::update_existing(path, || fs::remove_file(path)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => {
             removed.and_then(|()| File::open(parent(path))?.sync_all()).map_err(|error| unwritable(path, &error))

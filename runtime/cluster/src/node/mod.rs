@@ -160,7 +160,10 @@ impl NodeLoop {
     async fn sync_system_update(&mut self, local: &Value) -> Result<(), Error> {
         let (context, Some(remote)) = (self.context.clone(), self.remote.clone()) else { return Ok(()) };
         let (name, key) = (&context.config.node_name, NODES.key("", &context.config.node_name));
-        context.objects().update(&key, |node| system_update::copy_request(&remote, node)).await.map_err(store_error)?;
+        let copy = |node: &mut Value| {
+            system_update::copy_request(&remote, node) | system_update::copy_acknowledgement(&remote, node)
+        };
+        context.objects().update(&key, copy).await.map_err(store_error)?;
         if let Some(patch) = system_update::status_patch(local, &remote) {
             let node = context.client.patch(&path(name), Patch::Merge, &patch).await?;
             self.set_remote(Some(&node));

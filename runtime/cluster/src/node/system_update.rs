@@ -2,13 +2,14 @@
 //! the agent acts on them, and the version and the status are copied back.
 
 use husk_api::system_update::{REQUEST, STATUS, VERSION_LABEL};
+use husk_apiserver::internal::ACKNOWLEDGE_LOSS;
 use serde_json::{Value, json};
 
-use crate::replica::json::pick;
+use crate::replica::json::{condition, pick, text};
 
-/// Returns the annotations of the cluster's Node that concern updates.
+/// Returns the annotations of the cluster's Node that the node acts on.
 pub(super) fn annotations(remote: &Value) -> Value {
-    pick(&remote["metadata"]["annotations"], &[&REQUEST[..], &[STATUS][..]].concat())
+    pick(&remote["metadata"]["annotations"], &[&REQUEST[..], &[STATUS, ACKNOWLEDGE_LOSS][..]].concat())
 }
 
 /// Makes the request on the `local` Node of a board equal to the one on the cluster's. Returns whether it has changed.
@@ -25,6 +26,14 @@ pub(super) fn copy_request(remote: &Value, local: &mut Value) -> bool {
         has_changed |= before.as_ref() != wanted.get(key);
     }
     has_changed
+}
+
+/// Copies the acknowledgement of the loss that the `local` Node reports. Returns whether that Node has changed.
+pub(super) fn copy_acknowledgement(remote: &Value, local: &mut Value) -> bool {
+    let id = &remote["metadata"]["annotations"][ACKNOWLEDGE_LOSS];
+    // An outdated ID must not overwrite one that was set on the node itself.
+    let is_current = text(&condition(&local["status"], "StateLost")["message"]).ends_with(&format!("={}", text(id)));
+    is_current && std::mem::replace(&mut local["metadata"]["annotations"][ACKNOWLEDGE_LOSS], id.clone()) != *id
 }
 
 /// Returns the merge patch that gives the cluster's Node the version and the status of the `local` one, if they differ.
@@ -46,6 +55,15 @@ mod tests {
         let mut node = json!({"metadata": {"labels": {}}});
         node["metadata"]["annotations"] = annotations;
         node
+    }
+
+    #[test]
+    fn only_the_current_acknowledgement_is_copied() {
+        let mut local = node(json!({}));
+        local["status"]["conditions"] = json!([{"type": "StateLost", "message": format!("run: {ACKNOWLEDGE_LOSS}=b")}]);
+        let mut copy =
+            |id: Value| copy_acknowledgement(&node(annotations(&node(json!({ACKNOWLEDGE_LOSS: id})))), &mut local);
+        assert_eq!([json!(null), json!("a"), json!("b"), json!("b")].map(&mut copy), [false, false, true, false]);
     }
 
     #[test]

@@ -10,6 +10,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use husk_util::internal::spare;
+
 use super::error::BundleError;
 use super::pods::{ForNode, check, join};
 use super::read::Bundle;
@@ -242,9 +244,17 @@ fn recover_staged_file(new: &Path, dir: &Path, bundles: &BTreeMap<String, Bundle
     let recorded_digest = name.and_then(|name| bundles.get(name)).and_then(|record| record.pods);
     let is_committed = recorded_digest.is_some() && Digest::of_file(new).ok() == recorded_digest;
     match name.filter(|_| is_committed) {
-        Some(name) => fs::rename(new, dir.join(format!("{name}{PODS_SUFFIX}"))).map_err(io_error_at(new)),
+        Some(name) => {
+            let path = dir.join(format!("{name}{PODS_SUFFIX}"));
+            spare::update(&path, || fs::rename(new, &path)).map_err(io_error_at(new))
+        }
         None => files::remove(new).map_err(io_error_at(new)),
     }
+}
+
+/// Returns the path of the file that holds the pods of a bundle.
+pub(crate) fn pods_path(data_dir: &Path, bundle: &str) -> PathBuf {
+    PodsFile::new(data_dir, bundle).path
 }
 
 /// The file that holds the pods of a bundle.
@@ -287,7 +297,7 @@ impl PodsFile {
                 synced => synced,
             }
         };
-        put().map_err(io_error_at(&self.path))
+        spare::update(&self.path, put).map_err(io_error_at(&self.path))
     }
 
     fn discard_staged(&self) {

@@ -39,6 +39,7 @@ pub use build::{
     build_with_version,
 };
 pub use error::BundleError;
+pub(crate) use import::pods_path;
 pub use import::{InstalledBundle, TakenBundle, installed, installed_versions, remove, take};
 pub use import::{finish_interrupted_import, pods_dir};
 pub use keys::{PrivateKey, PublicKey};

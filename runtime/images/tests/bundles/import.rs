@@ -125,7 +125,7 @@ fn import_is_atomic() {
     assert!(error.contains("edge.yaml: "), "{error}");
     let mut after = fixture.snapshot();
     // The rollback rewrote the previous index.
-    after.retain(|name, _| name != "images/index.json.old");
+    after.retain(|name, _| name != "images/index.json.old" && name != "images/.index.json.spare");
     assert!(after.iter().all(|(name, bytes)| before.get(name) == Some(bytes)), "{:?}", after.keys());
 }
 

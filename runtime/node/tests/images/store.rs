@@ -229,6 +229,7 @@ fn damaged_index_falls_back_to_previous() {
     fixture.store().import(&file, Some("app:2")).expect("imported");
     let index = fixture.path("images/index.json");
     let whole = fs::read(&index).expect("read");
+    fs::remove_file(fixture.path("images/.index.json.spare")).expect("removed");
     for damage in [&whole[..whole.len() / 2], b"", b"\0\0\0\0"] {
         fs::write(&index, damage).expect("damaged");
         assert_eq!(fixture.names(), ["docker.io/library/app:1"]);

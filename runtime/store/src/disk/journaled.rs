@@ -108,7 +108,10 @@ impl Disk {
     }
 
     /// Runs `work` if the store has or gets a journal.
-    fn with_journal(&mut self, work: impl FnOnce(&mut Self, &mut Journaled) -> io::Result<()>) -> Result<(), DiskError> {
+    fn with_journal(
+        &mut self,
+        work: impl FnOnce(&mut Self, &mut Journaled) -> io::Result<()>,
+    ) -> Result<(), DiskError> {
         let Some(mut journaled) = self.journaled.take() else { return Ok(()) };
         let result = work(self, &mut journaled);
         self.journaled = Some(journaled);

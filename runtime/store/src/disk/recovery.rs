@@ -71,7 +71,11 @@ impl Disk {
         Ok(loaded)
     }
 
-    fn report_unusable_database(&mut self, damage: Option<Corruption>, losses: &mut Vec<String>) -> Result<(), OpenError> {
+    fn report_unusable_database(
+        &mut self,
+        damage: Option<Corruption>,
+        losses: &mut Vec<String>,
+    ) -> Result<(), OpenError> {
         let why = damage.map_or_else(|| "it is missing".to_owned(), |damage| damage.0);
         if why.ends_with(FROM_NEWER_AGENT) {
             let kept_as = self.medium.set_aside().map_err(|error| self.open_error("set it aside", error))?;

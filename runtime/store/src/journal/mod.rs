@@ -197,7 +197,8 @@ impl Journal {
         let count = chunks.len();
         let positions: Vec<usize> = self.free.iter().copied().take(count).collect();
         self.sequence += 1;
-        let header = Header { kind, sequence: self.sequence, parent: self.head, index: 0, count, capacity: self.capacity };
+        let header =
+            Header { kind, sequence: self.sequence, parent: self.head, index: 0, count, capacity: self.capacity };
 
         let [first, second] =
             self.mirror.write(&positions, |index| page::encode(Header { index, ..header }, chunks[index]));

@@ -54,7 +54,9 @@ pub(super) struct Header {
 pub(super) fn encode(header: Header, payload: &[u8]) -> io::Result<Page> {
     let mut page = [0; PAGE];
     let (start, checked) = page.split_at_mut(CHECKED);
-    postcard::to_slice(&(header, payload), checked).map_err(invalid)?;
+    // serde would copy the payload one byte at a time.
+    let used = postcard::to_slice(&(header, payload.len()), checked).map_err(invalid)?.len();
+    (&mut checked[used..]).write_all(payload)?;
     start.copy_from_slice(&[&MAGIC[..], &checksum(checked)].concat());
     Ok(page)
 }
@@ -76,7 +78,9 @@ pub(super) fn pack(edits: impl Iterator<Item = io::Result<Edit>>) -> io::Result<
     // Level 1 has only fixed Huffman codes, which enlarge encrypted values.
     let mut encoder = ZlibEncoder::new(Vec::new(), Compression::new(2));
     for edit in edits {
-        encoder.write_all(&postcard::to_allocvec(&edit?).map_err(invalid)?)?;
+        let (key, value) = edit?;
+        encoder.write_all(&postcard::to_allocvec(&(key, value.as_ref().map(Vec::len))).map_err(invalid)?)?;
+        encoder.write_all(&value.unwrap_or_default())?;
     }
     encoder.finish()
 }

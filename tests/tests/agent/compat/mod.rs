@@ -9,6 +9,7 @@ pub(crate) mod fixtures;
 mod flags;
 mod frames;
 mod guests;
+mod journal;
 mod saved_logs;
 
 use serde_json::Value;

@@ -1,0 +1,118 @@
+//! The store's part of a backup, in the postcard format.
+
+use std::collections::HashSet;
+use std::io;
+use std::sync::Arc;
+
+use husk_apiserver::{NODES, PODS};
+use husk_core::record::PodRecord;
+use husk_store::internal::contents;
+use husk_store::{Batch, Expect, ObjectKey, Store};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::format::invalid;
+use crate::status::pod_object::is_mirror_pod;
+
+/// The fields, labels and annotations whose value is the name of a node.
+const NODE_NAME_KEYS: [&str; 4] =
+    ["nodeName", "kubernetes.io/hostname", "volume.kubernetes.io/selected-node", "metadata.name"];
+
+/// The contents of a store at one moment.
+#[derive(Deserialize, Serialize)]
+pub(super) struct State {
+    pub(super) objects: Vec<SavedObject>,
+    records: Vec<(Arc<str>, Arc<[u8]>)>,
+    facts: Vec<(Arc<str>, Arc<[u8]>)>,
+}
+
+#[derive(Deserialize, Serialize)]
+pub(super) struct SavedObject {
+    resource: String,
+    namespace: String,
+    name: String,
+    uid: Arc<str>,
+    body: Arc<[u8]>,
+}
+
+impl State {
+    pub(super) fn capture(store: &Store) -> Self {
+        let contents = contents(store);
+        let objects = contents.objects.iter().map(|object| SavedObject {
+            resource: object.key.resource().into(),
+            namespace: object.key.namespace().into(),
+            name: object.key.name().into(),
+            uid: object.uid.clone(),
+            body: object.body.clone(),
+        });
+        Self { objects: objects.collect(), records: contents.records, facts: contents.facts }
+    }
+
+    pub(super) fn encode(&self) -> io::Result<Vec<u8>> {
+        postcard::to_allocvec(self).map_err(|error| invalid(error.to_string()))
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> io::Result<Self> {
+        let state: Self = postcard::from_bytes(bytes).map_err(|_| invalid("its objects are damaged"))?;
+        match state.records.iter().find(|(_, record)| PodRecord::from_bytes(record).is_err()) {
+            Some((uid, _)) => Err(invalid(format!("the record of pod {uid} is damaged or needs a newer husk"))),
+            None => Ok(state),
+        }
+    }
+
+    /// Moves the objects to a node with another name. Static pods are dropped, because their UIDs depend on it.
+    pub(super) fn rename_node(&mut self, old: &str, new: &str) {
+        self.objects.retain(|saved| saved.resource != NODES.plural || saved.name == old);
+        self.objects.retain_mut(|saved| {
+            let Ok(mut object @ Value::Object(_)) = serde_json::from_slice(&saved.body) else { return true };
+            for part in ["metadata", "spec"] {
+                object.get_mut(part).into_iter().for_each(|part| replace_node_name(part, old, new));
+            }
+            if let Some(name) = object.pointer_mut("/metadata/name").filter(|_| saved.resource == NODES.plural) {
+                *name = new.into();
+                new.clone_into(&mut saved.name);
+            }
+            saved.body = object.to_string().into_bytes().into();
+            saved.resource != PODS.plural || !is_mirror_pod(&object)
+        });
+        self.records.retain(|(_, record)| PodRecord::from_bytes(record).is_ok_and(|record| !record.meta().is_static));
+    }
+
+    /// Returns the batch that replaces the contents of a store by these.
+    pub(super) fn into_batch(self, store: &Store) -> Batch {
+        let current = contents(store);
+        let key = |saved: &SavedObject| ObjectKey::new(&saved.resource, &saved.namespace, &saved.name);
+        let kept: HashSet<ObjectKey> = self.objects.iter().map(key).collect();
+        let surplus = current.objects.iter().filter(|object| !kept.contains(&object.key));
+
+        let batch = surplus.fold(Batch::new(), |batch, object| batch.delete(object.key.clone(), Expect::Any));
+        let batch = current.records.iter().fold(batch, |batch, (uid, _)| batch.forget(uid));
+        let batch = current.facts.iter().fold(batch, |batch, (name, _)| batch.drop_fact(name));
+
+        let batch =
+            self.objects.iter().fold(batch, |batch, it| batch.put(key(it), &it.uid, it.body.to_vec(), Expect::Any));
+        let batch = self.records.iter().fold(batch, |batch, (uid, record)| batch.record(uid, record.to_vec()));
+        self.facts.iter().fold(batch, |batch, (name, value)| batch.fact(name, value.to_vec()))
+    }
+}
+
+fn replace_node_name(value: &mut Value, old: &str, new: &str) {
+    let is_node_selector = value["key"].as_str().is_some_and(|key| NODE_NAME_KEYS.contains(&key));
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(|item| replace_node_name(item, old, new)),
+        Value::Object(fields) => {
+            for (key, field) in fields {
+                match field {
+                    Value::String(name) if name == old && NODE_NAME_KEYS.contains(&key.as_str()) => {
+                        new.clone_into(name)
+                    }
+                    Value::Array(names) if is_node_selector => {
+                        names.iter_mut().filter(|name| **name == old).for_each(|name| *name = new.into());
+                    }
+                    _ => replace_node_name(field, old, new),
+                }
+            }
+        }
+        _ => {}
+    }
+}

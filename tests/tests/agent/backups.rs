@@ -1,0 +1,125 @@
+//! `husk backup` and `husk restore`.
+
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+
+use serde_json::json;
+
+use crate::ext4::Disk;
+use crate::workload::{MAPS, assert_objects, assert_running, claim_dir, path, populate, runs};
+use crate::world::World;
+
+/// Runs a command that must fail, and returns its standard error.
+fn refusal(world: &World, arguments: &[&str]) -> String {
+    let output = world.husk(arguments).output().expect("husk starts");
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
+/// Uploads a file without the client's checks, and returns the status code.
+fn upload(world: &World, bytes: &[u8]) -> String {
+    let mut stream = UnixStream::connect(world.path("husk.sock")).expect("connected");
+    let head =
+        format!("POST /husk/restore?force=true HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n", bytes.len());
+    stream.write_all(&[head.as_bytes(), bytes].concat()).expect("sent");
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).expect("a response");
+    String::from_utf8_lossy(&status[9..]).into_owned()
+}
+
+#[test]
+fn replacement_with_another_name_takes_over() {
+    let mut old = World::new(&[]);
+    populate(&mut old);
+    let long = "directory/".repeat(30);
+    fs::create_dir_all(claim_dir(&old).join(&long)).expect("created");
+    symlink("../../state.key", claim_dir(&old).join("link")).expect("linked");
+    let file = path(&old, "backup.tar.gz");
+    old.husk_stdout(&["backup", &file, "--claims"]);
+    assert_eq!(fs::metadata(&file).expect("a file").permissions().mode() & 0o777, 0o600);
+    old.kill();
+
+    let mut new = World::without_agent(&[]);
+    new.launch_as(new.husk(&["agent", "--node-name", "edge-8", "--data-dir", &path(&new, "data")]));
+    new.wait_until_serving();
+    new.seed_code_cache();
+    new.husk_stdout(&["restore", &file]);
+    assert_objects(&mut new);
+    assert_running(&mut new, "edge-8");
+    assert_eq!(runs(&mut new), "once job last ");
+    assert_eq!(new.husk_stdout(&["get", "nodes", "-o", "name"]), "node/edge-8\n");
+    assert_eq!(fs::read_link(claim_dir(&new).join("link")).expect("a symlink"), Path::new("../../state.key"));
+    assert!(claim_dir(&new).join(long).is_dir() && !new.data.join("restore").exists());
+}
+
+#[test]
+fn only_an_intact_forced_restore_replaces_objects() {
+    let mut world = World::new(&[]);
+    populate(&mut world);
+    let [file, bad] = ["backup.tar.gz", "bad.tar.gz"].map(|name| path(&world, name));
+    world.husk_stdout(&["backup", &file]);
+    world.send("POST", MAPS, &json!({"metadata": {"name": "later"}})).ok();
+    let later = |world: &World| world.get(&format!("{MAPS}/later")).expect("a response").code;
+
+    let intact = fs::read(&file).expect("a file");
+    for at in [0, 40, intact.len() / 2, intact.len() - 200, intact.len() - 6] {
+        let mut flipped = intact.clone();
+        flipped[at] ^= 0x55;
+        for bytes in [&flipped[..], &intact[..at]] {
+            fs::write(&bad, bytes).expect("written");
+            assert!(refusal(&world, &["restore", "--force", &bad]).contains("not a usable backup"));
+            assert_eq!(upload(&world, bytes), "400");
+        }
+    }
+    assert!(refusal(&world, &["restore", &file]).contains("--force"));
+    world.kill();
+    world.start();
+    assert_eq!(later(&world), 200);
+
+    // A kill does not cancel an accepted restore, and a claim without files in the backup keeps its own.
+    assert_eq!(upload(&world, &intact), "202");
+    world.kill();
+    world.start();
+    assert_eq!(later(&world), 404);
+    assert_objects(&mut world);
+    assert_eq!(runs(&mut world), "once job last ");
+}
+
+#[test]
+fn full_disk_allows_a_backup_and_refuses_a_restore() {
+    let mut world = World::without_agent(&[]);
+    let Some(disk) = Disk::new(&world) else { return };
+    world.start();
+    disk.fill_blocks();
+    let file = path(&world, "backup.tar.gz");
+    world.husk_stdout(&["backup", "--claims", &file]);
+    assert!(refusal(&world, &["restore", &file]).contains("free some space"));
+
+    disk.free();
+    world.husk_stdout(&["restore", &file]);
+}
+
+#[test]
+fn remote_backups_need_an_administrator() {
+    let Some((world, _)) = crate::tokens::start() else { return };
+    let rules = json!([{"verbs": ["*"], "nonResourceURLs": ["*"]}]);
+    let role = json!({"metadata": {"name": "urls"}, "rules": rules});
+    world.send("POST", "/apis/rbac.authorization.k8s.io/v1/clusterroles", &role).ok();
+
+    let [file, config, credentials] = ["backup.tar.gz", "kubeconfig", "credentials"].map(|name| path(&world, name));
+    for role in ["cluster-admin", "admin", "view", "urls"] {
+        let create =
+            ["kubeconfig", "--credentials", &credentials, "--server", "https://127.0.0.1:6443", "--role", role];
+        fs::write(&config, world.husk_stdout(&create)).expect("written");
+        for subcommand in ["backup", "restore"] {
+            let arguments = [subcommand, &file, "--kubeconfig", &config];
+            match role {
+                "cluster-admin" => drop(world.husk_stdout(&arguments)),
+                _ => assert!(refusal(&world, &arguments).contains("orbidden"), "{role}"),
+            }
+        }
+    }
+}

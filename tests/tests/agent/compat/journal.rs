@@ -1,0 +1,40 @@
+//! The first versions of the journal, of spares and parity files, and of backups.
+
+use std::fs;
+
+use serde_json::json;
+
+use super::fixtures;
+use crate::workload::claim_dir;
+use crate::world::World;
+
+fn assert_contents(world: &mut World) {
+    let secret = world.get("/api/v1/namespaces/default/secrets/db").expect("a response").ok();
+    assert_eq!(secret["data"]["password"], "aHVudGVyMg==");
+    assert_eq!(world.pod("once").expect("the pod")["status"]["phase"], "Succeeded");
+    assert_eq!(fs::read_to_string(claim_dir(world).join("reading")).expect("a file"), "21.5\n");
+
+    let container = json!({"name": "app", "image": "registry.invalid/exit:1", "imagePullPolicy": "Never"});
+    world.create("again", &json!({"restartPolicy": "Never", "containers": [container]}));
+    world.pod_until("again", |pod| pod["status"]["phase"] == "Succeeded");
+}
+
+#[test]
+fn second_copies_of_version_1_repair_the_data() {
+    let mut world = World::without_agent(&[]);
+    fixtures::unpack("../v3/data-journal", &world.path("."));
+    let blobs = fs::read_dir(world.data.join("images/blobs/sha256")).expect("blobs").flatten().map(|blob| blob.path());
+    for file in blobs.chain(["state.journal-0", "state.key", "images/index.json"].map(|name| world.data.join(name))) {
+        fs::write(file, "").expect("truncated");
+    }
+
+    world.start();
+    assert_contents(&mut world);
+}
+
+#[test]
+fn backup_of_version_1_restores() {
+    let mut world = World::with_empty_cache(&[]);
+    world.husk_stdout(&["restore", &fixtures::path("../v3/backup.tar.gz").to_string_lossy()]);
+    assert_contents(&mut world);
+}
