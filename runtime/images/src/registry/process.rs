@@ -16,6 +16,7 @@ use rustix::process::{Resource, Rlimit, Signal};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
+use tokio::time::error::Elapsed;
 
 use super::failure::{Failure, PullErrorKind, PullFailure};
 use super::pull::{Progress, Pull};
@@ -32,6 +33,9 @@ const MAX_LINE_BYTES: u64 = 1 << 20;
 const MAX_STDERR_BYTES: u64 = 16 << 10;
 /// Interval between progress reports.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+/// Time without a message after which the child is killed. Its own timeouts do not cover a lock, a dead disk or a
+/// response that trickles, and other pulls wait for it. Unpacking a large image on a slow card must fit.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Environment variables that are passed to the child.
 const VARIABLES: [&str; 10] = [
@@ -155,22 +159,28 @@ impl Puller {
             if let Some(mut stdin) = stdin {
                 let _ = stdin.write_all(&text).await;
             }
+            Ok(())
         };
         let answers = async move {
             let mut answers = MessageReader::default();
             if let Some(mut stdout) = stdout {
-                answers.read_all(&mut stdout, progress).await;
+                answers.read_all(&mut stdout, progress).await?;
             }
-            answers.result
+            Ok(answers.result)
         };
         let stderr_text = async move {
             let mut stderr_text = Vec::new();
             if let Some(stderr) = stderr {
                 let _ = stderr.take(MAX_STDERR_BYTES).read_to_end(&mut stderr_text).await;
             }
-            String::from_utf8_lossy(&stderr_text).trim().to_owned()
+            Ok(String::from_utf8_lossy(&stderr_text).trim().to_owned())
         };
-        let ((), result, stderr_text) = tokio::join!(write_request, answers, stderr_text);
+        let ((), result, stderr_text) =
+            tokio::try_join!(write_request, answers, stderr_text).map_err(|_: Elapsed| {
+                let message =
+                    format!("the pull process made no progress for {SILENCE_TIMEOUT:?}; check the disk and the link");
+                Failure::new(PullErrorKind::Node, message)
+            })?;
         let status = process.wait().await.map_err(spawn_error)?;
         match result {
             Some(ChildMessage::Done(imported)) => Ok(imported),
@@ -200,9 +210,9 @@ impl MessageReader {
         &mut self,
         from: &mut (impl tokio::io::AsyncRead + Unpin),
         progress: &mut (dyn FnMut(Progress) + Send),
-    ) {
+    ) -> Result<(), Elapsed> {
         let mut buffer = [0; 4096];
-        while let Ok(read @ 1..) = from.read(&mut buffer).await {
+        while let Ok(read @ 1..) = tokio::time::timeout(SILENCE_TIMEOUT, from.read(&mut buffer)).await? {
             for byte in &buffer[..read] {
                 match byte {
                     b'\n' => {
@@ -219,5 +229,21 @@ impl MessageReader {
                 }
             }
         }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn hung_child_fails_the_pull() {
+        let image = "registry.test/app:1".parse().expect("a name");
+        let request = Pull::without_store(&image, &Default::default(), &Default::default()).expect("a request");
+        let puller = Puller { program: "/bin/sleep".into(), arguments: vec!["100".into()] };
+
+        let failure = puller.pull(&request, &mut |_| {}).await.expect_err("a timeout");
+        assert!(failure.reported.message.contains("made no progress"), "{failure:?}");
     }
 }
