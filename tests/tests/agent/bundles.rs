@@ -24,7 +24,7 @@ fn husk(world: &World, args: &[&str]) {
 }
 
 /// Builds a bundle named `edge` from these pods, each with its own image and module.
-fn build(world: &World, to: &str, pods: &[&str], more: &[&str]) -> PathBuf {
+pub(crate) fn build(world: &World, to: &str, pods: &[&str], more: &[&str]) -> PathBuf {
     let mut args = vec!["bundle".to_owned(), "build".into(), "--name".into(), "edge".into(), "-o".into(), to.into()];
     for pod in pods {
         let text = format!(
@@ -44,7 +44,7 @@ fn sign(world: &World, bundle: &Path) {
 }
 
 /// Copies a bundle into the bundle directory under a hidden name, then renames it.
-fn deliver(world: &World, bundle: &Path, name: &str) {
+pub(crate) fn deliver(world: &World, bundle: &Path, name: &str) {
     let directory = world.data.join("bundles");
     fs::create_dir_all(&directory).expect("made");
     let hidden = directory.join(format!(".{name}"));

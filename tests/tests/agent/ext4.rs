@@ -10,7 +10,7 @@ use crate::world::World;
 /// An ext4 file system on a loop device, mounted at the data directory.
 pub(crate) struct Disk {
     image: PathBuf,
-    mount_point: PathBuf,
+    pub(crate) mount_point: PathBuf,
 }
 
 impl Disk {

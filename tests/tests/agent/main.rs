@@ -62,6 +62,7 @@ mod service_user;
 mod shortages;
 mod shutdown;
 mod signed_pulls;
+mod stalls;
 mod static_pods;
 mod status_page;
 mod storage;

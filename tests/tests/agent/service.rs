@@ -14,10 +14,10 @@ use crate::world::{World, shell_with_trap};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A mock of systemd's notification socket. It reads continuously, because senders block otherwise.
-struct MockSystemd(Receiver<String>);
+pub(crate) struct MockSystemd(Receiver<String>);
 
 impl MockSystemd {
-    fn attach(world: &mut World, watchdog: &str) -> Self {
+    pub(crate) fn attach(world: &mut World, watchdog: &str) -> Self {
         let path = world.path("notify");
         let socket = UnixDatagram::bind(&path).expect("a socket");
         world.environment = vec![("NOTIFY_SOCKET", path), ("WATCHDOG_USEC", watchdog.into())];
@@ -32,12 +32,12 @@ impl MockSystemd {
     }
 
     /// Waits for the next notification.
-    fn receive(&self) -> String {
+    pub(crate) fn receive(&self) -> String {
         self.0.recv_timeout(TIMEOUT).expect("a notification")
     }
 
     /// Returns the notifications received so far.
-    fn drain(&self) -> Vec<String> {
+    pub(crate) fn drain(&self) -> Vec<String> {
         self.0.try_iter().collect()
     }
 }
