@@ -121,18 +121,18 @@ fn blocked_thread_does_not_prevent_exit() {
 
 #[test]
 fn bundle_is_retried_after_io_error() {
-let mut world = World::without_agent(&[]);
-let bundle = build(&world, "edge.tar", &["web"], &[]);
-let _systemd = start_fast(&mut world);
+    let mut world = World::without_agent(&[]);
+    let bundle = build(&world, "edge.tar", &["web"], &[]);
+    let _systemd = start_fast(&mut world);
 
-// The image store cannot be locked while this symlink points to itself.
-let lock = world.data.join("images/lock");
-fs::create_dir_all(world.data.join("images")).expect("a directory");
-std::os::unix::fs::symlink("lock", world.path("link")).expect("a symlink");
-fs::rename(world.path("link"), &lock).expect("moved");
-deliver(&world, &bundle, "edge.tar");
-world.event("edge-7", "BundleRefused", "symbolic links");
+    // The image store cannot be locked while this symlink points to itself.
+    let lock = world.data.join("images/lock");
+    fs::create_dir_all(world.data.join("images")).expect("a directory");
+    std::os::unix::fs::symlink("lock", world.path("link")).expect("a symlink");
+    fs::rename(world.path("link"), &lock).expect("moved");
+    deliver(&world, &bundle, "edge.tar");
+    world.event("edge-7", "BundleRefused", "symbolic links");
 
-fs::remove_file(lock).expect("removed");
-world.event("edge-7", "BundleTaken", "edge.tar");
+    fs::remove_file(lock).expect("removed");
+    world.event("edge-7", "BundleTaken", "edge.tar");
 }

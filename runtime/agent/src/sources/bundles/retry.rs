@@ -1,17 +1,22 @@
-//! Decides when an import that failed for lack of a resource is attempted again.
+//! Decides when an import that failed for lack of a resource, or with an I/O error, is attempted again.
 
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use husk_engine::internal::{Shortage, check_descriptors};
+use husk_images::StoreError;
 use husk_images::bundle::BundleError;
 
 /// Number of blocks or inodes that must have been freed. A bundle that never fits must not be written at every scan.
 const MIN_FREED: u64 = 64;
+/// Delay after any other I/O error, such as that of a USB drive with a loose contact.
+const IO_ERROR_DELAY: Duration = Duration::from_secs(900);
 
 /// The event that a failed import waits for.
 #[derive(Clone, Copy)]
 pub(super) enum Retry {
     Descriptors,
+    Time(Instant),
     /// More space than the disk had after the failure.
     Space {
         blocks: u64,
@@ -22,7 +27,12 @@ pub(super) enum Retry {
 impl Retry {
     /// Returns the condition for another attempt, or `None` if the bundle itself is at fault.
     pub(super) fn after(error: &BundleError, data_dir: &Path) -> Option<Self> {
-        match Shortage::from_message(&error.to_string())? {
+        let Some(shortage) = Shortage::from_message(&error.to_string()) else {
+            let BundleError::Layout(StoreError::Io { source, .. }) = error else { return None };
+            return source.raw_os_error().map(|_| Self::Time(Instant::now() + IO_ERROR_DELAY));
+        };
+
+        match shortage {
             Shortage::Transient => Some(Self::Descriptors),
             Shortage::DiskFull => {
                 let disk = rustix::fs::statvfs(data_dir).ok()?;
@@ -34,6 +44,7 @@ impl Retry {
     pub(super) fn is_due(self, data_dir: &Path) -> bool {
         match self {
             Self::Descriptors => check_descriptors().is_ok(),
+            Self::Time(at) => Instant::now() >= at,
             Self::Space { blocks, inodes } => rustix::fs::statvfs(data_dir).is_ok_and(|disk| {
                 disk.f_bavail.saturating_sub(blocks).max(disk.f_favail.saturating_sub(inodes)) >= MIN_FREED
             }),
