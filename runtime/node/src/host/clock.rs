@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use husk_core::Instant;
-use rustix::time::{ClockId, clock_gettime};
 
 /// The source of node time.
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +32,15 @@ impl Clock {
 
 /// Returns the time since boot, including time spent suspended.
 pub fn uptime() -> Duration {
-    let time = clock_gettime(ClockId::Boottime);
+    // Tokio's timers read their clock through the C library. Doing the same keeps the two in step when a preloaded
+    // library changes the speed of time, as in the soak test.
+    // SAFETY: All zeroes are a valid `timespec`, and the call writes only to it.
+    let time = unsafe {
+        let mut time: libc::timespec = std::mem::zeroed();
+        libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut time);
+        time
+    };
+
     Duration::new(u64::try_from(time.tv_sec).unwrap_or_default(), u32::try_from(time.tv_nsec).unwrap_or_default())
 }
 
