@@ -30,6 +30,7 @@ mod kind;
 mod lan;
 mod monitor;
 mod network;
+mod outage;
 mod power_loss;
 mod remote;
 mod site;

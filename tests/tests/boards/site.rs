@@ -10,7 +10,7 @@ use crate::kind::BOARD_SPEC;
 use crate::lan::{self, Peer, ROUTER, TAP};
 use crate::workstation::{Workstation, stdout_of};
 
-const ADDRESS: &str = "10.0.2.15";
+pub(crate) const ADDRESS: &str = "10.0.2.15";
 
 /// A cluster and the DHCP server of its network.
 pub(crate) struct Site {

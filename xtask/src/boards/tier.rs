@@ -23,7 +23,7 @@ const DEFAULT_BOARDS: [&str; 2] = ["virt-aarch64", "netduinoplus2"];
 /// The board that also runs the long tests in the full tier.
 const LONG_TESTS_BOARD: &str = "virt-aarch64";
 /// Selects the board tests other than the long ones, which join a cluster or update the system. One update remains.
-const WITHOUT_LONG_TESTS: &str = "not test(/^cluster::|^budget::joined_|^uplink::|^wifi::|^time::(cron|future|saved)_|^update|^unattended::|^storage::recurring_/) | test(/^update::delta_/)";
+const WITHOUT_LONG_TESTS: &str = "not test(/^cluster::|^outage::|^budget::joined_|^uplink::|^wifi::|^time::(cron|future|saved)_|^update|^unattended::|^storage::recurring_/) | test(/^update::delta_/)";
 
 /// Returns whether the tier includes the board.
 pub(super) fn includes(tier: Tier, board: &str) -> bool {
