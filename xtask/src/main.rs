@@ -19,6 +19,7 @@ mod run;
 mod setup;
 mod sim;
 mod small;
+mod soak;
 mod sysroot;
 mod test;
 mod tests_run;
@@ -48,6 +49,7 @@ const TASKS: &[Task] = &[
     languages::TASK,
     vectors::TASK,
     sim::TASK,
+    soak::TASK,
     conformance::TASK,
     compat::TASK,
     fuzz::TASK,

@@ -315,7 +315,7 @@ impl Drop for World {
 
 /// Returns a file with the native code of the built-in Wasm shell. It is shared between processes, because nextest runs
 /// each test in its own.
-fn compiled_shell() -> PathBuf {
+pub(crate) fn compiled_shell() -> PathBuf {
     let shared = Path::new(env!("CARGO_TARGET_TMPDIR")).join("compiled-shell");
     std::fs::create_dir_all(&shared).expect("a directory");
     let lock = std::fs::File::create(shared.join("lock")).expect("a file");

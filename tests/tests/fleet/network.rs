@@ -90,7 +90,8 @@ impl Host {
         check(unsafe { libc::setns(self.0.as_raw_fd(), libc::CLONE_NEWNET) });
     }
 
-    fn connect(&self, interface: &str, address: &str) {
+    /// Gives an interface an address and the default route.
+    pub(crate) fn connect(&self, interface: &str, address: &str) {
         self.enter(|| {
             ip(&format!("address add {address} dev {interface}"));
             ip(&format!("route add default dev {interface}"));
@@ -193,12 +194,14 @@ fn masquerade() -> bool {
     iptables.status().is_ok_and(|status| status.success())
 }
 
-fn ip(arguments: &str) {
+/// Runs `ip` on the current host.
+pub(crate) fn ip(arguments: &str) {
     let status = Command::new("ip").args(arguments.split(' ')).status();
     assert!(status.expect("ip starts").success(), "ip {arguments}");
 }
 
+/// Asserts that a system call has succeeded.
 #[track_caller]
-fn check(result: libc::c_int) {
+pub(crate) fn check(result: libc::c_int) {
     assert!(result == 0, "{}", io::Error::last_os_error());
 }

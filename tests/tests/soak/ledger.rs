@@ -1,0 +1,99 @@
+//! A client that keeps writing during the faults, and remembers which of its writes were acknowledged.
+
+use anyhow::{Result, ensure};
+use fastrand::Rng;
+use serde_json::{Value, json};
+
+use crate::api::{Api, text};
+use crate::node::Node;
+use crate::workloads::deployment;
+use crate::world::shell;
+
+pub(crate) struct Ledger<'a> {
+    entries: Vec<Entry<'a>>,
+    rng: Rng,
+    pub(crate) acknowledged: usize,
+}
+
+struct Entry<'a> {
+    api: Api<'a>,
+    resource: &'static str,
+    name: String,
+    /// The last acknowledged version, and those of later writes with an unknown outcome. An absent object has "".
+    versions: Vec<String>,
+}
+
+impl<'a> Ledger<'a> {
+    pub(crate) fn new(node: &Node<'a>, seed: u64) -> Self {
+        let mut entries = Vec::new();
+        for (api, resource, count) in
+            [(&node.local, "configmaps", 3), (&node.local, "secrets", 2), (&node.owner, "deployments", 2)]
+        {
+            let entry =
+                |index| Entry { api: api.clone(), resource, name: format!("w{index}"), versions: vec![String::new()] };
+            entries.extend((0..count).map(entry));
+        }
+        Self { entries, rng: Rng::with_seed(seed), acknowledged: 0 }
+    }
+
+    /// Creates, changes or deletes one object. It first checks the object, because the write would hide a loss.
+    pub(crate) fn write(&mut self) -> Result<()> {
+        let entry = self.rng.choice(&mut self.entries).expect("an entry");
+        let version = if self.rng.u8(..4) == 0 { String::new() } else { self.rng.u32(..).to_string() };
+        let Some(current) = entry.read()? else { return Ok(()) };
+
+        let (status, response) = match (current.as_str(), version.as_str()) {
+            ("", "") => return Ok(()),
+            (_, "") => entry.api.request("DELETE", &entry.path(), None),
+            ("", _) => entry.api.request("POST", entry.resource, Some(&entry.object(&version))),
+            _ => entry.api.request("PATCH", &entry.path(), Some(&entry.object(&version))),
+        };
+        ensure!(!matches!(status, 400 | 415 | 422), "{} is invalid: {response}", entry.path());
+
+        if (200..300).contains(&status) {
+            entry.versions.clear();
+            self.acknowledged += 1;
+        }
+        entry.versions.push(version);
+        Ok(())
+    }
+
+    /// Checks that every acknowledged write is present.
+    pub(crate) fn verify(&self) -> Result<()> {
+        for entry in &self.entries {
+            ensure!(entry.read()?.is_some(), "{} cannot be read", entry.path());
+        }
+        Ok(())
+    }
+}
+
+impl Entry<'_> {
+    /// Returns the stored version, or `None` if the server is unavailable. A version that cannot be right is an error.
+    fn read(&self) -> Result<Option<String>> {
+        let (200 | 404, object @ Value::Object(_)) = self.api.request("GET", &self.path(), None) else {
+            return Ok(None);
+        };
+
+        let version = text(&object, "/metadata/labels/version").to_owned();
+        let expected = &self.versions;
+        ensure!(
+            expected.contains(&version),
+            "lost write: {} has version {version:?}, not one of {expected:?}",
+            self.path()
+        );
+        Ok(Some(version))
+    }
+
+    fn path(&self) -> String {
+        format!("{}/{}", self.resource, self.name)
+    }
+
+    fn object(&self, version: &str) -> Value {
+        if self.resource == "deployments" {
+            return deployment(&self.api, &self.name, version, shell("sleep 1000000"));
+        }
+
+        // The value is valid Base64, and can span several sectors.
+        json!({"metadata": {"name": self.name, "labels": {"version": version}}, "data": {"value": version.repeat(600)}})
+    }
+}

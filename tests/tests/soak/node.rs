@@ -1,0 +1,142 @@
+//! The node under test: an agent with its disk, clock, adapter and uplink.
+
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::{fs, thread};
+
+use serde_json::json;
+
+use crate::adapter::Adapter;
+use crate::api::{Api, Server};
+use crate::clock::Clock;
+use crate::disk::{Disk, output_of};
+use crate::husk::command;
+use crate::schedule::{Mode, Schedule};
+use crate::site::{Cluster, Site};
+use crate::world::{World, compiled_shell};
+
+pub(crate) struct Node<'a> {
+    /// Declared before `world`, so that it is unmounted before the directory is removed.
+    pub(crate) disk: Disk,
+    pub(crate) world: World,
+    pub(crate) adapter: Option<Adapter>,
+    pub(crate) clock: Clock,
+    pub(crate) site: &'a Site,
+    pub(crate) cluster: Option<&'a Cluster>,
+    /// The agent's own API.
+    pub(crate) local: Api<'a>,
+    /// The API that has the workloads: the cluster's if the node is joined.
+    pub(crate) owner: Api<'a>,
+    seed: u64,
+}
+
+impl<'a> Node<'a> {
+    /// Prepares a node whose agent has not been started.
+    pub(crate) fn new(schedule: &Schedule, speed: u32, site: &'a Site, cluster: &'a Cluster) -> Self {
+        let mut world = World::without_agent(&[]);
+        let disk = Disk::mount_new(world.path("disk"));
+        world.data = world.path("disk/husk");
+        world.environment = vec![
+            ("LD_PRELOAD", Path::new(command().get_program()).with_file_name("examples/libclock.so")),
+            ("HUSK_TEST_SPEED", speed.to_string().into()),
+            ("HUSK_TEST_WALL", world.path("wall")),
+            ("HUSK_TEST_BOOT", world.path("boot")),
+        ];
+
+        // A fast clock does not make the compiler faster.
+        let devices = json!({"serial.husk.dev/bus": {"path": world.path("tty")}});
+        world.configure(&json!({"husk": {"devices": devices, "compileTimeout": "2h"}}).to_string());
+        let adapter = Some(Adapter::plug_in(world.path("tty")));
+
+        let cluster = (schedule.mode == Mode::Joined).then_some(cluster);
+        let local = Api { server: Server::Agent(world.path("husk.sock")), node: format!("seed-{}", schedule.seed) };
+        let server = cluster.map_or(local.server.clone(), |cluster| Server::Cluster(&cluster.plane));
+        let owner = Api { server, node: local.node.clone() };
+
+        let node =
+            Self { disk, world, adapter, clock: Clock::start(speed), site, cluster, local, owner, seed: schedule.seed };
+        node.set_clock_error(0);
+        node.change_boot_id();
+        node
+    }
+
+    /// Starts the agent for the first time, and joins the cluster if there is one.
+    pub(crate) fn commission(&mut self) {
+        self.site.link.restore();
+        self.start();
+
+        let shell = compiled_shell();
+        fs::copy(&shell, self.world.data.join("modules").join(shell.file_name().expect("a name"))).expect("copied");
+
+        if let Some(cluster) = self.cluster {
+            let mut join = self.world.husk(&["join", &cluster.address(), "--token", &cluster.token]);
+            join.args(["--discovery-token-ca-cert-hash", &cluster.plane.ca_hash(), "--data-dir"]).arg(&self.world.data);
+            self.site.host.enter(|| output_of(&mut join));
+        }
+    }
+
+    /// Starts the agent. It must serve its API under every fault.
+    pub(crate) fn start(&mut self) {
+        let mut agent = command();
+        agent.current_dir(self.world.path("")).args(["agent", "--socket=husk.sock", "--static-pods=manifests"]);
+        agent.args(["--node-name", &self.local.node, "--data-dir"]).arg(&self.world.data).args(&self.world.extra_args);
+
+        self.site.host.enter(|| self.world.launch_as(agent));
+        self.world.wait_until_serving();
+    }
+
+    /// Kills the agent, which must not have exited by itself.
+    pub(crate) fn kill(&mut self) {
+        self.world.wait_until_serving();
+        self.world.kill();
+    }
+
+    pub(crate) fn change_boot_id(&self) {
+        fs::write(self.world.path("boot"), fastrand::u128(..).to_string()).expect("written");
+    }
+
+    /// Makes the wall clock wrong by a number of seconds.
+    pub(crate) fn set_clock_error(&self, seconds: i64) {
+        let new = self.world.path("wall.new");
+        fs::write(&new, (self.clock.wall_offset + seconds).to_string()).expect("written");
+        fs::rename(new, self.world.path("wall")).expect("renamed");
+    }
+
+    /// Returns the agent's anonymous resident memory in bytes.
+    pub(crate) fn memory(&self) -> u64 {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.world.pid())).expect("the agent runs");
+        let kibibytes = status.split_whitespace().skip_while(|word| *word != "RssAnon:").nth(1);
+        kibibytes.and_then(|number| number.parse::<u64>().ok()).expect("the agent runs") << 10
+    }
+
+    /// Adds a line to the agent's log, so that the faults appear between their effects.
+    pub(crate) fn note(&self, message: &str) {
+        if let Ok(mut log) = fs::File::options().append(true).open(self.world.path("log")) {
+            let _ = log.write_all(format!("soak: {message}\n").as_bytes());
+        }
+    }
+}
+
+impl Drop for Node<'_> {
+    fn drop(&mut self) {
+        if thread::panicking() {
+            for path in ["/api/v1/nodes", "pods", "jobs", "cronjobs", "/api/v1/events"] {
+                self.note(&format!("{path} on the node: {}", self.local.request("GET", path, None).1));
+            }
+            self.note(&format!("pods of the owner: {}", self.owner.request("GET", "pods", None).1));
+            let _ = fs::copy(self.world.path("log"), saved_log(self.seed));
+        }
+
+        if self.cluster.is_some() {
+            let _ = self.owner.delete("deployments");
+            let _ = self.owner.delete(&format!("/api/v1/nodes/{}", self.owner.node));
+        }
+    }
+}
+
+/// Returns the path at which a failed seed leaves the agent's log and its last objects.
+pub(crate) fn saved_log(seed: u64) -> PathBuf {
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("soak");
+    let _ = fs::create_dir_all(&dir);
+    dir.join(format!("{seed}.log"))
+}

@@ -1,0 +1,75 @@
+//! `cargo xtask soak`: exposes real agents to overlapping faults, and checks that they recover by themselves.
+
+use std::ops::Range;
+
+use anyhow::{Context, Result, ensure};
+use pico_args::Arguments;
+
+use crate::run::{build, cargo, run};
+use crate::{Task, guests, reject_extra_args, setup};
+
+pub(crate) const TASK: Task = Task {
+    name: "soak",
+    summary: "Expose real agents to overlapping faults and check that they recover",
+    help: "\
+Usage: cargo xtask soak [--seeds N | --seeds FIRST..END | --seed S] [--jobs N] [--speed N]
+
+Runs one agent per seed, on an ext4 loop device in its own network namespace. Agents with an
+odd seed join a real control plane. Needs root.
+
+  --seeds   the number of seeds, or a range without its end (default: 200)
+  --seed    one seed
+  --jobs    agents that run at once, at most 100 (default: 8 per CPU)
+  --speed   factor by which the agents' timers are shortened, at most 100 (default: 20);
+            with 1 they keep their defaults, and a seed takes over half an hour
+
+A failure prints its seed and schedule, and leaves the agent's log in tmp/soak in the target
+directory. A seed fixes the schedule, but not the timing of the agent's threads.",
+    run: soak,
+};
+
+/// Maximum number of agents at once. Each takes two addresses of one /24 network.
+const MAX_JOBS: usize = 100;
+const MAX_SPEED: u32 = 100;
+
+fn soak(mut arguments: Arguments) -> Result<()> {
+    let seeds = match arguments.opt_value_from_str::<_, u32>("--seed")?.map(u64::from) {
+        Some(seed) => seed..seed + 1,
+        None => arguments.opt_value_from_fn("--seeds", parse_seeds)?.unwrap_or(0..200),
+    };
+    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+    let jobs = arguments.opt_value_from_str("--jobs")?.unwrap_or(MAX_JOBS.min(8 * cpus));
+    let speed = arguments.opt_value_from_str("--speed")?.unwrap_or(20);
+    reject_extra_args(arguments)?;
+    ensure!((1..=MAX_JOBS).contains(&jobs), "--jobs must be between 1 and {MAX_JOBS}");
+    ensure!((1..=MAX_SPEED).contains(&speed), "--speed must be between 1 and {MAX_SPEED}");
+
+    setup::install_all()?;
+    guests::build_all()?;
+    build("husk")?;
+
+    let mut test = cargo();
+    test.args(["test", "--workspace", "--test", "soak", "--", "--nocapture"]);
+    test.env("HUSK_SEEDS", format!("{seeds:?}"));
+    test.env("HUSK_SOAK_JOBS", jobs.to_string()).env("HUSK_SOAK_SPEED", speed.to_string());
+    // A missing prerequisite must fail the run instead of skipping it.
+    run(test.env("CI", "true"))
+}
+
+fn parse_seeds(text: &str) -> Result<Range<u64>> {
+    let (first, end) = text.split_once("..").unwrap_or(("0", text));
+    let seeds = first.parse().ok().zip(end.parse().ok()).map(|(first, end)| first..end);
+    seeds.filter(|seeds| !seeds.is_empty()).context("expected a count such as 200, or a range such as 200..400")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn seeds_are_a_count_or_a_range() {
+        assert_eq!(parse_seeds("7").ok(), Some(0..7));
+        assert_eq!(parse_seeds("3..7").ok(), Some(3..7));
+        assert!(["0", "7..3", "..", "x"].iter().all(|text| parse_seeds(text).is_err()));
+    }
+}
