@@ -50,17 +50,20 @@ impl Disk {
     /// Takes all that is free of a resource.
     pub(crate) fn fill(&self, space: Space) {
         let dir = self.mount_point.join("filler");
+        let existing = dir.read_dir().expect("a directory").count();
+
         match space {
+            // ext4 may commit its journal three times for a failed allocation, which would count as the agent's wear.
+            // Each attempt therefore asks only for what is free, in a new file that needs no block for its extents.
             Space::Blocks => {
-                let file = File::options().append(true).open(dir.join("blocks")).expect("a file");
-                for length in (12..=SIZE.ilog2()).rev().map(|exponent| 1 << exponent) {
-                    let end = file.metadata().expect("a length").len().cast_signed();
+                for name in existing..existing + 4 {
+                    let free @ 1.. = self.free_bytes() else { return };
+                    let Ok(file) = File::create(dir.join(name.to_string())) else { return };
                     // SAFETY: The descriptor is open, and the call takes no pointers.
-                    unsafe { libc::fallocate(file.as_raw_fd(), 0, end, length) };
+                    unsafe { libc::fallocate(file.as_raw_fd(), 0, 0, free.cast_signed()) };
                 }
             }
             Space::Inodes => {
-                let existing = dir.read_dir().expect("a directory").count();
                 let failed = (existing..INODES).find(|name| File::create(dir.join(name.to_string())).is_err());
                 assert!(failed.is_some(), "the inodes did not run out");
             }
@@ -73,7 +76,7 @@ impl Disk {
         let _ = fs::remove_dir_all(&dir);
         self.sync();
 
-        fs::create_dir(&dir).and_then(|()| File::create(dir.join("blocks"))).expect("a file");
+        fs::create_dir(&dir).expect("a directory");
         self.sync();
     }
 
@@ -100,6 +103,16 @@ impl Disk {
     pub(crate) fn written(&self) -> u64 {
         let stat = fs::read_to_string(self.device.replace("/dev", "/sys/block") + "/stat").expect("statistics");
         512 * stat.split_whitespace().nth(6).and_then(|sectors| sectors.parse::<u64>().ok()).expect("a count")
+    }
+
+    fn free_bytes(&self) -> u64 {
+        let root = File::open(&self.mount_point).expect("a directory");
+        // SAFETY: All zeroes are a valid `statvfs`, and the call writes only to it.
+        unsafe {
+            let mut usage: libc::statvfs = std::mem::zeroed();
+            check(libc::fstatvfs(root.as_raw_fd(), &raw mut usage));
+            usage.f_bavail * usage.f_frsize
+        }
     }
 
     fn mount(&self) {
