@@ -125,7 +125,7 @@ fn scheduled_runs_write_only_their_records() {
     // A container may start before its predecessor has released its root.
     assert!(written(&world, "job_directories") < 256 << 10);
     let per_run = written(&world, "store") / RUNS;
-    assert!(per_run < 128 << 10, "{per_run} bytes");
+    assert!(per_run < 70 << 10, "{per_run} bytes");
 
     assert_eq!(world.terminate(), Some(0));
     assert_eq!(fs::read_dir(world.data.join("pod-logs")).expect("all logs").count() as u64, RUNS);

@@ -37,7 +37,6 @@ use crate::signal::Pending;
 use crate::stdio::{NullSink, Stdio};
 use crate::vfs::{Files, Namespace, Streams};
 use crate::wasi::{self, WasiConfig};
-use crate::working_dir::Support;
 use crate::{ContainerConfig, Image};
 
 /// Creates a pod at `ip`. Each test uses its own addresses, so that tests do not interfere.
@@ -60,9 +59,9 @@ fn pod(ports: &Ports, ip: [u8; 4]) -> Guest {
     let outputs = [Stream::Stdout, Stream::Stderr].map(|stream| Arc::new(ContainerOutput::new(Log::default(), stream)));
     let streams = Streams::new(&stdio, outputs);
     let mut wasi =
-        wasi::context(WasiConfig { argv: &[], env: &[], working_dir: None, mounts: &[], stdio }).expect("context");
+        wasi::context(WasiConfig { argv: &[], env: &[], working_dir: None, preopens: &[], stdio }).expect("context");
     Guest {
-        files: Files::new(empty_namespace(), Support::Unneeded, &mut wasi, streams).expect("no directories"),
+        files: Files::new(empty_namespace(), Vec::new(), &mut wasi, streams).expect("no directories"),
         #[cfg(feature = "wasi-p3")]
         p3: crate::p3::State::new(&Arc::new(Account::for_node(None))),
         wasi,
@@ -83,7 +82,7 @@ fn empty_namespace() -> Arc<Namespace> {
     let module = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&module, b"\0asm\x01\0\0\0").expect("written");
     let config = ContainerConfig::new(Image::open(&module).expect("an image"));
-    Arc::new(Namespace::new(&config, false).expect("no mounts"))
+    Arc::new(Namespace::new(&config, false, Arc::default(), Default::default()).expect("no mounts"))
 }
 
 fn address(text: &str) -> SocketAddr {
