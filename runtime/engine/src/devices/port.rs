@@ -15,9 +15,11 @@ trait Stream: AsyncRead + AsyncWrite + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Send> Stream for T {}
 
+type BoxedStream = Pin<Box<dyn Stream>>;
+
 /// Everything that keeps the port's descriptor open.
 struct Connection {
-    stream: Pin<Box<BufReader<Pin<Box<dyn Stream>>>>>,
+    stream: Pin<Box<BufReader<BoxedStream>>>,
     hang_up: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 

@@ -65,6 +65,7 @@ pub(super) enum Step {
 
 /// The result of a step.
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "one value exists at a time, and it is never stored")]
 pub(super) enum Outcome {
     Granted(Lease),
     /// No server replied. The lease stays in use, because only the server may be down.
