@@ -299,11 +299,13 @@ fn deletions_on_a_disk_that_stays_full_are_durable() {
     world.start();
     assert!(names.iter().all(|name| world.pod(name).is_none()));
     assert_all_stored(&world, &accepted);
-    // A mirror pod is created again once there is space.
+    // A mirror pod is created again once there is space, or at once if the deletions have made room in the journal.
+    let uid = world.pod_until("beacon-edge-7", |_| true)["metadata"]["uid"].take();
+    let is_new = |pod: Value| pod["metadata"]["uid"] != uid;
     world.delete("beacon-edge-7");
-    world.wait_until_gone("beacon-edge-7");
+    world.until("the mirror is deleted", |world| world.pod("beacon-edge-7").is_none_or(is_new).then_some(()));
     disk.free(&world, filler);
-    world.wait_until_running("beacon-edge-7");
+    assert!(is_new(world.wait_until_running("beacon-edge-7")));
 }
 
 #[test]
