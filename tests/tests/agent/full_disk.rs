@@ -266,6 +266,10 @@ fn pod_that_filled_the_disk_can_be_deleted() {
         }
         world.send("DELETE", &format!("{PODS}/hog"), options).ok();
         world.wait_until_gone("hog");
+        // A forced deletion removes the object before the volume.
+        let probe = world.path("disk/probe");
+        world.until("the volume is removed", |_| std::fs::write(&probe, vec![0; 4 << 20]).ok());
+        std::fs::remove_file(probe).expect("removed");
         wait_for_disk_pressure(&mut world, "False");
         world.create(&format!("next-{n}"), &shell("sleep 100000"));
         world.wait_until_running(&format!("next-{n}"));
@@ -348,4 +352,16 @@ fn import_frees_space_by_removing_unused_images() {
     husk("bundle import edge.tar");
     let left = husk("image ls");
     assert!(left.contains("library/three") && !left.contains("library/two"), "{left}");
+}
+
+#[test]
+fn first_report_on_a_full_disk_has_disk_pressure() {
+    let Some((mut world, disk)) = on_small_disk() else { return };
+    let _filler = disk.fill(&world);
+    world.kill();
+    world.start();
+
+    let node = world.get("/api/v1/nodes/edge-7").expect("a response").ok();
+    let mut conditions = node["status"]["conditions"].as_array().expect("conditions").iter();
+    assert!(conditions.any(|condition| condition["type"] == "DiskPressure" && condition["status"] == "True"), "{node}");
 }

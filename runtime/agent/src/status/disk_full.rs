@@ -1,6 +1,6 @@
 //! Detects a full data disk, which the node reports as `DiskPressure` even without an eviction threshold.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -23,11 +23,14 @@ pub(crate) struct DiskMonitor {
     store: Weak<Store>,
     clock: Clock,
     is_full: AtomicBool,
+    has_polled: AtomicBool,
 }
 
 impl DiskMonitor {
     pub(crate) fn new(data_dir: PathBuf, health: Arc<Health>, store: &Arc<Store>, clock: Clock) -> Self {
-        Self { data_dir, health, store: Arc::downgrade(store), clock, is_full: AtomicBool::new(false) }
+        // The Node is reported before the first poll.
+        let is_full = AtomicBool::new(has_no_space(&data_dir));
+        Self { data_dir, health, store: Arc::downgrade(store), clock, is_full, has_polled: AtomicBool::new(false) }
     }
 
     /// Returns the result of the last [`poll`](Self::poll).
@@ -47,19 +50,12 @@ impl DiskMonitor {
             // A test write clears the failure once there is space. The outcome is in `health`.
             let _ = self.health.check_store(self.store.clone(), self.clock).await;
         }
-        let is_full = self.health.store.is_full() || self.has_no_space();
-        if self.is_full.swap(is_full, Ordering::Relaxed) != is_full {
+        let is_full = self.health.store.is_full() || has_no_space(&self.data_dir);
+        let is_first = !self.has_polled.swap(true, Ordering::Relaxed);
+        if self.is_full.swap(is_full, Ordering::Relaxed) != is_full || (is_first && is_full) {
             events.push(self.event(is_full));
         }
         events
-    }
-
-    fn has_no_space(&self) -> bool {
-        let disk = machine::observe_disk(&self.data_dir);
-        let is_below = |signal, minimum| {
-            disk.get(&signal).copied().flatten().is_some_and(|left| left.capacity > 0 && left.available < minimum)
-        };
-        is_below(Signal::NodefsAvailable, MIN_AVAILABLE_BYTES) || is_below(Signal::NodefsInodesFree, 1)
     }
 
     fn event(&self, is_full: bool) -> NodeEvent {
@@ -74,4 +70,12 @@ impl DiskMonitor {
             (EventKind::Normal, "DiskAvailable", message)
         }
     }
+}
+
+fn has_no_space(dir: &Path) -> bool {
+    let disk = machine::observe_disk(dir);
+    let is_below = |signal, minimum| {
+        disk.get(&signal).copied().flatten().is_some_and(|left| left.capacity > 0 && left.available < minimum)
+    };
+    is_below(Signal::NodefsAvailable, MIN_AVAILABLE_BYTES) || is_below(Signal::NodefsInodesFree, 1)
 }
