@@ -25,6 +25,8 @@ use crate::{child, journal, usb};
 const NOTIFY: &str = "/run/notify";
 /// Maximum time between two heartbeats of the agent.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum time until the agent is ready. It may have to verify or restore much data on a slow card.
+const START_TIMEOUT: Duration = Duration::from_secs(600);
 /// Initial and maximum delay before an agent that exited is restarted.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
@@ -103,7 +105,7 @@ pub(crate) fn run(board: &Board, config: &Path, data: Mounted, watchdog: &Watchd
             // The senders live as long as this process, so the channel never disconnects.
             Ok(Event::ExtendTimeout(_)) | Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => {}
         }
-        agent.poll();
+        agent.poll(Instant::now());
         watchdog.report_progress();
         // The board is unattended, so reboot it automatically. That recovers a stalled SD card and replays the file
         // system journal.
@@ -144,16 +146,16 @@ impl<'a> Agent<'a> {
             backoff: INITIAL_BACKOFF,
             next_start: now,
         };
-        agent.poll();
+        agent.poll(now);
         agent
     }
 
     /// Starts the agent if a start is due, and kills it if it has missed its heartbeat.
-    fn poll(&mut self) {
-        let now = Instant::now();
+    fn poll(&mut self, now: Instant) {
+        let timeout = if self.is_healthy { HEARTBEAT_TIMEOUT } else { START_TIMEOUT };
         match &mut self.process {
             None if now >= self.next_start => self.start(),
-            Some(process) if now.duration_since(self.last_heartbeat) > HEARTBEAT_TIMEOUT => {
+            Some(process) if now.duration_since(self.last_heartbeat) > timeout => {
                 log("the agent missed its watchdog heartbeat; restarting it");
                 let _ = process.kill();
                 (self.last_heartbeat, self.is_healthy) = (now, false);
@@ -295,4 +297,34 @@ fn watch_notify_socket(sender: &Sender<Event>) {
             }
         }
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn start_may_take_longer_than_a_heartbeat() {
+        for (is_healthy, seconds, is_killed) in
+            [(true, 59, false), (true, 61, true), (false, 599, false), (false, 601, true)]
+        {
+            let now = Instant::now();
+            let process = std::process::Command::new("cat").stdin(Stdio::piped()).spawn().ok();
+            let mut agent = Agent {
+                config: Path::new(""),
+                process,
+                is_healthy,
+                started: now,
+                last_heartbeat: now,
+                backoff: INITIAL_BACKOFF,
+                next_start: now,
+            };
+
+            agent.poll(now + Duration::from_secs(seconds));
+
+            // Waiting closes the input, which ends a process that was not killed.
+            let status = agent.process.expect("cat starts").wait().expect("a status");
+            assert_eq!(status.success(), !is_killed, "after {seconds} s");
+        }
+    }
 }
