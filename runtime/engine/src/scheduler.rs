@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use husk_core::Instant;
 use husk_core::cpu::{CpuShare, Member, Pod, QUANTUM, RunQueue, Usage};
+use husk_util::internal::{idle, inherit, monitor};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -73,7 +74,8 @@ impl CpuScheduler {
         let state = Mutex::new(State { queue: RunQueue::default(), free: turns, wake_at: None });
         let shared = Shared { state, started: std::time::Instant::now(), sooner: Notify::new(), ticker };
         let scheduler = Self(Arc::new(shared));
-        threads.spawn(scheduler.clone().run_timer());
+        // The supervisor wakes idle loops, so this one also stalls if all guest threads are blocked.
+        threads.spawn(inherit(monitor("cpu-scheduler", scheduler.clone().run_timer())));
         scheduler
     }
 
@@ -128,9 +130,10 @@ impl CpuScheduler {
                 self.dispatch(&mut state, now, None);
                 state.wake_at.map(|at| at.saturating_since(now))
             };
+            let sooner = idle(self.0.sooner.notified());
             match wait {
-                Some(wait) => _ = tokio::time::timeout(wait, self.0.sooner.notified()).await,
-                None => self.0.sooner.notified().await,
+                Some(wait) => _ = tokio::time::timeout(wait, sooner).await,
+                None => sooner.await,
             }
         }
     }
@@ -444,4 +447,31 @@ pub(crate) async fn yield_now() {
 fn thread_cpu_time() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use husk_util::internal::{STALL_TIMEOUT, Supervisor};
+    use tokio::runtime::Builder;
+
+    use super::*;
+
+    #[test]
+    fn blocked_guest_threads_fail_the_liveness_check() {
+        let [control, guests] = [(); 2]
+            .map(|()| Builder::new_current_thread().enable_time().start_paused(true).build().expect("a runtime"));
+        let supervisor = Supervisor::default();
+        control.spawn(supervisor.clone().run());
+        let _scheduler = control.block_on(supervisor.scope(async { CpuScheduler::new(1, guests.handle(), None) }));
+        let run_guests = || guests.block_on(async { tokio::time::sleep(QUANTUM).await });
+        let wait = |time| control.block_on(async { tokio::time::sleep(time).await });
+
+        run_guests();
+        wait(STALL_TIMEOUT * 3);
+        assert_eq!(supervisor.failed(), ["cpu-scheduler"]);
+
+        run_guests();
+        wait(STALL_TIMEOUT / 2);
+        assert!(supervisor.failed().is_empty());
+    }
 }

@@ -45,6 +45,7 @@ fn assert_fails_liveness(world: &mut World, systemd: &MockSystemd, name: &str) {
 /// This also fails if any loop does not mark its wait for work, because that loop has failed by now.
 fn assert_recovers(world: &mut World, systemd: &MockSystemd) {
     world.until("/livez passes", |world| world.get("/livez").filter(|live| live.code == 200));
+    assert!(counter(world, "stalls", "cpu-scheduler").is_some(), "the guest threads are not supervised");
     assert_eq!(systemd.receive(), "WATCHDOG=1");
 }
 
