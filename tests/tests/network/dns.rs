@@ -144,3 +144,16 @@ fn link_local_server_is_reached_in_its_zone() {
     set_resolv_conf(&site, "nameserver fe80::53%lo\noptions timeout:1 attempts:1\n");
     site.until_output("client", "nslookup broker.plant.example", "can't resolve");
 }
+
+#[test]
+fn local_server_is_used_if_none_is_configured() {
+    let Some(mut site) = Site::start("") else { return };
+    site.client("client", "");
+    site.fails("client", "nslookup broker.plant.example", "can't resolve");
+    site.event("client", "DNSLookupFailed", "the node has no name server");
+
+    let Some(_server) = dnsmasq(&mut site, "127.0.0.1", &["broker.plant.example,192.0.2.7"]) else { return };
+    site.until_output("client", "nslookup broker.plant.example", "192.0.2.7");
+    set_resolv_conf(&site, "search plant.example\n");
+    site.until_output("client", "nslookup broker", "192.0.2.7");
+}

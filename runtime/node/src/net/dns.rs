@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 use std::io::Read as _;
-use std::net::{IpAddr, SocketAddr, SocketAddrV6};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
 use std::path::Path;
 use std::time::Duration;
 
@@ -31,6 +31,8 @@ pub(crate) struct DnsSettings {
     pub(super) node_servers: Vec<SocketAddr>,
     /// The name servers in `dnsConfig`, which are reached like any other destination.
     pub(super) pod_servers: Vec<IpAddr>,
+    /// The server that is used if neither the node nor the pod names one.
+    fallback_server: Option<SocketAddr>,
     pub(super) searches: Vec<String>,
     /// Minimum number of dots for a name to be tried as it is before the search domains.
     pub(super) ndots: usize,
@@ -48,6 +50,7 @@ impl Default for DnsSettings {
         Self {
             node_servers,
             pod_servers,
+            fallback_server: None,
             searches,
             ndots: 1,
             timeout: Duration::from_secs(5),
@@ -58,11 +61,17 @@ impl Default for DnsSettings {
 }
 
 impl DnsSettings {
-    /// Reads the node's file. A missing file has no name servers.
+    /// Reads the node's file. As in glibc, a missing file or one without name servers selects 127.0.0.1.
     pub(super) fn read(path: &Path) -> Self {
         let mut text = Vec::new();
         let _ = std::fs::File::open(path).and_then(|file| file.take(MAX_FILE_BYTES).read_to_end(&mut text));
-        Self::parse(&text)
+
+        let mut settings = Self::parse(&text);
+        // If nothing listens there, lookups fail at once with an event that names the missing setting.
+        if settings.node_servers.is_empty() && has_local_server() {
+            settings.fallback_server = Some((Ipv4Addr::LOCALHOST, DNS_PORT).into());
+        }
+        settings
     }
 
     /// Parses a `resolv.conf`. As in glibc, lines that are not understood are ignored.
@@ -138,6 +147,18 @@ impl DnsSettings {
     }
 }
 
+/// Returns whether a UDP socket is bound to port 53 of 127.0.0.1 or of a wildcard address.
+fn has_local_server() -> bool {
+    // The kernel prints addresses in the machine's byte order.
+    let localhost = format!("{:08X}", u32::from_ne_bytes(Ipv4Addr::LOCALHOST.octets()));
+    let port = format!(":{DNS_PORT:04X}");
+
+    ["/proc/net/udp", "/proc/net/udp6"].iter().flat_map(std::fs::read_to_string).any(|table| {
+        let mut addresses = table.lines().filter_map(|line| line.split_whitespace().nth(1)?.strip_suffix(&port));
+        addresses.any(|address| address == localhost || address.bytes().all(|digit| digit == b'0'))
+    })
+}
+
 /// Returns the interface index for the zone of a link-local address (RFC 4007), or 0 if there is no such interface.
 fn zone_index(zone: &str) -> u32 {
     nix::net::if_::if_nametoindex(zone).ok().or_else(|| zone.parse().ok()).unwrap_or(0)
@@ -178,6 +199,9 @@ impl PodDns {
         }
         settings.add_searches(self.config.searches.iter().flatten());
         settings.pod_servers = self.config.nameservers.iter().flatten().filter_map(|ip| ip.parse().ok()).collect();
+        if settings.pod_servers.is_empty() {
+            settings.node_servers.extend(settings.fallback_server);
+        }
         for option in self.config.options.iter().flatten() {
             settings.uses_tcp |= option.name.as_deref() == Some("use-vc");
             if let (Some(name), Some(Ok(value))) = (&option.name, option.value.as_deref().map(str::parse)) {
