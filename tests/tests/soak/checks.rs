@@ -1,4 +1,4 @@
-//! What a healthy node looks like from outside.
+//! Checks of a node's health through its API.
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;

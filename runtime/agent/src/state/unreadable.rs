@@ -81,3 +81,15 @@ fn new_placeholder(object: &Object, cause: &str) -> Value {
     }
     value
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unreadable_text_is_not_stored() {
+        let nested = |levels| (0..levels).fold(json!(0), |inner, _| json!([inner]));
+        assert!(readable_bytes(&nested(deep_json::MAX_READABLE_DEPTH)).is_ok());
+        assert!(readable_bytes(&nested(deep_json::MAX_READABLE_DEPTH + 1)).is_err());
+    }
+}

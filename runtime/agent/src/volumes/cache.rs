@@ -47,3 +47,29 @@ impl Cache {
         };
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use husk_apiserver::PERSISTENT_VOLUMES;
+    use husk_core::Instant;
+    use husk_store::{Batch, Expect, ObjectKey, Options};
+
+    use super::*;
+    use crate::state::boot::boot;
+
+    #[test]
+    fn only_changed_objects_are_parsed_again() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let store = Store::open(&dir.path().join("state.redb"), Options::new(boot())).expect("opened").store;
+        let mut cache = Cache::default();
+        let [_, before, after] = [("a", 1), ("b", 1), ("b", 2)].map(|(name, generation)| {
+            let body = serde_json::json!({"metadata": {"generation": generation}}).to_string();
+            let key = ObjectKey::new(PERSISTENT_VOLUMES.plural, "", name);
+            store.commit(Instant::ZERO, Batch::new().put(key, name, body.into(), Expect::Any)).expect("stored");
+            cache.list(&store, &PERSISTENT_VOLUMES)
+        });
+
+        assert!(Shared::ptr_eq(&before[0], &after[0]));
+        assert_eq!(after[1]["metadata"]["generation"], 2);
+    }
+}
