@@ -22,10 +22,10 @@ pub(crate) fn compiler(configuration: &AgentConfiguration) -> Option<Compiler> {
         .then(|| configuration.compiler(SELF_EXE.into(), vec![WORKER_SUBCOMMAND.into()]))
 }
 
-/// Returns `None`: this build has no compiler.
+/// Returns the program `husk-compiler`, if it is installed beside this binary.
 #[cfg(not(feature = "compile"))]
-pub(crate) fn compiler(_configuration: &AgentConfiguration) -> Option<Compiler> {
-    None
+pub(crate) fn compiler(configuration: &AgentConfiguration) -> Option<Compiler> {
+    husk_engine::internal::installed_compiler().map(|program| configuration.compiler(program, Vec::new()))
 }
 
 /// How guests are preempted.

@@ -1,24 +1,27 @@
 //! On-disk cache of compiled code.
 //!
-//! A file's name consists of the module's SHA-256, the engine's compatibility hash and the file's own SHA-256. The last
-//! is verified before the file is used, so a file that is corrupt or was truncated by a power failure is recompiled.
+//! A file's name consists of the module's SHA-256, the engine's cache key and the file's own SHA-256. The last is
+//! verified before the file is used, so a file that is corrupt or was truncated by a power failure is recompiled.
 //!
 //! Native code runs without further checks, so the directory is used only if the agent's user owns it and no other user
 //! has access.
 //!
-//! Storing a file removes code for other engines and, above the size limit, the least recently used files.
+//! The systems in both slots of a board share the directory. Each module therefore keeps its code for one other engine,
+//! the most recently used. Above the size limit, storing a file removes the least recently used ones.
 
 use std::cmp::Reverse;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{Mode, OFlags, XattrFlags};
 use sha2::{Digest as _, Sha256};
 
 use crate::image::{PrecompiledCode, hex};
@@ -26,6 +29,10 @@ use crate::shortage::Shortage;
 
 /// Directory mode that grants access to the owner only.
 const PRIVATE: u32 = 0o700;
+/// The extended attribute of a code file that holds the path of its module.
+const SOURCE_ATTRIBUTE: &str = "user.husk.source";
+/// `PATH_MAX` of Linux.
+const MAX_PATH: usize = 4096;
 
 /// A cache directory for compiled code.
 #[derive(Debug)]
@@ -33,7 +40,7 @@ pub(crate) struct Cache {
     directory: PathBuf,
     /// Maximum total size of the cache, in bytes.
     limit: u64,
-    /// The engine's compatibility hash, in hexadecimal.
+    /// The engine's cache key, in hexadecimal.
     compatibility: String,
     /// The modules whose use this engine has recorded.
     used: Mutex<HashSet<[u8; 32]>>,
@@ -105,6 +112,26 @@ impl Cache {
         }
     }
 
+    /// Records the path of the module that a cached file was compiled from, so that an update can compile it again.
+    pub(crate) fn record_source(cached: &Path, module: &Path) {
+        let Ok(module) = std::path::absolute(module) else { return };
+        if source(cached).as_ref() != Some(&module) {
+            // Without the attribute, the new system compiles the module when it needs it.
+            let _ = rustix::fs::setxattr(cached, SOURCE_ATTRIBUTE, module.as_os_str().as_bytes(), XattrFlags::empty());
+        }
+    }
+
+    /// Returns the recorded paths of the modules that have code for this engine.
+    pub(crate) fn sources(&self) -> BTreeSet<PathBuf> {
+        let is_own = |entry: &fs::DirEntry| {
+            let name = entry.file_name();
+            let kind = CacheFile::from_name(name.to_str().unwrap_or_default());
+            matches!(kind, Some(CacheFile::Code { compatibility, .. }) if compatibility == self.compatibility)
+        };
+        let entries = fs::read_dir(&self.directory).into_iter().flatten().flatten();
+        entries.filter(is_own).filter_map(|entry| source(&entry.path())).collect()
+    }
+
     /// Returns whether the cache has a file for the module, without verifying it.
     pub(crate) fn contains(&self, module: &[u8; 32]) -> bool {
         let prefix = self.prefix(module);
@@ -142,39 +169,40 @@ impl Cache {
     fn prune(&self, stored: &str) {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.directory).into_iter().flatten().flatten() {
-            let (name, path) = (entry.file_name(), entry.path());
-            let name = name.to_str().unwrap_or_default();
-            match CacheFile::from_name(name) {
-                Some(CacheFile::Code { compatibility }) if compatibility != self.compatibility => {
-                    drop(fs::remove_file(path))
-                }
-                Some(_) => {
-                    let Ok(metadata) = entry.metadata() else { continue };
-                    let last_used = metadata.modified().unwrap_or(SystemTime::UNIX_EPOCH);
-                    files.push(((name == stored, last_used), metadata.len(), path));
-                }
-                None => {}
-            }
+            let name = entry.file_name().to_string_lossy().into_owned();
+            let Some(metadata) = CacheFile::from_name(&name).and_then(|_| entry.metadata().ok()) else { continue };
+            let last_used = metadata.modified().unwrap_or(SystemTime::UNIX_EPOCH);
+            files.push(((name == stored, last_used), metadata.len(), name));
         }
         files.sort_by_key(|(latest, ..)| Reverse(*latest));
+
         let mut total = 0;
-        for (index, (_, bytes, path)) in files.into_iter().enumerate() {
-            total += bytes;
-            if total > self.limit && index > 0 {
-                let _ = fs::remove_file(path);
+        let mut with_other_engine = HashSet::new();
+        for (_, bytes, name) in &files {
+            let is_outdated = match CacheFile::from_name(name) {
+                Some(CacheFile::Code { module, compatibility }) if compatibility != self.compatibility => {
+                    !with_other_engine.insert(module)
+                }
+                _ => false,
+            };
+            if !is_outdated {
+                total += bytes;
+            }
+            if is_outdated || (total > self.limit && name != stored) {
+                let _ = fs::remove_file(self.directory.join(name));
             }
         }
     }
 
-    /// Removes all code except that of the `used` modules, and returns the number of bytes freed.
+    /// Removes all code except that of the `used` modules, for any engine, and returns the number of bytes freed.
     pub(crate) fn clear(&self, used: &HashSet<[u8; 32]>) -> u64 {
-        let used: HashSet<String> = used.iter().map(|module| self.prefix(module)).collect();
+        let used: HashSet<String> = used.iter().map(|module| hex(module)).collect();
         let mut freed = 0;
         for entry in fs::read_dir(&self.directory).into_iter().flatten().flatten() {
             let name = entry.file_name();
             let name = name.to_str().unwrap_or_default();
-            let is_code = matches!(CacheFile::from_name(name), Some(CacheFile::Code { .. }));
-            if !is_code || used.iter().any(|prefix| name.starts_with(prefix.as_str())) {
+            let Some(CacheFile::Code { module, .. }) = CacheFile::from_name(name) else { continue };
+            if used.contains(module) {
                 continue;
             }
             let bytes = entry.metadata().map_or(0, |metadata| metadata.len());
@@ -204,6 +232,7 @@ const UNFINISHED: &str = ".tmp";
 /// Kind of a cache file, determined by its name. Files with other names do not belong to the cache.
 enum CacheFile<'a> {
     Code {
+        module: &'a str,
         compatibility: &'a str,
     },
     /// A file that is being written, or was left behind by a process that died.
@@ -217,10 +246,17 @@ impl<'a> CacheFile<'a> {
         }
         let mut parts = name.strip_suffix(SUFFIX)?.split('-');
         match (parts.next(), parts.next(), parts.next(), parts.next()) {
-            (Some(_), Some(compatibility), Some(_), None) => Some(Self::Code { compatibility }),
+            (Some(module), Some(compatibility), Some(_), None) => Some(Self::Code { module, compatibility }),
             _ => None,
         }
     }
+}
+
+/// Returns the path that [`Cache::record_source`] has recorded for a file.
+fn source(cached: &Path) -> Option<PathBuf> {
+    let mut value = vec![0; MAX_PATH];
+    let length = rustix::fs::getxattr(cached, SOURCE_ATTRIBUTE, &mut value[..]).ok()?;
+    Some(OsStr::from_bytes(&value[..length]).into())
 }
 
 /// Returns whether the current user owns the file and no other user has access.

@@ -1,29 +1,29 @@
 //! Compilation in a child process with resource limits. A crafted module can take hours or all memory to compile, and a
 //! compiling thread cannot be stopped (TERM-04).
 //!
-//! This is the parent's side; [`precompile`](crate::precompile) is the child's. The child reads the module from stdin,
-//! and writes the code to stdout and errors to stderr.
+//! This is the parent's side of the interface in [`husk_compiler::job`].
 
 use std::ffi::OsString;
 use std::fs::File;
-use std::io;
+use std::io::{self, Read as _, Seek as _};
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use husk_compiler::CodeConfig;
+use husk_compiler::job::{CACHE_KEY_FLAG, FAILED, INVALID, Job, MAX_CODE, NO_MEMORY, PROGRAM, UNSUPPORTED};
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::Signal;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
 
 use crate::image::{ImageError, ModuleFile};
-use crate::metering::Preemption;
 
 /// Configuration for compiling modules in child processes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compiler {
-    /// The worker program. It must pass its last argument to `run_compile_worker`.
+    /// The worker program: `husk-compiler`, or another that passes its last argument to `run_compile_worker`.
     pub program: PathBuf,
     /// Arguments that precede the job argument.
     pub arguments: Vec<OsString>,
@@ -33,46 +33,33 @@ pub struct Compiler {
     pub time: Duration,
 }
 
-/// Parameters passed to a worker process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Job {
-    /// Memory limit, in bytes.
-    pub(crate) memory: u64,
-    /// CPU time limit.
-    pub(crate) seconds: u64,
-    pub(crate) code: CodeConfig,
-}
-
-/// Worker exit code: the module is invalid.
-pub(crate) const INVALID: u8 = 1;
-/// Worker exit code: out of memory.
-pub(crate) const NO_MEMORY: u8 = 2;
-/// Worker exit code: any other failure, which may be temporary.
-pub(crate) const FAILED: u8 = 3;
-/// Worker exit code: the module uses a feature that the engine lacks.
-pub(crate) const UNSUPPORTED: u8 = 4;
-
-/// Maximum size of one module's compiled code, in bytes.
-pub(crate) const MAX_CODE: u64 = 1 << 30;
 /// Maximum number of bytes read from a worker's stderr.
 const MAX_STDERR: u64 = 16 << 10;
+/// Time in which a compiler must print its cache key.
+const CACHE_KEY_TIMEOUT: Duration = Duration::from_secs(120);
 
-impl Job {
-    fn to_arg(self) -> String {
-        let Self { memory, seconds, code: CodeConfig { preemption, stack, memory_reservation } } = self;
-        let reservation = memory_reservation.map_or_else(|| "-".to_owned(), |bytes| bytes.to_string());
-        format!("{memory},{seconds},{preemption:?},{stack},{reservation}")
-    }
+/// Returns the path of the program `husk-compiler` if it is installed beside this executable.
+///
+/// On a board it is a symlink into the system slot, and counts even while the slot is not mounted.
+pub fn installed_compiler() -> Option<PathBuf> {
+    let path = std::env::current_exe().ok()?.with_file_name(PROGRAM);
+    path.symlink_metadata().is_ok().then_some(path)
+}
 
-    #[cfg(any(feature = "compile", test))]
-    pub(crate) fn from_arg(arg: &str) -> Option<Self> {
-        let parts: Vec<&str> = arg.split(',').collect();
-        let &[memory, seconds, preemption, stack, reservation] = parts.as_slice() else { return None };
-        let memory_reservation = if reservation == "-" { None } else { Some(reservation.parse().ok()?) };
-        let kinds = [Preemption::HuskFuel, Preemption::WasmtimeFuel, Preemption::Epochs];
-        let preemption = kinds.into_iter().find(|known| format!("{known:?}") == preemption)?;
-        let code = CodeConfig { preemption, stack: stack.parse().ok()?, memory_reservation };
-        Some(Self { memory: memory.parse().ok()?, seconds: seconds.parse().ok()?, code })
+/// Returns whether this node can compile modules, with a built-in or an installed compiler.
+pub fn can_compile() -> bool {
+    crate::HAS_COMPILER || installed_compiler().is_some()
+}
+
+/// The file to which a worker has written its code.
+pub(crate) struct Output(File);
+
+impl Output {
+    /// Reads the code of `module`. This blocks.
+    pub(crate) fn read(mut self, module: &ModuleFile) -> Result<Vec<u8>, ImageError> {
+        let mut code = Vec::new();
+        let read = self.0.rewind().and_then(|()| self.0.read_to_end(&mut code));
+        read.map(|_| code).map_err(|error| ImageError::compiler(module, &error))
     }
 }
 
@@ -83,12 +70,12 @@ impl Compiler {
         config: &CodeConfig,
         module: &ModuleFile,
         bytes: Vec<u8>,
-    ) -> Result<File, ImageError> {
+    ) -> Result<Output, ImageError> {
         let compiler_error = |error: io::Error| ImageError::compiler(module, &error);
         // Use a memfd so that compilation does not depend on free disk space.
         let code =
             memfd_create("code", MemfdFlags::CLOEXEC).map(File::from).map_err(|error| compiler_error(error.into()))?;
-        let job = Job { memory: self.memory, seconds: self.time.as_secs().max(1), code: *config };
+        let job = self.job(*config);
         let mut process = Command::new(&self.program)
             .args(&self.arguments)
             .arg(job.to_arg())
@@ -99,7 +86,7 @@ impl Compiler {
             .stderr(Stdio::piped())
             .kill_on_drop(true)
             .spawn()
-            .map_err(compiler_error)?;
+            .map_err(|error| compiler_error(self.start_error(&error)))?;
         let (stdin, stderr) = (process.stdin.take(), process.stderr.take());
         let write_module = async move {
             // Ignore write errors: a worker that exits early reports the cause itself.
@@ -116,7 +103,32 @@ impl Compiler {
         };
         let ((), message) = tokio::join!(write_module, read_stderr);
         let status = process.wait().await.map_err(compiler_error)?;
-        if status.success() { Ok(code) } else { Err(self.exit_error(status, message, job, module)) }
+        if status.success() { Ok(Output(code)) } else { Err(self.exit_error(status, message, job, module)) }
+    }
+
+    /// Returns the key under which an agent of this compiler's version caches code.
+    pub(crate) async fn cache_key(&self, config: CodeConfig) -> io::Result<String> {
+        let mut command = Command::new(&self.program);
+        command.args(&self.arguments).arg(CACHE_KEY_FLAG).arg(self.job(config).to_arg());
+        command.env_clear().current_dir("/").stdin(Stdio::null()).kill_on_drop(true);
+        let output = tokio::time::timeout(CACHE_KEY_TIMEOUT, command.output()).await?;
+        let output = output.map_err(|error| self.start_error(&error))?;
+
+        // The key becomes part of a file name.
+        let key = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+        let is_valid = (1..=64).contains(&key.len()) && key.bytes().all(|byte| byte.is_ascii_hexdigit());
+        match output.status.success() && is_valid {
+            true => Ok(key),
+            false => Err(io::Error::other(format!("the compiler printed no cache key ({})", output.status))),
+        }
+    }
+
+    fn job(&self, code: CodeConfig) -> Job {
+        Job { memory: self.memory, seconds: self.time.as_secs().max(1), code }
+    }
+
+    fn start_error(&self, error: &io::Error) -> io::Error {
+        io::Error::new(error.kind(), format!("cannot start {}: {error}", self.program.display()))
     }
 
     fn exit_error(&self, status: ExitStatus, message: String, job: Job, module: &ModuleFile) -> ImageError {
@@ -140,62 +152,5 @@ impl Compiler {
             _ => return ImageError::Compiler { path, detail: format!("the compiler ended with {status}: {message}") },
         };
         ImageError::TooCostly { path, most: exceeded_limit }
-    }
-}
-
-/// Engine settings that affect the generated code.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct CodeConfig {
-    pub(crate) preemption: Preemption,
-    /// Size of a guest's stack, in bytes.
-    pub(crate) stack: usize,
-    pub(crate) memory_reservation: Option<u64>,
-}
-
-impl CodeConfig {
-    /// Returns the settings for a module that cannot count its own fuel, or `None` if these do not require that.
-    pub(crate) fn fallback(self) -> Option<Self> {
-        self.preemption.fallback().map(|preemption| Self { preemption, ..self })
-    }
-
-    /// Returns the settings of precompiled code that the node runs only if a module has no other.
-    pub(crate) fn last_resort(self) -> Option<Self> {
-        self.preemption.last_resort().map(|preemption| Self { preemption, ..self })
-    }
-
-    /// Returns the configuration of an engine that generates and runs such code.
-    pub(crate) fn to_wasmtime(self) -> wasmtime::Config {
-        let mut wasm = wasmtime::Config::new();
-        self.preemption.configure(&mut wasm);
-        wasm.max_wasm_stack(self.stack)
-            // Host calls run on the same stack, above the guest's frames.
-            .async_stack_size(self.stack + 512 * 1024)
-            .generate_address_map(false)
-            .wasm_component_model(true)
-            // Code loads only into an engine with the same setting, and the code in released bundles has it off.
-            .concurrency_support(false);
-        if let Some(bytes) = self.memory_reservation {
-            wasm.memory_reservation(bytes).memory_reservation_for_growth(bytes).memory_guard_size(64 * 1024);
-        }
-        wasm
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn job_round_trips_through_argument() {
-        for (preemption, memory_reservation) in
-            [(Preemption::HuskFuel, None), (Preemption::WasmtimeFuel, None), (Preemption::Epochs, Some(1 << 20))]
-        {
-            let code = CodeConfig { preemption, stack: 1 << 19, memory_reservation };
-            let job = Job { memory: 1 << 30, seconds: 300, code };
-            assert_eq!(Job::from_arg(&job.to_arg()), Some(job));
-        }
-        for arg in ["", "1,2,Epochs,5", "1,2,Epochs,5,6,7", "1,2,Air,5,6", "a,2,Epochs,5,6", "1,2,Epochs,5,x"] {
-            assert_eq!(Job::from_arg(arg), None, "{arg}");
-        }
     }
 }

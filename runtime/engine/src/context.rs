@@ -3,6 +3,7 @@
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
+use husk_compiler::Preemption;
 use tokio::sync::{Semaphore, watch};
 
 use crate::account::Account;
@@ -18,7 +19,7 @@ use crate::handles::Lease;
 use crate::http::{self, Outbound};
 use crate::image::{ModuleFile, Search, literals};
 use crate::limits::MemoryLimiter;
-use crate::metering::{FuelAccount, Preemption};
+use crate::metering::FuelAccount;
 use crate::net::{Interface, ServerConfig};
 use crate::outcome::Ended;
 use crate::owner::OwnerThreads;
@@ -111,7 +112,8 @@ impl ExecContext {
     /// Settles the order of the preopened directories if the main program has a path into a volume in its data or its
     /// arguments. Such a path starts at the root.
     pub(crate) async fn find_paths_into_volumes(&self, module: &ModuleFile, program: &Program, argv: &[String]) {
-        let is_open = self.conventions.preopen_order.is_none() && program.preopens.is_positional(program.working_dir);
+        let is_open = self.conventions.preopen_order.is_none()
+            && crate::preopens::is_positional(program.preopens, program.working_dir);
         if !is_open || self.namespace.first_volume().is_none() {
             return;
         }

@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use husk_compiler::{CodeConfig, DEFAULT_STACK, address_space};
 use husk_core::cpu::CpuShare;
 use rustix::process::{Resource, Rlimit};
 use tokio::runtime::Handle;
@@ -17,21 +18,21 @@ use self::programs::{Failure, Slot};
 use crate::account::Account;
 use crate::bounds::Bounds;
 use crate::cache::Cache;
-use crate::compiler::{CodeConfig, Compiler};
+use crate::compiler::Compiler;
 use crate::container::{Container, ContainerConfig, StartError};
 use crate::handles::HandlePool;
+use crate::http;
 use crate::internal::{self, Conventions};
 use crate::log::Log;
-use crate::metering::{FuelCounter, Metering, Preemption};
+use crate::metering::{FuelCounter, Metering, preemption};
 use crate::net::{Attachment, Ports};
 use crate::owner::Owners;
 use crate::pod::Pod;
-use crate::runtimes::Runtimes;
+use crate::runtimes::{Compilation, Runtimes};
 use crate::scheduler::CpuScheduler;
 use crate::scratch::ScratchArea;
 use crate::threads::Threads;
 use crate::ticker::Ticker;
-use crate::{address_space, http};
 
 /// Configuration of an [`Engine`]. Start from `EngineConfig::default()`.
 #[derive(Clone, Debug)]
@@ -49,8 +50,8 @@ pub struct EngineConfig {
     pub leftovers_after: Duration,
     /// Number of threads that run guests.
     pub workers: usize,
-    /// Settings for compiling in child processes. If `None`, modules are compiled in this process, without resource
-    /// limits.
+    /// Settings for compiling in child processes. If `None`, a build with a compiler compiles in this process, without
+    /// resource limits, and any other build runs only precompiled code.
     pub compiler: Option<Compiler>,
     /// Maximum number of concurrent compilations. Each needs several times the module's size in memory.
     pub compilers: usize,
@@ -83,7 +84,18 @@ impl Default for EngineConfig {
             slice: 200_000,
             bounds: Bounds::default(),
             memory_reservation: None,
-            stack: 512 * 1024,
+            stack: DEFAULT_STACK,
+        }
+    }
+}
+
+impl EngineConfig {
+    /// Returns the settings of the code that a node with this configuration compiles.
+    pub(crate) fn code(&self, counter: FuelCounter) -> CodeConfig {
+        CodeConfig {
+            preemption: preemption(self.metering, counter),
+            stack: self.stack,
+            memory_reservation: self.memory_reservation.or_else(address_space::reservation_here),
         }
     }
 }
@@ -130,7 +142,7 @@ pub(crate) struct Inner {
     compilers: Arc<Semaphore>,
     /// Number of compilations started.
     compiled: AtomicU64,
-    /// Compiled programs, by the module's SHA-256.
+    /// Compiled programs, by the module's key.
     programs: Mutex<HashMap<[u8; 32], Slot>>,
     scratch: Arc<ScratchArea>,
     scheduler: CpuScheduler,
@@ -156,23 +168,17 @@ impl Engine {
     /// Like [`new`](Self::new), with the counter that is used under [`Metering::Fuel`].
     pub fn with_fuel_counter(config: EngineConfig, counter: FuelCounter) -> Result<Self, EngineError> {
         let open_files = raise_open_files();
-        let code = CodeConfig {
-            preemption: Preemption::new(config.metering, counter),
-            stack: config.stack,
-            memory_reservation: config.memory_reservation.or_else(address_space::reservation_here),
+        let code = config.code(counter);
+        let compilation = match crate::HAS_COMPILER || config.compiler.is_some() {
+            true => Compilation::Available,
+            false => Compilation::Unavailable,
         };
-        let runtimes = Arc::new(Runtimes::new(code, code.memory_reservation != config.memory_reservation));
-        #[cfg_attr(not(feature = "compile"), expect(unused_variables))]
-        let main_engine = runtimes.main_engine().map_err(|error| EngineError::Wasmtime(format!("{error:#}")))?;
+        let runtimes = Arc::new(Runtimes::new(code, code.memory_reservation != config.memory_reservation, compilation));
+        runtimes.main_engine().map_err(|error| EngineError::Wasmtime(format!("{error:#}")))?;
         let pools = http::Pools::new(code);
         let cache = match &config.cache_dir {
             Some(directory) => {
-                #[cfg(feature = "compile")]
-                let compatibility = crate::precompile::compatibility(main_engine);
-                // This build has no compiler.
-                #[cfg(not(feature = "compile"))]
-                let compatibility = "none".into();
-                let opened = Cache::open(directory, config.cache_bytes, compatibility)
+                let opened = Cache::open(directory, config.cache_bytes, code.cache_key())
                     .map_err(|error| EngineError::Cache(error.to_string()))?;
                 Some(Arc::new(opened))
             }

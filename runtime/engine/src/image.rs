@@ -16,13 +16,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use husk_compiler::working_dir::keep_release_1_conventions;
 use sha2::{Digest as _, Sha256};
 
 use self::command::program_name;
 pub(crate) use self::command::{Search, follow_symlinks};
 pub use self::error::ImageError;
-#[cfg(feature = "compile")]
-pub(crate) use self::file::{core_modules, sections};
 use self::file::{declared_commands, is_module, read, read_bounded};
 
 /// Search path for commands when the container has no `PATH`.
@@ -122,6 +121,8 @@ pub(crate) struct ModuleFile {
     pub(crate) name: String,
     /// SHA-256 of the file.
     pub(crate) digest: [u8; 32],
+    /// Identifies the module's compiled code. It equals `digest` unless the module keeps the conventions of release 1.
+    pub(crate) key: [u8; 32],
     /// The commands that a multi-call module declares, one per line.
     commands: Arc<str>,
     /// The precompiled code that the image includes, in order of preference.
@@ -253,6 +254,17 @@ impl Image {
         Ok((module.read()?, argv))
     }
 
+    /// Returns the image with the modules of these digests marked as precompiled by release 1. If the node has to compile
+    /// them, they keep the conventions of that release.
+    pub(crate) fn with_release_1_modules(mut self, digests: &[[u8; 32]]) -> Self {
+        let Inner { entry, modules, .. } = Arc::make_mut(&mut self.0);
+        for module in modules.values_mut().chain([&mut entry.module]).filter(|module| digests.contains(&module.digest))
+        {
+            module.key = Sha256::new().chain_update(module.digest).chain_update("release 1").finalize().into();
+        }
+        self
+    }
+
     /// Returns all modules, starting with the entry module.
     pub(crate) fn modules(&self) -> impl Iterator<Item = &ModuleFile> {
         let entry = &self.0.entry.module;
@@ -266,7 +278,7 @@ impl ModuleFile {
         let (digest, commands) = (Sha256::digest(&bytes).into(), declared_commands(&bytes).unwrap_or_default().into());
         let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         let code = code.iter().filter(|code| code.module == digest).cloned().collect();
-        Ok(Self { path: path.to_path_buf(), name, digest, commands, code })
+        Ok(Self { path: path.to_path_buf(), name, digest, key: digest, commands, code })
     }
 
     /// Applies `search` to the module, or returns `None` if it cannot be read. This blocks.
@@ -276,6 +288,15 @@ impl ModuleFile {
 
         let _reading = READING.lock().unwrap_or_else(PoisonError::into_inner);
         self.read().ok().map(|binary| search(&binary))
+    }
+
+    /// Like [`read`](Self::read), in the form in which the module is compiled.
+    pub(crate) fn compiler_input(&self) -> Result<Vec<u8>, ImageError> {
+        let mut binary = self.read()?;
+        if self.key != self.digest {
+            keep_release_1_conventions(&mut binary);
+        }
+        Ok(binary)
     }
 
     /// Reads the module in binary format, and verifies that it has not changed since the image was opened.

@@ -25,7 +25,7 @@
 //! ```
 
 mod account;
-mod address_space;
+mod ahead;
 mod attach;
 mod bounds;
 mod buffers;
@@ -37,11 +37,11 @@ mod compiler;
 mod container;
 mod context;
 mod conventions;
+#[cfg(feature = "cross")]
+mod cross;
 mod devices;
 mod engine;
 mod exec;
-#[cfg(feature = "compile")]
-mod features;
 mod guest;
 mod handles;
 mod heap;
@@ -62,13 +62,12 @@ mod owner;
 mod p3;
 mod pod;
 #[cfg(feature = "compile")]
-mod precompile;
-#[cfg(feature = "compile")]
 mod preflight;
 mod preopens;
 mod program;
 mod quota;
 mod random;
+mod release_1;
 mod remove;
 mod root;
 mod runtimes;
@@ -77,10 +76,7 @@ mod scratch;
 mod shortage;
 mod signal;
 mod sockets;
-#[cfg(feature = "compile")]
-mod split;
 mod stdio;
-mod target;
 pub mod task;
 mod terminal;
 mod termination_message;
@@ -97,6 +93,8 @@ pub use attach::{Attached, Detached};
 pub use bounds::Bounds;
 pub use compiler::Compiler;
 pub use container::{Container, ContainerConfig, StartError};
+#[cfg(feature = "cross")]
+pub use cross::{cross_compile, cross_compile_with_husk_fuel};
 pub use devices::{
     Adc, Change, ClaimError, EdgeError, Edges, Hardware, Kind as PeripheralKind, Output as OutputWiring, Peripheral,
     Sample, Unusable,
@@ -104,6 +102,11 @@ pub use devices::{
 pub use engine::{Engine, EngineConfig, EngineError};
 pub use exec::{Exec, ExecOutput, Process, Streams};
 pub use heap::trim_heap;
+#[cfg(feature = "cross")]
+pub use husk_compiler::CrossCompileError;
+#[cfg(feature = "compile")]
+pub use husk_compiler::run_compile_worker;
+pub use husk_compiler::{ENGINE_VERSION, Target, UnknownTarget};
 pub use image::{Image, ImageConfig, ImageError, PrecompiledCode};
 pub use log::{Follower, Line, Log, LogConfig, Stream};
 pub use metering::{FuelCounter, Metering};
@@ -111,19 +114,14 @@ pub use mount::Mount;
 pub use owner::Owner;
 pub use pod::Pod;
 #[cfg(feature = "compile")]
-pub use precompile::run_compile_worker;
-#[cfg(feature = "cross")]
-pub use precompile::{CrossCompileError, cross_compile, cross_compile_with_husk_fuel};
-#[cfg(feature = "compile")]
 pub use preflight::check_support;
 pub use quota::Quota;
 pub use remove::{remove_tree, remove_tree_in};
 pub use signal::{Delivery, UnknownSignal};
-pub use target::{ENGINE_VERSION, Target, UnknownTarget};
 pub use toolbox::ToolboxSource;
 
 #[allow(deprecated)]
 pub use compat::*;
 
-/// Whether this build includes a compiler. A build without one runs only precompiled code.
+/// Whether this build includes a compiler. A build without one needs precompiled code or a [`Compiler`].
 pub const HAS_COMPILER: bool = cfg!(feature = "compile");

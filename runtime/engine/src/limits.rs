@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use husk_compiler::address_space::reservation_here;
 use wasmtime::ResourceLimiterAsync;
 
 use crate::account::Account;
-use crate::address_space::reservation_here;
 use crate::metering::FuelAccount;
 
 /// Size of one table element, in bytes.

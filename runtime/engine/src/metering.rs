@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use husk_compiler::Preemption;
 use husk_meter::{Meter, OutOfFuel, Step};
-use wasmtime::ModuleVersionStrategy;
 
 use crate::scheduler;
-use crate::target::ENGINE_VERSION;
 
 /// The mechanism that preempts CPU-bound guests, so that others can run and they can be killed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,50 +31,12 @@ pub enum FuelCounter {
     Wasmtime,
 }
 
-/// The way in which a piece of compiled code is interrupted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Preemption {
-    HuskFuel,
-    WasmtimeFuel,
-    Epochs,
-}
-
-impl Preemption {
-    pub(crate) fn new(metering: Metering, counter: FuelCounter) -> Self {
-        match (metering, counter) {
-            (Metering::Fuel, FuelCounter::Husk) => Self::HuskFuel,
-            (Metering::Fuel, FuelCounter::Wasmtime) => Self::WasmtimeFuel,
-            (Metering::Epochs, _) => Self::Epochs,
-        }
-    }
-
-    /// Returns the kind of code that an engine runs.
-    pub(crate) fn from_engine(engine: &wasmtime::Engine) -> Self {
-        match (engine.get_consume_fuel(), engine.get_epoch_interruption()) {
-            (true, _) => Self::WasmtimeFuel,
-            (false, true) => Self::Epochs,
-            (false, false) => Self::HuskFuel,
-        }
-    }
-
-    /// Returns the other kind of code that a node with this setting runs.
-    pub(crate) fn fallback(self) -> Option<Self> {
-        (self == Self::HuskFuel).then_some(Self::WasmtimeFuel)
-    }
-
-    /// Returns the kind of code that a node with this setting runs only if a module could not start otherwise.
-    pub(crate) fn last_resort(self) -> Option<Self> {
-        (self == Self::WasmtimeFuel && !crate::HAS_COMPILER).then_some(Self::HuskFuel)
-    }
-
-    pub(crate) fn configure(self, config: &mut wasmtime::Config) {
-        config.consume_fuel(self == Self::WasmtimeFuel).epoch_interruption(self == Self::Epochs);
-        if self == Self::HuskFuel {
-            // Code without any metering has the same settings, and could never be stopped. wasmtime writes this version
-            // into the code and rejects every other, so the engine loads only what went through the rewrite.
-            let version = ModuleVersionStrategy::Custom(format!("{ENGINE_VERSION}+husk-fuel"));
-            config.module_version(version).expect("the version is shorter than 256 bytes");
-        }
+/// Returns the kind of code that a node with these settings compiles.
+pub(crate) fn preemption(metering: Metering, counter: FuelCounter) -> Preemption {
+    match (metering, counter) {
+        (Metering::Fuel, FuelCounter::Husk) => Preemption::HuskFuel,
+        (Metering::Fuel, FuelCounter::Wasmtime) => Preemption::WasmtimeFuel,
+        (Metering::Epochs, _) => Preemption::Epochs,
     }
 }
 

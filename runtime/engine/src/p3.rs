@@ -5,7 +5,6 @@
 //! implementation (`vfs::p3` and `sockets::p3`), so that one set of checks serves both versions.
 
 mod body_result;
-mod detect;
 pub(crate) mod http;
 mod instance;
 mod stdio;
@@ -15,7 +14,6 @@ use wasmtime::Store;
 use wasmtime::component::Linker;
 use wasmtime_wasi::p3::bindings::CommandPre;
 
-pub(crate) use self::detect::is_needed;
 pub(crate) use self::instance::{Held, State, limit_store, on_call};
 use crate::guest::Guest;
 
@@ -29,12 +27,6 @@ pub(crate) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
     stdio::add_to_linker(linker)?;
     crate::vfs::p3::add_to_linker(linker)?;
     crate::sockets::p3::add_to_linker(linker)
-}
-
-/// Turns the configuration of the ordinary engine into that of the second one.
-pub(crate) fn with_async(mut config: wasmtime::Config) -> wasmtime::Config {
-    config.concurrency_support(true).wasm_component_model_async(true);
-    config
 }
 
 /// Instantiates a command and runs it until `run` returns. Returns its exit code.

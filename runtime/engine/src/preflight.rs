@@ -1,20 +1,13 @@
 //! Checks of a module's imports and features that do not compile its functions.
 
-use wasm_encoder::{Encode as _, RawSection};
+use husk_compiler::binary::{imports_only, is_component, sections};
+use husk_compiler::features::{self, UnsupportedFeature};
+use husk_compiler::{CodeConfig, DEFAULT_STACK, Preemption, compile_for_this_node, for_this_node};
 use wasmparser::{BinaryReader, ComponentExportSectionReader, ExportSectionReader};
 
-use crate::compiler::CodeConfig;
-use crate::engine::EngineConfig;
-use crate::features;
-use crate::image::{Image, ImageError, ModuleFile, sections};
-use crate::metering::Preemption;
-use crate::precompile::{compile_error, compile_for_this_node, for_this_node};
+use crate::image::{Image, ImageError, ModuleFile};
 use crate::program::{NO_RUN, NO_START, Program};
-use crate::runtimes::Runtimes;
-use crate::split::is_component;
-
-/// Length of the magic number and the version, in bytes.
-const HEADER: usize = 8;
+use crate::runtimes::{Compilation, Runtimes};
 
 /// Checks that this build supports the features and provides the imports of all modules of an image, and that each has an
 /// entry point. It takes a fraction of the time that compiling them does.
@@ -26,12 +19,11 @@ pub fn check_support(image: &Image) -> Result<(), ImageError> {
 }
 
 fn check_module(module: &ModuleFile, binary: &[u8]) -> Result<(), ImageError> {
-    let stack = EngineConfig::default().stack;
-    let config = CodeConfig { preemption: Preemption::WasmtimeFuel, stack, memory_reservation: None };
+    let config = CodeConfig { preemption: Preemption::WasmtimeFuel, stack: DEFAULT_STACK, memory_reservation: None };
     let engine = features::engine_for(for_this_node(config.to_wasmtime(), binary), binary);
     engine.map_err(|error| compile_error(module, &error))?;
     if let Some(Ok(code)) = imports_only(binary).map(|imports| compile_for_this_node(config, &imports)) {
-        Program::check_imports(&Runtimes::new(config, false), &code, module)?;
+        Program::check_imports(&Runtimes::new(config, false, Compilation::Available), &code, module)?;
     }
     let wanted = if is_component(binary) { NO_RUN } else { NO_START };
     if exports_entry_point(binary) { Ok(()) } else { Err(ImageError::NoEntry { path: module.path.clone(), wanted }) }
@@ -55,26 +47,12 @@ fn exports_entry_point(binary: &[u8]) -> bool {
     })
 }
 
-/// Returns a module or component with the same imports and no code, or `None` if it imports nothing.
-///
-/// The result links exactly if the original does. It is invalid in the rare case that the type of an import depends on a
-/// nested module or component.
-pub(crate) fn imports_only(binary: &[u8]) -> Option<Vec<u8>> {
-    const MODULE_TYPES: u8 = 1;
-    const MODULE_IMPORTS: u8 = 2;
-    const CORE_TYPES: u8 = 3;
-    const ALIASES: u8 = 6;
-    const TYPES: u8 = 7;
-    const IMPORTS: u8 = 10;
-    let (imports, types): (u8, &[u8]) = match is_component(binary) {
-        true => (IMPORTS, &[CORE_TYPES, ALIASES, TYPES]),
-        false => (MODULE_IMPORTS, &[MODULE_TYPES]),
-    };
-    let (last, _) = sections(binary).enumerate().filter(|(_, (id, _))| *id == imports).last()?;
-    let mut reduced = binary.get(..HEADER)?.to_vec();
-    for (id, data) in sections(binary).take(last + 1).filter(|(id, _)| *id == imports || types.contains(id)) {
-        reduced.push(id);
-        RawSection { id, data }.encode(&mut reduced);
+/// Converts an error of the compiler in this process.
+pub(crate) fn compile_error(module: &ModuleFile, error: &wasmtime::Error) -> ImageError {
+    let path = module.path.clone();
+    let detail = error.root_cause().to_string();
+    match error.is::<UnsupportedFeature>() {
+        true => ImageError::Unsupported { path, detail },
+        false => ImageError::Invalid { path, detail },
     }
-    Some(reduced)
 }

@@ -4,43 +4,15 @@
 //! work with both. For the others, the compiler records a [`Usage`] in the name of an export, so that a node without a
 //! compiler reads it from precompiled code.
 
-#[cfg(feature = "compile")]
-pub(crate) mod analysis;
+use husk_compiler::preopens::Usage;
 
 use crate::conventions::PreopenOrder;
 use crate::vfs::{FIRST_PREOPEN, Namespace};
 use crate::working_dir::{Lookup, Support};
 
-/// Prefix of the export that holds a [`Usage`], which follows as a hexadecimal number.
-const MARKER: &str = "husk-preopens-x";
-
-/// The evidence that a program selects preopened directories by position.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Usage {
-    /// Whether the program has no code that matches a path against the names of the directories.
-    ignores_names: bool,
-    /// Bit `n` is set if the program uses the constant descriptor `n + 3` as a directory.
-    positions: u32,
-}
-
-impl Usage {
-    /// Reads the marker among the exports of compiled code. Releases 1 and 2 wrote none.
-    pub(crate) fn from_exports<'a>(mut names: impl Iterator<Item = &'a str>) -> Self {
-        let bits = names.find_map(|name| u64::from_str_radix(name.strip_prefix(MARKER)?, 16).ok()).unwrap_or(0);
-        Self { ignores_names: bits & 1 == 1, positions: (bits >> 1) as u32 }
-    }
-
-    /// Returns the name of the export that records this usage, unless there is nothing to record.
-    #[cfg(feature = "compile")]
-    pub(crate) fn marker(self) -> Option<String> {
-        let bits = (u64::from(self.positions) << 1) | u64::from(self.ignores_names);
-        (bits != 0).then(|| format!("{MARKER}{bits:x}"))
-    }
-
-    /// Returns whether a program with this usage and `support` selects all its directories by position.
-    pub(crate) fn is_positional(self, support: Support) -> bool {
-        support == Support::FirstPreopen || (support == Support::Missing && self.ignores_names)
-    }
+/// Returns whether a program with this usage and support selects all its directories by position.
+pub(crate) fn is_positional(usage: Usage, support: Support) -> bool {
+    support == Support::FirstPreopen || (support == Support::Missing && usage.ignores_names)
 }
 
 /// The treatment of paths below a preopened directory whose position had another meaning in release 1.
@@ -84,7 +56,7 @@ impl Layout {
             _ => {}
         }
 
-        if !usage.is_positional(support) {
+        if !is_positional(usage, support) {
             // Without `PWD`, Go takes the first directory for its working directory.
             let may_use_first = matches!(support, Support::Missing | Support::Pwd) && !namespace.has_working_dir();
             if usage.positions > 1 {

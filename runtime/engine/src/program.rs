@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use husk_compiler::preopens::Usage;
 use husk_core::io::Outcome;
 use wasmtime::component::Component;
 use wasmtime::{Module, Precompiled, Store};
@@ -14,7 +15,6 @@ use crate::http::Handler;
 use crate::image::{ImageError, ModuleFile, PrecompiledCode};
 use crate::lifecycle;
 use crate::outcome::Ended;
-use crate::preopens::Usage;
 use crate::runtimes::{Runtime, Runtimes};
 use crate::working_dir::Support;
 
@@ -68,7 +68,6 @@ impl Program {
     }
 
     /// Fails if code that this node's compiler has produced has an import that the linkers do not provide.
-    #[cfg(feature = "compile")]
     pub(crate) fn check_imports(runtimes: &Runtimes, code: &[u8], file: &ModuleFile) -> Result<(), ImageError> {
         match runtimes.load(|engine| Code::read(engine, code)).map(|(code, runtime)| code.link(runtime, file)) {
             Ok(Err(error @ (ImageError::UnknownImport { .. } | ImageError::WrongImport { .. }))) => Err(error),
@@ -134,7 +133,7 @@ impl Program {
 /// Stores code in the cache and returns its path. A failure is only logged, and the module is compiled again when next
 /// needed.
 fn store_in_cache(cache: &Cache, file: &ModuleFile, code: &[u8]) -> Option<PathBuf> {
-    let cached = cache.store(&file.digest, code);
+    let cached = cache.store(&file.key, code).inspect(|cached| Cache::record_source(cached, &file.path));
     cached.inspect_err(|error| tracing::warn!("{}: cannot cache compiled code: {error}", file.path.display())).ok()
 }
 
@@ -155,21 +154,22 @@ enum Code {
 
 impl Code {
     fn load<'a>(runtimes: &'a Runtimes, cache: &Cache, file: &ModuleFile) -> Option<(Self, &'a Runtime)> {
-        let cached = cache.load(&file.digest)?;
+        let cached = cache.load(&file.key)?;
+        Cache::record_source(&cached, &file.path);
         let code = runtimes.load(|engine| Self::open(engine, &cached));
         code.inspect_err(|error| {
             tracing::warn!("{}: cached code is unusable ({error:#}); recompiling", file.path.display());
-            cache.remove(&file.digest);
+            cache.remove(&file.key);
         })
         .ok()
     }
 
-    /// Loads the image's precompiled code. Returns `None` if there is no usable code and this build can compile the
+    /// Loads the image's precompiled code. Returns `None` if there is no usable code and the node can compile the
     /// module.
     fn from_image<'a>(runtimes: &'a Runtimes, file: &ModuleFile) -> Option<Result<(Self, &'a Runtime), ImageError>> {
         let path = file.path.clone();
         let Some((preferred, others)) = file.code.split_first() else {
-            return if cfg!(feature = "compile") { None } else { Some(Err(ImageError::NoCode { path })) };
+            return if runtimes.can_compile() { None } else { Some(Err(ImageError::NoCode { path })) };
         };
         let open = |code: &PrecompiledCode| {
             check_precompiled(code)?;
@@ -177,7 +177,7 @@ impl Code {
         };
         match open(preferred).or_else(|error| others.iter().find_map(|code| open(code).ok()).ok_or(error)) {
             Ok(code) => Some(Ok(code)),
-            Err(error) if cfg!(feature = "compile") => {
+            Err(error) if runtimes.can_compile() => {
                 tracing::warn!("{}: precompiled code is unusable ({error:#}); compiling the module", path.display());
                 None
             }

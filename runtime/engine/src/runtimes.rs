@@ -6,12 +6,19 @@
 
 use std::sync::OnceLock;
 
+use husk_compiler::CodeConfig;
 use wasmtime::component;
 use wasmtime_wasi::{I32Exit, p1, p2};
 
-use crate::compiler::CodeConfig;
 use crate::guest::Guest;
 use crate::{buffers, devices, http, lifecycle, random, sockets, vfs};
+
+/// Whether a node can compile a module that has no usable code.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Compilation {
+    Available,
+    Unavailable,
+}
 
 /// All engines of a node.
 pub(crate) struct Runtimes {
@@ -19,6 +26,7 @@ pub(crate) struct Runtimes {
     selected: Vec<Runtime>,
     /// The engines for modules that have no code for a selected engine, on a node without a compiler.
     last_resort: Vec<Runtime>,
+    compilation: Compilation,
 }
 
 /// An engine and the linkers that provide imports to its guests.
@@ -32,20 +40,27 @@ pub(crate) struct Runtime {
 impl Runtimes {
     /// Describes the engines of a node that compiles with `code`. With `accepts_default_reservation`, it also runs code
     /// that was precompiled for wasmtime's default memory reservation.
-    pub(crate) fn new(code: CodeConfig, accepts_default_reservation: bool) -> Self {
+    pub(crate) fn new(code: CodeConfig, accepts_default_reservation: bool, compilation: Compilation) -> Self {
         let variants = |code: CodeConfig| {
             let mut configs = vec![code.to_wasmtime()];
             #[cfg(feature = "wasi-p3")]
-            configs.push(crate::p3::with_async(code.to_wasmtime()));
+            configs.push(husk_compiler::p3::with_async(code.to_wasmtime()));
             if accepts_default_reservation {
                 configs.push(CodeConfig { memory_reservation: None, ..code }.to_wasmtime());
             }
             configs.into_iter().map(Runtime::new)
         };
+        let last_resort = code.last_resort().filter(|_| compilation == Compilation::Unavailable);
         Self {
             selected: [code].into_iter().chain(code.fallback()).flat_map(variants).collect(),
-            last_resort: code.last_resort().into_iter().flat_map(variants).collect(),
+            last_resort: last_resort.into_iter().flat_map(variants).collect(),
+            compilation,
         }
+    }
+
+    /// Returns whether the node compiles modules that have no usable code.
+    pub(crate) fn can_compile(&self) -> bool {
+        self.compilation == Compilation::Available
     }
 
     /// Returns the first engine.

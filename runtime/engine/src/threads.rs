@@ -5,7 +5,7 @@ use std::io;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 /// Nice value of guest threads: lower priority than the control plane, but higher than idle work.
-pub(crate) const NICE: i32 = 5;
+const NICE: i32 = husk_compiler::job::NICE;
 
 /// Number of task polls between checks of timers and sockets. A poll lasts up to a millisecond, so this bounds event
 /// latency while guests are CPU-bound.

@@ -34,6 +34,8 @@ use wasmtime_wasi::filesystem::{Descriptor, Dir, WasiFilesystemView as _};
 use wasmtime_wasi::p1::WasiP1Ctx;
 use wasmtime_wasi::p2::bindings::filesystem::preopens::Host as _;
 
+pub(crate) use husk_compiler::preopens::FIRST_PREOPEN;
+
 pub(crate) use self::components::add_to_components;
 pub(crate) use self::modules::{add_to_modules, enter};
 pub(crate) use self::namespace::Namespace;
@@ -41,9 +43,6 @@ pub(crate) use self::positions::Preopen;
 use self::streams::Stream;
 pub(crate) use self::streams::Streams;
 use self::walk::{Route, View};
-
-/// Number of the first preopened directory in preview 1.
-pub(crate) const FIRST_PREOPEN: u32 = 3;
 
 /// The file system state of one instance.
 pub(crate) struct Files {

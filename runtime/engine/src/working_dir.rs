@@ -1,30 +1,14 @@
 //! The working directory of a guest.
 //!
-//! WASI has none, and each language runtime resolves relative paths in its own way. wasi-libc (Rust, C, Python) starts
-//! in `/` and gives the host no way to tell a relative path from an absolute one, so it is patched at compilation. The
-//! patch reads the directory from an extra preopen, which keeps the compiled code independent of the container.
-
-#[cfg(feature = "compile")]
-mod analysis;
-#[cfg(feature = "compile")]
-mod functions;
-#[cfg(feature = "compile")]
-pub(crate) mod patch;
+//! WASI has none, and each language runtime resolves relative paths in its own way. The compiler
+//! [patches wasi-libc](husk_compiler::working_dir), and marks each module with the result.
 
 use std::path::Path;
 
+use husk_compiler::working_dir::{NAME_LENGTH, PATCHED, UNPATCHED, USES_PWD};
 use wasmtime::Module;
 use wasmtime::component::Component;
 use wasmtime::component::types::ComponentItem;
-
-/// Name of the export that marks a patched module or component.
-const PATCHED: &str = "husk-reads-working-directory";
-/// Name of the export that marks a module that Go has built.
-const USES_PWD: &str = "husk-uses-pwd";
-/// Name of the export that marks any other module or component. The code of release 1 has no marker.
-const UNPATCHED: &str = "husk-unpatched";
-/// Length of the name of the extra preopen, by which the patch recognizes it.
-const NAME_LENGTH: usize = 1024;
 
 /// The way in which a program learns its working directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

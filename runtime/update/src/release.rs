@@ -12,7 +12,7 @@ pub const RELEASE_FILE: &str = "/etc/husk/release.json";
 
 /// The version of the native code that this source tree's engine loads. A test in `husk-init` compares it with
 /// `husk_engine::ENGINE_VERSION`.
-pub const ENGINE_VERSION: &str = "48";
+pub const ENGINE_VERSION: &str = "48.0.12";
 
 /// The generation of the formats on the data partition. Increase it whenever earlier images can no longer read the data
 /// that this one writes. A board then refuses to return to such an image once this one is committed.

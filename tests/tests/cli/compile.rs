@@ -17,9 +17,9 @@ fn module_is_cross_compiled() {
     let module = wat::parse_str(r#"(module (func (export "_start")))"#).expect("a module");
     fs::write(path("app.wasm"), &module).expect("written");
     fs::write(path("text.wasm"), "no module").expect("written");
-    // Native code is specific to a major version of Wasmtime, which bundles record.
+    // Native code is specific to a version of Wasmtime, which bundles record.
     let (_, version) = include_str!("../../../Cargo.lock").split_once("\"wasmtime\"\nversion = \"").expect("locked");
-    let (engine, _) = version.split_once('.').expect("a version");
+    let (engine, _) = version.split_once('"').expect("a version");
     for (requested, target) in [("aarch64", "aarch64"), ("riscv64", "riscv64"), ("armv7", "pulley32")] {
         let output = compile(&format!("app.wasm --target {requested}")).ok();
         assert!(output.trim_end().ends_with(&format!("of code for {target}, engine {engine}")), "{output}");

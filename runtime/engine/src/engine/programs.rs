@@ -1,15 +1,15 @@
 //! The engine's compiled programs: loading, compiling, sharing and evicting them.
 
 use std::collections::HashMap;
-use std::io::{Read as _, Seek as _};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use husk_compiler::CodeConfig;
+use husk_compiler::binary::imports_only;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit};
 
 use super::Engine;
-use crate::compiler::CodeConfig;
 use crate::image::{Image, ImageError, ModuleFile};
 use crate::program::Program;
 use crate::shortage::Shortage;
@@ -21,7 +21,6 @@ const COMPILE_CANCELLED: &str = "the node is low on memory; compilation will be 
 /// Delay before a module is compiled again after a compiler failure.
 const RETRY_DELAY: Duration = Duration::from_secs(300);
 /// Size of a module from which its imports are checked first, in bytes. A smaller one compiles within a few seconds.
-#[cfg(feature = "compile")]
 const CHECK_IMPORTS_FROM: usize = 512 << 10;
 
 /// The reason why a module could not be compiled.
@@ -51,10 +50,10 @@ impl Engine {
     /// Returns whether [`prepare`](Self::prepare) has to compile a module of the image, or wait for its compilation.
     pub async fn needs_compilation(&self, image: &Image) -> bool {
         let is_missing = |module: &&ModuleFile| {
-            module.code.is_empty() && !self.slot(&module.digest).initialized() && self.known_failure(module).is_none()
+            module.code.is_empty() && !self.slot(&module.key).initialized() && self.known_failure(module).is_none()
         };
-        let missing: Vec<[u8; 32]> = image.modules().filter(is_missing).map(|module| module.digest).collect();
-        if missing.is_empty() || !crate::HAS_COMPILER {
+        let missing: Vec<[u8; 32]> = image.modules().filter(is_missing).map(|module| module.key).collect();
+        if missing.is_empty() || !self.0.runtimes.can_compile() {
             return false;
         }
         let Some(cache) = self.0.cache.clone() else { return true };
@@ -86,7 +85,7 @@ impl Engine {
 
     /// Returns the compiled program for a module. Concurrent callers share one compilation.
     pub(crate) async fn program(&self, module: &ModuleFile) -> Result<Arc<Program>, ImageError> {
-        let slot = self.slot(&module.digest);
+        let slot = self.slot(&module.key);
         let program = slot.get_or_try_init(|| self.build(module)).await?;
         Ok(program.clone())
     }
@@ -104,10 +103,9 @@ impl Engine {
         let permit = Arc::new(self.0.compilers.clone().acquire_owned().await.ok());
         let read = || {
             let file = module.clone();
-            self.blocking(move || file.read())
+            self.blocking(move || file.compiler_input())
         };
         let binary = read().await?;
-        #[cfg(feature = "compile")]
         self.check_imports(module, &binary, &permit).await?;
         self.0.compiled.fetch_add(1, Ordering::Relaxed);
         let mut code = self.compile(self.0.code, module, binary, &permit).await;
@@ -127,9 +125,8 @@ impl Engine {
     }
 
     /// Fails if a large module has an import that the node lacks, which would otherwise show only after compilation.
-    #[cfg(feature = "compile")]
     async fn check_imports(&self, module: &ModuleFile, binary: &[u8], permit: &Permit) -> Result<(), ImageError> {
-        let imports = (binary.len() >= CHECK_IMPORTS_FROM).then(|| crate::preflight::imports_only(binary));
+        let imports = (binary.len() >= CHECK_IMPORTS_FROM).then(|| imports_only(binary));
         let Some(imports) = imports.flatten() else { return Ok(()) };
         let code = match self.compile(self.0.code, module, imports, permit).await {
             Ok(code) => code,
@@ -158,23 +155,18 @@ impl Engine {
             return self.blocking(move || (compile_here(config, &file, &binary), permit)).await.0;
         };
         let mut stop = self.0.cancel_compilation.subscribe();
-        let mut output = tokio::select! {
+        let output = tokio::select! {
             compiled = compiler.compile(&config, module, binary) => compiled?,
             _ = stop.changed() => return Err(ImageError::Compiler { path: file.path, detail: COMPILE_CANCELLED.into() }),
         };
-        self.blocking(move || {
-            let mut code = Vec::new();
-            let read = output.rewind().and_then(|()| output.read_to_end(&mut code));
-            read.map(|_| code).map_err(|error| ImageError::compiler(&file, &error))
-        })
-        .await
+        self.blocking(move || output.read(&file)).await
     }
 
     /// Returns the remembered error for a module, if any. A module that exceeded a limit is not retried, and one that
     /// hit a compiler failure is retried after a delay.
     fn known_failure(&self, module: &ModuleFile) -> Option<ImageError> {
         let path = module.path.clone();
-        match self.failures().get(&module.digest)? {
+        match self.failures().get(&module.key)? {
             Failure::TooCostly(limit) => Some(ImageError::TooCostly { path, most: limit.clone() }),
             Failure::Compiler(detail, since) if since.elapsed() < RETRY_DELAY => {
                 Some(ImageError::Compiler { path, detail: detail.clone() })
@@ -195,19 +187,19 @@ impl Engine {
         if failures.len() >= MAX_IDLE_PROGRAMS {
             failures.clear();
         }
-        failures.insert(module.digest, failure);
+        failures.insert(module.key, failure);
     }
 
     fn failures(&self) -> MutexGuard<'_, HashMap<[u8; 32], Failure>> {
         self.0.failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn slot(&self, digest: &[u8; 32]) -> Slot {
+    fn slot(&self, key: &[u8; 32]) -> Slot {
         let mut programs = self.0.programs.lock().unwrap_or_else(PoisonError::into_inner);
-        if programs.len() > MAX_IDLE_PROGRAMS && !programs.contains_key(digest) {
+        if programs.len() > MAX_IDLE_PROGRAMS && !programs.contains_key(key) {
             programs.retain(|_, slot| is_used(slot));
         }
-        programs.entry(*digest).or_default().clone()
+        programs.entry(*key).or_default().clone()
     }
 }
 
@@ -219,8 +211,8 @@ fn is_used(slot: &Slot) -> bool {
 /// Compiles a binary in this process.
 #[cfg(feature = "compile")]
 fn compile_here(config: CodeConfig, module: &ModuleFile, binary: &[u8]) -> Result<Vec<u8>, ImageError> {
-    use crate::precompile::{compile_error, compile_for_this_node};
-    compile_for_this_node(config, binary).map_err(|error| compile_error(module, &error))
+    husk_compiler::compile_for_this_node(config, binary)
+        .map_err(|error| crate::preflight::compile_error(module, &error))
 }
 
 #[cfg(not(feature = "compile"))]

@@ -43,7 +43,7 @@ impl Outbound {
 pub(crate) struct Pools;
 
 impl Pools {
-    pub(crate) fn new(_: crate::compiler::CodeConfig) -> Self {
+    pub(crate) fn new(_: husk_compiler::CodeConfig) -> Self {
         Self
     }
 }

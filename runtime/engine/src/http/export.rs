@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use husk_compiler::Preemption;
 use wasmtime::Store;
 use wasmtime::component::InstancePre;
 use wasmtime_wasi_http::p2::bindings::{Proxy, ProxyPre};
@@ -11,7 +12,6 @@ use wasmtime_wasi_http::p3::bindings::{Service, ServicePre};
 
 use super::pool::{PooledHandler, Pools};
 use crate::guest::Guest;
-use crate::metering::Preemption;
 
 /// A linked handler. Clones share the pooled copy.
 #[derive(Clone)]

@@ -7,16 +7,15 @@
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use husk_compiler::{CodeConfig, Preemption};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wasmtime::component::Linker;
 use wasmtime::{Enabled, PoolingAllocationConfig, ensure};
 use wasmtime_wasi_http::p2::bindings::ProxyPre;
 
 use super::export::ExportsPre;
-use crate::compiler::CodeConfig;
 use crate::guest::Guest;
 use crate::limits::{MAX_ELEMENTS, MAX_PARTS};
-use crate::metering::Preemption;
 use crate::runtimes::component_linker;
 
 /// Maximum number of pooled instances on the node.
@@ -105,5 +104,5 @@ fn pooling(slots: u32) -> PoolingAllocationConfig {
 
 /// Returns the number of slots that fit into a sixteenth of the address space, whose size depends on the kernel.
 fn slots() -> u32 {
-    (crate::address_space::size() / 16 / SLOT_SIZE).min(MAX_SLOTS) as u32
+    (husk_compiler::address_space::size() / 16 / SLOT_SIZE).min(MAX_SLOTS) as u32
 }

@@ -100,7 +100,7 @@ pub enum ImageError {
     },
     /// This build has no compiler, and the image has no precompiled code.
     #[error(
-        "{path}: this husk has no compiler and the image has no code for {here}: build a bundle with `husk bundle build --target {here}` and sign it, or use a husk with a compiler",
+        "{path}: this husk has no compiler and the image has no code for {here}: build a bundle with `husk bundle build --target {here}` and sign it, or install husk-compiler beside husk",
         here = Target::here()
     )]
     NoCode {

@@ -7,6 +7,7 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
 
+use husk_compiler::binary::{leb128, sections};
 use rustix::fs::{Mode, OFlags};
 
 use super::{ImageError, unreadable};
@@ -146,54 +147,4 @@ pub(super) fn declared_commands(binary: &[u8]) -> Option<&str> {
     let nested = sections(binary).filter(|(id, _)| is_component && *id == CORE_MODULE).map(|(_, module)| module);
     let mut custom = nested.chain([binary]).flat_map(sections).filter(|(id, _)| *id == CUSTOM);
     custom.find_map(|(_, content)| str::from_utf8(content.strip_prefix(b"\x0dhusk-commands")?).ok())
-}
-
-/// Returns the core modules of a component, including those of nested components, or a core module itself.
-pub(crate) fn core_modules(binary: &[u8]) -> Vec<&[u8]> {
-    const CORE_MODULE: u8 = 1;
-    const COMPONENT: u8 = 4;
-    /// Maximum number of modules and components that are visited.
-    const MAX_PARTS: usize = 4096;
-
-    let mut modules = Vec::new();
-    let mut parts = vec![binary];
-    for next in 0..MAX_PARTS {
-        match parts.get(next).copied() {
-            Some(part) if part.get(6) == Some(&1) => {
-                let nested = sections(part).filter(|(id, _)| matches!(*id, CORE_MODULE | COMPONENT));
-                parts.extend(nested.map(|(_, content)| content).take(MAX_PARTS - parts.len()));
-            }
-            Some(module) => modules.push(module),
-            None => break,
-        }
-    }
-    modules
-}
-
-/// Returns the ID and the content of each section, up to the first that is incomplete.
-pub(crate) fn sections(binary: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
-    let mut offset = 8;
-    std::iter::from_fn(move || {
-        let id = *binary.get(offset)?;
-        offset += 1;
-        let size = leb128(binary, &mut offset)?;
-        let content = binary.get(offset..)?.get(..size)?;
-        offset += size;
-        Some((id, content))
-    })
-}
-
-/// Reads an unsigned LEB128 number of at most 32 bits, or returns `None` at the end of the file. Malformed numbers are
-/// left to the validator.
-pub(super) fn leb128(bytes: &[u8], offset: &mut usize) -> Option<usize> {
-    let mut value = 0usize;
-    for shift in [0, 7, 14, 21, 28] {
-        let byte = *bytes.get(*offset)?;
-        *offset += 1;
-        value |= usize::from(byte & 0x7f) << shift;
-        if byte & 0x80 == 0 {
-            return Some(value);
-        }
-    }
-    Some(0)
 }

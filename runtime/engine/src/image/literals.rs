@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::file::{core_modules, leb128, sections};
+use husk_compiler::binary::{core_modules, leb128, sections};
 
 const IMPORT_SECTION: u8 = 2;
 const CODE_SECTION: u8 = 10;

@@ -1,24 +1,25 @@
-//! Native code from the bundles of release 1 keeps its behaviour.
+//! Guests from the precompiled bundles of release 1 keep their behaviour.
 
 use std::fs;
 use std::sync::Arc;
 
 use husk_core::io::Outcome;
-use husk_engine::{ContainerConfig, EngineConfig, Image, ImageConfig, Metering, Mount, PrecompiledCode};
+use husk_engine::internal::with_release_1_modules;
+use husk_engine::{ContainerConfig, Image, ImageConfig, Mount, PrecompiledCode};
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 
 use crate::commands::{Toolbox, exec};
 use crate::support::{READS_NAMES, from_text, read, start, tree, with_path};
 
-/// Creates an image whose code is compiled as in release 1, without a patch or a marker.
+/// Creates an image of a module that release 1 has precompiled. The engine compiles it without a patch or a marker.
 pub(crate) fn released(text: &str) -> (ContainerConfig, TempDir) {
     let module = wat::parse_str(text).expect("valid");
-    let is_fuel = EngineConfig::default().metering == Metering::Fuel;
-    let mut settings = wasmtime::Config::new();
-    settings.consume_fuel(is_fuel).epoch_interruption(!is_fuel).generate_address_map(false).concurrency_support(false);
-    let code = wasmtime::Engine::new(&settings).and_then(|engine| engine.precompile_module(&module)).expect("compiled");
-    with_code(module, code)
+    let dir = tree(&[]);
+    fs::write(dir.path().join("app.wasm"), &module).expect("written");
+
+    let image = Image::open(dir.path().join("app.wasm")).expect("an image");
+    (ContainerConfig::new(with_release_1_modules(image, &[Sha256::digest(module).into()])), dir)
 }
 
 /// Creates an image with precompiled code.

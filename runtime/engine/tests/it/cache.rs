@@ -55,7 +55,7 @@ async fn cached_code_is_reused_and_rebuilt_if_corrupt() {
 }
 
 #[tokio::test]
-async fn incompatible_and_oldest_code_is_evicted() {
+async fn oldest_code_and_all_but_one_other_engine_are_evicted() {
     let directory = tempfile::tempdir().expect("directory");
     let cache = directory.path().join("cache");
     let (one, two) = (file("one.wat", module("")), file("two.wat", module("unreachable")));
@@ -66,15 +66,18 @@ async fn incompatible_and_oldest_code_is_evicted() {
 
     let other_engine = cache.join([module, &"f".repeat(compatibility.len()), digest].join("-"));
     fs::write(&other_engine, "code").expect("written");
+    let older_engine = cache.join([module, &"e".repeat(compatibility.len()), digest].join("-"));
+    let an_hour_ago = SystemTime::now() - std::time::Duration::from_secs(3600);
+    fs::File::create(&older_engine).and_then(|file| file.set_modified(an_hour_ago)).expect("made");
     let long_unused = cache.join([&"0".repeat(module.len()), compatibility, digest].join("-"));
     let file = fs::File::create(&long_unused).expect("made");
     file.set_len(256 << 20).and_then(|()| file.set_modified(SystemTime::UNIX_EPOCH)).expect("set");
     fs::write(cache.join("notes"), "of somebody else").expect("written");
 
     run(&with_cache(&cache), &Image::open(&two.path).expect("image")).await;
-    assert!(!other_engine.exists() && !long_unused.exists(), "{:?}", cached_files(&cache));
+    assert!(other_engine.exists() && !older_engine.exists() && !long_unused.exists(), "{:?}", cached_files(&cache));
     assert!(code.exists() && cache.join("notes").exists(), "{:?}", cached_files(&cache));
-    assert_eq!(cached_files(&cache).len(), 3);
+    assert_eq!(cached_files(&cache).len(), 4);
 }
 
 /// A file has a valid name and digest but contains another program. Being able to place it must not be enough to have

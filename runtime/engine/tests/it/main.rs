@@ -1,5 +1,6 @@
 //! Integration tests of the engine's public API, with guests written in the Wasm text format.
 
+mod ahead;
 mod cache;
 mod churn;
 mod cpu;

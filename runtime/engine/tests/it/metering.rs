@@ -123,6 +123,8 @@ async fn only_metered_code_is_loaded() {
     let wasmtimes = cross_compile(Target::here(), Metering::Fuel, &binary).expect("valid");
     let mut settings = wasmtime::Config::new();
     settings.generate_address_map(false).concurrency_support(false);
+    let version = wasmtime::ModuleVersionStrategy::Custom(husk_engine::ENGINE_VERSION.into());
+    settings.module_version(version).expect("a version");
     let unmetered = wasmtime::Engine::new(&settings).and_then(|it| it.precompile_module(&binary)).expect("valid");
     for (counter, kinds, compilations) in [
         (FuelCounter::Husk, &[&own][..], 0),

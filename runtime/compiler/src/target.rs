@@ -3,8 +3,9 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// Version of the compiled code format. Code with another version is rejected, because its ABI with the engine differs.
-pub const ENGINE_VERSION: &str = "48";
+/// Version of the compiled code format, which is wasmtime's full version. Code with another version is rejected: a patch
+/// release can change the format, or fix a fault in the generated code.
+pub const ENGINE_VERSION: &str = "48.0.12";
 
 /// A target architecture.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -94,6 +95,12 @@ impl FromStr for Target {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn engine_version_is_the_required_wasmtime() {
+        let manifest = include_str!("../../../Cargo.toml");
+        assert!(manifest.contains(&format!("\nwasmtime = {{ version = \"={ENGINE_VERSION}\"")));
+    }
 
     #[test]
     fn target_names_round_trip() {

@@ -8,10 +8,7 @@ use wasmparser::{BinaryReader, ExportSectionReader, Validator, WasmFeatures};
 
 use super::analysis::{Module, Plan};
 use super::{PATCHED, UNPATCHED, USES_PWD, functions};
-use crate::split::is_component;
-
-/// Version of the patch, which is part of the cache key. Increment it whenever the output changes.
-pub(crate) const VERSION: u32 = 3;
+use crate::binary::is_component;
 
 /// Maximum nesting depth of components that is searched.
 const MAX_NESTING: usize = 8;

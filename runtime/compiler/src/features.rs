@@ -43,7 +43,7 @@ const PROPOSALS: &[(WasmFeatures, &str, &str)] = &[
 /// Error returned for a valid module that uses a proposal which the engine lacks.
 #[derive(Debug, thiserror::Error)]
 #[error("uses an unsupported feature: {name}; {remedy}")]
-pub(crate) struct UnsupportedFeature {
+pub struct UnsupportedFeature {
     name: String,
     remedy: &'static str,
 }
@@ -52,7 +52,7 @@ pub(crate) struct UnsupportedFeature {
 ///
 /// # Errors
 /// Fails with [`UnsupportedFeature`] if the module needs more features than `config` has.
-pub(crate) fn engine_for(mut config: wasmtime::Config, binary: &[u8]) -> wasmtime::Result<wasmtime::Engine> {
+pub fn engine_for(mut config: wasmtime::Config, binary: &[u8]) -> wasmtime::Result<wasmtime::Engine> {
     let engine = wasmtime::Engine::new(&config)?;
     let supported = engine.get_wasm_features();
     if !supported.cm_async() && imports_p3(binary) {

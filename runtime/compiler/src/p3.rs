@@ -1,16 +1,22 @@
-//! Determines which engine a binary needs.
+//! Components that use WASI 0.3 or asynchronous calls, which need an engine with other settings.
 
 use wasmparser::{Parser, Validator, WasmFeatures};
 
 use crate::features::imports_p3;
 
 /// Returns whether a binary is a component that uses asynchronous calls or an interface of WASI 0.3.
-pub(crate) fn is_needed(binary: &[u8]) -> bool {
-    if !crate::split::is_component(binary) {
+pub fn is_needed(binary: &[u8]) -> bool {
+    if !crate::binary::is_component(binary) {
         return false;
     }
     let all = WasmFeatures::all();
     imports_p3(binary) || (!is_valid(binary, all - WasmFeatures::CM_ASYNC) && is_valid(binary, all))
+}
+
+/// Turns the configuration of the ordinary engine into that of the engine for such components.
+pub fn with_async(mut config: wasmtime::Config) -> wasmtime::Config {
+    config.concurrency_support(true).wasm_component_model_async(true);
+    config
 }
 
 /// Validates everything except the bodies of functions.

@@ -11,12 +11,12 @@ use rustix::process::{Resource, getrlimit};
 use crate::target::Target;
 
 /// The small reservation, in bytes. A memory that outgrows it is copied. Changing it invalidates code in bundles.
-pub(crate) const SMALL_RESERVATION: u64 = 128 << 20;
+pub const SMALL_RESERVATION: u64 = 128 << 20;
 /// Minimum address space for wasmtime's default. It holds about 500 memories.
 const MIN_FOR_DEFAULT: u64 = 2 << 40;
 
 /// Returns the approximate size of this process's address space in bytes.
-pub(crate) fn size() -> u64 {
+pub fn size() -> u64 {
     // Linux puts stacks near the top of the address space.
     let on_stack = 0_u8;
     let top = (&raw const on_stack).addr() as u64;
@@ -24,13 +24,13 @@ pub(crate) fn size() -> u64 {
 }
 
 /// Returns the reservation for this node, or `None` for wasmtime's default.
-pub(crate) fn reservation_here() -> Option<u64> {
+pub fn reservation_here() -> Option<u64> {
     static RESERVATION: LazyLock<Option<u64>> = LazyLock::new(|| reservation(Target::here(), size()));
     *RESERVATION
 }
 
 /// Returns the reservation for a target with `size` bytes of address space, or `None` for wasmtime's default.
-pub(crate) fn reservation(target: Target, size: u64) -> Option<u64> {
+pub fn reservation(target: Target, size: u64) -> Option<u64> {
     let is_small = match target {
         // One bundle must run on all of these CPUs, and common ones have Sv39.
         Target::Riscv64 => true,

@@ -10,9 +10,8 @@ use wasmparser::{
     Validator, ValidatorResources, WasmFeatures,
 };
 
-use super::Usage;
-use crate::image::core_modules;
-use crate::vfs::FIRST_PREOPEN;
+use super::{FIRST_PREOPEN, Usage};
+use crate::binary::core_modules;
 
 /// The index of a function, and that of one of its parameters.
 type Parameter = (u32, u32);

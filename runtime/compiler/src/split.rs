@@ -22,6 +22,7 @@ use wasmparser::{BinaryReader, CodeSectionReader, Operator, Validator, WasmFeatu
 use self::bulk::Bulk;
 use self::mover::HelperGenerator;
 use self::spaces::IndexSpaces;
+use crate::binary::is_component;
 use crate::target::Target;
 
 /// Chunk size in bytes or table elements: small enough to add no latency, and large enough that the loop overhead is
@@ -33,9 +34,6 @@ const MAX_NESTING: usize = 100;
 
 /// Maximum number of sections in a module or component, far above what toolchains emit.
 const MAX_SECTIONS: usize = 1 << 20;
-
-/// Version of the rewrite, which is part of the cache key. Increment it whenever the output changes.
-pub(crate) const VERSION: u32 = 1;
 
 /// Parameters of the rewrite.
 #[derive(Clone, Copy)]
@@ -71,12 +69,6 @@ pub(crate) fn split(binary: &[u8], target: Target) -> Result<Option<Vec<u8>>> {
         Validator::new_with_features(WasmFeatures::all()).validate_all(binary)?;
     }
     Ok(rewritten)
-}
-
-/// Returns whether the header is that of a component. The version and layer field is 1 for a core module and 0x1_000d
-/// for a component.
-pub(crate) fn is_component(binary: &[u8]) -> bool {
-    binary.get(6) == Some(&1)
 }
 
 fn split_by(binary: &[u8], config: SplitConfig, depth: usize) -> Result<Option<Vec<u8>>> {

@@ -332,7 +332,7 @@ fn backtrace_names_the_bulk_instruction() {
 fn riscv64_compiles_small_copies_and_rejects_simd() {
     let compile = |fields: &str, body: &str| {
         let module = wat::parse_str(format!("(module {fields} (func {body}))")).expect("a module");
-        crate::cross_compile(crate::Target::Riscv64, crate::Metering::Fuel, &module)
+        crate::compile_for_target(crate::Target::Riscv64, crate::Preemption::WasmtimeFuel, &module)
             .map(drop)
             .map_err(|error| error.to_string())
     };

@@ -1,0 +1,62 @@
+//! Compilation of a module to native code, either in an agent's worker process or on a workstation.
+
+#[cfg(feature = "cross")]
+pub(crate) mod cross;
+
+use crate::binary::is_component;
+use crate::settings::{CodeConfig, Preemption};
+use crate::target::Target;
+use crate::working_dir::{has_release_1_conventions, patch};
+use crate::{features, split};
+
+/// Compiles a module or component for this machine. One that cannot be rewritten to count its own fuel gets wasmtime's
+/// counter instead.
+pub fn compile_for_this_node(code: CodeConfig, binary: &[u8]) -> wasmtime::Result<Vec<u8>> {
+    let compiled = precompiled(for_this_node(code.to_wasmtime(), binary), Target::here(), binary);
+    match (compiled, code.fallback()) {
+        (Err(error), Some(fallback)) if error.is::<CannotMeter>() => compile_for_this_node(fallback, binary),
+        (compiled, _) => compiled,
+    }
+}
+
+/// Returns the configuration with which this build runs a binary, given that of its ordinary engine.
+#[cfg_attr(not(feature = "wasi-p3"), expect(unused_variables))]
+pub fn for_this_node(config: wasmtime::Config, binary: &[u8]) -> wasmtime::Config {
+    #[cfg(feature = "wasi-p3")]
+    if crate::p3::is_needed(binary) {
+        return crate::p3::with_async(config);
+    }
+    config
+}
+
+/// Error returned when a binary could not be compiled with Husk's fuel counter. Compiling it with wasmtime's counter
+/// either succeeds or reports what is wrong with the binary.
+#[derive(Debug, thiserror::Error)]
+#[error("the module cannot count its own fuel")]
+pub struct CannotMeter;
+
+/// Compiles a module or component to the format of [`wasmtime::Engine::precompile_module`].
+fn precompiled(config: wasmtime::Config, target: Target, binary: &[u8]) -> wasmtime::Result<Vec<u8>> {
+    let engine = features::engine_for(config, binary)?;
+    let precompile = |binary: &[u8]| match is_component(binary) {
+        true => engine.precompile_component(binary),
+        false => engine.precompile_module(binary),
+    };
+    let patched = if has_release_1_conventions(binary) { None } else { patch::apply(binary) };
+    let rewritten = split::split(patched.as_deref().unwrap_or(binary), target).map(|split| split.or(patched));
+    if Preemption::from_engine(&engine) == Preemption::HuskFuel {
+        // Metering comes last, so that it covers the code that the other rewrites add.
+        let metered = rewritten
+            .ok()
+            .and_then(|binary_after| husk_meter::instrument(binary_after.as_deref().unwrap_or(binary)).ok());
+        return precompile(&metered.ok_or(CannotMeter)?)
+            .map_err(|error| if error.is::<wasmtime::OutOfMemory>() { error } else { CannotMeter.into() });
+    }
+    // Report errors against the original binary, not the rewritten one.
+    let prefer_original_error = |error| precompile(binary).err().unwrap_or(error);
+    match rewritten {
+        Ok(None) => precompile(binary),
+        Ok(Some(rewritten)) => precompile(&rewritten).map_err(prefer_original_error),
+        Err(error) => Err(prefer_original_error(error.into())),
+    }
+}
