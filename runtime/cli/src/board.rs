@@ -8,8 +8,8 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use husk_images::bundle::PublicKey;
+use husk_mcu_host::internal::{flashed_part, read_file};
 use husk_mcu_host::{Address, Link};
-use husk_mcu_wire::bundle::Bundle;
 
 use crate::bundle::mcu::{read, write};
 use crate::client::DurationArg;
@@ -87,7 +87,8 @@ impl Board {
 }
 
 fn apply(bundle: &[u8], mut link: Link, ready_within_secs: u32) -> Result<ExitCode> {
-    let name = printable(Bundle::read(bundle)?.manifest.name);
+    let name = printable(read_file(bundle)?.manifest.name);
+    let bundle = flashed_part(bundle);
     link.upload(bundle, &mut |written| {
         if std::io::stderr().is_terminal() {
             eprint!("{written} of {} bytes\r", bundle.len());

@@ -13,7 +13,7 @@ use husk_engine::Image;
 use husk_images::ImageTable;
 use husk_images::bundle::PodFile;
 use husk_mcu_wire::admission::Admission;
-use husk_mcu_wire::bundle::{self, Bundle, BundleError};
+use husk_mcu_wire::bundle::{Bundle, BundleError};
 use husk_mcu_wire::call::Call;
 use husk_mcu_wire::manifest::{Command, Container, Cpu, Kind, MAX_PODS, Manifest, Pod};
 use husk_mcu_wire::{Board, List, Slot};
@@ -21,7 +21,7 @@ use husk_node::{Process, shares};
 use serde_json::json;
 
 use crate::modules::{Module, Modules, saturated};
-use crate::{fields, messages};
+use crate::{fields, messages, sources};
 
 /// Probe command that reads the readiness flag that the container has set.
 const READY_FLAG_COMMAND: [&str; 2] = ["husk", "ready"];
@@ -33,7 +33,7 @@ const GROWTH: u64 = 512;
 /// Result of building a bundle.
 #[derive(Debug, Default)]
 pub struct Built {
-    /// The unsigned bundle. Empty if there are errors.
+    /// The file of the unsigned bundle, which ends with Wasm modules that are not flashed. Empty if there are errors.
     pub bundle: Vec<u8>,
     /// Errors in the manifests.
     pub errors: Vec<Problem>,
@@ -86,7 +86,7 @@ pub fn build(board: &'static Board, name: &str, files: &[PodFile], images: &Imag
     );
     let calibration = builder.modules.add(wat::parse_str(include_str!("calibration.wat"))?)?;
     let calibration = Program::new(calibration, &[])?;
-    let modules: Vec<u8> = builder.modules.all.iter().flat_map(|(_, module)| List::bytes_of(&module.place)).collect();
+    let modules = builder.modules.places();
     let manifest = Manifest {
         name,
         board: board.name,
@@ -101,14 +101,22 @@ pub fn build(board: &'static Board, name: &str, files: &[PodFile], images: &Imag
             built.rejected.push(Problem { message: messages::rejection(board, rejection).1, ..place });
         }
     }
-    built.bundle = bundle::write(&manifest, &builder.modules.code);
-    let (size, capacity) = (built.bundle.len(), board.slot(Slot::A).len());
+    built.bundle = write_file(board, &manifest, &builder.modules)?;
+    Ok(built)
+}
+
+/// Serializes an unsigned bundle file. Fails if the bundle does not fit into a slot.
+pub(crate) fn write_file(board: &Board, manifest: &Manifest<'_>, modules: &Modules) -> Result<Vec<u8>> {
+    let file = sources::write(manifest, modules)?;
+
+    let size = sources::flashed_part(&file).len();
+    let capacity = board.slot(Slot::A).len();
     ensure!(
         size <= capacity,
         "the bundle has {size} bytes, but a slot of {} holds {capacity}: make its modules smaller",
         board.name
     );
-    Ok(built)
+    Ok(file)
 }
 
 /// Builds the full flash image of a new board from its firmware, its trusted key and its first bundle.
@@ -116,6 +124,7 @@ pub fn build(board: &'static Board, name: &str, files: &[PodFile], images: &Imag
 /// # Errors
 /// Fails if the bundle is not signed by the key, or if a part does not match or fit the board.
 pub fn flash_image(firmware: &[u8], key: &[u8; 32], bundle: &[u8]) -> Result<Vec<u8>> {
+    let bundle = sources::flashed_part(bundle);
     let board = Board::named(Bundle::verify(bundle, key)?.manifest.board).ok_or(BundleError::OtherBoard)?;
     ensure!(!firmware.starts_with(b"\x7fELF"), "the firmware is an ELF file: use firmware.bin");
     let is_for_board = firmware.windows(board.name.len()).any(|bytes| bytes == board.name.as_bytes());

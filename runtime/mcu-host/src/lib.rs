@@ -6,14 +6,25 @@
 mod build;
 mod compat;
 mod fields;
+mod firmware_format;
 mod link;
 mod logs;
 mod messages;
+mod migrate;
 mod mirror;
 mod modules;
 mod proxy;
+mod sources;
 
 pub use build::{Built, build, flash_image};
 pub use link::{Address, Link};
 pub use messages::describe;
 pub use proxy::Proxy;
+
+/// Items for Husk's other crates. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::firmware_format::convert as convert_for_firmware;
+    pub use crate::migrate::migrate;
+    pub use crate::sources::{flashed_part, read_file};
+}

@@ -135,6 +135,7 @@ impl Link {
 
     /// Writes a bundle to the inactive slot, and calls `progress` with the number of bytes written.
     pub fn upload(&mut self, bundle: &[u8], progress: &mut dyn FnMut(usize)) -> Result<()> {
+        let bundle = crate::sources::flashed_part(bundle);
         self.send(Request::Begin(bundle.len().try_into()?))?;
         for (offset, bytes) in (0..).step_by(MAX_PART).zip(bundle.chunks(MAX_PART)) {
             self.send(Request::Write { offset, bytes })?;

@@ -2,10 +2,12 @@
 
 use husk_core::event::EventKind::{self, Normal, Warning};
 use husk_mcu_wire::admission::{Admission, Rejection, Resource};
-use husk_mcu_wire::bundle::{Bundle, BundleError, DIGEST};
+use husk_mcu_wire::bundle::{BundleError, DIGEST};
 use husk_mcu_wire::message::{Cause, NodeEvent};
 use husk_mcu_wire::{Board, Slot};
 use serde_json::{Value, json};
+
+use crate::sources;
 
 /// Returns the `reason` and `message` of a rejected pod, in the kubelet's format (RES-08).
 pub(crate) fn rejection(board: &Board, rejection: Rejection) -> (String, String) {
@@ -67,7 +69,7 @@ pub(crate) fn meta<'a>(object: &'a Value, field: &str) -> &'a str {
 /// # Errors
 /// Fails if the bytes are not a bundle or are corrupt.
 pub fn describe(bytes: &[u8]) -> Result<(String, Value), BundleError> {
-    let manifest = Bundle::read(bytes)?.manifest;
+    let manifest = sources::read_file(bytes)?.manifest;
     let board = Board::named(manifest.board).ok_or(BundleError::OtherBoard)?;
     let mut admission = Admission::new(board, manifest.engine_heap);
     let (mut lines, mut pods) = (format!("\n  {:>7}  engine and modules", admission.memory()), Vec::new());
@@ -80,7 +82,7 @@ pub fn describe(bytes: &[u8]) -> Result<(String, Value), BundleError> {
         lines += &format!("\n  {memory:>7}  pod {} ({})", name.escape_debug(), inside.escape_debug());
         pods.push(json!({"name": name, "memory": memory, "rejected": rejected}));
     }
-    let (name, flash, memory) = (manifest.name, bytes.len(), admission.memory());
+    let (name, flash, memory) = (manifest.name, sources::flashed_part(bytes).len(), admission.memory());
     let text = format!(
         "bundle {} for {}: {flash} of {} bytes of flash, {memory} of {} bytes of memory{lines}\n  {:>7}  exec probes",
         name.escape_debug(),

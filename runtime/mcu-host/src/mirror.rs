@@ -138,7 +138,7 @@ impl Mirror {
             ("operatingSystem", "none".to_owned()),
             ("architecture", architecture.to_string()),
             ("kubeletVersion", format!("husk-mcu-{}", self.summary.version)),
-            ("containerRuntimeVersion", format!("pulley://{}", husk_engine::ENGINE_VERSION)),
+            ("containerRuntimeVersion", "pulley://48".to_owned()),
         ];
         let info = info.map(|(field, text)| (field.to_owned(), text)).into();
         let node_info = NodeReport {

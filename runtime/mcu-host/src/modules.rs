@@ -6,10 +6,12 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result, anyhow, ensure};
 use husk_mcu_wire::bundle::ALIGNMENT;
 use husk_mcu_wire::call::Call;
-use husk_mcu_wire::manifest;
+use husk_mcu_wire::{List, manifest};
 use wasmparser::types::{EntityType, TypesRef};
 use wasmparser::{ElementItems, FuncType, Parser, Payload, ValType, Validator, WasmFeatures};
 use wasmtime::{Config, Engine, OptLevel};
+
+use crate::firmware_format;
 
 /// WebAssembly 2.0 without SIMD and host references, plus custom page sizes.
 const FEATURES: WasmFeatures = WasmFeatures::WASM2
@@ -73,6 +75,11 @@ impl Modules {
         saturated(weight::ENGINE + self.peak)
     }
 
+    /// Returns the encoded list of the locations of the modules' code, for a manifest.
+    pub(crate) fn places(&self) -> Vec<u8> {
+        self.all.iter().flat_map(|(_, module)| List::bytes_of(&module.place)).collect()
+    }
+
     /// Validates and compiles a module and returns its metadata. A binary that was already added is reused.
     pub(crate) fn add(&mut self, binary: Vec<u8>) -> Result<Module> {
         if let Some((_, known)) = self.all.iter().find(|(known, _)| *known == binary) {
@@ -112,7 +119,9 @@ impl Modules {
         self.peak = self.peak.max(self.heap + calls.len() * weight::CALL);
         let memories = (0..types.memory_count()).map(|index| types.memory_at(index));
 
-        let code = compile(&binary).map_err(|error| anyhow!("{}", error.root_cause()))?;
+        let mut code = compile(&binary).map_err(|error| anyhow!("{}", error.root_cause()))?;
+        firmware_format::convert(&mut code)?;
+
         let module = Module {
             number: self.all.len().try_into().context("a bundle has 256 modules at most")?,
             place: manifest::Module { offset: saturated(self.code.len()), length: saturated(code.len()) },

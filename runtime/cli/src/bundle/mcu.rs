@@ -8,6 +8,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use husk_images::Digest;
 use husk_images::bundle::{PrivateKey, Trust};
+use husk_mcu_host::internal::read_file;
 use husk_mcu_wire::bundle::{Bundle, BundleError, MAGIC, SIGNATURE};
 
 /// Maximum size of a file in bytes. Larger than any board's flash.
@@ -37,15 +38,20 @@ pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<()> {
 
 /// Signs a bundle. The format holds a single signature, so any previous one is replaced.
 pub(super) fn sign(path: &Path, mut bytes: Vec<u8>, key: &PrivateKey) -> Result<Digest> {
-    Bundle::read(&bytes).with_context(|| path.display().to_string())?;
+    read_file(&bytes).with_context(|| path.display().to_string())?;
+    add_signature(&mut bytes, key);
+    write(path, &bytes).map(|()| key.public().id())
+}
+
+/// Signs a valid bundle in memory.
+pub(super) fn add_signature(bytes: &mut [u8], key: &PrivateKey) {
     let signature = key.sign(&bytes[..SIGNATURE.start]);
     bytes[SIGNATURE].copy_from_slice(&signature);
-    write(path, &bytes).map(|()| key.public().id())
 }
 
 /// Verifies a bundle. Returns its name and the ID of the key that signed it.
 pub(super) fn verify(bytes: &[u8], trust: &Trust) -> Result<(String, Digest), BundleError> {
-    let name = Bundle::read(bytes)?.manifest.name.escape_debug().to_string();
+    let name = read_file(bytes)?.manifest.name.escape_debug().to_string();
     let results = trust.keys().map(|key| Bundle::verify(bytes, key.as_bytes()).map(|_| key.id()));
     Ok((name, results.reduce(Result::or).ok_or(BundleError::Signature)??))
 }

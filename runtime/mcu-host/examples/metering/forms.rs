@@ -81,7 +81,10 @@ impl Form {
         config.consume_fuel(self == Self::Fuel).signals_based_traps(false).memory_init_cow(false);
         config.memory_reservation(0).memory_guard_size(0).memory_reservation_for_growth(0);
         let engine = config.target("pulley32").and_then(|config| Engine::new(config));
-        engine.and_then(|engine| engine.precompile_module(binary)).map_err(|error| anyhow!("{error:#}"))
+        let mut code =
+            engine.and_then(|engine| engine.precompile_module(binary)).map_err(|error| anyhow!("{error:#}"))?;
+        husk_mcu_host::internal::convert_for_firmware(&mut code)?;
+        Ok(code)
     }
 }
 

@@ -1,0 +1,58 @@
+//! Compiles a bundle again from the Wasm modules in its file.
+
+use anyhow::{Context, Result, ensure};
+use husk_mcu_wire::bundle::BundleError;
+use husk_mcu_wire::manifest::{Command, Container, Manifest, Pod};
+use husk_mcu_wire::{Board, List};
+
+use crate::build::write_file;
+use crate::modules::Modules;
+use crate::sources;
+
+/// Returns an unsigned bundle file with the same pods, and with code from this version's compiler.
+///
+/// # Errors
+/// Fails if the file is corrupt or has no Wasm modules, or if the new code does not fit the board.
+pub fn migrate(file: &[u8]) -> Result<Vec<u8>> {
+    let old = sources::read_file(file)?.manifest;
+    let board = Board::named(old.board).ok_or(BundleError::OtherBoard)?;
+
+    let mut modules = Modules::default();
+    for (number, binary) in sources::modules(file)?.into_iter().enumerate() {
+        modules.add(binary.to_vec()).with_context(|| format!("module {number}"))?;
+    }
+    ensure!(modules.all.len() == old.modules.iter().count(), BundleError::Malformed);
+
+    let pods: Vec<u8> = old.pods.iter().flat_map(|pod| encode_pod(pod, &modules)).collect();
+    let places = modules.places();
+    let manifest = Manifest {
+        engine_heap: modules.heap(),
+        calibration: with_heap(old.calibration, &modules),
+        modules: List::new(&places),
+        pods: List::new(&pods),
+        ..old
+    };
+    write_file(board, &manifest, &modules)
+}
+
+fn encode_pod(pod: Pod<'_>, modules: &Modules) -> Vec<u8> {
+    let containers: Vec<u8> =
+        pod.containers.iter().flat_map(|container| encode_container(container, modules)).collect();
+    List::bytes_of(&Pod { containers: List::new(&containers), ..pod })
+}
+
+fn encode_container(container: Container<'_>, modules: &Modules) -> Vec<u8> {
+    let probes = container.probes.iter().map(|(kind, command)| (kind, command.map(|it| with_heap(it, modules))));
+    let probes: Vec<u8> = probes.flat_map(|probe| List::bytes_of(&probe)).collect();
+    let hooks = container.hooks.iter().map(|(kind, command)| (kind, with_heap(command, modules)));
+    let hooks: Vec<u8> = hooks.flat_map(|hook| List::bytes_of(&hook)).collect();
+
+    let command = with_heap(container.command, modules);
+    List::bytes_of(&Container { command, probes: List::new(&probes), hooks: List::new(&hooks), ..container })
+}
+
+/// Returns a command with this version's estimate of its heap usage, which depends on the engine.
+fn with_heap<'a>(command: Command<'a>, modules: &Modules) -> Command<'a> {
+    let module = modules.all.get(usize::from(command.module));
+    Command { heap: module.map_or(command.heap, |(_, module)| module.heap), ..command }
+}
