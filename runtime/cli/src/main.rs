@@ -13,6 +13,7 @@ mod board;
 #[cfg(feature = "builtin-images")]
 mod builtin;
 mod bundle;
+mod cache_dir;
 mod cells;
 mod check;
 mod client;

@@ -2,12 +2,14 @@
 //! running module: by fuel or by epochs).
 //!
 //! Native code cannot be validated. It is therefore accepted only if a key that this node trusts has signed the
-//! bundle that it was built in, and only if this node can run it.
+//! bundle that it was built in, and only for this node's target. Code for another engine is kept for the system in a
+//! board's other slot, but a pull does not download it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use husk_engine::{ENGINE_VERSION, HAS_COMPILER, Image, Metering, Target};
+use husk_engine::internal::can_compile;
+use husk_engine::{ENGINE_VERSION, Image, Metering, Target};
 use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
@@ -46,8 +48,8 @@ pub(crate) struct AcceptedCode {
     pub(crate) engine: String,
 }
 
-/// The engine of the code in an index that does not specify one.
-const FIRST_ENGINE: &str = "48";
+/// The engine of releases 1 and 2, and of the code in an index that does not specify one.
+pub(crate) const FIRST_ENGINE: &str = "48";
 
 fn first_engine() -> String {
     FIRST_ENGINE.to_owned()
@@ -55,6 +57,13 @@ fn first_engine() -> String {
 
 fn is_first_engine(engine: &str) -> bool {
     engine == FIRST_ENGINE
+}
+
+impl AcceptedCode {
+    /// Returns whether the code runs on a node with this engine whose metering mode has the name `metering`.
+    pub(crate) fn runs_on(&self, engine: &str, metering: &str) -> bool {
+        self.engine == engine && runs_under(&self.metering, metering)
+    }
 }
 
 impl CodeLayer {
@@ -108,11 +117,11 @@ pub(crate) fn metering_name(metering: Metering) -> &'static str {
 pub(crate) const HUSK_FUEL: &str = "husk-fuel";
 
 /// Returns whether code whose metering has the name `code` runs on a node whose mode has the name `node`.
-pub(crate) fn runs_under(code: &str, node: &str) -> bool {
+fn runs_under(code: &str, node: &str) -> bool {
     code == node || (code == HUSK_FUEL && node == metering_name(Metering::Fuel))
 }
 
-/// The code layers of an image, split into accepted and ignored ones.
+/// The code layers of an image that the node stores, and those that it does not run.
 pub(crate) struct CodeSelection {
     pub(crate) accepted: Vec<AcceptedCode>,
     ignored: Vec<CodeLayer>,
@@ -125,26 +134,32 @@ impl CodeSelection {
         let mut selection = Self { accepted: Vec::new(), ignored: Vec::new(), is_signed };
         for layer in manifest.code() {
             let code = CodeLayer::of(layer)?;
-            match is_signed && code.is_for_this_node() {
-                true => {
-                    let CodeLayer { module, metering, engine, .. } = code;
-                    selection.accepted.push(AcceptedCode { module, blob: layer.digest, metering, engine });
-                }
-                false => selection.ignored.push(code),
+            if is_signed && code.target == Target::here().name() {
+                let CodeLayer { module, metering, engine, .. } = code.clone();
+                selection.accepted.push(AcceptedCode { module, blob: layer.digest, metering, engine });
+            }
+            if !is_signed || !code.is_for_this_node() {
+                selection.ignored.push(code);
             }
         }
         Ok(selection)
     }
 
+    /// Returns whether a blob is accepted code for any engine.
     pub(crate) fn keeps(&self, blob: Digest) -> bool {
         self.accepted.iter().any(|code| code.blob == blob)
     }
 
+    /// Returns the accepted code that this node's engine can load.
+    pub(crate) fn usable(&self) -> impl Iterator<Item = &AcceptedCode> {
+        self.accepted.iter().filter(|code| code.engine == ENGINE_VERSION)
+    }
+
     /// Returns warnings about ignored code and about modules that cannot run.
     pub(crate) fn notes(&self, image: &Image) -> Vec<String> {
-        let has_code = |module: [u8; 32]| self.accepted.iter().any(|code| code.module == Digest::from(module));
+        let has_code = |module: [u8; 32]| self.usable().any(|code| code.module == Digest::from(module));
         let modules_without_code = image.module_files().filter(|(_, module)| !has_code(*module)).count();
-        self.build_notes(if HAS_COMPILER { 0 } else { modules_without_code })
+        self.build_notes(if can_compile() { 0 } else { modules_without_code })
     }
 
     /// Builds the warnings, given the number of modules that cannot run for lack of code.

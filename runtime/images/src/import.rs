@@ -12,7 +12,7 @@ use husk_engine::{Image, ImageError, Metering};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::code::{AcceptedCode, CodeSelection, metering_name, runs_under};
+use crate::code::{AcceptedCode, CodeSelection, metering_name};
 use crate::digest::Digest;
 use crate::error::{StoreError, io_error_at};
 use crate::files;
@@ -258,9 +258,9 @@ impl Staged {
 
     /// Like [`has_code`](Self::has_code), for the name of a metering mode.
     pub(crate) fn has_code_named(&self, metering: &str) -> bool {
-        self.modules
-            .iter()
-            .all(|module| self.code.iter().any(|code| code.module == *module && runs_under(&code.metering, metering)))
+        self.modules.iter().all(|module| {
+            self.code.iter().any(|code| code.module == *module && code.runs_on(husk_engine::ENGINE_VERSION, metering))
+        })
     }
 
     pub(crate) fn imported(&self) -> Imported {

@@ -56,5 +56,7 @@ pub use toolbox::{TOOLBOX, exec_programs};
 /// Items for Husk's other crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::bundle::migrate::{Compilers, migrate};
+    pub use crate::store::other_engine::{ImageForEngine, images_for_engine};
     pub use crate::store::redundancy::protect_images;
 }

@@ -16,7 +16,8 @@
 //! before or after an import. Unreferenced files are removed before the next import. The locks are kernel file locks,
 //! so a killed agent holds none, and `husk image` can work on the store of a running agent.
 
-mod other_engine;
+mod code;
+pub(crate) mod other_engine;
 pub(crate) mod redundancy;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,9 +26,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use husk_engine::{ENGINE_VERSION, Image, ImageConfig, Metering, PrecompiledCode};
+use husk_engine::internal::with_release_1_modules;
+use husk_engine::{ENGINE_VERSION, Image, ImageConfig, Metering};
 
-use crate::code::{AcceptedCode, HUSK_FUEL, MAX_CODE, metering_name, runs_under};
+use crate::code::{AcceptedCode, MAX_CODE};
 use crate::digest::Digest;
 use crate::error::{StoreError, io_error_at};
 use crate::import::Staged;
@@ -258,32 +260,16 @@ impl ImageStore {
         let stop_signal = crate::stop_signal::parse(&manifest, &config);
         let config = manifest.image_config(&config).map_err(|detail| StoreError::damaged(digest, detail))?;
         let config = ImageConfig { code: self.code(record), ..config };
-        if let Some(module) = manifest.only_module() {
-            return Ok(Some(
-                Image::open_with(self.checked_blob(module.digest)?, config)?.with_stop_signal(stop_signal),
-            ));
-        }
-        let root = self.root(digest);
-        match tree::digest(&root) {
-            Ok(found) if Some(found) == record.files => {
-                Ok(Some(Image::open_with(root, config)?.with_stop_signal(stop_signal)))
-            }
-            _ => Ok(None),
-        }
-    }
 
-    /// Returns the precompiled code of an image that this node can use, the fastest first. The engine verifies its digest.
-    fn code(&self, record: &Record) -> Vec<PrecompiledCode> {
-        let metering = metering_name(self.0.metering);
-        let code = record.code.iter().filter(|code| record.signed_by.is_some() && runs_under(&code.metering, metering));
-        let mut code: Vec<_> = code.filter(|code| code.engine == ENGINE_VERSION).collect();
-        code.sort_by_key(|code| code.metering != HUSK_FUEL);
-        let to_precompiled = |code: &AcceptedCode| PrecompiledCode {
-            module: code.module.bytes(),
-            path: self.repaired_blob(code.blob),
-            digest: code.blob.bytes(),
+        let path = match manifest.only_module() {
+            Some(module) => self.checked_blob(module.digest)?,
+            None if tree::digest(&self.root(digest)).is_ok_and(|found| Some(found) == record.files) => {
+                self.root(digest)
+            }
+            None => return Ok(None),
         };
-        code.into_iter().map(to_precompiled).collect()
+        let image = Image::open_with(path, config)?.with_stop_signal(stop_signal);
+        Ok(Some(with_release_1_modules(image, &self.release_1_modules(record))))
     }
 
     fn unpack_again(&self, digest: Digest, record: &Record) -> Result<Image, StoreError> {
@@ -373,7 +359,8 @@ impl ImageStore {
             (code, signed_by) = (known.code.clone(), known.signed_by);
         } else if let Some(known) = known {
             // The system in the board's other slot may need this code.
-            code.extend(known.code.iter().filter(|code| code.engine != ENGINE_VERSION).cloned());
+            let others = known.code.iter().filter(|old| old.engine != ENGINE_VERSION && !code.contains(old));
+            code.extend(others.cloned().collect::<Vec<_>>());
         }
         let imported = known.map_or_else(unix_seconds, |known| known.imported);
         let manifest = staging.move_into_store(self, digest, files)?;

@@ -18,6 +18,7 @@ mod describe;
 mod drain;
 mod kubectl;
 mod manifests;
+mod migrate;
 mod new;
 mod proposals;
 mod saved_files;

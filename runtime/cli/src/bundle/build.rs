@@ -12,6 +12,7 @@ use husk_engine::{Metering, Target};
 use husk_images::ImageTable;
 use husk_images::bundle::{self, BuildOptions, BundleError, Plan, PodFile, Trust, Version};
 
+use super::cross::{compile, compile_with_husk_fuel};
 use super::text;
 use crate::compile::{Counter, Meter};
 use crate::out::{err, out};
@@ -49,8 +50,8 @@ pub(crate) struct Build {
     /// How guests are preempted on the targets (must match husk.metering in their configuration)
     #[arg(long, value_enum, value_name = "METERING", default_value = "fuel")]
     metering: Meter,
-    /// Precompile only for one fuel counter, which makes the bundle smaller (default: both, so that earlier versions of
-    /// the agent can run it too)
+    /// Precompile only for one fuel counter, which makes the bundle smaller (default: both, so that it suits any
+    /// husk.fuelCounter)
     #[arg(long, value_enum, value_name = "COUNTER")]
     fuel_counter: Option<Counter>,
 }
@@ -197,26 +198,6 @@ fn contains_version(name: &str, version: &Version) -> bool {
     let is_digit = |character: char| character.is_ascii_digit();
     name.match_indices(&format!("{}.{}", version.major, version.minor))
         .any(|(start, found)| !name[..start].ends_with(is_digit) && !name[start + found.len()..].starts_with(is_digit))
-}
-
-#[cfg(feature = "cross")]
-fn compile(target: Target, metering: Metering, module: &[u8]) -> Result<Vec<u8>, String> {
-    husk_engine::cross_compile(target, metering, module).map_err(|error| error.to_string())
-}
-
-#[cfg(feature = "cross")]
-fn compile_with_husk_fuel(target: Target, module: &[u8]) -> Result<Option<Vec<u8>>, String> {
-    husk_engine::cross_compile_with_husk_fuel(target, module).map_err(|error| error.to_string())
-}
-
-#[cfg(not(feature = "cross"))]
-fn compile_with_husk_fuel(target: Target, module: &[u8]) -> Result<Option<Vec<u8>>, String> {
-    compile(target, Metering::Fuel, module).map(Some)
-}
-
-#[cfg(not(feature = "cross"))]
-fn compile(_: Target, _: Metering, _: &[u8]) -> Result<Vec<u8>, String> {
-    Err("this build of husk cannot cross-compile: omit --target, or use a build with the `cross` feature".into())
 }
 
 fn parse_version(text: &str) -> Result<Version, String> {

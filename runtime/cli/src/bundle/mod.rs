@@ -1,11 +1,14 @@
 //! `husk bundle`: packs pods and their images into one signed file, for offline nodes.
 
 mod build;
+mod cross;
 mod import;
 mod inspect;
 mod keys;
 #[cfg(feature = "mcu")]
 pub(crate) mod mcu;
+#[cfg(all(feature = "tools", feature = "cross"))]
+mod migrate;
 mod node;
 #[cfg(all(feature = "tools", feature = "pull"))]
 mod push;
@@ -43,6 +46,10 @@ enum BundleCommand {
     #[command(after_help = SIGN_HELP)]
     #[cfg(feature = "tools")]
     Sign(keys::Sign),
+    /// Add code for this version's engine to a bundle that another version has built
+    #[command(after_help = migrate::HELP)]
+    #[cfg(all(feature = "tools", feature = "cross"))]
+    Migrate(migrate::Migrate),
     /// Push the images of a signed bundle, with their precompiled code, to the registries in their names
     #[command(after_help = push::HELP)]
     #[cfg(all(feature = "tools", feature = "pull"))]
@@ -66,7 +73,7 @@ const BUILD_HELP: &str = "\
 Image names resolve as for `husk run`: --image aliases, well-known names (busybox, nginx), or a file or directory of that name next to
 the manifest. Paths are not allowed, since they do not exist on the node. Static pod rules apply: no controllers, no ConfigMaps.
 
-Builds are reproducible: the same input gives the same bytes.
+Builds are reproducible: the same input gives the same bytes. Compiled code is cached in HUSK_CACHE (default: ~/.cache/husk/modules).
 
 Examples:
   husk bundle build pods/*.yaml --image sensor=./sensor.wasm -o edge.tar
@@ -116,6 +123,8 @@ impl Bundle {
             BundleCommand::Sign(sign) => sign.run(),
             #[cfg(feature = "tools")]
             BundleCommand::Keygen(keygen) => keygen.run(),
+            #[cfg(all(feature = "tools", feature = "cross"))]
+            BundleCommand::Migrate(migrate) => migrate.run(),
             #[cfg(all(feature = "tools", feature = "pull"))]
             BundleCommand::Push(push) => push.run(),
             BundleCommand::Import(import) => import.run(),

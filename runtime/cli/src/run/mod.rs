@@ -32,6 +32,7 @@ use self::live::Live;
 use self::printer::Printer;
 use self::reporter::Reporter;
 use self::session::{Outcome, Session};
+use crate::cache_dir::default_cache_dir;
 use crate::manifest::{self, ManifestPod, Manifests};
 use crate::out::err;
 use crate::{BAD_INPUT, INTERNAL, check, compile, style};
@@ -67,7 +68,7 @@ pub(crate) struct Run {
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// Directory for compiled modules (default: husk's directory in the user's cache)
-    #[arg(long, value_name = "DIR", env = "HUSK_CACHE")]
+    #[arg(long, value_name = "DIR", env = crate::cache_dir::VARIABLE)]
     cache_dir: Option<PathBuf>,
 }
 
@@ -222,12 +223,6 @@ fn report_errors(manifests: &Manifests) -> ExitCode {
     check::report(manifests);
     err("nothing was started");
     ExitCode::from(BAD_INPUT)
-}
-
-fn default_cache_dir() -> Option<PathBuf> {
-    let dir = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
-    let cache = dir("XDG_CACHE_HOME").or_else(|| dir("HOME").map(|home| home.join(".cache")));
-    cache.map(|cache| cache.join("husk/modules"))
 }
 
 fn restart_period(text: &str) -> Result<HumanDuration, String> {

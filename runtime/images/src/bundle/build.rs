@@ -357,7 +357,7 @@ fn add_indexes(path: &Path, index: Digest, image: Digest, contents: &mut Content
 }
 
 /// Returns the manifest with its code layers replaced by `code`. All other content is preserved.
-fn with_code(manifest: &[u8], code: &[Descriptor]) -> Result<Vec<u8>, serde_json::Error> {
+pub(super) fn with_code(manifest: &[u8], code: &[Descriptor]) -> Result<Vec<u8>, serde_json::Error> {
     let mut manifest: Value = serde_json::from_slice(manifest)?;
     if let Some(layers) = manifest["layers"].as_array_mut() {
         layers.retain(|layer| layer["mediaType"] != CODE_LAYER);
@@ -368,12 +368,12 @@ fn with_code(manifest: &[u8], code: &[Descriptor]) -> Result<Vec<u8>, serde_json
     serde_json::to_vec(&manifest)
 }
 
-fn blob_name(digest: Digest) -> String {
+pub(super) fn blob_name(digest: Digest) -> String {
     format!("blobs/sha256/{}", digest.hex())
 }
 
 /// Adds `bytes` to `contents` as a blob and returns its descriptor.
-fn put(contents: &mut Contents<'_>, media_type: &str, bytes: Vec<u8>) -> Descriptor {
+pub(super) fn put(contents: &mut Contents<'_>, media_type: &str, bytes: Vec<u8>) -> Descriptor {
     let descriptor = Descriptor::new(media_type, Digest::of(&bytes), bytes.len() as u64);
     contents.insert(blob_name(descriptor.digest), Content::Bytes(bytes));
     descriptor
@@ -383,6 +383,6 @@ fn json(value: &impl serde::Serialize) -> Result<Vec<u8>, BundleError> {
     serde_json::to_vec(value).map_err(|error| BundleError::refused(Path::new("index.json"), error.to_string()))
 }
 
-fn io_error_at(path: &Path) -> impl FnOnce(std::io::Error) -> BundleError {
+pub(super) fn io_error_at(path: &Path) -> impl FnOnce(std::io::Error) -> BundleError {
     move |source| StoreError::Io { path: path.to_path_buf(), source }.into()
 }

@@ -57,7 +57,8 @@ pub enum BundleError {
     /// The node has no compiler and the bundle has no trusted code for it, so its pods could not start.
     #[error(
         "{path}: this husk has no compiler, and image {image} has no code for {here} (engine {ENGINE_VERSION}, {metering}) signed by a trusted key: \
-         build the bundle with `husk bundle build --target {here} --metering {metering}` using this husk version, and sign it with a key in trust.d",
+         build the bundle with `husk bundle build --target {here} --metering {metering}` using this husk version, or add code to it with `husk bundle migrate`, \
+         and sign it with a key in trust.d",
         here = Target::here(),
         metering = metering_name(*.metering)
     )]

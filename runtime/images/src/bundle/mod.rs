@@ -23,6 +23,7 @@ mod error;
 mod import;
 mod keys;
 pub mod ledger;
+pub(crate) mod migrate;
 mod pods;
 mod read;
 mod sign;

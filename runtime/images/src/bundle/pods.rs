@@ -9,7 +9,8 @@ use std::path::Path;
 use husk_api::manifest::{Audience, Manifest, Reader};
 use husk_api::static_pod::{self, Source};
 use husk_api::{Gates, Problem};
-use husk_engine::{HAS_COMPILER, Metering};
+use husk_engine::Metering;
+use husk_engine::internal::can_compile;
 use serde_json::Value;
 
 use super::read::Image;
@@ -42,7 +43,12 @@ pub struct ForNode {
 
 impl Default for ForNode {
     fn default() -> Self {
-        Self { name: "node".into(), gates: Gates::default(), metering: Metering::default(), has_compiler: HAS_COMPILER }
+        Self {
+            name: "node".into(),
+            gates: Gates::default(),
+            metering: Metering::default(),
+            has_compiler: can_compile(),
+        }
     }
 }
 

@@ -31,7 +31,7 @@ pub fn sign(path: &Path, key: &PrivateKey) -> Result<Digest, BundleError> {
     Ok(id)
 }
 
-fn signature_name(key: Digest) -> String {
+pub(super) fn signature_name(key: Digest) -> String {
     format!("{SIGNATURES}/{}{SIGNATURE_SUFFIX}", key.hex())
 }
 

@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use husk_engine::{HAS_COMPILER, Target};
+use husk_engine::Target;
+use husk_engine::internal::can_compile;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -53,7 +54,8 @@ pub(super) async fn pull(request: &Pull, progress: &mut dyn FnMut(Progress)) -> 
     }
     let manifest = Manifest::parse(&text).map_err(|detail| registry.refused(detail))?;
     let code = CodeSelection::new(&manifest, signed_by.is_some()).map_err(|detail| registry.refused(detail))?;
-    let blobs: Vec<_> = manifest.blobs().chain(manifest.code().filter(|layer| code.keeps(layer.digest))).collect();
+    let usable_code = manifest.code().filter(|layer| code.usable().any(|code| code.blob == layer.digest));
+    let blobs: Vec<_> = manifest.blobs().chain(usable_code).collect();
     let (partials, missing_blobs) = (store.partials(), missing(&store, &registry, &blobs)?);
     let candidate = Candidate { manifest: digest, signed_by };
     let mut is_downloaded = false;
@@ -85,7 +87,7 @@ pub(super) async fn pull(request: &Pull, progress: &mut dyn FnMut(Progress)) -> 
         is_downloaded = true;
         let mut staged = store.validate(staging, digest, Path::new(&request.image), &names, signed_by)?;
         // An image that cannot run here must not replace one that does.
-        if !HAS_COMPILER && !staged.has_code_named(&request.metering) {
+        if !can_compile() && !staged.has_code_named(&request.metering) {
             let flags = format!("--target {} --metering {}", Target::here(), request.metering);
             let remedy = format!("build it with `{flags}` and this version of husk");
             return Err(
@@ -122,7 +124,7 @@ fn signer(
         Err(cause) if store.is_signed_only() => {
             (cause, "this node runs only signed images (husk.requireSignedBundles)")
         }
-        Err(cause) if !HAS_COMPILER => (cause, "this node has no compiler and runs only signed code"),
+        Err(cause) if !can_compile() => (cause, "this node has no compiler and runs only signed code"),
         Err(_) => return Ok(None),
     };
     let problems = problems.iter().map(ToString::to_string);

@@ -5,14 +5,53 @@
 
 use std::fs;
 
-use husk_engine::Metering;
+use husk_engine::{Image, Metering};
 
 use super::ImageStore;
-use crate::code::{AcceptedCode, metering_name, runs_under};
+use crate::code::{AcceptedCode, metering_name};
 use crate::error::{StoreError, io_error_at};
-use crate::index::Record;
+use crate::index::{Index, Record};
 use crate::staging::Staging;
 use crate::{Digest, files, lease};
+
+/// A stored image, as an update to another engine sees it.
+#[derive(Debug)]
+pub struct ImageForEngine {
+    /// The first name of the image, or else its digest.
+    pub name: String,
+    /// The image, with the code for the running engine.
+    pub image: Image,
+    /// Whether the image belongs to a bundle or is in use.
+    pub is_needed: bool,
+    /// Digests of the modules that have signed code for the other engine.
+    pub with_code: Vec<[u8; 32]>,
+}
+
+/// Opens the stored images, without counting that as a use. Damaged ones are omitted.
+pub fn images_for_engine(
+    store: &ImageStore,
+    engine: &str,
+    metering: Metering,
+) -> Result<Vec<ImageForEngine>, StoreError> {
+    let store = store.for_metering(metering);
+    let _lock = store.lock_shared()?;
+    let index = store.index()?;
+
+    let open = |(digest, record): (&Digest, &Record)| {
+        let code = record.code.iter().filter(|code| code.runs_on(engine, metering_name(metering)));
+        Some(ImageForEngine {
+            name: display_name(&index, *digest),
+            image: store.open_image(*digest, record).ok()??,
+            is_needed: store.is_needed(&index, *digest),
+            with_code: code.map(|code| code.module.bytes()).collect(),
+        })
+    };
+    Ok(index.images.iter().filter_map(open).collect())
+}
+
+fn display_name(index: &Index, digest: Digest) -> String {
+    index.names(digest).into_iter().next().unwrap_or_else(|| digest.to_string())
+}
 
 impl ImageStore {
     /// Returns the names of the images that a run-only binary with `engine` could not start, among those that belong to
@@ -20,13 +59,14 @@ impl ImageStore {
     pub fn images_without_code(&self, engine: &str, metering: Metering) -> Result<Vec<String>, StoreError> {
         let _lock = self.lock_shared()?;
         let index = self.index()?;
-        let is_needed = |digest: &Digest| {
-            index.bundles.values().any(|bundle| bundle.images.contains(digest))
-                || lease::is_held(&self.leases(), *digest)
-        };
+
         let lacking = index.images.iter().filter(|(_, record)| !has_code(record, engine, metering_name(metering)));
-        let name = |digest: &Digest| index.names(*digest).into_iter().next().unwrap_or_else(|| digest.to_string());
-        Ok(lacking.map(|(digest, _)| digest).filter(|digest| is_needed(digest)).map(name).collect())
+        let needed = lacking.map(|(digest, _)| *digest).filter(|digest| self.is_needed(&index, *digest));
+        Ok(needed.map(|digest| display_name(&index, digest)).collect())
+    }
+
+    fn is_needed(&self, index: &Index, digest: Digest) -> bool {
+        index.bundles.values().any(|bundle| bundle.images.contains(&digest)) || lease::is_held(&self.leases(), digest)
     }
 
     /// Adds trusted code, whose blobs are in `staging`, to the images that have other code for the same modules.
@@ -51,8 +91,7 @@ impl ImageStore {
 
 /// Returns whether every module of an image has matching code. The modules are those for which it has any code.
 fn has_code(record: &Record, engine: &str, metering: &str) -> bool {
-    let matching =
-        || record.code.iter().filter(move |code| code.engine == engine && runs_under(&code.metering, metering));
+    let matching = || record.code.iter().filter(move |code| code.runs_on(engine, metering));
     let is_covered = |known: &AcceptedCode| matching().any(|code| code.module == known.module);
     record.signed_by.is_some() && !record.code.is_empty() && record.code.iter().all(is_covered)
 }

@@ -154,7 +154,7 @@ fn staged_pods_file_is_recovered_from_the_index() {
 }
 
 #[test]
-fn code_for_another_engine_is_ignored() {
+fn code_for_another_engine_is_kept_for_the_other_slot() {
     let fixture = Fixture::new();
     let (key, trust) = key();
     let dir = BundleDir(fixture.build_for("edge", &["one"], &[Target::here()]));
@@ -165,7 +165,9 @@ fn code_for_another_engine_is_ignored() {
     let wanted = format!("code for {here} (engine 47, fuel) is ignored: this is {here} with engine {ENGINE_VERSION}");
     assert_eq!(taken.images[0].notes, [wanted]);
     let code = dir.json(&blob_path(&dir.json("index.json")["manifests"][1]))["layers"][1].clone();
-    assert!(!fixture.data().join("images").join(blob_path(&code)).exists());
+    assert!(fixture.data().join("images").join(blob_path(&code)).exists());
+    let lacking = |engine: &str| fixture.store().images_without_code(engine, Metering::Fuel).expect("a list").len();
+    assert_eq!((lacking("47"), lacking(ENGINE_VERSION)), (0, 1));
     // A plain image import accepts no code.
     let imported = fixture.store().import(&dir.0, None).expect("imported");
     assert_eq!(imported.len(), 1);

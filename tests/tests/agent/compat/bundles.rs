@@ -1,61 +1,93 @@
-//! Bundles that the released version built (archives of images and pod manifests) still verify, and their native code
-//! runs without being recompiled.
+//! Released bundles (archives of images and pod manifests) still verify and run. Their native code is for another
+//! engine, so the agent compiles their modules unless they have been migrated.
 
-use std::fs;
+use std::fs::{self, File};
+
+use husk_engine::internal::is_release_1_code;
 
 use super::{NO_RECLAIM, fixtures, wait_for_log};
 use crate::world::{SMALL_ADDRESS_SPACE, World};
 
-fn assert_native_code_runs(bundle: &str, metering: &str, wrapper: &'static [&'static str]) {
-    let mut world = World::without_agent(&[]);
-    world.wrapper = wrapper;
-    fixtures::unpack("bundles", &world.path(""));
-    let [bundle, key, config, data] =
-        [bundle, "release.pub.pem", "config.yaml", "data"].map(|name| world.path(name).display().to_string());
-    let settings = format!("trustedKeys: [{key:?}], requireSignedBundles: true, metering: {metering}");
-    world.configure(&format!("{NO_RECLAIM}husk: {{{settings}}}\n"));
+/// Whether a bundle gets code for this engine before its import.
+#[derive(Clone, Copy, PartialEq)]
+enum Form {
+    Released,
+    Migrated,
+}
+
+/// Imports a bundle of a fixture under a policy that requires its signature, and starts the agent.
+fn start(world: &mut World, fixture: &str, bundle: &str, form: Form, settings: &str) {
+    fixtures::unpack(fixture, &world.path(""));
+    let [bundle, key, own, config, data] =
+        [bundle, "release.pub.pem", "own", "config.yaml", "data"].map(|name| world.path(name).display().to_string());
+    let keys = match form {
+        Form::Released => key,
+        Form::Migrated => {
+            world.husk_stdout(&["bundle", "keygen", &own]);
+            world.husk_stdout(&["bundle", "sign", "--key", &format!("{own}.pem"), &bundle]);
+            world.husk_stdout(&["bundle", "migrate", "--key", &format!("{own}.pem"), &bundle]);
+            format!("{own}.pub.pem")
+        }
+    };
+
+    world
+        .configure(&format!("{NO_RECLAIM}husk: {{trustedKeys: [{keys:?}], requireSignedBundles: true, {settings}}}\n"));
     world.husk_stdout(&["bundle", "verify", &bundle, "--config", &config, "--data-dir", &data]);
     world.husk_stdout(&["bundle", "import", &bundle, "--config", &config, "--data-dir", &data]);
-
     world.start();
+}
+
+/// Returns, for each module that the agent has compiled, whether its code has the conventions of release 1.
+fn compiled(world: &World) -> Vec<bool> {
+    let files = fs::read_dir(world.data.join("modules")).expect("the code cache exists").flatten();
+    files.map(|file| File::open(file.path()).and_then(is_release_1_code).expect("readable")).collect()
+}
+
+fn run_release_1(bundle: &str, metering: &str, form: Form, wrapper: &'static [&'static str]) -> World {
+    let mut world = World::without_agent(&[]);
+    world.wrapper = wrapper;
+    start(&mut world, "bundles", bundle, form, &format!("metering: {metering}"));
+
     world.wait_until_running("bundled-edge-7");
     wait_for_log(&mut world, "bundled-edge-7", "module", "hello from C, bundled\n");
-    // An agent with a compiler falls back to the Wasm modules and caches the result. One without a compiler would fail.
-    assert_eq!(
-        fs::read_dir(world.data.join("modules")).expect("the code cache exists").count(),
-        0,
-        "the released native code was rejected; did the wasmtime version or the engine settings change?\n{}",
-        world.log()
-    );
+    world
 }
 
 #[test]
-fn native_code_with_fuel_runs() {
-    assert_native_code_runs("fuel.tar", "Fuel", &[]);
+fn bundles_of_release_1_are_compiled_with_its_conventions() {
+    for (bundle, metering) in [("fuel.tar", "Fuel"), ("epochs.tar", "Epochs")] {
+        assert_eq!(compiled(&run_release_1(bundle, metering, Form::Released, &[])), [true, true], "{bundle}");
+    }
 }
 
 #[test]
-fn native_code_with_epochs_runs() {
-    assert_native_code_runs("epochs.tar", "Epochs", &[]);
+fn migrated_bundle_runs_without_compilation() {
+    let world = run_release_1("fuel.tar", "Fuel", Form::Migrated, &[]);
+    assert_eq!(compiled(&world), [false; 0], "{}", world.log());
+
+    let blobs = fs::read_dir(world.data.join("images/blobs/sha256")).expect("a store").flatten();
+    let blobs = blobs.map(|blob| fs::read(blob.path()).expect("a blob"));
+    let code: Vec<Vec<u8>> = blobs.filter(|blob| blob.starts_with(b"\x7fELF")).collect();
+    assert_eq!(code.len(), 4, "two modules have code for two engines");
+    assert!(code.iter().all(|code| is_release_1_code(&code[..]).expect("readable")));
 }
 
 #[test]
 fn native_code_runs_in_a_small_address_space() {
-    assert_native_code_runs("epochs.tar", "Epochs", SMALL_ADDRESS_SPACE);
+    let world = run_release_1("epochs.tar", "Epochs", Form::Migrated, SMALL_ADDRESS_SPACE);
+    assert_eq!(compiled(&world), [false; 0], "{}", world.log());
 }
 
 #[test]
-fn native_code_with_husk_fuel_runs_unless_deselected() {
-    for (counter, compiled) in [("Husk", 0), ("Wasmtime", 1)] {
+fn bundle_with_husk_fuel_runs() {
+    for (form, counter, expected) in
+        [(Form::Released, "Husk", &[false][..]), (Form::Migrated, "Husk", &[]), (Form::Migrated, "Wasmtime", &[false])]
+    {
         let mut world = World::without_agent(&[]);
-        fixtures::unpack("../v2/husk-fuel", &world.path(""));
-        let [bundle, key, config, data] =
-            ["spin.tar", "release.pub.pem", "config.yaml", "data"].map(|name| world.path(name).display().to_string());
-        world.configure(&format!("{NO_RECLAIM}husk: {{trustedKeys: [{key:?}], fuelCounter: {counter}}}\n"));
-        world.husk_stdout(&["bundle", "import", &bundle, "--config", &config, "--data-dir", &data]);
-        world.start();
+        start(&mut world, "../v2/husk-fuel", "spin.tar", form, &format!("fuelCounter: {counter}"));
+
         let pod = world.pod_until("spin-edge-7", |pod| pod["status"]["phase"] == "Failed");
         assert_eq!(pod["status"]["containerStatuses"][0]["state"]["terminated"]["exitCode"], 152);
-        assert_eq!(fs::read_dir(world.data.join("modules")).expect("the code cache exists").count(), compiled);
+        assert_eq!(compiled(&world), expected);
     }
 }

@@ -1,0 +1,152 @@
+//! `husk bundle migrate`, and the cache of `husk bundle build`, with the real binary.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
+
+use flate2::read::GzDecoder;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::agent::CommandOutput;
+use crate::husk::{command, root};
+
+const POD: &str = "{apiVersion: v1, kind: Pod, metadata: {name: app}, spec: {containers: [{name: app, image: app}]}}";
+
+/// A directory with a key, a manifest and a module.
+struct Desk(TempDir);
+
+impl Desk {
+    fn new() -> Self {
+        let desk = Self(tempfile::tempdir().expect("a directory"));
+        desk.husk("bundle keygen own").ok();
+        fs::write(desk.path("pod.yaml"), POD).expect("written");
+        desk.write_module("");
+        desk
+    }
+
+    fn write_module(&self, body: &str) {
+        let text = format!(r#"(module (memory (export "memory") 0) (func (export "_start") {body}))"#);
+        fs::write(self.path("app.wasm"), wat::parse_str(text).expect("a module")).expect("written");
+    }
+
+    fn unpack(&self, fixture: &str) {
+        let archive = File::open(root().join("tests/fixtures").join(fixture)).expect("the fixture exists");
+        tar::Archive::new(GzDecoder::new(archive)).unpack(self.0.path()).expect("the fixture unpacks");
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn read(&self, name: &str) -> Vec<u8> {
+        fs::read(self.path(name)).expect(name)
+    }
+
+    fn husk(&self, args: &str) -> CommandOutput {
+        let mut husk = command();
+        husk.current_dir(self.0.path()).env("HUSK_CACHE", self.path("cache")).args(args.split(' '));
+        CommandOutput::new(husk.output().expect("husk starts"))
+    }
+
+    fn assert_fails(&self, args: &str, message: &str) {
+        let output = self.husk(args);
+        assert!(output.code == 2 && output.err.contains(message), "{args}: {output:?}");
+    }
+
+    /// Returns the target, metering and engine of each code layer of a bundle's first image.
+    fn code(&self, bundle: &str) -> BTreeSet<String> {
+        let summary: Value = self.husk(&format!("bundle inspect -o json {bundle}")).ok().parse().expect("JSON");
+        let layers = summary[0]["images"][0]["code"].as_array().expect("code").iter();
+        layers
+            .map(|code| ["target", "metering", "engine"].map(|key| code[key].as_str().expect(key)).join(" "))
+            .collect()
+    }
+
+    fn cached_files(&self) -> BTreeSet<(PathBuf, u64)> {
+        let kinds = fs::read_dir(self.path("cache/targets")).expect("a cache").flatten();
+        let files = kinds.flat_map(|kind| fs::read_dir(kind.path()).expect("a directory").flatten());
+        files.map(|file| (file.path(), file.metadata().expect("a file").ino())).collect()
+    }
+}
+
+#[test]
+fn linux_bundle_gets_code_for_both_engines() {
+    let desk = Desk::new();
+    desk.unpack("v2/husk-fuel.tar.gz");
+    let released = desk.read("spin.tar");
+    let old_code = desk.code("spin.tar");
+
+    desk.assert_fails("bundle migrate spin.tar", "--key");
+    desk.assert_fails("bundle migrate --key own.pem spin.tar", "spin.tar: not signed by this key");
+    assert!(desk.read("spin.tar") == released);
+
+    desk.husk("bundle sign --key own.pem spin.tar").ok();
+    assert!(desk.husk("bundle migrate --key own.pem spin.tar").ok().contains("added 3 layers"));
+    desk.husk("bundle verify --key own.pub.pem spin.tar").ok();
+    let new_code = old_code.iter().map(|code| code.replace(" 48", &format!(" {}", husk_engine::ENGINE_VERSION)));
+    assert_eq!(desk.code("spin.tar"), new_code.chain(old_code.clone()).collect());
+
+    let migrated = desk.read("spin.tar");
+    assert!(desk.husk("bundle migrate --key own.pem spin.tar").ok().contains("no code is missing"));
+    assert!(desk.read("spin.tar") == migrated);
+}
+
+#[test]
+fn microcontroller_bundle_is_compiled_from_its_own_modules() {
+    let desk = Desk::new();
+    desk.husk("bundle build pod.yaml --image app=app.wasm --target mcu:netduinoplus2 -o pods.husk").ok();
+    fs::remove_file(desk.path("app.wasm")).expect("removed");
+    desk.assert_fails("bundle migrate --key own.pem pods.husk", "not signed");
+
+    desk.husk("bundle sign --key own.pem pods.husk").ok();
+    desk.husk("bundle migrate --key own.pem pods.husk -o again.husk").ok();
+    assert!(desk.read("again.husk") == desk.read("pods.husk"), "the same compiler gives the same bytes");
+
+    // The signature covers the modules, although they are not flashed.
+    let mut forged = desk.read("pods.husk");
+    *forged.last_mut().expect("a byte") ^= 1;
+    fs::write(desk.path("forged.husk"), forged).expect("written");
+    desk.assert_fails("bundle migrate --key own.pem forged.husk", "does not match its digest");
+    desk.assert_fails("bundle migrate forged.husk -o out.husk", "does not match its digest");
+}
+
+#[test]
+fn released_microcontroller_bundle_has_no_modules() {
+    let desk = Desk::new();
+    desk.unpack("v1/mcu.tar.gz");
+    desk.assert_fails("bundle migrate netduinoplus2/greenhouse.husk -o new.husk", "it still runs on all firmware");
+}
+
+#[test]
+fn microcontroller_bundle_with_modules_of_format_1_migrates() {
+    let desk = Desk::new();
+    desk.unpack("v3/mcu-wasm.tar.gz");
+    desk.husk("bundle verify --key release.pub.pem pods.husk").ok();
+    desk.husk("bundle migrate pods.husk -o new.husk").ok();
+    assert!(desk.husk("bundle inspect new.husk").ok().contains("pod app"));
+}
+
+#[test]
+fn unchanged_module_is_compiled_once() {
+    const BUILD: &str = "bundle build pod.yaml --image app=app.wasm --target aarch64,riscv64 --name edge -o";
+    let desk = Desk::new();
+    desk.husk(&format!("{BUILD} first.tar")).ok();
+    let cached = desk.cached_files();
+    assert_eq!(cached.len(), 4, "two targets and two fuel counters: {cached:?}");
+
+    desk.husk(&format!("{BUILD} second.tar")).ok();
+    assert_eq!(desk.cached_files(), cached);
+    assert!(desk.read("second.tar") == desk.read("first.tar"));
+
+    for (file, _) in &cached {
+        fs::write(file, "damaged").expect("written");
+    }
+    desk.husk(&format!("{BUILD} repaired.tar")).ok();
+    assert!(desk.read("repaired.tar") == desk.read("first.tar"));
+
+    desk.write_module("unreachable");
+    desk.husk(&format!("{BUILD} changed.tar")).ok();
+    assert_eq!(desk.cached_files().len(), 8);
+}
