@@ -26,6 +26,7 @@ pub mod slots;
 mod stdio;
 mod superblock;
 mod supervise;
+mod system_slot;
 mod time;
 mod update;
 mod usb;
@@ -87,6 +88,7 @@ pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
     hostname::set(board.hostname.as_deref());
     network::start(&board);
     journal::start();
+    system_slot::mount_running();
     let config = config();
     join::from_data_partition(&config);
     update::start(board.update.unwrap_or_default(), data);

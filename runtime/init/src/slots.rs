@@ -27,20 +27,33 @@ struct Card {
 /// Opens the slots. Fails with [`io::ErrorKind::NotFound`] if this system did not boot from a slot.
 pub fn open() -> io::Result<impl Slots + Send + 'static> {
     let not_found = |message| io::Error::new(io::ErrorKind::NotFound, message);
-    let command_line = fs::read_to_string("/proc/cmdline").unwrap_or_default();
-    let running = running_slot(&command_line, &fs::read(BOOT_PARTITION).unwrap_or_default())
-        .ok_or_else(|| not_found("this system did not boot from an A/B slot"))?;
+    let running = booted_slot().ok_or_else(|| not_found("this system did not boot from an A/B slot"))?;
     let path = find_card().ok_or_else(|| not_found("no disk has A/B slots"))?;
     // A worn-out card is read-only, but its state can still be reported.
     let disk = File::options().read(true).write(true).open(&path).or_else(|_| File::open(&path))?;
     Ok(Card { state: BootState::locate(&disk)?, disk, running })
 }
 
+/// Returns the slot from which this system booted, if any.
+pub(crate) fn booted_slot() -> Option<Slot> {
+    let command_line = fs::read_to_string("/proc/cmdline").unwrap_or_default();
+    running_slot(&command_line, &fs::read(BOOT_PARTITION).unwrap_or_default())
+}
+
+/// Returns the block device of a slot.
+pub(crate) fn partition(slot: Slot) -> Option<PathBuf> {
+    find_partition(&|number| layout::slot_in_partition(number) == Some(slot))
+}
+
 /// Returns the data partition of the card with slots, regardless of the partition's content.
 pub(crate) fn data_partition() -> Option<PathBuf> {
+    find_partition(&|number| number as usize == layout::DATA_PARTITION)
+}
+
+fn find_partition(is_wanted: &dyn Fn(u32) -> bool) -> Option<PathBuf> {
     let card = find_card()?;
     disks::all().into_iter().find(|device| {
-        disks::attribute(device, "partition") == Some(layout::DATA_PARTITION as u64)
+        disks::attribute(device, "partition").and_then(|number| number.try_into().ok()).is_some_and(is_wanted)
             && disks::parent(device).is_some_and(|parent| parent == card)
     })
 }

@@ -3,6 +3,7 @@
 //! The trial runs in process 1, so that it also ends if the agent never starts. All other operations run in a
 //! [worker](run_update_worker) process.
 
+mod compile;
 mod health;
 mod host;
 mod worker;

@@ -1,6 +1,7 @@
 //! Tests of the state machine on a simulated board.
 
 mod board;
+mod compilation;
 mod files;
 mod power_cuts;
 mod refusals;

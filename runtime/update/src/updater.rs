@@ -4,6 +4,7 @@
 //! it has been read back and found complete. A slot is committed only from within a healthy trial.
 
 mod admit;
+mod compile;
 mod download;
 mod stage;
 mod switch;
@@ -44,6 +45,13 @@ pub trait Host {
     /// Adds the code for `engine` in a bundle to the installed images, which keep their other code. `file` is a name in
     /// the [`Files`].
     fn add_code(&self, file: &str, engine: &str) -> Result<(), Error>;
+
+    /// Compiles the stored modules for `engine` with the compiler in `slot`, and reports each step to `progress`. The code
+    /// of the running system is kept. By default nothing is compiled, and the new system does that when it starts pods.
+    fn compile_ahead(&self, slot: Slot, engine: &str, progress: &dyn Fn(String)) -> Result<(), Error> {
+        let _ = (slot, engine, progress);
+        Ok(())
+    }
 
     /// Returns the number of bytes that can be stored on the data partition without causing evictions.
     fn free_space(&self) -> u64;
@@ -131,6 +139,7 @@ impl Updater<'_> {
             Some(_) => return Err(Error::Invalid("the update's URL must start with http:// or https://".into())),
             None => self.stage_upload(install.allow_downgrade)?,
         }
+        self.compile_for_other_slot()?;
         // From here on, the worker no longer counts as busy, so a cancellation cannot kill it during the switch.
         self.publish();
         if install.stage_only { Ok(Reply::Done) } else { self.switch(request) }
@@ -138,6 +147,7 @@ impl Updater<'_> {
 
     fn install_from_drive(&self, path: &str) -> Result<Reply, Error> {
         self.fetch_and_stage(path, false)?;
+        self.compile_for_other_slot()?;
         self.publish();
         let record = Record::load(self.files)?;
         if record.system(self.slots.running().other()).is_some_and(|system| system.trials >= MAX_DRIVE_TRIALS) {

@@ -157,8 +157,13 @@ impl Board {
 }
 
 /// Polls until the closure returns a value. Panics on timeout.
-pub(crate) fn until<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
-    let end = Instant::now() + TIMEOUT;
+pub(crate) fn until<T>(what: &str, poll: impl FnMut() -> Option<T>) -> T {
+    until_within(TIMEOUT, what, poll)
+}
+
+/// Like [`until`], with another timeout.
+pub(crate) fn until_within<T>(timeout: Duration, what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
+    let end = Instant::now() + timeout;
     while Instant::now() < end {
         if let Some(value) = poll() {
             return value;

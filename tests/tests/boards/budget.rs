@@ -1,9 +1,12 @@
-//! Runtime limits that `budget.toml` sets for a board's run-only `husk`. Use `--nocapture` to print the measurements.
+//! Runtime limits that `budget.toml` sets for a board. Use `--nocapture` to print the measurements.
+
+use std::time::Duration;
 
 use husk_prerequisites::not_applicable;
 use serde_json::Value;
 
-use crate::board::Board;
+use crate::board::{Board, until_within};
+use crate::cluster::CONFIG;
 use crate::kind::BOARD_SPEC;
 use crate::site::{self, Site};
 use crate::workstation::{Workstation, job, script};
@@ -12,12 +15,8 @@ fn numbers(text: &str) -> Vec<f64> {
     text.split_whitespace().filter_map(|word| word.parse().ok()).collect()
 }
 
-/// Returns the budget if it applies to this image, and otherwise reports the test as skipped.
+/// Returns the budget if the board sets it, and otherwise reports the test as skipped.
 fn applicable<T>(budget: Option<T>, key: &str) -> Option<T> {
-    if BOARD_SPEC.has_compiler {
-        not_applicable("budgets are for the run-only image");
-        return None;
-    }
     if budget.is_none() {
         not_applicable(&format!("the board's budget.toml does not set `{key}`"));
     }
@@ -42,7 +41,7 @@ fn idle_memory_is_within_budget() {
     board.power_on();
     // Send no requests, because they would keep the agent from idling.
     board.wait_for_console("1 image, 1 pod");
-    std::thread::sleep(std::time::Duration::from_secs(14));
+    std::thread::sleep(Duration::from_secs(14));
     assert_idle_memory(&board.wait_for_log("scales-husk", "Pss:"), budget);
 }
 
@@ -74,10 +73,46 @@ fn boot_to_first_pod_is_within_budget() {
     let kernel = numbers(&board.wait_for_console("kernel boot CPU time"))[0];
     // Send no requests, because they would add to the time.
     board.wait_for_console("1 image, 1 pod");
-    std::thread::sleep(std::time::Duration::from_secs(5));
+    std::thread::sleep(Duration::from_secs(5));
     let [up, idle] = numbers(&board.wait_for_log("first-husk", "\n"))[..] else { panic!("no times") };
     // The CPU was busy for the uptime minus the idle time. The kernel's own share does not count.
     let seconds = up - idle - kernel;
     println!("kernel boot took {kernel:.2} s of CPU time; the first pod of a new bundle ran {seconds:.2} s later");
     assert!(seconds <= budget);
+}
+
+#[test]
+fn toolbox_compiles_within_budget() {
+    const SAMPLE: &str = "while true; do for p in /proc/[0-9]*; do
+        if [ \"$(cat $p/comm)\" = husk-compiler ]; then grep VmHWM $p/status >> /books/samples; fi
+    done 2>/dev/null; sleep 0.3; done";
+    let Some(memory) = applicable(BOARD_SPEC.budget.compile_memory.as_deref(), "compile-memory") else { return };
+
+    let workstation = Workstation::with(&[script("shell", SAMPLE)]);
+    workstation.write("data/config.yaml", CONFIG.replace("requireSignedBundles: true", "requireSignedBundles: false"));
+    let guests = ["pause", "edge-gateway", "toolbox"].map(|name| {
+        let mut binary = std::fs::read(husk_prerequisites::built::guests().join(format!("{name}.wasm"))).expect(name);
+        // An empty custom section keeps the module from sharing the shell's signed code.
+        binary.extend([0, 1, 0]);
+        workstation.write(&format!("data/{name}.wasm"), &binary);
+        (name, binary.len())
+    });
+    let mut board = Board::new(workstation);
+    board.memory = memory;
+    board.power_on();
+
+    for (name, size) in guests {
+        board.run(": > /books/samples");
+        board.create(&job(name, &format!("/data/{name}.wasm"), &["--help"]));
+        // Under emulation, the compiler may use all of its five minutes of CPU time.
+        until_within(Duration::from_secs(900), name, || has_started(&board, name).then_some(()));
+
+        let peak = numbers(&board.output("cat /books/samples")).into_iter().fold(0.0, f64::max);
+        println!("compiling {name}, of {size} bytes, took up to {:.0} MiB", peak / 1024.0);
+    }
+}
+
+fn has_started(board: &Board, name: &str) -> bool {
+    let pod = board.request("GET", &format!("{}/{name}", crate::api::PODS), None).ok();
+    ["running", "terminated"].iter().any(|state| crate::api::app(&pod)["state"][state].is_object())
 }

@@ -65,26 +65,29 @@ impl Workstation {
     /// Creates the full update `VERSION.huskup`, as [`slot_image`](Self::slot_image) describes.
     pub(crate) fn full_update(&self, version: &str, files: &[(&str, &str)]) -> Written {
         self.slot_image(version, files);
-        self.sign(version, None)
+        self.sign(&release(version), None)
     }
 
     /// Like [`full_update`](Self::full_update), but creates a delta against the version on a new card.
     pub(crate) fn delta_update(&self, version: &str, files: &[(&str, &str)]) -> Written {
         self.full_update(&first_version(), &[]);
         self.slot_image(version, files);
-        self.sign(version, Some(&first_version()))
+        self.sign(&release(version), Some(&first_version()))
     }
 
-    fn sign(&self, version: &str, base: Option<&str>) -> Written {
+    /// Turns the image of the release's version into an update file.
+    pub(crate) fn sign(&self, release: &Release, base: Option<&str>) -> Written {
+        let version = &release.version.to_string();
         let file = |version: &str| self.path(&format!("{version}.huskup"));
         let (image, base) = (fs::read(self.path(&format!("{version}.img"))).expect("an image"), base.map(file));
-        let (release, key) = (release(version), self.path("key.pem"));
-        let spec = UpdateSpec { release: &release, image: &image, base: base.as_deref(), bundles: &[], key: &key };
+        let key = self.path("key.pem");
+        let spec = UpdateSpec { release, image: &image, base: base.as_deref(), bundles: &[], key: &key };
         write_update(&spec, &file(version)).expect("an update")
     }
 }
 
-fn release(version: &str) -> Release {
+/// Returns the description of the built image, with another version.
+pub(crate) fn release(version: &str) -> Release {
     let mut release = BOARD_SPEC.u_boot.release.clone();
     release.version = version.parse().expect("a version");
     release

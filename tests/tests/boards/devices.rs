@@ -77,9 +77,7 @@ fn examples_drive_pins_from_bus_on_smallest_machine() {
     let manifests = format!("{gateway}\n---\n{blinky}{WEATHER}{}", if has_chip { DOORBELL } else { "" });
     workstation.bundle("data/bundles/pods.tar", &manifests, &BOARD_SPEC.code);
     let mut board = Board::new(workstation);
-    if !BOARD_SPEC.has_compiler {
-        board.memory = &BOARD_SPEC.budget.memory;
-    }
+    board.memory = &BOARD_SPEC.budget.memory;
     board.kernel_args = if has_chip { "" } else { "loglevel=7" };
     board.add_args("-qtest unix:wires,server=on,wait=off -qtest-log none -no-shutdown");
     let mut monitor = Monitor::power_on_and_connect(&mut board);

@@ -29,12 +29,12 @@ fn board_reboots_when_partition_turns_read_only() {
     let mut board = Board::new(workstation);
     board.power_on();
     let before = board.wait_until_ready("neighbour-husk");
-    board.run("echo worn > /sys/fs/ext4/vda/trigger_fs_error");
+    board.run("for disk in /sys/fs/ext4/vd*; do echo worn > $disk/trigger_fs_error; done");
     let status = || board.request("GET", "/ui/status", None).body;
     until("the status page's warning", || status().contains("read-only after an error").then_some(()));
     board.wait_for_console("data partition is no longer writable: stopping pods");
     board.wait_for_starts(2);
-    board.wait_for_console("/dev/vda: repaired");
+    board.wait_for_console(": repaired");
     assert_eq!(board.wait_until_ready("neighbour-husk")["metadata"]["uid"], before["metadata"]["uid"]);
     board.create(&idle_pod("applied"));
     board.wait_until_ready("applied");

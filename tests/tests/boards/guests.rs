@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use crate::api::{PODS, app};
+use crate::api::app;
 use crate::board::Board;
 use crate::cluster::CONFIG;
 use crate::kind::BOARD_SPEC;
@@ -91,25 +91,13 @@ fn attacks_terminate_and_foreign_code_is_not_run() {
     }
     workstation.bundle("data/bundles/pods.tar", &manifest(&pods), &BOARD_SPEC.code);
     workstation.bundle("data/bundles/foreign.tar", &manifest(&[job("foreign", "vandal", &["twice"])]), "x86_64");
-    // Otherwise an unsigned module is rejected before the agent checks for native code.
-    workstation.write("data/config.yaml", CONFIG.replace("requireSignedBundles: true", "requireSignedBundles: false"));
-    workstation.write("data/plain.wasm", ::wat::parse_str(module("", "")).expect("a module"));
     let mut board = Board::new(workstation);
     board.power_on();
     let ends: Vec<_> =
         attacks.iter().map(|(name, _, end)| (name, board.wait_for_exit(&format!("{name}-husk")), end)).collect();
     assert!(ends.iter().all(|(_, actual, end)| actual == *end), "{ends:?}");
     assert_eq!(app(&board.wait_until_ready("neighbour-husk"))["restartCount"], 0);
-    if BOARD_SPEC.has_compiler {
-        assert_eq!(board.wait_for_exit("foreign-husk"), "0 Completed");
-    } else {
-        let remedy = format!("`husk bundle build --target {}", BOARD_SPEC.code);
-        let refusal = board.wait_for_console("foreign.tar: this husk has no compiler");
-        assert!(refusal.contains(&remedy), "{refusal}");
-        assert_eq!(board.request("GET", &format!("{PODS}/foreign-husk"), None).code, 404);
-        board.create(&job("plain", "/data/plain.wasm", &[]));
-        board.wait_for_pod("plain", |pod| app(pod)["state"]["waiting"]["message"].to_string().contains(&remedy));
-    }
+    assert_eq!(board.wait_for_exit("foreign-husk"), "0 Completed");
 }
 
 #[test]
@@ -126,12 +114,13 @@ fn deselected_fuel_counter_runs_only_as_a_last_resort() {
     }
     workstation.write("data/config.yaml", format!("{CONFIG}  fuelCounter: Wasmtime\n"));
     let mut board = Board::new(workstation);
+    board.command = &BOARD_SPEC.run_only_command;
     board.power_on();
     for pod in ["both-husk", "rewritten-husk"] {
         let end = board.wait_for_exit(pod);
         assert!(end.starts_with("152 "), "{pod} must run out of fuel: {end}");
     }
-    let warning = if BOARD_SPEC.has_compiler { "compiling the module" } else { "using Husk's fuel counter" };
+    let warning = "using Husk's fuel counter";
     board.wait_for_console(warning);
     let console = board.console();
     let warnings = console.lines().filter(|line| line.contains(warning));

@@ -16,12 +16,13 @@ pub(crate) static BOARD_SPEC: LazyLock<BoardSpec> = LazyLock::new(|| {
 pub(crate) struct BoardSpec {
     /// Emulator command line, with `DISK` as a placeholder for the disk and without memory and network options.
     pub(crate) command: Vec<String>,
+    /// The same for the image without a compiler.
+    pub(crate) run_only_command: Vec<String>,
     /// Default RAM size, as the emulator's `-m` option takes it.
     pub(crate) memory: String,
     /// Compilation target for guests.
     pub(crate) code: String,
     modules: Vec<String>,
-    pub(crate) has_compiler: bool,
     pub(crate) has_simulated_radios: bool,
     pub(crate) budget: Budget,
     pub(crate) u_boot: UBoot,
@@ -34,16 +35,21 @@ pub(crate) struct UBoot {
     pub(crate) memory: String,
     /// The image of everything on the card before the data partition.
     pub(crate) system: PathBuf,
+    /// The same for release 2.
+    pub(crate) released_system: PathBuf,
     /// The content of slot A.
     pub(crate) slot: PathBuf,
     pub(crate) release: Release,
 }
 
-/// Limits from the board's `budget.toml`, which apply to the run-only `husk`.
+/// Limits from the board's `budget.toml`.
 #[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub(crate) struct Budget {
     /// RAM with which the example pod `edge-gateway` must run, such as `96M`.
     pub(crate) memory: String,
+    /// RAM with which the board must be able to compile the toolbox.
+    pub(crate) compile_memory: Option<String>,
     /// Maximum proportional set size of an idle agent, in bytes.
     pub(crate) idle: Option<u64>,
     /// Maximum time from the start of PID 1 to the first pod, in seconds.

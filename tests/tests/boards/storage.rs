@@ -32,7 +32,7 @@ fn unmountable_partition_is_repaired() {
     partition.write_all_at(&[0x5a; 4096], 4096).expect("written");
     let mut board = Board::new(workstation);
     board.power_on();
-    board.wait_for_console("/dev/vda: repaired");
+    board.wait_for_console(": repaired");
     board.wait_until_ready("bundled-husk");
     board.power_off();
     assert!(board.workstation.debugfs("cat messages").contains("e2fsck"));

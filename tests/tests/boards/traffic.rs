@@ -80,9 +80,7 @@ fn readings_reach_broker_across_cut_link() {
     let (_dnsmasq, broker) = (Peer::dnsmasq(&dir, ADDRESS, ROUTER, "plant.test"), Peer::broker(&dir));
     let subscriber = broker.subscribe(&format!("husk/{GATEWAY}/readings"));
     let mut board = board_on_lan(workstation);
-    if !BOARD_SPEC.has_compiler {
-        board.memory = &BOARD_SPEC.budget.memory;
-    }
+    board.memory = &BOARD_SPEC.budget.memory;
     let mut monitor = Monitor::power_on_and_connect(&mut board);
     board.wait_for_exit("toolbox-husk");
     stdout_of(&mut board.kubectl(&["create", "--validate=false", "-f", "gateway.yaml"]));

@@ -126,9 +126,9 @@ async fn stage(agent: &Agent, source: &str, allow_downgrade: bool) -> Result<boo
     let mut reported = None;
     while status.phase.is_in_progress() {
         let tenths = status.bytes_done.zip(status.bytes_total).and_then(|(done, total)| (done * 10).checked_div(total));
-        let step = Some((status.phase, tenths));
-        if let Some(progress) = progress(&status).filter(|_| step != reported) {
-            err(format_args!("{}: {progress}", status.phase));
+        let step = Some((status.phase, tenths, status.message.clone()));
+        if let Some(progress) = progress(&status).or_else(|| status.message.clone()).filter(|_| step != reported) {
+            err(format_args!("{}: {}", status.phase, printable(&progress)));
             reported = step;
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -9,7 +9,9 @@ use husk_agent::AgentConfiguration;
 use husk_core::eviction::Pressure;
 use husk_images::ImageStore;
 use husk_images::bundle::{BundleError, Trust, add_trusted_code, trusted_keys};
-use husk_update::{Directory, Error, Host, Observation, RELEASE_FILE, Release, RunDir, Slots, Source, Status, Updater};
+use husk_update::{
+    Directory, Error, Host, Observation, RELEASE_FILE, Release, RunDir, Slot, Slots, Source, Status, Updater,
+};
 
 use crate::logging::log;
 use crate::{CONFIG, DATA};
@@ -37,21 +39,21 @@ fn update_dir() -> PathBuf {
     Path::new(DATA).join("update")
 }
 
-fn agent_data_dir() -> PathBuf {
+pub(super) fn agent_data_dir() -> PathBuf {
     Path::new(DATA).join("husk")
 }
 
 /// Returns the configuration that process 1 chooses for the agent.
-fn configuration() -> AgentConfiguration {
+pub(super) fn configuration() -> AgentConfiguration {
     let custom = AgentConfiguration::read(&Path::new(DATA).join("config.yaml"));
     custom.or_else(|_| AgentConfiguration::read(Path::new(CONFIG))).unwrap_or_default()
 }
 
-/// Returns the number of bytes that must stay free on a data partition of `capacity` bytes, or else pods are evicted.
-fn eviction_threshold(configuration: &AgentConfiguration, capacity: u64) -> u64 {
+/// Returns the number of bytes that must stay free of a resource with `capacity` bytes, or else pods are evicted.
+pub(super) fn eviction_threshold(configuration: &AgentConfiguration, pressure: Pressure, capacity: u64) -> u64 {
     let thresholds = configuration.limits().evictions.thresholds.into_iter();
-    let of_disk = thresholds.filter(|threshold| threshold.signal.pressure() == Pressure::Disk);
-    of_disk.map(|threshold| threshold.least.resolve(capacity)).max().unwrap_or(0)
+    let relevant = thresholds.filter(|threshold| threshold.signal.pressure() == pressure);
+    relevant.map(|threshold| threshold.least.resolve(capacity)).max().unwrap_or(0)
 }
 
 /// The [`Host`] of a real board.
@@ -91,12 +93,16 @@ impl Host for BoardHost {
         })
     }
 
+    fn compile_ahead(&self, slot: Slot, engine: &str, progress: &dyn Fn(String)) -> Result<(), Error> {
+        super::compile::compile_ahead(slot, engine, progress)
+    }
+
     fn free_space(&self) -> u64 {
         // If the space is unknown, a failed write reports the problem.
         let Ok(stats) = rustix::fs::statvfs(DATA) else { return u64::MAX };
         let [available, capacity] =
             [stats.f_bavail, stats.f_blocks].map(|blocks| blocks.saturating_mul(stats.f_frsize));
-        available.saturating_sub(eviction_threshold(&configuration(), capacity))
+        available.saturating_sub(eviction_threshold(&configuration(), Pressure::Disk, capacity))
     }
 
     fn observe(&self) -> Observation {
@@ -134,9 +140,10 @@ mod tests {
     #[test]
     fn download_stays_above_eviction_threshold() {
         let mut configuration = AgentConfiguration::default();
-        assert_eq!(eviction_threshold(&configuration, 1000), 0);
+        assert_eq!(eviction_threshold(&configuration, Pressure::Disk, 1000), 0);
         let thresholds = [("memory.available", "500"), ("nodefs.available", "10%"), ("imagefs.available", "50")];
         configuration.eviction_hard = Some(thresholds.map(|(signal, least)| (signal.into(), least.into())).into());
-        assert_eq!(eviction_threshold(&configuration, 1000), 100);
+        assert_eq!(eviction_threshold(&configuration, Pressure::Disk, 1000), 100);
+        assert_eq!(eviction_threshold(&configuration, Pressure::Memory, 1000), 500);
     }
 }

@@ -51,6 +51,8 @@ pub(super) struct State {
     pub(super) requested_offsets: Vec<u64>,
     /// The engines that the installed image `app` has code for.
     pub(super) engines: BTreeSet<String>,
+    /// The error of the compiler in the other slot.
+    pub(super) compiler_error: Option<&'static str>,
     pub(super) free_space: u64,
     /// Whether writes to a slot succeed without storing anything, as on a worn card.
     pub(super) drops_writes: bool,
@@ -280,6 +282,18 @@ impl Host for Board {
 
     fn images_without_code(&self, engine: &str) -> Result<Vec<String>, Error> {
         Ok(if self.state().engines.contains(engine) { Vec::new() } else { vec!["app".to_owned()] })
+    }
+
+    fn compile_ahead(&self, _: Slot, engine: &str, progress: &dyn Fn(String)) -> Result<(), Error> {
+        if self.state().engines.contains(engine) {
+            return Ok(());
+        }
+
+        progress("compiling app".into());
+        if let Some(error) = self.state().compiler_error {
+            return Err(Error::Invalid(error.into()));
+        }
+        self.write(|state| drop(state.engines.insert(engine.to_owned()))).map_err(Error::io("the cache"))
     }
 
     /// A simulated bundle consists of the name of the engine that it has code for.

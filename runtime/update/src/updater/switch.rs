@@ -149,6 +149,7 @@ impl Updater<'_> {
         {
             return Err(damaged());
         }
+        self.compile_for_other_slot().inspect_err(|_| self.publish())?;
         system.trials = system.trials.saturating_add(1);
         let version = system.release.version.clone();
         record.set_committed(running, self.release);

@@ -1,0 +1,171 @@
+//! System updates that change the engine, through the real U-Boot.
+
+use std::fs::{self, File};
+
+use flate2::read::GzDecoder;
+use husk_slots::layout;
+use husk_update::{ENGINE_VERSION, Phase, Slot};
+use serde_json::{Value, json};
+
+use crate::api::{CONFIG_MAPS, app};
+use crate::board::Board;
+use crate::card::{NEWER, first_version};
+use crate::cluster::CONFIG;
+use crate::compiler::{exits_with, shell};
+use crate::kind::BOARD_SPEC;
+use crate::workstation::{Workstation, job, manifest, pod, stdout_of};
+
+const SECRETS: &str = "/api/v1/namespaces/default/secrets";
+/// An engine version with the length of the real one.
+const NEXT_ENGINE: &str = "99.9.99";
+
+/// Puts a bundle with the native code of engine 48, and its key, on the data partition.
+fn add_released_bundle(workstation: &Workstation, fixture: &str, bundle: &str) {
+    let archive = File::open(crate::husk::root().join("tests/fixtures").join(fixture)).expect("the fixture exists");
+    tar::Archive::new(GzDecoder::new(archive)).unpack(workstation.path("fixture")).expect("the fixture unpacks");
+
+    let read = |name: &str| fs::read(workstation.path("fixture").join(name)).expect("a file of the fixture");
+    workstation.write(&format!("data/bundles/{bundle}"), read(bundle));
+    workstation.write(&format!("data/trust.d/{bundle}.pem"), read("release.pub.pem"));
+}
+
+/// Returns the objects that must survive each step, once the pods run.
+fn state(board: &Board) -> Vec<Value> {
+    let is_running = |pod: &Value| {
+        let containers = pod["status"]["containerStatuses"].as_array();
+        containers.is_some_and(|all| all.iter().all(|container| container["ready"] == true))
+    };
+    let mut state: Vec<Value> =
+        ["bundled-husk", "applied"].map(|name| board.wait_for_pod(name, is_running)["metadata"]["uid"].clone()).into();
+    board.wait_for_log("applied", "hello from C");
+
+    state.push(board.request("GET", &format!("{CONFIG_MAPS}/site"), None).ok()["data"].clone());
+    state.push(board.request("GET", &format!("{SECRETS}/broker"), None).ok()["data"].clone());
+    state
+}
+
+fn assert_status(board: &Board, version: &str, slot: Slot, phase: Phase) {
+    let status = board.update_status();
+    assert_eq!((status.version.to_string().as_str(), status.slot, status.phase), (version, slot, phase), "{status:?}");
+}
+
+#[test]
+fn board_of_release_2_updates_and_rolls_back() {
+    let workstation = Workstation::new();
+    add_released_bundle(&workstation, "v1/bundles.tar.gz", "fuel.tar");
+    add_released_bundle(&workstation, "v2/husk-fuel.tar.gz", "spin.tar");
+    workstation.write("data/fresh.wasm", exits_with(43));
+    workstation.write("data/config.yaml", format!("{CONFIG}  images: {{fresh: /data/fresh.wasm}}\n"));
+    workstation.full_update(&first_version(), &[]);
+    let mut board = Board::with_slots(workstation, 400, 10);
+    let released = fs::read(&BOARD_SPEC.u_boot.released_system).expect("`cargo xtask test --shard upgrade` builds it");
+    board.card = Some(board.workstation.card(&released, layout::DATA.end));
+    board.power_on();
+
+    board.wait_until_ready("bundled-husk");
+    assert_status(&board, "0.1.0", Slot::A, Phase::Idle);
+    board.create(&pod("applied", "bundled-module:1", &["3600000"]));
+    board.request("POST", CONFIG_MAPS, Some(&json!({"metadata": {"name": "site"}, "data": {"plant": "7"}}))).ok();
+    board.request("POST", SECRETS, Some(&json!({"metadata": {"name": "broker"}, "data": {"key": "c2VjcmV0"}}))).ok();
+    let before = state(&board);
+
+    // A power cut during the trial returns to release 2, which must find its own code.
+    stdout_of(&mut board.update(&format!("install {}.huskup", first_version())));
+    board.wait_for_sequence(&["husk: booting slot b", "update: trying"]);
+    board.cut();
+    board.power_on();
+    assert_status(&board, "0.1.0", Slot::A, Phase::RolledBack);
+    assert_eq!(state(&board), before);
+
+    stdout_of(&mut board.update("switch"));
+    board.wait_for_sequence(&["husk: booting slot b", "update: committed"]);
+    assert_status(&board, &first_version(), Slot::B, Phase::Committed);
+    assert_eq!(state(&board), before);
+
+    board.create(&job("fresh", "fresh", &[]));
+    assert_eq!(board.wait_for_exit("fresh"), "43 Error");
+    let mut spin = job("spin", "spin:1", &[]);
+    spin["spec"]["containers"][0]["resources"] = json!({"limits": {"husk.dev/fuel": "1M"}});
+    board.create(&spin);
+    assert!(board.wait_for_exit("spin").starts_with("152 "));
+
+    stdout_of(&mut board.update("rollback"));
+    board.wait_for_sequence(&[
+        "husk: booting slot b",
+        "update: committed",
+        "husk: booting slot a",
+        "update: committed",
+    ]);
+    assert_status(&board, "0.1.0", Slot::A, Phase::Committed);
+    assert_eq!(state(&board), before);
+}
+
+/// Creates an update whose agent and compiler report another engine version, and so reject all existing code.
+fn update_to_next_engine(workstation: &Workstation) {
+    assert_eq!(ENGINE_VERSION.len(), NEXT_ENGINE.len());
+    workstation.slot_image(NEWER[0], &[]);
+    let path = workstation.path(&format!("{}.img", NEWER[0]));
+
+    let mut image = fs::read(&path).expect("an image");
+    let places: Vec<usize> =
+        (0..image.len()).filter(|at| image[*at..].starts_with(ENGINE_VERSION.as_bytes())).collect();
+    for at in places {
+        image[at..][..NEXT_ENGINE.len()].copy_from_slice(NEXT_ENGINE.as_bytes());
+    }
+    fs::write(path, image).expect("written");
+
+    let mut release = crate::card::release(NEWER[0]);
+    release.engine = NEXT_ENGINE.into();
+    workstation.sign(&release, None);
+}
+
+#[test]
+fn new_compiler_runs_before_the_switch() {
+    let workstation = Workstation::with(&[shell()]);
+    workstation.bundle_with_flags("data/bundles/wasm.tar", &manifest(&[pod("idle", "pause", &[])]), &[]);
+    workstation.write("data/mapped.wasm", exits_with(5));
+    let config = format!("{CONFIG}  images: {{mapped: /data/mapped.wasm}}\n");
+    workstation.write("data/roomy.yaml", &config);
+    workstation.write("data/config.yaml", format!("{config}  compileMemory: 16Mi\n"));
+    update_to_next_engine(&workstation);
+    let mut board = Board::with_slots(workstation, 300, 3);
+    board.power_on();
+
+    board.wait_until_ready("idle-husk");
+    board.create(&job("mapped", "mapped", &[]));
+    assert_eq!(board.wait_for_exit("mapped"), "5 Error");
+    let old_code = board.cached_code();
+    assert_eq!(old_code.len(), 2, "{old_code:?}");
+
+    // The shell could not start after the switch, so there is none.
+    let install = format!("install {}.huskup --stage-only", NEWER[0]);
+    let refused = board.update(&install).output().expect("husk starts");
+    let message = String::from_utf8_lossy(&refused.stderr);
+    assert!(!refused.status.success() && message.contains("raise husk.compileMemory"), "{message}");
+    assert!(!board.update("switch").output().expect("husk starts").status.success());
+
+    board.run("cp /books/roomy.yaml /books/config.yaml");
+    stdout_of(&mut board.update(&install));
+    assert_status(&board, &first_version(), Slot::A, Phase::Staged);
+    for name in ["shell-husk", "idle-husk"] {
+        assert_eq!(app(&board.wait_until_ready(name))["restartCount"], 0, "compiling disturbed {name}");
+    }
+    let all_code = board.cached_code();
+    assert!(all_code.len() == 5 && old_code.iter().all(|file| all_code.contains(file)), "{all_code:?}");
+
+    stdout_of(&mut board.update("switch"));
+    board.wait_for_sequence(&["husk: booting slot b", "update: committed"]);
+    board.create(&job("mapped-again", "mapped", &[]));
+    assert_eq!(board.wait_for_exit("mapped-again"), "5 Error");
+    assert_eq!(board.cached_code(), all_code, "the new system compiled a module");
+    // Guests run inside the agent's process.
+    let mapped = board.output("cat /proc/self/maps");
+    let is_mapped = |file: &&String| file.split(' ').nth(1).is_some_and(|name| mapped.contains(name));
+    let in_use: Vec<&String> = all_code.iter().filter(is_mapped).collect();
+    assert!(in_use.len() == 3 && in_use.iter().all(|file| !old_code.contains(file)), "{in_use:?}");
+
+    stdout_of(&mut board.update("rollback"));
+    board.wait_for_sequence(&["husk: booting slot b", "husk: booting slot a", "update: committed"]);
+    board.wait_until_ready("idle-husk");
+    assert_eq!(board.cached_code(), all_code, "the old system compiled a module");
+}
