@@ -43,8 +43,7 @@ fn load() -> (Engine, Image) {
     let scratch = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let engine =
         Engine::new(EngineConfig { scratch_dir: Some(scratch.into()), ..EngineConfig::default() }).expect("an engine");
-    let image =
-        Image::open(scratch.with_file_name("guests").join("toolbox.wasm")).expect("`cargo xtask guests` has run");
+    let image = Image::open(husk_prerequisites::built::guest("toolbox.wasm")).expect("an image");
     (engine, image)
 }
 

@@ -105,11 +105,9 @@ fn pod(example: &str) -> Pod {
     pod
 }
 
-/// Returns the path of an example guest, which `cargo xtask guests` compiles next to this test's target directory.
+/// Returns the path of an example guest.
 fn guest(name: &str) -> PathBuf {
-    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("guests").join(format!("{name}.wasm"));
-    assert!(file.exists(), "{} is missing: run `cargo xtask guests` first", file.display());
-    file
+    husk_prerequisites::built::guest(&format!("{name}.wasm"))
 }
 
 async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {

@@ -26,6 +26,9 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
+        // The image table finds the guests in the target directory.
+        husk_prerequisites::built::guests();
+
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("temp dir");
         let references = Arc::new(MemoryReferences::default());
         let config = KubeletConfig {

@@ -4,6 +4,7 @@
 //! a privilege therefore calls [`Prerequisite::check`] first, and returns if that is false. The call writes a line to
 //! standard error, from which `cargo xtask test` counts the test as skipped. Under `CI=true` the call panics instead.
 
+pub mod built;
 pub mod kubectl;
 mod programs;
 pub mod python_client;
@@ -46,6 +47,11 @@ pub const SKOPEO: Prerequisite = Prerequisite { name: "skopeo", remedy: "run `ca
 /// The browser and the programs that control it.
 pub const BROWSER: Prerequisite =
     Prerequisite { name: "Chromium, Node.js and Playwright", remedy: "run `cargo xtask test browser`" };
+/// The guests that contain C code.
+pub const C_GUESTS: Prerequisite =
+    Prerequisite { name: "a C compiler for Wasm", remedy: "install one and run `cargo xtask guests`" };
+/// The version control system.
+pub const GIT: Prerequisite = Prerequisite { name: "git", remedy: "install it" };
 /// The terminal multiplexer.
 pub const TMUX: Prerequisite = Prerequisite { name: "tmux", remedy: RUN_SETUP };
 /// The registry of the Distribution project.

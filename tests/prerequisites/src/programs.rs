@@ -9,9 +9,10 @@ pub fn cache_dir() -> Option<PathBuf> {
     Some(configured.or_else(|| Some(env::home_dir()?.join(".cache")))?.join("husk"))
 }
 
-/// Returns the program from `PATH` or `/usr/sbin`, or else the copy that `cargo xtask setup` unpacked into the cache.
+/// Returns the program from `PATH` or `sbin`, or else the copy that `cargo xtask setup` unpacked into the cache.
 pub fn find_program(name: &str) -> Option<PathBuf> {
-    let in_sbin = || Some(PathBuf::from("/usr/sbin").join(name)).filter(|file| file.is_file());
+    let in_sbin =
+        || ["/usr/sbin", "/sbin"].into_iter().map(|dir| PathBuf::from(dir).join(name)).find(|file| file.is_file());
     on_path(name).or_else(in_sbin).or_else(|| unpacked(name))
 }
 

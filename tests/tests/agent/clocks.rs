@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use crate::husk::command;
 use crate::static_pods::{MANIFEST, write_manifest};
 use crate::world::{World, restarts, shell, shell_with_trap};
 
@@ -14,9 +13,7 @@ const YEAR: i64 = 365 * DAY;
 
 /// Returns the path of the library that overrides a process's clock, built from `tests/examples/clock.rs`.
 pub(crate) fn clock_library() -> PathBuf {
-    let library = Path::new(command().get_program()).with_file_name("examples").join("libclock.so");
-    assert!(library.exists(), "{} is missing: run `cargo build --workspace --examples` first", library.display());
-    library
+    husk_prerequisites::built::clock_library()
 }
 
 /// Starts an agent whose wall clock and boot ID the test controls.

@@ -113,13 +113,13 @@ fn nested_cargo_is_isolated_from_the_outer_build() {
 #[test]
 fn prebuilt_guests_replace_the_wasm_target() {
     let build = Build::new();
-    let built = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("guests");
+    let built = husk_prerequisites::built::guests();
     let guests = build.path("target/guests");
     fs::create_dir(&guests).expect("created");
     let reported = errors(build.script().env("HUSK_PREBUILT_GUESTS", &guests));
     assert!(matches!(&reported[..], [only] if only.starts_with("HUSK_PREBUILT_GUESTS: ")), "{reported:?}");
 
-    for entry in built.read_dir().expect("run `cargo xtask guests` first") {
+    for entry in built.read_dir().expect("a directory") {
         fs::write(guests.join(entry.expect("an entry").file_name()), "prebuilt").expect("written");
     }
     assert!(errors(&mut build.script()).is_empty());

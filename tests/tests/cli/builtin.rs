@@ -71,7 +71,7 @@ fn husk_images_takes_precedence() {
 #[test]
 fn bundle_equals_one_built_from_files() {
     let installation = install();
-    let guests = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("guests");
+    let guests = husk_prerequisites::built::guests();
     let build = |directory: &str| {
         fs::create_dir(installation.path(directory)).expect("created");
         installation.husk(&["bundle", "build", "pod.yaml", "-o", &format!("{directory}/edge.tar")])

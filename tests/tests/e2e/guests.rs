@@ -1,7 +1,5 @@
 //! The guests in `examples/guests`: each kind of module, how it exits, and how it reacts to a stop signal.
 
-use std::path::PathBuf;
-
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -10,10 +8,7 @@ use crate::husk::{Ended, Run, start};
 /// Starts a pod with one container, `c`, that runs a guest module. `toolbox.wasm` is a component and `toolbox.p1.wasm`
 /// is a core module. The returned directory must outlive the run.
 fn guest(module: &str, command: &[&str], more: serde_json::Value) -> (Run, TempDir) {
-    let exe = std::env::current_exe().expect("tests have a path");
-    let target = exe.ancestors().nth(3).expect("tests are in TARGET/PROFILE/deps");
-    let module: PathBuf = target.join("guests").join(module);
-    assert!(module.is_file(), "{} is missing: run `cargo xtask guests` first", module.display());
+    let module = husk_prerequisites::built::guest(module);
     let mut container = json!({ "name": "c", "image": "guest" });
     // The shell is selected by `command`. Other modules run their default entry point with `args`.
     let key = if command.first() == Some(&"sh") { "command" } else { "args" };
@@ -159,6 +154,10 @@ fn pause_exits_with_0_when_stopped() {
 
 #[test]
 fn c_guest_exits_cleanly() {
+    if !husk_prerequisites::built::has_c_guests() {
+        return;
+    }
+
     let ended = run_then_stop("c-hello.p1.wasm", &["60000"], "hello from C, world");
     assert_eq!(ended.log("c"), ["hello from C, world", "signal 15: good bye after 0 steps"]);
     assert_eq!(ended.terminated("c")["exitCode"], 0);

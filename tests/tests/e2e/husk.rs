@@ -36,20 +36,16 @@ pub(crate) fn seed(name: &str) -> PathBuf {
     root().join("tests/manifests").join(name)
 }
 
-/// Returns the build directory that this test binary belongs to.
-fn build_dir() -> PathBuf {
-    let exe = std::env::current_exe().expect("tests have a path");
-    exe.parent().and_then(Path::parent).expect("tests are in BUILD/deps").to_owned()
-}
-
 /// Returns a command for the `husk` binary that was built with the tests.
 pub(crate) fn command() -> Command {
-    let directory = build_dir();
-    let husk = directory.join("husk");
-    assert!(husk.exists(), "{} is missing: run `cargo build -p husk` first, or `cargo xtask test`", husk.display());
+    // The binary finds the guests that are not built into it in the target directory.
+    husk_prerequisites::built::guests();
+    let husk = husk_prerequisites::built::binary("husk");
+    let cache = husk.with_file_name("e2e-cache");
+
     let mut command = Command::new(husk);
     // All tests share one cache, so that each guest is compiled only once.
-    command.env("HUSK_CACHE", directory.join("e2e-cache")).env("NO_COLOR", "1");
+    command.env("HUSK_CACHE", cache).env("NO_COLOR", "1");
     command
 }
 

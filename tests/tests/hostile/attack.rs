@@ -182,11 +182,9 @@ impl Guest {
     }
 }
 
-/// Returns the path of a module that `cargo xtask guests` has built.
+/// Returns the path of a compiled guest.
 fn built(name: &str) -> String {
-    let module = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("guests").join(name);
-    assert!(module.is_file(), "{} is missing: run `cargo xtask guests` first", module.display());
-    module.display().to_string()
+    husk_prerequisites::built::guest(name).display().to_string()
 }
 
 /// Adds the volume `data` to a pod and mounts it at `/` in every container, which makes it descriptor 3.

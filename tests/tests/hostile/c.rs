@@ -16,6 +16,10 @@ fn vandal(name: &'static str, mode: &'static str) -> Attack {
 // spec: RES-06
 #[test]
 fn c_programs_harm_only_themselves() {
+    if !husk_prerequisites::built::has_c_guests() {
+        return;
+    }
+
     assert_contained([
         vandal("an out-of-bounds write", "wild-write").exits(FAULT),
         vandal("a buffer overflow", "overflow").exits(FAULT),

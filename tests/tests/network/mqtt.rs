@@ -100,5 +100,9 @@ fn readings_survive_an_outage() {
 
 #[test]
 fn readings_survive_an_outage_over_tls() {
+    if !husk_prerequisites::built::has_c_guests() {
+        return;
+    }
+
     publishes_in_order_across_an_outage("edge-gateway-tls", "mqtts://broker:8883");
 }

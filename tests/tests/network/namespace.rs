@@ -30,6 +30,9 @@ pub(crate) fn is_isolated() -> bool {
         command
     };
     if NETWORK_NAMESPACE.check(in_namespace("true".as_ref()).status().is_ok_and(|status| status.success())) {
+        // Any build has to happen here, because Cargo cannot download crates inside the namespace.
+        crate::husk::command();
+
         let mut rerun = in_namespace(env::current_exe().expect("tests have a path").as_os_str());
         rerun
             .args([std::thread::current().name().expect("a test's thread has its name"), "--exact"])

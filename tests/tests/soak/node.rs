@@ -37,7 +37,7 @@ impl<'a> Node<'a> {
         let disk = Disk::mount_new(world.path("disk"));
         world.data = world.path("disk/husk");
         world.environment = vec![
-            ("LD_PRELOAD", Path::new(command().get_program()).with_file_name("examples/libclock.so")),
+            ("LD_PRELOAD", husk_prerequisites::built::clock_library()),
             ("HUSK_TEST_SPEED", speed.to_string().into()),
             ("HUSK_TEST_WALL", world.path("wall")),
             ("HUSK_TEST_BOOT", world.path("boot")),

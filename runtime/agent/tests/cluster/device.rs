@@ -55,7 +55,7 @@ impl Device {
         let (target, dir) = (Path::new(env!("CARGO_TARGET_TMPDIR")), self.dir.path());
         let crash_loop = BackoffConfig::standard(Some(Duration::from_secs(1)));
         let images = [("toolbox", "toolbox.wasm"), ("busybox", "toolbox.wasm"), ("nginx", "web.wasm")];
-        let images = images.map(|(name, file)| (name.into(), target.with_file_name("guests").join(file)));
+        let images = images.map(|(name, file)| (name.into(), husk_prerequisites::built::guest(file)));
         let file = AgentConfiguration::from_yaml(&json!({"husk": self.husk}).to_string()).expect("a configuration");
         let config = DaemonConfig {
             node: KubeletConfig {

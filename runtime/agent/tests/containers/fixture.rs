@@ -159,11 +159,9 @@ pub(crate) fn shell_pod(name: &str, script: &str) -> Value {
     })
 }
 
-/// Returns the path of an example guest, which `cargo xtask guests` compiles next to this test's target directory.
+/// Returns the path of an example guest.
 fn guest(name: &str) -> PathBuf {
-    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("guests").join(name);
-    assert!(file.exists(), "{} is missing: run `cargo xtask guests` first", file.display());
-    file
+    husk_prerequisites::built::guest(name)
 }
 
 fn resource(kind: &str) -> &'static Resource {

@@ -124,6 +124,10 @@ async fn devices_work() {
 
 #[tokio::test]
 async fn volume_with_a_nested_mount_conforms_to_wasi() {
+    if !husk_prerequisites::built::has_c_guests() {
+        return;
+    }
+
     for topic in ["descriptors", "links", "listings", "offsets", "paths", "renames", "streams", "times"] {
         // A mount below the volume makes the engine resolve the volume's paths itself.
         let nested = if topic == "listings" { "given/digits" } else { "given/nested" };

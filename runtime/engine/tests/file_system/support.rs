@@ -1,7 +1,7 @@
 //! Images and containers made from the test guests.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::LazyLock;
 
 use husk_core::io::Outcome;
@@ -17,11 +17,9 @@ pub(crate) static ENGINE: LazyLock<Engine> = LazyLock::new(|| {
     Engine::new(EngineConfig { scratch_dir, ..EngineConfig::default() }).expect("an engine")
 });
 
-/// Returns the path of a guest that `cargo xtask guests` has built.
+/// Returns the path of a compiled guest.
 pub(crate) fn guest_path(name: &str) -> PathBuf {
-    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("guests").join(format!("{name}.wasm"));
-    assert!(file.exists(), "{} is missing: run `cargo xtask guests` first", file.display());
-    file
+    husk_prerequisites::built::guest(&format!("{name}.wasm"))
 }
 
 pub(crate) fn config(guest: &str) -> ContainerConfig {

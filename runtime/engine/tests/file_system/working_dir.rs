@@ -66,6 +66,10 @@ async fn may_be_in_the_image_or_behind_its_symlink() {
 
 #[tokio::test]
 async fn c_without_chdir_has_one() {
+    if !husk_prerequisites::built::has_c_guests() {
+        return;
+    }
+
     for (from, to, content) in
         [("in", "data/out", "input"), ("/w/in", "/w/data/out", "input"), ("../data/other", "./data/out", "elsewhere")]
     {

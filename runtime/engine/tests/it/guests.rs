@@ -63,6 +63,10 @@ async fn guest_with_handler_exits_cleanly() {
 
 #[tokio::test]
 async fn c_guest_runs() {
+    if !husk_prerequisites::built::has_c_guests() {
+        return;
+    }
+
     let (container, log) = start(ContainerConfig::new(guest("c-hello.p1"))).await;
     assert_eq!(next_line(&log).await, "hello from C, world");
     container.signal("SIGTERM").expect("a signal");

@@ -23,7 +23,7 @@ async fn shell(image: Image, mounts: Vec<Mount>, script: &str) -> (Outcome, Vec<
 
 /// Creates a directory image with some files.
 fn directory_image(dir: &Path) -> Image {
-    let toolbox = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("guests").join("toolbox.wasm");
+    let toolbox = husk_prerequisites::built::guest("toolbox.wasm");
     fs::create_dir_all(dir.join("etc/sub")).expect("made");
     fs::copy(toolbox, dir.join("toolbox.wasm")).expect("copied");
     fs::write(dir.join("etc/own"), "of the image\n").expect("written");

@@ -1,7 +1,7 @@
 //! Test helpers: a shared engine, images from Wasm text, and the imports that the test guests need.
 
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::OnceLock;
 
 use husk_core::io::Outcome;
@@ -103,9 +103,8 @@ pub(crate) async fn next_line(log: &Log) -> String {
     log.follow().next().await.expect("a line").text.to_string()
 }
 
-/// Opens an example guest, which `cargo xtask guests` builds next to this test's temporary directory.
+/// Opens an example guest.
 pub(crate) fn guest(name: &str) -> Image {
-    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("guests").join(format!("{name}.wasm"));
-    assert!(file.exists(), "{} is missing: run `cargo xtask guests` first", file.display());
+    let file = husk_prerequisites::built::guest(&format!("{name}.wasm"));
     Image::open(&file).expect("image")
 }

@@ -1,7 +1,6 @@
 //! Test helpers: a shared engine, the test guests, and components from text.
 
 use std::io::Write as _;
-use std::path::Path;
 use std::sync::OnceLock;
 
 use husk_core::io::Outcome;
@@ -18,10 +17,9 @@ pub(crate) fn engine() -> &'static Engine {
     ENGINE.get_or_init(|| Engine::new(engine_config()).expect("engine"))
 }
 
-/// Opens a guest that `cargo xtask guests` has built.
+/// Opens a compiled guest.
 pub(crate) fn guest(name: &str) -> Image {
-    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("guests").join(format!("{name}.wasm"));
-    assert!(file.exists(), "{} is missing: run `cargo xtask guests` first", file.display());
+    let file = husk_prerequisites::built::guest(&format!("{name}.wasm"));
     Image::open(&file).expect("image")
 }
 
