@@ -191,16 +191,13 @@ fn install_from_debian(targets: &[&str]) -> Result<()> {
             compiler.release()
         );
         match *target {
-            WASIP2 => {
+            // Debian 12's own wasi-libc lacks functions that the standard library calls, such as `realpath`.
+            WASIP1 | WASIP2 => {
                 let scratch = cache_dir()?.join(format!("apt-{}", std::process::id()));
                 let outcome = debian::newer_wasi_libc(&scratch)
-                    .and_then(|libc| sysroot::build(&compiler, target, Some(&libc.join(WASIP2))));
+                    .and_then(|libc| sysroot::build(&compiler, target, Some(&libc.join(target))));
                 let _ = fs::remove_dir_all(&scratch);
                 outcome?;
-            }
-            WASIP1 => {
-                debian::install(debian::LIBC_PACKAGES)?;
-                sysroot::build(&compiler, target, Some("/usr/lib/wasm32-wasi".as_ref()))?;
             }
             _ => sysroot::build(&compiler, target, None)?,
         }

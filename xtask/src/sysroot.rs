@@ -16,7 +16,7 @@ use crate::run::{cache_dir, output, root, run};
 use crate::toolchain::sysroot_in_use;
 
 /// Part of the cache key. Increment it when the build procedure changes.
-const BUILD_REVISION: u32 = 3;
+const BUILD_REVISION: u32 = 4;
 
 /// The distribution's compiler, with the sources of its standard library.
 pub(crate) struct Compiler {
