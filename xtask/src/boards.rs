@@ -35,8 +35,8 @@ use self::board::Board;
 use self::husk::Flavour;
 use self::machine::Start;
 use self::mcu::Mcu;
-use crate::run::{build, cargo, run};
-use crate::test::Tier;
+use self::tier::Selection;
+use crate::run::{build_tested_binaries, cargo, run};
 use crate::{Task, guests, reject_extra_args, setup};
 
 pub(crate) const TASK: Task = Task {
@@ -50,7 +50,7 @@ Usage: cargo xtask boards list
                               [--memory SIZE] [--u-boot]
        cargo xtask boards test BOARD [--compiler] [NAME...]
        cargo xtask boards bench MICROCONTROLLER
-       cargo xtask boards prepare [--all]
+       cargo xtask boards prepare [--all | --shard NAME]
 
 build   fetches the kernel (a Debian package, unpacked but not installed), builds a static husk for the
         board, and writes to target/boards/BOARD: the kernel, an initramfs with husk as
@@ -65,7 +65,7 @@ test    builds the board and runs its tests: power cuts, peripherals, hostile gu
         budgets. With NAMEs, runs only the tests whose names contain one of them.
 bench   counts the CPU instructions of compute guests on a microcontroller under QEMU: without
         metering, with husk-meter and with wasmtime's fuel.
-prepare builds the boards that `cargo xtask test [--all]` tests, and installs their emulators.
+prepare builds the boards that `cargo xtask test` tests with the same option, and installs their emulators.
 
 --compiler   build a husk that can compile modules, instead of the run-only one
 --wifi       add wpa_supplicant and the radio's driver and firmware to the image
@@ -95,9 +95,9 @@ fn boards(mut arguments: Arguments) -> Result<()> {
         bail!("missing subcommand: list, build, run or test; see `cargo xtask boards --help`");
     };
     if subcommand == "prepare" {
-        let tier = if arguments.contains("--all") { Tier::All } else { Tier::Default };
+        let selection = Selection::from_args(&mut arguments)?;
         reject_extra_args(arguments)?;
-        return tier::prepare(tier);
+        return tier::prepare(&selection);
     }
     if subcommand == "list" {
         reject_extra_args(arguments)?;
@@ -181,7 +181,7 @@ fn data_dir_from_args(board: &Board, mut arguments: Arguments) -> Result<Option<
 
 /// Runs the tests of a board with `cargo test`, passing `arguments` to the test binary.
 fn run_tests(board: &str, target: &str, arguments: &[OsString]) -> Result<()> {
-    build("husk")?;
+    build_tested_binaries()?;
     let mut tests = cargo();
     tests.args(["test", "--workspace", "--test", target, "--"]).args(arguments);
     if target == "boards" {

@@ -6,6 +6,7 @@ use std::process::Command;
 
 use anyhow::Result;
 
+use crate::missing::{self, Missing};
 use crate::run::{root, run};
 use crate::{debian, setup};
 
@@ -16,7 +17,7 @@ const PAGE: &str = "runtime/apiserver/ui";
 
 /// Runs oxlint, and checks the page's type annotations with TypeScript.
 pub(crate) fn lint() -> Result<()> {
-    let Some(path) = tools()? else { return Ok(()) };
+    let path = tools()?;
     let tool = |name: &str| {
         let mut command = Command::new(name);
         command.env("PATH", &path).current_dir(root());
@@ -27,20 +28,19 @@ pub(crate) fn lint() -> Result<()> {
 }
 
 /// Installs Chromium and Playwright if they are missing, and returns the `PATH` for the tests that use them.
+/// Returns `None` if that fails outside CI.
 pub(crate) fn install() -> Result<Option<OsString>> {
     setup::optional("chromium", debian::program("chromium", "chromium").map(drop))?;
-    tools()
+    match tools() {
+        Ok(path) => Ok(Some(path)),
+        Err(error) => missing::warn(Err(error)).map(|()| None),
+    }
 }
 
-/// Installs Node.js and the npm packages into the cache, and returns a `PATH` that starts with them. Returns `None` if
-/// that fails outside CI.
-fn tools() -> Result<Option<OsString>> {
-    let mut programs = Vec::new();
-    let installed = setup::languages::npm_packages(&root().join(TESTS)).map(|installed| programs = installed);
-    setup::optional("Node.js with Playwright, oxlint and TypeScript", installed)?;
-    if programs.is_empty() {
-        return Ok(None);
-    }
+/// Installs Node.js and the npm packages into the cache, and returns a `PATH` that starts with them.
+fn tools() -> Result<OsString> {
+    let mut programs = setup::languages::npm_packages(&root().join(TESTS))
+        .map_err(|cause| Missing::tool("Node.js with Playwright, oxlint and TypeScript", &cause))?;
     programs.extend(env::split_paths(&env::var_os("PATH").unwrap_or_default()));
-    Ok(Some(env::join_paths(programs)?))
+    Ok(env::join_paths(programs)?)
 }

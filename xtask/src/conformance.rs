@@ -17,7 +17,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::Task;
 use crate::run::root;
-use crate::test::INSTALL;
+use crate::test::{INSTALL, Progress};
 use crate::tests_run::TestsRun;
 use rows::{Area, EXCLUSIONS};
 
@@ -104,7 +104,9 @@ pub(crate) fn conformance(check: bool) -> Result<()> {
     errors.extend(contradictions(&table));
     // The page is the same on every machine and in both tiers. The terminal shows what the last run earned.
     let (file, page) = (root.join(PAGE), page::page(&table));
-    let evidence = evidence::check(&root, &table.tests, &TestsRun::load(), husk_prerequisites::is_ci());
+    // Switching branches changes modification times, but results for the same content remain valid.
+    let run = if Progress::is_current() { TestsRun::load().assume_current() } else { TestsRun::load() };
+    let evidence = evidence::check(&root, &table.tests, &run, husk_prerequisites::is_ci());
     errors.extend(evidence.errors);
     table.tests.retain(|row, _| !evidence.unearned.contains_key(row));
     print!("{}", page::brief(&table));

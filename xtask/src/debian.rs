@@ -1,27 +1,18 @@
-//! Installs Debian packages, or unpacks single packages of a newer suite, for tools that rustup does not provide.
+//! Unpacks single Debian packages of any suite, for tools that rustup does not provide.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::thread;
-use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-use crate::run::{line, output, run, which};
+pub(crate) use crate::packages::{install, program};
+use crate::run::{output, run, which};
 
 /// Debian's security updates include a recent Rust compiler for Firefox, with the sources of the standard library.
 pub(crate) const RUST_PACKAGES: &[&str] = &["rustc-web", "cargo-web", "rust-web-src"];
-/// The C library of WASI preview 1.
-pub(crate) const LIBC_PACKAGES: &[&str] = &["wasi-libc"];
-/// Packages needed to compile C guests.
-pub(crate) const C_PACKAGES: &[&str] = &["clang-14", "lld-14", "wasi-libc", "libclang-rt-14-dev-wasm32"];
-/// Packages needed to compile libFuzzer.
-pub(crate) const CXX_PACKAGES: &[&str] = &["g++"];
 
-/// Option that waits for another apt process instead of failing immediately.
-const WAIT_FOR_LOCK: &str = "DPkg::Lock::Timeout=300";
-/// The suite whose wasi-libc supports WASI preview 2.
+/// The suite whose wasi-libc supports WASI preview 2, and has every function that Rust's standard library calls.
 const NEWER_SUITE: &str = "sid";
 
 /// Returns whether this is a Debian-based system with apt.
@@ -29,41 +20,8 @@ pub(crate) fn is_debian() -> bool {
     Path::new("/etc/debian_version").exists() && which("apt-get").is_some()
 }
 
-/// Installs any of the packages that are missing.
-pub(crate) fn install(packages: &[&str]) -> Result<()> {
-    let missing: Vec<&str> = packages.iter().copied().filter(|package| !is_installed(package)).collect();
-    if missing.is_empty() {
-        return Ok(());
-    }
-    let names = missing.join(" ");
-    if output(Command::new("id").arg("-u"))? != "0" {
-        bail!("packages are missing and only root can install them: sudo apt-get install {names}");
-    }
-    eprintln!("setup: installing Debian packages: {names}");
-    // An unreachable source may be irrelevant. The installation fails if it matters.
-    let _ = apt(&["-qq", "update"]);
-    let mut install = vec!["-qq", "-o", "Dpkg::Use-Pty=0", "install", "--yes", "--no-install-recommends"];
-    install.extend(&missing);
-    apt(&install).with_context(|| {
-        format!(
-            "could not install {names}. Is there a network, and is this Debian 12 or newer with its security \
-             updates among the apt sources?"
-        )
-    })
-}
-
-/// Returns a command for a program, after installing its package if it is missing.
-pub(crate) fn program(name: &str, package: &str) -> Result<Command> {
-    // File system tools are in `/sbin`, which may not be on the PATH.
-    let find = || which(name).or(Some(Path::new("/sbin").join(name)).filter(|file| file.is_file()));
-    if find().is_none() && is_debian() {
-        install(&[package])?;
-    }
-    find().map(Command::new).with_context(|| format!("{name} not found: install {package}"))
-}
-
-/// Unpacks wasi-libc from a newer suite, without installing it, and returns the directory with the WASI preview 2
-/// libraries.
+/// Unpacks wasi-libc from a newer suite, without installing it, and returns the directory that has a
+/// subdirectory of libraries for each target.
 pub(crate) fn newer_wasi_libc(scratch: &Path) -> Result<PathBuf> {
     eprintln!("setup: fetching a newer wasi-libc ({NEWER_SUITE}; unpacked into the cache, not installed)");
     let apt = Apt::new(scratch, NEWER_SUITE, None)?;
@@ -177,31 +135,6 @@ impl<'a> Apt<'a> {
         }
         Ok(())
     }
-}
-
-/// Runs `apt-get`, retrying while another `apt-get update` holds its lock. The lock timeout option does not cover that
-/// case.
-fn apt(arguments: &[&str]) -> Result<()> {
-    let mut command = Command::new("apt-get");
-    command.args(["-o", WAIT_FOR_LOCK]).args(arguments).env("DEBIAN_FRONTEND", "noninteractive");
-    for _ in 0..30 {
-        let output = command.output().context("could not start apt-get")?;
-        if output.status.success() {
-            return Ok(());
-        }
-        let message = String::from_utf8_lossy(&output.stderr);
-        if !message.contains("Could not get lock") {
-            bail!("`{}` failed ({}):\n{}", line(&command), output.status, message.trim());
-        }
-        eprintln!("setup: waiting for another apt");
-        thread::sleep(Duration::from_secs(10));
-    }
-    bail!("another apt did not finish within five minutes")
-}
-
-fn is_installed(package: &str) -> bool {
-    let query = output(Command::new("dpkg-query").args(["-W", "-f", "${db:Status-Status}", package]));
-    query.is_ok_and(|status| status == "installed")
 }
 
 /// Returns the host's suite, such as `bookworm`.

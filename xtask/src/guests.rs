@@ -13,19 +13,23 @@
 //! C guests are the directories in `examples/guests` that have `.c` files and no `Cargo.toml`. Those named `mcu-…` are
 //! for microcontrollers.
 
+mod clang;
+
 use std::collections::BTreeMap;
-use std::env;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::SystemTime;
 
 use anyhow::{Context, Result, bail};
+use husk_prerequisites::built::GUESTS_STAMP;
 use pico_args::Arguments;
 use serde_json::Value;
 
-use crate::run::{cargo, output, root, run, run_quietly, target_dir, which};
+pub(crate) use self::clang::Clang;
+use crate::run::{cargo, output, root, run, run_quietly, target_dir};
 use crate::toolchain::{BARE_WASM, Toolchain, WASIP1, WASIP2, rust_lld};
-use crate::{Task, reject_extra_args, setup};
+use crate::{Task, missing, reject_extra_args, setup};
 
 pub(crate) const TASK: Task = Task {
     name: "guests",
@@ -37,10 +41,10 @@ Rebuilds changed guests. NAME.wasm is a component for WASI preview 2, NAME.p1.wa
 core module for preview 1. Rust guests are the binaries and cdylibs of the workspace
 examples/guests (`[package.metadata.husk] targets = [...]` selects other targets than
 preview 2). C guests are its directories with .c files and no Cargo.toml; they become core
-modules.",
+modules. Without a C compiler for Wasm, the guests that contain C are left out; under CI=true
+that is an error.",
     run: |arguments: Arguments| {
         reject_extra_args(arguments)?;
-        setup::targets(&[WASIP2, WASIP1, BARE_WASM])?;
         build_all()
     },
 };
@@ -55,12 +59,27 @@ pub(crate) fn sources() -> PathBuf {
     root().join("examples/guests")
 }
 
-/// Compiles all guests. Prints only the modules that changed.
+/// Compiles all guests, and prints only the modules that changed. Warns if the guests with C code cannot be built.
 pub(crate) fn build_all() -> Result<()> {
+    missing::warn(build_available())
+}
+
+/// Compiles the guests that this machine has compilers for. Returns [`Missing`](missing::Missing) afterwards if it has
+/// none for C.
+pub(crate) fn build_available() -> Result<()> {
+    setup::targets(&[WASIP2, WASIP1, BARE_WASM])?;
+    let started = SystemTime::now();
     let mut modules = build_all_rust()?;
-    modules.extend(build_without_wasi()?);
-    modules.extend(build_rust_with_c()?);
-    modules.extend(build_all_c()?);
+    modules.extend(build_rust_without_wasi()?);
+
+    let clang = setup::clang().and_then(|()| Clang::require());
+    if let Ok(clang) = &clang {
+        modules.extend(build_rust_with_c(clang)?);
+        for directory in c_directories()? {
+            modules.push(build_c(&directory, clang)?);
+        }
+    }
+
     // Delete the modules of removed guests, so that tests cannot pass here and fail on a clean checkout.
     for entry in dir().read_dir()?.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
@@ -69,7 +88,12 @@ pub(crate) fn build_all() -> Result<()> {
             eprintln!("guests: removed {name}");
         }
     }
-    Ok(())
+
+    // Tests compare this time with that of the sources, so an edit during the build causes another one.
+    let stamp = dir().join(GUESTS_STAMP);
+    let written = fs::File::create(&stamp).and_then(|file| file.set_modified(started));
+    written.with_context(|| format!("could not write {}", stamp.display()))?;
+    clang.map(drop).context("the guests with C code")
 }
 
 /// Compiles the Rust guests for WASI that need no C compiler, and returns the names of their modules.
@@ -83,11 +107,10 @@ pub(crate) fn build_all_rust() -> Result<Vec<String>> {
 }
 
 /// Compiles the Rust guests whose dependencies contain C code, and returns the names of their modules.
-fn build_rust_with_c() -> Result<Vec<String>> {
-    let clang = Clang::find().context("no C compiler for Wasm; `cargo xtask setup` installs one")?;
+fn build_rust_with_c(clang: &Clang) -> Result<Vec<String>> {
     let mut modules = Vec::new();
     for (target, guests) in rust_guests(Compilers::RustAndClang)? {
-        modules.extend(build_rust(&target, &guests, Some(&clang))?);
+        modules.extend(build_rust(&target, &guests, Some(clang))?);
     }
     Ok(modules)
 }
@@ -106,26 +129,23 @@ pub(crate) fn build_components() -> Result<Vec<String>> {
 /// because bundling a guest requires a `husk` for the host.
 pub(crate) fn build_for_mcu() -> Result<Vec<String>> {
     build_components()?;
-    build_without_wasi()
-}
-
-fn build_without_wasi() -> Result<Vec<String>> {
     setup::targets(&[BARE_WASM])?;
     setup::clang()?;
-    let mut modules =
-        build_rust(BARE_WASM, &rust_guests(Compilers::Rust)?.remove(BARE_WASM).unwrap_or_default(), None)?;
+
+    let clang = Clang::require()?;
+    let mut modules = build_rust_without_wasi()?;
     for directory in c_directories()?.iter().filter(|directory| is_for_mcu(directory)) {
-        modules.push(build_c(directory)?);
+        modules.push(build_c(directory, &clang)?);
     }
     Ok(modules)
 }
 
-fn is_for_mcu(directory: &Path) -> bool {
-    directory.file_name().is_some_and(|name| name.to_string_lossy().starts_with("mcu-"))
+fn build_rust_without_wasi() -> Result<Vec<String>> {
+    build_rust(BARE_WASM, &rust_guests(Compilers::Rust)?.remove(BARE_WASM).unwrap_or_default(), None)
 }
 
-fn build_all_c() -> Result<Vec<String>> {
-    c_directories()?.iter().filter(|directory| !is_for_mcu(directory)).map(|directory| build_c(directory)).collect()
+fn is_for_mcu(directory: &Path) -> bool {
+    directory.file_name().is_some_and(|name| name.to_string_lossy().starts_with("mcu-"))
 }
 
 /// Returns the file name of a guest's module for a target.
@@ -231,7 +251,7 @@ fn c_files(directory: &Path) -> Vec<PathBuf> {
     files
 }
 
-fn build_c(directory: &Path) -> Result<String> {
+fn build_c(directory: &Path, clang: &Clang) -> Result<String> {
     let name = directory.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let built = dir().join("build").join(format!("{name}.c.wasm"));
     let module = module_name(&name, if is_for_mcu(directory) { BARE_WASM } else { WASIP1 });
@@ -239,7 +259,6 @@ fn build_c(directory: &Path) -> Result<String> {
     if !is_older(&built, directory)? && !is_older(&built, &headers)? {
         return publish(&built, module);
     }
-    let clang = Clang::find().context("no C compiler for Wasm; `cargo xtask setup` installs one")?;
     fs::create_dir_all(dir().join("build"))?;
     let mut compile = clang.command();
     compile.args(["-O2", "-Wall", "-Wextra", "-Werror", "-I"]).arg(headers).args(c_files(directory)).arg("-o");
@@ -250,7 +269,9 @@ fn build_c(directory: &Path) -> Result<String> {
             .arg(&object)
             .arg("-o")
             .arg(&built);
-        run(compile.arg(&object).args(["-c", "-Os", "-ffreestanding", "-mbulk-memory"])).and_then(|()| run(&mut link))
+        // The default set of Wasm features depends on the version of clang.
+        compile.arg(&object).args(["-c", "-Os", "-ffreestanding", "-mcpu=mvp", "-mbulk-memory"]);
+        run(&mut compile).and_then(|()| run(&mut link))
     } else {
         run(compile.arg(&built))
     };
@@ -282,36 +303,4 @@ fn publish(built: &Path, name: String) -> Result<String> {
     fs::rename(&stage, &destination).with_context(|| format!("could not write {}", destination.display()))?;
     eprintln!("guests: {name} ({} kB)", module.len().div_ceil(1000));
     Ok(name)
-}
-
-/// A C compiler that produces core modules for WASI preview 1.
-pub(crate) struct Clang {
-    pub(crate) program: PathBuf,
-}
-
-impl Clang {
-    /// Finds the wasi-sdk in `WASI_SDK_PATH`, or else the distribution's clang if its linker and libraries are
-    /// installed.
-    pub(crate) fn find() -> Option<Self> {
-        if let Some(sdk) = env::var_os("WASI_SDK_PATH") {
-            let program = PathBuf::from(sdk).join("bin/clang");
-            return program.is_file().then_some(Self { program });
-        }
-        let libc = Path::new("/usr/lib/wasm32-wasi/crt1-command.o");
-        let builtins = Path::new("/usr/lib/llvm-14/lib/clang/14.0.6/lib/wasi/libclang_rt.builtins-wasm32.a");
-        let complete = libc.is_file() && builtins.is_file() && which("wasm-ld-14").is_some();
-        which("clang-14").filter(|_| complete).map(|program| Self { program })
-    }
-
-    /// Returns the `llvm-ar` next to the compiler, or else the system's `ar`, which suffices because rustc repacks the
-    /// archive.
-    fn archiver(&self) -> PathBuf {
-        Some(self.program.with_file_name("llvm-ar")).filter(|program| program.is_file()).unwrap_or_else(|| "ar".into())
-    }
-
-    fn command(&self) -> Command {
-        let mut command = Command::new(&self.program);
-        command.arg("--target=wasm32-wasi");
-        command
-    }
 }

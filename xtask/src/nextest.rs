@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, anyhow};
+use husk_prerequisites::built::FROZEN_VARIABLE;
 use husk_prerequisites::skip_reasons;
 use roxmltree::{Document, Node};
 use serde_json::{Value, json};
@@ -101,6 +102,7 @@ impl Suite {
         nextest.args(["nextest", "run", "--workspace", "--profile", "default", "--no-fail-fast", "--retries", "0"]);
         nextest.arg("--manifest-path").arg(&self.manifest).arg("--target-dir").arg(&self.target_dir);
         nextest.arg("--tool-config-file").arg(format!("xtask:{}", config.display())).args(&self.arguments);
+        nextest.env(FROZEN_VARIABLE, "1");
         nextest.envs(self.board.iter().map(|description| ("HUSK_BOARD", description)));
         nextest.envs(self.path.iter().map(|path| ("PATH", path)));
         let exit = nextest.status().context("could not start cargo-nextest")?;

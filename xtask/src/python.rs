@@ -5,6 +5,7 @@ use std::process::Command;
 
 use anyhow::Result;
 
+use crate::missing::Missing;
 use crate::run::{cache_dir, root, run, target_dir};
 use crate::setup;
 
@@ -31,7 +32,7 @@ fn tool(name: &str) -> Result<PathBuf> {
     let environment = cache_dir()?.join(format!("python-{}", TOOLS.join("-").replace("==", "-")));
     let program = environment.join("bin").join(name);
     if !program.is_file() {
-        setup::python_environment(&environment, &TOOLS)?;
+        setup::python_environment(&environment, &TOOLS).map_err(|cause| Missing::tool(name, &cause))?;
     }
     Ok(program)
 }

@@ -8,6 +8,9 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 
+/// The binaries of the workspace that tests start.
+const TESTED_BINARIES: &[&str] = &["husk"];
+
 /// Returns the root of the workspace.
 pub(crate) fn root() -> PathBuf {
     // `cargo xtask` sets the variable at run time, so it is correct even if the repository has moved.
@@ -55,6 +58,11 @@ pub(crate) fn tool(program: impl AsRef<OsStr>) -> Command {
 pub(crate) fn build(binary: &str) -> Result<PathBuf> {
     run_quietly(cargo().args(["build", "--workspace", "--bin", binary, "--example", "clock"]))?;
     Ok(target_dir().join("debug").join(binary))
+}
+
+/// Builds the [`TESTED_BINARIES`].
+pub(crate) fn build_tested_binaries() -> Result<()> {
+    TESTED_BINARIES.iter().try_for_each(|binary| build(binary).map(drop))
 }
 
 /// Builds a binary for long runs: optimised, with all assertions enabled.

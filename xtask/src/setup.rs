@@ -8,10 +8,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
-use husk_prerequisites::{CONTROL_PLANE, PYTHON_CLIENT, find_program, is_ci, kubectl, python_client};
+use anyhow::{Context, Result, bail, ensure};
+use husk_prerequisites::{PYTHON_CLIENT, find_program, kubectl, python_client};
 
+use crate::boards::tier::Selection;
 use crate::guests::Clang;
+use crate::missing::{self, Missing};
+use crate::packages::{self, Manager};
 use crate::run::{cache_dir, cargo, output, run, which};
 use crate::sysroot::{self, Compiler};
 use crate::toolchain::{BARE_WASM, Source, Toolchain, WASIP1, WASIP2};
@@ -27,22 +30,22 @@ Safe to run repeatedly; it changes nothing if nothing is missing.
 
 Rust targets: wasm32-wasip2, wasm32-wasip1 (guests) and wasm32v1-none (guests for
 microcontrollers). Rustup is tried first. If that fails,
-Debian's packages are used (rustc-web cargo-web rust-web-src wasi-libc, and a newer
+Debian's packages are used (rustc-web cargo-web rust-web-src, and a newer
 wasi-libc that is unpacked but not installed), and the standard library is built from
 their sources: once per target and compiler, one to two minutes each, kept in
 ~/.cache/husk. Installing packages needs root.
 
-Guests in C: a wasi-sdk if WASI_SDK_PATH names one, else Debian's clang-14, lld-14,
-wasi-libc and libclang-rt-14-dev-wasm32. The fuzz targets: any C++ compiler, else
-Debian's g++.
+Guests in C: a wasi-sdk if WASI_SDK_PATH names one, else any clang that can link a
+program for WASI.
 
 Tests: cargo-nextest, kubectl 1.30 or newer, chrony and docker-registry are used from the PATH
-or else placed in ~/.cache/husk; Debian's iproute2, iptables, e2fsprogs, mount, util-linux, bsdutils,
-procps, systemd, bash, busybox, curl, dnsmasq-base, mosquitto, mosquitto-clients and tmux are installed if a
-program of theirs is missing. pip installs the Kubernetes client for Python into a virtual
-environment in ~/.cache/husk. etcd and the Kubernetes servers come from the PATH, or from
-micromamba, mamba or conda. Tests that need a program which cannot be obtained are
-skipped; under CI=true that is an error.",
+or else placed in ~/.cache/husk. pip installs the Kubernetes client for Python into a virtual
+environment there. etcd and the Kubernetes servers come from the PATH, or from micromamba,
+mamba or conda.
+
+System packages, including the emulators and the cross compiler of the default tier, are
+installed with apt or dnf if you are root. Otherwise one command for all of them is printed.
+Tests that need a program which cannot be obtained are skipped; under CI=true that is an error.",
     run: |arguments| {
         reject_extra_args(arguments)?;
         install_all()
@@ -59,42 +62,75 @@ const KUBECTL_SUITE: &str = "trixie";
 /// 1.91.
 const NEXTEST_VERSION: &str = "0.9.143";
 
-/// Programs that tests start, with their Debian packages.
-const TEST_PROGRAMS: &[(&str, &str)] = &[
-    ("bash", "bash"),
-    ("busybox", "busybox"),
-    ("curl", "curl"),
-    ("dnsmasq", "dnsmasq-base"),
-    ("ip", "iproute2"),
-    ("iptables", "iptables"),
-    ("kill", "procps"),
-    ("mkfs.ext4", "e2fsprogs"),
-    ("mosquitto", "mosquitto"),
-    ("mosquitto_sub", "mosquitto-clients"),
-    ("mount", "mount"),
-    ("script", "bsdutils"),
-    ("systemd-analyze", "systemd"),
-    ("tmux", "tmux"),
-    ("unshare", "util-linux"),
+/// Packages with programs that tests start.
+const TEST_PACKAGES: &[&str] = &[
+    "bash",
+    "bsdutils",
+    "busybox",
+    "curl",
+    "dnsmasq-base",
+    "dpkg",
+    "e2fsprogs",
+    "iproute2",
+    "iptables",
+    "mosquitto",
+    "mosquitto-clients",
+    "mount",
+    "procps",
+    "python3",
+    "systemd",
+    "tmux",
+    "util-linux",
 ];
+
+/// Packages of Debian and Ubuntu that compile C for WASI, with the distribution's default version of LLVM.
+const C_PACKAGES: &[&str] = &["clang", "lld", "wasi-libc", "libclang-rt-dev-wasm32"];
 
 /// Lowest minor version of Rust 1.x that the workspace builds with.
 const MINOR_VERSION: u32 = 95;
 
-/// Installs all prerequisites of `cargo xtask test`.
+/// Installs the prerequisites of the default tier. Those that only some tests need cause a warning if they are missing.
 pub(crate) fn install_all() -> Result<()> {
+    missing::warn(install(&Selection::Default.packages()?))
+}
+
+/// Installs the prerequisites of the tests, and `more_packages`. Tries all of them, and returns one [`Missing`] for
+/// those that only some tests need.
+pub(crate) fn install(more_packages: &[String]) -> Result<()> {
+    let mut wanted: Vec<&str> = more_packages.iter().map(String::as_str).collect();
+    wanted.extend(TEST_PACKAGES);
+    wanted.extend(c_packages());
+    wanted.extend(venv_package());
+    let installed = packages::install(&wanted);
+
     targets(&[WASIP2, WASIP1, BARE_WASM])?;
-    clang()?;
-    cxx()?;
     nextest()?;
-    optional("kubectl", kubectl())?;
-    optional(PYTHON_CLIENT.name, python_client())?;
-    optional(REGISTRY, registry())?;
-    optional("chrony", chrony())?;
-    optional(CONTROL_PLANE.name, control_plane())?;
-    TEST_PROGRAMS
-        .iter()
-        .try_for_each(|(program, package)| optional(program, debian::program(program, package).map(drop)))
+
+    let tool = |name, result: Result<()>| result.map_err(|cause| Missing::tool(name, &cause));
+    let results = [
+        installed,
+        Clang::require().map(|clang| eprintln!("setup: C for Wasm: {}", clang.program.display())),
+        tool("kubectl", kubectl()),
+        tool(PYTHON_CLIENT.name, python_client()),
+        tool(REGISTRY, registry().context("put it on the PATH")),
+        tool("chrony", chrony().context("put chronyd on the PATH")),
+        tool("the control plane", control_plane()),
+    ];
+    let reasons: Vec<_> = results.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")).collect();
+    Missing::all(&reasons)
+}
+
+/// Returns the packages that would provide a C compiler for Wasm, unless there is one.
+fn c_packages() -> &'static [&'static str] {
+    let is_needed =
+        Manager::current() == Manager::Apt && env::var_os("WASI_SDK_PATH").is_none() && Clang::find().is_none();
+    if is_needed { C_PACKAGES } else { &[] }
+}
+
+/// Returns the package with the part of Python's `venv` that Debian ships separately, unless Python has it.
+fn venv_package() -> Option<&'static str> {
+    let has_venv = || output(Command::new("python3").args(["-c", "import ensurepip"])).is_ok();
+    (Manager::current() == Manager::Apt && !has_venv()).then_some("python3-venv")
 }
 
 /// Installs etcd and the Kubernetes servers into the cache, unless they are available.
@@ -105,21 +141,13 @@ pub(crate) fn control_plane() -> Result<()> {
 
 /// Installs the programs that only the step `clients` needs.
 pub(crate) fn clients() -> Result<()> {
-    for program in ["buildah", "skopeo"] {
-        optional(program, debian::program(program, program).map(drop))?;
-    }
+    missing::warn(packages::install(&["buildah", "skopeo"]))?;
     conda::PROGRAMS.iter().try_for_each(|(program, package)| optional(program, conda::install(program, package)))
 }
 
 /// Turns the failure to install a prerequisite of some tests into a warning, except under CI.
 pub(crate) fn optional(name: &str, installed: Result<()>) -> Result<()> {
-    match installed {
-        Err(error) if !is_ci() => {
-            eprintln!("setup: {name} is missing, so the tests that need it cannot run: {error:#}");
-            Ok(())
-        }
-        other => other.with_context(|| format!("could not install {name}, which tests need under CI=true")),
-    }
+    missing::warn(installed.map_err(|cause| Missing::tool(name, &cause)))
 }
 
 /// Ensures that a compiler and standard library exist for each target.
@@ -142,11 +170,10 @@ pub(crate) fn targets(targets: &[&str]) -> Result<()> {
         bail!(
             "there is no compiler for {0} and none could be installed, for the reasons above.\n\
              On a machine with rustup and a network, `rustup target add {0}` is all that is needed.\n\
-             On Debian, as root: apt-get install {1} {2}; then run `cargo xtask setup` again.\n\
+             On Debian, as root: apt-get install {1}; then run `cargo xtask setup` again.\n\
              On other distributions, install their Rust standard library for these targets.",
             missing.join(" "),
             debian::RUST_PACKAGES.join(" "),
-            debian::LIBC_PACKAGES.join(" "),
         );
     }
     for target in targets {
@@ -224,9 +251,12 @@ pub(crate) fn chrony() -> Result<()> {
 /// Unpacks kubectl into the cache unless a recent enough version is installed.
 pub(crate) fn kubectl() -> Result<()> {
     if !kubectl::is_installed() {
-        eprintln!("setup: fetching kubectl ({KUBECTL_SUITE}; unpacked into the cache, not installed)");
-        debian::unpack("kubectl", Some(KUBECTL_SUITE), "main", &cache_dir()?.join("kubectl"))?;
-        ensure!(kubectl::is_installed(), "Debian's kubectl does not run here; put version 1.30 or newer on the PATH");
+        eprintln!("setup: fetching kubectl (into the cache, not installed)");
+        let dir = cache_dir()?.join("kubectl");
+        debian::unpack("kubectl", Some(KUBECTL_SUITE), "main", &dir)
+            .or_else(|_| conda::create(&dir.join("usr"), "kubernetes-client=1.34.3"))
+            .context("put version 1.30 or newer on the PATH; it could not be fetched from Debian or conda-forge")?;
+        ensure!(kubectl::is_installed(), "the fetched kubectl does not run; put version 1.30 or newer on the PATH");
     }
     Ok(())
 }
@@ -244,13 +274,8 @@ fn python_client() -> Result<()> {
 /// Creates a virtual environment with the given packages.
 pub(crate) fn python_environment(environment: &Path, requirements: &[&str]) -> Result<()> {
     eprintln!("setup: installing {} into {}", requirements.join(" and "), environment.display());
-    let create = || run(debian::program("python3", "python3")?.args(["-m", "venv", "--clear"]).arg(environment));
-    if let Err(error) = create() {
-        // Debian packages the `venv` module separately.
-        ensure!(debian::is_debian(), error);
-        debian::install(&["python3-venv"])?;
-        create()?;
-    }
+    packages::install(venv_package().as_slice())?;
+    run(packages::program("python3", "python3")?.args(["-m", "venv", "--clear"]).arg(environment))?;
     run(Command::new(environment.join("bin/python")).args(["-m", "pip", "install", "--quiet"]).args(requirements))
 }
 
@@ -287,35 +312,16 @@ fn is_at_least(version: &str, oldest: &str) -> bool {
 
 /// Ensures that C guests can be compiled.
 pub(crate) fn clang() -> Result<()> {
-    if Clang::find().is_none() {
-        let remedy = || {
-            anyhow!(
-                "no C compiler for Wasm. On Debian, as root: apt-get install {}. Elsewhere: unpack a wasi-sdk and put \
-                 its path in WASI_SDK_PATH",
-                debian::C_PACKAGES.join(" ")
-            )
-        };
-        if !debian::is_debian() {
-            return Err(remedy());
-        }
-        debian::install(debian::C_PACKAGES).with_context(remedy)?;
-    }
-    let clang = Clang::find().context("clang, wasm-ld or wasi-libc is not where Debian puts it")?;
-    eprintln!("setup: C for Wasm: {}", clang.program.display());
-    Ok(())
+    packages::install(c_packages()).context("there is no C compiler for Wasm")?;
+    Clang::require().map(drop)
 }
 
 /// Ensures that a C++ compiler exists. Only the fuzz targets need it, for libFuzzer.
 pub(crate) fn cxx() -> Result<()> {
-    let remedy =
-        || anyhow!("no C++ compiler, and libFuzzer is written in C++. On Debian, as root: apt-get install g++");
-    if env::var_os("CXX").is_some() || which("c++").is_some() {
+    if env::var_os("CXX").is_some() {
         return Ok(());
     }
-    if !debian::is_debian() {
-        return Err(remedy());
-    }
-    debian::install(debian::CXX_PACKAGES).with_context(remedy)
+    packages::install(&["g++"]).context("libFuzzer needs a C++ compiler")
 }
 
 #[cfg(test)]

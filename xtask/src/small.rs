@@ -9,9 +9,10 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::{env, fs};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 
 use crate::debian;
+use crate::missing::Missing;
 use crate::run::{cargo, output, root, run, target_dir};
 use crate::sysroot::Compiler;
 use crate::toolchain::{Source, rust_lld, sysroot_in_use};
@@ -81,7 +82,7 @@ pub(crate) fn without_frame_pointer(target: &str) -> Result<String> {
 }
 
 /// Returns a cargo whose compiler has the standard library sources, and the path of those sources.
-fn with_sources() -> Result<(Command, PathBuf)> {
+pub(crate) fn with_sources() -> Result<(Command, PathBuf)> {
     const SOURCES: &str = "lib/rustlib/src/rust/library";
     // Concurrent rustup invocations interfere with each other.
     static RUSTUP_LOCK: Mutex<()> = Mutex::new(());
@@ -102,5 +103,5 @@ fn with_sources() -> Result<(Command, PathBuf)> {
             Source::Debian => {}
         }
     }
-    bail!("the Rust standard library sources are missing: run rustup component add rust-src")
+    Err(Missing::error("the Rust standard library sources are missing: run rustup component add rust-src"))
 }

@@ -1,31 +1,33 @@
-//! `cargo xtask test`: the checks that CI runs, and with `--all` the slow ones as well.
+//! `cargo xtask test`: the default tier of checks, and the shards with the slow ones.
 
+mod commands;
+mod plan;
+mod progress;
 mod report;
+mod runner;
+mod steps;
 
-use std::ffi::OsString;
-use std::path::PathBuf;
-use std::process::{Command, Stdio};
-
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use pico_args::Arguments;
 
-use self::report::{StepResult, Summary, Times};
-use crate::boards::tier::{self, Preparation};
-use crate::conformance::conformance;
-use crate::nextest::Suite;
-use crate::run::{build, cargo, line, run};
-use crate::sim::sim;
-use crate::tests_run::TestsRun;
-use crate::vectors::vectors;
-use crate::{Task, bench, boards, browser, compat, fuzz, guests, languages, python, setup};
+use self::plan::Plan;
+pub(crate) use self::progress::Progress;
+use self::report::Summary;
+use self::runner::Verdict;
+use crate::{Task, reject_extra_args};
 
 pub(crate) const TASK: Task = Task {
     name: "test",
-    summary: "Run the checks of CI; --all adds the slow ones",
+    summary: "Run the default tier of checks; --all adds the shards with the slow ones",
     help: "\
-Usage: cargo xtask test [--all] [STEP...]
+Usage: cargo xtask test                     the default tier
+       cargo xtask test --shard NAME        one shard
+       cargo xtask test --all [--resume]    the default tier and every shard
+       cargo xtask test [--all] STEP...     only these steps
+       cargo xtask test --list-shards       the names of the shards, one per line
 
-Without a STEP, runs the default tier, or with --all every step. The steps, in order:
+--resume leaves out the default tier and the shards if they have passed with the same content of
+the checkout. docs/building.md describes the shards. The steps, in order:
 
   setup        install the toolchains and the programs that tests need
   format       rustfmt
@@ -36,7 +38,7 @@ Without a STEP, runs the default tier, or with --all every step. The steps, in o
   images       start building the images for `boards` in the background
   clippy       clippy for the workspace and the guests (--all: and the benchmark programs)
   docs         (--all) rustdoc without warnings
-  husk         build the program, which some tests start
+  husk         build the programs that tests start
   tests        the workspace's tests and doc tests
   vectors      compare decisions with the results of upstream's functions
   fuzz         (--all) build the fuzz targets and run each on 500 fixed inputs
@@ -52,12 +54,12 @@ Without a STEP, runs the default tier, or with --all every step. The steps, in o
   conformance  check that each claimed row has a test that passed, and docs/conformance.md
 
 A failed step does not stop later ones, except for `setup` and `guests`. The summary gives the
-wall and CPU time of each step and names each test that failed or was skipped. A test whose
-prerequisite is missing is skipped, or fails under CI=true.",
+wall and CPU time of each step and names each test that failed or was skipped. A step or test
+whose prerequisite is missing is skipped, or fails under CI=true.",
     run: test,
 };
 
-/// The test target of the installation tests, which only `--all` runs.
+/// The test target of the installation tests, which the default tier does not run.
 pub(crate) const INSTALL: &str = "install";
 
 /// How much is tested.
@@ -67,256 +69,82 @@ pub(crate) enum Tier {
     All,
 }
 
-struct Step {
-    name: &'static str,
-    /// Lowest tier that includes the step.
-    tier: Tier,
-    /// Whether the run ends if the step fails.
-    is_required: bool,
-    run: fn(&mut Run) -> Result<()>,
-}
-
-impl Step {
-    const fn new(name: &'static str, tier: Tier, run: fn(&mut Run) -> Result<()>) -> Self {
-        Self { name, tier, is_required: false, run }
-    }
-
-    const fn required(self) -> Self {
-        Self { is_required: true, ..self }
-    }
-}
-
-const IMAGES: &str = "images";
-const BOARDS: &str = "boards";
-
-/// `images` follows the last required step, so that a run which ends early leaves no build behind. It starts as early
-/// as that allows, because each image ends in minutes of single-threaded linking, which later steps overlap.
-const STEPS: &[Step] = &[
-    Step::new("setup", Tier::Default, |_| setup::install_all()).required(),
-    Step::new("format", Tier::Default, |_| format()),
-    Step::new("python", Tier::Default, |_| python::check()),
-    Step::new("javascript", Tier::Default, |_| browser::lint()),
-    Step::new("no-std", Tier::Default, |run| boards::mcu::clippy(run.tier)),
-    Step::new("guests", Tier::Default, |_| guests::build_all()).required(),
-    Step::new(IMAGES, Tier::Default, Run::start_images),
-    Step::new("clippy", Tier::Default, |run| clippy(run.tier)),
-    Step::new("docs", Tier::All, |_| docs()),
-    Step::new("husk", Tier::Default, |_| build("husk").map(drop)),
-    Step::new("tests", Tier::Default, Run::workspace_tests),
-    Step::new("vectors", Tier::Default, |_| vectors(&[])),
-    Step::new("fuzz", Tier::All, |_| fuzz::short()),
-    Step::new("sim", Tier::Default, |run| simulate(run.tier)),
-    Step::new("guest-tests", Tier::Default, Run::guest_tests),
-    Step::new(INSTALL, Tier::All, |run| run.suite(&Suite::target(INSTALL))),
-    Step::new("clients", Tier::All, |run| setup::clients().and_then(|()| run.suite(&Suite::target("clients")))),
-    Step::new("browser", Tier::All, |run| run.suite(&Suite::target("browser").with_path(browser::install()?))),
-    Step::new("languages", Tier::All, Run::language_tests),
-    Step::new("compat", Tier::All, |_| compat::check()),
-    Step::new(BOARDS, Tier::Default, Run::board_tests),
-    Step::new("conformance", Tier::Default, |_| conformance(true)),
-];
-
-/// The state that steps share.
-struct Run {
-    tier: Tier,
-    summary: Summary,
-    images: Option<Preparation>,
+/// The treatment of plans that have already passed with the same content of the checkout.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Passed {
+    Repeat,
+    Omit,
 }
 
 fn test(mut arguments: Arguments) -> Result<()> {
+    if arguments.contains("--list-shards") {
+        reject_extra_args(arguments)?;
+        for shard in Plan::shards()? {
+            println!("{}", shard.name);
+        }
+        return Ok(());
+    }
+
+    let shard: Option<String> = arguments.opt_value_from_str("--shard")?;
     let tier = if arguments.contains("--all") { Tier::All } else { Tier::Default };
-    let names = arguments.finish();
-    let steps = select(tier, &names)?;
-    if names.is_empty() {
-        // Results of suites that this tier does not run must not earn conformance rows.
-        TestsRun::clear()?;
+    let passed = if arguments.contains("--resume") { Passed::Omit } else { Passed::Repeat };
+    let names: Vec<String> = arguments.finish().iter().map(|name| name.to_string_lossy().into_owned()).collect();
+    ensure!(
+        shard.is_none() || (tier == Tier::Default && names.is_empty()),
+        "--shard cannot be used with --all or with steps; remove one of them"
+    );
+    ensure!(
+        passed == Passed::Repeat || (tier == Tier::All && names.is_empty()),
+        "--resume continues a whole run; use it as `cargo xtask test --all --resume`"
+    );
+
+    let mut summary = Summary::default();
+    if !names.is_empty() {
+        let plan = Plan::named_steps(tier, &names)?;
+        Progress::discard_if_outdated()?;
+        runner::execute(&plan, &mut summary);
+    } else if let Some(shard) = shard {
+        run_plans(&[Plan::shard(&shard)?], passed, &mut summary)?;
+    } else if tier == Tier::Default {
+        run_plans(&[Plan::default_tier()], passed, &mut summary)?;
+    } else if run_plans(&Plan::all()?, passed, &mut summary)? != Verdict::Aborted {
+        // This time, the check sees the results of the shards.
+        runner::execute(&Plan::named_steps(tier, &["conformance".into()])?, &mut summary);
     }
-    let mut run = Run { tier, summary: Summary::default(), images: None };
-    for (index, step) in steps.iter().enumerate() {
-        if step.name == BOARDS {
-            run.finish_images();
-        }
-        eprintln!("\n==== {} ({} of {})", step.name, index + 1, steps.len());
-        let mut times = Times::default();
-        let is_ok = log_result(step.name, times.measure(|| (step.run)(&mut run)));
-        run.summary.steps.push(StepResult { name: step.name, times, is_ok });
-        if !is_ok && step.is_required {
-            eprintln!("==== the remaining steps depend on {} and are not run", step.name);
-            break;
-        }
-    }
-    run.finish_images();
-    println!("{}", run.summary.text());
+
+    println!("{}", summary.text());
     // `main` would print an error after the totals, which have to stay the last line.
-    if !run.summary.is_ok() {
+    if !summary.is_ok() {
         std::process::exit(1);
     }
     Ok(())
 }
 
-/// Returns the named steps, or all steps of the tier if none is named. `boards` implies `images`.
-fn select(tier: Tier, names: &[OsString]) -> Result<Vec<&'static Step>> {
-    if names.is_empty() {
-        return Ok(STEPS.iter().filter(|step| step.tier <= tier).collect());
+/// Runs plans in order, records those that pass, and returns the verdict of the last one that ran.
+fn run_plans(plans: &[Plan], passed: Passed, summary: &mut Summary) -> Result<Verdict> {
+    let mut progress = Progress::open()?;
+    match passed {
+        Passed::Omit => progress.ensure_resumable()?,
+        // An interrupted run must not resume from the passes of the run before it.
+        Passed::Repeat => progress.forget(plans.iter().map(|plan| plan.name.as_str()))?,
     }
-    let find = |name: &str| {
-        let step_names = || STEPS.iter().map(|step| step.name).collect::<Vec<_>>().join(", ");
-        let step = STEPS.iter().find(|step| step.name == name);
-        step.with_context(|| format!("there is no step {name:?}; the steps are {}", step_names()))
-    };
-    let mut steps: Vec<&Step> = Vec::new();
-    for name in names {
-        if name == BOARDS && !steps.iter().any(|step| step.name == IMAGES) {
-            steps.push(find(IMAGES)?);
+
+    let mut verdict = Verdict::Passed;
+    for plan in plans {
+        if let Some(skips) = progress.skips_of_pass(&plan.name) {
+            eprintln!("==== {} has already passed", plan.name);
+            summary.add_earlier_pass(&plan.name, skips);
+            continue;
         }
-        steps.push(find(&name.to_string_lossy())?);
-    }
-    Ok(steps)
-}
 
-/// Prints the result of a step and returns whether it succeeded.
-fn log_result(step: &str, result: Result<()>) -> bool {
-    match &result {
-        Ok(()) => eprintln!("==== {step}: ok"),
-        Err(error) => eprintln!("==== {step}: FAILED: {error:#}"),
-    }
-    result.is_ok()
-}
-
-impl Run {
-    fn start_images(&mut self) -> Result<()> {
-        if self.images.is_none() {
-            self.images = Some(Preparation::start(self.tier)?);
+        let skips_before = summary.skipped();
+        verdict = runner::execute(plan, summary);
+        match verdict {
+            Verdict::Passed => progress.record_pass(&plan.name, summary.skipped() - skips_before)?,
+            Verdict::Failed => {}
+            Verdict::Aborted => break,
         }
-        Ok(())
+        progress.notice_edits()?;
     }
-
-    /// Waits for the background build, and adds the wait and all of the build's CPU time to the step `images`.
-    fn finish_images(&mut self) {
-        let Some(images) = self.images.take() else { return };
-        let Some(step) = self.summary.steps.iter_mut().find(|step| step.name == IMAGES) else { return };
-        eprintln!("\n==== waiting for {IMAGES}");
-        step.is_ok &= log_result(IMAGES, step.times.measure(|| images.wait()));
-    }
-
-    fn workspace_tests(&mut self) -> Result<()> {
-        let tests = self.suite(&Suite::workspace());
-        tests.and(self.doc_tests(workspace("test")))
-    }
-
-    fn guest_tests(&mut self) -> Result<()> {
-        let tests = self.suite(&Suite::new("guests", guests_manifest(), guests_target_dir()));
-        tests.and(self.doc_tests(native_guests("test")))
-    }
-
-    fn language_tests(&mut self) -> Result<()> {
-        languages::build_all()?;
-        self.suite(&Suite::target("languages"))
-    }
-
-    fn board_tests(&mut self) -> Result<()> {
-        // Collected first, so that one failing board does not keep the others from being tested.
-        let results: Vec<_> = tier::suites(self.tier)?.into_iter().map(|suite| self.suite(&suite?)).collect();
-        results.into_iter().collect()
-    }
-
-    fn suite(&mut self, suite: &Suite) -> Result<()> {
-        eprintln!("---- {}", suite.name);
-        let report = TestsRun::record(suite)?;
-        self.summary.add_cases(&suite.name, &report.cases);
-        report.status
-    }
-
-    /// Runs the doc tests, which nextest does not support.
-    fn doc_tests(&mut self, mut cargo_test: Command) -> Result<()> {
-        cargo_test.args(["--doc", "--no-fail-fast", "--quiet"]).stderr(Stdio::inherit());
-        let output = cargo_test.output().context("could not start cargo")?;
-        let text = String::from_utf8_lossy(&output.stdout);
-        self.summary.add_doc_tests(&text);
-        ensure!(output.status.success(), "`{}` failed ({}):\n{text}", line(&cargo_test), output.status);
-        Ok(())
-    }
-}
-
-fn simulate(tier: Tier) -> Result<()> {
-    let steps = if tier == Tier::All { "10000000" } else { "2000000" };
-    sim(&["--steps".into(), steps.into()])
-}
-
-fn format() -> Result<()> {
-    run(cargo().args(["fmt", "--all", "--check"]))?;
-    run(cargo().args(["fmt", "--check", "--manifest-path"]).arg(fuzz::manifest()))?;
-    run(cargo().args(["fmt", "--check", "--manifest-path"]).arg(bench::compute::manifest()))?;
-    run(cargo().args(["fmt", "--all", "--check", "--manifest-path"]).arg(boards::mcu::manifest()))?;
-    run(cargo().args(["fmt", "--all", "--check", "--manifest-path"]).arg(guests_manifest()))
-}
-
-fn clippy(tier: Tier) -> Result<()> {
-    run(workspace("clippy").args(["--all-targets", "--", "-D", "warnings"]))?;
-    run(native_guests("clippy").args(["--all-targets", "--", "-D", "warnings"]))?;
-    if tier == Tier::All { bench::compute::clippy() } else { Ok(()) }
-}
-
-fn docs() -> Result<()> {
-    const STRICT: (&str, &str) = ("RUSTDOCFLAGS", "-D warnings");
-    // With `--examples`, cargo selects the same features as for clippy and checks no dependency again.
-    run(workspace("doc").args(["--no-deps", "--lib", "--bins", "--examples"]).env(STRICT.0, STRICT.1))?;
-    run(native_guests("doc").arg("--no-deps").env(STRICT.0, STRICT.1))
-}
-
-/// The guests are a separate workspace, because cargo compiles a workspace for one target.
-fn guests_manifest() -> PathBuf {
-    guests::sources().join("Cargo.toml")
-}
-
-fn guests_target_dir() -> PathBuf {
-    guests::dir().join("build")
-}
-
-/// Returns a cargo command that compiles the guests for this machine.
-fn native_guests(subcommand: &str) -> Command {
-    let mut command = workspace(subcommand);
-    command.arg("--manifest-path").arg(guests_manifest()).arg("--target-dir").arg(guests_target_dir());
-    command
-}
-
-/// Returns a cargo command for the whole workspace.
-fn workspace(subcommand: &str) -> Command {
-    let mut command = cargo();
-    command.args([subcommand, "--workspace"]);
-    command
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn selected(tier: Tier, names: &[&str]) -> String {
-        let names: Vec<OsString> = names.iter().map(Into::into).collect();
-        select(tier, &names).expect("known steps").iter().map(|step| step.name).collect::<Vec<_>>().join(" ")
-    }
-
-    #[test]
-    fn only_all_runs_the_slow_steps() {
-        let default = "setup format python javascript no-std guests images clippy husk tests vectors sim guest-tests \
-                       boards conformance";
-        assert_eq!(selected(Tier::Default, &[]), default);
-        assert!(selected(Tier::All, &[]).contains(" clients browser languages "));
-        assert_eq!(selected(Tier::All, &[]).split(' ').count(), STEPS.len());
-    }
-
-    #[test]
-    fn any_step_can_be_named() {
-        assert_eq!(selected(Tier::Default, &["fuzz", "docs"]), "fuzz docs");
-        assert_eq!(selected(Tier::Default, &["boards"]), "images boards");
-        assert_eq!(selected(Tier::Default, &["images", "sim", "boards"]), "images sim boards");
-        assert!(select(Tier::Default, &["--al".into()]).is_err());
-    }
-
-    #[test]
-    fn help_lists_every_step() {
-        for step in STEPS {
-            assert!(TASK.help.contains(&format!("\n  {} ", step.name)), "{}", step.name);
-        }
-    }
+    Ok(verdict)
 }

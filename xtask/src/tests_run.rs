@@ -17,6 +17,9 @@ use crate::run::target_dir;
 /// Value of the source field in the line that holds a suite's start time.
 const START_TIME_MARKER: &str = "begun";
 
+/// Name of the case that stands for all tests of a binary that could not run.
+pub(crate) const EVERY_TEST: &str = "*";
+
 /// The tests that passed or were skipped in the last run of each suite.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct TestsRun {
@@ -54,6 +57,20 @@ impl TestsRun {
         let report = suite.run()?;
         Self::load().with(&suite.name, started, report.cases.clone()).store()?;
         Ok(report)
+    }
+
+    /// Records that a suite was skipped. `source` is the root source file of its test binary.
+    pub(crate) fn record_skip(suite: &str, source: &str, reason: &str) -> Result<()> {
+        let outcome = Outcome::Skipped(reason.replace('\n', " "));
+        Self::load().with(suite, 0, vec![Case { source: source.into(), name: EVERY_TEST.into(), outcome }]).store()
+    }
+
+    /// Returns the record with every result treated as newer than the sources.
+    pub(crate) fn assume_current(mut self) -> Self {
+        for suite in self.suites.values_mut() {
+            suite.started = u64::MAX;
+        }
+        self
     }
 
     /// Returns the record with the results of one suite replaced.

@@ -34,6 +34,18 @@ pub(super) struct Board {
     pub(super) devices: Option<serde_json::Value>,
     #[serde(skip)]
     pub(super) budget: Budget,
+    #[serde(skip)]
+    pub(super) optimization: Optimization,
+}
+
+/// The trade-off between build time and size of an image or firmware.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Optimization {
+    /// As released. The budgets apply to this build.
+    #[default]
+    Full,
+    /// Without link-time optimisation, for the default tier of the tests.
+    Quick,
 }
 
 /// The boot loader, and the contents of a slot in addition to the kernel and the initramfs.
@@ -158,6 +170,15 @@ impl Board {
     pub(super) fn find(name: &str) -> Result<Self> {
         let found = Self::all()?.into_iter().find(|board| board.name == name);
         found.with_context(|| format!("unknown board {name:?}; see `cargo xtask boards list`"))
+    }
+
+    /// Selects how the board is built.
+    pub(super) fn set_optimization(&mut self, optimization: Optimization) {
+        self.optimization = optimization;
+        // Some tests boot with the RAM of the budget, which is too little for a larger image.
+        if let (Optimization::Quick, Some(running)) = (optimization, &mut self.budget.running) {
+            running.memory.clone_from(&self.machine.memory);
+        }
     }
 
     /// Returns the board's output directory.

@@ -92,6 +92,14 @@ impl Cross {
         Ok(cross)
     }
 
+    /// Returns the Debian packages that a Rust target needs and that are not evidently present.
+    pub(super) fn packages(target: &str) -> Vec<String> {
+        let Some(cross) = CROSS.iter().find(|cross| cross.target == target) else { return Vec::new() };
+        let gcc = which(cross.gcc).is_none().then(|| format!("gcc-{}", cross.triplet().replace('_', "-")));
+        let glibc = (!target.contains("musl")).then(|| format!("libc6-dev-{}-cross", cross.architecture));
+        gcc.into_iter().chain(glibc).collect()
+    }
+
     fn install_gcc(&self) -> Result<()> {
         if which(self.gcc).is_none() {
             debian::program(self.gcc, &format!("gcc-{}", self.triplet().replace('_', "-")))?;

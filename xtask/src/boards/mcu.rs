@@ -12,7 +12,7 @@ use object::{LittleEndian as LE, Object as _, ObjectSection as _, ObjectSymbol a
 use pico_args::Arguments;
 use serde::{Deserialize, Serialize};
 
-use super::board::read;
+use super::board::{Optimization, read};
 use super::data::keys;
 use super::tier;
 use crate::run::{build, root, run, run_quietly, target_dir};
@@ -44,6 +44,8 @@ pub(super) struct Mcu {
     flash: u32,
     /// `None` for a real board.
     emulator: Option<Emulator>,
+    #[serde(skip)]
+    pub(super) optimization: Optimization,
 }
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -221,6 +223,11 @@ impl Mcu {
         qemu.args(&emulator.command[1..])
             .args(["-serial", &format!("tcp:{SERIAL_ADDRESS},server=on,wait=off,nodelay=on")]);
         run(qemu.current_dir(self.output()))
+    }
+
+    /// Returns the Debian package that provides the emulator.
+    pub(super) fn emulator_package(&self) -> Option<&str> {
+        self.emulator.as_ref().map(|emulator| emulator.package.as_str())
     }
 
     pub(super) fn is_emulated(&self) -> bool {

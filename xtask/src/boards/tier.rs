@@ -1,5 +1,7 @@
-//! Selects, builds and tests the boards of each tier of `cargo xtask test`: two boards by default, and every board with
-//! `--all`.
+//! Builds and tests the boards of the default tier and of each shard of `cargo xtask test`.
+
+mod selection;
+mod test_sets;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,22 +10,18 @@ use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
 
+pub(crate) use self::selection::Selection;
+use self::selection::{DEFAULT_BOARDS, linux_packages};
+use self::test_sets::TestSet;
 use super::board::Board;
 use super::husk::Flavour;
 use super::mcu::Mcu;
 use super::{image, machine, update_file};
-use crate::guests;
+use crate::missing::{self, Missing, Policy};
 use crate::nextest::Suite;
-use crate::run::{build, target_dir};
+use crate::run::{build_tested_binaries, target_dir};
 use crate::test::Tier;
-
-/// The Linux board and the microcontroller of the default tier.
-const DEFAULT_BOARDS: [&str; 2] = ["virt-aarch64", "netduinoplus2"];
-
-/// The board that also runs the long tests in the full tier.
-const LONG_TESTS_BOARD: &str = "virt-aarch64";
-/// Selects the board tests other than the long ones, which join a cluster or update the system. One update remains.
-const WITHOUT_LONG_TESTS: &str = "not test(/^cluster::|^outage::|^budget::joined_|^uplink::|^wifi::|^time::(cron|future|saved)_|^update|^unattended::|^storage::recurring_/) | test(/^update::delta_/)";
+use crate::{debian, guests, packages, setup, small};
 
 /// Returns whether the tier includes the board.
 pub(super) fn includes(tier: Tier, board: &str) -> bool {
@@ -35,21 +33,46 @@ pub(super) fn description(board: &str) -> PathBuf {
     target_dir().join("boards").join(board).join("machine.json")
 }
 
-fn boards(tier: Tier) -> Result<(Vec<Board>, Vec<Mcu>)> {
-    let (mut linux, mut mcus) = (Board::all()?, Mcu::all()?);
-    linux.retain(|board| includes(tier, &board.name));
-    mcus.retain(|board| includes(tier, &board.name));
-    Ok((linux, mcus))
+/// Returns whether this machine can fetch the Debian packages that an image of a Linux board consists of.
+fn can_fetch_images() -> bool {
+    debian::is_debian()
+}
+
+/// Installs the prerequisites of a Linux board, or returns [`Missing`].
+fn check_linux(board: &Board) -> Result<()> {
+    let check = || {
+        if !can_fetch_images() {
+            return Err(Missing::error("the image needs apt and Debian's archive; see docs/boards.md"));
+        }
+        packages::install(&linux_packages(board).iter().map(String::as_str).collect::<Vec<_>>())?;
+        small::with_sources().map(drop)
+    };
+    check().with_context(|| board.name.clone())
+}
+
+/// Installs the prerequisites of a microcontroller, or returns [`Missing`].
+fn check_mcu(mcu: &Mcu) -> Result<()> {
+    let installed = packages::install(mcu.emulator_package().as_slice());
+    installed.and_then(|()| small::with_sources().map(drop)).with_context(|| mcu.name.clone())
+}
+
+/// Installs the prerequisites of the boards, and returns one [`Missing`] for all boards that cannot be built here.
+pub(crate) fn check_prerequisites(selection: &Selection) -> Result<()> {
+    let mut reasons = Vec::new();
+    for result in selection.linux()?.iter().map(check_linux).chain(selection.mcus()?.iter().map(check_mcu)) {
+        reasons.extend(Policy::Skip.skip_reason(result)?);
+    }
+    Missing::all(&reasons)
 }
 
 /// A running `cargo xtask boards prepare`. It is a separate process so that its CPU time is not charged to other steps.
 pub(crate) struct Preparation(Child);
 
 impl Preparation {
-    pub(crate) fn start(tier: Tier) -> Result<Self> {
+    pub(crate) fn start(selection: &Selection) -> Result<Self> {
         // Only a successful build writes a description, so an image from an earlier run is never tested.
-        for (name, _) in testable(tier)? {
-            let file = description(&name);
+        for suite in testable(selection)? {
+            let file = description(suite.board.name());
             if file.exists() {
                 fs::remove_file(&file).with_context(|| format!("could not remove {}", file.display()))?;
             }
@@ -59,7 +82,7 @@ impl Preparation {
         // Husk compiles modules at a reduced priority, so a build at normal priority would make tests time out.
         let mut prepare = Command::new("nice");
         prepare.args(["-n", "19", &xtask]);
-        prepare.args(["boards", "prepare"]).args((tier == Tier::All).then_some("--all")).stdin(Stdio::null());
+        prepare.args(["boards", "prepare"]).args(selection.to_args()).stdin(Stdio::null());
         prepare.spawn().map(Self).context("could not start `xtask boards prepare`")
     }
 
@@ -70,18 +93,23 @@ impl Preparation {
     }
 }
 
-/// Builds the images and the firmware of a tier, and installs the emulators.
-pub(super) fn prepare(tier: Tier) -> Result<()> {
-    let (linux, mcus) = boards(tier)?;
+/// Builds the images and the firmware whose prerequisites are present, and installs the emulators.
+pub(super) fn prepare(selection: &Selection) -> Result<()> {
+    missing::warn(check_prerequisites(selection))?;
+    let linux: Vec<_> = selection.linux()?.into_iter().filter(|board| check_linux(board).is_ok()).collect();
+    let mcus: Vec<_> = selection.mcus()?.into_iter().filter(|mcu| check_mcu(mcu).is_ok()).collect();
+
     // Boards with the same target share a build directory and downloads, so they are built in sequence.
     let mut by_target: BTreeMap<&str, Vec<&Board>> = BTreeMap::new();
     for board in &linux {
         by_target.entry(&board.target).or_default().push(board);
     }
-    if tier == Tier::All {
-        // This shares the board's scratch files, so it does not run in parallel with its build.
-        super::wifi::prepare_tests(&Board::find(LONG_TESTS_BOARD)?)?;
+
+    // The fixtures share the board's scratch files, so they are not built in parallel with it.
+    for board in &linux {
+        prepare_fixtures(board, selection.tests(&board.name))?;
     }
+
     let failed: Vec<&str> = thread::scope(|scope| {
         let threads: Vec<_> = (by_target.values())
             .map(|boards| {
@@ -98,6 +126,14 @@ pub(super) fn prepare(tier: Tier) -> Result<()> {
     Ok(())
 }
 
+/// Builds the files that a set of tests needs in addition to the board's image.
+fn prepare_fixtures(board: &Board, tests: TestSet) -> Result<()> {
+    if tests.includes(TestSet::Network) {
+        super::wifi::prepare_tests(board)?;
+    }
+    Ok(())
+}
+
 fn prepare_linux(board: &Board) -> Result<()> {
     let image = image::build(board, Flavour::RunOnly, update_file::default_version()?)?;
     if board.card.is_some() { image.make_disk(board, None) } else { machine::prepare(board, &image) }
@@ -107,40 +143,96 @@ fn log_failure(board: &str, result: Result<()>) -> Option<&str> {
     result.inspect_err(|error| eprintln!("error: board {board}: {error:#}")).err().map(|_| board)
 }
 
-/// Returns the name and the test target of each board of the tier that runs under an emulator.
-fn testable(tier: Tier) -> Result<Vec<(String, &'static str)>> {
-    let (linux, mcus) = boards(tier)?;
-    let linux = linux.into_iter().filter(|board| board.card.is_none()).map(|board| (board.name, "boards"));
-    Ok(linux.chain(mcus.into_iter().filter(Mcu::is_emulated).map(|mcu| (mcu.name, "mcu"))).collect())
+/// A board that runs under an emulator.
+enum Emulated {
+    Linux(Box<Board>, TestSet),
+    Mcu(Mcu),
 }
 
-/// Builds the programs that board tests start, and returns the tests of each board that a [`Preparation`] has built.
-pub(crate) fn suites(tier: Tier) -> Result<Vec<Result<Suite>>> {
-    guests::build_all()?;
-    build("husk")?;
-    let suite = |(name, target): (String, &str)| {
-        let file = description(&name);
+impl Emulated {
+    fn name(&self) -> &str {
+        match self {
+            Self::Linux(board, _) => &board.name,
+            Self::Mcu(mcu) => &mcu.name,
+        }
+    }
+
+    fn test_target(&self) -> &'static str {
+        match self {
+            Self::Linux(..) => "boards",
+            Self::Mcu(_) => "mcu",
+        }
+    }
+}
+
+/// The tests of one board in a selection.
+pub(crate) struct BoardSuite {
+    /// Name under which the results are recorded. It differs between shards, so that they keep each other's results.
+    pub(crate) name: String,
+    board: Emulated,
+}
+
+impl BoardSuite {
+    /// Returns the root source file of the tests, relative to the repository.
+    pub(crate) fn source(&self) -> String {
+        format!("tests/tests/{}/main.rs", self.board.test_target())
+    }
+
+    /// Builds the programs that the tests start, and returns the tests of the image that a [`Preparation`] has built.
+    pub(crate) fn prepare(&self) -> Result<Suite> {
+        let name = self.board.name();
+        match &self.board {
+            Emulated::Linux(board, _) => check_linux(board)?,
+            Emulated::Mcu(mcu) => check_mcu(mcu)?,
+        }
+
+        let file = description(name);
         ensure!(file.is_file(), "{name} was not tested, because its image did not build");
-        let suite = Suite::board(&name, target, file);
-        let has_long_tests = tier == Tier::All && name == LONG_TESTS_BOARD;
-        Ok(if has_long_tests {
-            suite.with_path(crate::browser::install()?)
-        } else {
-            suite.filtered(WITHOUT_LONG_TESTS)
-        })
-    };
-    Ok(testable(tier)?.into_iter().map(suite).collect())
+
+        setup::clang().with_context(|| format!("{name}: the test guests are written in C"))?;
+        guests::build_all()?;
+        build_tested_binaries()?;
+
+        let suite = Suite::board(&self.name, self.board.test_target(), file);
+        let Emulated::Linux(_, tests) = self.board else { return Ok(suite) };
+        let path = if tests.includes(TestSet::Update) { crate::browser::install()? } else { None };
+        Ok(suite.filtered(&tests.filter()).with_path(path))
+    }
+}
+
+/// Returns the tests of each selected board that runs under an emulator.
+pub(crate) fn testable(selection: &Selection) -> Result<Vec<BoardSuite>> {
+    let linux = selection.linux()?.into_iter().filter(|board| board.card.is_none()).map(|board| {
+        let tests = selection.tests(&board.name);
+        Emulated::Linux(Box::new(board), tests)
+    });
+    let mcus = selection.mcus()?.into_iter().filter(Mcu::is_emulated).map(Emulated::Mcu);
+
+    let suite = |board: Emulated| BoardSuite { name: selection.suite_name(board.name()), board };
+    Ok(linux.chain(mcus).map(suite).collect())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[test]
     fn default_tier_has_one_board_of_each_kind() {
-        let default = testable(Tier::Default).expect("the boards");
-        assert_eq!(default, [("virt-aarch64".to_owned(), "boards"), ("netduinoplus2".to_owned(), "mcu")]);
-        let all = testable(Tier::All).expect("the boards");
-        assert!(["virt-riscv64", "virt-riscv32"].iter().all(|wanted| all.iter().any(|(name, _)| name == wanted)));
+        let suites = testable(&Selection::Default).expect("the boards");
+        let boards: Vec<_> = suites.iter().map(|suite| (suite.board.name(), suite.board.test_target())).collect();
+        assert_eq!(boards, [("virt-aarch64", "boards"), ("netduinoplus2", "mcu")]);
+        assert!(suites.iter().all(|suite| crate::run::root().join(suite.source()).is_file()));
+    }
+
+    #[test]
+    fn shards_record_results_under_distinct_names() {
+        let mut names = BTreeSet::new();
+        for selection in Selection::shards().expect("the shards").iter().chain([&Selection::Default]) {
+            for suite in testable(selection).expect("the boards") {
+                assert!(names.insert(suite.name.clone()), "{}", suite.name);
+            }
+        }
     }
 }

@@ -9,7 +9,7 @@ use std::time::UNIX_EPOCH;
 use super::Test;
 use crate::nextest::Outcome;
 use crate::test::INSTALL;
-use crate::tests_run::TestsRun;
+use crate::tests_run::{EVERY_TEST, TestsRun};
 
 /// Results of the last test run for the claimed rows.
 #[derive(Debug, Default)]
@@ -64,8 +64,10 @@ pub(super) fn check(root: &Path, claims: &BTreeMap<String, Vec<Test>>, run: &Tes
 fn verdict<'a>(root: &Path, test: &Test, run: &'a TestsRun) -> Verdict<'a> {
     // A file may belong to several binaries and run on several boards. One pass is enough.
     let results: Vec<_> = (run.cases())
-        .filter(|(_, case)| case.name.ends_with(&test.name))
-        .filter(|(_, case)| full_name(&case.source, test).is_some_and(|name| name == case.name))
+        .filter(|(_, case)| case.name == EVERY_TEST || case.name.ends_with(&test.name))
+        .filter(|(_, case)| {
+            full_name(&case.source, test).is_some_and(|name| [&*name, EVERY_TEST].contains(&&*case.name))
+        })
         .collect();
     let passed = results.iter().filter(|(_, case)| case.outcome == Outcome::Passed).map(|(started, _)| *started).max();
     let skipped = results.iter().find_map(|(_, case)| match &case.outcome {
@@ -159,6 +161,16 @@ mod tests {
         let locally = check(&root(), &claims(&["a"]), &run, false);
         assert_eq!((&*locally.unearned[ROW], locally.errors.len()), ("a was skipped: needs root", 0));
         assert_eq!(check(&root(), &claims(&["a"]), &run, true).errors.len(), 1);
+    }
+
+    #[test]
+    fn skipped_suite_excuses_only_its_own_tests() {
+        let run = run(0, &[(EVERY_TEST, skipped())]);
+        let own = check(&root(), &claims(&["a"]), &run, false);
+        assert_eq!((&*own.unearned[ROW], own.errors.len()), ("a was skipped: needs root", 0));
+
+        let other = BTreeMap::from([(ROW.to_owned(), vec![test("runtime/core/src/lib.rs", "a")])]);
+        assert_eq!(check(&root(), &other, &run, false).errors.len(), 1);
     }
 
     #[test]

@@ -37,11 +37,22 @@ fn parse_cpu_time(stat: &str) -> Duration {
     TICK * from_field_3.skip(11).take(4).filter_map(|ticks| ticks.parse::<u32>().ok()).sum::<u32>()
 }
 
+/// The way in which a step ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Status {
+    Ok,
+    /// The step, or a part of it, lacks a prerequisite.
+    Skipped,
+    Failed,
+}
+
 /// The result of one step.
 pub(super) struct StepResult {
+    /// Name of the tier or shard that ran the step.
+    pub(super) plan: String,
     pub(super) name: &'static str,
     pub(super) times: Times,
-    pub(super) is_ok: bool,
+    pub(super) status: Status,
 }
 
 /// The results of all steps and tests so far.
@@ -50,7 +61,7 @@ pub(super) struct Summary {
     pub(super) steps: Vec<StepResult>,
     passed: u64,
     failed: u64,
-    /// One line for each test that failed or was skipped.
+    /// One line for each failed test, each skip and each shard that was not repeated.
     notes: Vec<String>,
     skipped: u64,
 }
@@ -84,32 +95,63 @@ impl Summary {
         }
     }
 
-    pub(super) fn is_ok(&self) -> bool {
-        self.steps.iter().all(|step| step.is_ok)
+    /// Adds a step, or a part of one, that lacks a prerequisite.
+    pub(super) fn add_skip(&mut self, step: &str, reason: &str) {
+        self.skipped += 1;
+        // Every shard repeats steps such as `setup`.
+        let note = format!("skipped: step {step}: {reason}");
+        if !self.notes.contains(&note) {
+            self.notes.push(note);
+        }
     }
 
-    /// Returns the table of steps, the tests that did not pass, and the totals as the last line.
+    /// Adds a plan that passed in an earlier run, with this number of skips.
+    pub(super) fn add_earlier_pass(&mut self, plan: &str, skips: u64) {
+        self.notes.push(format!("passed earlier: {plan} ({skips} skipped)"));
+    }
+
+    pub(super) fn skipped(&self) -> u64 {
+        self.skipped
+    }
+
+    pub(super) fn is_ok(&self) -> bool {
+        self.steps.iter().all(|step| step.status != Status::Failed)
+    }
+
+    /// Returns the table of steps, the steps and tests that did not pass, and the totals as the last line.
     pub(super) fn text(&self) -> String {
-        let mut text = format!("\n{:<12} {:>9} {:>9}\n", "step", "wall", "CPU");
-        let mut row = |name: &str, Times { wall, cpu }, is_ok| {
-            let (wall, cpu, result) = (wall.as_secs_f32(), cpu.as_secs_f32(), if is_ok { "ok" } else { "FAILED" });
-            let _ = writeln!(text, "{name:<12} {wall:>7.1} s {cpu:>7.1} s  {result}");
-        };
-        let mut total = Times::default();
-        for step in &self.steps {
-            row(step.name, step.times, step.is_ok);
-            total = Times { wall: total.wall + step.times.wall, cpu: total.cpu + step.times.cpu };
+        let mut text = format!("\n{:<22} {:>9} {:>9}\n", "step", "wall", "CPU");
+        for steps in self.steps.chunk_by(|a, b| a.plan == b.plan) {
+            text += &row(&steps[0].plan, steps);
+            for step in steps {
+                text += &row(&format!("  {}", step.name), std::slice::from_ref(step));
+            }
         }
-        row("total", total, self.is_ok());
+        text += &row("total", &self.steps);
+
         for note in &self.notes {
             let _ = writeln!(text, "{note}");
         }
-        let failed: Vec<&str> = self.steps.iter().filter(|step| !step.is_ok).map(|step| step.name).collect();
+
+        let failed = self.steps.iter().filter(|step| step.status == Status::Failed);
+        let failed: Vec<String> = failed.map(|step| format!("{} ({})", step.name, step.plan)).collect();
         if !failed.is_empty() {
             let _ = writeln!(text, "failed steps: {}", failed.join(", "));
         }
         text + &format!("{} passed, {} failed, {} skipped", self.passed, self.failed, self.skipped)
     }
+}
+
+/// Returns a line of the table with the summed times and the worst status of the steps.
+fn row(name: &str, steps: &[StepResult]) -> String {
+    let wall: Duration = steps.iter().map(|step| step.times.wall).sum();
+    let cpu: Duration = steps.iter().map(|step| step.times.cpu).sum();
+    let status = match steps.iter().map(|step| step.status).max() {
+        None | Some(Status::Ok) => "ok",
+        Some(Status::Skipped) => "ok, with skips",
+        Some(Status::Failed) => "FAILED",
+    };
+    format!("{name:<22} {:>7.1} s {:>7.1} s  {status}\n", wall.as_secs_f32(), cpu.as_secs_f32())
 }
 
 #[cfg(test)]
@@ -126,6 +168,21 @@ mod tests {
         let text = summary.text();
         assert!(text.contains("\nskipped: b (workspace, it.rs): needs root\n"), "{text}");
         assert!(text.ends_with("\n13 passed, 4 failed, 1 skipped"), "{text}");
+    }
+
+    #[test]
+    fn skipped_step_is_listed_and_passes() {
+        let mut summary = Summary::default();
+        let step = StepResult { plan: "mcu".into(), name: "boards", times: Times::default(), status: Status::Skipped };
+        summary.steps.push(step);
+        summary.add_skip("boards", "install QEMU");
+
+        let text = summary.text();
+        assert!(summary.is_ok());
+        assert!(
+            text.ends_with("ok, with skips\nskipped: step boards: install QEMU\n0 passed, 0 failed, 1 skipped"),
+            "{text}"
+        );
     }
 
     #[test]

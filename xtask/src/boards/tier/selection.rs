@@ -1,0 +1,201 @@
+//! The boards and the board tests of the default tier and of each shard.
+
+use anyhow::{Context, Result};
+use pico_args::Arguments;
+
+use super::test_sets::TestSet;
+use crate::boards::board::{Board, Optimization};
+use crate::boards::cross::Cross;
+use crate::boards::mcu::Mcu;
+
+/// The Linux board of the default tier, which also runs the long tests.
+const MAIN_BOARD: &str = "virt-aarch64";
+
+/// The Linux board and the microcontroller of the default tier.
+pub(super) const DEFAULT_BOARDS: [&str; 2] = [MAIN_BOARD, "netduinoplus2"];
+
+/// The shards with the long tests of the [`MAIN_BOARD`].
+const LONG_SHARDS: [(&str, TestSet); 4] = [
+    ("network", TestSet::Network),
+    ("update", TestSet::Update),
+    ("power-cuts", TestSet::PowerCuts),
+    ("upgrade", TestSet::Upgrade),
+];
+
+/// Packages that the image of every Linux board is assembled with.
+const IMAGE_PACKAGES: [&str; 4] = ["e2fsprogs", "make", "mtools", "u-boot-tools"];
+
+/// A set of boards to build and test.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Selection {
+    /// No board.
+    Empty,
+    /// One Linux board and one microcontroller, built quickly.
+    Default,
+    /// Every board with all of its tests.
+    All,
+    /// Every microcontroller.
+    Mcus,
+    /// The real Linux boards, which are built but not tested.
+    Cards,
+    /// One emulated Linux board, with a part of its tests.
+    Linux { shard: String, board: String, tests: TestSet },
+}
+
+impl Selection {
+    /// Returns the selections that are shards. Together, they are equivalent to [`All`](Self::All).
+    pub(crate) fn shards() -> Result<Vec<Self>> {
+        let linux = |shard: &str, board: &str, tests| Self::Linux { shard: shard.into(), board: board.into(), tests };
+
+        let mut shards = vec![Self::Mcus];
+        let emulated = Board::all()?.into_iter().filter(|board| board.card.is_none());
+        shards.extend(emulated.map(|board| linux(&board.name, &board.name, TestSet::Standard)));
+        shards.extend(LONG_SHARDS.map(|(shard, tests)| linux(shard, MAIN_BOARD, tests)));
+        shards.push(Self::Cards);
+        Ok(shards)
+    }
+
+    /// Returns the name of the tier or shard.
+    pub(crate) fn name(&self) -> &str {
+        match self {
+            Self::Empty => "empty",
+            Self::Default => "default",
+            Self::All => "all",
+            Self::Mcus => "mcu",
+            Self::Cards => "cards",
+            Self::Linux { shard, .. } => shard,
+        }
+    }
+
+    /// Parses the options of `cargo xtask boards prepare`.
+    pub(crate) fn from_args(arguments: &mut Arguments) -> Result<Self> {
+        let Some(name) = arguments.opt_value_from_str::<_, String>("--shard")? else {
+            return Ok(if arguments.contains("--all") { Self::All } else { Self::Default });
+        };
+
+        let shards = Self::shards()?;
+        let names = shards.iter().map(Self::name).collect::<Vec<_>>().join(", ");
+        let found = shards.into_iter().find(|shard| shard.name() == name);
+        found.with_context(|| format!("there is no shard {name:?} with boards; choose one of {names}"))
+    }
+
+    /// Returns the options that [`from_args`](Self::from_args) parses.
+    pub(super) fn to_args(&self) -> Vec<&str> {
+        match self {
+            Self::Default => Vec::new(),
+            Self::All => vec!["--all"],
+            shard => vec!["--shard", shard.name()],
+        }
+    }
+
+    /// Returns the system packages that the boards need, without those of boards that cannot be built here anyway.
+    pub(crate) fn packages(&self) -> Result<Vec<String>> {
+        let mut packages: Vec<_> = self.mcus()?.iter().filter_map(Mcu::emulator_package).map(String::from).collect();
+        if super::can_fetch_images() {
+            packages.extend(self.linux()?.iter().flat_map(linux_packages));
+        }
+        Ok(packages)
+    }
+
+    pub(super) fn linux(&self) -> Result<Vec<Board>> {
+        let mut boards = Board::all()?;
+        boards.retain(|board| match self {
+            Self::Empty | Self::Mcus => false,
+            Self::Default => DEFAULT_BOARDS.contains(&board.name.as_str()),
+            Self::All => true,
+            Self::Cards => board.card.is_some(),
+            Self::Linux { board: name, .. } => board.name == *name,
+        });
+
+        for board in &mut boards {
+            board.set_optimization(self.optimization());
+        }
+        Ok(boards)
+    }
+
+    pub(super) fn mcus(&self) -> Result<Vec<Mcu>> {
+        let mut mcus = Mcu::all()?;
+        mcus.retain(|mcu| match self {
+            Self::Empty | Self::Cards | Self::Linux { .. } => false,
+            Self::Default => DEFAULT_BOARDS.contains(&mcu.name.as_str()),
+            Self::All | Self::Mcus => true,
+        });
+
+        for mcu in &mut mcus {
+            mcu.optimization = self.optimization();
+        }
+        Ok(mcus)
+    }
+
+    /// Returns the tests to run on one of the selected Linux boards.
+    pub(super) fn tests(&self, board: &str) -> TestSet {
+        match self {
+            Self::Default => TestSet::Quick,
+            Self::All if board == MAIN_BOARD => TestSet::Every,
+            Self::Linux { tests, .. } => *tests,
+            _ => TestSet::Standard,
+        }
+    }
+
+    /// Returns the name under which the results of one of the selected boards are recorded.
+    pub(super) fn suite_name(&self, board: &str) -> String {
+        match self {
+            Self::Default => format!("{board}-quick"),
+            Self::Linux { shard, .. } => shard.clone(),
+            _ => board.into(),
+        }
+    }
+
+    fn optimization(&self) -> Optimization {
+        if *self == Self::Default { Optimization::Quick } else { Optimization::Full }
+    }
+}
+
+/// Returns the system packages with which a Linux board is built and tested.
+pub(super) fn linux_packages(board: &Board) -> Vec<String> {
+    let mut packages = Cross::packages(&board.target);
+    packages.extend(IMAGE_PACKAGES.map(String::from));
+    match board.card {
+        Some(_) => packages.push("device-tree-compiler".into()),
+        None => packages.extend_from_slice(&board.machine.packages),
+    }
+    packages
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    /// Returns the name and the optimization of each board.
+    fn boards(selection: &Selection) -> Vec<(String, Optimization)> {
+        let linux = selection.linux().expect("the boards").into_iter().map(|board| (board.name, board.optimization));
+        let mcus = selection.mcus().expect("the boards").into_iter().map(|mcu| (mcu.name, mcu.optimization));
+        linux.chain(mcus).collect()
+    }
+
+    #[test]
+    fn shards_build_every_board_fully() {
+        let built: Vec<_> = Selection::shards().expect("the shards").iter().flat_map(boards).collect();
+        assert!(built.iter().all(|(_, optimization)| *optimization == Optimization::Full));
+
+        let names = |boards: Vec<(String, _)>| boards.into_iter().map(|(name, _)| name).collect::<BTreeSet<_>>();
+        assert_eq!(names(built), names(boards(&Selection::All)));
+    }
+
+    #[test]
+    fn default_tier_builds_quickly() {
+        assert_eq!(boards(&Selection::Default), DEFAULT_BOARDS.map(|name| (name.to_owned(), Optimization::Quick)));
+    }
+
+    #[test]
+    fn background_build_gets_the_same_selection() {
+        for selection in
+            Selection::shards().expect("the shards").into_iter().chain([Selection::Default, Selection::All])
+        {
+            let mut arguments = Arguments::from_vec(selection.to_args().iter().map(Into::into).collect());
+            assert_eq!(Selection::from_args(&mut arguments).expect("valid options"), selection);
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Divides the tests of a Linux board among the default tier and the shards.
+
+const NETWORK: &str = "test(/^(cluster::|outage::|budget::joined_|uplink::|wifi::|time::(cron|future|saved)_)/)";
+const POWER_CUTS: &str = "test(/^update_cuts::/)";
+const UPGRADE: &str = "test(/^engine_update::/)";
+/// Tests of system updates and recovery, including [`POWER_CUTS`] and [`ONE_UPDATE`].
+const UPDATES: &str = "test(/^(update|unattended::|storage::recurring_)/)";
+/// The update that every board performs.
+const ONE_UPDATE: &str = "test(/^update::delta_/)";
+
+/// A part of the tests of a Linux board.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TestSet {
+    /// The standard tests without the budgets, which apply only to a fully optimised image.
+    Quick,
+    /// The tests that belong to none of the four long sets.
+    Standard,
+    /// Clusters, outages, uplinks, Wi-Fi and time.
+    Network,
+    /// System updates and their faults.
+    Update,
+    /// Power failures during an update.
+    PowerCuts,
+    /// The update from the previous release to a new engine.
+    Upgrade,
+    Every,
+}
+
+impl TestSet {
+    /// Returns whether this set includes one of the long sets.
+    pub(super) fn includes(self, long: Self) -> bool {
+        self == long || self == Self::Every
+    }
+
+    /// Returns the nextest filter expression that selects the set.
+    pub(super) fn filter(self) -> String {
+        match self {
+            Self::Quick => format!("({}) - test(/^budget::/)", Self::Standard.filter()),
+            Self::Standard => format!("not ({NETWORK} | {UPDATES} | {UPGRADE}) | {ONE_UPDATE}"),
+            Self::Network => NETWORK.into(),
+            Self::Update => format!("{UPDATES} - ({POWER_CUTS} | {ONE_UPDATE})"),
+            Self::PowerCuts => POWER_CUTS.into(),
+            Self::Upgrade => UPGRADE.into(),
+            Self::Every => "all()".into(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use husk_prerequisites::NEXTEST;
+
+    use super::TestSet::{self, *};
+    use crate::run::{output, tool};
+    use crate::setup;
+
+    /// Modules with the name of a test, and the sets that contain it.
+    const SAMPLES: &[(&str, &str, &[TestSet])] = &[
+        ("boot", "reboot", &[Quick, Standard]),
+        ("budget", "idle_memory", &[Standard]),
+        ("cluster", "daemon_set", &[Network]),
+        ("compiler", "plain_module", &[Quick, Standard]),
+        ("engine_update", "rollback", &[Upgrade]),
+        ("storage", "recurring_damage", &[Update]),
+        ("time", "cron_job", &[Network]),
+        ("update", "delta_is_staged", &[Quick, Standard]),
+        ("update_cuts", "hundred_cuts", &[PowerCuts]),
+        ("update_faults", "hang", &[Update]),
+    ];
+
+    #[test]
+    fn each_test_is_in_one_shard() {
+        let Some(nextest) = NEXTEST.check_some(setup::find_nextest()) else { return };
+        let dir = tempfile::tempdir().expect("a directory");
+        let modules = SAMPLES.iter().map(|(module, test, _)| format!("mod {module} {{ #[test] fn {test}() {{}} }}"));
+        let manifest = "[workspace]\n[package]\nname = 'sample'\nedition = '2024'\n[lib]\npath = 'lib.rs'\n";
+        fs::write(dir.path().join("lib.rs"), modules.collect::<String>()).expect("written");
+        fs::write(dir.path().join("Cargo.toml"), manifest).expect("written");
+
+        for set in [Quick, Standard, Network, Update, PowerCuts, Upgrade, Every] {
+            let mut list = tool(&nextest);
+            list.args(["nextest", "list", "--profile", "default", "--color", "never", "--target-dir", "target"]);
+            let listed = output(list.args(["--filterset", &set.filter()]).current_dir(&dir)).expect("a list");
+
+            for (module, test, sets) in SAMPLES {
+                let is_listed = listed.split_whitespace().any(|name| name == format!("{module}::{test}"));
+                assert_eq!(is_listed, set == Every || sets.contains(&set), "{module}::{test} in {set:?}");
+            }
+        }
+    }
+}
