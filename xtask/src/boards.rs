@@ -18,6 +18,7 @@ mod loader;
 mod machine;
 pub(crate) mod mcu;
 mod own_modules;
+mod packages;
 mod programs;
 mod roots;
 mod strip;
@@ -51,6 +52,7 @@ Usage: cargo xtask boards list
        cargo xtask boards test BOARD [--compiler] [NAME...]
        cargo xtask boards bench MICROCONTROLLER
        cargo xtask boards prepare [--all | --shard NAME]
+       cargo xtask boards lock [--check]
 
 build   fetches the kernel (a Debian package, unpacked but not installed), builds a static husk for the
         board, and writes to target/boards/BOARD: the kernel, an initramfs with husk as
@@ -66,6 +68,9 @@ test    builds the board and runs its tests: power cuts, peripherals, hostile gu
 bench   counts the CPU instructions of compute guests on a microcontroller under QEMU: without
         metering, with husk-meter and with wasmtime's fuel.
 prepare builds the boards that `cargo xtask test` tests with the same option, and installs their emulators.
+lock    writes the newest versions of the images' Debian packages to boards/linux/debian.lock, and
+        prints the changes. With --check, it writes nothing and fails if the file is stale. If Debian
+        has removed a locked version, a build warns and uses the newest; HUSK_DEBIAN_LOCKED=1 makes it fail.
 
 --compiler   build a husk that can compile modules, instead of the run-only one
 --wifi       add wpa_supplicant and the radio's driver and firmware to the image
@@ -98,6 +103,9 @@ fn boards(mut arguments: Arguments) -> Result<()> {
         let selection = Selection::from_args(&mut arguments)?;
         reject_extra_args(arguments)?;
         return tier::prepare(&selection);
+    }
+    if subcommand == "lock" {
+        return packages::lock(arguments);
     }
     if subcommand == "list" {
         reject_extra_args(arguments)?;

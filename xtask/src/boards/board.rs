@@ -68,7 +68,6 @@ pub(super) struct Card {
 pub(super) struct Firmware {
     pub(super) package: String,
     pub(super) suite: String,
-    pub(super) component: String,
     pub(super) folder: String,
     /// The files that belong on the selector partition.
     pub(super) selector: Vec<String>,

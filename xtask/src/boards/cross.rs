@@ -10,11 +10,22 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use super::board::boards_dir;
-use crate::debian::{self, Apt};
-use crate::run::{cache_dir, output, run, which};
+use crate::debian::{self, Deb, Request};
+use crate::run::{output, run, which};
 
 /// The Debian suite that musl is taken from.
-const SUITE: &str = "trixie";
+const MUSL_SUITE: &str = "trixie";
+/// The Debian suite that the glibc of a board is taken from.
+const GLIBC_SUITE: &str = "bookworm";
+
+/// Returns the request for the static C library of a board's husk.
+pub(super) fn libc_request(target: &str, architecture: &str) -> Request {
+    if target.contains("musl") {
+        Request::package(MUSL_SUITE, architecture, "musl-dev")
+    } else {
+        Request::package(GLIBC_SUITE, architecture, "libc6-dev")
+    }
+}
 
 /// A cross-compilation target.
 pub(crate) struct Cross {
@@ -123,19 +134,25 @@ impl Cross {
 
     /// Installs the target's C library and returns the flags that locate it.
     pub(super) fn libc(&self) -> Result<Libc> {
+        let deb = debian::fetch_one(&libc_request(self.target, self.architecture))?;
         if self.target.contains("musl") {
-            let musl = self.musl()?.display().to_string();
+            let musl = self.musl(&deb)?.display().to_string();
             let rustc = vec!["-Clink-self-contained=yes".into(), format!("-Lnative={musl}/lib")];
             return Ok(Libc { rustc, gcc: format!("-isystem {musl}/include") });
         }
+
+        // The cross compiler's own glibc gets no security updates, and only provides the kernel's headers here.
         self.install_glibc()?;
+        let usr = deb.files()?.join("usr").display().to_string();
+        let lib = format!("{usr}/lib/{}", self.triplet());
         let mut rustc = Vec::new();
         // Pass the startup files that gcc would pass to the linker. The libraries are in the same directories.
         for name in ["crt1.o", "crti.o", "crtbeginT.o", "crtend.o", "crtn.o"] {
-            let file = self.file(name)?;
+            let in_libc = format!("{lib}/{name}");
+            let file = if Path::new(&in_libc).is_file() { in_libc } else { self.file(name)? };
             rustc.extend([format!("-Clink-arg={file}"), format!("-Lnative={}", file.trim_end_matches(name))]);
         }
-        Ok(Libc { rustc, gcc: String::new() })
+        Ok(Libc { rustc, gcc: format!("-isystem {usr}/include -isystem {usr}/include/{}", self.triplet()) })
     }
 
     /// Returns the path of a file that the C compiler links into programs.
@@ -143,32 +160,21 @@ impl Cross {
         output(self.tool("gcc").arg(format!("-print-file-name={name}")))
     }
 
-    /// Returns a directory with musl's `include` and `lib`, which is fetched once and cached.
-    fn musl(&self) -> Result<PathBuf> {
-        let cached = cache_dir()?.join("musl").join(self.architecture);
-        if !cached.is_dir() {
-            eprintln!("boards: fetching musl for {} ({SUITE}; unpacked, not installed)", self.architecture);
-            let scratch = cached.with_extension(format!("new-{}", std::process::id()));
-            let outcome = self.fetch(&scratch).and_then(|assembled| Ok(fs::rename(assembled, &cached)?));
-            let _ = fs::remove_dir_all(&scratch);
-            outcome?;
-        }
-        Ok(cached)
-    }
+    /// Returns a directory with musl's `include` and `lib`, and the C compiler's runtime files.
+    fn musl(&self, deb: &Deb) -> Result<PathBuf> {
+        let gcc_version = output(self.tool("gcc").arg("-dumpfullversion"))?;
+        deb.derive(&format!("with-gcc-{gcc_version}"), |new, _| {
+            deb.unpack(new)?;
+            for part in ["include", "lib"] {
+                fs::rename(new.join("usr").join(part).join(self.triplet().replace("gnu", "musl")), new.join(part))?;
+            }
 
-    fn fetch(&self, scratch: &Path) -> Result<PathBuf> {
-        let (files, assembled) = (scratch.join("files"), scratch.join("made"));
-        Apt::new(scratch, SUITE, Some(self.architecture))?.unpack("musl-dev", &files)?;
-        fs::create_dir(&assembled)?;
-        for part in ["include", "lib"] {
-            fs::rename(files.join("usr").join(part).join(self.triplet().replace("gnu", "musl")), assembled.join(part))?;
-        }
-        let lib = assembled.join("lib");
-        for name in ["crtbegin.o", "crtend.o", "libgcc.a"] {
-            fs::copy(self.file(name)?, lib.join(name))?;
-        }
-        run(self.tool("gcc").current_dir(&lib).args(["-Os", "-c"]).arg(boards_dir().join("no-unwind.c")))?;
-        run(self.tool("ar").current_dir(&lib).args(["rcs", "libunwind.a", "no-unwind.o"]))?;
-        Ok(assembled)
+            let lib = new.join("lib");
+            for name in ["crtbegin.o", "crtend.o", "libgcc.a"] {
+                fs::copy(self.file(name)?, lib.join(name))?;
+            }
+            run(self.tool("gcc").current_dir(&lib).args(["-Os", "-c"]).arg(boards_dir().join("no-unwind.c")))?;
+            run(self.tool("ar").current_dir(&lib).args(["rcs", "libunwind.a", "no-unwind.o"]))
+        })
     }
 }

@@ -1,87 +1,89 @@
 //! Dynamically linked programs from Debian packages, with the shared libraries that they need.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-use super::Board;
 use super::cpio::Archive;
-use crate::debian::{self, Apt};
-use crate::run::{cache_dir, output};
+use crate::debian::{self, Deb, Request};
+use crate::run::output;
 
-/// Debian packages of a board's architecture, unpacked together with the libraries that they depend on.
-pub(super) struct Packages(PathBuf);
+/// Debian packages with the libraries that they depend on, and the directory in which each is unpacked.
+pub(super) struct Packages(Vec<(Deb, PathBuf)>);
+
+/// A file in one of the [`Packages`].
+pub(super) struct File<'a> {
+    pub(super) deb: &'a Deb,
+    path: PathBuf,
+}
+
+impl File<'_> {
+    pub(super) fn read(&self) -> Result<Vec<u8>> {
+        fs::read(&self.path).with_context(|| format!("cannot read {}", self.path.display()))
+    }
+}
 
 impl Packages {
-    /// Returns the cached packages, or fetches them from the suite of the board's kernel.
-    pub(super) fn fetch(board: &Board, names: &[&str]) -> Result<Self> {
-        let (suite, architecture) = (&board.kernel.suite, &board.kernel.architecture);
-        let cached = cache_dir()?.join("programs").join(format!("{}-{suite}-{architecture}", names.join("+")));
-        if !cached.is_dir() {
-            eprintln!("boards: fetching {} for {architecture} ({suite}; unpacked into the cache)", names.join(", "));
-            let scratch = cached.with_added_extension(format!("new-{}", std::process::id()));
-            let fetch = || -> Result<()> {
-                let (apt, files) = (Apt::new(&scratch, suite, Some(architecture))?, scratch.join("files"));
-                let is_needed =
-                    |name: &&String| names.contains(&name.as_str()) || name.starts_with("lib") || *name == "zlib1g";
-                for name in apt.with_dependencies(names)?.iter().filter(is_needed) {
-                    apt.unpack(name, &files)?;
-                }
-                Ok(fs::rename(files, &cached)?)
-            };
-            let fetched = fetch();
-            let _ = fs::remove_dir_all(&scratch);
-            fetched?;
-        }
-        Ok(Self(cached))
+    pub(super) fn fetch(request: &Request) -> Result<Self> {
+        let unpacked = debian::fetch(request)?.into_iter().map(|deb| deb.files().map(|dir| (deb, dir)));
+        unpacked.collect::<Result<_>>().map(Self)
     }
 
-    /// Reads a file such as `sbin/iw`, which Debian may have moved below `usr`.
-    pub(super) fn read(&self, path: &str) -> Result<Vec<u8>> {
-        let file = self.find(path)?;
-        fs::read(&file).with_context(|| format!("{}", file.display()))
-    }
-
-    fn find(&self, path: &str) -> Result<PathBuf> {
-        let found = [self.0.join(path), self.0.join("usr").join(path)].into_iter().find(|file| file.is_file());
-        found.with_context(|| {
-            format!("{}: contains no {path}; remove the directory to fetch it again", self.0.display())
-        })
+    /// Finds a file such as `sbin/iw`, which Debian may have moved below `usr`.
+    pub(super) fn find(&self, path: &str) -> Result<File<'_>> {
+        self.search(path, |dir| vec![dir.join(path), dir.join("usr").join(path)])
     }
 
     /// Adds a program at `path`, and its shared libraries and the dynamic linker in `/lib`.
     pub(super) fn add_program(&self, archive: &mut Archive, path: &str) -> Result<()> {
-        archive.file(path, 0o755, self.read(path)?);
-        let (mut pending, mut added) = (needed(&self.find(path)?)?, BTreeSet::new());
-        while let Some(name) = pending.pop() {
-            if added.insert(name.clone()) {
-                let library = self.library(&name)?;
-                pending.extend(needed(&library)?);
-                archive.file(&format!("lib/{name}"), 0o755, fs::read(library)?);
-            }
+        for (path, file) in self.with_libraries(path)? {
+            archive.file(&path, 0o755, file.read()?);
         }
         Ok(())
+    }
+
+    /// Returns a program and the libraries that it loads, by their paths in an image.
+    pub(super) fn with_libraries(&self, path: &str) -> Result<BTreeMap<String, File<'_>>> {
+        let program = self.find(path)?;
+        let mut pending = needed(&program.path)?;
+        let mut files = BTreeMap::from([(path.to_owned(), program)]);
+        while let Some(name) = pending.pop() {
+            if let Entry::Vacant(entry) = files.entry(format!("lib/{name}")) {
+                pending.extend(needed(&entry.insert(self.library(&name)?).path)?);
+            }
+        }
+        Ok(files)
     }
 
     /// Adds the licence of each package.
-    pub(super) fn add_licences(&self, archive: &mut Archive) -> Result<()> {
-        for entry in self.0.join("usr/share/doc").read_dir()? {
-            let path = format!("usr/share/doc/{}/copyright", entry?.file_name().display());
-            // The directory of some packages is a symlink to that of a package without code.
-            if let Ok(text) = fs::read(self.0.join(&path)) {
+    pub(super) fn add_licences(&self, archive: &mut Archive) {
+        for (deb, dir) in &self.0 {
+            let path = format!("usr/share/doc/{}/copyright", deb.package.name);
+            if let Ok(text) = fs::read(dir.join(&path)) {
                 archive.file(&path, 0o644, text);
             }
         }
-        Ok(())
     }
 
     /// Finds a library in a directory such as `lib/aarch64-linux-gnu`.
-    fn library(&self, name: &str) -> Result<PathBuf> {
-        let directories = ["lib", "usr/lib"].into_iter().filter_map(|dir| self.0.join(dir).read_dir().ok()).flatten();
-        let found = directories.flatten().map(|dir| dir.path().join(name)).find(|file| file.is_file());
-        found.with_context(|| format!("{}: contains no library {name}", self.0.display()))
+    fn library(&self, name: &str) -> Result<File<'_>> {
+        self.search(name, |root| {
+            let entries = ["lib", "usr/lib"].into_iter().filter_map(|dir| root.join(dir).read_dir().ok()).flatten();
+            entries.flatten().map(|dir| dir.path().join(name)).collect()
+        })
+    }
+
+    /// Returns the first of the candidate paths that exists in any package.
+    fn search(&self, name: &str, candidates: impl Fn(&Path) -> Vec<PathBuf>) -> Result<File<'_>> {
+        let mut files =
+            self.0.iter().flat_map(|(deb, dir)| candidates(dir).into_iter().map(move |path| File { deb, path }));
+        files.find(|file| file.path.is_file()).with_context(|| {
+            let names: Vec<_> = self.0.iter().map(|(deb, _)| deb.package.name.as_str()).collect();
+            format!("{name} is in none of the packages {}; check whether Debian has moved it", names.join(", "))
+        })
     }
 }
 

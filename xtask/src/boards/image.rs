@@ -95,7 +95,7 @@ fn root_archive(board: &Board, kernel: &Unpacked) -> Result<Archive> {
     }
     // The kernel opens the console before anything is mounted.
     archive.device("dev/console", 0o600, 5, 1);
-    roots::add(&mut archive)?;
+    roots::add(&mut archive, board)?;
     if board.with_wifi {
         super::wifi::add(&mut archive, board, kernel)?;
     }

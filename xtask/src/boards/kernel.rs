@@ -8,9 +8,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 
-use super::board::{Board, Kernel};
-use crate::debian::{self, Apt};
-use crate::run::cache_dir;
+use super::{Board, packages};
+use crate::debian::{self, Content, Request};
 
 /// An unpacked kernel package.
 pub(super) struct Unpacked {
@@ -19,49 +18,18 @@ pub(super) struct Unpacked {
     dir: PathBuf,
 }
 
-/// Returns the cached kernel, or fetches the latest one. The cache is independent of `target/boards`: a kernel stays in
-/// it until it is removed manually.
+/// Returns the request for a board's kernel and its headers.
+pub(super) fn request(board: &Board) -> Request {
+    packages::request(board, Content::Kernel(board.kernel.package.clone()))
+}
+
+/// Returns the locked kernel of a board.
 pub(super) fn fetch(board: &Board) -> Result<Unpacked> {
-    let Kernel { package, suite, architecture, .. } = &board.kernel;
-    let cached = cache_dir()?.join("kernels").join(format!("{package}-{suite}"));
-    if let Some(name) = newest_entry(&cached) {
-        return Ok(Unpacked { dir: cached.join(&name), name });
-    }
-    if !debian::is_debian() {
-        bail!("the kernel comes from the Debian package {package}, which needs a Debian-based system");
-    }
-    eprintln!("boards: fetching the kernel of {} ({package} of {suite}; unpacked into the cache)", board.name);
-    let scratch = cache_dir()?.join(format!("apt-{}-{}", board.name, std::process::id()));
-    let fetched = fetch_into(&cached, &scratch, package, suite, architecture);
-    let _ = fs::remove_dir_all(&scratch);
-    let name = fetched?;
-    Ok(Unpacked { dir: cached.join(&name), name })
-}
-
-fn fetch_into(cached: &Path, scratch: &Path, package: &str, suite: &str, architecture: &str) -> Result<String> {
-    let apt = Apt::new(scratch, suite, Some(architecture))?;
-    // Point releases remove old kernels, so resolve the package name each time.
-    let name = apt.resolve_metapackage(package, "linux-image-")?;
-    let unpacked = scratch.join("unpacked");
-    apt.unpack(&name, &unpacked)?;
-    fs::create_dir_all(cached)?;
-    fs::rename(&unpacked, cached.join(&name)).with_context(|| format!("{}", cached.display()))?;
-    Ok(name)
-}
-
-fn newest_entry(dir: &Path) -> Option<String> {
-    let mut names: Vec<_> =
-        dir.read_dir().ok()?.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect();
-    names.sort();
-    names.pop()
+    let image = debian::fetch_one(&request(board))?;
+    Ok(Unpacked { dir: image.files()?, name: image.package.name })
 }
 
 impl Unpacked {
-    /// Returns the directory of the unpacked package.
-    pub(super) fn path(&self) -> &Path {
-        &self.dir
-    }
-
     /// Returns the path of the kernel image.
     pub(super) fn image(&self) -> Result<PathBuf> {
         let boot = self.dir.join("boot");

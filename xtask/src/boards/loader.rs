@@ -1,7 +1,7 @@
 //! The files that a board's boot loader needs: U-Boot scripts, or the firmware of a Raspberry Pi.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 use husk_slots::BootState;
@@ -9,15 +9,15 @@ use husk_update::Slot;
 
 use super::board::{Board, Firmware, UBoot, boards_dir};
 use super::{BUILD_TIME, machine};
-use crate::debian;
-use crate::run::{cache_dir, output};
+use crate::debian::{self, Request};
+use crate::run::output;
 
 /// Writes the files of the selector partition to `selector`, and the loader's part of a slot to `boot`.
 pub(super) fn gather(board: &Board, selector: &Path, boot: &Path) -> Result<()> {
     match &board.card {
         Some(card) => match (&card.u_boot, &card.firmware) {
             (Some(u_boot), None) => write_scripts(board, u_boot, selector, boot),
-            (None, Some(firmware)) => copy_firmware(firmware, selector, boot),
+            (None, Some(firmware)) => copy_firmware(board, firmware, selector, boot),
             _ => bail!("{}: board.toml must have either card.u-boot or card.firmware", board.name),
         },
         None => {
@@ -52,8 +52,8 @@ fn write_script(text: &str, path: &Path) -> Result<()> {
     Ok(fs::remove_file(source)?)
 }
 
-fn copy_firmware(firmware: &Firmware, selector: &Path, boot: &Path) -> Result<()> {
-    let dir = fetch(firmware)?;
+fn copy_firmware(board: &Board, firmware: &Firmware, selector: &Path, boot: &Path) -> Result<()> {
+    let dir = debian::fetch_one(&firmware_request(board, firmware))?.files()?.join(&firmware.folder);
     for (names, to) in [(&firmware.selector, selector), (&firmware.slot, boot)] {
         for name in names {
             fs::copy(dir.join(name), to.join(name)).with_context(|| format!("{}", dir.join(name).display()))?;
@@ -64,12 +64,11 @@ fn copy_firmware(firmware: &Firmware, selector: &Path, boot: &Path) -> Result<()
     Ok(fs::write(selector.join("autoboot.txt"), BootState::autoboot(Slot::A))?)
 }
 
-/// Returns the directory with the firmware's files, after fetching them unless they are cached.
-fn fetch(Firmware { package, suite, component, folder, .. }: &Firmware) -> Result<PathBuf> {
-    let cached = cache_dir()?.join(format!("{package}-{suite}"));
-    if !cached.is_dir() {
-        eprintln!("boards: fetching {package} ({component} of {suite}; unpacked into the cache)");
-        debian::unpack(package, Some(suite), component, &cached)?;
-    }
-    Ok(cached.join(folder))
+/// Returns the request for a board's boot firmware, if its card has any.
+pub(super) fn request(board: &Board) -> Option<Request> {
+    Some(firmware_request(board, board.card.as_ref()?.firmware.as_ref()?))
+}
+
+fn firmware_request(board: &Board, firmware: &Firmware) -> Request {
+    Request::package(&firmware.suite, &board.kernel.architecture, &firmware.package)
 }

@@ -3,16 +3,15 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
 use super::board::{Board, boards_dir};
 use super::cross::Cross;
 use super::disk::tree;
-use super::kernel::Unpacked;
-use crate::debian::{self, Apt};
-use crate::run::{cache_dir, output};
+use super::kernel::{self, Unpacked};
+use crate::debian::{self, Deb};
+use crate::run::output;
 
 /// Builds the modules that the board lists, in order.
 pub(super) fn build(board: &Board, kernel: &Unpacked) -> Result<Vec<(String, Vec<u8>)>> {
@@ -33,7 +32,7 @@ fn compile(board: &Board, name: &str, headers: &Path) -> Result<(String, Vec<u8>
     }
     let gcc = Cross::find(&board.target)?.gcc;
     let prefix = gcc.trim_end_matches("gcc");
-    let mut make = Command::new("make");
+    let mut make = debian::program("make", "make")?;
     make.arg("-C").arg(headers).arg(format!("M={}", build_dir.display())).arg("modules");
     make.arg(format!("ARCH={}", architecture(&board.kernel.architecture)?));
     // Any gcc version works: a module does not depend on the one that built the kernel.
@@ -44,7 +43,7 @@ fn compile(board: &Board, name: &str, headers: &Path) -> Result<(String, Vec<u8>
     make.arg(format!(
         "KCFLAGS=-ffile-prefix-map={}= -ffile-prefix-map={}=",
         build_dir.display(),
-        cache_dir()?.display()
+        headers.ancestors().nth(3).unwrap_or(headers).display()
     ));
     output(&mut make).with_context(|| format!("the module {name}"))?;
     let module = build_dir.join(format!("{name}.ko"));
@@ -63,49 +62,30 @@ fn architecture(debian: &str) -> Result<&'static str> {
     })
 }
 
-/// Returns the kernel's headers, with build tools for the host. Fetches them unless they are cached.
+/// Returns the kernel's headers, with build tools for the host.
 fn headers(board: &Board, kernel: &Unpacked) -> Result<PathBuf> {
     let name = kernel.name.replace("linux-image-", "linux-headers-");
-    let cached = cache_dir()?.join("headers").join(&name);
-    if !cached.is_dir() {
-        eprintln!("boards: fetching the headers of the kernel of {} ({name}; unpacked into the cache)", board.name);
-        let scratch = cache_dir()?.join(format!("apt-{}-{}", board.name, std::process::id()));
-        let fetched = fetch(board, &name, &scratch, &cached);
-        let _ = fs::remove_dir_all(&scratch);
-        fetched.with_context(|| {
-            format!(
-                "no headers for {}: the kernel may have been superseded; remove {} to fetch a newer one",
-                kernel.name,
-                kernel.path().display()
-            )
-        })?;
-    }
-    Ok(cached.join("usr/src").join(name))
-}
+    let debs = debian::fetch(&kernel::request(board))?;
+    let host = output(debian::program("dpkg", "dpkg")?.arg("--print-architecture"))?;
+    let for_host = |prefix: &str| {
+        let found = debs.iter().find(|deb| deb.package.name.starts_with(prefix) && deb.package.architecture == host);
+        found.with_context(|| format!("debian.lock has no kernel build tools for {host}; build on amd64 or arm64"))
+    };
+    let tools = for_host("linux-kbuild-")?;
+    let libc = for_host("libc6")?;
+    let is_headers = |deb: &&Deb| deb.package.name.starts_with("linux-headers-");
 
-fn fetch(board: &Board, name: &str, scratch: &Path, cached: &Path) -> Result<()> {
-    if !debian::is_debian() {
-        bail!("the headers come from Debian packages, which need a Debian-based system");
-    }
-    debian::install(&["make"])?;
-    let (board_apt_dir, host_apt_dir, unpacked) =
-        (scratch.join("board"), scratch.join("here"), scratch.join("unpacked"));
-    let apt = Apt::new(&board_apt_dir, &board.kernel.suite, Some(&board.kernel.architecture))?;
-    apt.unpack(name, &unpacked)?;
-    apt.unpack(&apt.resolve_metapackage(name, "linux-headers-")?, &unpacked)?;
-    let tools = apt.resolve_metapackage(name, "linux-kbuild-")?;
-    // The build tools run on the host, regardless of the board's architecture.
-    let apt = Apt::new(&host_apt_dir, &board.kernel.suite, None)?;
-    apt.unpack(&tools, &unpacked)?;
-    apt.unpack("libc6", &unpacked.join("libc"))?;
-    with_own_libc(&unpacked, &Path::new("usr/lib").join(&tools).join("scripts/mod"), cached)?;
-    // The Makefile refers to the absolute install path.
-    let makefile = unpacked.join("usr/src").join(name).join("Makefile");
-    let text = fs::read_to_string(&makefile).with_context(|| format!("{}", makefile.display()))?;
-    fs::write(&makefile, text.replace("/usr/src/", "../"))?;
-    let parent = cached.parent().context("the cache path has no parent directory")?;
-    fs::create_dir_all(parent)?;
-    Ok(fs::rename(&unpacked, cached)?)
+    let tree = tools.derive(&format!("{name}_libc{}", libc.package.version), |new, cached| {
+        debs.iter().filter(is_headers).chain([tools]).try_for_each(|deb| deb.unpack(new))?;
+        libc.unpack(&new.join("libc"))?;
+        with_own_libc(new, &Path::new("usr/lib").join(&tools.package.name).join("scripts/mod"), cached)?;
+
+        // The Makefile refers to the absolute install path.
+        let makefile = new.join("usr/src").join(&name).join("Makefile");
+        let text = fs::read_to_string(&makefile).with_context(|| format!("{}", makefile.display()))?;
+        Ok(fs::write(&makefile, text.replace("/usr/src/", "../"))?)
+    })?;
+    Ok(tree.join("usr/src").join(name))
 }
 
 /// Wraps the programs in a directory so that they run with their own suite's C library, which may be newer than the

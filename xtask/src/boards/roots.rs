@@ -6,8 +6,8 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 
 use super::cpio::Archive;
-use crate::debian;
-use crate::run::cache_dir;
+use super::{Board, packages};
+use crate::debian::{self, Content, Request};
 
 /// The Debian package with Mozilla's root certificates.
 const PACKAGE: &str = "ca-certificates";
@@ -16,18 +16,16 @@ const BUNDLE: &str = "etc/ssl/certs/ca-certificates.crt";
 /// Path of the licence in the package and in the image. The MPL 2.0 requires that it accompanies the certificates.
 const COPYRIGHT: &str = "usr/share/doc/ca-certificates/copyright";
 
+/// Returns the request for a board's root certificates.
+pub(super) fn request(board: &Board) -> Request {
+    packages::request(board, Content::Package(PACKAGE.into()))
+}
+
 /// Adds the root certificates and their licence to an image.
 ///
 /// They come from the package, because the workstation's own bundle may contain private authorities.
-pub(super) fn add(archive: &mut Archive) -> Result<()> {
-    // Boards are built in parallel and share the cache.
-    static FETCHING: std::sync::Mutex<()> = std::sync::Mutex::new(());
-    let _guard = FETCHING.lock();
-    let package = cache_dir()?.join(PACKAGE);
-    if !package.is_dir() {
-        eprintln!("boards: fetching the root certificates ({PACKAGE}; unpacked into the cache)");
-        debian::unpack(PACKAGE, None, "main", &package)?;
-    }
+pub(super) fn add(archive: &mut Archive, board: &Board) -> Result<()> {
+    let package = debian::fetch_one(&request(board))?.files()?;
     archive.file(BUNDLE, 0o644, concatenate(&package.join("usr/share/ca-certificates/mozilla"))?.into_bytes());
     archive.file(COPYRIGHT, 0o644, read(&package.join(COPYRIGHT))?.into_bytes());
     Ok(())

@@ -9,12 +9,16 @@ use super::cpio::Archive;
 use super::dynamic::Packages;
 use super::kernel::{self, Unpacked};
 use super::strip::strip;
-use super::{BUILD_TIME, Board};
-use crate::debian;
-use crate::run::{cache_dir, root};
+use super::{BUILD_TIME, Board, packages};
+use crate::debian::{Content, Request};
+use crate::run::root;
 
 /// The ciphers of WPA2. The kernel requests them only when a key is installed, and init loads no module on demand.
 const CIPHER_MODULES: &[&str] = &["ctr", "ccm", "cmac", "ghash-generic", "gcm"];
+/// The packages of an image with Wi-Fi.
+const PACKAGES: &[&str] = &["wpasupplicant", "wireless-regdb"];
+/// The packages of the access point in the tests.
+const TEST_PACKAGES: &[&str] = &["hostapd", "iw", "busybox-static"];
 /// The file in a board's output directory that the tests append to the initramfs.
 const TEST_ARCHIVE: &str = "wifi-test.cpio.gz";
 
@@ -37,17 +41,34 @@ struct Firmware {
     files: Vec<String>,
 }
 
+/// Returns the requests for a board's Wi-Fi support and for its tests.
+pub(super) fn requests(board: &Board) -> Vec<Request> {
+    let Some(wifi) = &board.wifi else { return Vec::new() };
+    let mut requests = vec![programs_request(board, PACKAGES)];
+    requests.extend(wifi.firmware.iter().map(|firmware| firmware_request(board, firmware)));
+    requests.extend(is_simulated(board).then(|| programs_request(board, TEST_PACKAGES)));
+    requests
+}
+
+fn programs_request(board: &Board, names: &[&str]) -> Request {
+    packages::request(board, Content::Programs(names.iter().map(ToString::to_string).collect()))
+}
+
+fn firmware_request(board: &Board, firmware: &Firmware) -> Request {
+    packages::request(board, Content::Package(firmware.package.clone()))
+}
+
 /// Adds Wi-Fi support to an initramfs.
 pub(super) fn add(archive: &mut Archive, board: &Board, kernel: &Unpacked) -> Result<()> {
     let missing =
         || format!("--wifi: {} has no radio; name its driver in the section [wifi] of board.toml", board.name);
     let wifi = board.wifi.as_ref().with_context(missing)?;
-    let packages = Packages::fetch(board, &["wpasupplicant", "wireless-regdb"])?;
+    let packages = Packages::fetch(&programs_request(board, PACKAGES))?;
     packages.add_program(archive, "sbin/wpa_supplicant")?;
-    packages.add_licences(archive)?;
+    packages.add_licences(archive);
     // The kernel needs the signed database of radio regulations to apply `wifi.country`.
     for path in ["lib/firmware/regulatory.db", "lib/firmware/regulatory.db.p7s"] {
-        archive.file(path, 0o644, packages.read(&format!("{path}-debian"))?);
+        archive.file(path, 0o644, packages.find(&format!("{path}-debian"))?.read()?);
     }
     if let Some(firmware) = &wifi.firmware {
         add_firmware(archive, board, firmware)?;
@@ -65,17 +86,11 @@ fn add_modules(archive: &mut Archive, board: &Board, kernel: &Unpacked, group: &
     Ok(())
 }
 
-fn add_firmware(archive: &mut Archive, board: &Board, Firmware { package, files }: &Firmware) -> Result<()> {
-    let suite = board.kernel.suite.as_str();
-    let cached = cache_dir()?.join(format!("{package}-{suite}"));
-    if !cached.is_dir() {
-        eprintln!("boards: fetching {package} ({suite}; unpacked into the cache)");
-        debian::unpack(package, Some(suite), "non-free-firmware", &cached)?;
-    }
-    let paths = files.iter().map(|file| format!("lib/firmware/{file}"));
-    for path in paths.chain([format!("usr/share/doc/{package}/copyright")]) {
-        let content = fs::read(cached.join(&path)).or_else(|_| fs::read(cached.join("usr").join(&path)));
-        archive.file(&path, 0o644, content.with_context(|| format!("{package}: cannot read {path}"))?);
+fn add_firmware(archive: &mut Archive, board: &Board, firmware: &Firmware) -> Result<()> {
+    let package = Packages::fetch(&firmware_request(board, firmware))?;
+    package.add_licences(archive);
+    for path in firmware.files.iter().map(|file| format!("lib/firmware/{file}")) {
+        archive.file(&path, 0o644, package.find(&path)?.read()?);
     }
     Ok(())
 }
@@ -94,7 +109,7 @@ pub(super) fn prepare_tests(board: &Board) -> Result<()> {
     let (mut archive, kernel) = (Archive::default(), kernel::fetch(board)?);
     add(&mut archive, board, &kernel)?;
     add_modules(&mut archive, board, &kernel, "bridge", &["bridge"])?;
-    let packages = Packages::fetch(board, &["hostapd", "iw", "busybox-static"])?;
+    let packages = Packages::fetch(&programs_request(board, TEST_PACKAGES))?;
     for program in ["sbin/hostapd", "sbin/iw", "bin/busybox"] {
         packages.add_program(&mut archive, program)?;
     }
