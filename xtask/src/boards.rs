@@ -5,6 +5,7 @@
 mod board;
 mod call_order;
 mod card;
+mod contents;
 mod cpio;
 pub(crate) mod cross;
 mod data;
@@ -58,7 +59,8 @@ build   fetches the kernel (a Debian package, unpacked but not installed), build
         board, and writes to target/boards/BOARD: the kernel, an initramfs with husk as
         PID 1, and a data partition. For a real board these are combined in card.img.
         BOARD-VERSION.huskup is the signed update file, and system.img is a card without its data
-        partition. Builds are reproducible.
+        partition. BOARD-VERSION.cdx.json is the SBOM, and BOARD-VERSION.licenses.txt has the licence
+        notices. Builds are reproducible.
         The build fails if husk exceeds the size in the board's budget.toml.
 run     builds and starts the board under QEMU; its serial console is your terminal (type `help`;
         Ctrl-A X quits QEMU, which is a power cut for the board). Without --data or --pods, a virt
@@ -91,9 +93,9 @@ The Rust standard library sources come from rustup or Debian; cross compilers an
     run: boards,
 };
 
-/// Timestamp of everything in an image, in seconds since the Unix epoch (2026-01-01). A board without an RTC starts at
-/// this time.
-const BUILD_TIME: u64 = 1_767_225_600;
+/// Timestamp of the files in an image. It is constant, so that the deltas between builds stay small. Only husk and its
+/// configuration have the [date of the sources](crate::source_date), at which a board without an RTC starts.
+const BUILD_TIME: u64 = crate::source_date::EARLIEST;
 
 fn boards(mut arguments: Arguments) -> Result<()> {
     let Some(subcommand) = arguments.subcommand()? else {

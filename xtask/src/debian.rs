@@ -65,6 +65,11 @@ pub(crate) fn has_archive() -> bool {
     which("apt-get").is_some() && which("dpkg-deb").is_some() && sources::Mirrors::find().is_ok()
 }
 
+/// Returns the name of the host's distribution, such as `debian` or `ubuntu`.
+pub(crate) fn host_distribution() -> Option<String> {
+    sources::os_release("ID")
+}
+
 /// Returns the value of a field in a paragraph of `Field: value` lines.
 fn field<'a>(paragraph: &'a str, name: &str) -> Option<&'a str> {
     paragraph.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim()))

@@ -2,6 +2,7 @@
 
 mod archives;
 mod binary;
+mod contents;
 
 use std::fs;
 use std::path::PathBuf;
@@ -24,7 +25,8 @@ Usage: cargo xtask dist [--target TARGET]... [--profile PROFILE] [--out DIRECTOR
   --profile PROFILE   the Cargo profile (default: release); `unoptimized` checks the packaging quickly
   --out DIRECTORY     where the archives and SHA256SUMS are written (default: target/dist)
 
-SHA256SUMS covers every Husk archive in the output directory, including those of earlier runs.
+Each archive contains an SBOM and licence notices, which are also written beside it.
+SHA256SUMS covers all these files in the output directory, including those of earlier runs.
 Needs dpkg-deb, GNU tar and sha256sum. Missing Rust targets are installed with rustup, and missing
 cross compilers with apt.",
     run: dist,
@@ -43,8 +45,9 @@ fn dist(mut arguments: Arguments) -> Result<()> {
     for target in targets {
         eprintln!("dist: building husk for {} with the profile {profile}", target.triple);
         let binary = binary::build(target, &profile)?;
+        let documents = contents::documents(target)?;
         let staging = dir().join(format!("staging-{}", std::process::id()));
-        let archives = archives::write(&binary, target, &staging, &out);
+        let archives = archives::write(&binary, &documents, target, &staging, &out);
         let _ = fs::remove_dir_all(&staging);
         archives?.iter().for_each(|archive| println!("{}", archive.display()));
         archives::write_checksums(&out)?;

@@ -18,8 +18,8 @@ fn board_without_network_or_clock_boots_and_shuts_down() {
     board.power_on();
     board.wait_for_console("/dev/watchdog: timeout 45 s");
     board.query_console("status", "1/1");
-    // The clock is advanced to the date of the image.
-    board.query_console("logs polite-husk", "year=2026");
+    // The clock is advanced from 1970 to the date of the image, which is that of the commit.
+    board.query_console("logs polite-husk", "year=20");
     board.power_off();
     assert_eq!(board.workstation.debugfs("cat last"), "goodbye\n");
 }

@@ -58,16 +58,6 @@ impl Packages {
         Ok(files)
     }
 
-    /// Adds the licence of each package.
-    pub(super) fn add_licences(&self, archive: &mut Archive) {
-        for (deb, dir) in &self.0 {
-            let path = format!("usr/share/doc/{}/copyright", deb.package.name);
-            if let Ok(text) = fs::read(dir.join(&path)) {
-                archive.file(&path, 0o644, text);
-            }
-        }
-    }
-
     /// Finds a library in a directory such as `lib/aarch64-linux-gnu`.
     fn library(&self, name: &str) -> Result<File<'_>> {
         self.search(name, |root| {

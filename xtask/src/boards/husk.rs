@@ -9,6 +9,7 @@ use super::cross::Cross;
 use super::strip::strip;
 use super::{Board, call_order};
 use crate::run::{run_quietly, target_dir};
+use crate::sbom::{Features, Program};
 use crate::small;
 
 /// The Cargo profile for board builds.
@@ -25,10 +26,9 @@ pub(super) enum Flavour {
 
 /// Builds the binary, checks it against the size budget, and returns its path.
 pub(super) fn build(board: &Board, flavour: Flavour) -> Result<PathBuf> {
-    // The Cargo feature `terse` compiles out log messages below `info`, to save space. `compile` adds the Wasm compiler.
-    let (features, budget) = match flavour {
-        Flavour::RunOnly => ("terse,cluster,controllers,network,pull", board.budget.run_only),
-        Flavour::WithCompiler => ("terse,cluster,controllers,network,compile,pull", board.budget.with_compiler),
+    let budget = match flavour {
+        Flavour::RunOnly => board.budget.run_only,
+        Flavour::WithCompiler => board.budget.with_compiler,
     };
     // Use one target directory per target: Cargo locks the whole directory, and boards are built in parallel.
     let build_dir = target_dir().join("boards").join(&board.target);
@@ -41,7 +41,7 @@ pub(super) fn build(board: &Board, flavour: Flavour) -> Result<PathBuf> {
     let mut cargo = small::cargo_for("rustc", &board.target, "std,panic_abort", &flags)?;
     cargo.env("TARGET_CC", cross.gcc);
     cargo.env("TARGET_CFLAGS", format!("{} -fno-asynchronous-unwind-tables", libc.gcc));
-    cargo.args(["--package", "husk", "--bin", "husk", "--no-default-features", "--features", features]);
+    cargo.args(["--package", "husk", "--bin", "husk", "--no-default-features", "--features", features(flavour)]);
     cargo.args(["--profile", PROFILE, "--target-dir"]).arg(&build_dir);
     // A copy is stripped below. The original keeps its symbols for debugging.
     cargo.args(["--", "-Cstrip=none", "-Clink-arg=-lgcc"]);
@@ -64,4 +64,17 @@ pub(super) fn build(board: &Board, flavour: Flavour) -> Result<PathBuf> {
         board.name
     );
     Ok(stripped_path)
+}
+
+/// Returns the package and the features of the binary, for the SBOM.
+pub(super) fn program(flavour: Flavour) -> Program<'static> {
+    Program { package: "husk", features: Features::Only(features(flavour)) }
+}
+
+fn features(flavour: Flavour) -> &'static str {
+    // The Cargo feature `terse` compiles out log messages below `info`, to save space. `compile` adds the Wasm compiler.
+    match flavour {
+        Flavour::RunOnly => "terse,cluster,controllers,network,pull",
+        Flavour::WithCompiler => "terse,cluster,controllers,network,compile,pull",
+    }
 }

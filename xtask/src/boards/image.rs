@@ -79,10 +79,13 @@ pub(super) fn build(board: &Board, flavour: Flavour, version: Version) -> Result
     own.file(RELEASE_FILE.trim_start_matches('/'), 0o644, image.release.to_json().into_bytes());
     own.file("init", 0o755, fs::read(&image.program)?);
     let base = archive.write(BUILD_TIME)?;
-    card::make_slot(&image.slot, &boot, &[&base[..], &own.write_uncompressed(BUILD_TIME)?].concat())?;
+    super::contents::write_for_image(board, &image.release.version, &[husk::program(flavour)], &boot)?;
+    // The time of `/init` is the earliest time that a board's clock can have.
+    let date = crate::source_date::get()?;
+    card::make_slot(&image.slot, &boot, &[&base[..], &own.write_uncompressed(date)?].concat())?;
     card::make_system(&image.system, &selector, &image.slot)?;
     // An emulator that starts the kernel directly may have little RAM, so everything is compressed for it.
-    fs::write(&image.initramfs, [base, own.write(BUILD_TIME)?].concat())
+    fs::write(&image.initramfs, [base, own.write(date)?].concat())
         .with_context(|| format!("{}", image.initramfs.display()))?;
     Ok(image)
 }

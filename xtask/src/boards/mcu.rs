@@ -179,6 +179,7 @@ impl Mcu {
         fs::create_dir_all(self.output())?;
         fs::write(self.output().join("firmware.elf"), &bytes)?;
         fs::write(self.output().join("firmware.bin"), flat)?;
+        super::contents::write_for_firmware(&self.name, &self.target, &self.output())?;
         eprintln!("boards: {sizes}; {}", self.output().join("firmware.bin").display());
         Ok(())
     }

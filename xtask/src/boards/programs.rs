@@ -9,15 +9,13 @@ use super::cpio::Archive;
 use super::{Board, packages};
 use crate::debian::{self, Content, Request};
 
-/// Adds `e2fsck`, with which init repairs the data partition, and its licence.
+/// Adds `e2fsck`, with which init repairs the data partition.
 pub(super) fn add_e2fsck(archive: &mut Archive, board: &Board) -> Result<()> {
-    const COPYRIGHT: &str = "usr/share/doc/e2fsck-static/copyright";
     let package = debian::fetch_one(&request(board))?.files()?;
     let read = |path: PathBuf| fs::read(&path).with_context(|| format!("{}", path.display()));
     // Debian 13 has moved the program.
     let directory = if package.join("usr/sbin").is_dir() { "usr/sbin" } else { "sbin" };
     archive.file("sbin/e2fsck", 0o755, read(package.join(directory).join("e2fsck.static"))?);
-    archive.file(COPYRIGHT, 0o644, read(package.join(COPYRIGHT))?);
     Ok(())
 }
 

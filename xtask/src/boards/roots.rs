@@ -13,21 +13,18 @@ use crate::debian::{self, Content, Request};
 const PACKAGE: &str = "ca-certificates";
 /// Path of the bundle in the image, at which `rustls-native-certs` finds it.
 const BUNDLE: &str = "etc/ssl/certs/ca-certificates.crt";
-/// Path of the licence in the package and in the image. The MPL 2.0 requires that it accompanies the certificates.
-const COPYRIGHT: &str = "usr/share/doc/ca-certificates/copyright";
 
 /// Returns the request for a board's root certificates.
 pub(super) fn request(board: &Board) -> Request {
     packages::request(board, Content::Package(PACKAGE.into()))
 }
 
-/// Adds the root certificates and their licence to an image.
+/// Adds the root certificates to an image.
 ///
 /// They come from the package, because the workstation's own bundle may contain private authorities.
 pub(super) fn add(archive: &mut Archive, board: &Board) -> Result<()> {
     let package = debian::fetch_one(&request(board))?.files()?;
     archive.file(BUNDLE, 0o644, concatenate(&package.join("usr/share/ca-certificates/mozilla"))?.into_bytes());
-    archive.file(COPYRIGHT, 0o644, read(&package.join(COPYRIGHT))?.into_bytes());
     Ok(())
 }
 
@@ -35,7 +32,7 @@ pub(super) fn add(archive: &mut Archive, board: &Board) -> Result<()> {
 fn concatenate(dir: &Path) -> Result<String> {
     let entries = dir.read_dir().with_context(|| format!("{}", dir.display()))?;
     let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
-    ensure!(!paths.is_empty(), "{}: contains no certificates; remove {PACKAGE} from the cache", dir.display());
+    ensure!(!paths.is_empty(), "{}: contains no certificates; check whether Debian has moved them", dir.display());
     paths.sort();
     paths.iter().map(|path| Ok(format!("{}\n", read(path)?.trim_end()))).collect()
 }

@@ -10,13 +10,15 @@ use super::dynamic::Packages;
 use super::kernel::{self, Unpacked};
 use super::strip::strip;
 use super::{BUILD_TIME, Board, packages};
-use crate::debian::{Content, Request};
+use crate::debian::{self, Content, Request};
 use crate::run::root;
+use crate::sbom::{Inventory, Kind};
 
 /// The ciphers of WPA2. The kernel requests them only when a key is installed, and init loads no module on demand.
 const CIPHER_MODULES: &[&str] = &["ctr", "ccm", "cmac", "ghash-generic", "gcm"];
 /// The packages of an image with Wi-Fi.
 const PACKAGES: &[&str] = &["wpasupplicant", "wireless-regdb"];
+const SUPPLICANT: &str = "sbin/wpa_supplicant";
 /// The packages of the access point in the tests.
 const TEST_PACKAGES: &[&str] = &["hostapd", "iw", "busybox-static"];
 /// The file in a board's output directory that the tests append to the initramfs.
@@ -64,8 +66,7 @@ pub(super) fn add(archive: &mut Archive, board: &Board, kernel: &Unpacked) -> Re
         || format!("--wifi: {} has no radio; name its driver in the section [wifi] of board.toml", board.name);
     let wifi = board.wifi.as_ref().with_context(missing)?;
     let packages = Packages::fetch(&programs_request(board, PACKAGES))?;
-    packages.add_program(archive, "sbin/wpa_supplicant")?;
-    packages.add_licences(archive);
+    packages.add_program(archive, SUPPLICANT)?;
     // The kernel needs the signed database of radio regulations to apply `wifi.country`.
     for path in ["lib/firmware/regulatory.db", "lib/firmware/regulatory.db.p7s"] {
         archive.file(path, 0o644, packages.find(&format!("{path}-debian"))?.read()?);
@@ -75,6 +76,20 @@ pub(super) fn add(archive: &mut Archive, board: &Board, kernel: &Unpacked) -> Re
     }
     let names: Vec<&str> = CIPHER_MODULES.iter().copied().chain(wifi.modules.iter().map(String::as_str)).collect();
     add_modules(archive, board, kernel, "wifi", &names)
+}
+
+/// Lists the packages from which [`add`] takes files.
+pub(super) fn list(inventory: &mut Inventory, board: &Board) -> Result<()> {
+    let request = programs_request(board, PACKAGES);
+    let set = debian::fetch(&request)?;
+    let packages = Packages::fetch(&request)?;
+    for (path, file) in packages.with_libraries(SUPPLICANT)? {
+        inventory.add_deb(if path == SUPPLICANT { Kind::Application } else { Kind::Library }, file.deb, &set)?;
+    }
+    inventory.add_deb(Kind::Data, packages.find("lib/firmware/regulatory.db-debian")?.deb, &set)?;
+
+    let Some(firmware) = board.wifi.as_ref().and_then(|wifi| wifi.firmware.as_ref()) else { return Ok(()) };
+    inventory.add_deb(Kind::Firmware, &debian::fetch_one(&firmware_request(board, firmware))?, &[])
 }
 
 /// Adds modules in a directory of their own, because init deletes those of other order files once they are loaded.
@@ -88,7 +103,6 @@ fn add_modules(archive: &mut Archive, board: &Board, kernel: &Unpacked, group: &
 
 fn add_firmware(archive: &mut Archive, board: &Board, firmware: &Firmware) -> Result<()> {
     let package = Packages::fetch(&firmware_request(board, firmware))?;
-    package.add_licences(archive);
     for path in firmware.files.iter().map(|file| format!("lib/firmware/{file}")) {
         archive.file(&path, 0o644, package.find(&path)?.read()?);
     }

@@ -41,7 +41,8 @@ pub(super) fn host_suite() -> Option<String> {
     os_release("VERSION_CODENAME")
 }
 
-fn os_release(field: &str) -> Option<String> {
+/// Returns a field of `/etc/os-release`.
+pub(super) fn os_release(field: &str) -> Option<String> {
     let release = fs::read_to_string("/etc/os-release").ok()?;
     let value = release.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix('='))?;
     Some(value.trim_matches('"').to_owned())

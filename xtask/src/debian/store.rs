@@ -15,7 +15,7 @@ use super::apt::Apt;
 use super::lock::{Lock, Package, REFRESH};
 use super::request::Request;
 use super::sources::Mirrors;
-use crate::run::{cache_dir, run, which};
+use crate::run::{cache_dir, output, run, which};
 
 /// The environment variable that selects [`Superseded::Fail`].
 const LOCKED: &str = "HUSK_DEBIAN_LOCKED";
@@ -39,6 +39,11 @@ impl Deb {
     /// Unpacks the package into a directory.
     pub(crate) fn unpack(&self, into: &Path) -> Result<()> {
         run(Command::new("dpkg-deb").arg("-x").arg(&self.file).arg(into))
+    }
+
+    /// Returns a field of the package's control file, or an empty string if it has none.
+    pub(crate) fn field(&self, name: &str) -> Result<String> {
+        output(Command::new("dpkg-deb").arg("--field").arg(&self.file).arg(name))
     }
 
     /// Returns the directory with the package's files, which is unpacked on first use.
@@ -208,3 +213,6 @@ fn lock_file(path: &Path) -> Result<File> {
     file.lock().with_context(|| format!("cannot lock {}", path.display()))?;
     Ok(file)
 }
+
+#[cfg(test)]
+mod tests;

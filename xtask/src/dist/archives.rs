@@ -9,6 +9,8 @@ use anyhow::{Context, Result};
 
 use super::binary::Target;
 use crate::run::{output, root};
+use crate::sbom::{self, Documents, NOTICES_FILE, SBOM_FILE};
+use crate::source_date;
 
 /// Name of the checksum file, in the format of `sha256sum`.
 pub(super) const CHECKSUMS: &str = "SHA256SUMS";
@@ -36,43 +38,67 @@ const FILES: &[(&str, &str, &str)] = &[
     ("packaging/completions/husk.zsh", "usr/share/zsh/vendor-completions/_husk", "share/zsh/site-functions/_husk"),
 ];
 
-/// Writes the tarball and the Debian package to `out` and returns their paths. `staging` is used for temporary files.
-pub(super) fn write(binary: &Path, target: &Target, staging: &Path, out: &Path) -> Result<[PathBuf; 2]> {
-    Ok([tarball(binary, target, staging, out)?, package(binary, target, &staging.join("deb"), out)?])
+/// Writes the tarball, the Debian package, the SBOM and the notices to `out`, and returns their paths. `staging` is
+/// used for temporary files.
+pub(super) fn write(
+    binary: &Path,
+    documents: &Documents,
+    target: &Target,
+    staging: &Path,
+    out: &Path,
+) -> Result<[PathBuf; 4]> {
+    let [sbom, notices] = documents.write_beside(out, &stem(target))?;
+    let generated = [(sbom.as_path(), SBOM_FILE), (notices.as_path(), NOTICES_FILE)];
+    let tarball = tarball(binary, &generated, target, staging, out)?;
+    let package = package(binary, &generated, target, &staging.join("deb"), out)?;
+    Ok([tarball, package, sbom, notices])
 }
 
-/// Writes the checksums of all Husk archives in `out`.
+/// Returns the name of a target's tarball without its extension.
+fn stem(target: &Target) -> String {
+    format!("husk-{VERSION}-{}", target.triple)
+}
+
+/// Writes the checksums of all Husk archives and their documents in `out`.
 pub(super) fn write_checksums(out: &Path) -> Result<()> {
     let mut names: Vec<_> =
         out.read_dir()?.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect();
-    names.retain(|name| name.starts_with("husk") && (name.ends_with(".deb") || name.ends_with(".tar.gz")));
+    let suffixes = [[".deb", ".tar.gz"], sbom::SUFFIXES].concat();
+    names.retain(|name| name.starts_with("husk") && suffixes.iter().any(|suffix| name.ends_with(suffix)));
     names.sort();
     let sums = output(Command::new("sha256sum").current_dir(out).args(names))?;
     fs::write(out.join(CHECKSUMS), sums + "\n")
         .with_context(|| format!("cannot write {CHECKSUMS} in {}", out.display()))
 }
 
-fn tarball(binary: &Path, target: &Target, staging: &Path, out: &Path) -> Result<PathBuf> {
-    let name = format!("husk-{VERSION}-{}", target.triple);
+fn tarball(binary: &Path, documents: &[(&Path, &str)], target: &Target, staging: &Path, out: &Path) -> Result<PathBuf> {
+    let name = stem(target);
     let tree = staging.join(&name);
     copy(binary, &tree, "bin/husk", PROGRAM_MODE)?;
     for (source, _, path) in FILES {
         copy(&root().join(source), &tree, path, FILE_MODE)?;
     }
+    for (source, name) in documents {
+        copy(source, &tree, &format!("share/doc/husk/{name}"), FILE_MODE)?;
+    }
     let archive = out.join(format!("{name}.tar.gz"));
     let mut tar = Command::new("tar");
     tar.args(["--create", "--gzip", "--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);
-    if let Some(time) = source_date() {
-        tar.arg(format!("--mtime=@{time}"));
-    }
+    tar.arg(format!("--mtime=@{}", source_date::get()?));
     output(tar.arg("--file").arg(&archive).arg("--directory").arg(staging).arg(name))?;
     Ok(archive)
 }
 
-fn package(binary: &Path, target: &Target, tree: &Path, out: &Path) -> Result<PathBuf> {
+fn package(binary: &Path, documents: &[(&Path, &str)], target: &Target, tree: &Path, out: &Path) -> Result<PathBuf> {
     let mut bytes = copy(binary, tree, "usr/bin/husk", PROGRAM_MODE)?;
     for (source, path, _) in FILES {
         bytes += copy(&root().join(source), tree, path, FILE_MODE)?;
+    }
+    let mut document_paths = Vec::new();
+    for (source, name) in documents {
+        let path = format!("usr/share/doc/husk/{name}");
+        bytes += copy(source, tree, &path, FILE_MODE)?;
+        document_paths.push(path);
     }
     create_directory(tree, Path::new("etc/husk/pods"))?;
 
@@ -90,7 +116,7 @@ fn package(binary: &Path, target: &Target, tree: &Path, out: &Path) -> Result<Pa
     fs::write(tree.join("DEBIAN/control"), control)?;
     // For `dpkg --verify`. Conffiles have their checksums in dpkg's own database.
     let files = FILES.iter().map(|(_, path, _)| *path).filter(|path| !path.starts_with("etc/"));
-    let sums = output(Command::new("md5sum").current_dir(tree).arg("usr/bin/husk").args(files))?;
+    let sums = output(Command::new("md5sum").current_dir(tree).arg("usr/bin/husk").args(files).args(document_paths))?;
     fs::write(tree.join("DEBIAN/md5sums"), sums + "\n")?;
     for generated in ["DEBIAN/control", "DEBIAN/md5sums"] {
         fs::set_permissions(tree.join(generated), Permissions::from_mode(FILE_MODE))?;
@@ -98,17 +124,10 @@ fn package(binary: &Path, target: &Target, tree: &Path, out: &Path) -> Result<Pa
 
     let archive = out.join(format!("husk_{version}_{}.deb", target.architecture));
     let mut dpkg = Command::new("dpkg-deb");
-    dpkg.envs(source_date().map(|time| ("SOURCE_DATE_EPOCH", time)));
+    dpkg.env("SOURCE_DATE_EPOCH", source_date::get()?.to_string());
     // Some versions of dpkg-deb default to zstd, which older versions of dpkg cannot unpack.
     output(dpkg.args(["--root-owner-group", "-Zxz", "-z3", "--build"]).arg(tree).arg(&archive))?;
     Ok(archive)
-}
-
-/// Returns the modification time for archived files, so that the same binary gives the same archives:
-/// `SOURCE_DATE_EPOCH`, or the time of the last commit.
-fn source_date() -> Option<String> {
-    let last_commit = || output(Command::new("git").current_dir(root()).args(["log", "-1", "--format=%ct"])).ok();
-    std::env::var("SOURCE_DATE_EPOCH").ok().or_else(last_commit)
 }
 
 /// Copies `source` to `path` in `tree` and returns its size.

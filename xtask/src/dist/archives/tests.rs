@@ -5,6 +5,7 @@ use husk_prerequisites::{Prerequisite, find_program};
 use tempfile::TempDir;
 
 use super::*;
+use crate::sbom::{Inventory, Kind};
 
 const DPKG: Prerequisite =
     Prerequisite { name: "dpkg and deb-systemd-helper", remedy: "install the packages dpkg and init-system-helpers" };
@@ -25,7 +26,8 @@ impl Release {
         let (binary, out) = (directory.path().join("binary"), directory.path());
         fs::write(&binary, "binary").expect("written");
         let target = Target::find(target).expect("a target");
-        let [tarball, package] = write(&binary, target, &out.join("staging"), out).expect("archives");
+        let documents = Inventory::new(Kind::Application, "husk", VERSION).render().expect("documents");
+        let [tarball, package, ..] = write(&binary, &documents, target, &out.join("staging"), out).expect("archives");
         write_checksums(out).expect("checksums");
         Some(Self { directory, tarball, package })
     }
@@ -71,6 +73,8 @@ fn package_has_the_expected_layout() {
             "-rwxr-xr-x root/root ./usr/bin/husk",
             "-rw-r--r-- root/root ./usr/share/bash-completion/completions/husk",
             "-rw-r--r-- root/root ./usr/share/doc/husk/copyright",
+            "-rw-r--r-- root/root ./usr/share/doc/husk/licenses.txt",
+            "-rw-r--r-- root/root ./usr/share/doc/husk/sbom.cdx.json",
             "-rw-r--r-- root/root ./usr/share/fish/vendor_completions.d/husk.fish",
             "-rw-r--r-- root/root ./usr/share/zsh/vendor-completions/_husk",
         ]
@@ -84,14 +88,16 @@ fn tarball_unpacks_into_one_prefix() {
     let prefix = format!("0/0 husk-{VERSION}-riscv64gc-unknown-linux-gnu/");
     assert!(files.iter().all(|file| file.contains(&prefix)), "{files:#?}");
     assert!(files.contains(&format!("-rwxr-xr-x {prefix}bin/husk")), "{files:#?}");
-    assert!(files.contains(&format!("-rw-r--r-- {prefix}share/doc/husk/LICENSE")), "{files:#?}");
+    for name in ["LICENSE", SBOM_FILE, NOTICES_FILE] {
+        assert!(files.contains(&format!("-rw-r--r-- {prefix}share/doc/husk/{name}")), "{files:#?}");
+    }
 }
 
 #[test]
-fn checksums_cover_both_archives() {
+fn checksums_cover_archives_and_documents() {
     let Some(release) = Release::build("aarch64") else { return };
     let check = || output(Command::new("sha256sum").current_dir(&release.directory).args(["--check", CHECKSUMS]));
-    assert_eq!(check().expect("valid checksums").lines().count(), 2);
+    assert_eq!(check().expect("valid checksums").lines().count(), 4);
     fs::write(&release.package, "damaged").expect("written");
     assert!(check().is_err());
 }
