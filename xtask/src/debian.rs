@@ -74,28 +74,3 @@ pub(crate) fn host_distribution() -> Option<String> {
 fn field<'a>(paragraph: &'a str, name: &str) -> Option<&'a str> {
     paragraph.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim()))
 }
-
-/// Runs `apt-get`, retrying while another `apt-get update` holds its lock. The lock timeout option does not cover that
-/// case.
-fn apt(arguments: &[&str]) -> Result<()> {
-    let mut command = Command::new("apt-get");
-    command.args(["-o", WAIT_FOR_LOCK]).args(arguments).env("DEBIAN_FRONTEND", "noninteractive");
-    for _ in 0..30 {
-        let output = command.output().context("could not start apt-get")?;
-        if output.status.success() {
-            return Ok(());
-        }
-        let message = String::from_utf8_lossy(&output.stderr);
-        if !message.contains("Could not get lock") {
-            bail!("`{}` failed ({}):\n{}", line(&command), output.status, message.trim());
-        }
-        eprintln!("setup: waiting for another apt");
-        thread::sleep(Duration::from_secs(10));
-    }
-    bail!("another apt did not finish within five minutes")
-}
-
-fn is_installed(package: &str) -> bool {
-    let query = output(Command::new("dpkg-query").args(["-W", "-f", "${db:Status-Status}", package]));
-    query.is_ok_and(|status| status == "installed")
-}
