@@ -143,14 +143,14 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     if selected != [Section::Fleet] && selected != [Section::Wear] {
         guests::build_all_rust()?;
     }
-    let release = target_dir().join("release");
+    let release = target_dir().join("dist");
     if husk_override.is_none() || [Section::Engine, Section::Probes, Section::Limits].into_iter().any(is_selected) {
         // Build everything in one invocation: a different package set would change the features and rebuild wasmtime.
         let examples = ["density", "probes", "shares", "kill"].map(|example| ["--example", example]);
         // Each example takes minutes to link.
         let needs_examples = [Section::Engine, Section::Probes, Section::Limits].into_iter().any(is_selected);
         let examples = if needs_examples { examples.concat() } else { Vec::new() };
-        run_quietly(cargo().args(["build", "--release", "--workspace", "--bin", "husk"]).args(examples))?;
+        run_quietly(cargo().args(["build", "--profile", "dist", "--workspace", "--bin", "husk"]).args(examples))?;
     }
     let husk = husk_override.unwrap_or_else(|| release.join("husk"));
     fs::create_dir_all(target_dir().join("bench"))?;

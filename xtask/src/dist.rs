@@ -22,7 +22,7 @@ Usage: cargo xtask dist [--target TARGET]... [--profile PROFILE] [--out DIRECTOR
 
   --target TARGET     x86-64, aarch64, armv7, riscv64, a Rust target that one of them stands for,
                       or all (default: this machine's architecture)
-  --profile PROFILE   the Cargo profile (default: release); `unoptimized` checks the packaging quickly
+  --profile PROFILE   the Cargo profile (default: dist); `unoptimized` checks the packaging quickly
   --out DIRECTORY     where the archives and SHA256SUMS are written (default: target/dist)
 
 Each archive contains an SBOM and licence notices, which are also written beside it.
@@ -34,7 +34,7 @@ cross compilers with apt.",
 
 fn dist(mut arguments: Arguments) -> Result<()> {
     let targets = Target::select(&arguments.values_from_str::<_, String>("--target")?)?;
-    let profile = arguments.opt_value_from_str("--profile")?.unwrap_or_else(|| "release".to_owned());
+    let profile = arguments.opt_value_from_str("--profile")?.unwrap_or_else(|| "dist".to_owned());
     let out: Option<PathBuf> = arguments.opt_value_from_str("--out")?;
     reject_extra_args(arguments)?;
     let out = std::path::absolute(out.unwrap_or_else(dir))?;

@@ -1,7 +1,7 @@
 //! Measures how late probes run relative to their schedule, with `PODS` pods that are each probed over HTTP every
 //! second.
 //!
-//! Usage: `cargo run --release --workspace --example probes [PODS] [SECONDS] [BUSY]`. `BUSY` is the number of
+//! Usage: `cargo run --profile dist --workspace --example probes [PODS] [SECONDS] [BUSY]`. `BUSY` is the number of
 //! additional CPU-bound pods.
 
 use std::io::{Read, Write};

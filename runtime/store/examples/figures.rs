@@ -1,4 +1,4 @@
-//! Measures the store's flash writes, latency, file size and time to open. Usage: `cargo run --release -p husk-store
+//! Measures the store's flash writes, latency, file size and time to open. Usage: `cargo run --profile dist -p husk-store
 //! --example figures [DIR]`
 
 use std::path::Path;

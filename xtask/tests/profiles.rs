@@ -1,0 +1,29 @@
+//! The Cargo profiles of releases and boards must not inherit the shortcuts of `release`.
+
+use toml::{Table, Value};
+
+const MANIFEST: &str = include_str!("../../Cargo.toml");
+
+/// Returns a setting of a package as Cargo resolves it: any inherited entry for the package precedes the profile's own.
+fn setting(profiles: &Value, profile: &str, package: &str, key: &str) -> String {
+    let chain = || std::iter::successors(profiles.get(profile), |child| profiles.get(child.get("inherits")?.as_str()?));
+    let specific = chain().find_map(|profile| profile.get("package")?.get(package)?.get(key));
+    let general = chain().find_map(|profile| profile.get(key));
+    specific.or(general).expect("the setting exists").to_string()
+}
+
+#[test]
+fn shipped_binaries_are_fully_optimised() {
+    let manifest: Table = toml::from_str(MANIFEST).expect("valid TOML");
+    let profiles = &manifest["profile"];
+    let unoptimised = profiles["release"]["package"].as_table().expect("a table");
+
+    for (profile, level) in [("dist", r#""s""#), ("board", r#""z""#)] {
+        for package in unoptimised.keys().map(String::as_str).chain(["wasmtime"]) {
+            assert_eq!(setting(profiles, profile, package, "opt-level"), level, "{package} in {profile}");
+        }
+        for (key, value) in [("lto", r#""fat""#), ("codegen-units", "1"), ("panic", r#""abort""#), ("strip", "true")] {
+            assert_eq!(setting(profiles, profile, "husk", key), value, "{key} in {profile}");
+        }
+    }
+}
