@@ -9,6 +9,18 @@ use crate::husk::command;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
+/// Returns the lines `Commit` and `Engine` that correspond to the JSON output.
+fn build_lines() -> String {
+    let output = command().args(["version", "--client", "-o", "json"]).output().expect("husk starts");
+    let versions: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    let client = &versions["clientVersion"];
+
+    let commit = client["gitCommit"].as_str().unwrap_or("unknown");
+    let suffix = if client["gitTreeState"] == "dirty" { "-dirty" } else { "" };
+    let engine = client["engineVersion"].as_str().expect("an engine version");
+    format!("Commit: {commit}{suffix}\nEngine: {engine}\n")
+}
+
 #[test]
 fn prints_client_and_server_versions() {
     let agent = TestAgent::start();
@@ -16,7 +28,8 @@ fn prints_client_and_server_versions() {
     assert_eq!(versions["clientVersion"]["gitVersion"], format!("v{VERSION}"));
     let server = versions["serverVersion"]["gitVersion"].as_str().expect("a server version");
     assert!(server.starts_with("v1.") && server.ends_with(&format!("+husk-{VERSION}")), "{server}");
-    assert_eq!(agent.husk(&["version"]).ok(), format!("Client Version: v{VERSION}\nServer Version: {server}\n"));
+    let text = format!("Client Version: v{VERSION}\nServer Version: {server}\n{}", build_lines());
+    assert_eq!(agent.husk(&["version"]).ok(), text);
     assert!(agent.husk(&["version", "-o", "yaml"]).ok().contains("\nserverVersion:\n"));
     assert_eq!(agent.json(&["version", "--client"]).get("serverVersion"), None);
 }
@@ -31,7 +44,7 @@ fn unreachable_named_agent_is_an_error() {
         )
     };
     let result = version(&[]);
-    assert_eq!(result.out, format!("Client Version: v{VERSION}\n"));
+    assert_eq!(result.out, format!("Client Version: v{VERSION}\n{}", build_lines()));
     assert!(result.failed().contains("cannot connect to the agent"));
     assert_eq!(version(&["--client"]).ok(), format!("Client Version: v{VERSION}\n"));
 }
@@ -49,5 +62,5 @@ fn succeeds_without_an_agent() {
     }
     let result = CommandOutput::new(isolated(command().get_program()).expect("unshare starts"));
     assert!(result.err.starts_with("no server version: "), "{result:?}");
-    assert_eq!(result.ok(), format!("Client Version: v{VERSION}\n"));
+    assert_eq!(result.ok(), format!("Client Version: v{VERSION}\n{}", build_lines()));
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use husk_engine::ENGINE_VERSION;
 use serde_json::{Value, json};
 
 use super::connection::{ApiRequest, Connection};
@@ -15,7 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Text that follows the options in `--help`.
 pub(super) const HELP: &str = "\
 The server version is the Kubernetes API version that the agent serves, followed by the agent's own version. If no agent
-listens on the default socket, only the client version is printed and the exit code is 0.
+listens on the default socket, only the client version is printed and the exit code is 0. `Commit` and `Engine` describe
+this binary; with --client they appear only in JSON and YAML.
 
 Examples:
   husk version
@@ -73,19 +75,35 @@ impl Version {
                 let line = |(label, key): (&str, &str)| {
                     Some(format!("{label} Version: {}\n", printable(versions[key]["gitVersion"].as_str()?)))
                 };
-                Ok([("Client", "clientVersion"), ("Server", "serverVersion")].into_iter().filter_map(line).collect())
+                let mut text: String =
+                    [("Client", "clientVersion"), ("Server", "serverVersion")].into_iter().filter_map(line).collect();
+
+                // Scripts read the one line of `--client`, and otherwise select a line by its position or its label.
+                if !self.client {
+                    let commit = husk_revision::commit().unwrap_or("unknown");
+                    text += &format!("Commit: {commit}\nEngine: {ENGINE_VERSION}\n");
+                }
+                Ok(text)
             }
         }
     }
 }
 
-/// Returns this binary's version with the field names of Kubernetes' `version.Info`.
+/// Returns this binary's version with the field names of Kubernetes' `version.Info`, and `engineVersion`.
 fn client_version() -> Value {
-    json!({
+    let mut version = json!({
         "major": env!("CARGO_PKG_VERSION_MAJOR"),
         "minor": env!("CARGO_PKG_VERSION_MINOR"),
         "gitVersion": concat!("v", env!("CARGO_PKG_VERSION")),
         "compiler": "rustc",
         "platform": format!("linux/{}", std::env::consts::ARCH),
-    })
+        "engineVersion": ENGINE_VERSION,
+    });
+
+    if let Some(commit) = husk_revision::commit() {
+        let (hash, state) = commit.strip_suffix("-dirty").map_or((commit, "clean"), |hash| (hash, "dirty"));
+        version["gitCommit"] = hash.into();
+        version["gitTreeState"] = state.into();
+    }
+    version
 }
