@@ -1,9 +1,10 @@
 //! `husk new`.
 
 use std::fs;
+use std::process::Command;
 
 use crate::agent::CommandOutput;
-use crate::husk::{BAD_INPUT, command, run};
+use crate::husk::{BAD_INPUT, command, root, run};
 use crate::installation::{cargo, succeed};
 
 #[test]
@@ -23,6 +24,33 @@ fn generated_project_builds_and_runs() {
     let ended = run(&project.join("pod.yaml"), &[]);
     assert_eq!((ended.code, ended.stderr.contains("warning")), (Some(0), false), "{}", ended.stderr);
     assert_eq!(ended.log("my-sensor"), ["Hello from my-sensor"]);
+}
+
+#[test]
+fn project_contains_the_whole_sdk() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let project = directory.path().join("my-sensor");
+    succeed(command().current_dir(&directory).args(["new", "--sdk", "my-sensor"]));
+    for part in ["src", "wit"] {
+        let original = root().join("guest-sdk").join(part);
+        succeed(Command::new("diff").arg("-r").arg(original).arg(project.join("husk-guest").join(part)));
+    }
+
+    // The installation tests build and run such a project.
+    let metadata = succeed(cargo().current_dir(&project).args(["metadata", "--no-deps", "--format-version=1"]));
+    let metadata: serde_json::Value = serde_json::from_str(&metadata).expect("JSON");
+    let packages = metadata["packages"].as_array().expect("a list");
+    assert!(packages.iter().any(|package| package["name"] == "husk-guest"), "{metadata}");
+}
+
+#[test]
+fn project_cannot_have_the_name_of_its_sdk() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let output = command().current_dir(&directory).args(["new", "--sdk", "husk-guest"]).output().expect("husk starts");
+
+    let result = CommandOutput::new(output);
+    assert!(result.code == BAD_INPUT && result.err.contains("choose another name"), "{result:?}");
+    assert_eq!(directory.path().read_dir().expect("readable").count(), 0);
 }
 
 #[test]

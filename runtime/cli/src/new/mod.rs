@@ -1,5 +1,7 @@
 //! `husk new`: creates a Cargo project for a guest, with a pod manifest that runs it.
 
+mod sdk;
+
 use std::path::Path;
 use std::process::ExitCode;
 use std::{env, fs, io};
@@ -11,7 +13,7 @@ use crate::out::out;
 
 /// Text that follows the options in `--help`.
 pub(crate) const HELP: &str = "\
-The project has no dependencies. Building it needs Rust and its target wasm32-wasip2.
+Without --sdk, the project has no dependencies. Building it needs Rust and its target wasm32-wasip2.
 
 Example:
   husk new hello
@@ -19,13 +21,22 @@ Example:
   cargo build --release --target wasm32-wasip2
   husk run pod.yaml";
 
-/// The generated files and their templates, in which `{{name}}` stands for the project's name.
+/// The files of every project and their templates, in which `{{name}}` stands for the project's name.
 const FILES: &[(&str, &str)] = &[
     (".gitignore", "/target\n"),
     ("Cargo.toml", include_str!("Cargo.toml.in")),
     ("pod.yaml", include_str!("pod.yaml.in")),
-    ("src/main.rs", include_str!("main.rs.in")),
 ];
+
+/// The kind of project to create.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Template {
+    Plain,
+    Sdk,
+}
+
+/// Name of the SDK's package, and of its directory in a project.
+const SDK: &str = "husk-guest";
 
 /// Names that Cargo rejects for a binary, because its build directory has subdirectories of those names.
 const RESERVED: &[&str] = &["build", "deps", "examples", "incremental"];
@@ -36,19 +47,28 @@ pub(crate) struct New {
     /// Name of the directory, the Cargo package and the pod
     #[arg(value_parser = parse_name)]
     name: String,
+    /// Copy the guest SDK into the project and use it: stop signals, readiness, logging and peripherals
+    #[arg(long)]
+    sdk: bool,
 }
 
 impl New {
     /// Creates the project in the current directory and prints the commands that build and run it.
     pub(crate) fn run(&self) -> Result<ExitCode> {
         let name = &self.name;
+        if self.sdk && name == SDK {
+            bail!("`{SDK}` is the name of the SDK's package; choose another name");
+        }
+
         match fs::create_dir(name) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 bail!("`{name}` already exists; choose another name or remove it")
             }
             created => created.with_context(|| format!("cannot create the directory `{name}`"))?,
         }
-        if let Err(error) = write_files(name) {
+
+        let template = if self.sdk { Template::Sdk } else { Template::Plain };
+        if let Err(error) = write_files(name, template) {
             // A partial project would block the next attempt.
             let _ = fs::remove_dir_all(name);
             return Err(error);
@@ -69,13 +89,22 @@ impl New {
     }
 }
 
-fn write_files(name: &str) -> Result<()> {
+fn write_files(name: &str, template: Template) -> Result<()> {
     let project = Path::new(name);
     fs::create_dir(project.join("src")).with_context(|| format!("cannot create the directory `{name}/src`"))?;
-    for (file, template) in FILES {
+
+    let (main, dependencies) = match template {
+        Template::Plain => (include_str!("main.rs.in"), ""),
+        Template::Sdk => (include_str!("main-sdk.rs.in"), "husk-guest = { path = \"husk-guest\" }\n"),
+    };
+    for (file, text) in FILES.iter().chain(&[("src/main.rs", main)]) {
         let path = project.join(file);
-        fs::write(&path, template.replace("{{name}}", name))
+        fs::write(&path, text.replace("{{name}}", name).replace("{{dependencies}}", dependencies))
             .with_context(|| format!("cannot write {}", path.display()))?;
+    }
+
+    if template == Template::Sdk {
+        sdk::write(&project.join(SDK))?;
     }
     Ok(())
 }

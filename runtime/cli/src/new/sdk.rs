@@ -1,0 +1,68 @@
+//! The sources of the guest SDK, which `husk new --sdk` copies into a project.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+
+/// Expands to the path and the text of each of these files in `guest-sdk`.
+macro_rules! embed {
+    ($($path:literal,)*) => { &[$(($path, include_str!(concat!("../../../../guest-sdk/", $path)))),*] };
+}
+
+/// A test fails if a source of the SDK is missing here.
+const FILES: &[(&str, &str)] = embed![
+    "src/compat.rs",
+    "src/devices/adc.rs",
+    "src/devices/delay.rs",
+    "src/devices/gpio.rs",
+    "src/devices/i2c.rs",
+    "src/devices/mod.rs",
+    "src/devices/pwm.rs",
+    "src/devices/serial.rs",
+    "src/devices/spi.rs",
+    "src/env.rs",
+    "src/exit.rs",
+    "src/health.rs",
+    "src/lib.rs",
+    "src/log.rs",
+    "src/mailbox.rs",
+    "src/net.rs",
+    "src/signals.rs",
+    "src/sys/bare.rs",
+    "src/sys/component.rs",
+    "src/sys/core_module.rs",
+    "src/sys/devices/component.rs",
+    "src/sys/devices/core_module.rs",
+    "src/sys/devices/native.rs",
+    "src/sys/mod.rs",
+    "src/sys/native.rs",
+    "src/sys/system.rs",
+    "src/time.rs",
+    "wit/deps/devices/adc.wit",
+    "wit/deps/devices/gpio.wit",
+    "wit/deps/devices/i2c.wit",
+    "wit/deps/devices/pwm.wit",
+    "wit/deps/devices/serial.wit",
+    "wit/deps/devices/spi.wit",
+    "wit/deps/devices/world.wit",
+    "wit/deps/io.wit",
+    "wit/lifecycle.wit",
+];
+
+const MANIFEST: &str = include_str!("../../../../guest-sdk/Cargo.toml");
+const LICENSE: &str = include_str!("../../../../LICENSE");
+
+/// Writes the package `husk-guest` to `directory`.
+pub(super) fn write(directory: &Path) -> Result<()> {
+    // The copy belongs to the project's workspace. The comments concern only the original.
+    let lines = MANIFEST.split_inclusive('\n');
+    let manifest: String = lines.filter(|line| !line.starts_with("workspace = ") && !line.starts_with('#')).collect();
+
+    for (file, text) in [("Cargo.toml", manifest.as_str()), ("LICENSE", LICENSE)].iter().chain(FILES) {
+        let path = directory.join(file);
+        let created = fs::create_dir_all(path.parent().unwrap_or(directory));
+        created.and_then(|()| fs::write(&path, text)).with_context(|| format!("cannot write {}", path.display()))?;
+    }
+    Ok(())
+}
