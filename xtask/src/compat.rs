@@ -87,13 +87,19 @@ fn unpack(release: &Path) -> Result<PathBuf> {
         .args(["--no-same-owner", "-xzf"])
         .arg(release.join("sources.tar.gz"))
         .current_dir(&sources))?;
-    fs::create_dir(sources.join("api"))?;
-    for listing in find(&release.join("api"), |path| has_extension(path, "rs"))? {
+    for listing in api_listings(release)? {
+        fs::create_dir_all(sources.join("api"))?;
         fs::copy(&listing, sources.join("api").join(file_name(&listing)))?;
     }
     // The C guests include the SDK's headers by relative path.
     symlink(root().join("guest-sdk"), sources.join("guest-sdk"))?;
     Ok(sources)
+}
+
+/// Returns the programs in `directory/api`. Only release 1 has them; `cargo xtask semver` covers the later releases.
+fn api_listings(directory: &Path) -> Result<Vec<PathBuf>> {
+    let listings = directory.join("api");
+    if listings.is_dir() { find(&listings, |path| has_extension(path, "rs")) } else { Ok(Vec::new()) }
 }
 
 /// Type-checks each example as if it were in the `examples` directory of the current crate.
@@ -107,7 +113,7 @@ fn check_examples(sources: &Path) -> Result<()> {
         }
     }
     // Each of these programs names every public item of the crate that it is named after.
-    for listing in find(&sources.join("api"), |path| has_extension(path, "rs"))? {
+    for listing in api_listings(sources)? {
         libraries.type_check(&listing, file_name(&listing).trim_end_matches(".rs"))?;
     }
     // A board description is a `Board` literal that husk-mcu-wire includes.
@@ -187,12 +193,18 @@ fn check_manifests(sources: &Path) -> Result<()> {
 fn check_guests(sources: &Path) -> Result<()> {
     const TARGETS: [&str; 3] = [WASIP2, WASIP1, BARE_WASM];
     setup::targets(&TARGETS)?;
+    setup::clang()?;
+    let clang = Clang::find().context("no C compiler for Wasm was found; run `cargo xtask setup`")?;
+
     let manifest = workspace(sources, "examples/guests")?;
     let packages = metadata(cargo().args(["metadata", "--no-deps", "--manifest-path"]).arg(&manifest))?;
     for target in TARGETS {
         let mut check = Toolchain::require(target)?.cargo(target);
         check.args(["check", "--release", "--target", target, "--manifest-path"]).arg(&manifest);
         check.arg("--target-dir").arg(guests::dir().join("build"));
+        // The build script of ring compiles C code even for a check.
+        let suffix = target.replace('-', "_");
+        check.env(format!("CC_{suffix}"), &clang.program).env(format!("AR_{suffix}"), "ar");
         for package in array(&packages["packages"]) {
             let targets = package["metadata"]["husk"]["targets"].as_array();
             if targets.map_or(target == WASIP2, |targets| targets.contains(&target.into())) {
@@ -202,8 +214,6 @@ fn check_guests(sources: &Path) -> Result<()> {
         run_quietly(&mut check)?;
     }
 
-    setup::clang()?;
-    let clang = Clang::find().context("no C compiler for Wasm was found; run `cargo xtask setup`")?;
     for guest in find(&sources.join("examples/guests"), |path| path.is_dir() && !path.join("Cargo.toml").exists())? {
         let mut check = Command::new(&clang.program);
         // Clang reports a missing function or a changed parameter type only as a warning.

@@ -576,4 +576,6 @@ mod peripheral_tests;
 #[cfg(test)]
 mod reference;
 #[cfg(test)]
+mod released;
+#[cfg(test)]
 mod tests;

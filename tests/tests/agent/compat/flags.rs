@@ -1,5 +1,6 @@
 //! Every released subcommand and flag is still recognized.
 
+use std::collections::BTreeSet;
 use std::fs;
 
 use super::fixtures;
@@ -22,7 +23,10 @@ fn every_released_flag_is_recognized() {
     assert!(!is_recognized(&world, &["bundle", "no-such-subcommand"], "--help"));
 
     let mut missing = Vec::new();
-    for line in fs::read_to_string(fixtures::path("flags.txt")).expect("the fixture exists").lines() {
+    let lists = ["flags.txt", "../v2/flags.txt"]
+        .map(|list| fs::read_to_string(fixtures::path(list)).expect("the fixture exists"));
+    let lines: BTreeSet<_> = lists.iter().flat_map(|list| list.lines()).collect();
+    for line in lines {
         let (flags, command): (Vec<_>, Vec<_>) = line.split(' ').skip(1).partition(|word| word.starts_with('-'));
         let unknown = flags.iter().filter(|flag| !is_recognized(&world, &command, flag));
         missing.extend(unknown.map(|flag| format!("husk {} {flag}", command.join(" "))));
