@@ -8,17 +8,21 @@ mod compat;
 mod conformance;
 mod debian;
 mod demo;
+mod deny;
 mod dist;
 mod fuzz;
 mod guests;
 mod languages;
 mod missing;
+mod linter;
 mod mutants;
 mod nextest;
 mod packages;
 mod python;
 mod run;
 mod sbom;
+mod sdk;
+mod semver;
 mod setup;
 mod sim;
 mod small;
@@ -29,6 +33,7 @@ mod test;
 mod tests_run;
 mod toolchain;
 mod vectors;
+mod workflows;
 
 use std::process::ExitCode;
 
@@ -56,6 +61,10 @@ const TASKS: &[Task] = &[
     soak::TASK,
     conformance::TASK,
     compat::TASK,
+    semver::TASK,
+    sdk::TASK,
+    deny::TASK,
+    workflows::TASK,
     fuzz::TASK,
     mutants::TASK,
     bench::TASK,

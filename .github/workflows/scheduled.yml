@@ -1,0 +1,16 @@
+name: Scheduled
+
+on:
+  schedule:
+  - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  shards:
+    uses: ./.github/workflows/shards.yml
+
+  updates:
+    uses: ./.github/workflows/updates.yml
