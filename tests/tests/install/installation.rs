@@ -16,7 +16,7 @@ const POD: &str = include_str!("pod.yaml");
 const APP_LOG: &str = "written by init";
 
 /// Limit for a pod to finish. An unoptimised binary on a busy machine needs minutes to compile the images.
-const POD_TIMEOUT: &str = "15m";
+pub(crate) const POD_TIMEOUT: &str = "15m";
 
 /// A temporary directory for installing into. It is deleted on drop.
 pub(crate) struct Installation {
