@@ -21,6 +21,7 @@ pub(crate) mod mcu;
 mod own_modules;
 mod packages;
 mod programs;
+mod released;
 mod roots;
 mod strip;
 pub(crate) mod tier;
@@ -46,17 +47,17 @@ pub(crate) const TASK: Task = Task {
     summary: "Build an image for a board, and run or test it under QEMU",
     help: "\
 Usage: cargo xtask boards list
-       cargo xtask boards build BOARD [--compiler] [--data DIR | --pods FILE...] [--version VERSION]
+       cargo xtask boards build BOARD [--run-only] [--data DIR | --pods FILE...] [--version VERSION]
                                 [--wifi] [--key FILE] [--delta-from FILE]... [--bundle FILE]...
-       cargo xtask boards run BOARD [--compiler] [--data DIR | --pods FILE...] [--version VERSION]
+       cargo xtask boards run BOARD [--run-only] [--data DIR | --pods FILE...] [--version VERSION]
                               [--memory SIZE] [--u-boot]
-       cargo xtask boards test BOARD [--compiler] [NAME...]
+       cargo xtask boards test BOARD [NAME...]
        cargo xtask boards bench MICROCONTROLLER
        cargo xtask boards prepare [--all | --shard NAME]
        cargo xtask boards lock [--check]
 
 build   fetches the kernel (a Debian package, unpacked but not installed), builds a static husk for the
-        board, and writes to target/boards/BOARD: the kernel, an initramfs with husk as
+        board, and writes to target/boards/BOARD: the kernel, the compiler, an initramfs with husk as
         PID 1, and a data partition. For a real board these are combined in card.img.
         BOARD-VERSION.huskup is the signed update file, and system.img is a card without its data
         partition. BOARD-VERSION.cdx.json is the SBOM, and BOARD-VERSION.licenses.txt has the licence
@@ -74,7 +75,8 @@ lock    writes the newest versions of the images' Debian packages to boards/linu
         prints the changes. With --check, it writes nothing and fails if the file is stale. If Debian
         has removed a locked version, a build warns and uses the newest; HUSK_DEBIAN_LOCKED=1 makes it fail.
 
---compiler   build a husk that can compile modules, instead of the run-only one
+--run-only   omit the compiler, so that the board runs only signed, precompiled code
+--compiler   include it, which is the default
 --wifi       add wpa_supplicant and the radio's driver and firmware to the image
 --data       contents of the data partition: bundles/, trust.d/, credentials/, board.yaml, config.yaml
 --pods       fill the data partition with a signed bundle of these manifests, and with credentials
@@ -96,6 +98,9 @@ The Rust standard library sources come from rustup or Debian; cross compilers an
 /// Timestamp of the files in an image. It is constant, so that the deltas between builds stay small. Only husk and its
 /// configuration have the [date of the sources](crate::source_date), at which a board without an RTC starts.
 const BUILD_TIME: u64 = crate::source_date::EARLIEST;
+
+/// The test that needs the image of release 2, which takes long to build.
+const RELEASED_TEST: &str = "engine_update::board_of_release_2_updates_and_rolls_back";
 
 fn boards(mut arguments: Arguments) -> Result<()> {
     let Some(subcommand) = arguments.subcommand()? else {
@@ -128,7 +133,12 @@ fn boards(mut arguments: Arguments) -> Result<()> {
         return mcu::run_subcommand(&subcommand, &mcus, arguments);
     }
     let board = Board { with_wifi: arguments.contains("--wifi"), ..Board::find(&name)? };
-    let flavour = if arguments.contains("--compiler") { Flavour::WithCompiler } else { Flavour::RunOnly };
+    let flavour = match (arguments.contains("--compiler"), arguments.contains("--run-only")) {
+        (true, true) => bail!("--compiler cannot be used with --run-only; remove one of them"),
+        (false, true) if subcommand == "test" => bail!("the tests boot the board both ways; remove --run-only"),
+        (false, true) => Flavour::RunOnly,
+        (_, false) => Flavour::WithCompiler,
+    };
     match subcommand.as_str() {
         "build" => {
             let version = update_file::version_from_args(&mut arguments)?;
@@ -170,7 +180,14 @@ fn boards(mut arguments: Arguments) -> Result<()> {
             setup::control_plane()?;
             setup::registry()?;
             guests::build_all()?;
-            run_tests(&board.name, "boards", &arguments.finish())
+
+            let names = arguments.finish();
+            let is_selected = |name: &OsString| name.to_str().is_some_and(|name| RELEASED_TEST.contains(name));
+            let mut filters = names.iter().filter(|name| !name.as_encoded_bytes().starts_with(b"-")).peekable();
+            if filters.peek().is_none() || filters.any(is_selected) {
+                released::prepare(&board)?;
+            }
+            run_tests(&board.name, "boards", &names)
         }
         other => bail!("unknown subcommand `{other}`; expected list, build, run or test"),
     }

@@ -50,6 +50,10 @@ the checkout. docs/building.md describes the shards. The steps, in order:
   browser      (--all) test the status page in Chromium
   languages    (--all) lint, build and run the guests in Go, Python, JavaScript and Zig
   compat       (--all) compile the released examples, guests and board crates
+  semver       (--all) compare the public signatures with those of release 2
+  sdk          (--all) package husk-guest
+  deny         (--all) check the licences and sources of dependencies with cargo-deny
+  workflows    (--all) check the GitHub workflows with actionlint
   boards       test one emulated Linux board and one microcontroller (--all: every board)
   conformance  check that each claimed row has a test that passed, and docs/conformance.md
 

@@ -1,7 +1,7 @@
 //! Benchmarks the engine alone: container start time, memory per idle container, SIGKILL latency, and wasmtime's
 //! allocators.
 //!
-//! `cargo run --release -p husk-engine --example density [COUNT] [RESERVATION_IN_MIB]`
+//! `cargo run --profile dist -p husk-engine --example density [COUNT] [RESERVATION_IN_MIB]`
 
 use std::time::{Duration, Instant};
 

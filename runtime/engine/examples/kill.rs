@@ -3,7 +3,7 @@
 //! A guest is checked after each fuel slice and at each host call. It is not interrupted within one instruction or one
 //! host call, so guests that spend all their time in those have the highest latency.
 //!
-//! `cargo run --release -p husk-engine --example kill [COUNT]`
+//! `cargo run --profile dist -p husk-engine --example kill [COUNT]`
 
 use std::time::{Duration, Instant};
 

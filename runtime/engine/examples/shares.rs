@@ -1,6 +1,6 @@
 //! Measures how accurately CPU limits and requests are enforced.
 //!
-//! `cargo run --release --workspace --example shares [SECONDS]`
+//! `cargo run --profile dist --workspace --example shares [SECONDS]`
 
 use std::fs;
 use std::path::{Path, PathBuf};

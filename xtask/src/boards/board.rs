@@ -38,7 +38,7 @@ pub(super) struct Board {
     pub(super) optimization: Optimization,
 }
 
-/// The trade-off between build time and size of an image or firmware.
+/// The trade-off between build time and size of an image.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Optimization {
     /// As released. The budgets apply to this build.
@@ -89,19 +89,21 @@ pub(super) struct UBoot {
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Budget {
-    /// Maximum size in bytes of the binary without a compiler.
+    /// Maximum size in bytes of `husk`.
     pub(super) run_only: u64,
-    /// Maximum size in bytes of the binary with a compiler.
-    pub(super) with_compiler: u64,
+    /// Maximum size in bytes of `husk-compiler`.
+    pub(super) compiler: u64,
     pub(super) running: Option<Running>,
 }
 
 /// The budgets that can be checked only on a running board.
 #[derive(Debug, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Running {
     /// RAM with which the example pod `edge-gateway` must run, such as `96M`.
     memory: String,
+    /// RAM with which the board must be able to compile the toolbox.
+    compile_memory: Option<String>,
     /// Maximum proportional set size of an idle agent, in bytes.
     idle: Option<u64>,
     /// Maximum time from the start of PID 1 to the first pod, in seconds.

@@ -10,6 +10,7 @@ use husk_slots::{BootState, Disk as _};
 use husk_update::Slot;
 
 use super::board::{Board, Card, boards_dir};
+use super::husk::Program;
 use super::kernel::Unpacked;
 use super::{disk, fat};
 use crate::debian;
@@ -52,7 +53,8 @@ fn add_ramoops(tree: &Path, address: u32) -> Result<()> {
 pub(super) fn make_slot(slot: &Path, boot: &Path, initramfs: &[u8]) -> Result<()> {
     let (mut files, last) = (contents(boot)?, slot.with_file_name("initramfs.img"));
     fs::write(&last, initramfs).with_context(|| format!("{}", last.display()))?;
-    // The initramfs changes most often. As the last file, it does not move the others.
+    // The programs change most often. As the last files, they do not move the others.
+    files.sort_by_key(|(_, path)| path.as_os_str() == Program::Compiler.name());
     files.push((last.clone(), "initramfs.img".into()));
     fat::make(slot, SLOT_SIZE, "HUSK-SLOT", &files)?;
     let file = File::options().read(true).write(true).open(slot)?;

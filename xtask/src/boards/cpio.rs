@@ -24,6 +24,7 @@ struct Entry {
 /// File type bits of the mode.
 const DIRECTORY: u32 = 0o040_000;
 const FILE: u32 = 0o100_000;
+const SYMLINK: u32 = 0o120_000;
 const CHARACTER_DEVICE: u32 = 0o020_000;
 
 impl Archive {
@@ -47,6 +48,12 @@ impl Archive {
             major_minor: (0, 0),
             content: Vec::new(),
         });
+    }
+
+    /// Adds a symlink.
+    pub(super) fn symlink(&mut self, path: &str, target: &str) {
+        self.parents(path);
+        self.0.insert(path.into(), Entry { mode: SYMLINK | 0o777, major_minor: (0, 0), content: target.into() });
     }
 
     /// Adds a character device.

@@ -37,6 +37,8 @@ pub(crate) struct Cross {
     pub(crate) gcc: &'static str,
     /// Flags for rustc that reduce code size.
     pub(super) flags: &'static [&'static str],
+    /// Flags that every program needs when it is linked.
+    pub(super) link_flags: &'static [&'static str],
     /// Size flags that apply only to the final binary.
     pub(super) final_flags: &'static [&'static str],
 }
@@ -53,6 +55,8 @@ const CROSS: &[Cross] = &[
         architecture: "arm64",
         gcc: "aarch64-linux-gnu-gcc",
         flags: &[],
+        // The Cortex-A53 of a Raspberry Pi 3 has this erratum, which no emulator shows.
+        link_flags: &["-Clink-arg=--fix-cortex-a53-843419"],
         final_flags: &[
             "-Cllvm-args=-machine-outliner-reruns=2 -homogeneous-prolog-epilog",
             // Merge functions that differ only in constants, such as the functions that they call.
@@ -64,6 +68,7 @@ const CROSS: &[Cross] = &[
         architecture: "riscv64",
         gcc: "riscv64-linux-gnu-gcc",
         flags: &["-Ctarget-feature=+relax,+save-restore", "-Ccode-model=small"],
+        link_flags: &[],
         final_flags: &[],
     },
     Cross {
@@ -71,6 +76,7 @@ const CROSS: &[Cross] = &[
         architecture: "armhf",
         gcc: "arm-linux-gnueabihf-gcc",
         flags: &["-Ctarget-feature=+thumb-mode"],
+        link_flags: &[],
         final_flags: &[],
     },
     Cross {
@@ -78,6 +84,7 @@ const CROSS: &[Cross] = &[
         architecture: "amd64",
         gcc: "x86_64-linux-gnu-gcc",
         flags: &[],
+        link_flags: &[],
         final_flags: &[],
     },
 ];

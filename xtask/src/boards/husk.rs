@@ -1,80 +1,125 @@
-//! Builds husk for a board: cross-compiled, static, and without the features that a board does not need.
+//! Builds Husk's programs for a board: cross-compiled, static, and without the features that a board does not need.
 
 use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
 
+use super::board::Optimization;
 use super::cross::Cross;
 use super::strip::strip;
 use super::{Board, call_order};
 use crate::run::{run_quietly, target_dir};
-use crate::sbom::{Features, Program};
+use crate::sbom::{self, Features};
 use crate::small;
 
-/// The Cargo profile for board builds.
-const PROFILE: &str = "board";
-
-/// Feature set of a board's husk binary.
+/// The programs that an image contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Flavour {
-    /// Runs only precompiled code with a trusted signature.
+    /// Only `husk`, which then runs only precompiled code with a trusted signature.
     RunOnly,
-    /// Also compiles modules.
+    /// Also `husk-compiler`.
     WithCompiler,
 }
 
-/// Builds the binary, checks it against the size budget, and returns its path.
-pub(super) fn build(board: &Board, flavour: Flavour) -> Result<PathBuf> {
-    let budget = match flavour {
-        Flavour::RunOnly => board.budget.run_only,
-        Flavour::WithCompiler => board.budget.with_compiler,
-    };
-    // Use one target directory per target: Cargo locks the whole directory, and boards are built in parallel.
-    let build_dir = target_dir().join("boards").join(&board.target);
-    let cross = Cross::find(&board.target)?;
-    let libc = cross.libc()?;
-    // A board has no shared libraries.
-    let mut flags = vec!["-Ctarget-feature=+crt-static", "-Crelocation-model=static"];
-    flags.extend(libc.rustc.iter().map(String::as_str));
-    flags.extend(cross.flags);
-    let mut cargo = small::cargo_for("rustc", &board.target, "std,panic_abort", &flags)?;
-    cargo.env("TARGET_CC", cross.gcc);
-    cargo.env("TARGET_CFLAGS", format!("{} -fno-asynchronous-unwind-tables", libc.gcc));
-    cargo.args(["--package", "husk", "--bin", "husk", "--no-default-features", "--features", features(flavour)]);
-    cargo.args(["--profile", PROFILE, "--target-dir"]).arg(&build_dir);
-    // A copy is stripped below. The original keeps its symbols for debugging.
-    cargo.args(["--", "-Cstrip=none", "-Clink-arg=-lgcc"]);
-    cargo.arg(small::OUTLINE_ALL).args(small::FINAL_FLAGS).args(cross.final_flags);
-    let link_inputs = board.target.starts_with("riscv64").then(|| build_dir.join(format!("link-{flavour:?}.tar")));
-    cargo.args(link_inputs.iter().map(|archive| format!("-Clink-arg=--reproduce={}", archive.display())));
-    run_quietly(&mut cargo).with_context(|| format!("husk for {}", board.target))?;
-    let stripped_path = board.output().join("husk");
-    let unstripped_path = build_dir.join(&board.target).join(PROFILE).join("husk");
-    let unstripped = match link_inputs {
-        Some(inputs) => call_order::relink(cross, &unstripped_path, &inputs)?,
-        None => fs::read(unstripped_path)?,
-    };
-    fs::write(&stripped_path, strip(board, &unstripped)?)?;
-    let bytes = fs::metadata(&stripped_path)?.len();
-    ensure!(
-        bytes <= budget,
-        "{}: {bytes} bytes, but the budget.toml of {} allows only {budget}",
-        stripped_path.display(),
-        board.name
-    );
-    Ok(stripped_path)
+/// A program of a board.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Program {
+    Husk,
+    Compiler,
 }
 
-/// Returns the package and the features of the binary, for the SBOM.
-pub(super) fn program(flavour: Flavour) -> Program<'static> {
-    Program { package: "husk", features: Features::Only(features(flavour)) }
+impl Flavour {
+    pub(super) fn programs(self) -> &'static [Program] {
+        match self {
+            Self::RunOnly => &[Program::Husk],
+            Self::WithCompiler => &[Program::Husk, Program::Compiler],
+        }
+    }
 }
 
-fn features(flavour: Flavour) -> &'static str {
-    // The Cargo feature `terse` compiles out log messages below `info`, to save space. `compile` adds the Wasm compiler.
-    match flavour {
-        Flavour::RunOnly => "terse,cluster,controllers,network,pull",
-        Flavour::WithCompiler => "terse,cluster,controllers,network,compile,pull",
+impl Program {
+    /// Returns the name of the package and of its binary.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Husk => "husk",
+            Self::Compiler => "husk-compiler",
+        }
+    }
+
+    fn features(self) -> &'static str {
+        match self {
+            // `terse` compiles out log messages below `info`, to save space.
+            Self::Husk => "terse,cluster,controllers,network,pull",
+            Self::Compiler => "compile",
+        }
+    }
+
+    /// Returns the package and the features, for the SBOM.
+    pub(super) fn for_sbom(self) -> sbom::Program<'static> {
+        sbom::Program { package: self.name(), features: Features::Only(self.features()) }
+    }
+
+    /// Returns the path of the built program.
+    pub(super) fn path(self, board: &Board) -> PathBuf {
+        board.output().join(self.name())
+    }
+
+    /// Builds the program, and checks a fully optimised one against its size budget.
+    pub(super) fn build(self, board: &Board) -> Result<()> {
+        let path = self.path(board);
+        let binary = strip(board, &self.link(board).with_context(|| format!("{} for {}", self.name(), board.target))?)?;
+        fs::write(&path, &binary).with_context(|| format!("{}", path.display()))?;
+
+        let budget = match self {
+            Self::Husk => board.budget.run_only,
+            Self::Compiler => board.budget.compiler,
+        };
+        ensure!(
+            binary.len() as u64 <= budget || board.optimization == Optimization::Quick,
+            "{}: {} bytes, but the budget.toml of {} allows only {budget}",
+            path.display(),
+            binary.len(),
+            board.name
+        );
+        Ok(())
+    }
+
+    /// Returns the binary with its symbols. It also stays in the build directory, for debugging.
+    fn link(self, board: &Board) -> Result<Vec<u8>> {
+        // Use one target directory per target: Cargo locks the whole directory, and boards are built in parallel.
+        let build_dir = target_dir().join("boards").join(&board.target);
+        let profile = match board.optimization {
+            Optimization::Full => "board",
+            Optimization::Quick => "board-quick",
+        };
+        let cross = Cross::find(&board.target)?;
+        let libc = cross.libc()?;
+
+        // A board has no shared libraries.
+        let mut flags = vec!["-Ctarget-feature=+crt-static", "-Crelocation-model=static"];
+        flags.extend(libc.rustc.iter().map(String::as_str));
+        flags.extend(cross.flags);
+        let mut cargo = small::cargo_for("rustc", &board.target, "std,panic_abort", &flags)?;
+        cargo.env("TARGET_CC", cross.gcc);
+        cargo.env("TARGET_CFLAGS", format!("{} -fno-asynchronous-unwind-tables", libc.gcc));
+        cargo.args(["--package", self.name(), "--bin", self.name(), "--no-default-features"]);
+        cargo.args(["--features", self.features(), "--profile", profile, "--target-dir"]).arg(&build_dir);
+        cargo.args(["--", "-Cstrip=none", "-Clink-arg=-lgcc"]).args(cross.link_flags);
+
+        // These flags trade speed for size. The compiler is not kept in RAM, and pods wait for it.
+        let is_shrunk = self == Self::Husk && board.optimization == Optimization::Full;
+        if is_shrunk {
+            cargo.arg(small::OUTLINE_ALL).args(small::FINAL_FLAGS).args(cross.final_flags);
+        }
+        let link_inputs = (is_shrunk && board.target.starts_with("riscv64")).then(|| build_dir.join("link.tar"));
+        cargo.args(link_inputs.iter().map(|archive| format!("-Clink-arg=--reproduce={}", archive.display())));
+        run_quietly(&mut cargo)?;
+
+        let linked = build_dir.join(&board.target).join(profile).join(self.name());
+        match link_inputs {
+            Some(inputs) => call_order::relink(cross, &linked, &inputs),
+            None => Ok(fs::read(linked)?),
+        }
     }
 }

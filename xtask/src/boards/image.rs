@@ -1,4 +1,4 @@
-//! A board's boot image: a kernel and an initramfs that contains husk, as separate files and as the content of a slot.
+//! A board's boot image: a kernel, the compiler and an initramfs that contains husk, as separate files and as the content of a slot.
 
 use std::fs;
 use std::ops::Range;
@@ -10,27 +10,19 @@ use husk_slots::layout;
 use husk_update::{RELEASE_FILE, Release, Slot, Version};
 
 use super::cpio::Archive;
-use super::husk::Flavour;
+use super::husk::{Flavour, Program};
 use super::kernel::Unpacked;
 use super::strip::strip;
-use super::{BUILD_TIME, Board, card, disk, husk, kernel, loader, own_modules, programs, roots};
+use super::{BUILD_TIME, Board, card, disk, kernel, loader, own_modules, programs, roots};
 
 /// Kernel modules that init needs on every board. ext4 requests its checksum module only at mount time. The USB host
 /// is among them because pods and the network may depend on a USB adapter.
 const COMMON_MODULES: &[&str] = &["crc32c_generic", "ext4", "overlay", "i2c-dev", "xhci-pci"];
+/// Kernel modules with which init mounts a slot.
+const SLOT_MODULES: &[&str] = &["vfat", "nls_cp437", "nls_ascii"];
 /// Kernel modules for USB drives.
-const USB_MODULES: &[&str] = &[
-    "vfat",
-    "exfat",
-    "nls_cp437",
-    "nls_ascii",
-    "nls_utf8",
-    "crct10dif_generic",
-    "crc64_rocksoft_generic",
-    "sd_mod",
-    "usb-storage",
-    "uas",
-];
+const USB_MODULES: &[&str] =
+    &["exfat", "nls_utf8", "crct10dif_generic", "crc64_rocksoft_generic", "sd_mod", "usb-storage", "uas"];
 
 /// Size in bytes of a `virt` machine's disk, which consists only of the data partition.
 const DISK_SIZE: u64 = 256 << 20;
@@ -39,6 +31,8 @@ const DISK_SIZE: u64 = 256 << 20;
 pub(super) struct Image {
     pub(super) kernel: PathBuf,
     pub(super) initramfs: PathBuf,
+    /// Path of the same initramfs without the compiler, for the tests of a run-only board.
+    pub(super) run_only_initramfs: PathBuf,
     /// Path of the data partition or SD card image, once it has been created.
     pub(super) disk: PathBuf,
     pub(super) flavour: Flavour,
@@ -47,7 +41,7 @@ pub(super) struct Image {
     pub(super) slot: PathBuf,
     /// Path of the image of everything on a card before the data partition.
     pub(super) system: PathBuf,
-    program: PathBuf,
+    programs: Vec<PathBuf>,
 }
 
 /// Builds a board's image.
@@ -63,31 +57,51 @@ pub(super) fn build(board: &Board, flavour: Flavour, version: Version) -> Result
     }
     loader::gather(board, &selector, &boot)?;
     let mut archive = root_archive(board, &kernel)?;
+
+    flavour.programs().iter().try_for_each(|program| program.build(board))?;
     let image = Image {
         kernel: boot.join("kernel"),
         initramfs: boot.join("initramfs.cpio.gz"),
+        run_only_initramfs: board.output().join("run-only.cpio.gz"),
         disk: board.output().join(if board.card.is_some() { "card.img" } else { "data.ext4" }),
-        program: husk::build(board, flavour)?,
+        programs: flavour.programs().iter().map(|program| program.path(board)).collect(),
         flavour,
         release: Release::new(&board.name, version, flavour == Flavour::WithCompiler),
         slot: board.output().join("slot.img"),
         system: board.output().join("system.img"),
     };
     fs::copy(kernel.image()?, &image.kernel).with_context(|| format!("{}", image.kernel.display()))?;
+    let programs: Vec<_> = flavour.programs().iter().map(|program| program.for_sbom()).collect();
+    super::contents::write_for_image(board, &image.release.version, &programs, &boot)?;
+
     // In a slot, husk and its configuration are not compressed, so that a small change makes a small delta.
     let mut own = archive.split_off("etc/husk/");
     own.file(RELEASE_FILE.trim_start_matches('/'), 0o644, image.release.to_json().into_bytes());
-    own.file("init", 0o755, fs::read(&image.program)?);
+    own.file("init", 0o755, fs::read(Program::Husk.path(board))?);
     let base = archive.write(BUILD_TIME)?;
-    super::contents::write_for_image(board, &image.release.version, &[husk::program(flavour)], &boot)?;
+    let link = if flavour == Flavour::WithCompiler { add_compiler(board, &boot)? } else { Vec::new() };
     // The time of `/init` is the earliest time that a board's clock can have.
     let date = crate::source_date::get()?;
-    card::make_slot(&image.slot, &boot, &[&base[..], &own.write_uncompressed(date)?].concat())?;
+    card::make_slot(&image.slot, &boot, &[&base[..], &link, &own.write_uncompressed(date)?].concat())?;
     card::make_system(&image.system, &selector, &image.slot)?;
+
     // An emulator that starts the kernel directly may have little RAM, so everything is compressed for it.
-    fs::write(&image.initramfs, [base, own.write(date)?].concat())
-        .with_context(|| format!("{}", image.initramfs.display()))?;
+    let run_only = [base, own.write(date)?].concat();
+    for (path, content) in [(&image.initramfs, [&run_only[..], &link].concat()), (&image.run_only_initramfs, run_only)]
+    {
+        fs::write(path, content).with_context(|| format!("{}", path.display()))?;
+    }
     Ok(image)
+}
+
+/// Copies the compiler among the files of the slot. Returns an initramfs archive with the symlink by which husk finds it.
+fn add_compiler(board: &Board, boot: &Path) -> Result<Vec<u8>> {
+    let name = Program::Compiler.name();
+    fs::copy(Program::Compiler.path(board), boot.join(name))?;
+
+    let mut archive = Archive::default();
+    archive.symlink(name, &format!("/boot/{name}"));
+    archive.write(BUILD_TIME)
 }
 
 /// Returns the initramfs contents, except for the husk binary.
@@ -110,8 +124,13 @@ fn root_archive(board: &Board, kernel: &Unpacked) -> Result<Archive> {
         // The file ends inside its `husk` section, so this key is added to that section.
         archive.append("etc/husk/config.yaml", &format!("  devices: {devices}\n"));
     }
-    let names: Vec<&str> =
-        board.kernel.modules.iter().map(String::as_str).chain(COMMON_MODULES.iter().copied()).collect();
+    let names: Vec<&str> = board
+        .kernel
+        .modules
+        .iter()
+        .map(String::as_str)
+        .chain(COMMON_MODULES.iter().chain(SLOT_MODULES).copied())
+        .collect();
     let (mut boot_modules, mut usb_modules) = (kernel.modules(&names)?, kernel.modules(USB_MODULES)?);
     boot_modules.extend(own_modules::build(board, kernel)?);
     usb_modules.retain(|module| !boot_modules.contains(module));
@@ -145,11 +164,12 @@ impl Image {
     pub(super) fn describe(&self) -> Result<String> {
         let line =
             |path: &PathBuf| Ok(format!("{:>8.2} MB  {}", fs::metadata(path)?.len() as f64 / 1e6, path.display()));
-        let lines: Result<Vec<_>> =
-            [&self.program, &self.initramfs, &self.kernel, &self.slot, &self.system, &self.disk]
-                .into_iter()
-                .map(line)
-                .collect();
+        let lines: Result<Vec<_>> = self
+            .programs
+            .iter()
+            .chain([&self.initramfs, &self.kernel, &self.slot, &self.system, &self.disk])
+            .map(line)
+            .collect();
         Ok(lines?.join("\n"))
     }
 }

@@ -20,8 +20,11 @@ const U_BOOT_MEMORY: &str = "256M";
 /// The way in which a `virt` machine starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Start {
-    /// The emulator loads the kernel, and the disk is only a data partition. This is the faster way.
+    /// The emulator loads the kernel, and the disk is only a data partition. A second one holds the compiler. This is the
+    /// faster way.
     Direct,
+    /// The same without the compiler.
+    DirectRunOnly,
     /// U-Boot boots a slot of a whole card, so the machine can be updated.
     UBoot,
 }
@@ -41,11 +44,11 @@ fn command(board: &Board, image: &Image, start: Start) -> Vec<String> {
     args.push("-nographic".into());
     let Some(console) = &board.machine.console else { return args };
     match start {
-        Start::Direct => args.extend([
+        Start::Direct | Start::DirectRunOnly => args.extend([
             "-kernel".into(),
             image.kernel.display().to_string(),
             "-initrd".into(),
-            image.initramfs.display().to_string(),
+            if start == Start::Direct { &image.initramfs } else { &image.run_only_initramfs }.display().to_string(),
             "-append".into(),
             kernel_options(console),
         ]),
@@ -57,6 +60,10 @@ fn command(board: &Board, image: &Image, start: Start) -> Vec<String> {
         ["-device", "virtio-rng-device"],
     ];
     args.extend(devices.into_iter().flatten().map(String::from));
+    if start == Start::Direct && image.flavour == Flavour::WithCompiler {
+        let drive = format!("file={},format=raw,if=none,id=slot,readonly=on", image.slot.display());
+        args.extend(["-drive".into(), drive, "-device".into(), "virtio-blk-device,drive=slot".into()]);
+    }
     args
 }
 
@@ -92,10 +99,12 @@ pub(super) fn prepare(board: &Board, image: &Image) -> Result<()> {
     let path = super::tier::description(&board.name);
     let description = json!({
         "command": command(board, image, Start::Direct),
+        "run_only_command": command(board, image, Start::DirectRunOnly),
         "u_boot": {
             "command": command(board, image, Start::UBoot),
             "memory": U_BOOT_MEMORY,
             "system": image.system,
+            "released_system": super::released::system_image(board)?,
             "slot": image.slot,
             "release": image.release,
         },
@@ -103,7 +112,6 @@ pub(super) fn prepare(board: &Board, image: &Image) -> Result<()> {
         "code": board.code,
         "modules": ([&board.kernel.modules[..], &board.kernel.own].concat()),
         "has_simulated_radios": super::wifi::is_simulated(board),
-        "has_compiler": image.flavour == Flavour::WithCompiler,
         "budget": board.budget.running,
     });
     std::fs::write(&path, format!("{description:#}")).with_context(|| format!("{}", path.display()))

@@ -12,7 +12,7 @@ use object::{LittleEndian as LE, Object as _, ObjectSection as _, ObjectSymbol a
 use pico_args::Arguments;
 use serde::{Deserialize, Serialize};
 
-use super::board::{Optimization, read};
+use super::board::read;
 use super::data::keys;
 use super::tier;
 use crate::run::{build, root, run, run_quietly, target_dir};
@@ -44,8 +44,6 @@ pub(super) struct Mcu {
     flash: u32,
     /// `None` for a real board.
     emulator: Option<Emulator>,
-    #[serde(skip)]
-    pub(super) optimization: Optimization,
 }
 
 #[derive(Debug, Deserialize, Serialize)]

@@ -35,7 +35,7 @@ pub(super) fn description(board: &str) -> PathBuf {
 
 /// Returns whether this machine can fetch the Debian packages that an image of a Linux board consists of.
 fn can_fetch_images() -> bool {
-    debian::is_debian()
+    debian::has_archive()
 }
 
 /// Installs the prerequisites of a Linux board, or returns [`Missing`].
@@ -131,11 +131,14 @@ fn prepare_fixtures(board: &Board, tests: TestSet) -> Result<()> {
     if tests.includes(TestSet::Network) {
         super::wifi::prepare_tests(board)?;
     }
+    if tests.includes(TestSet::Upgrade) {
+        super::released::prepare(board)?;
+    }
     Ok(())
 }
 
 fn prepare_linux(board: &Board) -> Result<()> {
-    let image = image::build(board, Flavour::RunOnly, update_file::default_version()?)?;
+    let image = image::build(board, Flavour::WithCompiler, update_file::default_version()?)?;
     if board.card.is_some() { image.make_disk(board, None) } else { machine::prepare(board, &image) }
 }
 

@@ -62,6 +62,10 @@ pub(super) const STEPS: &[Step] = &[
     Step::new("browser", Tier::All, |run| run.suite(&Suite::target("browser").with_path(browser::install()?))),
     Step::new("languages", Tier::All, |run| run.language_tests()),
     Step::new("compat", Tier::All, |_| compat::check()),
+    Step::new("semver", Tier::All, |_| crate::semver::check()),
+    Step::new("sdk", Tier::All, |_| crate::sdk::check()),
+    Step::new("deny", Tier::All, |_| crate::deny::check()),
+    Step::new("workflows", Tier::All, |_| crate::workflows::check()),
     Step::new(BOARDS, Tier::Default, |run| run.board_tests()),
     Step::new("conformance", Tier::Default, |_| conformance(true)),
 ];
