@@ -8,7 +8,6 @@ mod store;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
@@ -17,7 +16,7 @@ pub(crate) use self::lock::{Lock, REFRESH};
 pub(crate) use self::request::{Content, Request};
 pub(crate) use self::store::{Deb, fetch, fetch_one, resolve};
 pub(crate) use crate::packages::{install, program};
-use crate::run::{output, which};
+use crate::run::which;
 
 /// Debian's security updates include a recent Rust compiler for Firefox, with the sources of the standard library.
 pub(crate) const RUST_PACKAGES: &[&str] = &["rustc-web", "cargo-web", "rust-web-src"];

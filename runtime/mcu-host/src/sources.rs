@@ -7,9 +7,9 @@
 //! ```
 
 use anyhow::{Context, Result, bail};
-use husk_images::Digest;
 use husk_mcu_wire::bundle::{self, Bundle, BundleError};
 use husk_mcu_wire::manifest::Manifest;
+use sha2::{Digest as _, Sha256};
 
 use crate::modules::Modules;
 
@@ -22,7 +22,7 @@ pub(crate) fn write(manifest: &Manifest<'_>, modules: &Modules) -> Result<Vec<u8
     let binaries: Vec<&[u8]> = modules.all.iter().map(|(binary, _)| binary.as_slice()).collect();
     let sources = [MAGIC, &postcard::to_allocvec(&binaries)?].concat();
 
-    let code = [&modules.code[..], &Digest::of(&sources).bytes()].concat();
+    let code = [&modules.code[..], &Sha256::digest(&sources)].concat();
     Ok([bundle::write(manifest, &code), sources].concat())
 }
 
@@ -45,7 +45,7 @@ pub fn flashed_part(file: &[u8]) -> &[u8] {
 pub fn read_file(file: &[u8]) -> Result<Bundle<'_>, BundleError> {
     let (flashed, sources) = split(file);
     let bundle = Bundle::read(flashed)?;
-    match sources.is_empty() || flashed.ends_with(&Digest::of(sources).bytes()) {
+    match sources.is_empty() || flashed.ends_with(&Sha256::digest(sources)) {
         true => Ok(bundle),
         false => Err(BundleError::Digest),
     }

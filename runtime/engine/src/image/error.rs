@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::{ModuleFile, imports};
-use crate::target::Target;
+use husk_compiler::Target;
 
 /// Error returned when an image cannot be opened or compiled. Each message names the file and, where there is one, the
 /// remedy.

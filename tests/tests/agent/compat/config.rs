@@ -29,9 +29,10 @@ fn every_released_field_is_accepted() {
     world.wait_until_serving();
 
     wait_for_log(&mut world, "bundled-gateway-1", "module", "hello from C, bundled\n");
-    // The bundle's code was not compiled, because it matches `metering: Epochs`. Checked before the static pod compiles
-    // anything.
-    assert_eq!(fs::read_dir(world.path("cache")).expect("the code cache exists").count(), 0);
+    // The bundle's two modules were compiled for `metering: Epochs`, and so do not count their own fuel.
+    let cached = fs::read_dir(world.path("cache")).expect("the code cache exists").flatten();
+    let code = cached.map(|file| String::from_utf8_lossy(&fs::read(file.path()).expect("code")).into_owned());
+    assert_eq!(code.map(|code| code.contains("+husk-fuel")).collect::<Vec<_>>(), [false, false]);
     fs::write(world.path("manifests/static.json"), pod.to_string()).expect("the manifest is written");
     wait_for_log(&mut world, "static-gateway-1", "app", "hello from C, world\n");
     world.event("gateway-1", "BundleTaken", "signed by key");
