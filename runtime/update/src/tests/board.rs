@@ -293,7 +293,7 @@ impl Host for Board {
         if let Some(error) = self.state().compiler_error {
             return Err(Error::Invalid(error.into()));
         }
-        self.write(|state| drop(state.engines.insert(engine.to_owned()))).map_err(Error::io("the cache"))
+        self.write(|state| state.engines.extend([engine.to_owned()])).map_err(Error::io("the cache"))
     }
 
     /// A simulated bundle consists of the name of the engine that it has code for.
