@@ -44,7 +44,7 @@ pub(crate) struct System {
 }
 
 /// The size and the kind of an update file.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct UpdateFile {
     pub(crate) size: u64,

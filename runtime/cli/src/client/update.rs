@@ -148,7 +148,18 @@ async fn stage(agent: &Agent, source: &str, allow_downgrade: bool) -> Result<boo
 }
 
 async fn switch(agent: &Agent) -> Result<(), Failure> {
-    let target = post(agent, "switch", &Value::Null).await?.target;
+    let asked = std::time::Instant::now();
+    let target = match post(agent, "switch", &Value::Null).await {
+        Ok(status) => status.target,
+        // Modules that arrived after the update was staged can take longer to compile than a request may.
+        Err(_)
+            if asked.elapsed() >= TIMEOUT && poll(agent).await.is_ok_and(|status| status.phase == Phase::Staging) =>
+        {
+            out("the board is compiling modules, and then reboots; `husk update status` shows the result");
+            return Ok(());
+        }
+        Err(failure) => return Err(failure),
+    };
     let target = target.map_or_else(|| "the update".to_owned(), |version| format!("version {version}"));
     out(format_args!("rebooting to try {target}; `husk update status` shows the result"));
     Ok(())

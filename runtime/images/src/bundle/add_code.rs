@@ -79,4 +79,31 @@ mod tests {
             assert!(store.blob(crate::Digest::of(code.as_bytes())).is_file(), "{code}");
         }
     }
+
+    #[test]
+    fn code_is_added_to_a_signed_image_that_has_none() {
+        let dir = tempfile::tempdir().expect("temp dir");
+        let path = |name: &str| dir.path().join(name);
+        let module = wat::parse_str(r#"(module (func (export "_start")))"#).expect("a module");
+        fs::write(path("app.wasm"), module).expect("written");
+        let images = ImageTable::new([("app".to_owned(), path("app.wasm"))]);
+        for (name, targets) in [("plain.tar", &[][..]), ("native.tar", &[Target::here()])] {
+            let compile = |_: Target, _: Metering, _: &[u8]| Ok(b"code".to_vec());
+            let metering = Metering::Fuel;
+            let plan = Plan { name: "edge", pods: Vec::new(), images: &images, targets, metering, compile: &compile };
+            build_with_images(plan, &["app:1".to_owned()], &path(name)).expect("a bundle");
+        }
+
+        let key = PrivateKey::generate().expect("random numbers");
+        let mut trust = Trust::default();
+        trust.add(key.public());
+        sign(&path("plain.tar"), &key).expect("signed");
+        take(&path("plain.tar"), &path("data"), &trust, &ForNode::default()).expect("imported");
+
+        let store = ImageStore::of(&path("data"));
+        let lacking = || store.images_without_code(ENGINE_VERSION, Metering::Fuel).expect("a list").len();
+        assert_eq!(lacking(), 1);
+        add_trusted_code(&path("native.tar"), &path("data"), ENGINE_VERSION).expect("added");
+        assert_eq!(lacking(), 0);
+    }
 }

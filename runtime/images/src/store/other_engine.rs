@@ -69,10 +69,12 @@ impl ImageStore {
         index.bundles.values().any(|bundle| bundle.images.contains(&digest)) || lease::is_held(&self.leases(), digest)
     }
 
-    /// Adds trusted code, whose blobs are in `staging`, to the images that have other code for the same modules.
+    /// Adds trusted code, whose blobs are in `staging`, to the signed images that contain the same modules.
     pub(crate) fn add_code(&self, staging: &Staging, code: &[AcceptedCode]) -> Result<(), StoreError> {
         let _lock = self.lock_exclusive()?;
         let mut index = self.index()?;
+        let modules: Vec<_> =
+            index.images.iter().map(|(digest, record)| self.signed_modules(*digest, record)).collect();
         for new in code {
             let (staged, stored) = (staging.blob(new.blob), self.blob(new.blob));
             // Several images of a bundle can share a module.
@@ -80,12 +82,25 @@ impl ImageStore {
                 fs::rename(&staged, &stored).map_err(io_error_at(&stored))?;
             }
             let size = fs::metadata(&stored).map_err(io_error_at(&stored))?.len();
-            index.images.values_mut().for_each(|record| add_to_record(record, new, size));
+            let records = index.images.values_mut().zip(&modules);
+            for (record, _) in records.filter(|(_, modules)| modules.contains(&new.module)) {
+                add_to_record(record, new, size);
+            }
         }
         files::sync_dir(&self.blobs()).map_err(io_error_at(&self.blobs()))?;
         index.save(self.folder())?;
         self.sweep(&index);
         Ok(())
+    }
+
+    /// Returns the digests of an image's modules, or none if the image is unsigned and so may have no code.
+    fn signed_modules(&self, digest: Digest, record: &Record) -> Vec<Digest> {
+        if record.signed_by.is_none() || !record.code.is_empty() {
+            return record.code.iter().map(|code| code.module).collect();
+        }
+
+        let image = self.open_image(digest, record).ok().flatten();
+        image.iter().flat_map(Image::module_files).map(|(_, module)| module.into()).collect()
     }
 }
 
@@ -97,10 +112,8 @@ fn has_code(record: &Record, engine: &str, metering: &str) -> bool {
 }
 
 fn add_to_record(record: &mut Record, new: &AcceptedCode, size: u64) {
-    let of_module = || record.code.iter().filter(|code| code.module == new.module);
-    if of_module().next().is_some()
-        && !of_module().any(|code| code.engine == new.engine && code.metering == new.metering)
-    {
+    let mut of_module = record.code.iter().filter(|code| code.module == new.module);
+    if !of_module.any(|code| code.engine == new.engine && code.metering == new.metering) {
         record.code.push(new.clone());
         record.blobs.push(new.blob);
         record.bytes += size;

@@ -1,5 +1,6 @@
 //! Compiles the stored modules with the compiler of the other slot, so that its system starts its pods without delay.
 
+use std::fs::File;
 use std::os::fd::AsRawFd as _;
 use std::path::Path;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use husk_images::ImageStore;
 use husk_images::internal::images_for_engine;
 use husk_node::host::machine;
 use husk_update::{Error, Host as _, Slot};
+use tokio::runtime::{Builder, Runtime};
 
 use super::host::{BoardHost, agent_data_dir, configuration, eviction_threshold};
 use crate::logging::log;
@@ -21,6 +23,15 @@ use crate::{DATA, system_slot};
 const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Memory that must stay available above the eviction thresholds, in bytes.
 const MEMORY_MARGIN: u64 = 4 << 20;
+
+/// A compiler that is ready to start, and its tasks.
+struct Work {
+    runtime: Runtime,
+    compiler: AheadCompiler,
+    tasks: Vec<Task>,
+    /// The compiler's executable, whose only path is that of this descriptor.
+    _program: File,
+}
 
 /// A module to compile.
 struct Task {
@@ -32,28 +43,41 @@ struct Task {
 }
 
 /// Compiles each module that has code for the running system and none for `engine`, the engine of the system in `slot`.
+///
+/// Fails only if a needed module cannot be compiled. A fault of the running system, such as a damaged store, must not
+/// keep out the update that may repair it. The new system then compiles during its trial.
 pub(super) fn compile_ahead(slot: Slot, engine: &str, progress: &dyn Fn(String)) -> Result<(), Error> {
+    let configuration = configuration();
+    let work = match prepare(slot, engine, &configuration) {
+        Ok(Some(work)) => work,
+        Ok(None) => return Ok(()),
+        Err(error) => {
+            log(format_args!("update: {error}; the new system will compile the modules"));
+            return Ok(());
+        }
+    };
+
+    for (index, task) in work.tasks.iter().enumerate() {
+        progress(format!("compiling module {} of {}, of {}", index + 1, work.tasks.len(), task.image));
+        match work.runtime.block_on(compile(&work.compiler, &configuration, task)) {
+            Err(error) if !task.is_needed => log(format_args!("update: {error}")),
+            result => result?,
+        }
+    }
+    Ok(())
+}
+
+/// Opens the compiler in `slot` and lists its tasks. Returns `None` if that system has no separate compiler.
+fn prepare(slot: Slot, engine: &str, configuration: &AgentConfiguration) -> Result<Option<Work>, Error> {
     let opened =
         system_slot::open_compiler(slot).map_err(Error::io(format!("cannot read the compiler in slot {slot}")));
-    let Some(program) = opened? else { return Ok(()) };
+    let Some(program) = opened? else { return Ok(None) };
     let path = format!("/proc/{}/fd/{}", std::process::id(), program.as_raw_fd());
 
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(Error::io("cannot start the compiler"))?.block_on(async {
-        let configuration = configuration();
-        let compiler = open(&configuration, Path::new(&path)).await?;
-        let tasks = tasks(&compiler, &configuration, engine)?;
-
-        for (index, task) in tasks.iter().enumerate() {
-            progress(format!("compiling module {} of {}, of {}", index + 1, tasks.len(), task.image));
-            match compile(&compiler, &configuration, task).await {
-                // An unused module must not keep the board from being patched.
-                Err(error) if !task.is_needed => log(format_args!("update: {error}")),
-                result => result?,
-            }
-        }
-        Ok(())
-    })
+    let runtime = Builder::new_current_thread().enable_all().build().map_err(Error::io("cannot start the compiler"))?;
+    let compiler = runtime.block_on(open(configuration, Path::new(&path)))?;
+    let tasks = tasks(&compiler, configuration, engine)?;
+    Ok(Some(Work { runtime, compiler, tasks, _program: program }))
 }
 
 /// Returns the compiler at `program` with the agent's limits and cache.

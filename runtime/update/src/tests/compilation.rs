@@ -1,14 +1,18 @@
 //! The new system's compiler runs before the switch.
 
-use super::board::Board;
+use super::board::{Board, Cache};
 use super::{System, install};
 use crate::{Install, Operation, Phase, Reply};
 
-fn board_with_update() -> Board {
+fn next_system() -> System {
     let mut new = System::new("2.0.0");
     new.release.engine = "next".into();
     new.release.compiler = true;
+    new
+}
 
+fn board_with_update() -> Board {
+    let new = next_system();
     let board = Board::new(&System::new("1.0.0"));
     board.serve(&new, new.update());
     board
@@ -53,4 +57,31 @@ fn failed_compilation_prevents_the_switch_until_it_succeeds() {
 
     board.state().compiler_error = None;
     assert_eq!(board.perform(&install()), Reply::Reboot);
+}
+
+#[test]
+fn bundle_replaces_a_failed_compilation() {
+    let board = board_with_update();
+    board.state().compiler_error = Some("too costly");
+    assert_eq!(board.perform(&install()), Reply::Refused("too costly".into()));
+
+    let new = next_system();
+    board.serve(&new, new.update_with(None, &["next".into()]));
+    assert_eq!(board.perform(&install()), Reply::Reboot);
+}
+
+#[test]
+fn rollback_needs_no_compiler() {
+    let mut old = System::new("1.0.0");
+    old.release.compiler = true;
+    let new = next_system();
+    let board = Board::new(&old);
+    board.serve(&new, new.update());
+    assert_eq!(board.perform(&install()), Reply::Reboot);
+    board.reset(Cache::Kept);
+    board.with(|updater| updater.boot().and_then(|_| updater.commit())).expect("committed");
+
+    board.state().engines.remove(&old.release.engine);
+    board.state().compiler_error = Some("no memory");
+    assert_eq!(board.perform(&Operation::Rollback), Reply::Reboot);
 }

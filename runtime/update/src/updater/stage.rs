@@ -22,7 +22,9 @@ impl Updater<'_> {
         let (mut record, slot, image) = (self.load_idle()?, self.slots.running().other(), &header.manifest.image);
         let recorded = record.system_mut(slot).as_mut().filter(|system| system.image.as_ref() == Some(image));
         let Some(system) = recorded else { return Ok(false) };
-        if self.check_code(header.release()).is_err() || !self.holds(slot, image)? {
+        // The same image may come with bundles that its earlier file lacked.
+        let has_new_bundles = !header.manifest.bundles.is_empty() && system.file != Some(header.into());
+        if has_new_bundles || self.check_code(header.release()).is_err() || !self.holds(slot, image)? {
             return Ok(false);
         }
         (system.release, system.file) = (header.release().clone(), Some(header.into()));

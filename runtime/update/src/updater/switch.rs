@@ -32,6 +32,13 @@ pub enum Boot {
     },
 }
 
+/// Whether the other slot holds an update or the previous version.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Direction {
+    Forward,
+    Back,
+}
+
 impl Updater<'_> {
     /// Brings the stored state in line with the slot that has booted, and publishes the status. It must be called once
     /// per boot, before any operation. An ordinary boot writes nothing. If this fails on trial, the trial has failed.
@@ -117,7 +124,7 @@ impl Updater<'_> {
         if let Some(request) = request {
             record.handled_request = Some(request.to_owned());
         }
-        self.arm(record)
+        self.arm(record, Direction::Forward)
     }
 
     pub(super) fn roll_back(&self) -> Result<Reply, Error> {
@@ -133,11 +140,11 @@ impl Updater<'_> {
                     .into(),
             ));
         }
-        self.arm(record)
+        self.arm(record, Direction::Back)
     }
 
     /// Checks the other slot, records the board's health, and makes the next boot try that slot.
-    fn arm(&self, mut record: Record) -> Result<Reply, Error> {
+    fn arm(&self, mut record: Record, direction: Direction) -> Result<Reply, Error> {
         let (running, slot) = (self.slots.running(), self.slots.running().other());
         let damaged = || Error::Conflict(format!("the image in slot {slot} is damaged; install the update again"));
         let system = record.system_mut(slot).as_mut().ok_or_else(damaged)?;
@@ -149,7 +156,10 @@ impl Updater<'_> {
         {
             return Err(damaged());
         }
-        self.compile_for_other_slot().inspect_err(|_| self.publish())?;
+        // A rollback must not depend on resources that a faulty system may have used up.
+        if direction == Direction::Forward {
+            self.compile_for_other_slot().inspect_err(|_| self.publish())?;
+        }
         system.trials = system.trials.saturating_add(1);
         let version = system.release.version.clone();
         record.set_committed(running, self.release);
