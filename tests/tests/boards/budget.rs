@@ -5,8 +5,7 @@ use std::time::Duration;
 use husk_prerequisites::not_applicable;
 use serde_json::Value;
 
-use crate::board::{Board, until_within};
-use crate::cluster::CONFIG;
+use crate::board::Board;
 use crate::kind::BOARD_SPEC;
 use crate::site::{self, Site};
 use crate::workstation::{Workstation, job, script};
@@ -79,40 +78,4 @@ fn boot_to_first_pod_is_within_budget() {
     let seconds = up - idle - kernel;
     println!("kernel boot took {kernel:.2} s of CPU time; the first pod of a new bundle ran {seconds:.2} s later");
     assert!(seconds <= budget);
-}
-
-#[test]
-fn toolbox_compiles_within_budget() {
-    const SAMPLE: &str = "while true; do for p in /proc/[0-9]*; do
-        if [ \"$(cat $p/comm)\" = husk-compiler ]; then grep VmHWM $p/status >> /books/samples; fi
-    done 2>/dev/null; sleep 0.3; done";
-    let Some(memory) = applicable(BOARD_SPEC.budget.compile_memory.as_deref(), "compile-memory") else { return };
-
-    let workstation = Workstation::with(&[script("shell", SAMPLE)]);
-    workstation.write("data/config.yaml", CONFIG.replace("requireSignedBundles: true", "requireSignedBundles: false"));
-    let guests = ["pause", "edge-gateway", "toolbox"].map(|name| {
-        let mut binary = std::fs::read(husk_prerequisites::built::guests().join(format!("{name}.wasm"))).expect(name);
-        // An empty custom section keeps the module from sharing the shell's signed code.
-        binary.extend([0, 1, 0]);
-        workstation.write(&format!("data/{name}.wasm"), &binary);
-        (name, binary.len())
-    });
-    let mut board = Board::new(workstation);
-    board.memory = memory;
-    board.power_on();
-
-    for (name, size) in guests {
-        board.run(": > /books/samples");
-        board.create(&job(name, &format!("/data/{name}.wasm"), &["--help"]));
-        // Under emulation, the compiler may use all of its five minutes of CPU time.
-        until_within(Duration::from_secs(900), name, || has_started(&board, name).then_some(()));
-
-        let peak = numbers(&board.output("cat /books/samples")).into_iter().fold(0.0, f64::max);
-        println!("compiling {name}, of {size} bytes, took up to {:.0} MiB", peak / 1024.0);
-    }
-}
-
-fn has_started(board: &Board, name: &str) -> bool {
-    let pod = board.request("GET", &format!("{}/{name}", crate::api::PODS), None).ok();
-    ["running", "terminated"].iter().any(|state| crate::api::app(&pod)["state"][state].is_object())
 }

@@ -17,8 +17,14 @@ pub(crate) fn exits_with(code: u8) -> Vec<u8> {
     ::wat::parse_str(text).expect("a module")
 }
 
+/// Returns a module that an emulated board needs far more than two seconds to compile.
+pub(crate) fn costly() -> Vec<u8> {
+    let functions = "(func (param i32) (result i32) (i32.mul (local.get 0) (local.get 0)))".repeat(20_000);
+    ::wat::parse_str(format!(r#"(module {functions} (func (export "_start")))"#)).expect("a module")
+}
+
 /// Returns a pod in which [`Board::run`] and [`Board::output`] run scripts.
-pub(crate) fn shell() -> Value {
+fn shell() -> Value {
     let mut pod = script("shell", "trap 'exit 0' TERM; while true; do sleep 1; done");
     pod["spec"]["restartPolicy"] = "Always".into();
     pod
@@ -26,13 +32,13 @@ pub(crate) fn shell() -> Value {
 
 impl Board {
     /// Runs a script in the bundled pod `shell`, and returns its output.
-    pub(crate) fn output(&self, script: &str) -> String {
+    fn output(&self, script: &str) -> String {
         self.wait_until_ready("shell-husk");
         stdout_of(&mut self.kubectl(&["exec", "shell-husk", "--", "sh", "-c", script]))
     }
 
     /// Returns the files in the agent's cache of compiled code, with their inode numbers. Compiling again changes those.
-    pub(crate) fn cached_code(&self) -> Vec<String> {
+    fn cached_code(&self) -> Vec<String> {
         let listing = self.output("cd /books/husk/modules; for f in $(ls); do stat -c '%i %n' $f; done");
         listing.lines().map(str::to_owned).collect()
     }
@@ -47,16 +53,19 @@ fn default_board_compiles_only_signed_modules() {
     let workstation = Workstation::with(&[shell()]);
     workstation.write("seven.wasm", exits_with(7));
     workstation.bundle_with_flags("data/bundles/wasm.tar", &manifest(&[job("signed", "seven", &[])]), &[]);
+    workstation.write("nine.wasm", exits_with(9));
+    workstation.bundle("data/bundles/foreign.tar", &manifest(&[job("foreign", "nine", &[])]), "x86_64");
     workstation.write("data/plain.wasm", exits_with(8));
     let mut board = Board::new(workstation);
     board.power_on();
 
     assert_eq!(board.wait_for_exit("signed-husk"), "7 Error");
+    assert_eq!(board.wait_for_exit("foreign-husk"), "9 Error");
     board.create(&job("plain", "/data/plain.wasm", &[]));
     board.wait_for_message("plain", "SignatureValidationFailed");
 
     let cached = board.cached_code();
-    assert_eq!(cached.len(), 1, "the shell has signed code, and the unsigned module is not compiled: {cached:?}");
+    assert_eq!(cached.len(), 2, "the shell has signed code, and the unsigned module is not compiled: {cached:?}");
     assert!(!board.output("cat /proc/[0-9]*/comm || true").contains("husk-compiler"));
 
     board.cut();
@@ -72,9 +81,7 @@ fn plain_module_runs_and_a_costly_one_fails_alone() {
     let unsigned = CONFIG.replace("requireSignedBundles: true", "requireSignedBundles: false");
     workstation.write("data/config.yaml", format!("{unsigned}  compileTimeout: 2s\n"));
     workstation.write("data/plain.wasm", exits_with(8));
-    let functions = "(func (param i32) (result i32) (i32.mul (local.get 0) (local.get 0)))".repeat(20_000);
-    let costly = ::wat::parse_str(format!(r#"(module {functions} (func (export "_start")))"#)).expect("a module");
-    workstation.write("data/costly.wasm", costly);
+    workstation.write("data/costly.wasm", costly());
     let mut board = Board::new(workstation);
     board.power_on();
 

@@ -1,6 +1,7 @@
 //! System updates that change the engine, through the real U-Boot.
 
 use std::fs::{self, File};
+use std::time::Duration;
 
 use flate2::read::GzDecoder;
 use husk_slots::layout;
@@ -8,10 +9,10 @@ use husk_update::{ENGINE_VERSION, Phase, Slot};
 use serde_json::{Value, json};
 
 use crate::api::{CONFIG_MAPS, app};
-use crate::board::Board;
+use crate::board::{Board, until, until_within};
 use crate::card::{NEWER, first_version};
 use crate::cluster::CONFIG;
-use crate::compiler::{exits_with, shell};
+use crate::compiler::{costly, exits_with};
 use crate::kind::BOARD_SPEC;
 use crate::workstation::{Workstation, job, manifest, pod, stdout_of};
 
@@ -57,7 +58,7 @@ fn board_of_release_2_updates_and_rolls_back() {
     workstation.write("data/fresh.wasm", exits_with(43));
     workstation.write("data/config.yaml", format!("{CONFIG}  images: {{fresh: /data/fresh.wasm}}\n"));
     workstation.full_update(&first_version(), &[]);
-    let mut board = Board::with_slots(workstation, 400, 10);
+    let mut board = Board::with_slots(workstation, 900, 10);
     let released = fs::read(&BOARD_SPEC.u_boot.released_system).expect("`cargo xtask test --shard upgrade` builds it");
     board.card = Some(board.workstation.card(&released, layout::DATA.end));
     board.power_on();
@@ -78,7 +79,10 @@ fn board_of_release_2_updates_and_rolls_back() {
     assert_eq!(state(&board), before);
 
     stdout_of(&mut board.update("switch"));
-    board.wait_for_sequence(&["husk: booting slot b", "update: committed"]);
+    // The trial includes the compilation, which is slow under emulation.
+    until_within(Duration::from_secs(900), "the commit", || {
+        board.console().contains("update: committed").then_some(())
+    });
     assert_status(&board, &first_version(), Slot::B, Phase::Committed);
     assert_eq!(state(&board), before);
 
@@ -119,53 +123,79 @@ fn update_to_next_engine(workstation: &Workstation) {
     workstation.sign(&release, None);
 }
 
+/// Returns a small module that sleeps for ever. The name makes modules differ, so that they cannot share code.
+fn sleeper(name: &str) -> Vec<u8> {
+    let text = format!(
+        r#"(module (import "wasi_snapshot_preview1" "poll_oneoff" (func $poll (param i32 i32 i32 i32) (result i32)))
+            (memory (export "memory") 1)
+            (func (export "_start") (export "{name}")
+                (i32.store (i32.const 16) (i32.const 1)) (i64.store (i32.const 24) (i64.const 60000000000))
+                (loop (drop (call $poll (i32.const 0) (i32.const 64) (i32.const 1) (i32.const 128))) (br 0))))"#
+    );
+    ::wat::parse_str(text).expect("a module")
+}
+
+/// Returns the restart counts of the pods that [`new_compiler_runs_before_the_switch`] runs, once they are ready.
+fn restarts(board: &Board) -> [Value; 3] {
+    ["native-husk", "wasm-husk", "mapped"].map(|name| app(&board.wait_until_ready(name))["restartCount"].clone())
+}
+
+/// Returns the number of containers that have waited for the compiler since the agent started.
+fn compilations(board: &Board) -> usize {
+    // The agent logs this instead of recording an event if a module has code that it cannot load.
+    assert!(!board.console().contains("compiling the module"));
+
+    let events = board.request("GET", "/api/v1/namespaces/default/events", None).ok();
+    events["items"].as_array().expect("a list").iter().filter(|event| event["reason"] == "Compiling").count()
+}
+
 #[test]
 fn new_compiler_runs_before_the_switch() {
-    let workstation = Workstation::with(&[shell()]);
-    workstation.bundle_with_flags("data/bundles/wasm.tar", &manifest(&[pod("idle", "pause", &[])]), &[]);
-    workstation.write("data/mapped.wasm", exits_with(5));
-    let config = format!("{CONFIG}  images: {{mapped: /data/mapped.wasm}}\n");
-    workstation.write("data/roomy.yaml", &config);
-    workstation.write("data/config.yaml", format!("{config}  compileMemory: 16Mi\n"));
+    let workstation = Workstation::new();
+    for (name, flags) in [("native", &["--target", BOARD_SPEC.code.as_str()][..]), ("wasm", &[])] {
+        workstation.write(&format!("{name}.wasm"), sleeper(name));
+        workstation.bundle_with_flags(&format!("data/bundles/{name}.tar"), &manifest(&[pod(name, name, &[])]), flags);
+    }
+    workstation.write("data/mapped.wasm", sleeper("mapped"));
+    workstation.write("data/config.yaml", format!("{CONFIG}  images: {{mapped: /data/mapped.wasm}}\n"));
     update_to_next_engine(&workstation);
     let mut board = Board::with_slots(workstation, 300, 3);
     board.power_on();
+    board.create(&pod("mapped", "mapped", &[]));
+    assert_eq!(restarts(&board), [0, 0, 0]);
+    until("two compilations", || (compilations(&board) == 2).then_some(()));
 
-    board.wait_until_ready("idle-husk");
-    board.create(&job("mapped", "mapped", &[]));
-    assert_eq!(board.wait_for_exit("mapped"), "5 Error");
-    let old_code = board.cached_code();
-    assert_eq!(old_code.len(), 2, "{old_code:?}");
-
-    // The shell could not start after the switch, so there is none.
-    let install = format!("install {}.huskup --stage-only", NEWER[0]);
-    let refused = board.update(&install).output().expect("husk starts");
-    let message = String::from_utf8_lossy(&refused.stderr);
-    assert!(!refused.status.success() && message.contains("raise husk.compileMemory"), "{message}");
-    assert!(!board.update("switch").output().expect("husk starts").status.success());
-
-    board.run("cp /books/roomy.yaml /books/config.yaml");
-    stdout_of(&mut board.update(&install));
+    stdout_of(&mut board.update(&format!("install {}.huskup --stage-only", NEWER[0])));
     assert_status(&board, &first_version(), Slot::A, Phase::Staged);
-    for name in ["shell-husk", "idle-husk"] {
-        assert_eq!(app(&board.wait_until_ready(name))["restartCount"], 0, "compiling disturbed {name}");
-    }
-    let all_code = board.cached_code();
-    assert!(all_code.len() == 5 && old_code.iter().all(|file| all_code.contains(file)), "{all_code:?}");
+    assert_eq!(restarts(&board), [0, 0, 0], "compiling disturbed a pod");
 
     stdout_of(&mut board.update("switch"));
     board.wait_for_sequence(&["husk: booting slot b", "update: committed"]);
-    board.create(&job("mapped-again", "mapped", &[]));
-    assert_eq!(board.wait_for_exit("mapped-again"), "5 Error");
-    assert_eq!(board.cached_code(), all_code, "the new system compiled a module");
-    // Guests run inside the agent's process.
-    let mapped = board.output("cat /proc/self/maps");
-    let is_mapped = |file: &&String| file.split(' ').nth(1).is_some_and(|name| mapped.contains(name));
-    let in_use: Vec<&String> = all_code.iter().filter(is_mapped).collect();
-    assert!(in_use.len() == 3 && in_use.iter().all(|file| !old_code.contains(file)), "{in_use:?}");
+    assert_eq!(restarts(&board), [1, 1, 1]);
+    assert_eq!(compilations(&board), 0, "the new system compiled a module");
 
     stdout_of(&mut board.update("rollback"));
     board.wait_for_sequence(&["husk: booting slot b", "husk: booting slot a", "update: committed"]);
-    board.wait_until_ready("idle-husk");
-    assert_eq!(board.cached_code(), all_code, "the old system compiled a module");
+    assert_eq!(restarts(&board), [2, 2, 2]);
+    assert_eq!(compilations(&board), 0, "the old system compiled a module");
+}
+
+#[test]
+fn module_that_cannot_be_compiled_prevents_the_switch() {
+    let workstation = Workstation::new();
+    workstation.write("costly.wasm", costly());
+    let flags = ["--target", &BOARD_SPEC.code, "--fuel-counter", "wasmtime"];
+    workstation.bundle_with_flags("data/bundles/pods.tar", &manifest(&[job("costly", "costly", &[])]), &flags);
+    workstation.write("data/config.yaml", format!("{CONFIG}  compileTimeout: 2s\n"));
+    update_to_next_engine(&workstation);
+    let mut board = Board::with_slots(workstation, 300, 3);
+    board.power_on();
+    assert_eq!(board.wait_for_exit("costly-husk"), "0 Completed");
+
+    for command in [&format!("install {}.huskup", NEWER[0]), "switch"] {
+        let refused = board.update(command).output().expect("husk starts");
+        let message = String::from_utf8_lossy(&refused.stderr);
+        assert!(!refused.status.success() && message.contains("costly:latest: the update's compiler"), "{message}");
+    }
+    assert_status(&board, &first_version(), Slot::A, Phase::Staged);
 }

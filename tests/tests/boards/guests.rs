@@ -82,7 +82,7 @@ fn attack_pod(name: &str, end: &str) -> Value {
 
 // spec: TERM-04
 #[test]
-fn attacks_terminate_and_foreign_code_is_not_run() {
+fn attacks_terminate() {
     let (workstation, attacks) = (Workstation::new(), attacks());
     let mut pods = vec![idle_pod("neighbour")];
     for (name, text, end) in &attacks {
@@ -90,14 +90,12 @@ fn attacks_terminate_and_foreign_code_is_not_run() {
         pods.push(attack_pod(name, end));
     }
     workstation.bundle("data/bundles/pods.tar", &manifest(&pods), &BOARD_SPEC.code);
-    workstation.bundle("data/bundles/foreign.tar", &manifest(&[job("foreign", "vandal", &["twice"])]), "x86_64");
     let mut board = Board::new(workstation);
     board.power_on();
     let ends: Vec<_> =
         attacks.iter().map(|(name, _, end)| (name, board.wait_for_exit(&format!("{name}-husk")), end)).collect();
     assert!(ends.iter().all(|(_, actual, end)| actual == *end), "{ends:?}");
     assert_eq!(app(&board.wait_until_ready("neighbour-husk"))["restartCount"], 0);
-    assert_eq!(board.wait_for_exit("foreign-husk"), "0 Completed");
 }
 
 #[test]

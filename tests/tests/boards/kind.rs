@@ -44,12 +44,9 @@ pub(crate) struct UBoot {
 
 /// Limits from the board's `budget.toml`.
 #[derive(Deserialize)]
-#[serde(rename_all = "kebab-case")]
 pub(crate) struct Budget {
     /// RAM with which the example pod `edge-gateway` must run, such as `96M`.
     pub(crate) memory: String,
-    /// RAM with which the board must be able to compile the toolbox.
-    pub(crate) compile_memory: Option<String>,
     /// Maximum proportional set size of an idle agent, in bytes.
     pub(crate) idle: Option<u64>,
     /// Maximum time from the start of PID 1 to the first pod, in seconds.

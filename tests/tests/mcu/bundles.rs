@@ -36,7 +36,8 @@ fn bundle_is_rolled_back_unless_pods_become_ready() {
 fn board_rejects_invalid_bundles_and_keeps_pods() {
     let board = Board::with_pods(&single_actor_pod("first", "wait"));
     let pods = pod_with_containers("new", "Never", &[crate::manifests::trap("code", "")]);
-    let good = board.bundle("new", &pods, "").expect("a bundle");
+    let file = board.bundle("new", &pods, "").expect("a bundle");
+    let good = husk_mcu_host::internal::flashed_part(&file);
     let flipped = |at: usize| Vec::from_iter(good.iter().enumerate().map(|(index, byte)| byte ^ u8::from(index == at)));
     let bundle_after =
         |text: &str| board.husk(text).map(|_| fs::read(board.path("new")).expect("a bundle")).expect(text);

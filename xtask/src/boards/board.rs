@@ -98,12 +98,10 @@ pub(super) struct Budget {
 
 /// The budgets that can be checked only on a running board.
 #[derive(Debug, Deserialize, Serialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+#[serde(deny_unknown_fields)]
 pub(super) struct Running {
     /// RAM with which the example pod `edge-gateway` must run, such as `96M`.
     memory: String,
-    /// RAM with which the board must be able to compile the toolbox.
-    compile_memory: Option<String>,
     /// Maximum proportional set size of an idle agent, in bytes.
     idle: Option<u64>,
     /// Maximum time from the start of PID 1 to the first pod, in seconds.
