@@ -83,8 +83,9 @@ fn unpack(release: &Path) -> Result<PathBuf> {
         fs::remove_dir_all(&sources).with_context(|| format!("could not remove {}", sources.display()))?;
     }
     fs::create_dir_all(&sources)?;
+    // The releases share a build directory. With their old modification times, Cargo would mistake one for another.
     run(Command::new("tar")
-        .args(["--no-same-owner", "-xzf"])
+        .args(["--no-same-owner", "--touch", "-xzf"])
         .arg(release.join("sources.tar.gz"))
         .current_dir(&sources))?;
     for listing in api_listings(release)? {
@@ -195,6 +196,13 @@ fn check_guests(sources: &Path) -> Result<()> {
     setup::targets(&TARGETS)?;
     setup::clang()?;
     let clang = Clang::find().context("no C compiler for Wasm was found; run `cargo xtask setup`")?;
+
+    // The guests' own tests are not checked, and depend on crates that the released sources omit.
+    for guest in find(&sources.join("examples/guests"), |path| path.join("Cargo.toml").is_file())? {
+        let mut package = read_toml(&guest.join("Cargo.toml"))?;
+        package.remove("dev-dependencies");
+        fs::write(guest.join("Cargo.toml"), package.to_string())?;
+    }
 
     let manifest = workspace(sources, "examples/guests")?;
     let packages = metadata(cargo().args(["metadata", "--no-deps", "--manifest-path"]).arg(&manifest))?;
