@@ -14,6 +14,7 @@ mod fuzz;
 mod guests;
 mod languages;
 mod linter;
+mod macos;
 mod missing;
 mod mutants;
 mod nextest;

@@ -52,6 +52,7 @@ the checkout. docs/building.md describes the shards. The steps, in order:
   compat       (--all) compile the released examples, guests and board crates
   semver       (--all) compare the public signatures with those of release 2
   sdk          (--all) package husk-guest
+  macos        (--all) clippy for the workstation commands on macOS
   deny         (--all) check the licences and sources of dependencies with cargo-deny
   workflows    (--all) check the GitHub workflows with actionlint
   boards       test one emulated Linux board and one microcontroller (--all: every board)

@@ -12,7 +12,6 @@ mod kubelet_only;
 mod limits;
 mod logs;
 mod network;
-pub(crate) mod paths;
 mod writes;
 
 use std::collections::BTreeMap;

@@ -9,48 +9,62 @@
 //! Static pods go directly to the kubelet, so they run even when the disk or the API server fails. Their API objects
 //! are mirror pods.
 
-mod backend;
-mod backup;
-#[cfg(feature = "cluster")]
-mod cluster;
-mod compat;
-mod config;
-#[cfg(feature = "controllers")]
-mod controllers;
-mod daemon;
-mod health;
-mod inspector;
-mod node;
-mod node_events;
-mod pod_sync;
-mod sources;
-mod state;
-mod status;
-mod system_update;
-#[cfg(feature = "controllers")]
-mod volumes;
+// Only a node uses all of the shared modules. The build for Linux checks for dead code.
+#![cfg_attr(not(target_os = "linux"), allow(dead_code))]
 
-pub use backend::Containers;
-#[cfg(feature = "cluster")]
-pub use cluster::ClusterConfig;
-#[allow(deprecated)]
-pub use compat::*;
-pub use config::ClusterSettings;
-pub use config::paths::{default_data_dir, default_socket};
-pub use config::{
-    AgentConfiguration, ConfigurationError, CrashLoopBackOff, EgressDefault, HuskConfiguration, InvalidConfiguration,
-    MemoryReservationPolicy, Metering, NetworkSettings, UserNamespaces,
-};
-pub use daemon::{Daemon, DaemonConfig, DaemonError, DaemonOptions, Reconfiguration};
-pub use inspector::files::diagnostic_files;
-pub use node::LocalNode;
-pub use sources::bundles::inbox::BundlesConfig;
-pub use sources::static_pods::{ManifestProblem, StaticPods, StaticPodsConfig};
+mod backup_format;
+mod paths;
+
+pub use paths::{default_data_dir, default_socket};
+
+// The agent runs only on Linux. Its clients on other systems use the modules above.
+cfg_if::cfg_if! {
+    if #[cfg(target_os = "linux")] {
+        mod backend;
+        mod backup;
+        #[cfg(feature = "cluster")]
+        mod cluster;
+        mod compat;
+        mod config;
+        #[cfg(feature = "controllers")]
+        mod controllers;
+        mod daemon;
+        mod health;
+        mod inspector;
+        mod node;
+        mod node_events;
+        mod pod_sync;
+        mod sources;
+        mod state;
+        mod status;
+        mod system_update;
+        #[cfg(feature = "controllers")]
+        mod volumes;
+
+        pub use backend::Containers;
+        #[cfg(feature = "cluster")]
+        pub use cluster::ClusterConfig;
+        #[allow(deprecated)]
+        pub use compat::*;
+        pub use config::ClusterSettings;
+        pub use config::{
+            AgentConfiguration, ConfigurationError, CrashLoopBackOff, EgressDefault, HuskConfiguration, InvalidConfiguration,
+            MemoryReservationPolicy, Metering, NetworkSettings, UserNamespaces,
+        };
+        pub use daemon::{Daemon, DaemonConfig, DaemonError, DaemonOptions, Reconfiguration};
+        pub use inspector::files::diagnostic_files;
+        pub use node::LocalNode;
+        pub use sources::bundles::inbox::BundlesConfig;
+        pub use sources::static_pods::{ManifestProblem, StaticPods, StaticPodsConfig};
+    }
+}
 
 /// Items for Husk's other crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    #[cfg(target_os = "linux")]
     pub use crate::backup::apply::is_restore_staged;
-    pub use crate::backup::format::{BackupSummary, verify_backup};
+    pub use crate::backup_format::{BackupSummary, verify_backup};
+    #[cfg(target_os = "linux")]
     pub use crate::state::upkeep::protect_cluster_credentials;
 }

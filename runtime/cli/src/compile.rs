@@ -4,8 +4,11 @@
 //! limited. Users run `husk compile` to cross-compile.
 
 use clap::ValueEnum;
+#[cfg(target_os = "linux")]
 use husk_agent::AgentConfiguration;
-use husk_engine::{Compiler, Metering};
+#[cfg(target_os = "linux")]
+use husk_engine::Compiler;
+use husk_engine::Metering;
 
 /// First argument with which the agent starts the compiler process.
 #[cfg(feature = "compile")]
@@ -13,7 +16,7 @@ pub(crate) const WORKER_SUBCOMMAND: &str = "compile-as-told";
 
 /// Returns the compiler process for a configuration. Returns `None` if this binary cannot re-execute itself, in which
 /// case modules are compiled in process.
-#[cfg(feature = "compile")]
+#[cfg(all(target_os = "linux", feature = "compile"))]
 pub(crate) fn compiler(configuration: &AgentConfiguration) -> Option<Compiler> {
     /// Path of the running binary. It stays valid even if the file has been replaced.
     const SELF_EXE: &str = "/proc/self/exe";
@@ -23,7 +26,7 @@ pub(crate) fn compiler(configuration: &AgentConfiguration) -> Option<Compiler> {
 }
 
 /// Returns the program `husk-compiler`, if it is installed beside this binary.
-#[cfg(not(feature = "compile"))]
+#[cfg(all(target_os = "linux", not(feature = "compile")))]
 pub(crate) fn compiler(configuration: &AgentConfiguration) -> Option<Compiler> {
     husk_engine::internal::installed_compiler().map(|program| configuration.compiler(program, Vec::new()))
 }

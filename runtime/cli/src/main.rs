@@ -1,12 +1,9 @@
 //! The `husk` binary: runs Kubernetes Pods of WebAssembly modules, checks their manifests, and simulates their
 //! lifecycles in virtual time.
 
-// Without `tools`, the linker removes the code that only those subcommands use. The full build still checks for dead
-// code.
-#![cfg_attr(not(feature = "tools"), allow(dead_code))]
+// The linker removes the code that only omitted subcommands use. The full build still checks for dead code.
+#![cfg_attr(not(all(target_os = "linux", feature = "tools")), allow(dead_code))]
 
-mod agent;
-mod agent_user;
 mod alias;
 #[cfg(feature = "mcu")]
 mod board;
@@ -17,19 +14,9 @@ mod cache_dir;
 mod cells;
 mod check;
 mod client;
-#[cfg(feature = "cluster")]
-mod cluster_flags;
 mod compile;
-mod config;
 #[cfg(feature = "tools")]
 mod image;
-mod init;
-#[cfg(feature = "tools")]
-mod install;
-#[cfg(feature = "cluster")]
-mod join;
-#[cfg(feature = "tools")]
-mod kubeconfig;
 mod manifest;
 #[cfg(feature = "tools")]
 mod new;
@@ -38,14 +25,32 @@ mod pull;
 #[cfg(all(feature = "cluster", feature = "tools"))]
 mod relay;
 #[cfg(feature = "tools")]
-mod run;
-#[cfg(feature = "tools")]
 mod simulate;
 #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
 mod static_glibc;
 mod style;
 #[cfg(feature = "tools")]
 mod timeline;
+
+// The subcommands of a node. Other systems are workstations.
+cfg_if::cfg_if! {
+    if #[cfg(target_os = "linux")] {
+        mod agent;
+        mod agent_user;
+        #[cfg(feature = "cluster")]
+        mod cluster_flags;
+        mod config;
+        mod init;
+        #[cfg(feature = "tools")]
+        mod install;
+        #[cfg(feature = "cluster")]
+        mod join;
+        #[cfg(feature = "tools")]
+        mod kubeconfig;
+        #[cfg(feature = "tools")]
+        mod run;
+    }
+}
 
 use std::process::ExitCode;
 
@@ -81,7 +86,7 @@ Getting started:
 enum Subcommands {
     /// Run pods locally, in the foreground
     #[command(after_help = RUN_HELP)]
-    #[cfg(feature = "tools")]
+    #[cfg(all(target_os = "linux", feature = "tools"))]
     Run(run::Run),
     /// Create a Rust guest with its pod manifest in a new directory
     #[command(after_help = new::HELP)]
@@ -89,6 +94,7 @@ enum Subcommands {
     New(new::New),
     /// Run the node agent: static pods and the Kubernetes API
     #[command(after_help = AGENT_HELP)]
+    #[cfg(target_os = "linux")]
     Agent(agent::Agent),
     /// Make devices behind NAT reachable for a cluster's API server
     #[command(after_help = relay::HELP)]
@@ -96,19 +102,20 @@ enum Subcommands {
     Relay(relay::Relay),
     /// Make this machine's agent a node of a Kubernetes cluster
     #[command(after_help = join::HELP)]
-    #[cfg(feature = "cluster")]
+    #[cfg(all(target_os = "linux", feature = "cluster"))]
     Join(join::Join),
     /// Leave the cluster: stop its pods and remove the node's credentials
-    #[cfg(feature = "cluster")]
+    #[cfg(all(target_os = "linux", feature = "cluster"))]
     Leave(join::Leave),
     /// Write a systemd unit that starts the agent at boot and supervises it
-    #[cfg(feature = "tools")]
+    #[cfg(all(target_os = "linux", feature = "tools"))]
     Install(install::Install),
     /// Create a token and a kubeconfig for remote access to an agent
     #[command(after_help = kubeconfig::HELP)]
-    #[cfg(feature = "tools")]
+    #[cfg(all(target_os = "linux", feature = "tools"))]
     Kubeconfig(kubeconfig::Kubeconfig),
     /// Run as PID 1 of a board: mount disks, load modules, set up the network and supervise the agent
+    #[cfg(target_os = "linux")]
     Init(init::Init),
     /// Validate manifests and report all problems
     #[command(after_help = CHECK_HELP)]
@@ -148,6 +155,7 @@ enum Subcommands {
     PullAsTold,
     /// Internal: perform one step of a system update on a board
     #[command(name = husk_update::WORKER_SUBCOMMAND, hide = true)]
+    #[cfg(target_os = "linux")]
     UpdateWorker {
         /// The operation, in JSON
         operation: String,
@@ -263,7 +271,12 @@ fn main() -> ExitCode {
     static_glibc::disable_nss_modules();
     #[cfg(feature = "builtin-images")]
     husk_images::BuiltinImage::register(builtin::IMAGES);
+
+    #[cfg(target_os = "linux")]
     let result = if husk_init::is_pid1_init() { init::Init::without_arguments().run() } else { run(Cli::parse()) };
+    #[cfg(not(target_os = "linux"))]
+    let result = run(Cli::parse());
+
     result.unwrap_or_else(|error| {
         out::err(format_args!("{}: {error:#}", style::red("error")));
         ExitCode::from(BAD_INPUT)
@@ -280,21 +293,23 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         _ if cli.device.is_some() => {
             anyhow::bail!("--device: not supported by this subcommand; see `husk board --help`")
         }
-        #[cfg(feature = "tools")]
+        #[cfg(all(target_os = "linux", feature = "tools"))]
         Subcommands::Run(run) => run.run(),
         #[cfg(feature = "tools")]
         Subcommands::New(new) => new.run(),
+        #[cfg(target_os = "linux")]
         Subcommands::Agent(agent) => agent.run(),
-        #[cfg(feature = "cluster")]
+        #[cfg(all(target_os = "linux", feature = "cluster"))]
         Subcommands::Join(join) => join.run(),
-        #[cfg(feature = "cluster")]
+        #[cfg(all(target_os = "linux", feature = "cluster"))]
         Subcommands::Leave(leave) => leave.run(),
         #[cfg(all(feature = "cluster", feature = "tools"))]
         Subcommands::Relay(relay) => relay.run(),
-        #[cfg(feature = "tools")]
+        #[cfg(all(target_os = "linux", feature = "tools"))]
         Subcommands::Install(install) => install.run(),
-        #[cfg(feature = "tools")]
+        #[cfg(all(target_os = "linux", feature = "tools"))]
         Subcommands::Kubeconfig(kubeconfig) => kubeconfig.run(),
+        #[cfg(target_os = "linux")]
         Subcommands::Init(init) => init.run(),
         #[cfg(feature = "tools")]
         Subcommands::Check(check) => Ok(check.run()),
@@ -310,6 +325,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Subcommands::CompileAsTold { bounds } => Ok(husk_engine::run_compile_worker(&bounds)),
         #[cfg(feature = "pull")]
         Subcommands::PullAsTold => Ok(husk_images::run_pull_worker()),
+        #[cfg(target_os = "linux")]
         Subcommands::UpdateWorker { operation } => Ok(husk_init::run_update_worker(&operation)),
         #[cfg(feature = "tools")]
         Subcommands::Completions { shell } => {

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use husk_compiler::CodeConfig;
 use husk_compiler::job::{CACHE_KEY_FLAG, FAILED, INVALID, Job, MAX_CODE, NO_MEMORY, PROGRAM, UNSUPPORTED};
-use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::Signal;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
@@ -51,6 +50,17 @@ pub fn can_compile() -> bool {
     crate::HAS_COMPILER || installed_compiler().is_some()
 }
 
+/// Creates a file in memory, so that compilation does not depend on free disk space.
+#[cfg(target_os = "linux")]
+fn output_file() -> io::Result<File> {
+    Ok(rustix::fs::memfd_create("code", rustix::fs::MemfdFlags::CLOEXEC)?.into())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn output_file() -> io::Result<File> {
+    tempfile::tempfile()
+}
+
 /// The file to which a worker has written its code.
 pub(crate) struct Output(File);
 
@@ -72,9 +82,7 @@ impl Compiler {
         bytes: Vec<u8>,
     ) -> Result<Output, ImageError> {
         let compiler_error = |error: io::Error| ImageError::compiler(module, &error);
-        // Use a memfd so that compilation does not depend on free disk space.
-        let code =
-            memfd_create("code", MemfdFlags::CLOEXEC).map(File::from).map_err(|error| compiler_error(error.into()))?;
+        let code = output_file().map_err(compiler_error)?;
         let job = self.job(*config);
         let mut process = Command::new(&self.program)
             .args(&self.arguments)

@@ -19,13 +19,20 @@ use std::sync::{Arc, Mutex, PoisonError};
 use husk_compiler::working_dir::keep_release_1_conventions;
 use sha2::{Digest as _, Sha256};
 
+pub(crate) use self::command::Search;
+#[cfg(target_os = "linux")]
+pub(crate) use self::command::follow_symlinks;
 use self::command::program_name;
-pub(crate) use self::command::{Search, follow_symlinks};
 pub use self::error::ImageError;
 use self::file::{declared_commands, is_module, read, read_bounded};
 
 /// Search path for commands when the container has no `PATH`.
 pub(crate) const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+/// Description of a module without an entry point.
+pub(crate) const NO_START: &str = "it exports no function `_start` without parameters and results";
+/// Description of a component without an entry point.
+pub(crate) const NO_RUN: &str = "it exports no `wasi:cli/run` and no `wasi:http/incoming-handler`";
 
 /// The file of a directory image that names its entry module.
 const ENTRYPOINT: &str = "entrypoint";

@@ -7,7 +7,7 @@ use husk_compiler::address_space::reservation_here;
 use wasmtime::ResourceLimiterAsync;
 
 use crate::account::Account;
-use crate::metering::FuelAccount;
+use crate::fuel::FuelAccount;
 
 /// Size of one table element, in bytes.
 const TABLE_ELEMENT: u64 = size_of::<usize>() as u64;

@@ -1,13 +1,11 @@
 //! Checks of a module's imports and features that do not compile its functions.
 
-use husk_compiler::binary::{imports_only, is_component, sections};
+use husk_compiler::binary::{is_component, sections};
 use husk_compiler::features::{self, UnsupportedFeature};
-use husk_compiler::{CodeConfig, DEFAULT_STACK, Preemption, compile_for_this_node, for_this_node};
+use husk_compiler::{CodeConfig, DEFAULT_STACK, Preemption, for_this_node};
 use wasmparser::{BinaryReader, ComponentExportSectionReader, ExportSectionReader};
 
-use crate::image::{Image, ImageError, ModuleFile};
-use crate::program::{NO_RUN, NO_START, Program};
-use crate::runtimes::{Compilation, Runtimes};
+use crate::image::{Image, ImageError, ModuleFile, NO_RUN, NO_START};
 
 /// Checks that this build supports the features and provides the imports of all modules of an image, and that each has an
 /// entry point. It takes a fraction of the time that compiling them does.
@@ -22,11 +20,27 @@ fn check_module(module: &ModuleFile, binary: &[u8]) -> Result<(), ImageError> {
     let config = CodeConfig { preemption: Preemption::WasmtimeFuel, stack: DEFAULT_STACK, memory_reservation: None };
     let engine = features::engine_for(for_this_node(config.to_wasmtime(), binary), binary);
     engine.map_err(|error| compile_error(module, &error))?;
+
+    #[cfg(target_os = "linux")]
+    check_imports(config, module, binary)?;
+
+    let wanted = if is_component(binary) { NO_RUN } else { NO_START };
+    if exports_entry_point(binary) { Ok(()) } else { Err(ImageError::NoEntry { path: module.path.clone(), wanted }) }
+}
+
+/// Links the imports of a module against the host, which exists only on Linux.
+#[cfg(target_os = "linux")]
+fn check_imports(config: CodeConfig, module: &ModuleFile, binary: &[u8]) -> Result<(), ImageError> {
+    use husk_compiler::binary::imports_only;
+    use husk_compiler::compile_for_this_node;
+
+    use crate::program::Program;
+    use crate::runtimes::{Compilation, Runtimes};
+
     if let Some(Ok(code)) = imports_only(binary).map(|imports| compile_for_this_node(config, &imports)) {
         Program::check_imports(&Runtimes::new(config, false, Compilation::Available), &code, module)?;
     }
-    let wanted = if is_component(binary) { NO_RUN } else { NO_START };
-    if exports_entry_point(binary) { Ok(()) } else { Err(ImageError::NoEntry { path: module.path.clone(), wanted }) }
+    Ok(())
 }
 
 /// Returns whether a module or component has an export with the name of an entry point.

@@ -12,16 +12,11 @@ use wasmtime_wasi::p2::bindings::CommandPre;
 use crate::cache::{Cache, check_precompiled};
 use crate::guest::Guest;
 use crate::http::Handler;
-use crate::image::{ImageError, ModuleFile, PrecompiledCode};
+use crate::image::{ImageError, ModuleFile, NO_RUN, NO_START, PrecompiledCode};
 use crate::lifecycle;
 use crate::outcome::Ended;
 use crate::runtimes::{Runtime, Runtimes};
 use crate::working_dir::Support;
-
-/// Description of a module without an entry point.
-pub(crate) const NO_START: &str = "it exports no function `_start` without parameters and results";
-/// Description of a component without an entry point.
-pub(crate) const NO_RUN: &str = "it exports no `wasi:cli/run` and no `wasi:http/incoming-handler`";
 
 /// A compiled and linked module.
 pub(crate) struct Program {

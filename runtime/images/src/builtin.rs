@@ -1,26 +1,23 @@
 //! Built-in images: Wasm modules embedded in the running program.
-//!
-//! The image code works on files, so a module is exposed on first use as a sealed in-memory file (`memfd_create`) under
-//! `/proc/self/fd`. Nothing is written to a disk, nothing is shared between processes, and nothing can modify the
-//! module.
+
+mod file;
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Write as _};
-use std::os::fd::AsRawFd as _;
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use husk_engine::{Image, ImageConfig, ImageError};
-use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 
+use self::file::ModuleFile;
 use crate::digest::Digest;
 use crate::names::ALIASES;
 
 static REGISTERED: OnceLock<&'static [BuiltinImage]> = OnceLock::new();
 
-/// The in-memory files by image name. They stay open until the process exits, so their paths remain valid.
-static FILES: Mutex<BTreeMap<&'static str, (BuiltinImage, File)>> = Mutex::new(BTreeMap::new());
+/// The files by image name. They stay open until the process exits, so their paths remain valid.
+static FILES: Mutex<BTreeMap<&'static str, (BuiltinImage, ModuleFile)>> = Mutex::new(BTreeMap::new());
 
 /// A Wasm module that is embedded in the program and available as an image without a file or a registry.
 #[derive(Clone, Copy)]
@@ -70,28 +67,20 @@ impl BuiltinImage {
     pub(super) fn path(&self) -> Result<PathBuf, String> {
         let mut files = files();
         if let Some((_, file)) = files.get(self.name) {
-            return Ok(path_of(file));
+            return Ok(file.path.clone());
         }
-        let file = self.seal().map_err(|error| {
+        let file = ModuleFile::create(self.name, self.module).map_err(|error| {
             let name = self.name;
-            format!("cannot open the built-in image `{name}`: {error}; it needs /proc and one file descriptor")
+            format!("cannot open the built-in image `{name}`: {error}; it needs {}", ModuleFile::NEEDS)
         })?;
-        let path = path_of(&file);
+        let path = file.path.clone();
         files.insert(self.name, (*self, file));
         Ok(path)
     }
 
-    fn seal(&self) -> io::Result<File> {
-        let mut file = File::from(memfd_create(self.name, MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?);
-        file.write_all(self.module)?;
-        fcntl_add_seals(&file, SealFlags::WRITE | SealFlags::GROW | SealFlags::SHRINK | SealFlags::SEAL)?;
-        fs::metadata(path_of(&file))?;
-        Ok(file)
-    }
-
     /// Returns the image for which [`path`](Self::path) returned `path`.
     fn from_path(path: &Path) -> Option<Self> {
-        files().values().find(|(_, file)| path_of(file) == path).map(|(image, _)| *image)
+        files().values().find(|(_, file)| file.path == path).map(|(image, _)| *image)
     }
 }
 
@@ -116,12 +105,8 @@ pub(crate) fn importable(path: &Path, directory: &Path) -> io::Result<PathBuf> {
     Ok(copy)
 }
 
-fn files() -> MutexGuard<'static, BTreeMap<&'static str, (BuiltinImage, File)>> {
+fn files() -> MutexGuard<'static, BTreeMap<&'static str, (BuiltinImage, ModuleFile)>> {
     FILES.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn path_of(file: &File) -> PathBuf {
-    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
 #[cfg(test)]

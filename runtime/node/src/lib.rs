@@ -5,45 +5,59 @@
 //! It knows neither the API server nor the store. Its owner supplies [`References`] to read ConfigMaps and Secrets, and
 //! a [`Checkpointer`] to save pod records.
 
-mod checkpoint;
-mod compat;
-mod config;
-pub mod container;
-mod driver;
-mod hooks;
-pub mod host;
-mod kubelet;
-pub mod net;
-pub mod pod;
-mod probes;
-mod references;
-pub mod security;
-mod service_accounts;
+// Only a node uses all of the shared modules. The build for Linux checks for dead code.
+#![cfg_attr(not(target_os = "linux"), allow(dead_code))]
+
+mod process;
+mod serial;
 pub mod shares;
-pub mod stats;
-mod updates;
-pub mod volumes;
-mod write_budget;
+
+pub use process::{Process, ProcessError};
+pub use serial::serial_port;
+pub use shares::MemoryQos;
+
+// Pods run only on Linux. Other systems use the modules above for microcontrollers.
+cfg_if::cfg_if! {
+    if #[cfg(target_os = "linux")] {
+        mod checkpoint;
+        mod compat;
+        mod config;
+        pub mod container;
+        mod driver;
+        mod hooks;
+        pub mod host;
+        mod kubelet;
+        pub mod net;
+        pub mod pod;
+        mod probes;
+        mod references;
+        pub mod security;
+        mod service_accounts;
+        pub mod stats;
+        mod updates;
+        pub mod volumes;
+        mod write_budget;
+
+        pub use checkpoint::{Checkpointer, Restored, RestoredState};
+        pub use config::{KubeletConfig, KubeletOptions, NodeLimits};
+        pub use host::open_files::check_open_files;
+        pub use host::peripherals::Peripherals;
+        pub use kubelet::{Kubelet, KubeletError, PodHandle};
+        pub use pod::preflight::PreflightError;
+        pub use references::{MemoryReferences, References};
+        pub use service_accounts::ServiceAccounts;
+        pub use stats::metrics::Metrics;
+        pub use updates::NodeUpdate;
+        pub use updates::pod_state::PodState;
+        pub use updates::view::ContainerView;
+    }
+}
 
 /// Items for the other Husk crates. They may change in any version.
+#[cfg(target_os = "linux")]
 #[doc(hidden)]
 pub mod internal {
     pub use crate::container::stop_signals::{PodStopSignals, stop_signals};
     pub use crate::pod::job::JOB_NAME_LABEL;
     pub use crate::write_budget::{WriteBudget, WriteClass, WriteSource};
 }
-
-pub use checkpoint::{Checkpointer, Restored, RestoredState};
-pub use config::{KubeletConfig, KubeletOptions, NodeLimits};
-pub use host::open_files::check_open_files;
-pub use host::peripherals::{Peripherals, serial_port};
-pub use kubelet::{Kubelet, KubeletError, PodHandle};
-pub use pod::preflight::PreflightError;
-pub use pod::process::{Process, ProcessError};
-pub use references::{MemoryReferences, References};
-pub use service_accounts::ServiceAccounts;
-pub use shares::MemoryQos;
-pub use stats::metrics::Metrics;
-pub use updates::NodeUpdate;
-pub use updates::pod_state::PodState;
-pub use updates::view::ContainerView;

@@ -1,9 +1,9 @@
 //! The kubelet's state for one pod: the object and the resources created for it.
 
 pub mod directory;
+pub(crate) mod env_sources;
 pub(crate) mod job;
 pub(crate) mod preflight;
-pub(crate) mod process;
 pub(crate) mod sandbox;
 pub(crate) mod start;
 pub(crate) mod target_view;

@@ -64,6 +64,7 @@ pub(super) const STEPS: &[Step] = &[
     Step::new("compat", Tier::All, |_| compat::check()),
     Step::new("semver", Tier::All, |_| crate::semver::check()),
     Step::new("sdk", Tier::All, |_| crate::sdk::check()),
+    Step::new("macos", Tier::All, |_| crate::macos::check()),
     Step::new("deny", Tier::All, |_| crate::deny::check()),
     Step::new("workflows", Tier::All, |_| crate::workflows::check()),
     Step::new(BOARDS, Tier::Default, |run| run.board_tests()),

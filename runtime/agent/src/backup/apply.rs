@@ -11,9 +11,9 @@ use husk_store::internal::unseal;
 use husk_store::{Batch, Store};
 use serde_json::{Value, json};
 
-use super::format::{AUTHORITY, CLAIM_DIRS, CLUSTER, IMAGE_DIRS, STATE};
-use super::state::State;
 use super::{OUTCOME_FACT, STAGED_DIR, UNPACKING_DIR};
+use crate::backup_format::state::State;
+use crate::backup_format::{AUTHORITY, CLAIM_DIRS, CLUSTER, IMAGE_DIRS, STATE};
 use crate::status::state_loss;
 
 /// Name of the file with the ID of a staged restore. Without it, the directory is only left to be removed.

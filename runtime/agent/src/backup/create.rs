@@ -9,9 +9,9 @@ use flate2::write::GzEncoder;
 use husk_apiserver::internal::Claims;
 
 use super::NodeBackups;
-use super::format::{AUTHORITY, BackupSummary, CLAIM_DIRS, CLUSTER, HEADER, Header, STATE, SUMMARY, VERSION};
-use super::state::State;
 use super::tree::TreeWriter;
+use crate::backup_format::state::State;
+use crate::backup_format::{AUTHORITY, BackupSummary, CLAIM_DIRS, CLUSTER, HEADER, Header, STATE, SUMMARY, VERSION};
 
 /// The files from which the rest of the image store is created again.
 const IMAGE_PATHS: [&str; 3] = ["images/index.json", "images/blobs", "bundle-pods"];

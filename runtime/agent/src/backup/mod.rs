@@ -5,7 +5,6 @@
 
 pub(crate) mod apply;
 mod create;
-pub(crate) mod format;
 mod stage;
 mod state;
 mod tree;

@@ -11,8 +11,8 @@ use husk_store::internal::{contents, seal};
 use husk_store::{Object, Store};
 
 use super::apply::ID_FILE;
-use super::format::{self, CLAIM_DIRS, CLUSTER, IMAGE_DIRS, STATE, invalid};
 use super::{NodeBackups, STAGED_DIR, UNPACKING_DIR};
+use crate::backup_format::{self as format, CLAIM_DIRS, CLUSTER, IMAGE_DIRS, STATE, invalid};
 use crate::status::pod_object::is_mirror_pod;
 
 /// Prepares a restore for the next start, and returns warnings for the user.

@@ -1,39 +1,19 @@
-//! The store's part of a backup, in the postcard format.
+//! Copies the contents of the store into a backup, and back.
 
 use std::collections::HashSet;
-use std::io;
-use std::sync::Arc;
 
 use husk_apiserver::{NODES, PODS};
 use husk_core::record::PodRecord;
 use husk_store::internal::contents;
 use husk_store::{Batch, Expect, ObjectKey, Store};
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::format::invalid;
+use crate::backup_format::state::{SavedObject, State};
 use crate::status::pod_object::is_mirror_pod;
 
 /// The fields, labels and annotations whose value is the name of a node.
 const NODE_NAME_KEYS: [&str; 4] =
     ["nodeName", "kubernetes.io/hostname", "volume.kubernetes.io/selected-node", "metadata.name"];
-
-/// The contents of a store at one moment.
-#[derive(Deserialize, Serialize)]
-pub(super) struct State {
-    pub(super) objects: Vec<SavedObject>,
-    records: Vec<(Arc<str>, Arc<[u8]>)>,
-    facts: Vec<(Arc<str>, Arc<[u8]>)>,
-}
-
-#[derive(Deserialize, Serialize)]
-pub(super) struct SavedObject {
-    resource: String,
-    namespace: String,
-    name: String,
-    uid: Arc<str>,
-    body: Arc<[u8]>,
-}
 
 impl State {
     pub(super) fn capture(store: &Store) -> Self {
@@ -46,18 +26,6 @@ impl State {
             body: object.body.clone(),
         });
         Self { objects: objects.collect(), records: contents.records, facts: contents.facts }
-    }
-
-    pub(super) fn encode(&self) -> io::Result<Vec<u8>> {
-        postcard::to_allocvec(self).map_err(|error| invalid(error.to_string()))
-    }
-
-    pub(super) fn decode(bytes: &[u8]) -> io::Result<Self> {
-        let state: Self = postcard::from_bytes(bytes).map_err(|_| invalid("its objects are damaged"))?;
-        match state.records.iter().find(|(_, record)| PodRecord::from_bytes(record).is_err()) {
-            Some((uid, _)) => Err(invalid(format!("the record of pod {uid} is damaged or needs a newer husk"))),
-            None => Ok(state),
-        }
     }
 
     /// Moves the objects to a node with another name. Static pods are dropped, because their UIDs depend on it.

@@ -68,7 +68,12 @@ impl TokenClaims {
 impl Authority {
     /// Returns the time since the machine booted, including suspension. Lifetimes of tokens are measured with it.
     pub fn uptime() -> Duration {
-        Duration::from_secs(u64::try_from(clock_gettime(ClockId::Boottime).tv_sec).unwrap_or_default())
+        #[cfg(target_os = "linux")]
+        let clock = ClockId::Boottime;
+        #[cfg(not(target_os = "linux"))]
+        let clock = ClockId::Monotonic;
+
+        Duration::from_secs(u64::try_from(clock_gettime(clock).tv_sec).unwrap_or_default())
     }
 
     /// Issues a token. Without a lifetime it does not expire, and equal claims result in equal tokens.

@@ -31,6 +31,7 @@ fn listen(address: SocketAddr, is_absent: bool) -> io::Result<TcpListener> {
     }
     if is_absent {
         // This option also applies to IPv6 sockets.
+        #[cfg(target_os = "linux")]
         sockopt::set_ip_freebind(&socket, true)?;
     }
     socket.set_reuseaddr(true)?;

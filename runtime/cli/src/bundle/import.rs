@@ -8,9 +8,9 @@ use clap::Args;
 use husk_images::bundle::{TakenBundle, installed, installed_versions, remove, take};
 use jiff::Timestamp;
 
-use super::NO_NAME;
 use super::node::NodeArgs;
 use crate::agent_user::act_as_agent;
+use crate::cells::NO_NAME;
 use crate::out::{err, out};
 use crate::style;
 

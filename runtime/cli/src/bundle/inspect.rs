@@ -7,8 +7,8 @@ use anyhow::Result;
 use clap::{Args, ValueEnum};
 use husk_images::bundle::{Bundle, Summary};
 
-use super::node::NodeArgs;
 use super::text;
+use super::trust::TrustArgs;
 use crate::out::out;
 
 /// Arguments of `husk bundle inspect`.
@@ -24,7 +24,7 @@ pub(crate) struct Inspect {
     #[arg(short, long = "key", value_name = "FILE")]
     keys: Vec<PathBuf>,
     #[command(flatten)]
-    device: NodeArgs,
+    node: TrustArgs,
 }
 
 /// Output format of `husk bundle inspect`.
@@ -39,7 +39,7 @@ enum Output {
 impl Inspect {
     /// Prints the contents of the bundles.
     pub(crate) fn run(self) -> Result<ExitCode> {
-        let trust = self.device.settings()?.trust_or(&self.keys)?;
+        let trust = self.node.trust_or(&self.keys)?;
         let shown = self.bundles.iter().map(|path| {
             #[cfg(feature = "mcu")]
             if let Some(bytes) = super::mcu::bundle_at(path) {

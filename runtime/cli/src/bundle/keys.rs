@@ -1,13 +1,12 @@
 //! `husk bundle keygen` and `husk bundle sign`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use clap::Args;
 use husk_images::bundle::{PrivateKey, sign};
 
-use super::node::with_suffix;
 use crate::out::out;
 
 /// Arguments of `husk bundle keygen`.
@@ -56,4 +55,11 @@ impl Sign {
         }
         Ok(ExitCode::SUCCESS)
     }
+}
+
+/// Appends `ending` to the file name, keeping any extension that it already has.
+fn with_suffix(name: &Path, ending: &str) -> PathBuf {
+    let mut path = name.as_os_str().to_owned();
+    path.push(ending);
+    path.into()
 }

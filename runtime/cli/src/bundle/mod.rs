@@ -2,6 +2,7 @@
 
 mod build;
 mod cross;
+#[cfg(target_os = "linux")]
 mod import;
 mod inspect;
 mod keys;
@@ -9,18 +10,18 @@ mod keys;
 pub(crate) mod mcu;
 #[cfg(all(feature = "tools", feature = "cross"))]
 mod migrate;
+#[cfg(target_os = "linux")]
 mod node;
 #[cfg(all(feature = "tools", feature = "pull"))]
 mod push;
 mod text;
+mod trust;
 mod verify;
 
 use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-
-use crate::cells::NO_NAME;
 
 /// Arguments of `husk bundle`.
 #[derive(Args)]
@@ -60,12 +61,15 @@ enum BundleCommand {
     Keygen(keys::Keygen),
     /// Import bundles into an agent's data directory, whether or not the agent is running
     #[command(after_help = IMPORT_HELP)]
+    #[cfg(target_os = "linux")]
     Import(import::Import),
     /// List the bundles installed on a node
     #[command(visible_alias = "list")]
+    #[cfg(target_os = "linux")]
     Ls(import::Ls),
     /// Remove bundles and stop their pods; their images stay until the space is needed
     #[command(visible_alias = "remove")]
+    #[cfg(target_os = "linux")]
     Rm(import::Rm),
 }
 
@@ -127,8 +131,11 @@ impl Bundle {
             BundleCommand::Migrate(migrate) => migrate.run(),
             #[cfg(all(feature = "tools", feature = "pull"))]
             BundleCommand::Push(push) => push.run(),
+            #[cfg(target_os = "linux")]
             BundleCommand::Import(import) => import.run(),
+            #[cfg(target_os = "linux")]
             BundleCommand::Ls(ls) => ls.run(),
+            #[cfg(target_os = "linux")]
             BundleCommand::Rm(rm) => rm.run(),
         }
     }

@@ -1,6 +1,6 @@
 //! The node that a bundle is for: its data directory and its trusted keys.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
@@ -60,31 +60,8 @@ impl Settings {
             ..defaults
         }
     }
-
-    /// Returns `keys` as the trusted keys, or the node's trusted keys if `keys` is empty.
-    pub(crate) fn trust_or(&self, keys: &[PathBuf]) -> Result<Trust> {
-        if keys.is_empty() {
-            return Ok(self.trust());
-        }
-        trust_from_keys(keys)
-    }
-}
-
-fn trust_from_keys(keys: &[PathBuf]) -> Result<Trust> {
-    let (trust, problems) = Trust::read(keys);
-    match problems.into_iter().next() {
-        Some(problem) => Err(problem.into()),
-        None => Ok(trust),
-    }
 }
 
 fn warn(problem: &BundleError) {
     err(format_args!("{}: {problem}", style::yellow("warning")));
-}
-
-/// Appends `ending` to the file name, keeping any extension that it already has.
-pub(crate) fn with_suffix(name: &Path, ending: &str) -> PathBuf {
-    let mut path = name.as_os_str().to_owned();
-    path.push(ending);
-    path.into()
 }

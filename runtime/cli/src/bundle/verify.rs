@@ -7,7 +7,7 @@ use anyhow::{Result, bail};
 use clap::Args;
 use husk_images::bundle::{Bundle, Signed};
 
-use super::node::NodeArgs;
+use super::trust::TrustArgs;
 use crate::out::out;
 
 /// Arguments of `husk bundle verify`.
@@ -20,13 +20,13 @@ pub(crate) struct Verify {
     #[arg(short, long = "key", value_name = "FILE")]
     keys: Vec<PathBuf>,
     #[command(flatten)]
-    device: NodeArgs,
+    node: TrustArgs,
 }
 
 impl Verify {
     /// Verifies the bundles and prints the result for each. Stops at the first failure.
     pub(crate) fn run(self) -> Result<ExitCode> {
-        let trust = self.device.settings()?.trust_or(&self.keys)?;
+        let trust = self.node.trust_or(&self.keys)?;
         if trust.is_empty() {
             bail!("no key to verify with: pass one with --key, or add it to trust.d in the data directory");
         }

@@ -73,8 +73,10 @@ fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
     if text != "now" {
         return text.parse().map_err(|_| "expected `now`, or a time with a UTC offset such as 2027-03-01T14:30:00Z");
     }
+    #[cfg(target_os = "linux")]
     let own = husk_node::host::time::status();
     // On a board's console, `now` would declare the wrong time to be right.
+    #[cfg(target_os = "linux")]
     if !own.known && own.source != husk_node::host::time::TimeSource::Host {
         return Err("this machine does not know the time; give one such as 2027-03-01T14:30:00Z");
     }

@@ -12,7 +12,6 @@ use clap::{Args, Subcommand, ValueEnum};
 use husk_core::duration::HumanDuration;
 use husk_images::{Collected, ImageStore, ImagesConfig};
 
-use crate::agent_user::act_as_agent;
 use crate::cells::{NO_NAME, bytes};
 use crate::out::{err, out};
 use crate::style;
@@ -112,7 +111,8 @@ impl Image {
     /// Runs the subcommand.
     pub(crate) fn run(self) -> Result<ExitCode> {
         let data_dir = self.data_dir.unwrap_or_else(husk_agent::default_data_dir);
-        act_as_agent(&data_dir)?;
+        #[cfg(target_os = "linux")]
+        crate::agent_user::act_as_agent(&data_dir)?;
         let store = ImageStore::of(&data_dir);
         match self.verb {
             ImageCommand::Ls { output: Output::Table, builtin: true } => out(builtin::table()),

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use husk_agent::AgentConfiguration;
 use husk_images::bundle::trusted_keys;
 use husk_images::{ImageStore, Imported, Keyring, Progress, Reference, Registries, RegistryConfig};
 
@@ -44,6 +43,7 @@ pub(crate) struct RegistryArgs {
     ca_file: Option<PathBuf>,
     /// Agent configuration file, whose registry settings and credentials are used
     #[arg(long, value_name = "FILE", env = "HUSK_CONFIG")]
+    #[cfg(target_os = "linux")]
     config: Option<PathBuf>,
 }
 
@@ -53,7 +53,7 @@ impl Pull {
         let names: Vec<Reference> = self.names.iter().map(|name| name.parse()).collect::<Result<_, _>>()?;
         let (registries, keys) = (self.registry.registries(&names)?, self.registry.keyring()?);
         let data_dir = store.folder().parent().unwrap_or(store.folder());
-        let trusted = trusted_keys(self.registry.configuration()?.husk.trusted_keys.as_deref(), data_dir);
+        let trusted = trusted_keys(self.registry.configuration()?.trusted_keys.as_deref(), data_dir);
         let mut code = ExitCode::SUCCESS;
         for name in &names {
             match Self::pull_one(store, name, &registries, &keys, &trusted) {
@@ -89,14 +89,28 @@ impl Pull {
     }
 }
 
+/// The settings of the agent's configuration that apply to a pull.
+#[derive(Default)]
+struct Configured {
+    registries: Registries,
+    trusted_keys: Option<Vec<PathBuf>>,
+}
+
 impl RegistryArgs {
-    fn configuration(&self) -> Result<AgentConfiguration> {
-        Ok(self.config.as_deref().map(crate::config::read).transpose()?.unwrap_or_default())
+    #[cfg(target_os = "linux")]
+    fn configuration(&self) -> Result<Configured> {
+        let file = self.config.as_deref().map(crate::config::read).transpose()?.unwrap_or_default();
+        Ok(Configured { registries: file.registries(), trusted_keys: file.husk.trusted_keys })
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    fn configuration(&self) -> Result<Configured> {
+        Ok(Configured::default())
     }
 
     /// Returns the settings for the registries of these images.
     pub(crate) fn registries(&self, names: &[Reference]) -> Result<Registries> {
-        let mut registries = self.configuration()?.registries();
+        let mut registries = self.configuration()?.registries;
         if self.insecure || self.ca_file.is_some() {
             for host in names.iter().map(Reference::registry) {
                 registries.known.retain(|known| known.host != host);

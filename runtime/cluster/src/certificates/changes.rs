@@ -5,7 +5,6 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::net::UnixDatagram;
@@ -34,7 +33,7 @@ impl Changes {
         self.doorbell = self.doorbell.take().or_else(|| doorbell::listen(files::parent(&config.dir)).ok());
         let configured = config.kubeconfig.iter().chain(&config.bootstrap_kubeconfig).map(|path| files::parent(path));
         self.dirs = configured.chain(is_member.then_some(config.dir.as_path())).map(Path::to_owned).collect();
-        self.inotify = if self.dirs.is_empty() { None } else { self.inotify.take().or_else(open_inotify) };
+        self.inotify = if self.dirs.is_empty() { None } else { self.inotify.take().or_else(inotify::open) };
         self.add_watches();
     }
 
@@ -63,11 +62,10 @@ impl Changes {
     /// Watches each directory, or its closest ancestor that exists.
     fn add_watches(&mut self) {
         let Some(inotify) = &self.inotify else { return };
-        let flags = WatchFlags::CREATE | WatchFlags::CLOSE_WRITE | WatchFlags::DELETE | WatchFlags::MOVE;
         let watch = |dir: &PathBuf| loop {
             let closest = || dir.ancestors().find(|dir| dir.is_dir());
             let Some(existing) = closest() else { break false };
-            let is_watched = inotify::add_watch(inotify.get_ref(), existing, flags).is_ok();
+            let is_watched = inotify::watch(inotify, existing);
             // A subdirectory that appeared before the watch was added has caused no event.
             if !is_watched || closest() == Some(existing) {
                 break is_watched;
@@ -79,8 +77,34 @@ impl Changes {
     }
 }
 
-fn open_inotify() -> Option<AsyncFd<OwnedFd>> {
-    let inotify = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).ok()?;
-    // SAFETY: an `OwnedFd` keeps the same open descriptor until it is dropped.
-    unsafe { AsyncFd::register_with_interest(inotify, Interest::READABLE) }.ok()
+#[cfg(target_os = "linux")]
+mod inotify {
+    use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
+
+    use super::{AsyncFd, Interest, OwnedFd, Path};
+
+    pub(super) fn open() -> Option<AsyncFd<OwnedFd>> {
+        let inotify = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).ok()?;
+        // SAFETY: an `OwnedFd` keeps the same open descriptor until it is dropped.
+        unsafe { AsyncFd::register_with_interest(inotify, Interest::READABLE) }.ok()
+    }
+
+    pub(super) fn watch(inotify: &AsyncFd<OwnedFd>, dir: &Path) -> bool {
+        let flags = WatchFlags::CREATE | WatchFlags::CLOSE_WRITE | WatchFlags::DELETE | WatchFlags::MOVE;
+        inotify::add_watch(inotify.get_ref(), dir, flags).is_ok()
+    }
+}
+
+/// Other systems poll.
+#[cfg(not(target_os = "linux"))]
+mod inotify {
+    use super::{AsyncFd, OwnedFd, Path};
+
+    pub(super) fn open() -> Option<AsyncFd<OwnedFd>> {
+        None
+    }
+
+    pub(super) fn watch(_: &AsyncFd<OwnedFd>, _: &Path) -> bool {
+        false
+    }
 }

@@ -4,8 +4,6 @@
 //! agent reread its files.
 
 use std::io;
-use std::os::linux::net::SocketAddrExt as _;
-use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::Path;
 
@@ -26,7 +24,17 @@ pub(super) fn ring(data_dir: &Path) -> bool {
     sent.err().is_none_or(|error| error.kind() == io::ErrorKind::WouldBlock)
 }
 
+#[cfg(target_os = "linux")]
 fn address(data_dir: &Path) -> io::Result<SocketAddr> {
+    use std::os::linux::net::SocketAddrExt as _;
+    use std::os::unix::fs::MetadataExt as _;
+
     let dir = data_dir.metadata()?;
     SocketAddr::from_abstract_name(format!("husk/{}/{}", dir.dev(), dir.ino()))
+}
+
+/// Only Linux has abstract addresses.
+#[cfg(not(target_os = "linux"))]
+fn address(_: &Path) -> io::Result<SocketAddr> {
+    Err(io::ErrorKind::Unsupported.into())
 }

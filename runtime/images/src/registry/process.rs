@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use std::{env, fs};
 
 use husk_engine::Image;
-use rustix::process::{Resource, Rlimit, Signal};
+use rustix::process::{Resource, Rlimit};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
@@ -103,7 +103,8 @@ fn read_request() -> io::Result<Pull> {
 
 /// Applies the resource limits, lowers the priority, and arranges for this process to be killed when its parent exits.
 fn limit_this_process() -> io::Result<()> {
-    rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
+    #[cfg(target_os = "linux")]
+    rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
     let _ = rustix::process::nice(NICE);
     // Make the OOM killer choose this process before any pod and the agent.
     let _ = fs::write("/proc/self/oom_score_adj", "1000");

@@ -8,8 +8,9 @@ use husk_images::{Images, PullContext};
 use k8s_openapi::api::core::v1::{Container, EnvVarSource, Pod};
 
 use crate::container::ephemeral::ephemeral_containers;
-use crate::pod::process::{Process, Sources};
+use crate::pod::env_sources::Sources;
 use crate::pod::sandbox::NodeDeps;
+use crate::process::Process;
 use crate::volumes::{MountedImages, VolumeError, Volumes};
 
 /// A reason why a pod cannot run on this node.

@@ -12,10 +12,11 @@ use k8s_openapi::api::core::v1::{Container, LinuxContainerUser, Pod};
 
 use crate::container::logs::Output;
 use crate::net::{PodNetwork, node_files, own_hosts, server};
-use crate::pod::process::{Process, Sources};
+use crate::pod::env_sources::Sources;
 use crate::pod::sandbox::{NodeDeps, Sandbox};
 use crate::pod::target_view::TargetView;
 use crate::pod::user_file;
+use crate::process::Process;
 use crate::{security, shares};
 
 /// The inputs for starting an instance.

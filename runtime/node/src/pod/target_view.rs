@@ -14,7 +14,7 @@ use husk_engine::{Line, Mount};
 use jiff::Timestamp;
 
 use crate::container::logs::Output;
-use crate::pod::process::Process;
+use crate::process::Process;
 
 /// Size at which the log file is rewritten with only the lines that the node still holds.
 const MAX_LOG_BYTES: u64 = 8 << 20;

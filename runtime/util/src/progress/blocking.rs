@@ -45,11 +45,18 @@ async fn run_boxed(work: Box<dyn FnOnce() -> Output + Send>) -> Result<Output, J
     }
 }
 
+#[cfg(target_os = "linux")]
 fn thread_cpu_clock() -> Option<libc::clockid_t> {
     let mut clock = 0;
     // SAFETY: the calling thread exists, and `clock` is writable.
     let result = unsafe { libc::pthread_getcpuclockid(libc::pthread_self(), &mut clock) };
     (result == 0).then_some(clock)
+}
+
+/// Other systems run no supervised loops.
+#[cfg(not(target_os = "linux"))]
+fn thread_cpu_clock() -> Option<libc::clockid_t> {
+    None
 }
 
 fn read_clock(clock: libc::clockid_t) -> Option<Duration> {

@@ -158,8 +158,11 @@ impl Diagnose {
     async fn system_files(&self, source: &mut Source, status: &Value) -> BTreeMap<String, String> {
         let served = source.json("/husk/diagnostics").await.and_then(|files| serde_json::from_value(files).ok());
         let is_down = self.connection.is_local() && source.is_lost();
+        #[cfg(target_os = "linux")]
         let read_here = || is_down.then(|| husk_agent::diagnostic_files(Some(Path::new(INSTALLED_CONFIG))));
-        let mut files = served.or_else(read_here).unwrap_or_default();
+        #[cfg(target_os = "linux")]
+        let served = served.or_else(read_here);
+        let mut files: BTreeMap<_, _> = served.unwrap_or_default();
         let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
         // The journal is relevant only if the agent runs on this machine.
         if is_down || status["node"]["nodeInfo"]["bootID"] == boot_id.trim() {

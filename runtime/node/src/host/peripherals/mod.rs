@@ -22,7 +22,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 pub use self::linux::peripheral;
-pub use self::linux::serial::serial_port;
+pub use crate::serial::serial_port;
 
 /// Interval between availability checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);

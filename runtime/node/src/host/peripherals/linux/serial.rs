@@ -1,23 +1,20 @@
 //! Serial ports, as terminals in raw mode.
 
-use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
-use std::path::Path;
+use std::os::unix::fs::MetadataExt as _;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use husk_engine::internal::serial_with_hang_up;
 use husk_engine::{Hardware, PeripheralKind};
-use rustix::fs::OFlags;
-use rustix::termios::{ControlModes, OptionalActions, QueueSelector, tcflush, tcgetattr, tcsetattr};
 use tokio::io::unix::AsyncFd;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 
 use super::{registered, resolve, with_path};
 use crate::host::peripherals::config::SerialPort;
+use crate::serial::serial_port;
 
 struct Terminal(Arc<AsyncFd<OwnedFd>>);
 
@@ -47,34 +44,6 @@ pub(super) fn availability_check(port: SerialPort) -> impl Fn() -> Result<(), St
         }
         Ok(())
     }
-}
-
-/// Opens a serial port in non-blocking mode.
-///
-/// # Errors
-/// Fails if the file is not a serial port or does not support the baud rate.
-pub fn serial_port(path: &Path, baud_rate: u32) -> io::Result<File> {
-    // Do not wait for the modem control lines, and do not make the port the agent's controlling terminal.
-    let flags = OFlags::NONBLOCK | OFlags::NOCTTY;
-    let flags = i32::try_from(flags.bits()).unwrap_or_default();
-    let file = File::options().read(true).write(true).custom_flags(flags).open(path)?;
-    configure(&file, baud_rate).map_err(|error| match error.kind() {
-        io::ErrorKind::InvalidInput => io::Error::other(format!("{baud_rate} baud: {error}")),
-        _ => error,
-    })?;
-    Ok(file)
-}
-
-/// Configures the port for 8 data bits, no parity, one stop bit and raw mode.
-fn configure(file: &File, baud_rate: u32) -> io::Result<()> {
-    let mut mode = tcgetattr(file)?;
-    mode.make_raw();
-    mode.control_modes |= ControlModes::CLOCAL | ControlModes::CREAD;
-    mode.control_modes -= ControlModes::CSTOPB | ControlModes::CRTSCTS;
-    mode.set_speed(baud_rate)?;
-    tcsetattr(file, OptionalActions::Now, &mode)?;
-    // Discard stale input and unsent output.
-    Ok(tcflush(file, QueueSelector::IOFlush)?)
 }
 
 impl AsyncRead for Terminal {

@@ -1,5 +1,7 @@
 //! The layout of a backup: [`HEADER`], [`STATE`], files under their paths in the data directory, and [`SUMMARY`].
 
+pub(crate) mod state;
+
 use std::io::{self, Read};
 use std::path::{Component, Path};
 
@@ -8,21 +10,21 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tar::{Archive, Entry, EntryType};
 
-use super::state::State;
+use self::state::State;
 
 /// Format version of a backup.
-pub(super) const VERSION: u32 = 1;
+pub(crate) const VERSION: u32 = 1;
 
-pub(super) const HEADER: &str = "husk-backup.json";
-pub(super) const STATE: &str = "state";
-pub(super) const SUMMARY: &str = "summary.json";
+pub(crate) const HEADER: &str = "husk-backup.json";
+pub(crate) const STATE: &str = "state";
+pub(crate) const SUMMARY: &str = "summary.json";
 
-pub(super) const AUTHORITY: &str = "authority.pem";
-pub(super) const CLUSTER: &str = "cluster";
+pub(crate) const AUTHORITY: &str = "authority.pem";
+pub(crate) const CLUSTER: &str = "cluster";
 /// The directories of images and bundles.
-pub(super) const IMAGE_DIRS: [&str; 2] = ["images", "bundle-pods"];
+pub(crate) const IMAGE_DIRS: [&str; 2] = ["images", "bundle-pods"];
 /// The directories that hold the data of claims.
-pub(super) const CLAIM_DIRS: [&str; 2] = [husk_api::storage::VOLUMES_DIR, "claims"];
+pub(crate) const CLAIM_DIRS: [&str; 2] = [husk_api::storage::VOLUMES_DIR, "claims"];
 
 /// Maximum size of the header and of the summary in bytes.
 const MAX_DOCUMENT: u64 = 1 << 20;
@@ -30,8 +32,8 @@ const MAX_DOCUMENT: u64 = 1 << 20;
 const MAX_STATE: u64 = 1 << 30;
 
 #[derive(Deserialize, Serialize)]
-pub(super) struct Header {
-    pub(super) version: u32,
+pub(crate) struct Header {
+    pub(crate) version: u32,
 }
 
 /// The description of a backup.
@@ -60,7 +62,7 @@ pub fn verify_backup(input: &mut dyn Read) -> io::Result<BackupSummary> {
 }
 
 /// Like [`verify_backup`], and passes each file to `visit`. The files can be trusted only once this has succeeded.
-pub(super) fn read<R: Read>(
+pub(crate) fn read<R: Read>(
     input: R,
     mut visit: impl FnMut(&mut Entry<'_, GzDecoder<R>>) -> io::Result<()>,
 ) -> io::Result<(BackupSummary, State)> {
@@ -126,7 +128,7 @@ fn content(mut entry: Entry<'_, impl Read>, name: &str, limit: u64) -> io::Resul
     Ok(bytes)
 }
 
-pub(super) fn invalid(message: impl Into<String>) -> io::Error {
+pub(crate) fn invalid(message: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, message.into())
 }
 

@@ -1,0 +1,32 @@
+//! The internal items that run guests.
+
+use tokio::sync::watch;
+
+pub use crate::ahead::{AheadCompiler, PendingModule};
+pub use crate::conventions::{Conventions, InvalidOrder, Warning};
+pub use crate::devices::{serial_with_hang_up, with_connection_check};
+use crate::net::{Attachment, Standalone};
+use crate::{Container, ContainerConfig, Engine, Log, StartError};
+
+/// Returns the number of root directories that the engine has created on the disk since the last call.
+pub fn take_new_roots(engine: &Engine) -> u32 {
+    engine.scratch().take_new_roots()
+}
+
+/// Like [`Engine::create_attached`], or [`Engine::create`] without an attachment, with the pod's conventions.
+pub async fn create_container(
+    engine: &Engine,
+    config: ContainerConfig,
+    attachment: Option<Attachment>,
+    conventions: Conventions,
+    log: Log,
+) -> Result<Container, StartError> {
+    let attachment =
+        attachment.unwrap_or_else(|| Attachment::new(std::sync::Arc::new(Standalone::from_config(&config))));
+    Container::create(engine.clone(), config, attachment, conventions, log).await
+}
+
+/// Subscribes to the warnings of a container. The list only grows.
+pub fn warnings(container: &Container) -> watch::Receiver<Vec<Warning>> {
+    container.0.context.warnings.subscribe()
+}
