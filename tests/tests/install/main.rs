@@ -75,7 +75,7 @@ fn package_and_tarball_run_pods() {
     dist.current_dir(checkout()).args(["xtask", "dist", "--profile", &profile(), "--out"]).arg(&out);
     assert!(dist.status().expect("cargo starts").success(), "{dist:?}");
     let verified = succeed(Command::new("sha256sum").current_dir(&out).args(["--check", "--strict", "SHA256SUMS"]));
-    assert_eq!(verified.lines().count(), 2, "{verified}");
+    assert_eq!(verified.lines().count(), 4, "two archives, the SBOM and the notices: {verified}");
 
     fs::create_dir_all(root.join("var/lib/dpkg")).expect("created");
     let mut dpkg = Command::new("dpkg");
