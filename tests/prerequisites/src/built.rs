@@ -75,6 +75,27 @@ pub fn has_c_guests() -> bool {
     C_GUESTS.check(guests().join("c-hello.p1.wasm").is_file())
 }
 
+/// Returns a directory for the native code that this test binary compiles. nextest runs each test in its own process,
+/// and each would compile the same guests otherwise.
+///
+/// A rebuilt binary may have another compiler, so it gets a new directory.
+///
+/// # Panics
+///
+/// Panics if the test binary cannot be found.
+pub fn code_cache() -> PathBuf {
+    let test = env::current_exe().expect("tests have a path");
+    let built = modified(&test).and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
+    let builds = target_dir().join("tmp/code").join(test.file_name().expect("tests have a name"));
+    let current = builds.join(built.expect("tests have a modification time").as_nanos().to_string());
+
+    for old in builds.read_dir().into_iter().flatten().flatten().filter(|entry| entry.path() != current) {
+        // Another test may be removing it too.
+        let _ = fs::remove_dir_all(old.path());
+    }
+    current
+}
+
 /// Returns the path of a file in the directory of the tests' profile, which `cargo build` with `selection` produces.
 fn cargo_output(file: &str, selection: &[&str]) -> PathBuf {
     let dir = profile_dir();

@@ -14,7 +14,8 @@ pub(crate) const PATH_TOOLS: [&str; 2] = ["path-tool", "path-tool.p1"];
 
 pub(crate) static ENGINE: LazyLock<Engine> = LazyLock::new(|| {
     let scratch_dir = Some(env!("CARGO_TARGET_TMPDIR").into());
-    Engine::new(EngineConfig { scratch_dir, ..EngineConfig::default() }).expect("an engine")
+    let cache_dir = Some(husk_prerequisites::built::code_cache());
+    Engine::new(EngineConfig { scratch_dir, cache_dir, ..EngineConfig::default() }).expect("an engine")
 });
 
 /// Returns the path of a compiled guest.

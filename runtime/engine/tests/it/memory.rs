@@ -9,7 +9,8 @@ use crate::support::{image, module, next_line, start};
 /// Creates a separate engine for one test.
 fn engine() -> Engine {
     let scratch_dir = Some(env!("CARGO_TARGET_TMPDIR").into());
-    Engine::new(EngineConfig { scratch_dir, ..EngineConfig::default() }).expect("engine")
+    let cache_dir = Some(husk_prerequisites::built::code_cache());
+    Engine::new(EngineConfig { scratch_dir, cache_dir, ..EngineConfig::default() }).expect("engine")
 }
 
 const PAGE: u64 = 64 * 1024;

@@ -13,7 +13,8 @@ pub(crate) fn engine() -> &'static Engine {
     static ENGINE: OnceLock<Engine> = OnceLock::new();
     ENGINE.get_or_init(|| {
         let scratch_dir = Some(env!("CARGO_TARGET_TMPDIR").into());
-        Engine::new(EngineConfig { scratch_dir, ..EngineConfig::default() }).expect("engine")
+        let cache_dir = Some(husk_prerequisites::built::code_cache());
+        Engine::new(EngineConfig { scratch_dir, cache_dir, ..EngineConfig::default() }).expect("engine")
     })
 }
 

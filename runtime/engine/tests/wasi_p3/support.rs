@@ -8,7 +8,8 @@ use husk_engine::{Container, ContainerConfig, Engine, EngineConfig, Image, Log};
 use tempfile::NamedTempFile;
 
 pub(crate) fn engine_config() -> EngineConfig {
-    EngineConfig { scratch_dir: Some(env!("CARGO_TARGET_TMPDIR").into()), ..EngineConfig::default() }
+    let cache_dir = Some(husk_prerequisites::built::code_cache());
+    EngineConfig { cache_dir, scratch_dir: Some(env!("CARGO_TARGET_TMPDIR").into()), ..EngineConfig::default() }
 }
 
 /// Returns the engine that tests share, as containers do on a node.
