@@ -52,6 +52,7 @@ fn keys_with(husk: impl FnOnce() -> Result<PathBuf>) -> Result<(PathBuf, PathBuf
     let key = target_dir().join("boards/key");
     let (private, public) = (key.with_extension("pem"), key.with_extension("pub.pem"));
     if !private.is_file() {
+        fs::create_dir_all(target_dir().join("boards"))?;
         run(Command::new(husk()?).args(["bundle", "keygen"]).arg(&key))?;
     }
     Ok((private, public))
