@@ -173,7 +173,7 @@ fn boards(mut arguments: Arguments) -> Result<()> {
             bail!("QEMU emulates too little of {name} for the tests; boot it with `cargo xtask boards run {name}`")
         }
         "test" => {
-            machine::prepare(&board, &image::build(&board, flavour, update_file::default_version()?)?)?;
+            machine::prepare(&board, &image::build_for_tests(&board, flavour)?)?;
             wifi::prepare_tests(&board)?;
             setup::chrony()?;
             setup::kubectl()?;

@@ -46,6 +46,16 @@ pub(super) struct Image {
 
 /// Builds a board's image.
 pub(super) fn build(board: &Board, flavour: Flavour, version: Version) -> Result<Image> {
+    build_with_date(board, flavour, version, crate::source_date::get()?)
+}
+
+/// Builds an image for the tests, which must be able to tell its date from the current time.
+pub(super) fn build_for_tests(board: &Board, flavour: Flavour) -> Result<Image> {
+    build_with_date(board, flavour, super::update_file::default_version()?, crate::source_date::EARLIEST)
+}
+
+/// `date` becomes the time of `/init`, which is the earliest time that a board's clock can have.
+fn build_with_date(board: &Board, flavour: Flavour, version: Version, date: u64) -> Result<Image> {
     let kernel = kernel::fetch(board)?;
     let [boot, selector] = ["boot", "selector"].map(|name| board.output().join(name));
     for dir in [&boot, &selector] {
@@ -80,8 +90,6 @@ pub(super) fn build(board: &Board, flavour: Flavour, version: Version) -> Result
     own.file("init", 0o755, fs::read(Program::Husk.path(board))?);
     let base = archive.write(BUILD_TIME)?;
     let link = if flavour == Flavour::WithCompiler { add_compiler(board, &boot)? } else { Vec::new() };
-    // The time of `/init` is the earliest time that a board's clock can have.
-    let date = crate::source_date::get()?;
     card::make_slot(&image.slot, &boot, &[&base[..], &link, &own.write_uncompressed(date)?].concat())?;
     card::make_system(&image.system, &selector, &image.slot)?;
 

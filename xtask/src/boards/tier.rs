@@ -16,7 +16,7 @@ use self::test_sets::TestSet;
 use super::board::Board;
 use super::husk::Flavour;
 use super::mcu::Mcu;
-use super::{image, machine, update_file};
+use super::{image, machine};
 use crate::missing::{self, Missing, Policy};
 use crate::nextest::Suite;
 use crate::run::{build_tested_binaries, target_dir};
@@ -138,7 +138,7 @@ fn prepare_fixtures(board: &Board, tests: TestSet) -> Result<()> {
 }
 
 fn prepare_linux(board: &Board) -> Result<()> {
-    let image = image::build(board, Flavour::WithCompiler, update_file::default_version()?)?;
+    let image = image::build_for_tests(board, Flavour::WithCompiler)?;
     if board.card.is_some() { image.make_disk(board, None) } else { machine::prepare(board, &image) }
 }
 
