@@ -109,6 +109,8 @@ impl Selection {
 
         for board in &mut boards {
             board.set_optimization(self.optimization());
+            // A slot is fullest with Wi-Fi.
+            board.with_wifi = board.card.is_some() && board.wifi.is_some();
         }
         Ok(boards)
     }
