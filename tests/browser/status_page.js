@@ -132,6 +132,8 @@ async function showsTheStateOfABoard(page) {
   Object.assign(board.update, { phase: "Downloading", message: undefined, bytesDone: 3 << 20, bytesTotal: 12 << 20 });
   await expectText(page, "#facts .card", "Downloading", "3 MiB of 12 MiB");
   await screenshot(page, "phone-board");
+  status.node.conditions.push({ type: "StateLost", status: "True", message: "2 objects were lost" });
+  await expectText(page, "#facts .card", "Node health", "Unhealthy", "StateLost: 2 objects were lost");
   await page.unroute("**/ui/status");
 }
 

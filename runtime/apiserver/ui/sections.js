@@ -25,7 +25,7 @@ const freeSpace = (space) => space && `${bytes(space.available)} free of ${bytes
 /** @type {(status: Status) => Section} */
 function healthSection({ node, checks, storageError, unschedulable, uptimeSeconds, memory, disk }) {
   // The time has its own section.
-  const conditions = (node.conditions ?? []).filter(({ type }) => type === "Ready" || type.endsWith("Pressure"));
+  const conditions = (node.conditions ?? []).filter(({ type }) => ["Ready", "StateLost"].includes(type) || type.endsWith("Pressure"));
   const errors = [
     ...conditions.filter(({ type, status }) => (type === "Ready") !== (status === "True")).map((bad) => `${bad.type}: ${bad.message}`),
     ...checks.flatMap(({ name, error }) => (error ? `Check ${name} failed: ${error}` : [])),
