@@ -91,12 +91,13 @@ impl Version {
 
 /// Returns this binary's version with the field names of Kubernetes' `version.Info`, and `engineVersion`.
 fn client_version() -> Value {
+    let os = if cfg!(target_os = "macos") { "darwin" } else { std::env::consts::OS };
     let mut version = json!({
         "major": env!("CARGO_PKG_VERSION_MAJOR"),
         "minor": env!("CARGO_PKG_VERSION_MINOR"),
         "gitVersion": concat!("v", env!("CARGO_PKG_VERSION")),
         "compiler": "rustc",
-        "platform": format!("linux/{}", std::env::consts::ARCH),
+        "platform": format!("{os}/{}", std::env::consts::ARCH),
         "engineVersion": ENGINE_VERSION,
     });
 

@@ -77,13 +77,14 @@ impl New {
         let is_redirected =
             ["CARGO_TARGET_DIR", "CARGO_BUILD_TARGET_DIR"].iter().any(|name| env::var_os(name).is_some());
         let target_dir = if is_redirected { " --target-dir target" } else { "" };
+        let verb = if cfg!(target_os = "linux") { "run" } else { "check" };
         out(format_args!(
-            "Created {name}/ with Cargo.toml, src/main.rs and pod.yaml. To build and run it:
+            "Created {name}/ with Cargo.toml, src/main.rs and pod.yaml. To build and {verb} it:
 
   rustup target add wasm32-wasip2
   cd {name}
   cargo build --release --target wasm32-wasip2{target_dir}
-  husk run pod.yaml"
+  husk {verb} pod.yaml"
         ));
         Ok(ExitCode::SUCCESS)
     }
