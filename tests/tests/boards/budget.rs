@@ -5,10 +5,12 @@ use std::time::Duration;
 use husk_prerequisites::not_applicable;
 use serde_json::Value;
 
-use crate::board::Board;
+use crate::api::{PODS, app};
+use crate::board::{Board, until_within};
+use crate::cluster::CONFIG;
 use crate::kind::BOARD_SPEC;
 use crate::site::{self, Site};
-use crate::workstation::{Workstation, job, script};
+use crate::workstation::{Workstation, job, manifest, script};
 
 fn numbers(text: &str) -> Vec<f64> {
     text.split_whitespace().filter_map(|word| word.parse().ok()).collect()
@@ -78,4 +80,41 @@ fn boot_to_first_pod_is_within_budget() {
     let seconds = up - idle - kernel;
     println!("kernel boot took {kernel:.2} s of CPU time; the first pod of a new bundle ran {seconds:.2} s later");
     assert!(seconds <= budget);
+}
+
+/// Checks a row of the compiler's table in docs/boards.md: with the default memory limit, the board compiles the image.
+fn assert_compiles(image: &str, memory: &'static str) {
+    if BOARD_SPEC.code != "aarch64" {
+        return not_applicable("the RAM for compiling is documented for aarch64");
+    }
+
+    let workstation = Workstation::new();
+    workstation.bundle_with_flags("data/bundles/wasm.tar", &manifest(&[job("plain", image, &[])]), &[]);
+    // The emulator is far slower than a real CPU.
+    workstation.write("data/config.yaml", format!("{CONFIG}  compileTimeout: 1h\n"));
+
+    let mut board = Board::new(workstation);
+    board.memory = memory;
+    board.power_on();
+
+    until_within(Duration::from_secs(1100), "the compiled module starts", || {
+        // Requests take CPU time from the compiler.
+        std::thread::sleep(Duration::from_secs(5));
+        let pod: Value = board.request("GET", &format!("{PODS}/plain-husk"), None).body.parse().ok()?;
+        let state = &app(&pod)["state"];
+
+        assert!(state["waiting"]["reason"].as_str().is_none_or(|reason| reason == "ContainerCreating"), "{state}");
+        assert_ne!(state["terminated"]["reason"], "StartError", "{state}");
+        (state["running"].is_object() || state["terminated"].is_object()).then_some(())
+    });
+}
+
+#[test]
+fn small_module_compiles_with_128_mb() {
+    assert_compiles("edge-gateway", "128M");
+}
+
+#[test]
+fn toolbox_compiles_with_256_mb() {
+    assert_compiles("busybox", "256M");
 }
