@@ -1,0 +1,137 @@
+//! The state and the limits of one local connection.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::time::Duration;
+
+use mqtt_proto::QosPid;
+use mqtt_proto::v3::Packet;
+
+use super::session::{Delivery, Session};
+use crate::message::Message;
+use crate::wire::{DecodeError, Wire};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time for which a client may leave its output unread or a message unacknowledged, or be throttled.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// Memory for a client's messages that wait for room in the queue, above which its socket is not read.
+const MAX_HELD: usize = 64 << 10;
+const MAX_PENDING_ACKS: usize = 1024;
+/// Unsent output, in addition to one packet, above which a client's socket is not read.
+const MAX_OUTPUT: usize = 64 << 10;
+
+/// The reason that a local connection ends.
+#[derive(Debug)]
+pub(super) enum Close {
+    Disconnected,
+    Lost,
+    Replaced,
+    Silent,
+    Stalled,
+    QueueFull,
+    Undecodable(DecodeError),
+    UnexpectedPacket,
+    InvalidTopic,
+    InvalidClientId,
+}
+
+impl fmt::Display for Close {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Disconnected => "it sent DISCONNECT",
+            Self::Lost => "the connection was lost",
+            Self::Replaced => "another connection uses its client ID; give each client its own",
+            Self::Silent => "it sent neither CONNECT nor a keep-alive in time; check that its event loop runs",
+            Self::Stalled => "it does not read or acknowledge messages; check that its event loop runs",
+            Self::QueueFull => "the queue has no room for its messages; restore the uplink or increase QUEUE_SIZE",
+            Self::Undecodable(error) => return error.fmt(f),
+            Self::UnexpectedPacket => "it sent a packet that MQTT does not allow in this state",
+            Self::InvalidTopic => "a topic is empty or has control characters; use printable text",
+            Self::InvalidClientId => "its client ID is invalid; use 1 to 256 bytes, or none with a clean session",
+        })
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Client {
+    pub(crate) wire: Wire,
+    /// Whether the client's CONNECT was accepted. Until then, the session is empty.
+    pub(super) is_connected: bool,
+    pub(super) session: Session,
+    pub(super) will: Option<Delivery>,
+    pub(super) keep_alive: Duration,
+    /// Arrival of the connection or of its last complete packet.
+    pub(super) received_at: Duration,
+    /// QoS 1 and 2 messages that the bridge has not accepted yet.
+    held: VecDeque<(Message, QosPid)>,
+    held_bytes: usize,
+    /// Acknowledgements, each with the position up to which the queue must be durable first.
+    pending_acks: VecDeque<(u64, QosPid)>,
+    stalled_since: Option<Duration>,
+}
+
+impl Client {
+    pub(super) fn new(now: Duration) -> Self {
+        Self { received_at: now, ..Self::default() }
+    }
+
+    /// Returns whether the driver may read from the socket. This bounds the memory of the connection.
+    pub(crate) fn wants_input(&self, max_packet_size: usize) -> bool {
+        !self.is_throttled() && self.wire.output.len() < MAX_OUTPUT + max_packet_size
+    }
+
+    pub(super) fn hold(&mut self, message: Message, qos_pid: QosPid) {
+        self.held_bytes += message.footprint();
+        self.held.push_back((message, qos_pid));
+    }
+
+    pub(super) fn take_held_if(&mut self, is_acceptable: impl Fn(&Message) -> bool) -> Option<(Message, QosPid)> {
+        let (message, qos_pid) = self.held.pop_front_if(|(message, _)| is_acceptable(message))?;
+        self.held_bytes -= message.footprint();
+        Some((message, qos_pid))
+    }
+
+    pub(super) fn held_count(&self) -> u64 {
+        self.held.len() as u64
+    }
+
+    pub(super) fn acknowledge_at(&mut self, durable_end: u64, qos_pid: QosPid) {
+        self.pending_acks.push_back((durable_end, qos_pid));
+    }
+
+    /// Sends the acknowledgements of durable messages, and the session's messages.
+    pub(super) fn transmit(&mut self, durable_end: u64, now: Duration) {
+        let has_drained = !self.wire.is_congested();
+        self.stalled_since = if has_drained { None } else { self.stalled_since.or(Some(now)) };
+
+        while let Some((_, qos_pid)) = self.pending_acks.pop_front_if(|(needed, _)| *needed <= durable_end) {
+            match qos_pid {
+                QosPid::Level0 => {}
+                QosPid::Level1(pid) => self.wire.send(Packet::Puback(pid)),
+                QosPid::Level2(pid) => self.wire.send(Packet::Pubrec(pid)),
+            }
+        }
+        self.session.transmit(&mut self.wire, now);
+    }
+
+    pub(super) fn check_timeouts(&self, now: Duration) -> Result<(), Close> {
+        let silence = now - self.received_at;
+
+        // The bridge reads neither keep-alives nor the end of the stream from a throttled client.
+        if self.is_throttled() {
+            return if silence > STALL_TIMEOUT { Err(Close::QueueFull) } else { Ok(()) };
+        }
+
+        let max_silence = if self.is_connected { self.keep_alive * 3 / 2 } else { CONNECT_TIMEOUT };
+        if !max_silence.is_zero() && silence > max_silence {
+            return Err(Close::Silent);
+        }
+
+        let progressed_at = self.session.progressed_at.min(self.stalled_since.unwrap_or(now));
+        if self.is_connected && now - progressed_at > STALL_TIMEOUT { Err(Close::Stalled) } else { Ok(()) }
+    }
+
+    fn is_throttled(&self) -> bool {
+        self.held_bytes >= MAX_HELD || self.pending_acks.len() >= MAX_PENDING_ACKS
+    }
+}

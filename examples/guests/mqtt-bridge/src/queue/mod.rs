@@ -1,0 +1,402 @@
+//! A durable, bounded first-in first-out queue of messages.
+//!
+//! The newest records, the *tail*, are committed to two alternating slots of the checkpoint file. When the tail outgrows
+//! a slot, it is appended to a segment file in whole pages. This has three effects:
+//!
+//! - No write touches a page with the only copy of a committed record, so a torn write loses nothing.
+//! - While the broker keeps up, a commit overwrites one page, and needs neither free space nor the file system's journal.
+//! - A backlog is stored densely, however small its commits were.
+
+mod disk;
+mod format;
+mod recovery;
+#[cfg(test)]
+pub(crate) mod simulated;
+#[cfg(test)]
+mod tests;
+
+use std::collections::VecDeque;
+use std::io;
+use std::time::Duration;
+
+use husk_guest::{error, info, warn};
+
+pub(crate) use self::disk::{Directory, Disk};
+use self::disk::{FileId, PAGE};
+pub(crate) use self::format::Record;
+use self::format::{Checkpoint, SLOT_CAPACITY};
+use self::recovery::Recovered;
+use crate::message::Message;
+
+/// Size of the tail at which it is committed without waiting for the commit interval.
+const MAX_BATCH: usize = 64 << 10;
+/// Size at which a segment of a large queue is complete.
+const MAX_SEGMENT: u64 = 256 << 10;
+/// Minimum time before a commit that only records deliveries. Losing such a commit merely causes duplicates.
+const CURSOR_INTERVAL: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The behaviour of a queue that has reached its capacity.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WhenFull {
+    Block,
+    DropOldest,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Options {
+    /// Size in bytes at which the queue is full.
+    pub(crate) capacity: u64,
+    pub(crate) when_full: WhenFull,
+    /// Minimum time between two commits of small batches.
+    pub(crate) commit_interval: Duration,
+}
+
+#[derive(Default)]
+pub(crate) struct Counters {
+    pub(crate) commits: u64,
+    pub(crate) written_bytes: u64,
+    pub(crate) disk_errors: u64,
+    pub(crate) evicted: u64,
+    pub(crate) damaged: u64,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Segment {
+    /// Sequence number at which the segment starts. It ends where the next segment or the tail starts.
+    first: u64,
+    len: usize,
+}
+
+impl Segment {
+    fn file(self) -> FileId {
+        FileId::Segment(self.first)
+    }
+}
+
+/// The part of one segment that has been read.
+#[derive(Default)]
+struct ReadCache {
+    part: Segment,
+    records: Vec<Record>,
+}
+
+pub(crate) struct Queue {
+    disk: Box<dyn Disk>,
+    options: Options,
+    segments: VecDeque<Segment>,
+    segment_bytes: u64,
+    cache: ReadCache,
+    tail: VecDeque<Record>,
+    tail_bytes: usize,
+    tail_start: u64,
+    /// Sequence number of the oldest undelivered record.
+    cursor: u64,
+    /// Sequence number of the first record that is not durable.
+    durable_end: u64,
+    /// Sequence number of the next new record.
+    end: u64,
+    saved: Checkpoint,
+    committed_at: Duration,
+    /// Whether the last commit failed.
+    is_failing: bool,
+    read_retry_at: Option<Duration>,
+    pub(crate) counters: Counters,
+}
+
+impl Queue {
+    pub(crate) fn open(disk: Box<dyn Disk>, options: Options) -> io::Result<Self> {
+        let Recovered { checkpoint, segments, tail } = recovery::recover(&*disk)?;
+        let end = tail.last().map_or(checkpoint.tail_start, |record| record.sequence + 1);
+
+        let mut queue = Self {
+            disk,
+            options,
+            segment_bytes: segments.iter().map(|segment| segment.len as u64).sum(),
+            segments,
+            cache: ReadCache::default(),
+            tail_bytes: tail.iter().map(Record::stored_len).sum(),
+            tail: tail.into(),
+            tail_start: checkpoint.tail_start,
+            cursor: checkpoint.cursor,
+            // The tail may stem from a damaged slot, so the first commit writes it again.
+            durable_end: checkpoint.tail_start,
+            end,
+            saved: checkpoint,
+            committed_at: Duration::ZERO,
+            is_failing: false,
+            read_retry_at: None,
+            counters: Counters::default(),
+        };
+
+        queue.commit(Duration::ZERO);
+        Ok(queue)
+    }
+
+    /// Returns the number of undelivered messages.
+    pub(crate) fn len(&self) -> u64 {
+        self.end - self.cursor
+    }
+
+    /// Returns the size that counts towards the capacity.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.segment_bytes + self.tail_bytes as u64
+    }
+
+    /// Returns the value that [`Self::durable_end`] reaches when all messages so far are durable.
+    pub(crate) fn end(&self) -> u64 {
+        self.end
+    }
+
+    pub(crate) fn durable_end(&self) -> u64 {
+        self.durable_end
+    }
+
+    pub(crate) fn has_room(&self) -> bool {
+        !self.is_failing && (self.bytes() < self.options.capacity || self.options.when_full == WhenFull::DropOldest)
+    }
+
+    /// Appends a message, which a later commit makes durable. The caller must check [`Self::has_room`].
+    pub(crate) fn push(&mut self, message: Message, now: Duration) {
+        let record = Record { sequence: self.end, message };
+        self.end += 1;
+        self.tail_bytes += record.stored_len();
+        self.tail.push_back(record);
+
+        if self.tail_bytes >= MAX_BATCH.min(self.segment_size()) {
+            self.commit(now);
+        }
+        if self.options.when_full == WhenFull::DropOldest {
+            self.evict();
+        }
+    }
+
+    /// Returns the first durable, undelivered record from a sequence number on, or `None` while the disk is failing.
+    pub(crate) fn get(&mut self, from: u64, now: Duration) -> Option<Record> {
+        if self.read_retry_at.is_some_and(|time| now < time) {
+            return None;
+        }
+
+        match self.find(from.max(self.cursor)) {
+            Ok(found) => {
+                self.read_retry_at = None;
+                if from <= self.cursor {
+                    self.skip_damaged(found.as_ref().map_or(self.durable_end, |record| record.sequence));
+                }
+                found
+            }
+            Err(cause) => {
+                self.counters.disk_errors += 1;
+                if self.read_retry_at.replace(now + RETRY_INTERVAL).is_none() {
+                    error!("cannot read the queue: {cause}; check the disk and the permissions of the volume");
+                }
+                None
+            }
+        }
+    }
+
+    /// Removes a record that [`Self::get`] has returned. Records must be released in order.
+    pub(crate) fn release(&mut self, sequence: u64) {
+        self.skip_damaged(sequence);
+        self.advance(sequence + 1);
+    }
+
+    /// Returns the time of the next commit, if there is anything to commit.
+    pub(crate) fn commit_due(&self) -> Option<Duration> {
+        let delay = if self.is_failing {
+            RETRY_INTERVAL
+        } else if self.durable_end < self.end {
+            self.options.commit_interval
+        } else if self.saved.cursor < self.cursor || self.delivered_segment().is_some() {
+            CURSOR_INTERVAL
+        } else {
+            return None;
+        };
+        Some(self.committed_at + delay)
+    }
+
+    /// Makes as many records durable as the disk allows, and saves the cursor.
+    pub(crate) fn commit(&mut self, now: Duration) {
+        self.committed_at = now;
+        self.remove_delivered_segments();
+
+        // On a full disk the slots still work, so messages continue to pass through them.
+        let spilled = self.spill();
+        let result = self.write_checkpoint().and(spilled);
+
+        match (&result, self.is_failing) {
+            (Err(cause), false) => {
+                error!(
+                    "cannot write the queue: {cause}; free some disk space, or make the claim larger than QUEUE_SIZE"
+                );
+            }
+            (Ok(()), true) => info!("the queue is writable again"),
+            _ => {}
+        }
+        self.is_failing = result.is_err();
+        self.counters.disk_errors += u64::from(self.is_failing);
+    }
+
+    /// Moves records to a segment until the tail fits into a slot.
+    fn spill(&mut self) -> io::Result<()> {
+        if self.tail_bytes <= SLOT_CAPACITY {
+            return Ok(());
+        }
+
+        // Records that would start a mostly empty page stay in the tail.
+        let (count, size) = match self.tail_prefix(self.tail_bytes / PAGE * PAGE) {
+            (count, size) if self.tail_bytes - size <= SLOT_CAPACITY => (count, size),
+            _ => (self.tail.len(), self.tail_bytes),
+        };
+
+        if self.segments.back().is_none_or(|last| last.len >= self.segment_size()) {
+            self.segments.push_back(Segment { first: self.tail_start, len: 0 });
+        }
+        let segment = self.segments.back_mut().expect("a segment exists");
+
+        let padded = size.next_multiple_of(PAGE);
+        let mut pages = Vec::with_capacity(padded);
+        self.tail.range(..count).for_each(|record| record.encode(&mut pages, segment.len));
+        pages.resize(padded, 0);
+
+        self.disk.write(segment.file(), segment.len, &pages)?;
+        if segment.len == 0 {
+            self.disk.sync_directory()?;
+        }
+
+        segment.len += padded;
+        self.segment_bytes += padded as u64;
+        self.counters.written_bytes += padded as u64;
+        self.trim_tail(self.tail[count - 1].sequence + 1);
+        Ok(())
+    }
+
+    fn write_checkpoint(&mut self) -> io::Result<()> {
+        let (count, _) = self.tail_prefix(SLOT_CAPACITY);
+        let durable_end = self.tail.get(count).map_or(self.end, |record| record.sequence);
+        if durable_end == self.durable_end && self.cursor == self.saved.cursor {
+            return Ok(());
+        }
+
+        let next =
+            Checkpoint { generation: self.saved.generation + 1, cursor: self.cursor, tail_start: self.tail_start };
+        self.disk.write(FileId::Checkpoint, next.offset(), &next.encode(self.tail.range(..count)))?;
+
+        self.saved = next;
+        self.durable_end = durable_end;
+        self.counters.commits += 1;
+        self.counters.written_bytes += PAGE as u64;
+        Ok(())
+    }
+
+    /// Returns the number and the size of the oldest records of the tail that fit into `limit` bytes.
+    fn tail_prefix(&self, limit: usize) -> (usize, usize) {
+        let mut size = 0;
+        for (count, record) in self.tail.iter().enumerate() {
+            if size + record.stored_len() > limit {
+                return (count, size);
+            }
+            size += record.stored_len();
+        }
+        (self.tail.len(), size)
+    }
+
+    fn trim_tail(&mut self, start: u64) {
+        self.tail_start = self.tail_start.max(start);
+        while let Some(record) = self.tail.pop_front_if(|record| record.sequence < start) {
+            self.tail_bytes -= record.stored_len();
+        }
+    }
+
+    fn find(&mut self, from: u64) -> io::Result<Option<Record>> {
+        let start = self.segments.partition_point(|segment| segment.first <= from).saturating_sub(1);
+        for index in start..self.segments.len() {
+            let end = self.segment_end(index).min(self.durable_end);
+            if from >= end {
+                continue;
+            }
+
+            let records = self.load(self.segments[index])?;
+            let found = records.get(records.partition_point(|record| record.sequence < from));
+            if let Some(record) = found.filter(|record| record.sequence < end) {
+                return Ok(Some(record.clone()));
+            }
+        }
+
+        let found = self.tail.get(self.tail.partition_point(|record| record.sequence < from));
+        Ok(found.filter(|record| record.sequence < self.durable_end).cloned())
+    }
+
+    /// Returns the intact records of a segment, in order.
+    fn load(&mut self, segment: Segment) -> io::Result<&[Record]> {
+        if self.cache.part.first != segment.first {
+            self.cache = ReadCache::default();
+        }
+
+        let start = self.cache.part.len;
+        if start < segment.len {
+            let bytes = recovery::read_salvaging(&*self.disk, segment.file(), start..segment.len)?;
+            self.cache.records.extend(format::scan(&bytes, start).map(|(record, _)| record));
+            // An interrupted commit can leave second copies behind.
+            self.cache.records.sort_unstable_by_key(|record| record.sequence);
+            self.cache.part = segment;
+        }
+        Ok(&self.cache.records)
+    }
+
+    /// Drops the oldest segments while the queue exceeds its capacity.
+    fn evict(&mut self) {
+        while self.bytes() > self.options.capacity && self.segments.len() > 1 {
+            let end = self.segment_end(0).min(self.durable_end);
+            if end <= self.cursor {
+                // The segment could not be removed.
+                return;
+            }
+
+            if self.counters.evicted == 0 {
+                warn!("a queue is full and drops its oldest messages; increase QUEUE_SIZE to keep more");
+            }
+            self.counters.evicted += end - self.cursor;
+            self.advance(end);
+        }
+    }
+
+    fn skip_damaged(&mut self, next_intact: u64) {
+        if next_intact > self.cursor {
+            warn!("skipping {} damaged or incompletely written messages of the queue", next_intact - self.cursor);
+            self.counters.damaged += next_intact - self.cursor;
+            self.advance(next_intact);
+        }
+    }
+
+    fn advance(&mut self, cursor: u64) {
+        self.cursor = self.cursor.max(cursor);
+        self.trim_tail(cursor);
+        self.remove_delivered_segments();
+    }
+
+    fn remove_delivered_segments(&mut self) {
+        while let Some(oldest) = self.delivered_segment() {
+            if self.disk.remove(oldest.file()).is_err() {
+                self.counters.disk_errors += 1;
+                return;
+            }
+            self.segment_bytes -= oldest.len as u64;
+            self.segments.pop_front();
+        }
+    }
+
+    /// Returns the oldest segment if the cursor has passed it.
+    fn delivered_segment(&self) -> Option<Segment> {
+        self.segments.front().copied().filter(|oldest| oldest.first < self.cursor && self.segment_end(0) <= self.cursor)
+    }
+
+    fn segment_end(&self, index: usize) -> u64 {
+        self.segments.get(index + 1).map_or(self.tail_start, |next| next.first)
+    }
+
+    /// Returns the size at which a segment is complete. Space is freed in these steps.
+    fn segment_size(&self) -> usize {
+        (self.options.capacity / 16).clamp(PAGE as u64, MAX_SEGMENT) as usize
+    }
+}

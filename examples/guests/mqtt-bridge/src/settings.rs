@@ -1,0 +1,240 @@
+//! The configuration, from environment variables.
+
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use guest_support::{duration, net};
+use mqtt_proto::TopicFilter;
+
+use crate::message::is_supported_filter;
+use crate::queue::{Options, WhenFull};
+
+const SECOND: Duration = Duration::from_secs(1);
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// A variable with a missing or invalid value.
+#[derive(Debug)]
+pub(crate) struct SettingError {
+    variable: &'static str,
+    problem: String,
+}
+
+impl fmt::Display for SettingError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.variable, self.problem)
+    }
+}
+
+/// The settings, which `docs/mqtt-bridge.md` describes.
+pub(crate) struct Settings {
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    pub(crate) client_id: String,
+    pub(crate) username: Option<String>,
+    pub(crate) password: Option<String>,
+    pub(crate) forward: Vec<TopicFilter>,
+    pub(crate) subscribe: Vec<TopicFilter>,
+    pub(crate) keep_alive: Duration,
+    pub(crate) max_backoff: Duration,
+    pub(crate) max_in_flight: usize,
+    pub(crate) data_dir: PathBuf,
+    pub(crate) queue: Options,
+    pub(crate) retry_refused: bool,
+    pub(crate) max_packet_size: usize,
+    pub(crate) max_clients: usize,
+    pub(crate) listen_port: u16,
+    pub(crate) metrics_port: u16,
+}
+
+impl Settings {
+    /// Reads the settings through a function that returns the value of a variable.
+    pub(crate) fn parse(lookup: &dyn Fn(&str) -> Option<String>) -> Result<Self, SettingError> {
+        let env = Environment(lookup);
+        let (host, port) = env.get("MQTT_URL", "", url)?;
+
+        let username = env.credential("MQTT_USERNAME")?;
+        let password = env.credential("MQTT_PASSWORD")?;
+        if password.is_some() && username.is_none() {
+            let problem = "MQTT allows no password without a user name; set MQTT_USERNAME".into();
+            return Err(SettingError { variable: "MQTT_PASSWORD", problem });
+        }
+
+        let policies = [("block", WhenFull::Block), ("drop-oldest", WhenFull::DropOldest)];
+        let queue = Options {
+            capacity: env.get("QUEUE_SIZE", "64Mi", |text| quantity(text, 16 << 10..=4 << 30))?,
+            when_full: env.get("QUEUE_FULL", "block", |text| choice(text, policies))?,
+            commit_interval: env.get("COMMIT_INTERVAL", "100ms", |text| period(text, Duration::ZERO..=60 * SECOND))?,
+        };
+
+        Ok(Self {
+            host,
+            port,
+            client_id: env.get("MQTT_CLIENT_ID", "", client_id)?,
+            username,
+            password,
+            forward: env.get("MQTT_FORWARD", "#", filters)?,
+            subscribe: env.get("MQTT_SUBSCRIBE", "", filters)?,
+            keep_alive: env.get("MQTT_KEEP_ALIVE", "30s", |text| period(text, SECOND..=HOUR))?,
+            max_backoff: env.get("MQTT_MAX_BACKOFF", "30s", |text| period(text, SECOND / 10..=HOUR))?,
+            max_in_flight: env.get("MQTT_MAX_IN_FLIGHT", "20", |text| quantity(text, 1..=1024))? as usize,
+            data_dir: env.get("DATA_DIR", "/data", |text| Ok(text.into()))?,
+            queue,
+            retry_refused: env
+                .get("RETRY_REFUSED", "false", |text| choice(text, [("true", true), ("false", false)]))?,
+            max_packet_size: env.get("MAX_PACKET_SIZE", "128Ki", |text| quantity(text, 1024..=16 << 20))? as usize,
+            max_clients: env.get("MAX_CLIENTS", "32", |text| quantity(text, 1..=1024))? as usize,
+            listen_port: env.get("LISTEN_PORT", "1883", |text| quantity(text, 1..=65535))? as u16,
+            // Not METRICS_PORT, which Kubernetes sets in every pod if a Service is named `metrics`.
+            metrics_port: env.get("LISTEN_METRICS_PORT", "9090", |text| quantity(text, 1..=65535))? as u16,
+        })
+    }
+}
+
+struct Environment<'a>(&'a dyn Fn(&str) -> Option<String>);
+
+impl Environment<'_> {
+    /// Parses a variable, or `default` if the variable is unset or blank.
+    fn get<T>(
+        &self,
+        variable: &'static str,
+        default: &str,
+        parse: impl Fn(&str) -> Result<T, String>,
+    ) -> Result<T, SettingError> {
+        let value = self.0(variable).unwrap_or_default();
+        let text = value.trim_start_matches('\u{feff}').trim();
+        parse(if text.is_empty() { default } else { text }).map_err(|problem| SettingError { variable, problem })
+    }
+
+    /// Returns a variable without the final line break that a Secret has if it was created from a file.
+    fn credential(&self, variable: &'static str) -> Result<Option<String>, SettingError> {
+        let value = self.0(variable).unwrap_or_default();
+        match value.trim_end_matches(['\r', '\n']) {
+            "" => Ok(None),
+            text if text.len() <= usize::from(u16::MAX) => Ok(Some(text.into())),
+            _ => Err(SettingError { variable, problem: "too long; use at most 65535 bytes".into() }),
+        }
+    }
+}
+
+/// Parses the broker's URL. Errors do not quote it, because it may contain a password.
+fn url(text: &str) -> Result<(String, u16), String> {
+    let (scheme, authority) = text.split_once("://").unwrap_or(("mqtt", text));
+    if authority.contains('@') {
+        return Err("the URL contains credentials; use MQTT_USERNAME and MQTT_PASSWORD".into());
+    }
+
+    match (scheme.to_ascii_lowercase().as_str(), net::split_authority(authority.trim_end_matches('/'))) {
+        ("mqtt" | "tcp", Some((host, port))) if port != Some(0) => Ok((host.into(), port.unwrap_or(1883))),
+        ("mqtts" | "ssl" | "tls", _) => {
+            Err("the node performs TLS; declare TLS for this destination in the pod, and use mqtt://HOST:8883".into())
+        }
+        _ => Err("missing or invalid; set it to the broker's address, as mqtt://HOST[:PORT]".into()),
+    }
+}
+
+fn client_id(text: &str) -> Result<String, String> {
+    if text.is_empty() || text.len() > 256 || text.contains(char::is_control) {
+        return Err(
+            "missing or invalid; set it to a name of up to 256 bytes that no other client of the broker has".into()
+        );
+    }
+    Ok(text.into())
+}
+
+fn filters(text: &str) -> Result<Vec<TopicFilter>, String> {
+    let parse = |item: &str| {
+        // A YAML list inside the string would otherwise be a valid filter that never matches.
+        if item.starts_with(['[', '"', '\'']) || item.starts_with("- ") {
+            return Err(format!("{item:?} has list syntax or quotes; separate plain filters with commas"));
+        }
+        TopicFilter::try_from(item).ok().filter(is_supported_filter).ok_or_else(|| {
+            format!("{item:?} is not a supported topic filter; use a list such as \"meters/#, site/+/alarm\"")
+        })
+    };
+    text.split([',', '\n', '\r']).map(str::trim).filter(|item| !item.is_empty()).map(parse).collect()
+}
+
+fn quantity(text: &str, range: RangeInclusive<u64>) -> Result<u64, String> {
+    const UNITS: [(&str, u64); 7] = [
+        ("", 1),
+        ("k", 1000),
+        ("M", 1_000_000),
+        ("G", 1_000_000_000),
+        ("Ki", 1 << 10),
+        ("Mi", 1 << 20),
+        ("Gi", 1 << 30),
+    ];
+
+    let value =
+        UNITS.iter().find_map(|(unit, factor)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(*factor));
+    value.filter(|value| range.contains(value)).ok_or_else(|| {
+        format!(
+            "{text:?} is invalid; use an integer from {} to {} (sizes can end in Ki, Mi or Gi)",
+            range.start(),
+            range.end()
+        )
+    })
+}
+
+fn period(text: &str, range: RangeInclusive<Duration>) -> Result<Duration, String> {
+    let value = duration::parse(text)?;
+    if !range.contains(&value) {
+        return Err(format!("{text:?} is out of range; use {:?} to {:?}", range.start(), range.end()));
+    }
+    Ok(value)
+}
+
+fn choice<T: Copy>(text: &str, choices: [(&str, T); 2]) -> Result<T, String> {
+    let found = choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(text));
+    found
+        .map(|(_, value)| *value)
+        .ok_or_else(|| format!("{text:?} is invalid; use {} or {}", choices[0].0, choices[1].0))
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    /// Parses these variables, together with the required ones.
+    pub(crate) fn settings(variables: &[(&str, &str)]) -> Result<Settings, SettingError> {
+        let all = [variables, &[("MQTT_URL", "broker"), ("MQTT_CLIENT_ID", "site")]].concat();
+        Settings::parse(&|name| all.iter().find(|(known, _)| *known == name).map(|(_, value)| value.to_string()))
+    }
+
+    #[test]
+    fn values_from_files_are_trimmed() {
+        let variables = [
+            ("MQTT_URL", "\u{feff}TCP://[::1]:8883/\n"),
+            ("MQTT_USERNAME", " a \r\n"),
+            ("MQTT_FORWARD", "a/#, b c\r\nd,\n"),
+        ];
+        let settings = settings(&variables).unwrap();
+
+        assert_eq!((settings.host.as_str(), settings.port), ("::1", 8883));
+        assert_eq!(settings.username.unwrap(), " a ");
+        assert_eq!(Vec::from_iter(settings.forward.iter().map(|filter| &**filter)), ["a/#", "b c", "d"]);
+    }
+
+    #[test]
+    fn errors_name_the_variable_and_the_remedy() {
+        for (name, value, remedy) in [
+            ("MQTT_URL", "", "mqtt://HOST"),
+            ("MQTT_URL", "mqtts://broker", "declare TLS"),
+            ("MQTT_URL", "mqtt://a:secret@broker", "MQTT_PASSWORD"),
+            ("MQTT_CLIENT_ID", " ", "no other client"),
+            ("MQTT_PASSWORD", "secret", "MQTT_USERNAME"),
+            ("MQTT_FORWARD", "a/# b/#", "such as"),
+            ("MQTT_FORWARD", "a/+b", "such as"),
+            ("MQTT_FORWARD", "- a/#", "commas"),
+            ("MQTT_KEEP_ALIVE", "0", "1s to"),
+            ("QUEUE_SIZE", "64MB", "Mi"),
+            ("QUEUE_SIZE", "99999999999999Gi", "16384 to"),
+            ("QUEUE_FULL", "drop", "drop-oldest"),
+        ] {
+            let error = settings(&[(name, value)]).err().unwrap().to_string();
+            assert!(error.starts_with(name) && error.contains(remedy) && !error.contains("secret"), "{error}");
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! The reasons that a connection to the broker ends.
+
+use std::fmt;
+
+use guest_support::net;
+use mqtt_proto::v3::ConnectReturnCode;
+
+use crate::wire::DecodeError;
+
+#[derive(Debug)]
+pub(crate) enum Failure {
+    Network(net::Error),
+    Closed,
+    Silent,
+    /// The broker responds to pings, but does not acknowledge the oldest message.
+    Unacknowledged,
+    Rejected(ConnectReturnCode),
+    Undecodable(DecodeError),
+    UnexpectedPacket,
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        use ConnectReturnCode::{
+            BadUserNameOrPassword, IdentifierRejected, NotAuthorized, UnacceptableProtocolVersion,
+        };
+
+        f.write_str(match self {
+            Self::Network(error) => return write!(f, "{error}; check MQTT_URL and the pod's events"),
+            Self::Undecodable(error) => return error.fmt(f),
+            Self::Closed => {
+                "connection closed; if this repeats, check the broker's log and that MQTT_CLIENT_ID is unique"
+            }
+            Self::Silent => "no response; on a slow link, increase MQTT_KEEP_ALIVE",
+            Self::Unacknowledged => "a message was not acknowledged; check the broker's log",
+            Self::Rejected(BadUserNameOrPassword | NotAuthorized) => {
+                "not authorized; check MQTT_USERNAME and MQTT_PASSWORD"
+            }
+            Self::Rejected(IdentifierRejected) => "identifier rejected; check MQTT_CLIENT_ID and MQTT_KEEP_ALIVE",
+            Self::Rejected(UnacceptableProtocolVersion) => "protocol version rejected; enable MQTT 3.1.1 on the broker",
+            Self::Rejected(_) => "server unavailable; check the broker's log",
+            Self::UnexpectedPacket => "unexpected packet; check that MQTT_URL names an MQTT broker",
+        })
+    }
+}
+
+impl From<DecodeError> for Failure {
+    fn from(error: DecodeError) -> Self {
+        Self::Undecodable(error)
+    }
+}
