@@ -1,6 +1,7 @@
 //! `cargo xtask bench`: benchmarks a release build, side by side with other runtimes for the same module.
 
 mod agent;
+mod bridge;
 pub(crate) mod compute;
 mod end_to_end;
 mod fleet;
@@ -33,7 +34,7 @@ pub(crate) const TASK: Task = Task {
     help: "\
 Usage: cargo xtask bench [--runs N] [--husk FILE] [--minutes N] [--agents N] [--pods N]... [SECTION...]
 
-Measures the named sections, or all except wear and fleet in one run:
+Measures the named sections, or all except wear, bridge and fleet in one run:
 
   core     time per event and memory per pod in the lifecycle engine, with 10,
            1,000 and 10,000 idle pods; needs only its own short build
@@ -62,6 +63,8 @@ Measures the named sections, or all except wear and fleet in one run:
            time and disk writes of a rolling update of 10 and 100 replicas, and of 100 and 1,000 Jobs
   wear     writes to an ext4 loop device over --minutes (default: 15), for 1,000 waiting pods and for
            minutely CronJobs; needs root, and fails if a target is missed
+  bridge   messages per second, memory and writes to an ext4 loop device of the image mqtt-bridge,
+           compared with the bridge of mosquitto; needs root
   fleet    nodes of a real control plane: idle traffic over --minutes (default: 15), then joining,
            rollouts and reconnection of --agents (default: 200); 0 skips either part. The first
            needs ip, unshare, nsenter and the right to create user and network namespaces
@@ -71,7 +74,7 @@ instead, and only engine, probes and limits build anything. If wasmtime is not o
 section that needs it installs it in the target directory.
 
 Results are medians with their spread; for core and compute, the minimum of several runs;
-for wear and fleet, one run.
+for wear, bridge and fleet, one run.
 Compare results within one run only, not across machines or days.",
     run: bench,
 };
@@ -97,10 +100,11 @@ enum Section {
     Network,
     Workloads,
     Wear,
+    Bridge,
     Fleet,
 }
 
-const SECTIONS: [(&str, Section); 16] = [
+const SECTIONS: [(&str, Section); 17] = [
     ("core", Section::Core),
     ("compute", Section::Compute),
     ("peers", Section::Peers),
@@ -116,6 +120,7 @@ const SECTIONS: [(&str, Section); 16] = [
     ("network", Section::Network),
     ("workloads", Section::Workloads),
     ("wear", Section::Wear),
+    ("bridge", Section::Bridge),
     ("fleet", Section::Fleet),
 ];
 
@@ -196,6 +201,9 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     }
     if selected.contains(&Section::Wear) {
         wear::measure(&husk, fleet.minutes)?;
+    }
+    if selected.contains(&Section::Bridge) {
+        bridge::measure(&husk)?;
     }
     if selected.contains(&Section::Fleet) {
         fleet.measure(&husk)?;

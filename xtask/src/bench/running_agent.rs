@@ -84,7 +84,7 @@ impl BenchAgent {
         command.args(["agent", "--node-name", "bench", "--data-dir"]).arg(self.data_dir());
         command.arg("--socket").arg(self.socket()).arg("--static-pods").arg(self.dir.join("manifests"));
         command.arg("--config").arg(self.config()?);
-        for guest in ["pause", "crasher", "hello-http", "net-bench"] {
+        for guest in ["pause", "crasher", "hello-http", "mqtt-bridge", "net-bench"] {
             command.arg("--image").arg(format!("{guest}={}", guests.join(format!("{guest}.wasm")).display()));
         }
         let log = fs::File::options().create(true).append(true).open(self.dir.join("log"))?;

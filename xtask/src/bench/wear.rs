@@ -37,10 +37,10 @@ const ROWS: [(&str, Workload, Option<f64>); 4] = [
 ];
 
 /// A file system with a board's settings. Dropping it unmounts it.
-struct LoopDisk(PathBuf);
+pub(super) struct LoopDisk(PathBuf);
 
 impl LoopDisk {
-    fn mount(dir: PathBuf) -> Result<Self> {
+    pub(super) fn mount(dir: PathBuf) -> Result<Self> {
         let image = dir.with_extension("img");
         fs::create_dir_all(&dir)?;
         fs::File::create(&image)?.set_len(DISK_BYTES)?;
@@ -51,7 +51,7 @@ impl LoopDisk {
     }
 
     /// Syncs the file system, and returns the bytes that its device has received.
-    fn written(&self) -> Result<u64> {
+    pub(super) fn written(&self) -> Result<u64> {
         run_quietly(Command::new("sync").arg("-f").arg(&self.0))?;
         let device = fs::metadata(&self.0)?.dev();
         let (major, minor) = ((device >> 8) & 0xfff, (device & 0xff) | ((device >> 12) & 0xfff00));

@@ -21,6 +21,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::{env, fmt, io};
 
+use guest_support::server::Server as HttpServer;
 use husk_guest::{error, info};
 
 use crate::bridge::{Bridge, Storage};
@@ -74,7 +75,8 @@ fn start() -> Result<Driver, StartError> {
 
     // The ports come first: they keep a second instance in the container, such as an exec probe, away from the queue.
     let mqtt = listen(settings.listen_port)?;
-    let http = listen(settings.metrics_port)?;
+    let http = HttpServer::new(listen(settings.metrics_port)?)
+        .map_err(|cause| StartError::Listen(settings.metrics_port, cause))?;
     let bridge = open(&settings).map_err(|cause| StartError::Storage(settings.data_dir.clone(), cause))?;
 
     info!("listening on port {} with {} queued messages", settings.listen_port, bridge.queue.len());

@@ -1,8 +1,19 @@
-//! The metrics, in the text format of Prometheus.
+//! The health check, and the metrics in the text format of Prometheus.
+
+use guest_support::http::{Request, Response};
 
 use crate::bridge::Bridge;
 
-pub(crate) fn render(bridge: &Bridge) -> String {
+pub(crate) fn respond(request: &Request, bridge: &Bridge) -> Response {
+    match request.path.as_str() {
+        "/metrics" => Response::new(200, "text/plain; version=0.0.4", render(bridge)),
+        // Health does not depend on the broker, because clients need the bridge most during an outage.
+        "/healthz" => Response::text(200, "ok\n"),
+        _ => Response::status(404),
+    }
+}
+
+fn render(bridge: &Bridge) -> String {
     let local = &bridge.local.counters;
     let upstream = &bridge.upstream.counters;
     let queue = &bridge.queue.counters;

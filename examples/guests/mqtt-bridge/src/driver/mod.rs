@@ -1,7 +1,6 @@
 //! The event loop, which moves bytes between the sockets and the [`Bridge`].
 
 mod dial;
-mod http;
 mod socket;
 
 use std::collections::BTreeMap;
@@ -11,14 +10,15 @@ use std::os::fd::AsRawFd as _;
 use std::time::{Duration, Instant};
 
 use guest_support::net::{self, CHECK_PERIOD, Interest};
+use guest_support::server::Server as HttpServer;
 use husk_guest::{info, signals};
 use mqtt_proto::v3::Packet;
 
 use self::dial::Dial;
-use self::http::HttpServer;
 use self::socket::{Interests, Listener};
 use crate::bridge::Bridge;
 use crate::local::ConnectionId;
+use crate::metrics;
 use crate::upstream::Failure;
 use crate::wire::Wire;
 
@@ -48,14 +48,14 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    pub(crate) fn new(bridge: Bridge, mqtt: TcpListener, http: TcpListener) -> Self {
+    pub(crate) fn new(bridge: Bridge, mqtt: TcpListener, http: HttpServer) -> Self {
         Self {
             bridge,
             started: Instant::now(),
             listener: Some(Listener::new(mqtt)),
             clients: BTreeMap::new(),
             uplink: Uplink::Down,
-            http: HttpServer::new(http),
+            http,
             interests: Interests::new(),
             buffer: vec![0; READ_SIZE],
         }
@@ -103,7 +103,9 @@ impl Driver {
 
         self.write_clients();
         self.write_uplink();
-        self.http.poll(&self.bridge, &mut self.interests, now);
+
+        self.http.advance(|request| metrics::respond(request, &self.bridge));
+        self.interests.extend(self.http.descriptors());
     }
 
     fn wait(&self) {

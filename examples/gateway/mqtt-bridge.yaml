@@ -1,0 +1,55 @@
+# A store-and-forward MQTT bridge. Pods publish to mqtt-bridge:1883, and the bridge forwards to your broker.
+# Set MQTT_URL and the credentials, then run `husk apply -f mqtt-bridge.yaml`. See docs/mqtt-bridge.md.
+apiVersion: v1
+kind: Secret
+metadata: {name: mqtt-bridge}
+stringData: {username: gateway, password: change-me}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: mqtt-bridge}
+spec:
+  # Two bridges must never use the same queue.
+  accessModes: [ReadWriteOncePod]
+  resources: {requests: {storage: 80Mi}}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: mqtt-bridge}
+spec:
+  replicas: 1
+  strategy: {type: Recreate}
+  selector: {matchLabels: {app: mqtt-bridge}}
+  template:
+    metadata: {labels: {app: mqtt-bridge}}
+    spec:
+      volumes: [{name: data, persistentVolumeClaim: {claimName: mqtt-bridge}}]
+      containers:
+      - name: bridge
+        image: mqtt-bridge
+        env:
+        - {name: MQTT_URL, value: "mqtt://broker.example.com:1883"}
+        # The ID must be unique at the broker, and stay the same when the pod is replaced.
+        - {name: MQTT_CLIENT_ID, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+        - {name: MQTT_USERNAME, valueFrom: {secretKeyRef: {name: mqtt-bridge, key: username}}}
+        - {name: MQTT_PASSWORD, valueFrom: {secretKeyRef: {name: mqtt-bridge, key: password}}}
+        # These topics are passed from the broker to local subscribers.
+        - {name: MQTT_SUBSCRIBE, value: "commands/$(MQTT_CLIENT_ID)/#"}
+        - {name: QUEUE_SIZE, value: 64Mi}
+        ports:
+        - {name: mqtt, containerPort: 1883}
+        - {name: metrics, containerPort: 9090}
+        volumeMounts: [{name: data, mountPath: /data}]
+        resources: {requests: {memory: 4Mi}, limits: {memory: 64Mi}}
+        readinessProbe: {httpGet: {path: /healthz, port: metrics}, periodSeconds: 2, timeoutSeconds: 10}
+        # A sync can take many seconds on an SD card.
+        livenessProbe: {httpGet: {path: /healthz, port: metrics}, periodSeconds: 30, timeoutSeconds: 20}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: mqtt-bridge}
+spec:
+  selector: {app: mqtt-bridge}
+  ports:
+  - {name: mqtt, port: 1883}
+  - {name: metrics, port: 9090}
