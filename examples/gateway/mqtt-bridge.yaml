@@ -41,7 +41,7 @@ spec:
         - {name: metrics, containerPort: 9090}
         volumeMounts: [{name: data, mountPath: /data}]
         resources: {requests: {memory: 4Mi}, limits: {memory: 64Mi}}
-        readinessProbe: {httpGet: {path: /healthz, port: metrics}, periodSeconds: 2, timeoutSeconds: 10}
+        startupProbe: {httpGet: {path: /healthz, port: metrics}, initialDelaySeconds: 1, periodSeconds: 1, failureThreshold: 300}
         # A sync can take many seconds on an SD card.
         livenessProbe: {httpGet: {path: /healthz, port: metrics}, periodSeconds: 30, timeoutSeconds: 20}
 ---

@@ -145,7 +145,9 @@ fn bench(mut arguments: Arguments) -> Result<()> {
         return Ok(());
     }
     setup::targets(&[WASIP2, WASIP1])?;
-    if selected != [Section::Fleet] && selected != [Section::Wear] {
+    if selected == [Section::Bridge] {
+        guests::build_named(&["mqtt-bridge", "pause"])?;
+    } else if selected != [Section::Fleet] && selected != [Section::Wear] {
         guests::build_all_rust()?;
     }
     let release = target_dir().join("dist");

@@ -106,6 +106,14 @@ pub(crate) fn build_all_rust() -> Result<Vec<String>> {
     Ok(modules)
 }
 
+/// Compiles only the WASI preview 2 guests with these names.
+pub(crate) fn build_named(names: &[&str]) -> Result<()> {
+    fs::create_dir_all(dir())?;
+    let mut guests = rust_guests(Compilers::Rust)?.remove(WASIP2).unwrap_or_default();
+    guests.retain(|guest| names.contains(&guest.name.as_str()));
+    build_rust(WASIP2, &guests, None).map(drop)
+}
+
 /// Compiles the Rust guests whose dependencies contain C code, and returns the names of their modules.
 fn build_rust_with_c(clang: &Clang) -> Result<Vec<String>> {
     let mut modules = Vec::new();

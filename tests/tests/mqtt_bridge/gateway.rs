@@ -187,7 +187,7 @@ fn tool(name: &str) -> Command {
 fn scrape(address: &str, name: &str) -> Option<u64> {
     let mut stream = TcpStream::connect((address, 9090)).ok()?;
     stream.set_read_timeout(Some(STUCK)).ok()?;
-    stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: bridge\r\n\r\n").ok()?;
+    stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: bridge\r\nConnection: close\r\n\r\n").ok()?;
 
     let mut text = String::new();
     stream.read_to_string(&mut text).ok()?;

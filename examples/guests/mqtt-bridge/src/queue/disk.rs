@@ -87,7 +87,7 @@ impl Disk for Directory {
         let mut file = File::options().write(true).create(true).truncate(false).open(self.path(file))?;
         file.seek(SeekFrom::Start(offset as u64))?;
         file.write_all(bytes)?;
-        file.sync_data()
+        sync_data(&file)
     }
 
     fn remove(&self, file: FileId) -> io::Result<()> {
@@ -100,4 +100,18 @@ impl Disk for Directory {
     fn sync_directory(&self) -> io::Result<()> {
         File::open(&self.0)?.sync_all()
     }
+}
+
+/// Calls `fdatasync`. On WASI, `File::sync_data` calls `fsync`, which also writes the modification time to the journal.
+#[cfg(target_os = "wasi")]
+fn sync_data(file: &File) -> io::Result<()> {
+    use std::os::fd::AsRawFd as _;
+
+    // SAFETY: the descriptor is open, and the call accesses no memory.
+    if unsafe { libc::fdatasync(file.as_raw_fd()) } == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+#[cfg(not(target_os = "wasi"))]
+fn sync_data(file: &File) -> io::Result<()> {
+    file.sync_data()
 }
