@@ -80,33 +80,71 @@ pub fn resolve(host: &str, keep_waiting: KeepWaiting<'_>) -> Result<Vec<IpAddr>,
     if addresses.is_empty() { Err(Error::NameNotFound) } else { Ok(addresses) }
 }
 
-#[cfg(target_env = "p2")]
-fn look_up(host: &str, keep_waiting: KeepWaiting<'_>) -> Result<Vec<IpAddr>, Error> {
-    use wasip2::clocks::monotonic_clock::subscribe_duration;
-    use wasip2::sockets::network::{ErrorCode, IpAddress};
-    use wasip2::sockets::{instance_network::instance_network, ip_name_lookup::resolve_addresses};
+/// A name lookup for an event loop. It blocks only on targets other than WASI 0.2.
+pub struct Lookup {
+    #[cfg(target_env = "p2")]
+    stream: wasip2::sockets::ip_name_lookup::ResolveAddressStream,
+    addresses: Vec<IpAddr>,
+}
 
-    let failed = |code| match code {
+impl Lookup {
+    /// Starts to look up a host name or an address literal.
+    pub fn start(host: &str) -> Result<Self, Error> {
+        #[cfg(target_env = "p2")]
+        {
+            use wasip2::sockets::{instance_network::instance_network, ip_name_lookup::resolve_addresses};
+
+            let stream = resolve_addresses(&instance_network(), host).map_err(lookup_error)?;
+            Ok(Self { stream, addresses: Vec::new() })
+        }
+        #[cfg(not(target_env = "p2"))]
+        Ok(Self { addresses: look_up(host, &mut || true)? })
+    }
+
+    /// Returns the addresses, or `None` while the lookup is in progress.
+    pub fn poll(&mut self) -> Result<Option<Vec<IpAddr>>, Error> {
+        #[cfg(target_env = "p2")]
+        loop {
+            use wasip2::sockets::network::{ErrorCode, IpAddress};
+
+            match self.stream.resolve_next_address() {
+                Ok(Some(IpAddress::Ipv4(octets))) => self.addresses.push(<[u8; 4]>::from(octets).into()),
+                Ok(Some(IpAddress::Ipv6(segments))) => self.addresses.push(<[u16; 8]>::from(segments).into()),
+                Ok(None) => break,
+                Err(ErrorCode::WouldBlock) => return Ok(None),
+                Err(code) => return Err(lookup_error(code)),
+            }
+        }
+        Ok(Some(self.addresses.clone()))
+    }
+}
+
+#[cfg(target_env = "p2")]
+fn lookup_error(code: wasip2::sockets::network::ErrorCode) -> Error {
+    use wasip2::sockets::network::ErrorCode;
+
+    match code {
         ErrorCode::NameUnresolvable => Error::NameNotFound,
         ErrorCode::InvalidArgument => Error::Resolver("Invalid host name"),
         ErrorCode::AccessDenied => Error::Resolver("Permission denied"),
         ErrorCode::PermanentResolverFailure => Error::Resolver("Non-recoverable failure in name resolution"),
         _ => Error::TEMPORARY_FAILURE,
-    };
-    let network = instance_network();
-    let lookup = resolve_addresses(&network, host).map_err(failed)?;
-    let mut addresses = Vec::new();
+    }
+}
+
+#[cfg(target_env = "p2")]
+fn look_up(host: &str, keep_waiting: KeepWaiting<'_>) -> Result<Vec<IpAddr>, Error> {
+    use wasip2::clocks::monotonic_clock::subscribe_duration;
+
+    let mut lookup = Lookup::start(host)?;
     loop {
-        match lookup.resolve_next_address() {
-            Ok(Some(IpAddress::Ipv4(octets))) => addresses.push(<[u8; 4]>::from(octets).into()),
-            Ok(Some(IpAddress::Ipv6(segments))) => addresses.push(<[u16; 8]>::from(segments).into()),
-            Ok(None) => return Ok(addresses),
-            Err(ErrorCode::WouldBlock) if keep_waiting() => {
-                wasip2::io::poll::poll(&[&lookup.subscribe(), &subscribe_duration(CHECK_PERIOD.as_nanos() as u64)]);
-            }
-            Err(ErrorCode::WouldBlock) => return Err(Error::Cancelled),
-            Err(code) => return Err(failed(code)),
+        if let Some(addresses) = lookup.poll()? {
+            return Ok(addresses);
         }
+        if !keep_waiting() {
+            return Err(Error::Cancelled);
+        }
+        wasip2::io::poll::poll(&[&lookup.stream.subscribe(), &subscribe_duration(CHECK_PERIOD.as_nanos() as u64)]);
     }
 }
 
@@ -156,17 +194,11 @@ pub fn source_for(source: SocketAddr, peer: IpAddr) -> SocketAddr {
     }
 }
 
+/// Starts to connect a non-blocking stream. Once the stream is writable, its `take_error` returns the result.
 #[cfg(not(target_env = "p1"))]
-fn connect_one(
-    address: SocketAddr,
-    source: Option<SocketAddr>,
-    timeout: Duration,
-    keep_waiting: KeepWaiting<'_>,
-) -> Result<TcpStream, Error> {
+pub fn start_connect(address: SocketAddr, source: Option<SocketAddr>) -> io::Result<TcpStream> {
     use socket2::{Domain, SockRef, Socket, Type};
-    use std::os::fd::AsRawFd;
 
-    let started = Instant::now();
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     if let Some(source) = source {
         socket.bind(&source.into())?;
@@ -175,10 +207,23 @@ fn connect_one(
     let socket = TcpStream::from(socket);
     socket.set_nonblocking(true)?;
     match SockRef::from(&socket).connect(&address.into()) {
-        Ok(()) => return Ok(socket),
-        Err(error) if error.raw_os_error() == Some(libc::EINPROGRESS) => {}
-        Err(error) => return Err(error.into()),
+        Ok(()) => Ok(socket),
+        Err(error) if error.raw_os_error() == Some(libc::EINPROGRESS) => Ok(socket),
+        Err(error) => Err(error),
     }
+}
+
+#[cfg(not(target_env = "p1"))]
+fn connect_one(
+    address: SocketAddr,
+    source: Option<SocketAddr>,
+    timeout: Duration,
+    keep_waiting: KeepWaiting<'_>,
+) -> Result<TcpStream, Error> {
+    use std::os::fd::AsRawFd;
+
+    let started = Instant::now();
+    let socket = start_connect(address, source)?;
     while !wait(&[(socket.as_raw_fd(), Interest::Write)], timeout.saturating_sub(started.elapsed()))? {
         if started.elapsed() >= timeout {
             return Err(io::Error::from_raw_os_error(libc::ETIMEDOUT).into());
