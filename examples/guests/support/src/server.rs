@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use husk_guest::{Signal, signals};
 
 use crate::http::{Rejected, Request, Response};
+use crate::net::Interest;
 
 /// Interval at which signals are checked, because they cannot be polled together with sockets.
 const SIGNAL_PERIOD: Duration = Duration::from_millis(200);
@@ -75,6 +76,41 @@ pub fn serve_beside<S>(
         }
         let listener = listener.as_ref().filter(|_| connections.len() < MAX_CONNECTIONS);
         wait(listener, &connections, due.filter(|_| !is_draining), now);
+    }
+}
+
+/// A server for a guest that has its own poll loop.
+pub struct Server {
+    listener: TcpListener,
+    connections: Vec<Connection>,
+    /// Whether to wait for new connections. After a failed `accept`, the listener would be ready again at once.
+    is_accepting: bool,
+}
+
+impl Server {
+    /// Creates a server, and makes the listener non-blocking.
+    pub fn new(listener: TcpListener) -> io::Result<Self> {
+        listener.set_nonblocking(true)?;
+        Ok(Self { listener, connections: Vec::new(), is_accepting: true })
+    }
+
+    /// Accepts connections and serves requests without blocking. Call it several times per second.
+    pub fn advance(&mut self, mut handler: impl FnMut(&Request) -> Response) {
+        let accepted = accept(&self.listener, &mut self.connections);
+
+        let now = Instant::now();
+        self.connections.retain_mut(|connection| connection.advance(now, false, &mut |request, _| handler(request)));
+        self.is_accepting = accepted.is_ok() && self.connections.len() < MAX_CONNECTIONS;
+    }
+
+    /// Returns the descriptors to pass to [`wait`](crate::net::wait).
+    pub fn descriptors(&self) -> impl Iterator<Item = (RawFd, Interest)> {
+        let connections = self.connections.iter().filter_map(|connection| match connection.state {
+            State::Reading => Some((connection.stream.as_raw_fd(), Interest::Read)),
+            State::Holding { .. } => None,
+            State::Writing { .. } => Some((connection.stream.as_raw_fd(), Interest::Write)),
+        });
+        connections.chain(self.is_accepting.then(|| (self.listener.as_raw_fd(), Interest::Read)))
     }
 }
 
