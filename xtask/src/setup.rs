@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
-use husk_prerequisites::{PYTHON_CLIENT, find_program, kubectl, python_client};
+use husk_prerequisites::{PYMODBUS, PYTHON_CLIENT, find_program, kubectl, pymodbus, python_client};
 
 use crate::boards::tier::Selection;
 use crate::guests::Clang;
@@ -39,9 +39,9 @@ Guests in C: a wasi-sdk if WASI_SDK_PATH names one, else any clang that can link
 program for WASI.
 
 Tests: cargo-nextest, kubectl 1.30 or newer, chrony and docker-registry are used from the PATH
-or else placed in ~/.cache/husk. pip installs the Kubernetes client for Python into a virtual
-environment there. etcd and the Kubernetes servers come from the PATH, or from micromamba,
-mamba or conda.
+or else placed in ~/.cache/husk. pip installs the Kubernetes client for Python and pymodbus
+into virtual environments there. etcd and the Kubernetes servers come from the PATH, or from
+micromamba, mamba or conda.
 
 System packages, including the emulators and the cross compiler of the default tier, are
 installed with apt or dnf if you are root. Otherwise one command for all of them is printed.
@@ -112,6 +112,7 @@ pub(crate) fn install(more_packages: &[String]) -> Result<()> {
         Clang::require().map(|clang| eprintln!("setup: C for Wasm: {}", clang.program.display())),
         tool("kubectl", kubectl()),
         tool(PYTHON_CLIENT.name, python_client()),
+        tool(PYMODBUS.name, pymodbus()),
         tool(REGISTRY, registry().context("put it on the PATH")),
         tool("chrony", chrony().context("put chronyd on the PATH")),
         tool("the control plane", control_plane()),
@@ -269,6 +270,17 @@ fn python_client() -> Result<()> {
     let environment = python_client::environment().context("there is no cache directory; set HOME")?;
     python_environment(&environment, &[&format!("kubernetes=={}", python_client::VERSION)])?;
     python_client::installed().map(drop).context("the client was installed but cannot be imported")
+}
+
+/// Installs pymodbus into a virtual environment in the cache, unless it is there.
+fn pymodbus() -> Result<()> {
+    if pymodbus::installed().is_some() {
+        return Ok(());
+    }
+
+    let environment = pymodbus::environment().context("there is no cache directory; set HOME")?;
+    python_environment(&environment, &pymodbus::REQUIREMENTS)?;
+    pymodbus::installed().map(drop).context("pymodbus was installed but cannot be imported")
 }
 
 /// Creates a virtual environment with the given packages.

@@ -7,6 +7,7 @@
 pub mod built;
 pub mod kubectl;
 mod programs;
+pub mod pymodbus;
 pub mod python_client;
 
 use std::io::Write as _;
@@ -32,6 +33,8 @@ const RUN_SETUP: &str = "run `cargo xtask setup`";
 pub const KUBECTL: Prerequisite = Prerequisite { name: "kubectl 1.30 or newer", remedy: RUN_SETUP };
 /// The Kubernetes client for Python, in the virtual environment that `cargo xtask setup` creates.
 pub const PYTHON_CLIENT: Prerequisite = Prerequisite { name: "the Kubernetes client for Python", remedy: RUN_SETUP };
+/// The Modbus library for Python, in the virtual environment that `cargo xtask setup` creates.
+pub const PYMODBUS: Prerequisite = Prerequisite { name: "pymodbus", remedy: RUN_SETUP };
 /// The programs of a Kubernetes control plane.
 pub const CONTROL_PLANE: Prerequisite = Prerequisite { name: "etcd and the Kubernetes servers", remedy: RUN_SETUP };
 /// The package manager for Kubernetes.
