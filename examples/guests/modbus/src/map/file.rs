@@ -1,0 +1,72 @@
+//! Reads the file of the register map, and detects changes.
+
+use std::fs::File;
+use std::io::{self, Read as _};
+
+use super::Map;
+use super::parse::parse;
+use crate::yaml;
+
+const MAX_BYTES: usize = 256 << 10;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("cannot read {0}: {1}; mount a ConfigMap with the register map there, or set MAP_FILE")]
+    Unreadable(String, io::ErrorKind),
+    #[error("{0} is larger than 256 KiB; share register lists with YAML anchors, or divide it among several pods")]
+    TooLarge(String),
+    #[error("{0}, {1}")]
+    Invalid(String, yaml::Error),
+}
+
+pub(crate) struct MapFile {
+    path: String,
+    claims: Option<Vec<String>>,
+    /// The result of the latest read.
+    content: Result<Vec<u8>, io::ErrorKind>,
+    /// Whether `content` has changed since it was last parsed.
+    is_changed: bool,
+}
+
+impl MapFile {
+    /// Reads the file. If `claims` is given, the map may use only the serial ports among these resource names.
+    pub(crate) fn new(path: &str, claims: Option<Vec<String>>) -> Self {
+        Self { path: path.to_owned(), claims, content: read(path), is_changed: false }
+    }
+
+    /// Parses the content of the latest read.
+    pub(crate) fn load(&self) -> Result<Map, Error> {
+        let bytes = self.content.as_ref().map_err(|kind| Error::Unreadable(self.path.clone(), *kind))?;
+        if bytes.len() > MAX_BYTES {
+            return Err(Error::TooLarge(self.path.clone()));
+        }
+
+        // The YAML parser treats NUL as the end of its input.
+        let invalid = |error| Error::Invalid(self.path.clone(), error);
+        if let Some(position) = bytes.iter().position(|&byte| byte == 0) {
+            let line = bytes[..position].split(|&byte| byte == b'\n').count();
+            return Err(invalid(yaml::Error { line, message: "found a NUL byte; save the file as UTF-8".to_owned() }));
+        }
+
+        // All valid fields are ASCII, so the encoding of comments does not matter.
+        parse(&String::from_utf8_lossy(bytes), self.claims.as_deref()).map_err(invalid)
+    }
+
+    /// Reads the file again. Returns each new content once, after two equal reads, to skip a half-written file.
+    pub(crate) fn reload(&mut self) -> Option<Result<Map, Error>> {
+        let content = read(&self.path);
+        if content != self.content {
+            self.content = content;
+            self.is_changed = true;
+            return None;
+        }
+
+        std::mem::take(&mut self.is_changed).then(|| self.load())
+    }
+}
+
+fn read(path: &str) -> Result<Vec<u8>, io::ErrorKind> {
+    let mut bytes = Vec::new();
+    let result = File::open(path).and_then(|file| file.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes));
+    result.map(|_| bytes).map_err(|error| error.kind())
+}

@@ -1,0 +1,95 @@
+//! The messages that the broker has not acknowledged yet.
+
+use std::collections::VecDeque;
+
+use mqttbytes::v4::Publish;
+
+/// Maximum number of messages in flight.
+const WINDOW: usize = 64;
+
+/// Bytes that a message needs in addition to its topic and payload.
+const OVERHEAD: usize = 96;
+
+#[derive(Default)]
+pub(crate) struct Buffer {
+    /// The messages, oldest first. The first `in_flight` have been sent on the current connection.
+    messages: VecDeque<Publish>,
+    in_flight: usize,
+    capacity: usize,
+    packet_id: u16,
+    pub(crate) bytes: usize,
+    pub(crate) acknowledged: u64,
+    pub(crate) dropped: u64,
+}
+
+impl Buffer {
+    pub(super) fn new(capacity: usize) -> Self {
+        Self { capacity, ..Self::default() }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.messages.len()
+    }
+
+    pub(super) fn has_in_flight(&self) -> bool {
+        self.in_flight > 0
+    }
+
+    /// Adds a message. While the capacity is exceeded, drops the oldest message that is not in flight.
+    pub(super) fn push(&mut self, message: Publish) {
+        if size(&message) > self.capacity {
+            self.dropped += 1;
+            return;
+        }
+
+        self.bytes += size(&message);
+        self.messages.push_back(message);
+        while self.bytes > self.capacity
+            && let Some(oldest) = self.messages.remove(self.in_flight)
+        {
+            self.bytes -= size(&oldest);
+            self.dropped += 1;
+        }
+    }
+
+    /// Returns the next message to send, unless the window is full.
+    pub(super) fn next_unsent(&mut self) -> Option<&Publish> {
+        if self.in_flight == WINDOW.min(self.len()) {
+            return None;
+        }
+
+        // 0 is not a valid packet ID, and the highest one belongs to the subscription.
+        loop {
+            self.packet_id = self.packet_id % (super::SUBSCRIBE_ID - 1) + 1;
+            if self.position(self.packet_id).is_none() {
+                break;
+            }
+        }
+
+        let message = &mut self.messages[self.in_flight];
+        message.pkid = self.packet_id;
+        self.in_flight += 1;
+        Some(message)
+    }
+
+    pub(super) fn acknowledge(&mut self, packet_id: u16) {
+        if let Some(message) = self.position(packet_id).and_then(|index| self.messages.remove(index)) {
+            self.in_flight -= 1;
+            self.bytes -= size(&message);
+            self.acknowledged += 1;
+        }
+    }
+
+    /// Marks all messages as unsent.
+    pub(super) fn rewind(&mut self) {
+        self.in_flight = 0;
+    }
+
+    fn position(&self, packet_id: u16) -> Option<usize> {
+        self.messages.iter().take(self.in_flight).position(|message| message.pkid == packet_id)
+    }
+}
+
+fn size(message: &Publish) -> usize {
+    message.topic.len() + message.payload.len() + OVERHEAD
+}

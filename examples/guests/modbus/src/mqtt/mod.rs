@@ -1,0 +1,255 @@
+//! An MQTT 3.1.1 client that publishes at QoS 1 and reconnects.
+//!
+//! Sessions are clean and the subscription has QoS 0, so the broker neither stores nor repeats commands.
+
+mod buffer;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use bytes::{Buf as _, BytesMut};
+use husk_guest::{info, warn};
+use mqttbytes::QoS;
+use mqttbytes::v4::{self, ConnectReturnCode, Packet, Publish, SubscribeReasonCode};
+
+use self::buffer::Buffer;
+use crate::link::{Link, LinkError, Wakeup};
+
+const KEEP_ALIVE: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+const MIN_BACKOFF: Duration = Duration::from_millis(250);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
+
+/// Maximum size of a received packet. Larger ones are skipped.
+const MAX_PACKET: usize = 2048;
+
+const SUBSCRIBE_ID: u16 = u16::MAX;
+
+#[derive(Clone, Default)]
+pub(crate) struct Options {
+    pub(crate) client_id: String,
+    /// The user name, which is empty for an anonymous connection.
+    pub(crate) username: String,
+    pub(crate) password: String,
+    pub(crate) buffer_bytes: usize,
+}
+
+#[derive(Debug, PartialEq, thiserror::Error)]
+enum Error {
+    #[error(transparent)]
+    Link(#[from] LinkError),
+    #[error("connection refused ({0:?}); check MQTT_USERNAME, MQTT_PASSWORD and MQTT_CLIENT_ID")]
+    Refused(ConnectReturnCode),
+    #[error("invalid packet; check that MQTT_URL names an MQTT 3.1.1 listener")]
+    Protocol,
+    #[error("no response")]
+    Timeout,
+}
+
+impl From<mqttbytes::Error> for Error {
+    fn from(_: mqttbytes::Error) -> Self {
+        Self::Protocol
+    }
+}
+
+#[derive(Clone, Copy, Default, PartialEq)]
+enum Phase {
+    #[default]
+    Opening,
+    AwaitingConnAck,
+    Connected,
+}
+
+/// The state of one connection.
+#[derive(Default)]
+struct Session {
+    phase: Phase,
+    received: BytesMut,
+    /// Remaining bytes of an oversized packet.
+    skip: usize,
+    is_subscribed: bool,
+    last_sent: Duration,
+    /// The time by which the broker must acknowledge a packet.
+    deadline: Option<Duration>,
+}
+
+pub(crate) struct Client {
+    link: Box<dyn Link>,
+    options: Options,
+    pub(crate) buffer: Buffer,
+    /// The topic filter to subscribe to.
+    pub(crate) filter: Option<String>,
+    session: Session,
+    retry_at: Duration,
+    backoff: Duration,
+    /// The error that was logged last, which is not logged again.
+    logged: Option<Error>,
+}
+
+impl Client {
+    pub(crate) fn new(link: Box<dyn Link>, options: Options) -> Self {
+        Self {
+            link,
+            buffer: Buffer::new(options.buffer_bytes),
+            options,
+            filter: None,
+            session: Session::default(),
+            retry_at: Duration::ZERO,
+            backoff: MIN_BACKOFF,
+            logged: None,
+        }
+    }
+
+    pub(crate) fn is_connected(&self) -> bool {
+        self.session.phase == Phase::Connected
+    }
+
+    pub(crate) fn publish(&mut self, topic: &str, payload: &str) {
+        let before = self.buffer.dropped;
+        self.buffer.push(Publish::new(topic, QoS::AtLeastOnce, payload));
+
+        // One line for each doubling keeps a long outage from filling the log.
+        if self.buffer.dropped.checked_ilog2() > before.checked_ilog2() {
+            warn!(
+                "the buffer is full, {} dropped so far; restore the broker or raise BUFFER_BYTES",
+                self.buffer.dropped
+            );
+        }
+    }
+
+    /// Makes progress without blocking, and returns the messages that have arrived.
+    pub(crate) fn advance(&mut self, now: Duration, wakeup: &mut Wakeup) -> Vec<Publish> {
+        let mut messages = Vec::new();
+        if now >= self.retry_at
+            && let Err(error) = self.exchange(now, &mut messages)
+        {
+            if self.logged.as_ref() != Some(&error) {
+                warn!("broker: {error}; buffering messages until it is available");
+            }
+            self.logged = Some(error);
+
+            self.link.close();
+            self.session = Session::default();
+            self.buffer.rewind();
+            self.retry_at = now + self.backoff;
+            self.backoff = (2 * self.backoff).min(MAX_BACKOFF);
+        }
+
+        self.link.register(wakeup);
+        messages
+    }
+
+    /// Ends the back-off, for a last attempt to deliver the buffer.
+    pub(crate) fn retry_now(&mut self) {
+        self.retry_at = Duration::ZERO;
+        self.backoff = MIN_BACKOFF;
+    }
+
+    pub(crate) fn disconnect(mut self) {
+        let mut packet = BytesMut::new();
+        if self.is_connected() && v4::Disconnect.write(&mut packet).is_ok() {
+            // The connection ends either way.
+            let _ = self.link.send(&packet);
+        }
+    }
+
+    fn exchange(&mut self, now: Duration, messages: &mut Vec<Publish>) -> Result<(), Error> {
+        if !self.link.open(now)? {
+            return Ok(());
+        }
+
+        self.session.received.extend_from_slice(&self.link.receive()?);
+        while let Some(packet) = self.session.next_packet()? {
+            match packet {
+                Packet::Publish(message) if self.is_connected() => messages.push(message),
+                packet => self.process_acknowledgement(packet, now)?,
+            }
+        }
+        if self.session.deadline.is_some_and(|deadline| now >= deadline) {
+            return Err(Error::Timeout);
+        }
+
+        let packets = self.next_packets(now)?;
+        if !packets.is_empty() {
+            self.session.last_sent = now;
+            self.session.deadline.get_or_insert(now + RESPONSE_TIMEOUT);
+            self.link.send(&packets)?;
+        }
+        Ok(())
+    }
+
+    fn process_acknowledgement(&mut self, packet: Packet, now: Duration) -> Result<(), Error> {
+        match (self.session.phase, packet) {
+            (Phase::AwaitingConnAck, Packet::ConnAck(ack)) if ack.code == ConnectReturnCode::Success => {
+                info!("broker: connected");
+                self.session.phase = Phase::Connected;
+                self.logged = None;
+            }
+            (Phase::AwaitingConnAck, Packet::ConnAck(ack)) => return Err(Error::Refused(ack.code)),
+            (Phase::Connected, Packet::PubAck(ack)) => {
+                self.buffer.acknowledge(ack.pkid);
+                self.backoff = MIN_BACKOFF;
+            }
+            (Phase::Connected, Packet::SubAck(ack)) if ack.return_codes.contains(&SubscribeReasonCode::Failure) => {
+                warn!("broker: the subscription to write commands was refused; check the broker's access rules");
+            }
+            (Phase::Connected, Packet::SubAck(_)) => info!("broker: subscribed to write commands"),
+            // A broker that responds only to pings must still run into the deadline.
+            (Phase::Connected, Packet::PingResp) if self.buffer.has_in_flight() => return Ok(()),
+            (Phase::Connected, Packet::PingResp) => {}
+            _ => return Err(Error::Protocol),
+        }
+
+        self.session.deadline = self.buffer.has_in_flight().then_some(now + RESPONSE_TIMEOUT);
+        Ok(())
+    }
+
+    fn next_packets(&mut self, now: Duration) -> Result<BytesMut, Error> {
+        let mut packets = BytesMut::new();
+        if self.session.phase == Phase::Opening {
+            let Options { client_id, username, password, .. } = &self.options;
+            let login = (!username.is_empty()).then(|| v4::Login::new(username, password));
+            let keep_alive = KEEP_ALIVE.as_secs() as u16;
+            v4::Connect { keep_alive, clean_session: true, login, ..v4::Connect::new(client_id) }
+                .write(&mut packets)?;
+            self.session.phase = Phase::AwaitingConnAck;
+        }
+        if !self.is_connected() {
+            return Ok(packets);
+        }
+
+        if let Some(filter) = self.filter.as_ref().filter(|_| !self.session.is_subscribed) {
+            v4::Subscribe { pkid: SUBSCRIBE_ID, ..v4::Subscribe::new(filter, QoS::AtMostOnce) }.write(&mut packets)?;
+            self.session.is_subscribed = true;
+        }
+        while let Some(message) = self.buffer.next_unsent() {
+            message.write(&mut packets)?;
+        }
+        if packets.is_empty() && now >= self.session.last_sent + KEEP_ALIVE / 2 {
+            v4::PingReq.write(&mut packets)?;
+        }
+        Ok(packets)
+    }
+}
+
+impl Session {
+    fn next_packet(&mut self) -> Result<Option<Packet>, Error> {
+        loop {
+            let skipped = self.skip.min(self.received.len());
+            self.received.advance(skipped);
+            self.skip -= skipped;
+
+            match v4::read(&mut self.received, MAX_PACKET) {
+                Err(mqttbytes::Error::InsufficientBytes(_)) => return Ok(None),
+                // Reconnecting would not help, because a retained message arrives again on each connection.
+                Err(mqttbytes::Error::PayloadSizeLimitExceeded(length)) => {
+                    warn!("broker: ignoring a message of {length} bytes; a command may have at most {MAX_PACKET}");
+                    let header = 2 + self.received[1..].iter().take_while(|&&byte| byte >= 0x80).count();
+                    self.skip = header + length;
+                }
+                packet => return Ok(Some(packet?)),
+            }
+        }
+    }
+}

@@ -1,0 +1,110 @@
+use super::*;
+use crate::link::fake::FakeLink;
+
+const CONNACK: &[u8] = &[0x20, 2, 0, 0];
+
+struct Broker {
+    client: Client,
+    wire: FakeLink,
+    delivered: Vec<Publish>,
+}
+
+impl Broker {
+    /// Returns a broker with a connected client, whose buffer holds three messages of three bytes.
+    fn new() -> Self {
+        let wire = FakeLink::default();
+        let client = Client::new(Box::new(wire.clone()), Options { buffer_bytes: 300, ..Options::default() });
+        let mut broker = Self { client, wire, delivered: Vec::new() };
+        broker.accept(0);
+        broker
+    }
+
+    /// Sends bytes to the client, and returns the packets that it sends.
+    fn exchange(&mut self, second: u64, bytes: &[u8]) -> Vec<Packet> {
+        self.wire.borrow_mut().incoming.extend(bytes);
+        let mut wakeup = Wakeup { descriptors: Vec::new(), timeout: Duration::MAX };
+        self.delivered.extend(self.client.advance(Duration::from_secs(second), &mut wakeup));
+
+        let mut sent = BytesMut::from(&std::mem::take(&mut self.wire.borrow_mut().sent)[..]);
+        std::iter::from_fn(|| v4::read(&mut sent, MAX_PACKET).ok()).collect()
+    }
+
+    fn accept(&mut self, second: u64) -> Vec<Packet> {
+        assert!(matches!(&self.exchange(second, &[])[..], [Packet::Connect(connect)] if connect.clean_session));
+        self.exchange(second, CONNACK)
+    }
+}
+
+fn payloads(packets: Vec<Packet>) -> Vec<bytes::Bytes> {
+    let payload = |packet| match packet {
+        Packet::Publish(Publish { qos: QoS::AtLeastOnce, payload, .. }) => payload,
+        other => panic!("unexpected {other:?}"),
+    };
+    packets.into_iter().map(payload).collect()
+}
+
+#[test]
+fn unacknowledged_messages_are_resent_in_order() {
+    let mut broker = Broker::new();
+    ["a", "b", "c"].iter().for_each(|payload| broker.client.publish("t", payload));
+    assert_eq!(payloads(broker.exchange(1, &[])), ["a", "b", "c"]);
+
+    broker.exchange(2, &[0x40, 2, 0, 1, 0x40, 2, 0, 99]);
+    broker.exchange(32, &[0xd0, 0]);
+    assert_eq!(payloads(broker.accept(33)), ["b", "c"]);
+}
+
+#[test]
+fn long_outage_keeps_the_newest_messages() {
+    let mut broker = Broker::new();
+    broker.wire.borrow_mut().is_cut = true;
+    for second in 0..1000 {
+        broker.client.publish("t", &second.to_string());
+        broker.exchange(second, &[]);
+    }
+    broker.client.publish("t", &"x".repeat(300));
+    assert_eq!(broker.client.buffer.dropped, 998);
+    assert!(broker.wire.borrow().closes < 110);
+
+    broker.wire.borrow_mut().is_cut = false;
+    assert_eq!(payloads(broker.accept(1010)), ["997", "998", "999"]);
+}
+
+#[test]
+fn silent_broker_is_detected_and_resubscribed() {
+    let mut broker = Broker::new();
+    broker.client.filter = Some("t".to_owned());
+    broker.exchange(0, &[]);
+    broker.exchange(0, &[0x90, 3, 0xff, 0xff, 0]);
+    assert_eq!(broker.exchange(30, &[]), [Packet::PingReq]);
+
+    broker.exchange(60, &[]);
+    assert!(matches!(broker.accept(61)[..], [Packet::Subscribe(_)]));
+}
+
+#[test]
+fn oversized_message_is_skipped() {
+    let mut broker = Broker::new();
+    let small = Publish::new("t", QoS::AtMostOnce, "small");
+    let mut bytes = BytesMut::new();
+    Publish::new("t", QoS::AtMostOnce, vec![0xff; 100_000]).write(&mut bytes).unwrap();
+    small.write(&mut bytes).unwrap();
+
+    for chunk in bytes.chunks(999) {
+        broker.exchange(1, chunk);
+    }
+    assert_eq!(broker.delivered, [small]);
+}
+
+#[test]
+fn packet_ids_wrap_around_those_in_use() {
+    let mut buffer = Buffer::new(1000);
+    for number in 0..70_000 {
+        buffer.push(Publish::new("t", QoS::AtLeastOnce, ""));
+        let id = buffer.next_unsent().unwrap().pkid;
+        if number > 0 {
+            assert!((2..SUBSCRIBE_ID).contains(&id));
+            buffer.acknowledge(id);
+        }
+    }
+}

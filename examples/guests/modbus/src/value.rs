@@ -1,0 +1,203 @@
+//! Converts between the 16-bit words of a device and values. A coil or a discrete input is one word, 0 or 1.
+
+use crate::map::{Kind, Order, Register};
+
+/// The largest magnitude up to which an `f64` represents every integer.
+const MAX_EXACT: f64 = (1_u64 << 53) as f64;
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Value {
+    Bool(bool),
+    Integer(i128),
+    /// A finite number.
+    Float(f64),
+    Text(String),
+}
+
+/// The reason that a value cannot be written to a register.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(crate) enum EncodeError {
+    #[error("the register is read-only; set `writable: true` in the map")]
+    ReadOnly,
+    #[error("the value has the wrong type; send {0}")]
+    WrongType(&'static str),
+    #[error("the value is out of range; send a number from {0} to {1}")]
+    OutOfRange(f64, f64),
+    #[error("the value does not fit into the register's type")]
+    Overflow,
+    #[error("the register cannot hold the value exactly; round it to a step of {0}")]
+    Inexact(f64),
+}
+
+/// Returns the value of a register's words, or `None` if it is NaN or infinite.
+pub(crate) fn decode(register: &Register, words: &[u16]) -> Option<Value> {
+    let words = reorder(register, words.to_vec());
+    let bits = words.iter().fold(0, |bits, &word| (bits << 16) | u64::from(word));
+    let integer = |raw: i128| if is_scaled(register) { scale(register, raw as f64) } else { Some(Value::Integer(raw)) };
+
+    match register.kind {
+        Kind::Bool => Some(Value::Bool(bits != 0)),
+        Kind::Bit(bit) => Some(Value::Bool((bits >> bit) & 1 == 1)),
+        Kind::Unsigned => integer(bits.into()),
+        Kind::Signed => {
+            let unused = 64 - 16 * register.count;
+            integer(((bits << unused).cast_signed() >> unused).into())
+        }
+        // Widening through the shortest decimal form gives 230.1 instead of 230.10000610351562.
+        Kind::Float if register.count == 2 => scale(register, f32::from_bits(bits as u32).to_string().parse().ok()?),
+        Kind::Float => scale(register, f64::from_bits(bits)),
+        Kind::Text => {
+            let bytes: Vec<u8> =
+                words.iter().flat_map(|word| word.to_be_bytes()).take_while(|&byte| byte != 0).collect();
+            Some(Value::Text(String::from_utf8_lossy(&bytes).trim_end_matches(' ').to_owned()))
+        }
+    }
+}
+
+/// Returns the words that store the value `text` in a register, if the map permits that.
+pub(crate) fn encode(register: &Register, text: &str) -> Result<Vec<u16>, EncodeError> {
+    let range = register.writable.as_ref().ok_or(EncodeError::ReadOnly)?;
+    let length = 2 * usize::from(register.count);
+
+    let mut bytes = match register.kind {
+        Kind::Bit(_) => return Err(EncodeError::ReadOnly),
+        Kind::Bool => vec![0, text.parse::<bool>().map_err(|_| EncodeError::WrongType("true or false"))?.into()],
+        Kind::Text if text.len() > length => return Err(EncodeError::Overflow),
+        Kind::Text => text.as_bytes().to_vec(),
+        Kind::Unsigned | Kind::Signed | Kind::Float => {
+            let number = text.parse().map_err(|_| EncodeError::WrongType("a number"))?;
+            if !range.contains(&number) {
+                return Err(EncodeError::OutOfRange(*range.start(), *range.end()));
+            }
+            number_bits(register, text, number)?.to_be_bytes()[8 - length..].to_vec()
+        }
+    };
+
+    bytes.resize(length, 0);
+    Ok(reorder(register, words(&bytes)))
+}
+
+/// Returns the big-endian words in `bytes`.
+pub(crate) fn words(bytes: &[u8]) -> Vec<u16> {
+    bytes.as_chunks().0.iter().map(|pair| u16::from_be_bytes(*pair)).collect()
+}
+
+fn number_bits(register: &Register, text: &str, number: f64) -> Result<u64, EncodeError> {
+    let raw = (number - register.offset) / register.scale;
+    if register.kind == Kind::Float {
+        return match register.count {
+            2 if (raw as f32).is_finite() => Ok((raw as f32).to_bits().into()),
+            4 if raw.is_finite() => Ok(raw.to_bits()),
+            _ => Err(EncodeError::Overflow),
+        };
+    }
+
+    let integer = match text.parse::<i128>() {
+        Ok(integer) if !is_scaled(register) => integer,
+        _ if raw.abs() >= MAX_EXACT => return Err(EncodeError::Overflow),
+        // The tolerance covers the rounding error of the division.
+        _ if (raw - raw.round()).abs() > 1e-6 + raw.abs() * 1e-15 => return Err(EncodeError::Inexact(register.scale)),
+        _ => raw.round() as i128,
+    };
+
+    let size = 1_i128 << (16 * register.count);
+    let range = if register.kind == Kind::Signed { -size / 2..size / 2 } else { 0..size };
+    if range.contains(&integer) { Ok(integer as u64) } else { Err(EncodeError::Overflow) }
+}
+
+/// Converts between the device's order and big-endian order, in either direction.
+fn reorder(register: &Register, mut words: Vec<u16>) -> Vec<u16> {
+    if register.word_order == Order::Little && register.kind != Kind::Text {
+        words.reverse();
+    }
+    if register.byte_order == Order::Little {
+        words.iter_mut().for_each(|word| *word = word.swap_bytes());
+    }
+    words
+}
+
+fn is_scaled(register: &Register) -> bool {
+    register.scale != 1.0 || register.offset != 0.0
+}
+
+fn scale(register: &Register, raw: f64) -> Option<Value> {
+    let product = raw * register.scale;
+    let number = Some(product + register.offset).filter(|number| number.is_finite())?;
+    if !is_scaled(register) || number == 0.0 {
+        return Some(Value::Float(number));
+    }
+
+    // Digits beyond the 15th of the larger term are rounding errors: 401 * 0.1 - 40 gives 0.10000000000000142.
+    let decimals = (14.0 - product.abs().max(register.offset.abs()).log10().floor()) as usize;
+    format!("{number:.decimals$}").parse().ok().map(Value::Float)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::rc::Rc;
+
+    use super::*;
+    use crate::map::tests::device;
+
+    fn register(fields: &str) -> Register {
+        let device =
+            device(&format!("name: d, tcp: h, registers: [{{name: r, table: holding, address: 0, {fields}}}]"));
+        Rc::into_inner(device).unwrap().registers.remove(0)
+    }
+
+    #[test]
+    fn values_convert_in_both_directions() {
+        let cases: &[(&str, &[u16], &str)] = &[
+            ("type: uint16", &[0xffff], "65535"),
+            ("type: int16", &[0x8000], "-32768"),
+            ("type: int32", &[0xffff, 0xfffe], "-2"),
+            ("type: uint64", &[0xffff; 4], "18446744073709551615"),
+            ("type: int64, wordOrder: little", &[1, 0, 0, 0x8000], "-9223372036854775807"),
+            ("type: float32", &[0x4366, 0x199a], "230.1"),
+            ("type: float32, wordOrder: little", &[0x199a, 0x4366], "230.1"),
+            ("type: float32, byteOrder: little", &[0x6643, 0x9a19], "230.1"),
+            ("type: float32, byteOrder: little, wordOrder: little", &[0x9a19, 0x6643], "230.1"),
+            ("type: float64", &[0xbff8, 0, 0, 0], "-1.5"),
+            ("scale: 0.1", &[2301], "230.1"),
+            ("scale: 0.1, offset: -40", &[401], "0.1"),
+            ("type: uint32, scale: 0.001", &[0xffff; 2], "4294967.295"),
+            ("type: bool", &[1], "true"),
+            ("type: string, count: 3", &[0x4142, 0x4300, 0], "\"ABC\""),
+        ];
+        for (fields, words, json) in cases {
+            let register = register(&format!("writable: true, {fields}"));
+            assert_eq!(decode(&register, words).unwrap().to_string(), *json, "{fields}");
+            assert_eq!(encode(&register, json.trim_matches('"')).unwrap(), *words, "{fields}");
+        }
+    }
+
+    #[test]
+    fn bits_count_from_the_least_significant() {
+        assert_eq!(decode(&register("type: bit, bit: 9"), &[0x0200]), Some(Value::Bool(true)));
+        assert_eq!(decode(&register("type: bit, bit: 9"), &[0xfdff]), Some(Value::Bool(false)));
+    }
+
+    #[test]
+    fn nan_and_infinity_are_not_values() {
+        assert_eq!(decode(&register("type: float32"), &[0x7fc0, 0]), None);
+        assert_eq!(decode(&register("type: float32"), &[0x7f80, 0]), None);
+    }
+
+    #[test]
+    fn writes_are_never_clamped_or_truncated() {
+        for (fields, text, error) in [
+            ("type: uint16", "65536", EncodeError::Overflow),
+            ("type: uint16", "-1", EncodeError::Overflow),
+            ("type: int16", "32768", EncodeError::Overflow),
+            ("type: int16", "inf", EncodeError::Overflow),
+            ("type: int16", "null", EncodeError::WrongType("a number")),
+            ("type: float32", "1e39", EncodeError::Overflow),
+            ("type: string, count: 1", "abc", EncodeError::Overflow),
+            ("scale: 0.1", "1.25", EncodeError::Inexact(0.1)),
+            ("min: 5, max: 30", "31", EncodeError::OutOfRange(5.0, 30.0)),
+            ("min: 0, max: 30", "NaN", EncodeError::OutOfRange(0.0, 30.0)),
+        ] {
+            assert_eq!(encode(&register(&format!("writable: true, {fields}")), text), Err(error), "{fields}: {text}");
+        }
+    }
+}
