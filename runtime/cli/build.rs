@@ -10,8 +10,19 @@ use std::{env, fs, io};
 
 /// Packages of `examples/guests` to embed: those behind the well-known names, and those that `examples/pods` and the
 /// documentation use.
-const GUESTS: &[&str] =
-    &["blinky", "crasher", "device-tool", "edge-gateway", "hello-http", "pause", "probe-target", "toolbox", "web"];
+const GUESTS: &[&str] = &[
+    "blinky",
+    "crasher",
+    "device-tool",
+    "edge-gateway",
+    "hello-http",
+    "modbus",
+    "mqtt-bridge",
+    "pause",
+    "probe-target",
+    "toolbox",
+    "web",
+];
 
 const WASM_TARGET: &str = "wasm32-wasip2";
 

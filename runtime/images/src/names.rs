@@ -15,6 +15,9 @@ use crate::reference::{InvalidName, Reference};
 pub(super) const ALIASES: &[(&str, &str)] =
     &[("alpine", "toolbox"), ("busybox", "toolbox"), ("httpd", "web"), ("nginx", "web"), ("pause", "pause")];
 
+/// Built-in images whose names are also common for users' own images.
+const GENERIC_NAMES: &[&str] = &["modbus", "mqtt-bridge"];
+
 /// Environment variable that lists directories of guests.
 const IMAGES_VARIABLE: &str = "HUSK_IMAGES";
 
@@ -161,7 +164,11 @@ impl ImageTable {
 
     fn find_in_dirs(&self, image: &str) -> Option<PathBuf> {
         let guest = alias(image).unwrap_or_else(|| short_name(image));
-        self.dirs.iter().find_map(|dir| guest_in(dir, guest))
+
+        // A guest directory matches any registry and tag, and precedes the user's files. The copy of a built-in image
+        // in Husk's build directory must not hide `registry.example.com/modbus` in that way.
+        let skips_build = GENERIC_NAMES.contains(&guest) && (image != guest || self.builtin(image).is_some());
+        self.dirs.iter().filter(|dir| !(skips_build && is_build_output(dir))).find_map(|dir| guest_in(dir, guest))
     }
 
     /// Returns the names that need no path: the aliases, then the user-defined ones.
@@ -215,6 +222,11 @@ pub(crate) fn is_agent_state(image: &str, base: &Path, data_dir: &Path) -> bool 
     path.ancestors().take_while(|step| *step != base).filter_map(|step| step.canonicalize().ok()).any(overlaps_state)
 }
 
+/// Returns whether `dir` is the output of `cargo xtask guests`, which contains Cargo's build directory.
+fn is_build_output(dir: &Path) -> bool {
+    dir.join("build/wasm32-wasip2").is_dir()
+}
+
 fn guest_in(dir: &Path, guest: &str) -> Option<PathBuf> {
     [format!("{guest}.wasm"), guest.to_owned()].into_iter().map(|name| dir.join(name)).find(|path| path.exists())
 }
@@ -259,10 +271,13 @@ mod tests {
         ImageTable { user_mappings: own, dirs: vec![dir.to_owned()], builtin: &[] }
     }
 
-    /// Returns the content of the file that `image` resolves to, with two built-in images and these guest directories.
+    /// Returns the content of the file that `image` resolves to, with three built-in images and these guest directories.
     fn resolve(image: &str, base: &Path, dirs: &[&Path]) -> Result<String, String> {
-        static BUILTIN: &[BuiltinImage] =
-            &[BuiltinImage::new("toolbox", b"built-in toolbox"), BuiltinImage::new("web", b"built-in web")];
+        static BUILTIN: &[BuiltinImage] = &[
+            BuiltinImage::new("modbus", b"built-in modbus"),
+            BuiltinImage::new("toolbox", b"built-in toolbox"),
+            BuiltinImage::new("web", b"built-in web"),
+        ];
         let dirs = dirs.iter().map(|dir| dir.to_path_buf()).collect();
         let table = ImageTable { user_mappings: BTreeMap::new(), dirs, builtin: BUILTIN };
         table
@@ -291,6 +306,22 @@ mod tests {
         assert_eq!(resolve("busybox"), "from a guest directory");
         assert_eq!(resolve("web"), "beside the manifest");
         assert_eq!(resolve("nginx"), "built-in web");
+    }
+
+    #[test]
+    fn build_directory_does_not_hide_users_modbus() {
+        let base = tempfile::tempdir().expect("a directory");
+        let guests = tempfile::tempdir().expect("a directory");
+        let resolve = |image| resolve(image, base.path(), &[guests.path()]);
+        std::fs::write(guests.path().join("modbus.wasm"), "guest").expect("written");
+        assert_eq!(resolve("modbus:1.0").as_deref(), Ok("guest"));
+
+        std::fs::create_dir_all(guests.path().join("build/wasm32-wasip2")).expect("created");
+        assert!(resolve("registry.example.com/modbus:1.0").is_err());
+        assert_eq!(resolve("modbus").as_deref(), Ok("built-in modbus"));
+
+        std::fs::write(base.path().join("modbus"), "beside the manifest").expect("written");
+        assert_eq!(resolve("modbus").as_deref(), Ok("beside the manifest"));
     }
 
     #[test]

@@ -89,7 +89,9 @@ fn every_example_image_is_built_in() {
     let images = images.as_array().expect("a list");
     let names: Vec<&Value> = images.iter().flat_map(|image| image["names"].as_array().expect("a list")).collect();
     let mut checked = 0;
-    for path in example("").read_dir().expect("readable").map(|entry| entry.expect("an entry").path()) {
+    let directories = [example(""), root().join("examples/gateway")];
+    let entries = directories.iter().flat_map(|directory| directory.read_dir().expect("readable"));
+    for path in entries.map(|entry| entry.expect("an entry").path()) {
         let text = fs::read_to_string(&path).expect("readable");
         let used = text.lines().filter_map(|line| line.trim().strip_prefix("image: "));
         // In a scenario, `image` is a mapping.
