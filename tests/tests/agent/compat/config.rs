@@ -28,6 +28,7 @@ fn every_released_field_is_accepted() {
     world.launch_as(agent);
     world.wait_until_serving();
 
+    world.wait_until_running("bundled-gateway-1");
     wait_for_log(&mut world, "bundled-gateway-1", "module", "hello from C, bundled\n");
     // The bundle's two modules were compiled for `metering: Epochs`, and so do not count their own fuel.
     let cached = fs::read_dir(world.path("cache")).expect("the code cache exists").flatten();
