@@ -128,7 +128,7 @@ fn url(text: &str) -> Result<(String, u16), String> {
     match (scheme.to_ascii_lowercase().as_str(), net::split_authority(authority.trim_end_matches('/'))) {
         ("mqtt" | "tcp", Some((host, port))) if port != Some(0) => Ok((host.into(), port.unwrap_or(1883))),
         ("mqtts" | "ssl" | "tls", _) => {
-            Err("the node performs TLS; declare TLS for this destination in the pod, and use mqtt://HOST:8883".into())
+            Err("the bridge has no TLS; use mqtt://HOST:PORT, through a VPN or a TLS proxy".into())
         }
         _ => Err("missing or invalid; set it to the broker's address, as mqtt://HOST[:PORT]".into()),
     }
@@ -221,7 +221,7 @@ pub(crate) mod tests {
     fn errors_name_the_variable_and_the_remedy() {
         for (name, value, remedy) in [
             ("MQTT_URL", "", "mqtt://HOST"),
-            ("MQTT_URL", "mqtts://broker", "declare TLS"),
+            ("MQTT_URL", "mqtts://broker", "no TLS"),
             ("MQTT_URL", "mqtt://a:secret@broker", "MQTT_PASSWORD"),
             ("MQTT_CLIENT_ID", " ", "no other client"),
             ("MQTT_PASSWORD", "secret", "MQTT_USERNAME"),

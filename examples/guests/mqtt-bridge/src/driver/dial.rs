@@ -11,7 +11,7 @@ use guest_support::net::{self, Error, Interest, Lookup};
 use super::socket::Interests;
 use crate::settings::Settings;
 
-/// Minimum timeout for one address. It includes the node's TLS handshake.
+/// Minimum timeout for one address.
 const MIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct Dial {
