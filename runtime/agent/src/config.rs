@@ -12,6 +12,7 @@ mod kubelet_only;
 mod limits;
 mod logs;
 mod network;
+pub(crate) mod serial;
 mod writes;
 
 use std::collections::BTreeMap;
@@ -32,7 +33,6 @@ use husk_engine::{Compiler, EngineConfig};
 use husk_images::{CAN_PULL, ImageSource, ImagesConfig, Registries, RegistryConfig};
 use husk_node::host::machine;
 use husk_node::host::peripherals::config::NamedPeripherals;
-use husk_node::host::peripherals::peripheral;
 use husk_node::security::users::IDS_PER_POD;
 use husk_node::{MemoryQos, NodeLimits, Peripherals};
 use serde::{Deserialize, Serialize};
@@ -401,6 +401,8 @@ impl AgentConfiguration {
         if let Some(husk) = settings.json_mut().get_mut("husk").and_then(Value::as_object_mut) {
             husk.retain(|field, _| !["cluster", "logs", "fuelCounter", "writesPerDay"].contains(&field.as_str()));
         }
+        serial::SerialLines::parse(text)?;
+        serial::remove(&mut settings);
         let mut ignored = kubelet_only::remove(settings.json_mut());
         let mut read: Self = settings.decode()?;
         cluster?;
@@ -529,9 +531,18 @@ impl AgentConfiguration {
         }
     }
 
-    /// Returns the node's peripherals, without opening any.
+    /// Returns the node's peripherals, without opening any. Serial ports use 8N1, because this type does not hold
+    /// their line settings; [`read_devices`](Self::read_devices) applies those.
     pub fn devices(&self) -> Peripherals {
-        Peripherals::new(self.husk.devices.0.iter().map(|(name, configured)| peripheral(name, configured)))
+        serial::SerialLines::default().peripherals(self)
+    }
+
+    /// Like [`devices`](Self::devices), with the line settings that the configuration file has for serial ports.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read or a setting is invalid.
+    pub fn read_devices(&self, path: Option<&Path>) -> Result<Peripherals, ConfigurationError> {
+        Ok(serial::SerialLines::read(path)?.peripherals(self))
     }
 
     /// Returns the settings for pulling images from registries.

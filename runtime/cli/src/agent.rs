@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
+use husk_agent::internal::SerialLines;
 use husk_agent::{
     AgentConfiguration, BundlesConfig, ClusterSettings, Daemon, DaemonConfig, DaemonOptions, LocalNode,
     StaticPodsConfig, default_data_dir, default_socket,
@@ -79,6 +80,29 @@ enum LogFormat {
     Text,
     /// One JSON object per line
     Json,
+}
+
+/// The settings outside `AgentConfiguration`. Changing one needs a restart.
+struct FixedSettings {
+    cluster: Option<ClusterSettings>,
+    logs: Option<LogPolicy>,
+    counter: Option<FuelCounter>,
+    writes: Option<u64>,
+    lines: Option<SerialLines>,
+}
+
+impl FixedSettings {
+    /// Returns the names of the settings in which `other` differs.
+    fn differences(&self, other: &Self) -> impl Iterator<Item = &'static str> {
+        let settings = [
+            ("cluster settings", self.cluster != other.cluster),
+            ("husk.logs", self.logs != other.logs),
+            ("husk.fuelCounter", self.counter != other.counter),
+            ("husk.writesPerDay", self.writes != other.writes),
+            ("serial line settings", self.lines != other.lines),
+        ];
+        settings.into_iter().filter_map(|(name, differs)| differs.then_some(name))
+    }
 }
 
 impl Agent {
@@ -157,7 +181,7 @@ impl Agent {
                 cache_dir: Some(husk_config.cache_dir.clone().unwrap_or_else(|| data_dir.join("modules"))),
                 images: ImageTable::new(images),
                 images_config: images_config(file),
-                devices: file.devices(),
+                devices: file.read_devices(self.config.as_deref())?,
                 references: Arc::new(MemoryReferences::default()),
                 node_name: node_name.unwrap_or_else(default_node_name),
                 limits: file.limits(),
@@ -186,8 +210,7 @@ impl Agent {
         if let Some(path) = &self.config {
             daemon.set_config_file(path.clone());
         }
-        let (cluster, logs, counter) = (self.cluster_settings(), self.log_policy().ok(), self.fuel_counter().ok());
-        let writes = self.writes_per_day().ok().flatten();
+        let initial = self.fixed_settings();
         tracing::info!(socket = %socket.display(), "ready");
         notify_systemd(NotifyState::Ready);
         tokio::spawn(feed_watchdog(Arc::downgrade(daemon.node()), supervisor));
@@ -195,7 +218,7 @@ impl Agent {
             tokio::select! {
                 _ = terminate.recv() => break None,
                 _ = interrupt.recv() => break None,
-                _ = hang_up.recv() => self.reload(&mut file, cluster.as_ref(), logs, counter, writes, &mut daemon),
+                _ = hang_up.recv() => self.reload(&mut file, &initial, &mut daemon),
                 cause = daemon.task_exited() => break Some(cause),
             }
         };
@@ -266,34 +289,25 @@ impl Agent {
         ClusterSettings::read(self.config.as_ref()?).ok()
     }
 
+    fn fixed_settings(&self) -> FixedSettings {
+        FixedSettings {
+            cluster: self.cluster_settings(),
+            logs: self.log_policy().ok(),
+            counter: self.fuel_counter().ok(),
+            writes: self.writes_per_day().ok().flatten(),
+            lines: SerialLines::read(self.config.as_deref()).ok(),
+        }
+    }
+
     /// Reloads the configuration and rescans the static pod directory.
-    fn reload(
-        &self,
-        file: &mut AgentConfiguration,
-        cluster: Option<&ClusterSettings>,
-        logs: Option<LogPolicy>,
-        counter: Option<FuelCounter>,
-        writes: Option<u64>,
-        daemon: &mut Daemon,
-    ) {
+    fn reload(&self, file: &mut AgentConfiguration, initial: &FixedSettings, daemon: &mut Daemon) {
         daemon.rescan();
         let (new, config) = match self.read_config_file().and_then(|new| Ok((self.daemon_config(&new)?, new))) {
             Ok((config, new)) => (new, config),
             Err(error) => return tracing::error!("reload failed, keeping the current configuration: {error:#}"),
         };
         let mut differences = file.differences(&new);
-        if self.cluster_settings().as_ref() != cluster {
-            differences.push(("cluster settings".into(), false));
-        }
-        if self.log_policy().ok() != logs {
-            differences.push(("husk.logs".into(), false));
-        }
-        if self.fuel_counter().ok() != counter {
-            differences.push(("husk.fuelCounter".into(), false));
-        }
-        if self.writes_per_day().ok().flatten() != writes {
-            differences.push(("husk.writesPerDay".into(), false));
-        }
+        differences.extend(initial.differences(&self.fixed_settings()).map(|field| (field.into(), false)));
         for (field, takes_effect) in &differences {
             match takes_effect {
                 true => tracing::info!(field, "configuration field changed and applied"),

@@ -57,6 +57,7 @@ mod resize;
 mod run_once;
 mod saved_logs;
 mod secrets;
+mod serial_lines;
 mod service;
 mod service_user;
 mod shortages;

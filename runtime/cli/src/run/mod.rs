@@ -148,7 +148,7 @@ impl Run {
                 compiler: compile::compiler(&AgentConfiguration::default()),
                 ..ImagesConfig::default()
             },
-            devices: file.devices(),
+            devices: file.read_devices(self.config.as_deref())?,
             references: Arc::new(references),
             node_name: "husk".into(),
             limits: NodeLimits {

@@ -6,7 +6,8 @@
 //! one cannot be allocated.
 
 pub mod config;
-mod linux;
+pub(crate) mod line;
+pub(crate) mod linux;
 mod usb;
 
 use std::collections::BTreeMap;

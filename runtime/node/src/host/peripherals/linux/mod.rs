@@ -3,6 +3,7 @@
 mod adc;
 mod gpio;
 mod i2c;
+mod line;
 mod pwm;
 pub(super) mod serial;
 mod spi;
@@ -19,10 +20,16 @@ use husk_engine::{Hardware, Peripheral, PeripheralKind};
 use tokio::io::unix::AsyncFd;
 
 use crate::host::peripherals::config::PeripheralConfiguration;
+use crate::host::peripherals::line::LineSettings;
 use crate::host::peripherals::usb::Selector;
 
 /// Creates the peripheral with the given name and configuration.
 pub fn peripheral(name: &str, configuration: &PeripheralConfiguration) -> Peripheral {
+    peripheral_with_line(name, configuration, LineSettings::default())
+}
+
+/// Like [`peripheral`]. A serial port gets the line settings each time it is opened.
+pub fn peripheral_with_line(name: &str, configuration: &PeripheralConfiguration, line: LineSettings) -> Peripheral {
     let label = name.split_once('/').map_or(name, |(_, label)| label);
     let configuration = configuration.clone();
     let kind = match &configuration {
@@ -32,15 +39,19 @@ pub fn peripheral(name: &str, configuration: &PeripheralConfiguration) -> Periph
         PeripheralConfiguration::Pwm(_) => PeripheralKind::Pwm,
         PeripheralConfiguration::Adc(_) => PeripheralKind::Adc,
         PeripheralConfiguration::Serial(port) => {
-            let check = serial::availability_check(port.clone());
+            let check = serial::availability_check(port.clone(), line);
             let kind = PeripheralKind::Serial;
-            return Peripheral::with_probe(kind, label, move || open(kind, &configuration), check);
+            return Peripheral::with_probe(kind, label, move || open(kind, &configuration, &line), check);
         }
     };
-    Peripheral::new(kind, label, move || open(kind, &configuration))
+    Peripheral::new(kind, label, move || open(kind, &configuration, &line))
 }
 
-fn open(kind: PeripheralKind, configuration: &PeripheralConfiguration) -> Result<Hardware, String> {
+fn open(
+    kind: PeripheralKind,
+    configuration: &PeripheralConfiguration,
+    line: &LineSettings,
+) -> Result<Hardware, String> {
     let mut configuration = configuration.clone();
     let location = configuration.location_mut();
     *location = resolve(kind, location)?;
@@ -51,7 +62,7 @@ fn open(kind: PeripheralKind, configuration: &PeripheralConfiguration) -> Result
         PeripheralConfiguration::Spi(chip) => (spi::open(&chip)?, chip.path),
         PeripheralConfiguration::Pwm(channel) => (pwm::open(&channel)?, channel.chip()),
         PeripheralConfiguration::Adc(channel) => (adc::open(&channel)?, channel.device()),
-        PeripheralConfiguration::Serial(port) => (serial::open(&port)?, port.path),
+        PeripheralConfiguration::Serial(port) => (serial::open(&port, line)?, port.path),
     };
 
     // Hardware that is plugged in again may get the same name, but its file has a new inode.

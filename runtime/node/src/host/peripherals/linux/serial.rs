@@ -12,15 +12,18 @@ use husk_engine::{Hardware, PeripheralKind};
 use tokio::io::unix::AsyncFd;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 
+use super::line::{self, LineError};
 use super::{registered, resolve, with_path};
 use crate::host::peripherals::config::SerialPort;
+use crate::host::peripherals::line::LineSettings;
 use crate::serial::serial_port;
 
 struct Terminal(Arc<AsyncFd<OwnedFd>>);
 
-pub(super) fn open(configuration: &SerialPort) -> Result<Hardware, String> {
+pub(super) fn open(configuration: &SerialPort, settings: &LineSettings) -> Result<Hardware, String> {
     let failed = with_path(&configuration.path);
     let file = serial_port(&configuration.path, configuration.baud_rate).map_err(&failed)?;
+    line::apply(&file, settings).map_err(with_path(&configuration.path))?;
     let file = Arc::new(registered(file.into()).map_err(failed)?);
 
     // A terminal that has hung up reports `EPOLLERR`.
@@ -29,20 +32,24 @@ pub(super) fn open(configuration: &SerialPort) -> Result<Hardware, String> {
 
 /// Returns a function that checks whether a port is usable. Opening and closing a port toggles DTR, which resets an
 /// Arduino and hangs up a modem. After one successful open, the check therefore opens the port again only if its file
-/// or permissions have changed.
-pub(super) fn availability_check(port: SerialPort) -> impl Fn() -> Result<(), String> {
-    let last_verified = Mutex::new(None);
+/// or permissions have changed. That also holds if the driver has refused the settings.
+pub(super) fn availability_check(port: SerialPort, settings: LineSettings) -> impl Fn() -> Result<(), String> {
+    let last_verified = Mutex::new((None, Ok(())));
     move || {
         let path = resolve(PeripheralKind::Serial, &port.path)?;
         let failed = with_path(&path);
         let file = std::fs::metadata(&path).map_err(&failed)?;
         let identity = Some((file.ino(), file.rdev(), file.mode(), file.uid(), file.gid()));
-        let mut last_verified = last_verified.lock().unwrap_or_else(PoisonError::into_inner);
-        if *last_verified != identity {
-            serial_port(&path, port.baud_rate).map_err(&failed)?;
-            *last_verified = identity;
+
+        let (verified, result) = &mut *last_verified.lock().unwrap_or_else(PoisonError::into_inner);
+        if *verified != identity {
+            *result = match line::apply(&serial_port(&path, port.baud_rate).map_err(&failed)?, &settings) {
+                Err(LineError::Io(error)) => return Err(failed(error)),
+                applied => applied.map_err(with_path(&path)),
+            };
+            *verified = identity;
         }
-        Ok(())
+        result.clone()
     }
 }
 
