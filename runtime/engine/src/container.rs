@@ -24,6 +24,7 @@ use crate::image::{DEFAULT_PATH, Image, ImageError};
 use crate::log::{Line, Log, Stream};
 use crate::metering::Metering;
 use crate::mount::Mount;
+use crate::net::tls::TlsClient;
 use crate::net::{Attachment, Egress, Interface, Protocol};
 use crate::outcome::Ended;
 use crate::owner::{Owner, OwnerError};
@@ -222,15 +223,6 @@ impl Container {
         let warnings = Warnings::default();
         let namespace =
             Arc::new(Namespace::new(&config, has_private_root, scratch.root_use.clone(), warnings.clone())?);
-        let Attachment { network, client, server } = attachment;
-        let interface = Arc::new(Interface {
-            lingering: Interface::linger_permits(),
-            ip: config.ip,
-            is_enabled: config.network,
-            network,
-            ports: engine.ports().clone(),
-            socket_buffer: engine.0.bounds.socket_buffer,
-        });
         let quotas = config.pod.as_ref().map(|pod| pod.quotas.clone()).unwrap_or_default();
         let (sched_entity, memory) = match config.pod.take() {
             Some(pod) => pod.container(config.cpu, config.memory_limit),
@@ -238,6 +230,23 @@ impl Container {
         };
         let (sched_entity, memory) = (Arc::new(sched_entity), Arc::new(memory));
         memory.set_throttle(config.memory_throttle);
+        let Attachment { network, client, server, tls } = attachment;
+        let interface = Arc::new(Interface {
+            lingering: Interface::linger_permits(),
+            tls: TlsClient::new(
+                tls,
+                network.clone(),
+                client.clone(),
+                memory.clone(),
+                sched_entity.clone(),
+                engine.threads().clone(),
+            ),
+            ip: config.ip,
+            is_enabled: config.network,
+            network,
+            ports: engine.ports().clone(),
+            socket_buffer: engine.0.bounds.socket_buffer,
+        });
         let devices = std::mem::take(&mut config.devices);
         let devices = Arc::new(Claims::take(devices, engine.threads().clone()).await?);
         let tty = config.tty;

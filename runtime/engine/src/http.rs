@@ -6,6 +6,7 @@ mod export;
 mod handler;
 mod io;
 mod pool;
+mod secured;
 mod server;
 
 use std::any::Any;

@@ -17,6 +17,7 @@ mod ports;
 mod published;
 mod recent;
 mod standalone;
+pub(crate) mod tls;
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr, SocketAddrV4};
@@ -164,6 +165,8 @@ pub struct Attachment {
     pub client: HttpClient,
     /// The settings that apply if the container exports `wasi:http/incoming-handler`.
     pub server: ServerConfig,
+    /// The servers to which the node speaks TLS for the container.
+    pub(crate) tls: Vec<tls::TlsDestination>,
 }
 
 impl Attachment {
@@ -174,7 +177,7 @@ impl Attachment {
 
     /// Creates an attachment with the default server settings.
     pub fn with_client(network: Arc<dyn Network>, client: HttpClient) -> Self {
-        Self { network, client, server: ServerConfig::default() }
+        Self { network, client, server: ServerConfig::default(), tls: Vec::new() }
     }
 }
 

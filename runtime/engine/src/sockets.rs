@@ -4,6 +4,7 @@
 //! family after routing. Only the generated bindings are shared: a handle that they type as one of wasmtime-wasi's
 //! sockets refers to one of this module's in the resource table.
 
+mod handshake;
 mod lookup;
 #[cfg(feature = "wasi-p3")]
 pub(crate) mod p3;

@@ -4,6 +4,7 @@ use std::any::Any;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use tokio_rustls::rustls::ClientConfig;
 use wasmtime::component::{InstancePre, Linker};
 
 use crate::account::Account;
@@ -21,6 +22,10 @@ impl HttpClient {
     /// Creates the client.
     pub fn new(_: HttpClientConfig) -> Self {
         Self(())
+    }
+
+    pub(crate) async fn tls_config(&self) -> Result<Arc<ClientConfig>, String> {
+        Err("this build of the agent has no root certificates; provide ca.crt in a volume".into())
     }
 }
 

@@ -14,14 +14,13 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::OnceCell;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{self, ClientConfig, RootCertStore};
 use wasmtime_wasi_http::Error;
 
 use super::io::Metered;
-use crate::certificate_time::Verifier;
+use crate::net::tls::{TlsDestination, client_config};
 use crate::net::{HttpClientConfig, Interface, LookupError, Protocol, Proxies, ProxyUse, Refused, Resolution};
 
 /// Time after which the next address of a host is tried, if there is one.
@@ -49,6 +48,17 @@ impl HttpClient {
     /// Creates the client.
     pub fn new(config: HttpClientConfig) -> Self {
         Self(Arc::new(Shared { proxies: matcher(&config.proxies), ca_files: config.ca_files, tls: OnceCell::new() }))
+    }
+
+    /// Returns the settings that trust the node's root certificates. The error is a message for an event.
+    pub(crate) async fn tls_config(&self) -> Result<Arc<ClientConfig>, String> {
+        let load = || async {
+            let ca_files = self.0.ca_files.clone();
+            let loaded = crate::task::spawn_blocking(move || load_tls_config(&ca_files)).await;
+            loaded.unwrap_or_else(|error| Err(error.to_string()))
+        };
+        // A failure is not remembered, so that a repaired file takes effect without a restart.
+        self.0.tls.get_or_try_init(load).await.cloned()
     }
 }
 
@@ -84,6 +94,13 @@ enum Origin {
 impl Connector {
     pub(super) async fn connect(&self, uri: &Uri) -> Result<Connected, Error> {
         let (host, port) = host_and_port(uri)?;
+        let declared = self.declaration(uri)?;
+
+        // A proxy must get a tunnel to a TLS destination, whatever the request's scheme is.
+        let uri = &match declared {
+            Some(_) => format!("https://{host}:{port}").parse().map_err(|_| Error::HttpRequestUriInvalid)?,
+            None => uri.clone(),
+        };
         let proxy = match self.own_proxies.intercept(uri) {
             Some(proxy) => Some((proxy, Origin::Pod)),
             None => match self.client.0.proxies.intercept(uri) {
@@ -92,7 +109,7 @@ impl Connector {
             },
         };
         let Some((proxy, origin)) = proxy else {
-            let stream = self.secure(uri, self.dial(host, port, Origin::Pod).await?).await?;
+            let stream = self.secure(uri, declared, self.dial(host, port, Origin::Pod).await?).await?;
             return Ok(Connected { stream, is_proxy: false, authorization: None });
         };
         if !matches!(proxy.uri().scheme_str(), Some("http" | "https")) {
@@ -109,12 +126,23 @@ impl Connector {
                 format_args!("cannot connect to proxy {}: {error}; check its address", proxy.uri()),
             );
         });
-        let mut stream = self.secure(proxy.uri(), dialled?).await?;
+        let mut stream = self.secure(proxy.uri(), None, dialled?).await?;
         if uri.scheme() != Some(&Scheme::HTTPS) {
             return Ok(Connected { stream, is_proxy: true, authorization: proxy.basic_auth().cloned() });
         }
         self.open_tunnel(&mut *stream, &proxy, host, port).await?;
-        Ok(Connected { stream: self.secure(uri, stream).await?, is_proxy: false, authorization: None })
+        Ok(Connected { stream: self.secure(uri, declared, stream).await?, is_proxy: false, authorization: None })
+    }
+
+    /// Returns the pod's TLS declaration for a request, if one applies.
+    fn declaration(&self, uri: &Uri) -> Result<Option<Arc<TlsDestination>>, Error> {
+        let Some(tls) = &self.interface.tls else { return Ok(None) };
+        let (host, port) = host_and_port(uri)?;
+
+        match uri.scheme() == Some(&Scheme::HTTPS) {
+            true => Ok(tls.destinations.get(unbracketed(host), port)),
+            false => tls.select(unbracketed(host), port).map_err(|_| Error::HttpRequestDenied),
+        }
     }
 
     /// Returns whether the request goes through the node's proxy. Fails if the pod may not reach the host.
@@ -231,8 +259,18 @@ impl Connector {
         Err(Error::DestinationUnavailable)
     }
 
-    /// Performs the TLS handshake if the URI's scheme is `https`.
-    async fn secure(&self, uri: &Uri, stream: Box<dyn Stream>) -> Result<Box<dyn Stream>, Error> {
+    /// Performs the TLS handshake if the pod declares it, or if the URI's scheme is `https`.
+    async fn secure(
+        &self,
+        uri: &Uri,
+        declared: Option<Arc<TlsDestination>>,
+        stream: Box<dyn Stream>,
+    ) -> Result<Box<dyn Stream>, Error> {
+        if let Some((tls, destination)) = self.interface.tls.as_ref().zip(declared) {
+            let secured = Box::pin(tls.secure(&destination, stream)).await;
+            return Ok(Box::new(secured.map_err(|_| Error::TlsProtocolError)?));
+        }
+
         if uri.scheme() != Some(&Scheme::HTTPS) {
             return Ok(stream);
         }
@@ -260,13 +298,7 @@ impl Connector {
     }
 
     async fn tls_config(&self) -> Result<Arc<ClientConfig>, Error> {
-        let load = || async {
-            let ca_files = self.client.0.ca_files.clone();
-            let loaded = crate::task::spawn_blocking(move || load_tls_config(&ca_files)).await;
-            loaded.unwrap_or_else(|error| Err(error.to_string()))
-        };
-        // A failure is not remembered, so that a repaired file takes effect without a restart.
-        self.client.0.tls.get_or_try_init(load).await.cloned().map_err(|message| {
+        self.client.tls_config().await.map_err(|message| {
             self.warn("CertificateRejected", format_args!("{message}"));
             Error::TlsCertificateError
         })
@@ -293,15 +325,8 @@ fn load_tls_config(ca_files: &[PathBuf]) -> Result<Arc<ClientConfig>, String> {
     if roots.is_empty() {
         return Err("the node has no root certificates; install ca-certificates, or set husk.network.caFiles".into());
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build();
-    let verifier = Arc::new(Verifier(verifier.map_err(|error| error.to_string())?));
-    let builder = ClientConfig::builder_with_provider(provider);
-    let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
-    let mut config = builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
+    let mut config = client_config(roots)?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    // All pods share this configuration, and must not share sessions.
-    config.resumption = rustls::client::Resumption::disabled();
     Ok(Arc::new(config))
 }
 

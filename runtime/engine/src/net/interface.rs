@@ -12,6 +12,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 
 use super::ports::{Inbox, OpenPort, Port};
+use super::tls::TlsClient;
 use super::{LookupError, Network, Options, Ports, Protocol, Refused, Resolution, Route, canonical, in_family};
 
 /// Lowest port that can be bound without privileges.
@@ -34,6 +35,8 @@ pub(crate) struct Interface {
     pub(crate) socket_buffer: u64,
     /// One permit per connection that may finish sending after the guest has closed it.
     pub(crate) lingering: Arc<Semaphore>,
+    /// The TLS client, if the pod declares TLS destinations.
+    pub(crate) tls: Option<Arc<TlsClient>>,
 }
 
 /// A bound kernel socket.
@@ -207,7 +210,7 @@ impl Interface {
         if name.is_empty() || name.len() > MAX_NAME_LENGTH || !name.bytes().all(is_valid) {
             return Resolution::Ready(Err(LookupError::Invalid));
         }
-        self.network.resolve(name)
+        self.tls.as_ref().map_or_else(|| self.network.resolve(name), |tls| tls.resolve(name))
     }
 
     pub(crate) fn count_received(&self, bytes: usize) {

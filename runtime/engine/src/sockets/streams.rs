@@ -22,6 +22,7 @@ use wasmtime_wasi::p2::{
 use wasmtime_wasi::runtime::poll_noop;
 
 use crate::buffers::{NOT_PERMITTED, STREAM_BUFFER};
+use crate::net::tls::Session;
 use crate::net::{Interface, reset};
 
 /// Maximum number of bytes in one read or write.
@@ -32,7 +33,9 @@ const LINGER_TIMEOUT: Duration = Duration::from_secs(60);
 /// An established connection, shared by its socket and its two streams.
 #[derive(Debug)]
 pub(super) struct Connection {
-    pub(super) stream: TcpStream,
+    pub(super) stream: Arc<TcpStream>,
+    /// The TLS session through which all data passes, if the node speaks TLS for the guest.
+    tls: Option<Session>,
     /// The local address as the guest sees it.
     pub(super) local: SocketAddr,
     /// The remote address as the guest sees it.
@@ -49,9 +52,32 @@ struct OutputState {
     is_flushing: bool,
 }
 
+impl Drop for Connection {
+    fn drop(&mut self) {
+        // After an abandoned write, `close_notify` would mark the truncated stream as complete.
+        if let Some(tls) = self.tls.take().filter(|_| !self.output().is_flushing) {
+            tls.close(self.interface.lingering.clone().try_acquire_owned().ok(), LINGER_TIMEOUT);
+        }
+    }
+}
+
 impl Connection {
     pub(super) fn new(stream: TcpStream, local: SocketAddr, peer: SocketAddr, interface: Arc<Interface>) -> Arc<Self> {
-        Arc::new(Self { stream, local, peer, interface, is_input_closed: false.into(), output: Mutex::default() })
+        Self::from_parts(Arc::new(stream), None, local, peer, interface)
+    }
+
+    pub(super) fn with_tls(tls: Session, local: SocketAddr, peer: SocketAddr, interface: Arc<Interface>) -> Arc<Self> {
+        Self::from_parts(tls.stream().clone(), Some(tls), local, peer, interface)
+    }
+
+    fn from_parts(
+        stream: Arc<TcpStream>,
+        tls: Option<Session>,
+        local: SocketAddr,
+        peer: SocketAddr,
+        interface: Arc<Interface>,
+    ) -> Arc<Self> {
+        Arc::new(Self { stream, tls, local, peer, interface, is_input_closed: false.into(), output: Mutex::default() })
     }
 
     pub(super) fn streams(self: &Arc<Self>) -> (DynInputStream, DynOutputStream) {
@@ -72,8 +98,11 @@ impl Connection {
         let mut output = self.output();
         change(&mut output);
         if output.is_closed && !output.is_flushing {
-            // This fails only if the connection is already gone.
-            let _ = rustix::net::shutdown(&self.stream, rustix::net::Shutdown::Write);
+            match &self.tls {
+                Some(tls) => tls.close_output(),
+                // This fails only if the connection is already gone.
+                None => _ = rustix::net::shutdown(&self.stream, rustix::net::Shutdown::Write),
+            }
         }
     }
 
@@ -81,12 +110,34 @@ impl Connection {
         self.output.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends as much as the kernel accepts, and removes it from `bytes`.
+    /// Reads at most `size` bytes into an empty buffer. Success without any means the end of the input.
+    fn receive(&self, bytes: &mut Vec<u8>, size: usize) -> io::Result<()> {
+        if let Some(tls) = &self.tls {
+            return tls.receive(bytes, size);
+        }
+
+        self.stream.try_io(Interest::READABLE, || {
+            bytes.reserve_exact(size.min(CHUNK));
+            rustix::net::recv(&self.stream, spare_capacity(bytes), RecvFlags::empty())?;
+            // A short read has emptied the kernel's buffer. `WouldBlock` clears the readiness flag, so that the next
+            // poll does not report data that is not there.
+            if (1..bytes.capacity()).contains(&bytes.len()) { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
+        })
+    }
+
+    /// Sends as much as the kernel accepts, and removes it from `bytes`. The write is complete when a call succeeds and
+    /// leaves `bytes` empty.
     fn send(&self, bytes: &mut Bytes) -> io::Result<()> {
-        let sent = rustix::net::send(&self.stream, bytes, SendFlags::NOSIGNAL)?;
-        self.interface.count_sent(sent);
-        bytes.advance(sent);
-        Ok(())
+        let before = bytes.len();
+        let result = match &self.tls {
+            Some(tls) => tls.send(bytes),
+            None => rustix::net::send(&self.stream, bytes, SendFlags::NOSIGNAL)
+                .map(|sent| bytes.advance(sent))
+                .map_err(io::Error::from),
+        };
+
+        self.interface.count_sent(before - bytes.len());
+        result
     }
 
     /// Sends `bytes`. If the guest closes the stream meanwhile, `closed` receives the permit to go on for a while.
@@ -96,10 +147,12 @@ impl Connection {
         closed: oneshot::Receiver<OwnedSemaphorePermit>,
     ) -> io::Result<()> {
         let sending = async {
-            while !bytes.is_empty() {
+            loop {
                 self.stream.async_io(Interest::WRITABLE, || self.send(&mut bytes)).await?;
+                if bytes.is_empty() {
+                    return Ok(());
+                }
             }
-            Ok(())
         };
         let deadline = async {
             if let Ok(_permit) = closed.await {
@@ -142,14 +195,7 @@ impl InputStream for Reader {
             return Ok(Bytes::new());
         }
         let mut bytes = Vec::new();
-        let result = connection.stream.try_io(Interest::READABLE, || {
-            bytes.reserve_exact(size.min(CHUNK));
-            rustix::net::recv(&connection.stream, spare_capacity(&mut bytes), RecvFlags::empty())?;
-            // A short read has emptied the kernel's buffer. `WouldBlock` clears the readiness flag, so that the next
-            // poll does not report data that is not there.
-            if (1..bytes.capacity()).contains(&bytes.len()) { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
-        });
-        let error = match result {
+        let error = match connection.receive(&mut bytes, size) {
             Ok(()) if bytes.is_empty() => StreamError::Closed,
             Err(error) if error.kind() != io::ErrorKind::WouldBlock => connection.stream_error(error),
             Ok(()) | Err(_) => {
@@ -166,8 +212,11 @@ impl InputStream for Reader {
 impl Pollable for Reader {
     async fn ready(&mut self) {
         if !self.0.is_input_closed.load(Ordering::Relaxed) {
-            // The next read reports any error.
-            let _ = self.0.stream.readable().await;
+            match &self.0.tls {
+                Some(tls) => tls.readable().await,
+                // The next read reports any error.
+                None => drop(self.0.stream.readable().await),
+            }
         }
     }
 }
@@ -232,7 +281,7 @@ impl OutputStream for Writer {
         }
         match self.connection.send(&mut bytes) {
             Err(error) if error.kind() != io::ErrorKind::WouldBlock => self.error = Some(error),
-            _ if bytes.is_empty() => return Ok(()),
+            Ok(()) if bytes.is_empty() => return Ok(()),
             _ => {
                 self.connection.output().is_flushing = true;
                 let (closed, receiver) = oneshot::channel();

@@ -16,9 +16,10 @@ use wasmtime_wasi::p2::bindings::sockets::tcp::{self, ShutdownType, TcpSocket};
 use wasmtime_wasi::p2::bindings::sockets::tcp_create_socket;
 use wasmtime_wasi::p2::{DynInputStream, DynOutputStream, DynPollable, Pollable, SocketError, SocketResult, subscribe};
 
+use super::handshake::Handshake;
 use super::streams::Connection;
 use super::{DEFAULT_HOP_LIMIT, Sockets, cast, family, non_zero};
-use crate::net::{Accepted, BACKLOG, Bound, Listener, Options, Protocol, canonical, in_family};
+use crate::net::{Accepted, BACKLOG, Bound, Interface, Listener, Options, Protocol, canonical, in_family};
 
 /// Linux's maximum for `TCP_KEEPIDLE` and `TCP_KEEPINTVL`, in seconds.
 const MAX_KEEP_ALIVE_SECONDS: u64 = 32_767;
@@ -44,9 +45,26 @@ enum State {
     Listening(Listener, Option<io::Result<Accepted>>),
     /// A connection attempt, and the address that the guest connects to.
     Connecting(TcpStream, SocketAddr),
+    /// A connection attempt to a TLS destination.
+    Securing(Box<Handshake>),
     Connected(Arc<Connection>),
     /// A connection attempt or a listen has failed.
     Closed,
+}
+
+impl State {
+    /// Starts a connection attempt, with TLS if the pod declares it.
+    fn connect(interface: &Interface, remote: SocketAddr, bound: Option<Bound>, options: &Options) -> io::Result<Self> {
+        if let Some(tls) = &interface.tls
+            && let Some(destination) = tls.select(&remote.ip().to_string(), remote.port())?
+        {
+            let stream = interface.connect(remote, bound, options)?;
+            let local = stream.local_addr()?;
+            return Ok(Self::Securing(Box::new(Handshake::new(tls.clone().start(destination, stream), local, remote))));
+        }
+
+        Ok(Self::Connecting(interface.connect(remote, bound, options)?, remote))
+    }
 }
 
 impl Socket {
@@ -56,7 +74,7 @@ impl Socket {
 
     /// Fails if an operation is in progress.
     fn check_idle(&self) -> SocketResult<()> {
-        match self.is_unfinished || matches!(self.state, State::Connecting(..)) {
+        match self.is_unfinished || matches!(self.state, State::Connecting(..) | State::Securing(_)) {
             true => Err(ErrorCode::ConcurrencyConflict.into()),
             false => Ok(()),
         }
@@ -77,7 +95,8 @@ impl Socket {
             State::Listening(listener, _) => listener.socket(),
             State::Connecting(stream, _) => stream,
             State::Connected(connection) => &connection.stream,
-            State::Unbound | State::Closed => return Ok(()),
+            // `finish-connect` applies the options after a handshake.
+            State::Unbound | State::Securing(_) | State::Closed => return Ok(()),
         };
         Ok(self.options.apply(Protocol::Tcp, kernel_socket)?)
     }
@@ -89,6 +108,7 @@ impl Pollable for Socket {
         match &mut self.state {
             // `finish-connect` reports any error.
             State::Connecting(stream, _) => drop(stream.writable().await),
+            State::Securing(handshake) => poll_fn(|context| handshake.poll_ready(context)).await,
             State::Listening(listener, next @ None) if !self.is_unfinished => {
                 *next = Some(poll_fn(|context| listener.poll_accept(context)).await);
             }
@@ -114,6 +134,7 @@ impl Sockets<'_> {
     pub(super) fn poll_tcp(&mut self, this: Resource<TcpSocket>, context: &mut Context<'_>) -> Poll<SocketResult<()>> {
         match &mut self.tcp(this)?.state {
             State::Connecting(stream, _) => stream.poll_write_ready(context).map(|_| Ok(())),
+            State::Securing(handshake) => handshake.poll_ready(context).map(Ok),
             State::Listening(listener, next @ None) => listener.poll_accept(context).map(|accepted| {
                 *next = Some(accepted);
                 Ok(())
@@ -189,13 +210,24 @@ impl tcp::HostTcpSocket for Sockets<'_> {
                 return Err(ErrorCode::InvalidState.into());
             }
         };
-        socket.state = State::Connecting(interface.connect(remote, bound, &socket.options)?, remote);
+        socket.state = State::connect(interface, remote, bound, &socket.options)?;
         Ok(())
     }
 
     fn finish_connect(&mut self, this: Resource<TcpSocket>) -> SocketResult<Streams> {
         let (interface, handle) = (self.interface, this.rep());
         let socket = self.tcp(this)?;
+        if let State::Securing(handshake) = &mut socket.state {
+            let result = handshake.take_result().ok_or(ErrorCode::WouldBlock)?;
+            let Handshake { local, remote, .. } = **handshake;
+            socket.state = State::Closed;
+
+            let connection = Connection::with_tls(result?, local, remote, interface.clone());
+            socket.options.apply(Protocol::Tcp, &connection.stream)?;
+            socket.state = State::Connected(connection.clone());
+            return self.add_streams(handle, &connection);
+        }
+
         let State::Connecting(stream, _) = &socket.state else { return Err(ErrorCode::NotInProgress.into()) };
         let error = stream.take_error()?;
         if error.is_none() && stream.peer_addr().is_err() {
@@ -269,6 +301,7 @@ impl tcp::HostTcpSocket for Sockets<'_> {
             State::Bound(bound) => bound.local,
             State::Listening(listener, _) => listener.local,
             State::Connecting(stream, _) => stream.local_addr()?,
+            State::Securing(handshake) => handshake.local,
             State::Connected(connection) => connection.local,
             State::Unbound | State::Closed => return Err(ErrorCode::InvalidState.into()),
         };
@@ -295,7 +328,9 @@ impl tcp::HostTcpSocket for Sockets<'_> {
         match &socket.state {
             State::Unbound | State::Bound(_) => Ok(()),
             State::Listening(listener, _) => Ok(rustix::net::listen(listener.socket(), socket.options.backlog.into())?),
-            State::Connecting(..) | State::Connected(_) | State::Closed => Err(ErrorCode::InvalidState.into()),
+            State::Connecting(..) | State::Securing(_) | State::Connected(_) | State::Closed => {
+                Err(ErrorCode::InvalidState.into())
+            }
         }
     }
 

@@ -44,6 +44,7 @@ fn pod(ports: &Ports, ip: [u8; 4]) -> Guest {
     let hosts = vec![("localhost".into(), ip.into()), ("db".into(), Ipv4Addr::new(127, 77, 0, 99))];
     let interface = Arc::new(Interface {
         lingering: Interface::linger_permits(),
+        tls: None,
         ip: ip.into(),
         is_enabled: true,
         network: Arc::new(Standalone::new(hosts, Egress::Deny)),

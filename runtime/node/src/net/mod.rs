@@ -21,6 +21,7 @@ mod routing;
 pub(crate) mod server;
 mod service;
 mod table;
+pub(crate) mod tls;
 
 pub use self::config::NetworkConfig;
 pub use self::host_addresses::NodeAddresses;

@@ -1,6 +1,7 @@
 //! Checks for problems that can be detected before a pod is started.
 
 use std::path::Path;
+use std::sync::Weak;
 
 use husk_core::spec::PullPolicy;
 use husk_engine::Engine;
@@ -8,6 +9,7 @@ use husk_images::{Images, PullContext};
 use k8s_openapi::api::core::v1::{Container, EnvVarSource, Pod};
 
 use crate::container::ephemeral::ephemeral_containers;
+use crate::net::tls;
 use crate::pod::env_sources::Sources;
 use crate::pod::sandbox::NodeDeps;
 use crate::process::Process;
@@ -29,6 +31,11 @@ pub(crate) async fn check(pod: &Pod, base: &Path, deps: &NodeDeps, engine: &Engi
     let mounted = MountedImages::ensure_pulled(spec, base, &deps.images, &pull_context).await;
     let mut found: Vec<PreflightError> =
         Volumes::check(deps.volume_context(pod, &mounted)).into_iter().map(PreflightError::from).collect();
+    if let Err(error) = tls::destinations(pod, &Weak::new()) {
+        let field = format!("metadata.annotations[{}]", tls::ANNOTATION);
+        found.push(PreflightError { field, message: error.to_string() });
+    }
+
     let ephemeral: Vec<_> = ephemeral_containers(Some(spec)).collect();
     let lists = [
         ("initContainers", spec.init_containers.as_deref()),

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use husk_core::memory::Throttle;
 use husk_core::spec::Resources;
-use husk_engine::internal::Conventions;
+use husk_engine::internal::{Conventions, originate_tls};
 use husk_engine::net::Attachment;
 use husk_engine::{ContainerConfig, Image, StartError};
 use k8s_openapi::api::core::v1::{Container, LinuxContainerUser, Pod};
 
 use crate::container::logs::Output;
-use crate::net::{PodNetwork, node_files, own_hosts, server};
+use crate::net::{PodNetwork, node_files, own_hosts, server, tls};
 use crate::pod::env_sources::Sources;
 use crate::pod::sandbox::{NodeDeps, Sandbox};
 use crate::pod::target_view::TargetView;
@@ -71,6 +71,8 @@ impl Start {
         let run_as = deps.users.run_as(&pod, &container, image.user(), sandbox.users)?;
         let (nodename, _) = node_files::identity(&pod)?;
         let mut attachment = network.attachment(server::config(&pod, &container)?);
+        let destinations = tls::destinations(&pod, &Arc::downgrade(&sandbox));
+        let destinations = destinations.map_err(|error| format!("annotation {}: {error}", tls::ANNOTATION))?;
         let annotations = pod.metadata.annotations.as_ref();
         let conventions = annotations.map(|all| Conventions::from_annotations(all, &container.name)).transpose();
         let conventions = conventions.map_err(|error| error.to_string())?.unwrap_or_default();
@@ -111,6 +113,9 @@ impl Start {
         config.fuel_budget = allocated.as_ref().and_then(shares::fuel_budget);
         config.memory_limit = allocated.as_ref().and_then(shares::memory_limit);
         config.memory_throttle = throttle;
+
+        tls::add_variable(&mut config.env, &destinations);
+        originate_tls(&mut attachment, destinations);
         Ok(Prepared { config, attachment, conventions, view, user: run_as.shown })
     }
 }

@@ -63,17 +63,24 @@ fn create_dirs(root: &Dir, path: &Path, owner: VolumeOwner) -> io::Result<()> {
 
 /// Reads a text file inside a volume.
 pub(super) fn read_text(volume: &Path, path: &str) -> Option<String> {
-    let root = Dir::open_ambient_dir(volume, ambient_authority()).ok()?;
+    String::from_utf8(read(volume, path).ok()?).ok()
+}
+
+/// Reads a small file inside a volume.
+pub(super) fn read(volume: &Path, path: &str) -> io::Result<Vec<u8>> {
+    let root = Dir::open_ambient_dir(volume, ambient_authority())?;
     // Opening a FIFO or another special file must not block.
-    let no_wait = i32::try_from(OFlags::NONBLOCK.bits()).ok()?;
-    let file = root.open_with(path, OpenOptions::new().read(true).custom_flags(no_wait)).ok()?;
-    let metadata = file.metadata().ok()?;
+    let no_wait = i32::try_from(OFlags::NONBLOCK.bits()).map_err(io::Error::other)?;
+    let file = root.open_with(path, OpenOptions::new().read(true).custom_flags(no_wait))?;
+
+    let metadata = file.metadata()?;
     if !metadata.is_file() || metadata.len() > MAX_TEXT {
-        return None;
+        return Err(io::Error::other("it is not a regular file of at most 1 MiB"));
     }
-    let mut text = String::new();
-    file.take(MAX_TEXT).read_to_string(&mut text).ok()?;
-    Some(text)
+
+    let mut bytes = Vec::new();
+    file.take(MAX_TEXT).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 #[cfg(test)]

@@ -195,6 +195,11 @@ impl Volumes {
         confined::read_text(&self.created.get(volume)?.path, path)
     }
 
+    /// Reads a file of at most 1 MiB in a volume.
+    pub(crate) fn read(&self, volume: &str, path: &str) -> io::Result<Vec<u8>> {
+        confined::read(&self.created.get(volume).ok_or(io::ErrorKind::NotFound)?.path, path)
+    }
+
     /// Returns the mounts for a new instance of a container whose environment is `env`.
     pub(crate) fn mounts(&self, container: &Container, env: &[(String, String)]) -> Result<Vec<Mount>, String> {
         let mounts = container.volume_mounts.iter().flatten().enumerate();

@@ -1,0 +1,145 @@
+//! The annotation `husk.dev/tls`, with which a pod declares the servers to which the node speaks TLS for it.
+//!
+//! It names volumes instead of Secrets, because a cluster lets a node read only the Secrets in its pods' specs.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU16;
+use std::sync::{Arc, Weak};
+
+use husk_engine::internal::{TlsCredentials, TlsDestination, TlsVolume};
+use k8s_openapi::api::core::v1::Pod;
+use serde::Deserialize;
+use tokio_rustls::rustls::pki_types::ServerName;
+
+use crate::pod::sandbox::Sandbox;
+
+pub(crate) const ANNOTATION: &str = "husk.dev/tls";
+/// The environment variable in which a guest finds the destinations, so that it can refuse to run without TLS.
+const VARIABLE: &str = "HUSK_TLS";
+/// Maximum number of destinations of a pod.
+const MAX_DESTINATIONS: usize = 32;
+
+/// The reason why the annotation is invalid.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DeclarationError {
+    #[error("{0}; write a list such as [{{host: broker.example.com, port: 8883, volume: tls}}]")]
+    Syntax(#[from] husk_api::SettingsError),
+    #[error("it has {0} destinations; list 1 to {MAX_DESTINATIONS}")]
+    Count(usize),
+    #[error("{0:?} is not a valid host; write a name or an IP address, without a scheme, port or wildcard")]
+    Host(String),
+    #[error("the pod has no volume {0:?}; add it to spec.volumes")]
+    UnknownVolume(String),
+    #[error("{0} has no volume; name the volume with ca.crt, or set `ca: node` to trust the node's roots")]
+    NoCa(String),
+    #[error("{0} is listed twice; remove one entry")]
+    Repeated(String),
+    #[error("port {0} is both a TLS port and in plainPorts; remove it from plainPorts")]
+    PlainPort(u16),
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Declaration {
+    host: String,
+    port: NonZeroU16,
+    volume: Option<String>,
+    #[serde(default)]
+    ca: Ca,
+    #[serde(default)]
+    plain_ports: Vec<u16>,
+}
+
+/// The source of the trusted certificates.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum Ca {
+    #[default]
+    Volume,
+    Node,
+}
+
+/// Returns a pod's destinations, which read their credentials from the volumes of `sandbox`.
+pub(crate) fn destinations(pod: &Pod, sandbox: &Weak<Sandbox>) -> Result<Vec<TlsDestination>, DeclarationError> {
+    let Some(text) = pod.metadata.annotations.as_ref().and_then(|all| all.get(ANNOTATION)) else {
+        return Ok(Vec::new());
+    };
+
+    let declarations: Vec<Declaration> = husk_api::parse_settings(text)?;
+    if !(1..=MAX_DESTINATIONS).contains(&declarations.len()) {
+        return Err(DeclarationError::Count(declarations.len()));
+    }
+
+    let all = declarations.into_iter().map(|each| each.resolve(pod, sandbox)).collect::<Result<Vec<_>, _>>()?;
+    for (index, destination) in all.iter().enumerate() {
+        if all[..index].iter().any(|other| other.host == destination.host && other.port == destination.port) {
+            return Err(DeclarationError::Repeated(authority(destination)));
+        }
+        if all.iter().any(|other| other.plain_ports.contains(&destination.port)) {
+            return Err(DeclarationError::PlainPort(destination.port));
+        }
+    }
+    Ok(all)
+}
+
+/// Lists the destinations in a container's environment, if there are any.
+pub(crate) fn add_variable(env: &mut Vec<(String, String)>, destinations: &[TlsDestination]) {
+    if !destinations.is_empty() {
+        env.retain(|(name, _)| name != VARIABLE);
+        env.push((VARIABLE.to_owned(), destinations.iter().map(authority).collect::<Vec<_>>().join(",")));
+    }
+}
+
+fn authority(destination: &TlsDestination) -> String {
+    match &destination.host {
+        ServerName::IpAddress(ip) => SocketAddr::new((*ip).into(), destination.port).to_string(),
+        name => format!("{}:{}", name.to_str(), destination.port),
+    }
+}
+
+impl Declaration {
+    fn resolve(self, pod: &Pod, sandbox: &Weak<Sandbox>) -> Result<TlsDestination, DeclarationError> {
+        let host = match self.host.parse::<IpAddr>() {
+            Ok(ip) => ip.to_canonical().into(),
+            Err(_) => ServerName::try_from(self.host.trim_end_matches('.').to_ascii_lowercase())
+                .map_err(|_| DeclarationError::Host(self.host.clone()))?,
+        };
+
+        let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+        if let Some(name) = &self.volume
+            && !volumes.any(|volume| volume.name == *name)
+        {
+            return Err(DeclarationError::UnknownVolume(name.clone()));
+        }
+
+        let volume = self.volume.map(|name| Arc::new(PodVolume { name, sandbox: sandbox.clone() }) as _);
+        let credentials = match self.ca {
+            Ca::Volume => TlsCredentials::Volume(volume.ok_or(DeclarationError::NoCa(self.host))?),
+            Ca::Node => TlsCredentials::NodeRoots(volume),
+        };
+        Ok(TlsDestination { host, port: self.port.get(), plain_ports: self.plain_ports, credentials })
+    }
+}
+
+#[derive(Debug)]
+struct PodVolume {
+    name: String,
+    /// A connection that is still closing must not keep the pod's address allocated.
+    sandbox: Weak<Sandbox>,
+}
+
+impl TlsVolume for PodVolume {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn read(&self, file: &str) -> io::Result<String> {
+        let sandbox = self.sandbox.upgrade().ok_or_else(|| io::Error::other("the pod has terminated"))?;
+        let bytes = sandbox.volumes.read(&self.name, file)?;
+        let text = husk_api::decode_text(&bytes).map_err(|_| io::Error::other("it is not text"))?;
+
+        // PEM that was pasted into a manifest is often indented, and each part of a chain may have a byte order mark.
+        Ok(text.lines().flat_map(|line| [line.trim_start_matches('\u{feff}').trim(), "\n"]).collect())
+    }
+}
