@@ -1,7 +1,11 @@
 # Polls an energy meter on RS-485 and a boiler controller on the LAN, and publishes the readings to the Service
 # `mqtt-bridge`. See docs/modbus.md.
 #
-# The node must declare the port `serial.husk.dev/rs485`. Replace `boiler` in `tcp` with the controller's name or address.
+# The node's configuration must declare the port under `husk.devices`, with the meter's framing:
+#
+#   serial.husk.dev/rs485: {path: /dev/ttyUSB0, baudRate: 19200, parity: even}
+#
+# Replace `boiler` in `tcp` with the controller's name or address.
 #
 #   husk apply -f examples/gateway/modbus.yaml     # also after each change to the map
 #   husk logs modbus

@@ -1,5 +1,8 @@
 # A store-and-forward MQTT bridge. Pods publish to mqtt-bridge:1883, and the bridge forwards to your broker.
-# Set MQTT_URL and the credentials, then run `husk apply -f mqtt-bridge.yaml`. See docs/mqtt-bridge.md.
+# Replace broker.example.com in both places, and set the credentials. See docs/mqtt-bridge.md.
+#
+#   kubectl create secret generic broker-tls --from-file=ca.crt --from-file=tls.crt --from-file=tls.key
+#   husk apply -f mqtt-bridge.yaml
 apiVersion: v1
 kind: Secret
 metadata: {name: mqtt-bridge}
@@ -21,14 +24,20 @@ spec:
   strategy: {type: Recreate}
   selector: {matchLabels: {app: mqtt-bridge}}
   template:
-    metadata: {labels: {app: mqtt-bridge}}
+    metadata:
+      labels: {app: mqtt-bridge}
+      # The node speaks TLS to the broker. See docs/tls.md.
+      annotations: {husk.dev/tls: "[{host: broker.example.com, port: 8883, volume: tls}]"}
     spec:
-      volumes: [{name: data, persistentVolumeClaim: {claimName: mqtt-bridge}}]
+      volumes:
+      - {name: data, persistentVolumeClaim: {claimName: mqtt-bridge}}
+      # No container mounts this volume, so only the node can read the key.
+      - {name: tls, secret: {secretName: broker-tls}}
       containers:
       - name: bridge
         image: mqtt-bridge
         env:
-        - {name: MQTT_URL, value: "mqtt://broker.example.com:1883"}
+        - {name: MQTT_URL, value: "mqtts://broker.example.com:8883"}
         # The ID must be unique at the broker, and stay the same when the pod is replaced.
         - {name: MQTT_CLIENT_ID, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
         - {name: MQTT_USERNAME, valueFrom: {secretKeyRef: {name: mqtt-bridge, key: username}}}

@@ -8,10 +8,16 @@ mod client;
 mod husk;
 #[path = "../network/namespace.rs"]
 mod namespace;
+#[path = "../network/peers.rs"]
+#[expect(dead_code, reason = "this test binary uses only part of the module")]
+mod peers;
+#[path = "../tls/pki.rs"]
+mod pki;
 #[path = "../agent/world.rs"]
 #[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod world;
 
+mod cloud;
 mod polling;
 mod site;
 mod writes;

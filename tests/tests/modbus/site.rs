@@ -16,7 +16,7 @@ use crate::namespace::{NODE, is_isolated};
 use crate::world::World;
 
 /// The address of the broker and of the TCP device.
-const PEER: &str = "192.0.2.7";
+pub(crate) const PEER: &str = "192.0.2.7";
 
 pub(crate) struct Site {
     pub(crate) world: World,
@@ -40,7 +40,7 @@ impl Site {
         let world = &mut site.world;
         fs::write(world.path("resolv.conf"), format!("nameserver {PEER}\n")).expect("written");
         world.configure(&format!(
-            "resolvConf: {}\nhusk: {{devices: {{serial.husk.dev/rs485: {{path: {}}}}}}}",
+            "resolvConf: {}\nhusk: {{devices: {{serial.husk.dev/rs485: {{path: {}, stopBits: 2}}}}}}",
             world.path("resolv.conf").display(),
             world.path("port").display()
         ));
@@ -71,10 +71,15 @@ impl Site {
 
     /// Starts the broker, and a subscriber whose session survives the broker's restarts.
     pub(crate) fn start_broker(&mut self) {
+        self.start_broker_with("");
+    }
+
+    /// Like [`start_broker`](Self::start_broker), with more settings for mosquitto.
+    pub(crate) fn start_broker_with(&mut self, settings: &str) {
         let config = self.world.path("mosquitto.conf");
         let persistence = format!("persistence true\npersistence_location {}\n", self.world.path("").display());
         let listener = format!("user root\nallow_anonymous true\nlog_dest none\nlistener 1883 {PEER}\n");
-        fs::write(&config, listener + &persistence).expect("written");
+        fs::write(&config, listener + &persistence + settings).expect("written");
         self.spawn("broker", program("mosquitto").arg("-c").arg(config));
         self.world.until("the broker listens", |_| TcpStream::connect((PEER, 1883)).ok());
 

@@ -14,6 +14,9 @@ use crate::site::{Site, service};
 use crate::world::{PODS, is_ready};
 
 const EXAMPLE: &str = include_str!("../../../examples/gateway/mqtt-bridge.yaml");
+/// The replacements that make the example use a broker without TLS.
+const PLAIN: [(&str, &str); 3] =
+    [("mqtts://broker.example.com:8883", "mqtt://broker"), ("annotations:", "#"), ("- {name: tls,", "#")];
 pub(crate) const BROKER: &str = "192.0.2.7";
 
 pub(crate) struct Gateway {
@@ -64,7 +67,7 @@ impl Gateway {
         }
 
         let mut manifest = EXAMPLE.to_owned();
-        for (old, new) in [("broker.example.com", "broker"), ("env:\n", &env)].iter().chain(replacements) {
+        for (old, new) in [("env:\n", &*env)].iter().chain(&PLAIN).chain(replacements) {
             assert!(manifest.contains(old), "the example lacks {old}");
             manifest = manifest.replace(old, new);
         }

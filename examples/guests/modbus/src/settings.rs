@@ -45,8 +45,7 @@ impl Settings {
             _ => return Err(invalid("OUTPUT", "mqtt or stdout")),
         };
 
-        let url = get("MQTT_URL", "mqtt://mqtt-bridge");
-        let broker = url.strip_prefix("mqtt://").and_then(|rest| Address::parse(rest.trim_end_matches('/'), 1883));
+        let broker = broker(&get("MQTT_URL", "mqtt://mqtt-bridge"), &get("HUSK_TLS", ""))?;
 
         let topic_prefix = get("MQTT_TOPIC_PREFIX", "modbus").trim_end_matches('/').to_owned();
         if topic_prefix.len() > 256 || topic_prefix.contains(|c: char| c.is_control() || "+#".contains(c)) {
@@ -70,12 +69,28 @@ impl Settings {
             map_file: get("MAP_FILE", "/etc/modbus/map.yaml"),
             listen: listen.ok_or(invalid("LISTEN", "an address and a port, such as 0.0.0.0:9502"))?,
             output,
-            broker: broker.ok_or(invalid("MQTT_URL", "mqtt://HOST or mqtt://HOST:PORT"))?,
+            broker,
             mqtt,
             topic_prefix,
             max_write_age: age.ok_or(invalid("MAX_WRITE_AGE", "a duration from 1s to 1h"))?,
         })
     }
+}
+
+/// Parses the broker's URL. An `mqtts` URL must be among `tls`, the destinations to which the node speaks TLS.
+fn broker(url: &str, tls: &str) -> Result<Address, Error> {
+    let invalid = |expected| Error { name: "MQTT_URL", expected };
+    let url = url.trim_end_matches('/');
+
+    if let Some(authority) = url.strip_prefix("mqtts://") {
+        let wanted = Address::parse(authority, 8883);
+        let mut declared = tls.split(',').filter_map(|each| Address::parse(each, 8883));
+        let found = declared.find(|address| Some(address) == wanted.as_ref());
+        return found.ok_or(invalid("a host and port that the pod's annotation husk.dev/tls declares"));
+    }
+
+    let address = url.strip_prefix("mqtt://").and_then(|authority| Address::parse(authority, 1883));
+    address.ok_or(invalid("mqtt://HOST[:PORT] or mqtts://HOST[:PORT]"))
 }
 
 #[cfg(test)]

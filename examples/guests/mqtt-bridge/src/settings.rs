@@ -52,7 +52,8 @@ impl Settings {
     /// Reads the settings through a function that returns the value of a variable.
     pub(crate) fn parse(lookup: &dyn Fn(&str) -> Option<String>) -> Result<Self, SettingError> {
         let env = Environment(lookup);
-        let (host, port) = env.get("MQTT_URL", "", url)?;
+        let tls = env.0("HUSK_TLS").unwrap_or_default();
+        let (host, port) = env.get("MQTT_URL", "", |text| url(text, &tls))?;
 
         let username = env.credential("MQTT_USERNAME")?;
         let password = env.credential("MQTT_PASSWORD")?;
@@ -119,7 +120,9 @@ impl Environment<'_> {
 }
 
 /// Parses the broker's URL. Errors do not quote it, because it may contain a password.
-fn url(text: &str) -> Result<(String, u16), String> {
+///
+/// `tls` lists the destinations to which the node speaks TLS. An `mqtts` URL must be one of them.
+fn url(text: &str, tls: &str) -> Result<(String, u16), String> {
     let (scheme, authority) = text.split_once("://").unwrap_or(("mqtt", text));
     if authority.contains('@') {
         return Err("the URL contains credentials; use MQTT_USERNAME and MQTT_PASSWORD".into());
@@ -127,10 +130,15 @@ fn url(text: &str) -> Result<(String, u16), String> {
 
     match (scheme.to_ascii_lowercase().as_str(), net::split_authority(authority.trim_end_matches('/'))) {
         ("mqtt" | "tcp", Some((host, port))) if port != Some(0) => Ok((host.into(), port.unwrap_or(1883))),
-        ("mqtts" | "ssl" | "tls", _) => {
-            Err("the bridge has no TLS; use mqtt://HOST:PORT, through a VPN or a TLS proxy".into())
+        ("mqtts" | "ssl" | "tls", Some((host, port))) => {
+            let port = port.unwrap_or(8883);
+            let name = host.trim_end_matches('.').to_ascii_lowercase();
+            match tls.split(',').any(|each| net::split_authority(each) == Some((&name, Some(port)))) {
+                true => Ok((host.into(), port)),
+                false => Err("TLS is not declared; add this host and port to the pod's annotation husk.dev/tls".into()),
+            }
         }
-        _ => Err("missing or invalid; set it to the broker's address, as mqtt://HOST[:PORT]".into()),
+        _ => Err("missing or invalid; set it to mqtt://HOST[:PORT] or mqtts://HOST[:PORT]".into()),
     }
 }
 
@@ -221,7 +229,7 @@ pub(crate) mod tests {
     fn errors_name_the_variable_and_the_remedy() {
         for (name, value, remedy) in [
             ("MQTT_URL", "", "mqtt://HOST"),
-            ("MQTT_URL", "mqtts://broker", "no TLS"),
+            ("MQTT_URL", "mqtts://broker", "husk.dev/tls"),
             ("MQTT_URL", "mqtt://a:secret@broker", "MQTT_PASSWORD"),
             ("MQTT_CLIENT_ID", " ", "no other client"),
             ("MQTT_PASSWORD", "secret", "MQTT_USERNAME"),
