@@ -381,9 +381,12 @@ impl AgentConfiguration {
 
     /// Like [`read`](Self::read), and also returns warnings about the file's syntax and about fields without effect.
     pub fn read_with_warnings(path: &Path) -> Result<(Self, Vec<String>), ConfigurationError> {
+        Self::decode_file(path, &read_text(path)?)
+    }
+
+    fn decode_file(path: &Path, text: &str) -> Result<(Self, Vec<String>), ConfigurationError> {
         let wrong = |message| ConfigurationError::Wrong { path: path.to_owned(), message };
-        let text = read_text(path)?;
-        let (configuration, warnings) = Self::decode(&text).map_err(|error| wrong(error.to_string()))?;
+        let (configuration, warnings) = Self::decode(text).map_err(|error| wrong(error.to_string()))?;
         Ok((configuration, warnings.iter().map(|warning| format!("{}: {warning}", path.display())).collect()))
     }
 
@@ -532,17 +535,9 @@ impl AgentConfiguration {
     }
 
     /// Returns the node's peripherals, without opening any. Serial ports use 8N1, because this type does not hold
-    /// their line settings; [`read_devices`](Self::read_devices) applies those.
+    /// their line settings.
     pub fn devices(&self) -> Peripherals {
         serial::SerialLines::default().peripherals(self)
-    }
-
-    /// Like [`devices`](Self::devices), with the line settings that the configuration file has for serial ports.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be read or a setting is invalid.
-    pub fn read_devices(&self, path: Option<&Path>) -> Result<Peripherals, ConfigurationError> {
-        Ok(serial::SerialLines::read(path)?.peripherals(self))
     }
 
     /// Returns the settings for pulling images from registries.

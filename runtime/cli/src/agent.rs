@@ -181,7 +181,7 @@ impl Agent {
                 cache_dir: Some(husk_config.cache_dir.clone().unwrap_or_else(|| data_dir.join("modules"))),
                 images: ImageTable::new(images),
                 images_config: images_config(file),
-                devices: file.read_devices(self.config.as_deref())?,
+                devices: SerialLines::read(self.config.as_deref())?.peripherals(file),
                 references: Arc::new(MemoryReferences::default()),
                 node_name: node_name.unwrap_or_else(default_node_name),
                 limits: file.limits(),

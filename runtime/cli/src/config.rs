@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use husk_agent::internal::SerialLines;
 use husk_agent::{AgentConfiguration, ConfigurationError};
 
 use crate::out::err;
@@ -9,9 +10,14 @@ use crate::style;
 
 /// Reads a configuration file and prints its warnings.
 pub(crate) fn read(path: &Path) -> Result<AgentConfiguration, ConfigurationError> {
-    let (configuration, warnings) = AgentConfiguration::read_with_warnings(path)?;
+    read_with_lines(path).map(|(configuration, _)| configuration)
+}
+
+/// Like [`read`], and also returns the line settings of the serial ports.
+pub(crate) fn read_with_lines(path: &Path) -> Result<(AgentConfiguration, SerialLines), ConfigurationError> {
+    let (lines, configuration, warnings) = SerialLines::read_with_configuration(path)?;
     for warning in warnings {
         err(format_args!("{}: {warning}", style::yellow("warning")));
     }
-    Ok(configuration)
+    Ok((configuration, lines))
 }

@@ -33,8 +33,21 @@ impl SerialLines {
     /// Fails if the file cannot be read or a setting is invalid.
     pub fn read(path: Option<&Path>) -> Result<Self, ConfigurationError> {
         let Some(path) = path else { return Ok(Self::default()) };
-        Self::parse(&read_text(path)?)
-            .map_err(|error| ConfigurationError::Wrong { path: path.into(), message: error.to_string() })
+        Self::parse_file(path, &read_text(path)?)
+    }
+
+    /// Returns the settings, the rest of the configuration and its warnings. It reads the file once, so that may be a pipe.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read or is invalid.
+    pub fn read_with_configuration(path: &Path) -> Result<(Self, AgentConfiguration, Vec<String>), ConfigurationError> {
+        let text = read_text(path)?;
+        let (configuration, warnings) = AgentConfiguration::decode_file(path, &text)?;
+        Ok((Self::parse_file(path, &text)?, configuration, warnings))
+    }
+
+    fn parse_file(path: &Path, text: &str) -> Result<Self, ConfigurationError> {
+        Self::parse(text).map_err(|error| ConfigurationError::Wrong { path: path.into(), message: error.to_string() })
     }
 
     pub(super) fn parse(text: &str) -> Result<Self, InvalidConfiguration> {
@@ -42,15 +55,18 @@ impl SerialLines {
         let Some(devices) = devices(&mut settings) else { return Ok(Self::default()) };
         devices.retain(|name, entry| is_serial(name) && entry.is_object());
 
-        let lines = settings.decode::<File>()?.husk;
+        let mut lines = settings.decode::<File>()?.husk;
         for (name, line) in &lines.devices {
             line.check().map_err(|error| InvalidConfiguration::Value(format!("husk.devices[{name}].{error}")))?;
         }
+
+        // A port without settings must not count as a change of them at a reload.
+        lines.devices.retain(|_, line| *line != LineSettings::default());
         Ok(lines)
     }
 
     /// Returns the peripherals of a configuration with these settings, without opening any.
-    pub(super) fn peripherals(&self, configuration: &AgentConfiguration) -> Peripherals {
+    pub fn peripherals(&self, configuration: &AgentConfiguration) -> Peripherals {
         Peripherals::new(configuration.husk.devices.0.iter().map(|(name, configured)| {
             peripheral_with_line(name, configured, self.devices.get(name).copied().unwrap_or_default())
         }))

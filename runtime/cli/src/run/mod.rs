@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
+use husk_agent::internal::SerialLines;
 use husk_agent::{AgentConfiguration, LocalNode};
 use husk_api::k8s::PodSpec;
 use husk_core::backoff::BackoffConfig;
@@ -96,7 +97,7 @@ impl Run {
             return Ok(ExitCode::SUCCESS);
         }
         manifests.pods.iter_mut().filter_map(|found| found.pod.spec.as_mut()).for_each(remove_placement);
-        let file = self.config.as_deref().map(crate::config::read).transpose()?.unwrap_or_default();
+        let (file, lines) = self.config.as_deref().map(crate::config::read_with_lines).transpose()?.unwrap_or_default();
         if let Err(error) = manifests.network.allocate(file.network().service_range) {
             err(format_args!("{}: {error}", style::red("error")));
             return Ok(report_errors(&manifests));
@@ -110,7 +111,7 @@ impl Run {
             manifests.secrets.drain(..).for_each(|object| references.put_secret(object));
             references.set_claims(&manifests.claims, data.path());
             references.set_network_objects(std::mem::take(&mut manifests.network));
-            let node = self.node(data.path(), references, &file)?;
+            let node = self.node(data.path(), references, &file, &lines)?;
             for found in &manifests.pods {
                 let errors = tokio::select! {
                     errors = self.preflight(&node, found) => errors,
@@ -139,7 +140,13 @@ impl Run {
         })
     }
 
-    fn node(&self, data: &Path, references: MemoryReferences, file: &AgentConfiguration) -> Result<LocalNode> {
+    fn node(
+        &self,
+        data: &Path,
+        references: MemoryReferences,
+        file: &AgentConfiguration,
+        lines: &SerialLines,
+    ) -> Result<LocalNode> {
         let config = KubeletConfig {
             data_dir: data.to_owned(),
             cache_dir: self.cache_dir.clone().or_else(default_cache_dir),
@@ -148,7 +155,7 @@ impl Run {
                 compiler: compile::compiler(&AgentConfiguration::default()),
                 ..ImagesConfig::default()
             },
-            devices: file.read_devices(self.config.as_deref())?,
+            devices: lines.peripherals(file),
             references: Arc::new(references),
             node_name: "husk".into(),
             limits: NodeLimits {
