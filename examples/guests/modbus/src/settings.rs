@@ -83,9 +83,14 @@ fn broker(url: &str, tls: &str) -> Result<Address, Error> {
     let url = url.trim_end_matches('/');
 
     if let Some(authority) = url.strip_prefix("mqtts://") {
-        let wanted = Address::parse(authority, 8883);
-        let mut declared = tls.split(',').filter_map(|each| Address::parse(each, 8883));
-        let found = declared.find(|address| Some(address) == wanted.as_ref());
+        // The node lists names without a final dot.
+        let is_declared = |wanted: &Address| {
+            let mut declared = tls.split(',').filter_map(|each| Address::parse(each, 8883));
+            declared.any(|each| {
+                each.port == wanted.port && each.host.eq_ignore_ascii_case(wanted.host.trim_end_matches('.'))
+            })
+        };
+        let found = Address::parse(authority, 8883).filter(is_declared);
         return found.ok_or(invalid("a host and port that the pod's annotation husk.dev/tls declares"));
     }
 
@@ -96,6 +101,13 @@ fn broker(url: &str, tls: &str) -> Result<Address, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tls_broker_must_be_declared() {
+        let tls = "other:443,broker.example.com:8883";
+        assert!(broker("mqtts://Broker.example.com.", tls).is_ok());
+        assert!(broker("mqtts://broker.example.com:443", tls).is_err());
+    }
 
     #[test]
     fn invalid_variable_is_named() {
