@@ -63,4 +63,5 @@ spec:
       periodSeconds: 2
     livenessProbe:
       httpGet: {path: /healthz, port: metrics}
+      initialDelaySeconds: 10
       timeoutSeconds: 5

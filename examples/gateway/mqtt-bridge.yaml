@@ -52,7 +52,7 @@ spec:
         resources: {requests: {memory: 4Mi}, limits: {memory: 64Mi}}
         startupProbe: {httpGet: {path: /healthz, port: metrics}, initialDelaySeconds: 1, periodSeconds: 1, failureThreshold: 300}
         # A sync can take many seconds on an SD card.
-        livenessProbe: {httpGet: {path: /healthz, port: metrics}, periodSeconds: 30, timeoutSeconds: 20}
+        livenessProbe: {httpGet: {path: /healthz, port: metrics}, initialDelaySeconds: 10, periodSeconds: 30, timeoutSeconds: 20}
 ---
 apiVersion: v1
 kind: Service
