@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use crate::api::PODS;
-use crate::board::until;
+use crate::board::{until, until_within};
 use crate::site::{self, ADDRESS, Site, is_ready};
 use crate::workstation::{Workstation, manifest, pod, stdout_of};
 
@@ -50,7 +50,12 @@ fn board_rejoins_after_outage_with_power_cut_and_full_disk() {
     let black_hole = |action| stdout_of(Command::new("ip").args(["route", action, "blackhole", ADDRESS]));
     black_hole("add");
     let end = Instant::now() + OUTAGE;
-    board.query_console("logs spool", "filled");
+    // Each console command is a process that takes the emulated CPU from the guest, so the polls are rare.
+    until_within(OUTAGE, "a full disk", || {
+        board.type_line("logs spool");
+        thread::sleep(Duration::from_secs(20));
+        board.console().contains("filled").then_some(())
+    });
     site.wait_for_pod("from-cluster", |pod| !is_ready(pod));
 
     board.cut();
