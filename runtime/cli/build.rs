@@ -9,20 +9,8 @@ use std::process::Command;
 use std::{env, fs, io};
 
 /// Packages of `examples/guests` to embed: those behind the well-known names, and those that `examples/pods` and the
-/// documentation use.
-const GUESTS: &[&str] = &[
-    "blinky",
-    "crasher",
-    "device-tool",
-    "edge-gateway",
-    "hello-http",
-    "modbus",
-    "mqtt-bridge",
-    "pause",
-    "probe-target",
-    "toolbox",
-    "web",
-];
+/// documentation use. Each line has one name.
+const GUESTS: &str = include_str!("../../examples/guests/built-in.txt");
 
 const WASM_TARGET: &str = "wasm32-wasip2";
 
@@ -61,7 +49,7 @@ fn embed() -> Result<(), String> {
     let out = PathBuf::from(variable("OUT_DIR")?);
     let modules = modules(&out)?;
     let mut table = String::from("[\n");
-    for guest in GUESTS {
+    for guest in GUESTS.lines() {
         // Cargo names the module of a library, such as a `wasi:http` handler, with underscores.
         let module = Some(module(&modules, guest)).filter(|module| module.is_file());
         let module = module.unwrap_or_else(|| self::module(&modules, &guest.replace('-', "_")));
@@ -99,7 +87,7 @@ fn modules(out: &Path) -> Result<PathBuf, String> {
 
 /// Returns `directory` if it contains every guest, and otherwise the first missing file.
 fn prebuilt(directory: PathBuf) -> Result<PathBuf, PathBuf> {
-    for module in GUESTS.iter().map(|guest| module(&directory, guest)) {
+    for module in GUESTS.lines().map(|guest| module(&directory, guest)) {
         if !module.is_file() {
             return Err(module);
         }
@@ -114,7 +102,7 @@ fn compile(build: &Path) -> Result<PathBuf, String> {
     let root = package.ancestors().nth(2).ok_or("the package `husk` is not inside the Husk repository")?;
     let sources = root.join("examples/guests");
     rerun_if_changed(&root.join("guest-sdk"));
-    for input in GUESTS.iter().chain(&["support", "Cargo.toml", "Cargo.lock"]) {
+    for input in GUESTS.lines().chain(["support", "Cargo.toml", "Cargo.lock"]) {
         rerun_if_changed(&sources.join(input));
     }
 
@@ -129,7 +117,7 @@ fn compile(build: &Path) -> Result<PathBuf, String> {
     cargo.env("CARGO_ENCODED_RUSTFLAGS", "").env("CARGO_BUILD_BUILD_DIR", build);
     cargo.args(["build", "--locked", "--release", "--target", WASM_TARGET]);
     cargo.arg("--manifest-path").arg(sources.join("Cargo.toml")).arg("--target-dir").arg(build);
-    cargo.args(GUESTS.iter().flat_map(|guest| ["--package", guest]));
+    cargo.args(GUESTS.lines().flat_map(|guest| ["--package", guest]));
     let status = cargo.stdout(io::stderr()).status().map_err(|error| failed("start", &program, &error))?;
     if !status.success() {
         // Unlike `cargo::error`, a failed exit makes Cargo show the compiler's messages.

@@ -49,6 +49,9 @@ that is an error.",
     },
 };
 
+/// The packages that `husk` embeds, one per line.
+pub(crate) const BUILT_IN: &str = include_str!("../../examples/guests/built-in.txt");
+
 /// Returns the output directory for the modules.
 pub(crate) fn dir() -> PathBuf {
     target_dir().join("guests")
@@ -223,22 +226,42 @@ fn array(value: &Value) -> &[Value] {
 
 fn build_rust(target: &str, guests: &[Guest], clang: Option<&Clang>) -> Result<Vec<String>> {
     let build_dir = dir().join("build");
+    for packages in package_groups(target, guests) {
+        compile(target, &packages, &build_dir, clang)?;
+    }
+
+    let publish_one = |guest: &Guest| {
+        let built = build_dir.join(target).join("release").join(format!("{}.wasm", guest.artifact));
+        publish(&built, module_name(&guest.name, target))
+    };
+    guests.iter().map(publish_one).collect()
+}
+
+/// Divides the packages of the guests among runs of Cargo.
+///
+/// Cargo unifies the features of the packages in one run. The built-in images are therefore always compiled together and
+/// without others, as the build script of `husk` compiles them, so that both produce the same modules.
+fn package_groups<'a>(target: &str, guests: &'a [Guest]) -> Vec<Vec<&'a str>> {
+    let is_built_in = |package: &&str| target == WASIP2 && BUILT_IN.lines().any(|name| name == *package);
+    let (mut built_in, others): (Vec<_>, Vec<_>) =
+        guests.iter().map(|guest| guest.package.as_str()).partition(is_built_in);
+    if !built_in.is_empty() {
+        built_in = BUILT_IN.lines().collect();
+    }
+
+    [built_in, others].into_iter().filter(|packages| !packages.is_empty()).collect()
+}
+
+fn compile(target: &str, packages: &[&str], build_dir: &Path, clang: Option<&Clang>) -> Result<()> {
     let mut command = Toolchain::require(target)?.cargo(target);
     command.args(["build", "--release", "--target", target]);
     if let Some(clang) = clang {
         command.env(format!("CC_{}", target.replace('-', "_")), &clang.program);
         command.env(format!("AR_{}", target.replace('-', "_")), clang.archiver());
     }
-    command.arg("--manifest-path").arg(sources().join("Cargo.toml")).arg("--target-dir").arg(&build_dir);
-    for guest in guests {
-        command.args(["--package", &guest.package]);
-    }
-    run_quietly(&mut command).with_context(|| format!("the guests for {target}"))?;
-    let publish_one = |guest: &Guest| {
-        let built = build_dir.join(target).join("release").join(format!("{}.wasm", guest.artifact));
-        publish(&built, module_name(&guest.name, target))
-    };
-    guests.iter().map(publish_one).collect()
+    command.arg("--manifest-path").arg(sources().join("Cargo.toml")).arg("--target-dir").arg(build_dir);
+    command.args(packages.iter().flat_map(|package| ["--package", package]));
+    run_quietly(&mut command).with_context(|| format!("the guests for {target}"))
 }
 
 fn c_directories() -> Result<Vec<PathBuf>> {
@@ -311,4 +334,23 @@ fn publish(built: &Path, name: String) -> Result<String> {
     fs::rename(&stage, &destination).with_context(|| format!("could not write {}", destination.display()))?;
     eprintln!("guests: {name} ({} kB)", module.len().div_ceil(1000));
     Ok(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn guests(packages: &[&str]) -> Vec<Guest> {
+        let guest = |name: &&str| Guest { package: (*name).into(), name: (*name).into(), artifact: (*name).into() };
+        packages.iter().map(guest).collect()
+    }
+
+    #[test]
+    fn built_in_images_are_compiled_together_and_alone() {
+        let built_in: Vec<&str> = BUILT_IN.lines().collect();
+
+        assert_eq!(package_groups(WASIP2, &guests(&["p3-tool", "pause"])), [built_in, vec!["p3-tool"]]);
+        assert_eq!(package_groups(WASIP2, &guests(&["p3-tool"])), [["p3-tool"]]);
+        assert_eq!(package_groups(WASIP1, &guests(&["p3-tool", "pause"])), [["p3-tool", "pause"]]);
+    }
 }

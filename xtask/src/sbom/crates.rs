@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use serde::Deserialize;
 
 use super::licenses::{self, Text};
@@ -74,13 +74,8 @@ impl Inventory {
     }
 
     fn add_builtin_guests(&mut self) -> Result<()> {
-        let script = root().join("runtime/cli/build.rs");
-        let source = fs::read_to_string(&script).with_context(|| format!("cannot read {}", script.display()))?;
-        let list = source.split_once("const GUESTS").and_then(|(_, rest)| rest.split(';').next()).unwrap_or_default();
-        let names = list.split('"').skip(1).step_by(2);
-        let guests: Vec<_> = names.map(|package| Program { package, features: Features::Default }).collect();
-        ensure!(!guests.is_empty(), "{}: has no list GUESTS; update xtask/src/sbom/crates.rs", script.display());
-
+        let program = |package| Program { package, features: Features::Default };
+        let guests: Vec<_> = crate::guests::BUILT_IN.lines().map(program).collect();
         self.add_programs(&root().join("examples/guests/Cargo.toml"), WASIP2, &guests)?;
         self.add_wasi_libc()
     }
