@@ -179,6 +179,7 @@ fn boards(mut arguments: Arguments) -> Result<()> {
             setup::kubectl()?;
             setup::control_plane()?;
             setup::registry()?;
+            crate::site::install_peers()?;
             guests::build_all()?;
 
             let names = arguments.finish();

@@ -26,6 +26,7 @@ mod sdk;
 mod semver;
 mod setup;
 mod sim;
+mod site;
 mod small;
 mod soak;
 mod source_date;
@@ -52,6 +53,7 @@ struct Task {
 /// The subcommands, in the order in which a newcomer needs them.
 const TASKS: &[Task] = &[
     demo::TASK,
+    site::TASK,
     cluster::TASK,
     test::TASK,
     setup::TASK,

@@ -3,21 +3,26 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
+use husk_prerequisites::{PYMODBUS, pymodbus};
 
 use crate::missing::Missing;
 use crate::run::{cache_dir, root, run, target_dir};
 use crate::setup;
 
 const TOOLS: [&str; 2] = ["ruff==0.17.8", "mypy==2.5.0"];
-/// The Python source code. The other Python files are tests, which need no type annotations, and the entry point of the
+/// The Python source code without dependencies. The other Python files are tests, which need no type annotations, and the entry point of the
 /// example guest, whose types the step `languages` checks.
 const SOURCES: [&str; 2] = ["runtime/apiserver/schema", "examples/languages/python/summarize.py"];
 
 /// Runs ruff and mypy.
 pub(crate) fn check() -> Result<()> {
     run(Command::new(tool("ruff")?).args(["check", "--no-cache", "."]).current_dir(root()))?;
-    run(mypy()?.args(SOURCES).current_dir(root()))
+    run(mypy()?.args(SOURCES).current_dir(root()))?;
+
+    setup::pymodbus().map_err(|cause| Missing::tool(PYMODBUS.name, &cause))?;
+    let python = pymodbus::installed().context("pymodbus cannot be imported")?;
+    run(mypy()?.arg("--python-executable").arg(python).arg("examples/site/meter.py").current_dir(root()))
 }
 
 /// Returns a command for mypy with the project's settings.

@@ -273,7 +273,7 @@ fn python_client() -> Result<()> {
 }
 
 /// Installs pymodbus into a virtual environment in the cache, unless it is there.
-fn pymodbus() -> Result<()> {
+pub(crate) fn pymodbus() -> Result<()> {
     if pymodbus::installed().is_some() {
         return Ok(());
     }

@@ -6,22 +6,25 @@ use anyhow::{Context, Result, ensure};
 use pico_args::Arguments;
 
 use crate::run::{build, cargo, run};
-use crate::{Task, guests, reject_extra_args, setup};
+use crate::{Task, guests, reject_extra_args, setup, site};
 
 pub(crate) const TASK: Task = Task {
     name: "soak",
     summary: "Expose real agents to overlapping faults and check that they recover",
     help: "\
 Usage: cargo xtask soak [--seeds N | --seeds FIRST..END | --seed S] [--jobs N] [--speed N]
+       cargo xtask soak --site [--seeds N | --seeds FIRST..END | --seed S]
 
 Runs one agent per seed, on an ext4 loop device in its own network namespace. Agents with an
-odd seed join a real control plane. Needs root.
+odd seed join a real control plane. Needs root. Without --seeds or --seed, one seed of the
+demo site follows.
 
   --seeds   the number of seeds, or a range without its end (default: 200)
   --seed    one seed
   --jobs    agents that run at once, at most 100 (default: 8 per CPU)
   --speed   factor by which the agents' timers are shortened, at most 100 (default: 20);
             with 1 they keep their defaults, and a seed takes over half an hour
+  --site    run only the demo site, with 20 power cuts per seed (default: 1 seed); needs no root
 
 A failure prints its seed and schedule, and leaves the agent's log in tmp/soak in the target
 directory. A seed fixes the schedule, but not the timing of the agent's threads.",
@@ -31,12 +34,19 @@ directory. A seed fixes the schedule, but not the timing of the agent's threads.
 /// Maximum number of agents at once. Each takes two addresses of one /24 network.
 const MAX_JOBS: usize = 100;
 const MAX_SPEED: u32 = 100;
+const AGENT_SEEDS: Range<u64> = 0..200;
+const SITE_SEEDS: Range<u64> = 0..1;
 
 fn soak(mut arguments: Arguments) -> Result<()> {
     let seeds = match arguments.opt_value_from_str::<_, u32>("--seed")?.map(u64::from) {
-        Some(seed) => seed..seed + 1,
-        None => arguments.opt_value_from_fn("--seeds", parse_seeds)?.unwrap_or(0..200),
+        Some(seed) => Some(seed..seed + 1),
+        None => arguments.opt_value_from_fn("--seeds", parse_seeds)?,
     };
+    if arguments.contains("--site") {
+        reject_extra_args(arguments)?;
+        return site::soak(seeds.unwrap_or(SITE_SEEDS));
+    }
+
     let cpus = std::thread::available_parallelism().map_or(1, usize::from);
     let jobs = arguments.opt_value_from_str("--jobs")?.unwrap_or(MAX_JOBS.min(8 * cpus));
     let speed = arguments.opt_value_from_str("--speed")?.unwrap_or(20);
@@ -50,10 +60,12 @@ fn soak(mut arguments: Arguments) -> Result<()> {
 
     let mut test = cargo();
     test.args(["test", "--workspace", "--test", "soak", "--", "--nocapture"]);
-    test.env("HUSK_SEEDS", format!("{seeds:?}"));
+    test.env("HUSK_SEEDS", format!("{:?}", seeds.clone().unwrap_or(AGENT_SEEDS)));
     test.env("HUSK_SOAK_JOBS", jobs.to_string()).env("HUSK_SOAK_SPEED", speed.to_string());
     // A missing prerequisite must fail the run instead of skipping it.
-    run(test.env("CI", "true"))
+    run(test.env("CI", "true"))?;
+
+    if seeds.is_none() { site::soak(SITE_SEEDS) } else { Ok(()) }
 }
 
 fn parse_seeds(text: &str) -> Result<Range<u64>> {

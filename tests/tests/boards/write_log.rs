@@ -92,12 +92,25 @@ impl WriteLog {
         self.entries[request].range.contains(&SUPERBLOCK_MIDDLE)
     }
 
+    /// Applies only the writes that were flushed to a copy of the original disk.
+    pub(crate) fn replay_flushed(&self, disk: &File) {
+        let flushed = self.entries.iter().rposition(|entry| entry.range.is_empty()).unwrap_or_default();
+        for entry in &self.entries[..flushed] {
+            disk.write_all_at(&self.bytes(entry), entry.range.start).expect("written");
+        }
+    }
+
+    fn bytes(&self, Entry { position, range }: &Entry) -> Vec<u8> {
+        let mut bytes = vec![0; (range.end - range.start) as usize];
+        self.file.read_exact_at(&mut bytes, *position).expect("the bytes of a write");
+        bytes
+    }
+
     /// Changes a copy of the original disk to a state that a power cut during the request `cut` may leave.
     pub(crate) fn replay(&self, disk: &File, cut: usize) {
         let flushed = self.entries[..cut].iter().rposition(|entry| entry.range.is_empty()).unwrap_or_default();
-        for (index, Entry { position, range }) in self.entries[..=cut].iter().enumerate() {
-            let mut bytes = vec![0; (range.end - range.start) as usize];
-            self.file.read_exact_at(&mut bytes, *position).expect("the bytes of a write");
+        for (index, entry @ Entry { range, .. }) in self.entries[..=cut].iter().enumerate() {
+            let mut bytes = self.bytes(entry);
             if index == cut && range.start < SELECTOR.start {
                 // The boot state must survive even a sector that holds neither its old nor its new content.
                 bytes.fill(GARBAGE);

@@ -11,7 +11,7 @@ use std::{fs, thread};
 use anyhow::{Context, Result, ensure};
 
 pub(crate) use self::selection::Selection;
-use self::selection::{DEFAULT_BOARDS, linux_packages};
+use self::selection::{DEFAULT_BOARDS, MAIN_BOARD, linux_packages};
 use self::test_sets::TestSet;
 use super::board::Board;
 use super::husk::Flavour;
@@ -124,6 +124,15 @@ pub(super) fn prepare(selection: &Selection) -> Result<()> {
     });
     ensure!(failed.is_empty(), "could not build {}; the causes are above", failed.join(", "));
     Ok(())
+}
+
+/// Builds the Linux board of the default tier, and returns the path of its description.
+pub(crate) fn prepare_main_board() -> Result<PathBuf> {
+    for board in Selection::Default.linux()? {
+        check_linux(&board)?;
+        prepare_linux(&board)?;
+    }
+    Ok(description(MAIN_BOARD))
 }
 
 /// Builds the files that a set of tests needs in addition to the board's image.

@@ -9,17 +9,18 @@ use crate::boards::cross::Cross;
 use crate::boards::mcu::Mcu;
 
 /// The Linux board of the default tier, which also runs the long tests.
-const MAIN_BOARD: &str = "virt-aarch64";
+pub(super) const MAIN_BOARD: &str = "virt-aarch64";
 
 /// The Linux board and the microcontroller of the default tier.
 pub(super) const DEFAULT_BOARDS: [&str; 2] = [MAIN_BOARD, "netduinoplus2"];
 
 /// The shards with the long tests of the [`MAIN_BOARD`].
-const LONG_SHARDS: [(&str, TestSet); 4] = [
+const LONG_SHARDS: [(&str, TestSet); 5] = [
     ("network", TestSet::Network),
     ("update", TestSet::Update),
     ("power-cuts", TestSet::PowerCuts),
     ("upgrade", TestSet::Upgrade),
+    ("site", TestSet::Site),
 ];
 
 /// Packages that the image of every Linux board is assembled with.

@@ -2,6 +2,7 @@
 
 const NETWORK: &str = "test(/^(cluster::|outage::|budget::joined_|uplink::|wifi::|time::(cron|future|saved)_)/)";
 const POWER_CUTS: &str = "test(/^update_cuts::/)";
+const SITE: &str = "test(/^demo_site_soak::/)";
 const UPGRADE: &str = "test(/^engine_update::/)";
 /// Tests of system updates and recovery, including [`POWER_CUTS`] and [`ONE_UPDATE`].
 const UPDATES: &str = "test(/^(update|unattended::|storage::recurring_)/)";
@@ -13,7 +14,7 @@ const ONE_UPDATE: &str = "test(/^update::delta_/)";
 pub(crate) enum TestSet {
     /// The standard tests without the budgets, which apply only to a fully optimised image.
     Quick,
-    /// The tests that belong to none of the four long sets.
+    /// The tests that belong to none of the long sets.
     Standard,
     /// Clusters, outages, uplinks, Wi-Fi and time.
     Network,
@@ -23,6 +24,8 @@ pub(crate) enum TestSet {
     PowerCuts,
     /// The update from the previous release to a new engine.
     Upgrade,
+    /// The soak of the demo site.
+    Site,
     Every,
 }
 
@@ -36,11 +39,12 @@ impl TestSet {
     pub(super) fn filter(self) -> String {
         match self {
             Self::Quick => format!("({}) - test(/^budget::/)", Self::Standard.filter()),
-            Self::Standard => format!("not ({NETWORK} | {UPDATES} | {UPGRADE}) | {ONE_UPDATE}"),
+            Self::Standard => format!("not ({NETWORK} | {UPDATES} | {UPGRADE} | {SITE}) | {ONE_UPDATE}"),
             Self::Network => NETWORK.into(),
             Self::Update => format!("{UPDATES} - ({POWER_CUTS} | {ONE_UPDATE})"),
             Self::PowerCuts => POWER_CUTS.into(),
             Self::Upgrade => UPGRADE.into(),
+            Self::Site => SITE.into(),
             Self::Every => "all()".into(),
         }
     }
@@ -62,6 +66,8 @@ mod tests {
         ("budget", "idle_memory", &[Standard]),
         ("cluster", "daemon_set", &[Network]),
         ("compiler", "plain_module", &[Quick, Standard]),
+        ("demo_site", "tutorial", &[Quick, Standard]),
+        ("demo_site_soak", "power_cuts", &[Site]),
         ("engine_update", "rollback", &[Upgrade]),
         ("storage", "recurring_damage", &[Update]),
         ("time", "cron_job", &[Network]),
@@ -79,7 +85,7 @@ mod tests {
         fs::write(dir.path().join("lib.rs"), modules.collect::<String>()).expect("written");
         fs::write(dir.path().join("Cargo.toml"), manifest).expect("written");
 
-        for set in [Quick, Standard, Network, Update, PowerCuts, Upgrade, Every] {
+        for set in [Quick, Standard, Network, Update, PowerCuts, Upgrade, Site, Every] {
             let mut list = tool(&nextest);
             list.args(["nextest", "list", "--profile", "default", "--color", "never", "--target-dir", "target"]);
             let listed = output(list.args(["--filterset", &set.filter()]).current_dir(&dir)).expect("a list");

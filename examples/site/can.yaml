@@ -1,0 +1,40 @@
+# Publishes each frame of the CAN bus to can/ID. See docs/devices.md.
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: can-logger}
+spec:
+  strategy: {type: Recreate}
+  selector: {matchLabels: {app: can-logger}}
+  template:
+    metadata:
+      labels: {app: can-logger}
+    spec:
+      containers:
+      - name: logger
+        image: can-logger
+        env:
+        - {name: CAN_BUS, value: bus}
+        - {name: MQTT_URL, value: "mqtt://mqtt-bridge:1883"}
+        - {name: MQTT_TOPIC, value: can}
+        resources:
+          requests: {memory: 4Mi}
+          limits: {can.husk.dev/bus: 1, memory: 16Mi}
+---
+# Plays a sensor on the bus, through the second controller.
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: can-sensor}
+spec:
+  strategy: {type: Recreate}
+  selector: {matchLabels: {app: can-sensor}}
+  template:
+    metadata:
+      labels: {app: can-sensor}
+    spec:
+      containers:
+      - name: sensor
+        image: device-tool
+        args: [can-count, sensor, "181#0000", 1s]
+        resources:
+          requests: {memory: 2Mi}
+          limits: {can.husk.dev/sensor: 1, memory: 8Mi}

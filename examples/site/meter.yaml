@@ -1,0 +1,40 @@
+# Polls the energy meter, and publishes its readings to modbus/meter. See docs/modbus.md.
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: modbus}
+data:
+  map.yaml: |
+    devices:
+    - name: meter
+      serial: rs485
+      unit: 1
+      table: input
+      interval: 1s
+      registers:
+      - {name: voltage, address: 0, type: float32}
+      - {name: power, address: 2, type: int32}
+      - {name: energy, address: 4, type: uint32, scale: 0.001}
+      # - {name: frequency, address: 6, scale: 0.01}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: modbus}
+spec:
+  # Only one pod can hold the port.
+  strategy: {type: Recreate}
+  selector: {matchLabels: {app: modbus}}
+  template:
+    metadata:
+      labels: {app: modbus}
+    spec:
+      volumes:
+      - {name: map, configMap: {name: modbus}}
+      containers:
+      - name: modbus
+        image: modbus
+        env:
+        - {name: MQTT_URL, value: "mqtt://mqtt-bridge:1883"}
+        volumeMounts: [{name: map, mountPath: /etc/modbus}]
+        resources:
+          requests: {memory: 4Mi}
+          limits: {serial.husk.dev/rs485: 1, memory: 16Mi}

@@ -1,0 +1,42 @@
+//! A client of QEMU's control socket.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use serde_json::{Value, json};
+
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// A connection in the QEMU Machine Protocol.
+pub(crate) struct Monitor(BufReader<UnixStream>);
+
+impl Monitor {
+    pub(crate) fn connect(socket: &Path) -> Result<Self> {
+        let stream = UnixStream::connect(socket)?;
+        stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+
+        let mut monitor = Self(BufReader::new(stream));
+        monitor.execute("qmp_capabilities", &json!({}))?;
+        Ok(monitor)
+    }
+
+    /// Runs a command, and returns QEMU's error if it fails.
+    pub(crate) fn execute(&mut self, command: &str, arguments: &Value) -> Result<()> {
+        writeln!(self.0.get_mut(), "{}", json!({"execute": command, "arguments": arguments}))?;
+
+        // The greeting and events precede the response.
+        for line in (&mut self.0).lines() {
+            let message: Value = line?.parse().context("QEMU's monitor sent no JSON")?;
+            if let Some(error) = message["error"]["desc"].as_str() {
+                bail!("QEMU rejected {command}: {error}");
+            }
+            if message.get("return").is_some() {
+                return Ok(());
+            }
+        }
+        bail!("QEMU has exited");
+    }
+}

@@ -1,0 +1,110 @@
+//! A proxy between MQTT clients and their server, which records every message that the server acknowledges.
+
+use std::collections::HashMap;
+use std::io::{self, Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::{Arc, Condvar, Mutex};
+use std::thread;
+use std::time::Duration;
+
+/// The first byte of a PUBLISH packet at QoS 1, without the flags DUP and RETAIN, and that of a PUBACK packet.
+const PUBLISH_QOS_1: u8 = 0x32;
+const DUP_AND_RETAIN: u8 = 0x09;
+const PUBACK: u8 = 0x40;
+
+/// The acknowledged messages in order, each as its topic, a space and its payload.
+#[derive(Default)]
+struct Record {
+    messages: Mutex<Vec<String>>,
+    changed: Condvar,
+}
+
+pub(crate) struct Witness {
+    pub(crate) port: u16,
+    record: Arc<Record>,
+}
+
+impl Witness {
+    /// Forwards connections from a free port to the port `server`, both on loopback.
+    pub(crate) fn start(server: u16) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a listener");
+        let witness = Self { port: listener.local_addr().expect("an address").port(), record: Arc::default() };
+
+        let record = Arc::clone(&witness.record);
+        thread::spawn(move || {
+            for client in listener.incoming().flatten() {
+                let Ok(server) = TcpStream::connect(("127.0.0.1", server)) else { continue };
+                let record = Arc::clone(&record);
+                thread::spawn(move || observe(&client, &server, &record));
+            }
+        });
+        witness
+    }
+
+    pub(crate) fn acknowledged(&self) -> Vec<String> {
+        self.record.messages.lock().expect("no panic").clone()
+    }
+
+    /// Returns at the moment of the next acknowledgement.
+    pub(crate) fn wait_for_acknowledgement(&self) {
+        let messages = self.record.messages.lock().expect("no panic");
+        let before = messages.len();
+        let waited =
+            self.record.changed.wait_timeout_while(messages, Duration::from_secs(300), |all| all.len() == before);
+        assert!(!waited.expect("no panic").1.timed_out(), "the bridge acknowledges nothing");
+    }
+}
+
+fn observe(client: &TcpStream, server: &TcpStream, record: &Record) {
+    let in_flight = Mutex::new(HashMap::new());
+    let on_request = |kind: u8, body: &[u8]| {
+        if kind & !DUP_AND_RETAIN == PUBLISH_QOS_1 {
+            let (topic, rest) = body[2..].split_at(usize::from(u16::from_be_bytes([body[0], body[1]])));
+            let (id, payload) = rest.split_at(2);
+            let message = format!("{} {}", String::from_utf8_lossy(topic), String::from_utf8_lossy(payload));
+            in_flight.lock().expect("no panic").insert(id.to_vec(), message);
+        }
+    };
+    let on_response = |kind: u8, id: &[u8]| {
+        if kind == PUBACK {
+            let message = in_flight.lock().expect("no panic").remove(id).expect("a message with this ID");
+            record.messages.lock().expect("no panic").push(message);
+            record.changed.notify_all();
+        }
+    };
+
+    thread::scope(|scope| {
+        scope.spawn(|| forward(client, server, on_request));
+        forward(server, client, on_response);
+    });
+}
+
+/// Shows each packet to `inspect` and then forwards it, until a connection ends.
+fn forward(from: &TcpStream, mut to: &TcpStream, inspect: impl Fn(u8, &[u8])) {
+    let _ = to.set_nodelay(true);
+    while let Ok((header, body)) = read_packet(from) {
+        inspect(header[0], &body);
+        if to.write_all(&[header, body].concat()).is_err() {
+            break;
+        }
+    }
+
+    // The other direction may still deliver acknowledgements that the server sent before it went down.
+    let _ = to.shutdown(Shutdown::Write);
+}
+
+/// Returns the fixed header and the rest of a packet.
+fn read_packet(mut stream: &TcpStream) -> io::Result<(Vec<u8>, Vec<u8>)> {
+    let mut header = vec![0; 2];
+    stream.read_exact(&mut header)?;
+    while header[header.len() - 1] & 0x80 != 0 {
+        let mut byte = [0];
+        stream.read_exact(&mut byte)?;
+        header.push(byte[0]);
+    }
+
+    let length = header[1..].iter().rev().fold(0, |length, byte| length << 7 | usize::from(byte & 0x7f));
+    let mut body = vec![0; length];
+    stream.read_exact(&mut body)?;
+    Ok((header, body))
+}
