@@ -8,6 +8,8 @@ use crate::network::address::Address;
 use crate::network::frames::Mac;
 
 const INTERFACES: &str = "/sys/class/net";
+/// `ARPHRD_CAN`.
+const CAN_TYPE: &str = "280";
 /// Route metrics of `eth0` and `wlan0`. The number in an interface's name is added.
 const WIRED_METRIC: u32 = 100;
 const WIRELESS_METRIC: u32 = 600;
@@ -32,7 +34,7 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    /// Returns all interfaces in order of preference: wired ones first, each kind by its number.
+    /// Returns all interfaces except CAN buses, in order of preference: wired ones first, each kind by its number.
     pub(crate) fn all() -> Vec<Self> {
         let entries = fs::read_dir(INTERFACES).into_iter().flatten().flatten();
         let mut links: Vec<_> = entries.filter_map(|entry| Self::read(&entry.path())).collect();
@@ -47,6 +49,11 @@ impl Link {
 
     fn read(dir: &Path) -> Option<Self> {
         let text = |file: &str| fs::read_to_string(dir.join(file)).unwrap_or_default().trim().to_owned();
+        // The agent configures CAN interfaces, which carry no IP traffic even if `network.interface` names one.
+        if text("type") == CAN_TYPE {
+            return None;
+        }
+
         let mac: Vec<u8> = text("address").split(':').filter_map(|byte| u8::from_str_radix(byte, 16).ok()).collect();
         Some(Self {
             name: dir.file_name()?.to_str()?.to_owned(),
@@ -95,6 +102,16 @@ mod tests {
                      fd000000000000000000000000000008 02 40 00 c0     eth0\n\
                      fd000000000000000000000000000009 03 40 00 80     eth1\n";
         assert_eq!(parse_ipv6_addresses(table, "eth0"), Vec::from_iter(Address::parse("fd00::7/64", None)));
+    }
+
+    #[test]
+    fn can_interface_is_ignored() {
+        let dir = tempfile::tempdir().expect("temp dir");
+        fs::write(dir.path().join("ifindex"), "4\n").expect("written");
+        assert!(Link::read(dir.path()).is_some());
+
+        fs::write(dir.path().join("type"), "280\n").expect("written");
+        assert_eq!(Link::read(dir.path()), None);
     }
 
     #[test]
