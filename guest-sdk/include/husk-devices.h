@@ -19,7 +19,7 @@ enum husk_device_error {
     HUSK_DEVICE_INVALID = -3,
     HUSK_DEVICE_NO_EDGES = -4,
     HUSK_DEVICE_ALREADY_WATCHED = -5,
-    /* The container is not permitted to use this I2C address. */
+    /* The container is not permitted to use this I2C address, or to send this CAN ID. */
     HUSK_DEVICE_NOT_ALLOWED = -6,
     HUSK_DEVICE_TOO_LONG = -7,
     HUSK_DEVICE_OUT_OF_RANGE = -8,
@@ -34,6 +34,12 @@ enum husk_device_error {
     HUSK_DEVICE_FRAME_FORMAT = -17,
     HUSK_DEVICE_CHIP_SELECT_FAULT = -18,
     HUSK_DEVICE_OTHER = -19,
+    /* The CAN controller has left the bus after repeated transmit errors. The node restarts it. */
+    HUSK_DEVICE_BUS_OFF = -20,
+    /* The CAN transmit queue is full, and the frame was not queued. Retry later. */
+    HUSK_DEVICE_QUEUE_FULL = -21,
+    /* The frame is a CAN FD frame, but the interface is in classic mode. */
+    HUSK_DEVICE_NO_FD = -22,
 };
 
 enum husk_device_kind {
@@ -44,6 +50,7 @@ enum husk_device_kind {
     HUSK_PWM = 4,
     HUSK_ADC = 5,
     HUSK_SERIAL = 6,
+    HUSK_CAN = 7,
 };
 
 /* One operation of a transaction. */
@@ -68,6 +75,31 @@ struct husk_sample {
     uint32_t nothing;
     /* Value scaled to the channel's unit. */
     double scaled;
+};
+
+/* The ID has 29 bits instead of 11. */
+#define HUSK_CAN_EXTENDED 1
+/* A classic remote frame. `length` is the requested length. */
+#define HUSK_CAN_REMOTE 2
+#define HUSK_CAN_FD 4
+/* Only with HUSK_CAN_FD: the data is sent at the data bit rate. */
+#define HUSK_CAN_BIT_RATE_SWITCH 8
+
+struct husk_can_frame {
+    uint32_t id;
+    /* 0 to 8. With HUSK_CAN_FD also 12, 16, 20, 24, 32, 48 or 64. */
+    uint8_t length;
+    uint8_t flags;
+    uint8_t reserved[2];
+    uint8_t data[64];
+};
+
+/* Matches the frames whose ID equals `id` in all bits that are set in `mask`. */
+struct husk_can_filter {
+    uint32_t id;
+    uint32_t mask;
+    /* HUSK_CAN_EXTENDED to match extended frames, or 0 to match standard frames. */
+    uint32_t flags;
 };
 
 /* Writes the full names of the claimed peripherals, one per line, truncated to `length`. Returns their total length. */
@@ -96,5 +128,15 @@ HUSK_DEVICES_IMPORT("adc_read") int32_t husk_adc_read(int32_t handle, struct hus
 /* Waits for data and returns the number of bytes read, or 0 on timeout. A negative timeout waits forever. */
 HUSK_DEVICES_IMPORT("serial_read") int32_t husk_serial_read(int32_t handle, void *at, size_t length, int64_t timeout_ms);
 HUSK_DEVICES_IMPORT("serial_write") int32_t husk_serial_write(int32_t handle, const void *at, size_t length);
+/* Blocks until the port has transmitted all bytes. Agents before version 0.3.0 return at once. */
+static inline int32_t husk_serial_drain(int32_t handle) { return husk_serial_write(handle, "", 0); }
+
+/* Waits for a frame and returns 1, or 0 on timeout. A negative timeout waits forever. HUSK_DEVICE_OVERRUN reports lost frames. */
+HUSK_DEVICES_IMPORT("can_receive") int32_t husk_can_receive(int32_t handle, struct husk_can_frame *frame, int64_t timeout_ms);
+/* Queues a frame for transmission. Never blocks. */
+HUSK_DEVICES_IMPORT("can_send") int32_t husk_can_send(int32_t handle, const struct husk_can_frame *frame);
+/* Receives only the frames that match one of at most 32 filters, and that the node's configuration permits. */
+HUSK_DEVICES_IMPORT("can_set_filters")
+int32_t husk_can_set_filters(int32_t handle, const struct husk_can_filter *filters, size_t count);
 
 #endif

@@ -1,4 +1,5 @@
-//! Access to the node's peripherals (GPIO, I2C, SPI, PWM, ADC and serial ports) through the embedded-hal 1.0 traits.
+//! Access to the node's peripherals (GPIO, I2C, SPI, PWM, ADC, serial ports and CAN) through the traits of
+//! embedded-hal 1.0 and embedded-can 0.4.
 //!
 //! A container claims a peripheral as an extended resource in the pod spec, and opens it by the part of the resource
 //! name after the slash:
@@ -19,6 +20,7 @@
 //! | PWM output | [`Pwm`] | `SetDutyCycle` |
 //! | ADC channel | [`Adc`] | none (embedded-hal 1.0 has no ADC trait) |
 //! | serial port | [`Serial`] | [`std::io::Read`] and [`std::io::Write`] |
+//! | CAN bus | [`Can`] | `blocking::Can` and `nb::Can` of embedded-can |
 //! | delays | [`Delay`] | `DelayNs` |
 //!
 //! Driver crates from crates.io accept these types like those of any other HAL:
@@ -45,9 +47,13 @@
 //! In native builds, [`native`] provides mock peripherals for a guest's unit tests.
 
 mod adc;
+mod can;
+pub(crate) mod can_frame;
 mod delay;
 mod gpio;
 mod i2c;
+#[cfg(not(target_os = "none"))]
+mod poll;
 mod pwm;
 mod serial;
 mod spi;
@@ -60,9 +66,13 @@ use core::fmt;
 use crate::sys::devices as sys;
 
 pub use self::adc::{Adc, AdcError, Sample};
+pub use self::can::{Can, CanError};
+pub use self::can_frame::{CanFilter, CanFrame, CanFrameKind};
 pub use self::delay::Delay;
 pub use self::gpio::{Edge, Input, Output, PinError};
 pub use self::i2c::{I2c, I2cError};
+#[cfg(all(target_os = "wasi", target_env = "p2"))]
+pub use self::poll::Subscription;
 pub use self::pwm::{Pwm, PwmError};
 pub use self::serial::{Serial, SerialError};
 pub use self::spi::{Spi, SpiError};

@@ -1,5 +1,6 @@
 //! Serial ports.
 
+use alloc::string::String;
 use core::fmt;
 use core::time::Duration;
 #[cfg(not(target_os = "none"))]
@@ -42,7 +43,11 @@ impl From<SerialError> for io::Error {
 
 /// A serial port. The baud rate and framing are set in the node's configuration.
 #[derive(Debug)]
-pub struct Serial(sys::Port);
+pub struct Serial {
+    port: sys::Port,
+    #[cfg_attr(target_os = "none", expect(dead_code, reason = "there are no poll files"))]
+    name: String,
+}
 
 impl Serial {
     /// Opens the port that the container claims as `serial.husk.dev/<name>`.
@@ -50,7 +55,8 @@ impl Serial {
     /// # Errors
     /// Fails if the container does not claim the port.
     pub fn open(name: &str) -> Result<Self, OpenError> {
-        sys::Port::open(name).map(Self).map_err(|why| OpenError::new(DOMAIN, name, why))
+        let port = sys::Port::open(name).map_err(|why| OpenError::new(DOMAIN, name, why))?;
+        Ok(Self { port, name: name.into() })
     }
 
     /// Blocks until data is available, reads it into `buffer` and returns the number of bytes read. Returns 0 if
@@ -59,7 +65,7 @@ impl Serial {
     /// # Errors
     /// Fails if the port is closed, or on a hardware error.
     pub fn read_for(&mut self, buffer: &mut [u8], timeout: Option<Duration>) -> Result<usize, SerialError> {
-        self.0.read(buffer, timeout)
+        self.port.read(buffer, timeout)
     }
 
     /// Writes all of `bytes` to the port.
@@ -67,14 +73,41 @@ impl Serial {
     /// # Errors
     /// Fails if the port is closed, or on a hardware error.
     pub fn send(&mut self, bytes: &[u8]) -> Result<(), SerialError> {
-        self.0.write(bytes)
+        // The host drains the port at an empty write.
+        if bytes.is_empty() { Ok(()) } else { self.port.write(bytes) }
+    }
+
+    /// Blocks until the port has transmitted all bytes, as `tcdrain` does. `flush` calls this. Agents before version
+    /// 0.3.0 return at once.
+    ///
+    /// # Errors
+    /// Fails if the port is closed, or on a hardware error.
+    pub fn drain(&mut self) -> Result<(), SerialError> {
+        self.port.write(&[])
+    }
+
+    /// Opens a file that `poll(2)` reports as readable when a read of the port would not block, so that one call can
+    /// wait for the port and for sockets. The file itself has no data.
+    ///
+    /// # Errors
+    /// Fails with `Unsupported` on targets other than `wasm32-wasip2`, and with `NotFound` on agents before version
+    /// 0.3.0.
+    #[cfg(not(target_os = "none"))]
+    pub fn poll_file(&self) -> io::Result<std::fs::File> {
+        super::poll::open_file(DOMAIN, &self.name)
+    }
+
+    /// Returns a `wasi:io` pollable that is ready when a read would not block.
+    #[cfg(all(target_os = "wasi", target_env = "p2"))]
+    pub fn subscribe(&self) -> super::Subscription<'_> {
+        super::Subscription::new(self.port.subscribe())
     }
 }
 
 #[cfg(not(target_os = "none"))]
 impl io::Read for Serial {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        match self.0.read(buffer, None) {
+        match self.port.read(buffer, None) {
             // `io::Read` reports end of stream as `Ok(0)`.
             Err(SerialError::Closed) => Ok(0),
             read => Ok(read?),
@@ -90,6 +123,6 @@ impl io::Write for Serial {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        Ok(())
+        Ok(self.drain()?)
     }
 }

@@ -12,7 +12,7 @@ mod kubelet_only;
 mod limits;
 mod logs;
 mod network;
-pub(crate) mod serial;
+pub(crate) mod peripherals;
 mod writes;
 
 use std::collections::BTreeMap;
@@ -360,7 +360,7 @@ pub struct HuskConfiguration {
     pub require_signed_bundles: Option<bool>,
     /// Settings for the traffic of pods.
     pub network: NetworkSettings,
-    /// Peripherals (pins, buses and ADCs) that pods can claim, by resource name.
+    /// Peripherals (pins, buses, ADCs and serial ports) that pods can claim, by resource name.
     ///
     /// Default: none.
     pub devices: NamedPeripherals,
@@ -404,8 +404,8 @@ impl AgentConfiguration {
         if let Some(husk) = settings.json_mut().get_mut("husk").and_then(Value::as_object_mut) {
             husk.retain(|field, _| !["cluster", "logs", "fuelCounter", "writesPerDay"].contains(&field.as_str()));
         }
-        serial::SerialLines::parse(text)?;
-        serial::remove(&mut settings);
+        let peripheral_settings = peripherals::PeripheralSettings::parse(text)?;
+        peripherals::remove(&mut settings);
         let mut ignored = kubelet_only::remove(settings.json_mut());
         let mut read: Self = settings.decode()?;
         cluster?;
@@ -415,6 +415,7 @@ impl AgentConfiguration {
         read.default_zero_durations(!ignored.is_empty());
         ignored.retain(|field| !cluster::KUBELET_FIELDS.contains(&field.as_str()));
         read.check().map_err(InvalidConfiguration::Value)?;
+        peripheral_settings.check_against(&read.husk.devices)?;
         let mut warnings = settings.warnings().to_vec();
         if !ignored.is_empty() {
             warnings.push(format!("these kubelet fields have no effect in Husk: {}", ignored.join(", ")));
@@ -534,10 +535,10 @@ impl AgentConfiguration {
         }
     }
 
-    /// Returns the node's peripherals, without opening any. Serial ports use 8N1, because this type does not hold
-    /// their line settings.
+    /// Returns the node's peripherals, without opening any. This type holds neither CAN buses, nor the bias and
+    /// debouncing of pins, nor line settings, so serial ports use 8N1.
     pub fn devices(&self) -> Peripherals {
-        serial::SerialLines::default().peripherals(self)
+        peripherals::PeripheralSettings::default().peripherals(self)
     }
 
     /// Returns the settings for pulling images from registries.

@@ -66,7 +66,7 @@ pub mod internal {
     pub use crate::backup::apply::is_restore_staged;
     pub use crate::backup_format::{BackupSummary, verify_backup};
     #[cfg(target_os = "linux")]
-    pub use crate::config::serial::SerialLines;
+    pub use crate::config::peripherals::PeripheralSettings;
     #[cfg(target_os = "linux")]
     pub use crate::state::upkeep::protect_cluster_credentials;
 }

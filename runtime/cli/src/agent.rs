@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
-use husk_agent::internal::SerialLines;
+use husk_agent::internal::PeripheralSettings;
 use husk_agent::{
     AgentConfiguration, BundlesConfig, ClusterSettings, Daemon, DaemonConfig, DaemonOptions, LocalNode,
     StaticPodsConfig, default_data_dir, default_socket,
@@ -88,7 +88,7 @@ struct FixedSettings {
     logs: Option<LogPolicy>,
     counter: Option<FuelCounter>,
     writes: Option<u64>,
-    lines: Option<SerialLines>,
+    lines: Option<PeripheralSettings>,
 }
 
 impl FixedSettings {
@@ -99,7 +99,7 @@ impl FixedSettings {
             ("husk.logs", self.logs != other.logs),
             ("husk.fuelCounter", self.counter != other.counter),
             ("husk.writesPerDay", self.writes != other.writes),
-            ("serial line settings", self.lines != other.lines),
+            ("serial line settings, pin settings or CAN buses", self.lines != other.lines),
         ];
         settings.into_iter().filter_map(|(name, differs)| differs.then_some(name))
     }
@@ -181,7 +181,7 @@ impl Agent {
                 cache_dir: Some(husk_config.cache_dir.clone().unwrap_or_else(|| data_dir.join("modules"))),
                 images: ImageTable::new(images),
                 images_config: images_config(file),
-                devices: SerialLines::read(self.config.as_deref())?.peripherals(file),
+                devices: PeripheralSettings::read(self.config.as_deref())?.peripherals(file),
                 references: Arc::new(MemoryReferences::default()),
                 node_name: node_name.unwrap_or_else(default_node_name),
                 limits: file.limits(),
@@ -295,7 +295,7 @@ impl Agent {
             logs: self.log_policy().ok(),
             counter: self.fuel_counter().ok(),
             writes: self.writes_per_day().ok().flatten(),
-            lines: SerialLines::read(self.config.as_deref()).ok(),
+            lines: PeripheralSettings::read(self.config.as_deref()).ok(),
         }
     }
 

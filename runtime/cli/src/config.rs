@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use husk_agent::internal::SerialLines;
+use husk_agent::internal::PeripheralSettings;
 use husk_agent::{AgentConfiguration, ConfigurationError};
 
 use crate::out::err;
@@ -13,9 +13,9 @@ pub(crate) fn read(path: &Path) -> Result<AgentConfiguration, ConfigurationError
     read_with_lines(path).map(|(configuration, _)| configuration)
 }
 
-/// Like [`read`], and also returns the line settings of the serial ports.
-pub(crate) fn read_with_lines(path: &Path) -> Result<(AgentConfiguration, SerialLines), ConfigurationError> {
-    let (lines, configuration, warnings) = SerialLines::read_with_configuration(path)?;
+/// Like [`read`], and also returns the further settings of the peripherals.
+pub(crate) fn read_with_lines(path: &Path) -> Result<(AgentConfiguration, PeripheralSettings), ConfigurationError> {
+    let (lines, configuration, warnings) = PeripheralSettings::read_with_configuration(path)?;
     for warning in warnings {
         err(format_args!("{}: {warning}", style::yellow("warning")));
     }

@@ -4,7 +4,9 @@
 
 mod args;
 mod bus;
+mod can;
 mod end;
+mod poll;
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -29,6 +31,11 @@ usage: device-tool COMMAND...  run the commands in order until one fails
   await CHANNEL RAW            sleep until the ADC reads RAW or more
   send PORT TEXT               send a line over a serial port
   receive PORT COUNT TIME      print COUNT bytes from a serial port; fail if none arrives for TIME
+  flush PORT                   wait until a serial port has transmitted everything
+  can-send BUS FRAME...        send CAN frames: 123#0102, 18FEF100#01 (extended), 123#R2 (remote), 123##10102 (FD)
+  can-count BUS FRAME PERIOD   send FRAME every PERIOD, forever, and add 1 to its data each time
+  can-receive BUS COUNT TIME [ID:MASK...]   print COUNT matching frames; fail if none arrives for TIME
+  poll RESOURCE TIME           wait with poll(2) for input on a serial port or CAN bus, such as can.husk.dev/bus0
   delay COUNT ns|us|ms         wait as a driver does, and print how many nanoseconds that took
   say TEXT                     print TEXT
   sleep TIME                   500ms, 30s, 1m30s
@@ -78,6 +85,11 @@ fn run(words: &mut Args<'_>) -> Result<u8, String> {
                 writeln!(port, "{}", words.require("a text")?).map_err(error_text)?;
             }
             "receive" => receive(words.require("a port")?, words.number("a count")?, words.time()?)?,
+            "flush" => Serial::open(words.require("a port")?).map_err(error_text)?.flush().map_err(error_text)?,
+            "can-send" => can::send(words)?,
+            "can-count" => can::count(words)?,
+            "can-receive" => can::receive(words)?,
+            "poll" => poll::run(words.require("a resource name")?, words.time()?)?,
             "delay" => delay(words.number("a count")?, words.require("a unit")?)?,
             "say" => println!("{}", words.require("a text")?),
             "sleep" => std::thread::sleep(words.time()?),

@@ -8,15 +8,16 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use guest_support::net;
 use guest_support::server::Server;
 use husk_guest::{error, info, signals, warn};
+use mqtt_client::Client;
+use mqtt_client::link::{Link, TcpLink, Wakeup};
 use mqttbytes::v4::Publish;
 
 use crate::bus::{Bus, Event, Outcome, WriteError};
 use crate::command::{Clocks, Commands};
-use crate::link::{Link, SerialLink, TcpLink, Wakeup};
 use crate::map::{Endpoint, Map, MapFile};
 use crate::message;
 use crate::metrics::{self, Totals};
-use crate::mqtt::Client;
+use crate::serial::SerialLink;
 use crate::settings::{Output, Settings};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);

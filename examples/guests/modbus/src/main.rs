@@ -1,16 +1,16 @@
 //! The image `modbus`: polls the devices of a register map and publishes the readings. See `docs/modbus.md`.
 //!
-//! One thread runs everything, so nothing may block. [`bus`] and [`mqtt`] are state machines that receive the time as
-//! an argument and reach their peers through a [`link::Link`]. [`gateway`] connects them to the clocks and the node.
+//! One thread runs everything, so nothing may block. [`bus`] and [`mqtt_client`] are state machines that receive the
+//! time as an argument and reach their peers through a [`Link`](mqtt_client::link::Link). [`gateway`] connects them to
+//! the clocks and the node.
 
 mod bus;
 mod command;
 mod gateway;
-mod link;
 mod map;
 mod message;
 mod metrics;
-mod mqtt;
+mod serial;
 mod settings;
 mod value;
 mod yaml;

@@ -3,9 +3,9 @@
 use std::fmt::{Display, Write as _};
 
 use guest_support::http::Response;
+use mqtt_client::Client;
 
 use crate::bus::{Bus, Poller};
-use crate::mqtt::Client;
 use crate::value::Value;
 
 /// The metrics that belong neither to a device nor to the broker.

@@ -1,5 +1,8 @@
 //! Peripheral backend for components (wasm32-wasip2), which uses the interfaces in `wit/deps/devices`.
 
+#[path = "component_can.rs"]
+pub(crate) mod can;
+
 use std::cell::RefCell;
 use std::time::Duration;
 
@@ -257,6 +260,10 @@ pub(crate) struct Port(serial::SerialPort);
 impl Port {
     pub(crate) fn open(name: &str) -> Result<Self, OpenErrorKind> {
         Ok(Self(serial::SerialPort::open(name)?))
+    }
+
+    pub(crate) fn subscribe(&self) -> Pollable {
+        self.0.subscribe()
     }
 
     pub(crate) fn read(&self, buffer: &mut [u8], timeout: Option<Duration>) -> Result<usize, SerialError> {

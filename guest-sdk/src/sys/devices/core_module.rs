@@ -1,6 +1,9 @@
 //! Peripheral backend for core modules (wasm32-wasip1), which uses the imports that `include/husk-devices.h` declares
 //! for C.
 
+#[path = "core_module_can.rs"]
+pub(crate) mod can;
+
 use alloc::borrow::ToOwned as _;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -50,6 +53,9 @@ mod failure {
     pub(super) const MODE_FAULT: i32 = -16;
     pub(super) const FRAME_FORMAT: i32 = -17;
     pub(super) const CHIP_SELECT_FAULT: i32 = -18;
+    pub(super) const BUS_OFF: i32 = -20;
+    pub(super) const QUEUE_FULL: i32 = -21;
+    pub(super) const NO_FD: i32 = -22;
 }
 
 /// One operation of an I2C or SPI transaction.
@@ -146,7 +152,7 @@ struct Handle(i32);
 
 impl Handle {
     /// Opens a peripheral. `kind` is 0 for an output pin, 1 for an input pin, 2 for I2C, 3 for SPI, 4 for PWM, 5 for
-    /// ADC and 6 for a serial port.
+    /// ADC, 6 for a serial port and 7 for CAN.
     fn open(kind: i32, name: &str) -> Result<Self, OpenErrorKind> {
         // SAFETY: the host only reads `name`.
         let handle = unsafe { node::open(kind, name.as_ptr(), name.len()) };

@@ -9,6 +9,9 @@
 //! assert!(line.get());
 //! ```
 
+#[path = "native_can.rs"]
+pub(crate) mod can;
+
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -19,6 +22,7 @@ use std::time::{Duration, Instant};
 use embedded_hal::i2c::{ErrorKind as I2cKind, NoAcknowledgeSource, Operation as I2cOperation};
 use embedded_hal::spi::Operation as SpiOperation;
 
+pub use self::can::{CanPeer, can};
 use crate::devices::{AdcError, Edge, I2cError, OpenErrorKind, PinError, PwmError, Sample, SerialError, SpiError};
 
 thread_local! {
@@ -34,6 +38,7 @@ enum Device {
     Pwm(Duty),
     Adc(Measure),
     Serial(Wire),
+    Can(CanPeer),
 }
 
 type Slave = dyn FnMut(u8, &mut [I2cOperation<'_>]) -> Result<(), I2cError>;

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
-use husk_agent::internal::SerialLines;
+use husk_agent::internal::PeripheralSettings;
 use husk_agent::{AgentConfiguration, LocalNode};
 use husk_api::k8s::PodSpec;
 use husk_core::backoff::BackoffConfig;
@@ -145,7 +145,7 @@ impl Run {
         data: &Path,
         references: MemoryReferences,
         file: &AgentConfiguration,
-        lines: &SerialLines,
+        lines: &PeripheralSettings,
     ) -> Result<LocalNode> {
         let config = KubeletConfig {
             data_dir: data.to_owned(),

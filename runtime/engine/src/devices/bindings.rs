@@ -16,8 +16,9 @@ mod generated {
             "husk:devices/pwm.pwm-channel": crate::devices::pwm::Channel,
             "husk:devices/adc.adc-channel": crate::devices::adc::Channel,
             "husk:devices/serial.serial-port": crate::devices::serial::OpenPort,
+            "husk:devices/can.can-bus": crate::devices::can::OpenBus,
         },
     });
 }
 
-pub(super) use generated::husk::devices::{adc, claims, gpio, i2c, pwm, serial, spi};
+pub(super) use generated::husk::devices::{adc, can, claims, gpio, i2c, pwm, serial, spi};

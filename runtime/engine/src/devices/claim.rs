@@ -79,9 +79,20 @@ impl Claims {
         self.peripherals.iter().map(|device| device.name().to_owned()).collect()
     }
 
-    /// Returns the claimed peripheral with the given kind and label.
-    pub(super) fn find(&self, kind: Kind, label: &str) -> Option<Peripheral> {
-        self.peripherals.iter().find(|device| device.kind() == kind && device.label() == label).cloned()
+    /// Returns the claimed peripheral with the given domain and label.
+    fn find(&self, domain: &str, label: &str) -> Option<Peripheral> {
+        self.peripherals.iter().find(|device| device.domain() == domain && device.label() == label).cloned()
+    }
+
+    /// Returns the claimed peripheral with this index in the container's list.
+    pub(super) fn get(&self, index: usize) -> Option<Peripheral> {
+        self.peripherals.get(index).cloned()
+    }
+
+    /// Like [`with`](Self::with), for a function that does not block. It does not reopen the peripheral.
+    pub(super) async fn inspect<T>(&self, device: &Peripheral, read: fn(&Hardware) -> T) -> Option<T> {
+        let state = device.state().lock().await;
+        state.hardware.as_ref().filter(|_| state.is_held_by(self.id)).map(read)
     }
 
     /// Runs `work` on a peripheral in a blocking thread. Returns `None` if the container has lost its claim or the
@@ -169,7 +180,12 @@ pub(super) struct Opened {
 impl Opened {
     /// Looks up the claimed peripheral with the given kind and label.
     pub(super) fn find(claims: &Arc<Claims>, kind: Kind, label: &str) -> Option<Self> {
-        let device = claims.find(kind, label)?;
+        Self::find_in(claims, kind.domain(), label)
+    }
+
+    /// Looks up the claimed peripheral with the given domain and label.
+    pub(super) fn find_in(claims: &Arc<Claims>, domain: &str, label: &str) -> Option<Self> {
+        let device = claims.find(domain, label)?;
         Some(Self { claims: claims.clone(), device })
     }
 

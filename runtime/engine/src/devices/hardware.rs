@@ -11,10 +11,12 @@ use embedded_hal::{digital, i2c, pwm, spi};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Mutex;
 
+use super::bindings::can::ErrorCode as CanError;
 use super::bindings::serial::ErrorCode;
+use super::can_connection::{Connection, Permissions, Socket};
 use super::gpio::Edges;
 use super::peripheral::Kind;
-use super::port::Port;
+use super::port::{Drain, Port};
 
 /// An ADC channel. embedded-hal 1.0 has no trait for this.
 pub trait Adc: Send {
@@ -49,10 +51,16 @@ pub fn with_connection_check(hardware: Hardware, is_connected: impl Fn() -> bool
 pub fn serial_with_hang_up(
     port: impl AsyncRead + AsyncWrite + Send + 'static,
     hang_up: impl Future<Output = ()> + Send + 'static,
+    drain: Drain,
 ) -> Hardware {
-    let port = Arc::new(Port::new(port, hang_up));
+    let port = Arc::new(Port::new(port, hang_up, Some(drain)));
     crate::task::spawn(port.clone().close_on_hang_up());
     Hardware::new(Driver::Serial(port))
+}
+
+/// Wraps a CAN socket whose filters are those of `permissions.receive`.
+pub fn can_hardware(socket: impl Socket + 'static, permissions: Permissions) -> Hardware {
+    Hardware::new(Driver::Can(Arc::new(Connection::new(Box::new(socket), permissions))))
 }
 
 pub(super) enum Driver {
@@ -63,6 +71,7 @@ pub(super) enum Driver {
     Pwm(PwmChannel),
     Adc(Box<dyn Adc>),
     Serial(Arc<Port>),
+    Can(Arc<Connection>),
 }
 
 impl fmt::Debug for Hardware {
@@ -142,7 +151,7 @@ impl Hardware {
 
     /// Wraps a serial port.
     pub fn serial(port: impl AsyncRead + AsyncWrite + Send + 'static) -> Self {
-        Self::new(Driver::Serial(Arc::new(Port::new(port, std::future::pending()))))
+        Self::new(Driver::Serial(Arc::new(Port::new(port, std::future::pending(), None))))
     }
 
     /// Returns the kind of peripheral.
@@ -153,13 +162,17 @@ impl Hardware {
             Driver::Spi(_) => Kind::Spi,
             Driver::Pwm(_) => Kind::Pwm,
             Driver::Adc(_) => Kind::Adc,
-            Driver::Serial(_) => Kind::Serial,
+            Driver::Serial(_) | Driver::Can(_) => Kind::Serial,
         }
     }
 
     /// Returns false if the hardware has been unplugged since it was opened, even if it is back.
     pub(super) fn is_connected(&self) -> bool {
-        let has_hung_up = matches!(&self.0, Driver::Serial(port) if port.is_closed());
+        let has_hung_up = match &self.0 {
+            Driver::Serial(port) => port.is_closed(),
+            Driver::Can(connection) => connection.is_closed(),
+            _ => false,
+        };
         !has_hung_up && self.1.as_ref().is_none_or(|is_connected| is_connected())
     }
 
@@ -167,6 +180,7 @@ impl Hardware {
     pub(super) fn disconnect(mut self) {
         match &self.0 {
             Driver::Serial(port) => port.close(ErrorCode::Closed),
+            Driver::Can(connection) => connection.close(CanError::Closed),
             // This succeeds if only a symlink has changed, and the output still exists.
             _ => drop(self.make_safe()),
         }
@@ -183,6 +197,10 @@ impl Hardware {
             }
             Driver::Serial(port) => {
                 port.close(ErrorCode::Other);
+                Ok(())
+            }
+            Driver::Can(connection) => {
+                connection.close(CanError::Other);
                 Ok(())
             }
             Driver::Input(_) | Driver::I2c(_) | Driver::Spi(_) | Driver::Adc(_) => Ok(()),

@@ -1,5 +1,5 @@
-//! Peripherals that containers claim: GPIO pins, I2C and SPI buses, PWM outputs, ADC channels and serial ports
-//! (RES-14).
+//! Peripherals that containers claim: GPIO pins, I2C and SPI buses, PWM outputs, ADC channels, serial ports
+//! and CAN buses (RES-14).
 //!
 //! A [`Peripheral`] is a name and a function that opens its [`Hardware`], which can be any implementation of the
 //! embedded-hal 1.0 traits. A container has exclusive use of those in
@@ -11,12 +11,15 @@
 
 mod adc;
 mod bindings;
+mod can;
+mod can_connection;
 mod claim;
 mod gpio;
 mod hardware;
 mod i2c;
 mod modules;
 mod peripheral;
+pub(crate) mod poll_file;
 mod port;
 mod pwm;
 mod serial;
@@ -31,7 +34,16 @@ pub use self::gpio::{Change, EdgeError, Edges};
 pub use self::hardware::{Adc, Hardware, Output, Sample, serial_with_hang_up, with_connection_check};
 pub(crate) use self::modules::add_to_modules;
 pub use self::peripheral::{Kind, Peripheral, Unusable};
+pub use self::port::Drain;
 use crate::guest::Guest;
+
+/// The items with which a node provides CAN buses.
+pub mod can_driver {
+    pub use super::bindings::can::{ErrorCode, Filter, Frame, FrameKind};
+    pub use super::can_connection::{MAX_NODE_FILTERS, Permissions, Socket};
+    pub use super::hardware::can_hardware as hardware;
+    pub use super::peripheral::{CAN_DOMAIN as DOMAIN, can_peripheral as peripheral};
+}
 
 /// Adds the peripheral interfaces to the component linker.
 pub(crate) fn add_to_components(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
@@ -41,6 +53,7 @@ pub(crate) fn add_to_components(linker: &mut Linker<Guest>) -> wasmtime::Result<
     bindings::spi::add_to_linker::<Guest, HasSelf<Guest>>(linker, |guest| guest)?;
     bindings::pwm::add_to_linker::<Guest, HasSelf<Guest>>(linker, |guest| guest)?;
     bindings::adc::add_to_linker::<Guest, HasSelf<Guest>>(linker, |guest| guest)?;
+    bindings::can::add_to_linker::<Guest, HasSelf<Guest>>(linker, |guest| guest)?;
     bindings::serial::add_to_linker::<Guest, HasSelf<Guest>>(linker, |guest| guest)
 }
 

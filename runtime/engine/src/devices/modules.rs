@@ -3,6 +3,8 @@
 //!
 //! Each function returns a non-negative result or one of the negative error codes below.
 
+mod can;
+
 use std::ops::Range;
 use std::time::Duration;
 
@@ -12,6 +14,7 @@ use wasmtime_wasi::WasiView as _;
 use wasmtime_wasi::p2::Pollable as _;
 
 use super::bindings::{claims, gpio, i2c, pwm, serial, spi};
+use super::can::OpenBus;
 use super::gpio::{InPin, OutPin, Watch};
 use super::{adc, i2c as i2c_bus, pwm as pwm_channel, serial as serial_port, spi as spi_device};
 use crate::guest::{Guest, memory_of};
@@ -43,6 +46,9 @@ enum Failure {
     FrameFormat = -17,
     ChipSelectFault = -18,
     Other = -19,
+    BusOff = -20,
+    QueueFull = -21,
+    NoFd = -22,
 }
 
 impl From<claims::OpenError> for Failure {
@@ -142,6 +148,7 @@ enum Handle {
     Pwm(pwm_channel::Channel),
     Adc(adc::Channel),
     Serial(serial_port::OpenPort),
+    Can(OpenBus),
 }
 
 /// Context of a host call.
@@ -212,6 +219,7 @@ impl Call<'_> {
             4 => Handle::Pwm(pwm_channel::Channel::open(&claims, &name)?),
             5 => Handle::Adc(adc::Channel::open(&claims, &name)?),
             6 => Handle::Serial(serial_port::OpenPort::open(&claims, &name).await?),
+            7 => Handle::Can(OpenBus::open(&claims, &name).await?),
             _ => return Err(Failure::Invalid.into()),
         };
         let kept = self.0.data_mut().ctx().table.push(handle).map_err(|error| CallError::Trap(error.into()))?;
@@ -410,6 +418,13 @@ pub(crate) fn add_to_modules(linker: &mut wasmtime::Linker<Guest>) -> wasmtime::
     linker.func_wrap(MODULE, "close", |caller: Caller<'_, Guest>, handle: i32| {
         to_return_value(Call(caller).close(handle))
     })?;
+    linker.func_wrap(
+        MODULE,
+        "can_set_filters",
+        |caller: Caller<'_, Guest>, handle: i32, pointer: i32, count: i32| {
+            to_return_value(Call(caller).can_set_filters(handle, pointer, count))
+        },
+    )?;
     macro_rules! add {
         ($function:ident($($argument:ident: $type:ty),*)) => {
             linker.func_wrap_async(
@@ -432,5 +447,7 @@ pub(crate) fn add_to_modules(linker: &mut wasmtime::Linker<Guest>) -> wasmtime::
     add!(adc_read(handle: i32, pointer: i32));
     add!(serial_read(handle: i32, pointer: i32, length: i32, timeout: i64));
     add!(serial_write(handle: i32, pointer: i32, length: i32));
+    add!(can_receive(handle: i32, pointer: i32, timeout: i64));
+    add!(can_send(handle: i32, pointer: i32));
     Ok(())
 }

@@ -12,6 +12,10 @@ use super::hardware::Hardware;
 /// Minimum time between two attempts to reopen a claimed peripheral, however often its guest calls.
 const REOPEN_INTERVAL: Duration = Duration::from_millis(250);
 
+/// The prefix of the resource names of CAN buses. [`Kind`] is released and exhaustive, so they count as
+/// [`Kind::Serial`], and only this prefix distinguishes them.
+pub const CAN_DOMAIN: &str = "can.husk.dev";
+
 /// Kind of a peripheral, which determines the prefix of its resource name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
@@ -45,7 +49,7 @@ impl Kind {
         }
     }
 
-    /// Returns the kind for a resource name, or `None` if the resource is not a peripheral.
+    /// Returns the kind for a resource name, or `None` if the resource is not a peripheral of one of these kinds.
     pub fn of_resource(name: &str) -> Option<Self> {
         let (domain, _) = name.split_once('/')?;
         Self::ALL.into_iter().find(|kind| kind.domain() == domain)
@@ -115,10 +119,19 @@ impl fmt::Debug for Peripheral {
     }
 }
 
+/// Creates a CAN bus. `probe` is also called while the bus is claimed, so that it can report a bus-off state.
+pub fn can_peripheral(
+    label: &str,
+    open: impl Fn() -> Result<Hardware, String> + Send + Sync + 'static,
+    probe: impl Fn() -> Result<(), String> + Send + Sync + 'static,
+) -> Peripheral {
+    Peripheral::from_parts(Kind::Serial, format!("{CAN_DOMAIN}/{label}"), Box::new(open), Some(Box::new(probe)))
+}
+
 impl Peripheral {
     /// Creates a peripheral that guests open by `label`, such as `relay-1`. `open` is called on demand and may block.
     pub fn new(kind: Kind, label: &str, open: impl Fn() -> Result<Hardware, String> + Send + Sync + 'static) -> Self {
-        Self::from_parts(kind, label, Box::new(open), None)
+        Self::from_parts(kind, format!("{}/{label}", kind.domain()), Box::new(open), None)
     }
 
     /// Like `new`, for a peripheral that has no safe state and is disturbed by being opened. [`probe`](Self::probe)
@@ -129,11 +142,10 @@ impl Peripheral {
         open: impl Fn() -> Result<Hardware, String> + Send + Sync + 'static,
         probe: impl Fn() -> Result<(), String> + Send + Sync + 'static,
     ) -> Self {
-        Self::from_parts(kind, label, Box::new(open), Some(Box::new(probe)))
+        Self::from_parts(kind, format!("{}/{label}", kind.domain()), Box::new(open), Some(Box::new(probe)))
     }
 
-    fn from_parts(kind: Kind, label: &str, open: Box<Open>, probe: Option<Box<Probe>>) -> Self {
-        let name = format!("{}/{label}", kind.domain());
+    fn from_parts(kind: Kind, name: String, open: Box<Open>, probe: Option<Box<Probe>>) -> Self {
         let state = Arc::new(Mutex::new(State { hardware: None, holder: None, last_reopen: None }));
         Self(Arc::new(Inner { kind, name, open, probe, state, health: Health::default().into() }))
     }
@@ -153,6 +165,11 @@ impl Peripheral {
         self.0.name.split_once('/').map_or("", |(_, label)| label)
     }
 
+    /// Returns the prefix of the resource name, such as `gpio.husk.dev`.
+    pub(super) fn domain(&self) -> &str {
+        self.0.name.split_once('/').map_or("", |(domain, _)| domain)
+    }
+
     /// Checks that the peripheral is usable by opening it and putting it in its safe state. A claimed one is only
     /// reopened if it was disconnected. The first check after a disconnection fails, even if that is over. May block.
     pub fn probe(&self) -> Result<(), Unusable> {
@@ -160,6 +177,7 @@ impl Peripheral {
         if let Ok(mut state) = self.0.state.try_lock() {
             if state.holder.is_some() {
                 self.reconnect(&mut state);
+                self.check_claimed(&state);
             } else {
                 let checked = self.check_unclaimed(&mut state);
                 self.health().error = checked.err();
@@ -170,6 +188,14 @@ impl Peripheral {
         let disconnected = std::mem::take(&mut health.was_disconnected)
             .then(|| "disconnected briefly; if this recurs, check its cable and power supply".to_owned());
         health.error.clone().or(disconnected).map_or(Ok(()), |reason| Err(Unusable { reason }))
+    }
+
+    /// Checks an open CAN bus, whose controller can fail while its socket stays usable.
+    fn check_claimed(&self, state: &State) {
+        if let Some(probe) = self.0.probe.as_ref().filter(|_| self.domain() == CAN_DOMAIN && state.hardware.is_some()) {
+            let checked = probe();
+            self.health().error = checked.err();
+        }
     }
 
     fn check_unclaimed(&self, state: &mut State) -> Result<(), String> {

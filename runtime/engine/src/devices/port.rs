@@ -17,10 +17,15 @@ impl<T: AsyncRead + AsyncWrite + Send> Stream for T {}
 
 type BoxedStream = Pin<Box<dyn Stream>>;
 
+/// Function whose future completes when a port has transmitted all bytes that were written to it.
+pub type Drain = Box<dyn Fn() -> Pin<Box<dyn Future<Output = std::io::Result<()>> + Send>> + Send>;
+
 /// Everything that keeps the port's descriptor open.
 struct Connection {
     stream: Pin<Box<BufReader<BoxedStream>>>,
     hang_up: Pin<Box<dyn Future<Output = ()> + Send>>,
+    /// `None` if the stream has no transmit queue of its own.
+    drain: Option<Drain>,
 }
 
 /// A serial port that can be closed while guests have handles to it. As long as an unplugged adapter is open, Linux
@@ -38,9 +43,10 @@ impl Port {
     pub(super) fn new(
         port: impl AsyncRead + AsyncWrite + Send + 'static,
         hang_up: impl Future<Output = ()> + Send + 'static,
+        drain: Option<Drain>,
     ) -> Self {
         let port: Pin<Box<dyn Stream>> = Box::pin(port);
-        let connection = Connection { stream: Box::pin(BufReader::new(port)), hang_up: Box::pin(hang_up) };
+        let connection = Connection { stream: Box::pin(BufReader::new(port)), hang_up: Box::pin(hang_up), drain };
         Self {
             connection: Some(connection).into(),
             reading: Mutex::new(()),
@@ -132,6 +138,14 @@ impl Port {
             }
         }
         self.while_open(|open, context| open.stream.as_mut().poll_flush(context)).await
+    }
+
+    /// Waits until all written bytes have been transmitted.
+    pub(super) async fn drain(&self) -> Result<(), ErrorCode> {
+        let _writing = self.writing.lock().await;
+        let started = self.while_open(|open, _| Poll::Ready(Ok(open.drain.as_ref().map(|start| start()))));
+        let Some(mut draining) = started.await? else { return Ok(()) };
+        self.while_open(|_, context| draining.as_mut().poll(context)).await
     }
 }
 

@@ -72,8 +72,12 @@ impl OpenPort {
         self.reset_if_closed(self.connect().await?.readable().await)
     }
 
+    /// Writes all of `data`, or drains the port if it is empty. A separate function for draining would keep every guest
+    /// that calls `flush` from linking on older agents.
     pub(super) async fn write(&self, data: &[u8]) -> Result<(), ErrorCode> {
-        self.reset_if_closed(self.connect().await?.write_all(data).await)
+        let port = self.connect().await?;
+        let result = if data.is_empty() { port.drain().await } else { port.write_all(data).await };
+        self.reset_if_closed(result)
     }
 }
 

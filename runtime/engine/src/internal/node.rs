@@ -4,7 +4,7 @@ use tokio::sync::watch;
 
 pub use crate::ahead::{AheadCompiler, PendingModule};
 pub use crate::conventions::{Conventions, InvalidOrder, Warning};
-pub use crate::devices::{serial_with_hang_up, with_connection_check};
+pub use crate::devices::{Drain, can_driver as can, serial_with_hang_up, with_connection_check};
 pub use crate::net::tls::{TlsCredentials, TlsDestination, TlsVolume};
 use crate::net::{Attachment, Standalone};
 use crate::{Container, ContainerConfig, Engine, Log, StartError};

@@ -15,6 +15,7 @@ use super::listing;
 use super::operations::{self, At};
 use super::overlay::Intent;
 use super::streams::Stream;
+use crate::devices::poll_file;
 use crate::guest::Guest;
 use crate::quota::components::{call, to_guest, write_stream};
 
@@ -180,6 +181,10 @@ fn stream(guest: &mut Guest, fd: &Fd) -> Option<Stream> {
 pub(super) fn reader(guest: &mut Guest, file: Fd, offset: u64) -> FsResult<Resource<DynInputStream>> {
     match stream(guest, &file) {
         Some(Stream::Stdin) => guest.wasi.cli().get_stdin().map_err(FsError::trap),
+        Some(Stream::Peripheral(index)) => {
+            let stream = poll_file::stream(&guest.devices, index).ok_or(ErrorCode::NoDevice)?;
+            Ok(guest.wasi.filesystem().table.push(stream)?)
+        }
         _ => guest.wasi.filesystem().read_via_stream(file, offset),
     }
 }

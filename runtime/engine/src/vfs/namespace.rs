@@ -13,6 +13,7 @@ use super::guessed::Written;
 use super::streams::Stream;
 use crate::container::ContainerConfig;
 use crate::conventions::{PreopenOrder, Warnings};
+use crate::devices::poll_file;
 use crate::mount::Mount;
 use crate::root::{RootError, relative_path};
 use crate::scratch::RootUse;
@@ -84,6 +85,10 @@ impl Namespace {
         warnings: Warnings,
     ) -> Result<Self, RootError> {
         let mut mounts: BTreeMap<_, _> = built_in().map(|(path, leaf)| (path.into(), Mounted::Leaf(leaf))).collect();
+        let poll_files = poll_file::paths(&config.devices);
+        mounts.extend(
+            poll_files.map(|(index, path)| (path.into(), Mounted::Leaf(Leaf::Stream(Stream::Peripheral(index))))),
+        );
         let mut ordered: Vec<_> = config.mounts.iter().map(|mount| (relative_path(&mount.guest), mount)).collect();
         ordered.sort_by_key(|(path, mount)| (!path.as_os_str().is_empty(), mount.guest == Mount::SERVICE_ACCOUNT_DIR));
         let mut directories = Vec::new();

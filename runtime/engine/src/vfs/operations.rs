@@ -154,7 +154,7 @@ pub(super) async fn open(
 async fn open_leaf(guest: &mut impl WithGuest, leaf: Leaf, intent: Intent, reads: bool) -> FsResult<Descriptor> {
     let (writes, truncate) = (intent != Intent::Read, matches!(intent, Intent::Write { truncate: true, .. }));
     let (path, is_writable, held) = match leaf {
-        Leaf::Stream(stream) if writes == (stream == Stream::Stdin) => return Err(ErrorCode::Access.into()),
+        Leaf::Stream(stream) if writes == stream.is_input() => return Err(ErrorCode::Access.into()),
         Leaf::Stream(stream) => return placeholder(guest, stream),
         Leaf::Device(path) => (PathBuf::from(path), writes, None),
         Leaf::File { file, read_only } => {

@@ -1,5 +1,6 @@
 //! The standard streams as files: `/dev/stdout` and its relatives, and `/proc/1/fd/1` and `/proc/1/fd/2`, through which
-//! any process of a container can write to the container's log.
+//! any process of a container can write to the container's log. The
+//! [poll files](crate::devices::poll_file) of peripherals are streams too.
 //!
 //! wasmtime-wasi has no virtual files. A descriptor for a stream refers to a placeholder, the read end of a pipe, and
 //! reads and writes are diverted. All other calls reach the pipe, so a positional write or an `fsync` fails as it does
@@ -27,6 +28,14 @@ pub(super) enum Stream {
     MainStdout,
     /// The stderr of the container's main process.
     MainStderr,
+    /// The poll file of the claimed peripheral with this index.
+    Peripheral(usize),
+}
+
+impl Stream {
+    pub(super) fn is_input(self) -> bool {
+        matches!(self, Self::Stdin | Self::Peripheral(_))
+    }
 }
 
 /// The streams of one instance.
@@ -50,7 +59,7 @@ impl Streams {
             return Ok(file.clone());
         }
         let (reader, _) = io::pipe()?;
-        let mode = if stream == Stream::Stdin { OpenMode::READ } else { OpenMode::WRITE };
+        let mode = if stream.is_input() { OpenMode::READ } else { OpenMode::WRITE };
         // No call blocks on a pipe without a writer, so calls may run on the guest's own thread.
         let file = File::new(OwnedFd::from(reader).into(), FsPerms::ReadWrite, mode, true);
         self.placeholders.push((stream, file.clone()));
@@ -64,7 +73,8 @@ impl Streams {
 
     /// Returns a writer to an output stream, which shares its rate limit and its attached clients.
     pub(super) fn writer(&self, stream: Stream) -> Option<DynOutputStream> {
-        let sink = self.sinks[(stream as usize).checked_sub(Stream::Stdout as usize)?].clone();
+        let outputs = [Stream::Stdout, Stream::Stderr, Stream::MainStdout, Stream::MainStderr];
+        let sink = self.sinks[outputs.iter().position(|output| *output == stream)?].clone();
         Some(Output { sink, is_terminal: false }.p2_stream())
     }
 }

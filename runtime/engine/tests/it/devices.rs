@@ -10,9 +10,9 @@ use crate::fakes::{Fan, Flash, Line, Sensor, adc, missing, serial};
 use crate::support::{engine, guest, next_line, start, text};
 
 /// The test guest, as a component and as a core module.
-const KINDS: [&str; 2] = ["device-tool", "device-tool.p1"];
+pub(crate) const KINDS: [&str; 2] = ["device-tool", "device-tool.p1"];
 
-fn config(kind: &str, devices: &[Peripheral], args: &[&str]) -> ContainerConfig {
+pub(crate) fn config(kind: &str, devices: &[Peripheral], args: &[&str]) -> ContainerConfig {
     let mut config = ContainerConfig::new(guest(kind));
     config.args = args.iter().map(ToString::to_string).collect();
     config.devices = devices.to_vec();
@@ -20,7 +20,7 @@ fn config(kind: &str, devices: &[Peripheral], args: &[&str]) -> ContainerConfig 
 }
 
 /// Runs the guest to completion, and returns its output and outcome.
-async fn run(kind: &str, devices: &[Peripheral], args: &[&str]) -> (Vec<String>, Outcome) {
+pub(crate) async fn run(kind: &str, devices: &[Peripheral], args: &[&str]) -> (Vec<String>, Outcome) {
     let (container, log) = start(config(kind, devices, args)).await;
     let outcome = container.wait().await;
     (text(&log), outcome)
@@ -33,7 +33,7 @@ async fn assert_output(devices: &[Peripheral], args: &[&str], expected: &[&str])
     }
 }
 
-async fn assert_fails(devices: &[Peripheral], args: &[&str], expected: &str) {
+pub(crate) async fn assert_fails(devices: &[Peripheral], args: &[&str], expected: &str) {
     for kind in KINDS {
         let (output, outcome) = run(kind, devices, args).await;
         assert_eq!(outcome, Outcome::Code(1), "{kind} {args:?}: {output:?}");
@@ -42,7 +42,7 @@ async fn assert_fails(devices: &[Peripheral], args: &[&str], expected: &str) {
 }
 
 /// Waits for a condition that another thread makes true.
-async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+pub(crate) async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let wait = async {
         while !condition() {
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;

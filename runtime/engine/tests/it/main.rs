@@ -7,6 +7,7 @@ mod cpu;
 mod devices;
 mod exec;
 mod fakes;
+mod fieldbus;
 mod files;
 mod guests;
 mod images;

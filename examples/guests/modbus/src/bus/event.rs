@@ -3,8 +3,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use mqtt_client::link::LinkError;
+
 use crate::command::Rejection;
-use crate::link::LinkError;
 use crate::map::Device;
 use crate::value::Value;
 

@@ -10,11 +10,12 @@ mod tests;
 
 use std::time::Duration;
 
+use mqtt_client::link::{Link, Wakeup};
+
 pub(crate) use self::event::{Event, Failure, Outcome, Reading, Write, WriteError};
 use self::frame::{Request, Response};
 pub(crate) use self::poller::Poller;
 use crate::command::Rejection;
-use crate::link::{Link, Wakeup};
 use crate::map::{Endpoint, Map};
 
 /// Maximum number of waiting writes for one device.

@@ -2,8 +2,9 @@
 
 use std::rc::Rc;
 
+use mqtt_client::link::fake::FakeLink;
+
 use super::*;
-use crate::link::fake::FakeLink;
 use crate::map::Device;
 use crate::map::tests::device;
 use crate::value::Value;

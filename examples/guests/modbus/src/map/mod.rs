@@ -9,8 +9,9 @@ use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
+use mqtt_client::link::Address;
+
 pub(crate) use self::file::MapFile;
-use crate::link::Address;
 
 pub(crate) type Map = Vec<Rc<Device>>;
 

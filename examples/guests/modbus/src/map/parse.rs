@@ -4,8 +4,9 @@ use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
+use mqtt_client::link::Address;
+
 use super::{Device, Endpoint, Kind, Map, Order, Register, Table, WriteFunction};
-use crate::link::Address;
 use crate::yaml::{self, Field, Fields, Node, Result};
 
 const MAX_DEVICES: usize = 256;

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use husk_api::duration::ConfigDuration;
 use husk_engine::PeripheralKind;
+use husk_engine::internal::can::DOMAIN as CAN_DOMAIN;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, Visitor};
 use serde::{Deserialize, Serialize};
 
@@ -327,7 +328,7 @@ impl<'de> Deserialize<'de> for NamedPeripherals {
 fn bad_name(name: &str) -> String {
     let domains = PeripheralKind::ALL.map(PeripheralKind::domain).join(", ");
     format!(
-        "husk.devices[{name}]: a device is called KIND/NAME, where KIND is one of {domains}, and NAME has letters, digits, `-`, `_` and `.`, \
-         63 at most"
+        "husk.devices[{name}]: a device is called KIND/NAME, where KIND is one of {domains}, {CAN_DOMAIN}, and NAME has \
+         letters, digits, `-`, `_` and `.`, 63 at most"
     )
 }

@@ -5,9 +5,11 @@
 //! their safe state when the container exits. This module periodically checks that they are present, because a missing
 //! one cannot be allocated.
 
+pub(crate) mod can;
 pub mod config;
 pub(crate) mod line;
 pub(crate) mod linux;
+pub(crate) mod pin;
 mod usb;
 
 use std::collections::BTreeMap;
@@ -16,6 +18,7 @@ use std::time::Duration;
 
 use husk_core::quantity::{Notation, Quantity};
 use husk_core::spec::ResourceList;
+use husk_engine::internal::can::DOMAIN as CAN_DOMAIN;
 use husk_engine::{Peripheral, PeripheralKind};
 use husk_util::internal::idle;
 use k8s_openapi::api::core::v1::Container;
@@ -191,9 +194,14 @@ impl Peripherals {
 fn claims(container: &Container) -> impl Iterator<Item = &str> {
     let limits = container.resources.iter().flat_map(|resources| resources.limits.iter().flatten());
     let claimed = limits.filter(|(name, amount)| {
-        PeripheralKind::of_resource(name).is_some() && !Quantity::parse(&amount.0).is_ok_and(|amount| amount.is_zero())
+        is_peripheral(name) && !Quantity::parse(&amount.0).is_ok_and(|amount| amount.is_zero())
     });
     claimed.map(|(name, _)| name.as_str())
+}
+
+fn is_peripheral(resource: &str) -> bool {
+    let is_can = resource.split_once('/').is_some_and(|(domain, _)| domain == CAN_DOMAIN);
+    is_can || PeripheralKind::of_resource(resource).is_some()
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use tokio::io::unix::AsyncFd;
 
 use super::{registered, with_path};
 use crate::host::peripherals::config::{Direction, GpioLine, LineId, PinState};
+use crate::host::peripherals::pin::{Bias, PinSettings};
 
 /// The consumer label, which `gpioinfo` shows.
 const CONSUMER: &str = "husk";
@@ -26,13 +27,13 @@ const ONLY_LINE: u64 = 1;
 // The kernel ABI has the same sizes on 32-bit and 64-bit targets. Fail the build on a target where they differ.
 const _: () = assert!(EVENT_SIZE == 48 && size_of::<LineRequest>() == 592 && size_of::<v2::LineInfo>() == 256);
 
-pub(super) fn open(configuration: &GpioLine) -> Result<Hardware, String> {
+pub(super) fn open(configuration: &GpioLine, settings: &PinSettings) -> Result<Hardware, String> {
     let path = configuration.chip();
     let failed = with_path(&path);
     let chip = File::open(&path).map_err(|error| failed(error.to_string()))?;
     let offset = find(&chip, &configuration.line).map_err(&failed)?;
     let request_line = |flags: LineFlags, is_high: bool| {
-        v2::get_line(&chip, request(offset, flags, is_high)).map(Line).map_err(|error| {
+        v2::get_line(&chip, request(offset, flags, is_high, settings)).map(Line).map_err(|error| {
             let info = v2::get_line_info(&chip, offset).ok().filter(|info| info.flags.contains(LineFlags::USED));
             let holder = info.map(|info| match info.consumer.is_empty() {
                 true => " (in use by another consumer)".to_owned(),
@@ -60,7 +61,13 @@ pub(super) fn open(configuration: &GpioLine) -> Result<Hardware, String> {
                     Ok(Hardware::input(line, active_low, Some(Box::new(Events::Unregistered(events.into())))))
                 }
                 // The chip may not support interrupts. Retry without edge detection.
-                Err(_) => Ok(Hardware::input(request_line(LineFlags::INPUT, false)?, active_low, None)),
+                Err(_) => match request_line(LineFlags::INPUT, false) {
+                    Ok(line) => Ok(Hardware::input(line, active_low, None)),
+                    Err(error) if *settings == PinSettings::default() => Err(error),
+                    Err(error) => {
+                        Err(format!("{error}; check that the chip supports the configured bias and debounce"))
+                    }
+                },
             }
         }
     }
@@ -81,10 +88,19 @@ fn find(chip: &File, id: &LineId) -> Result<u32, String> {
 }
 
 /// Builds the request for one line. An output has its initial level from the moment it is requested.
-fn request(offset: u32, flags: LineFlags, is_high: bool) -> LineRequest {
+fn request(offset: u32, flags: LineFlags, is_high: bool, settings: &PinSettings) -> LineRequest {
     let mut request = LineRequest { consumer: CONSUMER.into(), num_lines: 1, ..LineRequest::default() };
     request.offsets.set(0, offset);
-    request.config.flags = flags;
+    request.config.flags = flags
+        | match settings.bias {
+            Some(Bias::PullUp) => LineFlags::BIAS_PULL_UP,
+            Some(Bias::PullDown) => LineFlags::BIAS_PULL_DOWN,
+            Some(Bias::Disabled) => LineFlags::BIAS_DISABLED,
+            None => LineFlags::empty(),
+        };
+    if let Some(period) = settings.debounce_us() {
+        request.config.add_debounce(period, ONLY_LINE);
+    }
     if flags.contains(LineFlags::OUTPUT) {
         request.config.add_values(&level(is_high));
     }
@@ -189,11 +205,21 @@ mod tests {
     #[test]
     fn output_request_carries_initial_level() {
         for is_high in [false, true] {
-            let line_request = request(5, LineFlags::OUTPUT, is_high);
+            let line_request = request(5, LineFlags::OUTPUT, is_high, &PinSettings::default());
             assert_eq!((line_request.num_lines, line_request.offsets.get(0), line_request.config.num_attrs), (1, 5, 1));
             let first = line_request.config.attr(0);
             assert_eq!((first.mask, first.attr.to_value()), (1, Some(v2::LineAttributeValue::Values(is_high.into()))));
         }
+    }
+
+    #[test]
+    fn input_request_carries_bias_and_debounce() {
+        let settings = husk_api::parse_settings("{bias: pullUp, debounce: 20ms}").expect("valid");
+        let config = request(5, LineFlags::INPUT, false, &settings).config;
+        assert_eq!((config.flags, config.num_attrs), (LineFlags::INPUT | LineFlags::BIAS_PULL_UP, 1));
+
+        let period = v2::LineAttributeValue::DebouncePeriod(20_000);
+        assert_eq!((config.attr(0).mask, config.attr(0).attr.to_value()), (1, Some(period)));
     }
 
     #[tokio::test]

@@ -1,6 +1,8 @@
 //! Linux drivers for the configured peripherals.
 
 mod adc;
+pub(crate) mod can;
+mod drain;
 mod gpio;
 mod i2c;
 mod line;
@@ -19,17 +21,25 @@ use husk_engine::internal::with_connection_check;
 use husk_engine::{Hardware, Peripheral, PeripheralKind};
 use tokio::io::unix::AsyncFd;
 
+use self::drain::Drainer;
 use crate::host::peripherals::config::PeripheralConfiguration;
 use crate::host::peripherals::line::LineSettings;
+use crate::host::peripherals::pin::PinSettings;
 use crate::host::peripherals::usb::Selector;
 
 /// Creates the peripheral with the given name and configuration.
 pub fn peripheral(name: &str, configuration: &PeripheralConfiguration) -> Peripheral {
-    peripheral_with_line(name, configuration, LineSettings::default())
+    peripheral_with_settings(name, configuration, LineSettings::default(), PinSettings::default())
 }
 
-/// Like [`peripheral`]. A serial port gets the line settings each time it is opened.
-pub fn peripheral_with_line(name: &str, configuration: &PeripheralConfiguration, line: LineSettings) -> Peripheral {
+/// Like [`peripheral`]. A serial port or a pin gets its settings each time it is opened.
+pub fn peripheral_with_settings(
+    name: &str,
+    configuration: &PeripheralConfiguration,
+    line: LineSettings,
+    pin: PinSettings,
+) -> Peripheral {
+    let options = Options { line, pin, drainer: Drainer::default() };
     let label = name.split_once('/').map_or(name, |(_, label)| label);
     let configuration = configuration.clone();
     let kind = match &configuration {
@@ -41,28 +51,33 @@ pub fn peripheral_with_line(name: &str, configuration: &PeripheralConfiguration,
         PeripheralConfiguration::Serial(port) => {
             let check = serial::availability_check(port.clone(), line);
             let kind = PeripheralKind::Serial;
-            return Peripheral::with_probe(kind, label, move || open(kind, &configuration, &line), check);
+            return Peripheral::with_probe(kind, label, move || open(kind, &configuration, &options), check);
         }
     };
-    Peripheral::new(kind, label, move || open(kind, &configuration, &line))
+    Peripheral::new(kind, label, move || open(kind, &configuration, &options))
 }
 
-fn open(
-    kind: PeripheralKind,
-    configuration: &PeripheralConfiguration,
-    line: &LineSettings,
-) -> Result<Hardware, String> {
+/// The inputs of opening a peripheral, besides its `PeripheralConfiguration`.
+struct Options {
+    line: LineSettings,
+    pin: PinSettings,
+    drainer: Drainer,
+}
+
+fn open(kind: PeripheralKind, configuration: &PeripheralConfiguration, options: &Options) -> Result<Hardware, String> {
     let mut configuration = configuration.clone();
     let location = configuration.location_mut();
     *location = resolve(kind, location)?;
 
     let (hardware, file) = match configuration {
-        PeripheralConfiguration::Gpio(line) => (gpio::open(&line)?, line.chip()),
+        PeripheralConfiguration::Gpio(line) => (gpio::open(&line, &options.pin)?, line.chip()),
         PeripheralConfiguration::I2c(bus) => (i2c::open(&bus)?, bus.path),
         PeripheralConfiguration::Spi(chip) => (spi::open(&chip)?, chip.path),
         PeripheralConfiguration::Pwm(channel) => (pwm::open(&channel)?, channel.chip()),
         PeripheralConfiguration::Adc(channel) => (adc::open(&channel)?, channel.device()),
-        PeripheralConfiguration::Serial(port) => (serial::open(&port, line)?, port.path),
+        PeripheralConfiguration::Serial(port) => {
+            (serial::open(&port, &options.line, options.drainer.clone())?, port.path)
+        }
     };
 
     // Hardware that is plugged in again may get the same name, but its file has a new inode.

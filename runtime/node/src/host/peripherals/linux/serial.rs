@@ -12,6 +12,7 @@ use husk_engine::{Hardware, PeripheralKind};
 use tokio::io::unix::AsyncFd;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 
+use super::drain::Drainer;
 use super::line::{self, LineError};
 use super::{registered, resolve, with_path};
 use crate::host::peripherals::config::SerialPort;
@@ -20,14 +21,16 @@ use crate::serial::serial_port;
 
 struct Terminal(Arc<AsyncFd<OwnedFd>>);
 
-pub(super) fn open(configuration: &SerialPort, settings: &LineSettings) -> Result<Hardware, String> {
+pub(super) fn open(configuration: &SerialPort, settings: &LineSettings, drainer: Drainer) -> Result<Hardware, String> {
     let failed = with_path(&configuration.path);
     let file = serial_port(&configuration.path, configuration.baud_rate).map_err(&failed)?;
     line::apply(&file, settings).map_err(with_path(&configuration.path))?;
     let file = Arc::new(registered(file.into()).map_err(failed)?);
 
+    let drain = drainer.into_drain(file.clone(), configuration.baud_rate);
+
     // A terminal that has hung up reports `EPOLLERR`.
-    Ok(serial_with_hang_up(Terminal(file.clone()), async move { drop(file.ready(Interest::ERROR).await) }))
+    Ok(serial_with_hang_up(Terminal(file.clone()), async move { drop(file.ready(Interest::ERROR).await) }, drain))
 }
 
 /// Returns a function that checks whether a port is usable. Opening and closing a port toggles DTR, which resets an

@@ -6,15 +6,21 @@ use std::time::Duration;
 
 use super::{Link, LinkError, Wakeup};
 
+/// The state of a [`FakeLink`].
 #[derive(Default)]
-pub(crate) struct Wire {
-    pub(crate) incoming: Vec<u8>,
-    pub(crate) sent: Vec<u8>,
-    pub(crate) is_cut: bool,
-    pub(crate) closes: usize,
+pub struct Wire {
+    /// The bytes that the link has yet to receive.
+    pub incoming: Vec<u8>,
+    /// The bytes that the link has sent.
+    pub sent: Vec<u8>,
+    /// Whether opening and receiving fail.
+    pub is_cut: bool,
+    /// Number of times that the link was closed.
+    pub closes: usize,
 }
 
-pub(crate) type FakeLink = Rc<RefCell<Wire>>;
+/// A link in memory. Clones share their [`Wire`].
+pub type FakeLink = Rc<RefCell<Wire>>;
 
 impl Link for FakeLink {
     fn open(&mut self, _: Duration) -> Result<bool, LinkError> {

@@ -7,22 +7,27 @@ use std::time::Duration;
 
 use guest_support::net::{self, Interest, Lookup};
 
-use super::{Link, LinkError, TICK, Wakeup};
+use super::{Link, LinkError, Wakeup};
 
+/// Interval for polling a name lookup, which has no descriptor to wait for.
+const LOOKUP_INTERVAL: Duration = Duration::from_millis(10);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Timeout for connecting to one address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The address of a TCP server.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Address {
-    pub(crate) host: String,
-    pub(crate) port: u16,
+pub struct Address {
+    /// A name or an IP address.
+    pub host: String,
+    /// The TCP port.
+    pub port: u16,
 }
 
 impl Address {
     /// Parses `HOST[:PORT]`.
-    pub(crate) fn parse(text: &str, default_port: u16) -> Option<Self> {
+    pub fn parse(text: &str, default_port: u16) -> Option<Self> {
         let (host, port) = net::split_authority(text).filter(|(host, port)| host.len() <= 254 && *port != Some(0))?;
         Some(Self { host: host.to_ascii_lowercase(), port: port.unwrap_or(default_port) })
     }
@@ -35,13 +40,15 @@ enum State {
     Open { stream: TcpStream, unsent: Vec<u8> },
 }
 
-pub(crate) struct TcpLink {
+/// A link to a TCP server.
+pub struct TcpLink {
     address: Address,
     state: State,
 }
 
 impl TcpLink {
-    pub(crate) fn new(address: Address) -> Self {
+    /// Creates a closed link.
+    pub fn new(address: Address) -> Self {
         Self { address, state: State::Closed }
     }
 
@@ -129,7 +136,7 @@ impl Link for TcpLink {
     fn register(&self, wakeup: &mut Wakeup) {
         match &self.state {
             State::Closed => {}
-            State::Resolving { .. } => wakeup.within(5 * TICK),
+            State::Resolving { .. } => wakeup.within(LOOKUP_INTERVAL),
             State::Connecting { stream, .. } => wakeup.descriptors.push((stream.as_raw_fd(), Interest::Write)),
             State::Open { stream, unsent } => {
                 let interest = if unsent.is_empty() { Interest::Read } else { Interest::Write };

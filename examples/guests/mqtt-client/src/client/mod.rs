@@ -13,7 +13,7 @@ use husk_guest::{info, warn};
 use mqttbytes::QoS;
 use mqttbytes::v4::{self, ConnectReturnCode, Packet, Publish, SubscribeReasonCode};
 
-use self::buffer::Buffer;
+pub use self::buffer::Buffer;
 use crate::link::{Link, LinkError, Wakeup};
 
 const KEEP_ALIVE: Duration = Duration::from_secs(60);
@@ -26,13 +26,17 @@ const MAX_PACKET: usize = 2048;
 
 const SUBSCRIBE_ID: u16 = u16::MAX;
 
+/// The settings of a [`Client`].
 #[derive(Clone, Default)]
-pub(crate) struct Options {
-    pub(crate) client_id: String,
+pub struct Options {
+    /// The MQTT client identifier.
+    pub client_id: String,
     /// The user name, which is empty for an anonymous connection.
-    pub(crate) username: String,
-    pub(crate) password: String,
-    pub(crate) buffer_bytes: usize,
+    pub username: String,
+    /// The password of `username`.
+    pub password: String,
+    /// Maximum size of the unacknowledged messages.
+    pub buffer_bytes: usize,
 }
 
 #[derive(Debug, PartialEq, thiserror::Error)]
@@ -74,12 +78,14 @@ struct Session {
     deadline: Option<Duration>,
 }
 
-pub(crate) struct Client {
+/// An MQTT client that buffers its messages until the broker has acknowledged them.
+pub struct Client {
     link: Box<dyn Link>,
     options: Options,
-    pub(crate) buffer: Buffer,
+    /// The unacknowledged messages.
+    pub buffer: Buffer,
     /// The topic filter to subscribe to.
-    pub(crate) filter: Option<String>,
+    pub filter: Option<String>,
     session: Session,
     retry_at: Duration,
     backoff: Duration,
@@ -88,7 +94,8 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub(crate) fn new(link: Box<dyn Link>, options: Options) -> Self {
+    /// Creates a client, which connects in [`advance`](Self::advance).
+    pub fn new(link: Box<dyn Link>, options: Options) -> Self {
         Self {
             link,
             buffer: Buffer::new(options.buffer_bytes),
@@ -101,11 +108,13 @@ impl Client {
         }
     }
 
-    pub(crate) fn is_connected(&self) -> bool {
+    /// Returns whether the broker has accepted the current connection.
+    pub fn is_connected(&self) -> bool {
         self.session.phase == Phase::Connected
     }
 
-    pub(crate) fn publish(&mut self, topic: &str, payload: &str) {
+    /// Buffers a message for delivery at QoS 1. A full buffer drops its oldest message.
+    pub fn publish(&mut self, topic: &str, payload: &str) {
         let before = self.buffer.dropped;
         self.buffer.push(Publish::new(topic, QoS::AtLeastOnce, payload));
 
@@ -119,7 +128,7 @@ impl Client {
     }
 
     /// Makes progress without blocking, and returns the messages that have arrived.
-    pub(crate) fn advance(&mut self, now: Duration, wakeup: &mut Wakeup) -> Vec<Publish> {
+    pub fn advance(&mut self, now: Duration, wakeup: &mut Wakeup) -> Vec<Publish> {
         let mut messages = Vec::new();
         if now >= self.retry_at
             && let Err(error) = self.exchange(now, &mut messages)
@@ -141,12 +150,13 @@ impl Client {
     }
 
     /// Ends the back-off, for a last attempt to deliver the buffer.
-    pub(crate) fn retry_now(&mut self) {
+    pub fn retry_now(&mut self) {
         self.retry_at = Duration::ZERO;
         self.backoff = MIN_BACKOFF;
     }
 
-    pub(crate) fn disconnect(mut self) {
+    /// Ends the session cleanly.
+    pub fn disconnect(mut self) {
         let mut packet = BytesMut::new();
         if self.is_connected() && v4::Disconnect.write(&mut packet).is_ok() {
             // The connection ends either way.

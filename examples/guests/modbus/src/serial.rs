@@ -1,19 +1,25 @@
 //! A serial port of the node as a [`Link`].
 
+use std::fs::File;
+use std::os::fd::AsRawFd as _;
 use std::time::Duration;
 
+use guest_support::net::Interest;
 use husk_guest::devices::{Serial, SerialError};
+use mqtt_client::link::{Link, LinkError, Wakeup};
 
-use super::{Link, LinkError, TICK, Wakeup};
+/// Interval for polling a port that has no poll file, as on older agents.
+const TICK: Duration = Duration::from_millis(2);
 
 pub(crate) struct SerialLink {
     name: String,
     port: Option<Serial>,
+    poll_file: Option<File>,
 }
 
 impl SerialLink {
     pub(crate) fn new(name: &str) -> Self {
-        Self { name: name.to_owned(), port: None }
+        Self { name: name.to_owned(), port: None, poll_file: None }
     }
 
     fn error(&self, error: SerialError) -> LinkError {
@@ -24,7 +30,9 @@ impl SerialLink {
 impl Link for SerialLink {
     fn open(&mut self, _: Duration) -> Result<bool, LinkError> {
         if self.port.is_none() {
-            self.port = Some(Serial::open(&self.name).map_err(|error| LinkError(error.to_string().into()))?);
+            let port = Serial::open(&self.name).map_err(|error| LinkError(error.to_string().into()))?;
+            self.poll_file = port.poll_file().ok();
+            self.port = Some(port);
 
             // Opening succeeds even while the adapter is unplugged, but reading does not.
             self.receive()?;
@@ -47,9 +55,13 @@ impl Link for SerialLink {
 
     fn close(&mut self) {
         self.port = None;
+        self.poll_file = None;
     }
 
     fn register(&self, wakeup: &mut Wakeup) {
-        wakeup.within(TICK);
+        match &self.poll_file {
+            Some(file) => wakeup.descriptors.push((file.as_raw_fd(), Interest::Read)),
+            None => wakeup.within(TICK),
+        }
     }
 }

@@ -10,16 +10,20 @@ const WINDOW: usize = 64;
 /// Bytes that a message needs in addition to its topic and payload.
 const OVERHEAD: usize = 96;
 
+/// A bounded queue of messages.
 #[derive(Default)]
-pub(crate) struct Buffer {
+pub struct Buffer {
     /// The messages, oldest first. The first `in_flight` have been sent on the current connection.
     messages: VecDeque<Publish>,
     in_flight: usize,
     capacity: usize,
     packet_id: u16,
-    pub(crate) bytes: usize,
-    pub(crate) acknowledged: u64,
-    pub(crate) dropped: u64,
+    /// Size of the queued messages.
+    pub bytes: usize,
+    /// Number of messages that the broker has acknowledged.
+    pub acknowledged: u64,
+    /// Number of messages that did not fit.
+    pub dropped: u64,
 }
 
 impl Buffer {
@@ -27,7 +31,13 @@ impl Buffer {
         Self { capacity, ..Self::default() }
     }
 
-    pub(crate) fn len(&self) -> usize {
+    /// Returns whether the broker has acknowledged every message that was not dropped.
+    pub fn is_empty(&self) -> bool {
+        self.messages.is_empty()
+    }
+
+    /// Returns the number of queued messages.
+    pub fn len(&self) -> usize {
         self.messages.len()
     }
 

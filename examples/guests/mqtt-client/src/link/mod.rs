@@ -1,8 +1,6 @@
 //! Non-blocking byte streams that can be reopened.
 
-#[cfg(test)]
-pub(crate) mod fake;
-mod serial;
+pub mod fake;
 mod tcp;
 
 use std::os::fd::RawFd;
@@ -10,19 +8,15 @@ use std::time::Duration;
 
 use guest_support::net::Interest;
 
-pub(crate) use self::serial::SerialLink;
-pub(crate) use self::tcp::{Address, TcpLink};
-
-/// Interval for polling serial ports and name lookups, which have no descriptor to wait for.
-const TICK: Duration = Duration::from_millis(2);
+pub use self::tcp::{Address, TcpLink};
 
 /// A failure of a link. The message names the peer.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct LinkError(std::rc::Rc<str>);
+pub struct LinkError(pub std::rc::Rc<str>);
 
 /// A byte stream to a peer. After an error, the caller must [`close`](Self::close) it.
-pub(crate) trait Link {
+pub trait Link {
     /// Starts or continues to open the link, and returns whether it is open. An attempt ends within a bounded time.
     fn open(&mut self, now: Duration) -> Result<bool, LinkError>;
 
@@ -32,6 +26,7 @@ pub(crate) trait Link {
     /// Sends bytes over an open link. Later calls send the part that the peer does not accept at once.
     fn send(&mut self, bytes: &[u8]) -> Result<(), LinkError>;
 
+    /// Closes the link, and discards unsent bytes.
     fn close(&mut self);
 
     /// Adds the conditions under which the link can make progress.
@@ -39,13 +34,16 @@ pub(crate) trait Link {
 }
 
 /// The conditions that end the main loop's next wait.
-pub(crate) struct Wakeup {
-    pub(crate) descriptors: Vec<(RawFd, Interest)>,
-    pub(crate) timeout: Duration,
+pub struct Wakeup {
+    /// The descriptors to poll.
+    pub descriptors: Vec<(RawFd, Interest)>,
+    /// The longest time to wait.
+    pub timeout: Duration,
 }
 
 impl Wakeup {
-    pub(crate) fn within(&mut self, timeout: Duration) {
+    /// Shortens the wait to at most `timeout`.
+    pub fn within(&mut self, timeout: Duration) {
         self.timeout = self.timeout.min(timeout);
     }
 }

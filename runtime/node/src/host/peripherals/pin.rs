@@ -1,0 +1,59 @@
+//! The bias and the debouncing of a GPIO input.
+
+use husk_api::duration::ConfigDuration;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use super::config::Direction;
+
+/// The fields of a pin's entry in `husk.devices` that [`GpioLine`](super::config::GpioLine) lacks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct PinSettings {
+    // These five are listed so that the error for an unknown field names all valid ones.
+    chip: IgnoredAny,
+    line: IgnoredAny,
+    direction: IgnoredAny,
+    active_low: IgnoredAny,
+    safe: IgnoredAny,
+    /// If unset, the line keeps its bias.
+    pub(super) bias: Option<Bias>,
+    /// Time for which a new level must be stable before it is reported.
+    pub(super) debounce: Option<ConfigDuration>,
+}
+
+/// The internal resistor of a line.
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Bias {
+    PullUp,
+    PullDown,
+    Disabled,
+}
+
+/// A setting of a pin that is out of range or contradicts its direction.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidPinSetting {
+    /// The pin is an output, whose bias follows its safe level.
+    #[error("{0}: applies only to inputs; remove it, or set `direction: input`")]
+    Output(&'static str),
+    /// The debounce period is out of range.
+    #[error("debounce: must be from 1us to 10s")]
+    Debounce,
+}
+
+impl PinSettings {
+    /// Checks the constraints that the types cannot express.
+    pub fn check(&self, direction: Direction) -> Result<(), InvalidPinSetting> {
+        match (direction, self.bias, self.debounce_us()) {
+            (Direction::Output, Some(_), _) => Err(InvalidPinSetting::Output("bias")),
+            (Direction::Output, _, Some(_)) => Err(InvalidPinSetting::Output("debounce")),
+            (_, _, Some(0 | 10_000_001..)) => Err(InvalidPinSetting::Debounce),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn debounce_us(&self) -> Option<u32> {
+        self.debounce.map(|period| u32::try_from(period.0.as_micros()).unwrap_or(u32::MAX))
+    }
+}
