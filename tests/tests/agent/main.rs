@@ -15,6 +15,7 @@ mod backups;
 mod bad_pods;
 mod bad_requests;
 mod bundles;
+mod can;
 mod claims;
 mod client;
 mod clocks;

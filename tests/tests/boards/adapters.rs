@@ -56,8 +56,9 @@ fn assert_connected(board: &Board, label: &str, id: &str) {
     assert_eq!(crate::api::app(&board.wait_until_ready(POD))["restartCount"], 0);
     until(&format!("{label} reaches {id}"), || {
         // The command fails until the kernel has detected the adapter.
-        board.kubectl(&["exec", POD, "--", "device-tool", "send", label, label]).output().expect("kubectl starts");
-        std::fs::read_to_string(board.workstation.path(id)).ok().filter(|output| output.contains(label))
+        let mut command = board.kubectl(&["exec", POD, "--", "device-tool", "send", label, label, "flush", label]);
+        let is_drained = command.output().expect("kubectl starts").status.success();
+        std::fs::read_to_string(board.workstation.path(id)).ok().filter(|output| is_drained && output.contains(label))
     });
 }
 

@@ -4,6 +4,7 @@
 use serde_json::json;
 
 use crate::board::{Board, until};
+use crate::cluster::CONFIG;
 use crate::kind::BOARD_SPEC;
 use crate::monitor::{LineSocket, Monitor};
 use crate::workstation::Workstation;
@@ -113,4 +114,31 @@ fn examples_drive_pins_from_bus_on_smallest_machine() {
     board.wait_for_console("Power down");
     assert_eq!(pins(&mut monitor).map(|pins| pins & (RELAY | LED)), Some(0));
     assert!(!board.console().contains("the agent exited"));
+}
+
+// spec: RES-14
+#[test]
+fn debounced_input_ignores_short_pulses() {
+    if BOARD_SPEC.has_kernel_module("gpio-husk-sim") {
+        return husk_prerequisites::not_applicable("the board has no inputs");
+    }
+
+    let workstation = Workstation::new();
+    workstation.bundle("data/bundles/pods.tar", DOORBELL, &BOARD_SPEC.code);
+    let button = format!("{{chip: gpiochip0, line: {BUTTON}, direction: input, bias: pullDown, debounce: 5s}}");
+    workstation.write("data/config.yaml", format!("{CONFIG}  devices: {{gpio.husk.dev/button: {button}}}\n"));
+
+    let mut board = Board::new(workstation);
+    board.add_args("-qtest unix:wires,server=on,wait=off -qtest-log none");
+    let chip = Monitor::power_on_and_connect(&mut board).chip();
+    let mut qtest = LineSocket::connect(&board.workstation.path("wires"));
+    board.wait_for_log("doorbell-husk", "watching");
+
+    // Without debouncing, the first pulse would make the pod print both edges.
+    for level in [1, 0, 1, 0, 1] {
+        qtest.send(&format!("set_irq_in {chip} unnamed-gpio-in {BUTTON} {level}"));
+        assert_eq!(qtest.line().trim(), "OK");
+        std::thread::sleep(std::time::Duration::from_millis(100));
+    }
+    assert_eq!(board.wait_for_log("doorbell-husk", "rising"), "low\nwatching\nrising\n");
 }

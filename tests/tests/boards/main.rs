@@ -20,6 +20,7 @@ mod api;
 mod board;
 mod boot;
 mod budget;
+mod can;
 mod card;
 mod cluster;
 mod compiler;
