@@ -65,9 +65,10 @@ fn controllers_exchange_frames_and_survive_unplugging() {
     let filters = ["100:700", "18FEF100:1FFFFF00"];
     let Some((board, mut monitor)) = boot("kvaser_pci", devices, &filters, Some(CONTROLLERS)) else { return };
 
-    // The kernel brings a controller up only after its bit rate has been set.
-    board.send_frames(&["123#0102030405060708", "200#FF", "1FF#R3", "18FEF1AB#CAFE"]);
-    assert_eq!(board.wait_for_log(RECEIVER, "CAFE"), "123#0102030405060708\n1FF#R3\n18FEF1AB#CAFE\n");
+    // The kernel brings a controller up only after its bit rate has been set. A remote frame of a length other than
+    // 0 would corrupt the receive FIFO of QEMU's controller.
+    board.send_frames(&["123#0102030405060708", "200#FF", "1FF#R0", "18FEF1AB#CAFE"]);
+    assert_eq!(board.wait_for_log(RECEIVER, "CAFE"), "123#0102030405060708\n1FF#R0\n18FEF1AB#CAFE\n");
     board.assert_frame_is_refused("123##001", "not in FD mode");
 
     assert_eq!(monitor.execute_hmp("device_del card"), "");

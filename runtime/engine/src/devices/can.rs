@@ -49,17 +49,19 @@ impl OpenBus {
             return Ok(connection);
         }
 
-        let connection = self.opened.with(|hardware| match &hardware.0 {
-            Driver::Can(connection) => Some(connection.clone()),
-            _ => None,
-        });
-        let connection = connection.await.flatten().ok_or(ErrorCode::Closed)?;
+        let connection = self.apply_filters().await?;
+        Ok(self.state().connection.insert(connection).clone())
+    }
 
-        let mut state = self.state();
-        if let Some(filters) = &state.filters {
-            connection.narrow(filters)?;
-        }
-        Ok(state.connection.insert(connection).clone())
+    /// Returns the peripheral's current connection, after applying the handle's filters to it.
+    async fn apply_filters(&self) -> Result<Arc<Connection>, ErrorCode> {
+        let filters = self.state().filters.clone();
+        let applied = self.opened.with(move |hardware| {
+            let Driver::Can(connection) = &hardware.0 else { return Err(ErrorCode::Other) };
+            filters.map_or(Ok(()), |filters| connection.narrow(&filters))?;
+            Ok(connection.clone())
+        });
+        applied.await.unwrap_or(Err(ErrorCode::Closed))
     }
 
     /// Makes the operation after a `closed` error connect again.
@@ -83,15 +85,14 @@ impl OpenBus {
     }
 
     /// Sets the filters. While the interface is down, they are kept for the next connection.
-    pub(super) fn set_filters(&self, filters: Vec<Filter>) -> Result<(), ErrorCode> {
+    pub(super) async fn set_filters(&self, filters: Vec<Filter>) -> Result<(), ErrorCode> {
         check_filters(&filters)?;
+        self.state().filters = Some(filters);
 
-        let mut state = self.state();
-        match state.connection.as_ref().map(|connection| connection.narrow(&filters)) {
-            None | Some(Ok(()) | Err(ErrorCode::Closed)) => state.filters = Some(filters),
-            Some(Err(error)) => return Err(error),
+        match self.apply_filters().await {
+            Ok(_) | Err(ErrorCode::Closed) => Ok(()),
+            Err(error) => Err(error),
         }
-        Ok(())
     }
 }
 
@@ -129,7 +130,8 @@ impl HostCanBus for Guest {
         this: Resource<OpenBus>,
         filters: Vec<Filter>,
     ) -> wasmtime::Result<Result<(), ErrorCode>> {
-        Ok(self.get_resource(&this)?.set_filters(filters))
+        let bus = self.get_resource(&this)?;
+        Ok(bus.set_filters(filters).await)
     }
 
     async fn subscribe(&mut self, this: Resource<OpenBus>) -> wasmtime::Result<Resource<DynPollable>> {

@@ -23,7 +23,7 @@ pub trait Socket: Send + Sync {
     /// Queues a valid frame for transmission.
     fn try_send(&self, frame: &Frame) -> Result<(), ErrorCode>;
 
-    /// Makes the driver queue only the frames that match one of the filters.
+    /// Makes the driver queue only the frames that match one of the filters. May block, and so may dropping it.
     fn set_filters(&self, filters: &[Filter]) -> Result<(), ErrorCode>;
 }
 
@@ -77,7 +77,8 @@ pub(super) fn check_filters(filters: &[Filter]) -> Result<(), ErrorCode> {
 
 /// A CAN socket that enforces the container's permissions, and can be closed while guests have handles to it.
 pub(super) struct Connection {
-    socket: Box<dyn Socket>,
+    /// `None` only while the connection is dropped.
+    socket: Option<Box<dyn Socket>>,
     permissions: Permissions,
     receiver: Mutex<Receiver>,
     /// Admits one waiter, because another would not notice that the first has set `Receiver::pending`.
@@ -97,7 +98,7 @@ impl Connection {
     /// Wraps a socket whose filters are those of `permissions.receive`.
     pub(super) fn new(socket: Box<dyn Socket>, permissions: Permissions) -> Self {
         Self {
-            socket,
+            socket: Some(socket),
             receiver: Mutex::new(Receiver { filters: permissions.receive.clone(), pending: None }),
             permissions,
             waiting: tokio::sync::Mutex::new(()),
@@ -121,7 +122,7 @@ impl Connection {
     /// Runs an operation on the socket unless the connection is closed, and closes it if the interface has gone.
     fn while_open<T>(&self, operation: impl FnOnce(&dyn Socket) -> Result<T, ErrorCode>) -> Result<T, ErrorCode> {
         let closed = *self.closed.borrow();
-        let result = closed.map_or_else(|| operation(&*self.socket), Err);
+        let result = closed.map_or_else(|| operation(self.socket.as_deref().ok_or(ErrorCode::Other)?), Err);
         if matches!(result, Err(ErrorCode::Closed)) {
             self.close(ErrorCode::Closed);
         }
@@ -155,10 +156,12 @@ impl Connection {
     pub(super) async fn readable(&self) {
         let _waiting = self.waiting.lock().await;
         let mut closed = self.closed.subscribe();
-        while !self.has_result() {
+        while let Some(socket) = &self.socket
+            && !self.has_result()
+        {
             tokio::select! {
                 _ = closed.changed() => {}
-                () = self.socket.changed() => {}
+                () = socket.changed() => {}
             }
         }
     }
@@ -173,14 +176,23 @@ impl Connection {
         self.while_open(|socket| socket.try_send(frame))
     }
 
-    /// Receives only the permitted frames that also match one of these filters.
+    /// Receives only the permitted frames that also match one of these filters. May block.
     pub(super) fn narrow(&self, filters: &[Filter]) -> Result<(), ErrorCode> {
         let combine = |permitted: Filter| filters.iter().filter_map(move |filter| filter.intersection(&permitted));
         let combined: Vec<Filter> = self.permissions.receive.iter().copied().flat_map(combine).collect();
 
-        let mut receiver = self.receiver();
         self.while_open(|socket| socket.set_filters(&combined))?;
-        receiver.filters = combined;
+        self.receiver().filters = combined;
         Ok(())
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        // The last owner can be a guest's handle, and closing a CAN socket waits for the kernel's lock on interfaces.
+        if tokio::runtime::Handle::try_current().is_ok() {
+            let socket = self.socket.take();
+            crate::task::detach(move || drop(socket));
+        }
     }
 }

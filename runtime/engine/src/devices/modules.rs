@@ -418,13 +418,6 @@ pub(crate) fn add_to_modules(linker: &mut wasmtime::Linker<Guest>) -> wasmtime::
     linker.func_wrap(MODULE, "close", |caller: Caller<'_, Guest>, handle: i32| {
         to_return_value(Call(caller).close(handle))
     })?;
-    linker.func_wrap(
-        MODULE,
-        "can_set_filters",
-        |caller: Caller<'_, Guest>, handle: i32, pointer: i32, count: i32| {
-            to_return_value(Call(caller).can_set_filters(handle, pointer, count))
-        },
-    )?;
     macro_rules! add {
         ($function:ident($($argument:ident: $type:ty),*)) => {
             linker.func_wrap_async(
@@ -449,5 +442,6 @@ pub(crate) fn add_to_modules(linker: &mut wasmtime::Linker<Guest>) -> wasmtime::
     add!(serial_write(handle: i32, pointer: i32, length: i32));
     add!(can_receive(handle: i32, pointer: i32, timeout: i64));
     add!(can_send(handle: i32, pointer: i32));
+    add!(can_set_filters(handle: i32, pointer: i32, count: i32));
     Ok(())
 }

@@ -432,7 +432,7 @@ async fn invalid_arguments_return_error_or_trap() {
         ("a negative handle", "(call $close (i32.const -1))".into(), Outcome::Code(3)),
         ("a handle of another kind", format!("(call $gpio_set {bus} (i32.const 1))"), Outcome::Code(3)),
         ("an output that is watched", format!("(call $gpio_edge {relay} (i64.const 0))"), Outcome::Code(3)),
-        ("no such kind", "(call $open (i32.const 7) (i32.const 0) (i32.const 4))".into(), Outcome::Code(3)),
+        ("no such kind", "(call $open (i32.const 8) (i32.const 0) (i32.const 4))".into(), Outcome::Code(3)),
         (
             "a name beyond its memory",
             "(call $open (i32.const 2) (i32.const 65535) (i32.const 4))".into(),

@@ -79,7 +79,7 @@ impl Call<'_> {
         Ok(0)
     }
 
-    pub(super) fn can_set_filters(&mut self, handle: i32, pointer: i32, count: i32) -> CallResult {
+    pub(super) async fn can_set_filters(&mut self, handle: i32, pointer: i32, count: i32) -> CallResult {
         let bus = self.can_bus(handle)?;
         let count = u32::try_from(count).ok().filter(|count| *count <= MAX_FILTERS).ok_or(Failure::Invalid)?;
         let bytes = self.copy(pointer, count * FILTER_SIZE)?;
@@ -89,7 +89,8 @@ impl Call<'_> {
             let decoded = Filter { id: word(filter), mask: word(&filter[4..]), extended: flags != 0 };
             (flags <= EXTENDED.into()).then_some(decoded)
         });
-        bus.set_filters(filters.collect::<Option<_>>().ok_or(Failure::Invalid)?)?;
+        let filters = filters.collect::<Option<_>>().ok_or(Failure::Invalid)?;
+        bus.set_filters(filters).await?;
         Ok(0)
     }
 }

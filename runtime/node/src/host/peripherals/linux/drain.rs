@@ -6,7 +6,7 @@
 use std::ffi::c_int;
 use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use husk_engine::internal::Drain;
@@ -24,19 +24,26 @@ const MAX_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct Drainer(Arc<Mutex<()>>);
 
 impl Drainer {
-    /// Returns the function that drains an open port.
-    pub(super) fn into_drain(self, port: Arc<AsyncFd<OwnedFd>>, baud_rate: u32) -> Drain {
+    /// Returns the function that drains an open port. Its future must not be the last owner of the port, because
+    /// closing one with unsent output blocks.
+    pub(super) fn into_drain(self, port: Weak<AsyncFd<OwnedFd>>, baud_rate: u32) -> Drain {
         Box::new(move || Box::pin(self.clone().drain(port.clone(), baud_rate)))
     }
 
-    async fn drain(self, port: Arc<AsyncFd<OwnedFd>>, baud_rate: u32) -> io::Result<()> {
-        while let queued @ 1.. = queued_bytes(port.get_ref())? {
+    async fn drain(self, port: Weak<AsyncFd<OwnedFd>>, baud_rate: u32) -> io::Result<()> {
+        let open_port = || port.upgrade().ok_or(io::ErrorKind::BrokenPipe);
+        loop {
+            let queued = queued_bytes(open_port()?.get_ref())?;
+            if queued == 0 {
+                break;
+            }
             let remaining = Duration::from_secs(queued * MIN_BITS_PER_BYTE) / baud_rate.max(1);
             tokio::time::sleep(remaining.clamp(MIN_INTERVAL, MAX_INTERVAL)).await;
         }
 
         // Use a dedicated thread, because the runtime waits for its own threads at shutdown.
         let exclusive = self.0.lock_owned().await;
+        let port = open_port()?;
         let (sender, drained) = oneshot::channel();
         std::thread::Builder::new().spawn(move || {
             let _exclusive = exclusive;

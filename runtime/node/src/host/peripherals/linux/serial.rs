@@ -27,7 +27,7 @@ pub(super) fn open(configuration: &SerialPort, settings: &LineSettings, drainer:
     line::apply(&file, settings).map_err(with_path(&configuration.path))?;
     let file = Arc::new(registered(file.into()).map_err(failed)?);
 
-    let drain = drainer.into_drain(file.clone(), configuration.baud_rate);
+    let drain = drainer.into_drain(Arc::downgrade(&file), configuration.baud_rate);
 
     // A terminal that has hung up reports `EPOLLERR`.
     Ok(serial_with_hang_up(Terminal(file.clone()), async move { drop(file.ready(Interest::ERROR).await) }, drain))
