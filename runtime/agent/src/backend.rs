@@ -9,7 +9,6 @@ use husk_apiserver::{NodeUsage, PodUsage, Usage};
 use husk_core::io::PodUid;
 use husk_engine::{Container, Detached};
 use husk_node::Metrics;
-use husk_node::container::instance;
 use husk_node::container::logs::{Logs, Output};
 use husk_node::net::NodeNetwork;
 use husk_node::stats::histories::Histories;
@@ -110,8 +109,10 @@ impl Backend for Containers {
             };
             match process.wait().await {
                 (outcome, None) => Exit::Code(outcome.exit_code()),
-                (outcome, detail) => {
-                    exit_with_message(error_stream, instance::reason(detail), outcome.exit_code()).await
+                (outcome, Some(detail)) => {
+                    // The client's terminal is in raw mode.
+                    let message = if tty { detail.replace('\n', "\r\n") + "\r" } else { detail };
+                    exit_with_message(error_stream, message, outcome.exit_code()).await
                 }
             }
         }))

@@ -12,7 +12,12 @@ use crate::{features, split};
 /// Compiles a module or component for this machine. One that cannot be rewritten to count its own fuel gets wasmtime's
 /// counter instead.
 pub fn compile_for_this_node(code: CodeConfig, binary: &[u8]) -> wasmtime::Result<Vec<u8>> {
-    let compiled = precompiled(for_this_node(code.to_wasmtime(), binary), Target::here(), binary);
+    #[cfg_attr(not(feature = "source-lines"), expect(unused_mut))]
+    let mut config = for_this_node(code.to_wasmtime(), binary);
+    #[cfg(feature = "source-lines")]
+    config.generate_address_map(crate::source_map::has_line_numbers(binary));
+
+    let compiled = precompiled(config, Target::here(), binary);
     match (compiled, code.fallback()) {
         (Err(error), Some(fallback)) if error.is::<CannotMeter>() => compile_for_this_node(fallback, binary),
         (compiled, _) => compiled,
@@ -35,6 +40,13 @@ pub fn for_this_node(config: wasmtime::Config, binary: &[u8]) -> wasmtime::Confi
 #[error("the module cannot count its own fuel")]
 pub struct CannotMeter;
 
+/// Applies all rewrites but metering, and returns `None` if they change nothing. `source_map` repeats them.
+pub(crate) fn rewrite(binary: &[u8], target: Target) -> Result<Option<Vec<u8>>, split::SplitError> {
+    let patched = if has_release_1_conventions(binary) { None } else { patch::apply(binary) };
+    let split = split::split(patched.as_deref().unwrap_or(binary), target)?.or(patched);
+    Ok(crate::names::section::rewrite(split.as_deref().unwrap_or(binary)).or(split))
+}
+
 /// Compiles a module or component to the format of [`wasmtime::Engine::precompile_module`].
 fn precompiled(config: wasmtime::Config, target: Target, binary: &[u8]) -> wasmtime::Result<Vec<u8>> {
     let engine = features::engine_for(config, binary)?;
@@ -42,8 +54,7 @@ fn precompiled(config: wasmtime::Config, target: Target, binary: &[u8]) -> wasmt
         true => engine.precompile_component(binary),
         false => engine.precompile_module(binary),
     };
-    let patched = if has_release_1_conventions(binary) { None } else { patch::apply(binary) };
-    let rewritten = split::split(patched.as_deref().unwrap_or(binary), target).map(|split| split.or(patched));
+    let rewritten = rewrite(binary, target);
     if Preemption::from_engine(&engine) == Preemption::HuskFuel {
         // Metering comes last, so that it covers the code that the other rewrites add.
         let metered = rewritten

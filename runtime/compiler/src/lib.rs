@@ -4,7 +4,7 @@
 //!
 //! 1. It is checked for proposals that the engine lacks.
 //! 2. Its C library is patched to use the container's working directory, and its conventions are recorded as exports.
-//! 3. Its bulk instructions are split, so that they can be preempted.
+//! 3. Its bulk instructions are split, so that they can be preempted, and its C++ names are demangled.
 //! 4. `husk-meter` makes it count its own fuel.
 //! 5. Cranelift generates the code.
 //!
@@ -22,10 +22,13 @@ mod compile;
 #[cfg(feature = "compile")]
 pub mod features;
 pub mod job;
+pub mod names;
 #[cfg(feature = "wasi-p3")]
 pub mod p3;
 pub mod preopens;
 mod settings;
+#[cfg(feature = "source-lines")]
+pub mod source_map;
 #[cfg(feature = "compile")]
 mod split;
 mod target;
@@ -37,7 +40,7 @@ pub mod working_dir;
 pub use compile::cross::{CrossCompileError, compile_for_target, cross_cache_key};
 #[cfg(feature = "compile")]
 pub use compile::{CannotMeter, compile_for_this_node, for_this_node};
-pub use settings::{CodeConfig, DEFAULT_STACK, Preemption};
+pub use settings::{CodeConfig, DEFAULT_STACK, MAX_FRAMES, Preemption};
 pub use target::{ENGINE_VERSION, Target, UnknownTarget};
 #[cfg(feature = "compile")]
 pub use worker::run_compile_worker;

@@ -1,15 +1,20 @@
 //! The settings that affect compiled code. Code loads only into an engine with the same ones.
 
+use std::num::NonZeroUsize;
+
 use sha2::{Digest as _, Sha256};
-use wasmtime::ModuleVersionStrategy;
+use wasmtime::{ModuleVersionStrategy, WasmBacktraceDetails};
 
 use crate::target::{ENGINE_VERSION, Target};
 
 /// Default size of a guest's stack, in bytes.
 pub const DEFAULT_STACK: usize = 512 * 1024;
 
+/// Maximum number of frames that wasmtime captures in a backtrace.
+pub const MAX_FRAMES: NonZeroUsize = NonZeroUsize::new(128).unwrap();
+
 /// Version of the rewrites in `split`, `working_dir` and `preopens`. Increment it whenever their output changes.
-const REWRITES: u32 = 4;
+const REWRITES: u32 = 5;
 
 /// The way in which a piece of compiled code is interrupted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +88,9 @@ impl CodeConfig {
             // Host calls run on the same stack, above the guest's frames.
             .async_stack_size(self.stack + 512 * 1024)
             .generate_address_map(false)
+            // The default depends on `WASMTIME_BACKTRACE_DETAILS`, and code loads only into an engine with the same one.
+            .wasm_backtrace_details(WasmBacktraceDetails::Disable)
+            .wasm_backtrace_max_frames(Some(MAX_FRAMES))
             .wasm_component_model(true)
             // Code loads only into an engine with the same setting, and only builds with WASI 0.3 can turn it on.
             .concurrency_support(false);

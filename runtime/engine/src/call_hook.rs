@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use wasmtime::{CallHook, CallHookHandler, StoreContextMut};
 use wasmtime_wasi::WasiView as _;
 
+use crate::debugging::Sampler;
 use crate::guest::Guest;
 use crate::outcome::{Ended, Stopped};
 use crate::{scheduler, signal};
@@ -35,6 +36,8 @@ pub(crate) struct HostCallHook {
     pub(crate) fuel_left: AtomicU64,
     /// Fuel consumed by all instances of the container.
     pub(crate) fuel_consumed: Arc<AtomicU64>,
+    /// Set if the container is being profiled.
+    pub(crate) sampler: Option<Sampler>,
 }
 
 // This is the expansion of `async_trait`, written out so that the usual case allocates nothing.
@@ -48,6 +51,10 @@ impl CallHookHandler<Guest> for HostCallHook {
         'hook: 'future,
         'store: 'future,
     {
+        if let Some(sampler) = &self.sampler {
+            sampler.on_call(&store, hook);
+        }
+
         #[cfg(feature = "wasi-p3")]
         let mut store = store;
         #[cfg(feature = "wasi-p3")]

@@ -32,7 +32,7 @@ use crate::pod::Pod;
 use crate::root;
 use crate::scratch::ContainerDirs;
 use crate::signal::{self, Control, Delivery, UnknownSignal};
-use crate::stdio::Stdio;
+use crate::stdio::{Sink as _, Stdio};
 use crate::termination_message::TerminationMessageFile;
 use crate::toolbox::{Searches, ToolboxSource};
 use crate::vfs::Namespace;
@@ -280,6 +280,8 @@ impl Container {
             owner_threads: acts_as,
             ended: watch::Sender::new(None),
             termination_message: OnceLock::new(),
+            backtrace_start: OnceLock::new(),
+            profile: OnceLock::new(),
         });
         let (module, argv) = context.module(&context.config.command, &context.config.args)?;
         let program = context.engine.program(module).await?;
@@ -298,7 +300,8 @@ impl Container {
             let (context, stdout, stderr, ready) = (context.clone(), stdout.clone(), stderr.clone(), ready.clone());
             match program.handler.clone() {
                 Some(handler) => {
-                    let parts = ServerParts { argv, stdout, stderr, signals, ready, layout, start, stop };
+                    let debug_info = program.debug_info.clone();
+                    let parts = ServerParts { argv, stdout, stderr, signals, ready, layout, start, stop, debug_info };
                     Box::pin(async move {
                         // The reference marks the program as in use.
                         let _program = program;
@@ -333,6 +336,11 @@ impl Container {
             let end = ExitGuard { context, log, scratch: Some(scratch) };
             let ended = main_process.await;
             end.context.devices.release().await;
+            if let Some(backtrace) = ended.backtrace() {
+                end.log.end_lines();
+                end.context.backtrace_start.get_or_init(|| end.log.written());
+                stderr.write(format!("husk: {backtrace}\n").into());
+            }
             end.log.flush();
             if let Some(last_words) = message_file.and_then(|file| file.read()) {
                 let _ = end.context.termination_message.set(last_words);

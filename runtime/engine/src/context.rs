@@ -8,10 +8,12 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::account::Account;
 use crate::attach::ContainerOutput;
+use crate::backtrace::DebugInfo;
 use crate::buffers::Buffers;
 use crate::call_hook::HostCallHook;
 use crate::container::{ContainerConfig, StartError};
 use crate::conventions::{Conventions, PreopenOrder, Warnings};
+use crate::debugging::{ContainerProfile, Sampler};
 use crate::devices::Claims;
 use crate::engine::Engine;
 use crate::fuel::FuelAccount;
@@ -62,6 +64,10 @@ pub(crate) struct ExecContext {
     pub(crate) execs: Arc<Semaphore>,
     /// The stdout and stderr of the main process.
     pub(crate) outputs: [Arc<ContainerOutput>; 2],
+    /// Sequence number of the log line at which the backtrace of the main process starts.
+    pub(crate) backtrace_start: OnceLock<u64>,
+    /// Set if the container is being profiled.
+    pub(crate) profile: OnceLock<Arc<ContainerProfile>>,
 }
 
 /// Per-instance settings.
@@ -85,6 +91,7 @@ pub(crate) struct ServerParts {
     pub(crate) layout: Layout,
     pub(crate) start: watch::Receiver<bool>,
     pub(crate) stop: watch::Receiver<Option<i32>>,
+    pub(crate) debug_info: Arc<DebugInfo>,
 }
 
 impl ExecContext {
@@ -187,9 +194,13 @@ impl ExecContext {
         let stopped = stop.clone();
         // Each future that wraps this one would otherwise hold two copies of it for as long as the instance runs.
         let running = Box::pin(async {
-            match self.store(program.engine(), *guest, stopped) {
+            let result = match self.store(program.engine(), *guest, stopped) {
                 Ok(mut store) => program.run(&mut store).await,
-                Err(error) => Ended::from_error(&error),
+                Err(error) => Err(error),
+            };
+            match result {
+                Ok(code) => Ended::code(code),
+                Err(error) => Ended::from_error(error, &self.engine, &program.debug_info).await,
             }
         });
         self.supervise(start, stop, self.with_credentials(running)).await
@@ -228,7 +239,8 @@ impl ExecContext {
         store.limiter_async(|guest| &mut guest.meter);
         let fuel = self.config.fuel_budget.unwrap_or(u64::MAX);
         let (ended, fuel_consumed) = (self.ended.subscribe(), self.fuel.clone());
-        store.call_hook_async(HostCallHook { stop, ended, fuel_left: fuel.into(), fuel_consumed });
+        let sampler = self.profile.get().cloned().map(Sampler::new);
+        store.call_hook_async(HostCallHook { stop, ended, fuel_left: fuel.into(), fuel_consumed, sampler });
         self.configure_metering(&mut store, fuel)?;
         #[cfg(feature = "wasi-p3")]
         crate::p3::limit_store(&mut store, self.engine.0.bounds.handles);

@@ -5,7 +5,7 @@ mod programs;
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use husk_compiler::{CodeConfig, DEFAULT_STACK, address_space};
@@ -20,6 +20,7 @@ use crate::bounds::Bounds;
 use crate::cache::Cache;
 use crate::compiler::Compiler;
 use crate::container::{Container, ContainerConfig, StartError};
+use crate::debugging::Debugging;
 use crate::handles::HandlePool;
 use crate::http;
 use crate::internal::{self, Conventions};
@@ -150,6 +151,8 @@ pub(crate) struct Inner {
     memory: Arc<Account>,
     threads: Threads,
     owners: Owners,
+    /// Set if the engine debugs its guests.
+    pub(crate) debugging: OnceLock<Debugging>,
 }
 
 impl std::fmt::Debug for Engine {
@@ -214,6 +217,7 @@ impl Engine {
             memory: Arc::new(Account::for_node(None)),
             threads,
             owners: Owners::default(),
+            debugging: OnceLock::new(),
         })))
     }
 

@@ -20,6 +20,11 @@ impl FuelAccount {
         Self { meter: Meter::new(budget, slice), consumed }
     }
 
+    /// Returns the total fuel that the instance has reported.
+    pub(crate) fn reported(&self) -> u64 {
+        self.meter.consumed()
+    }
+
     /// Records the fuel that the instance reports, and yields if its slice has ended.
     pub(crate) async fn charge(&mut self, fuel: u64) -> wasmtime::Result<()> {
         self.consumed.fetch_add(fuel, Ordering::Relaxed);

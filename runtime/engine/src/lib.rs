@@ -61,6 +61,7 @@ cfg_if::cfg_if! {
         mod account;
         mod ahead;
         mod attach;
+        mod backtrace;
         mod bounds;
         mod buffers;
         mod call_hook;
@@ -68,6 +69,7 @@ cfg_if::cfg_if! {
         mod container;
         mod context;
         mod conventions;
+        mod debugging;
         mod devices;
         mod engine;
         mod exec;

@@ -141,6 +141,16 @@ impl Log {
         self.ring().bytes[stream as usize]
     }
 
+    /// Terminates the unterminated lines, so that a message of the engine starts on a new one.
+    pub(crate) fn end_lines(&self) {
+        for stream in [Stream::Stdout, Stream::Stderr] {
+            let is_unterminated = self.ring().pending[stream as usize].since.is_some();
+            if is_unterminated {
+                self.write(stream, b"\n");
+            }
+        }
+    }
+
     /// Emits unterminated lines as partial ones, after their writer has exited.
     pub(crate) fn flush(&self) {
         let mut ring = self.ring();

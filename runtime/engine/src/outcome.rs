@@ -1,10 +1,16 @@
 //! Maps wasmtime results to container outcomes (STATE-07).
 
+use std::sync::Arc;
+
+use husk_compiler::Preemption;
 use husk_core::io::{Outcome, Trap};
 use wasmtime::component::ResourceTableError;
+use wasmtime::{FrameInfo, WasmBacktrace};
 use wasmtime_wasi::I32Exit;
 
 use crate::account::OutOfMemory;
+use crate::backtrace::{self, DebugInfo};
+use crate::engine::Engine;
 
 /// How an instance exited, with a description if it trapped.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,7 +39,7 @@ impl Ended {
     }
 
     /// Derives the outcome from an error of instantiation or of a call into the guest.
-    pub(crate) fn from_error(error: &wasmtime::Error) -> Self {
+    pub(crate) async fn from_error(error: wasmtime::Error, engine: &Engine, debug_info: &Arc<DebugInfo>) -> Self {
         if let Some(I32Exit(code)) = error.downcast_ref() {
             return Self::code(*code);
         }
@@ -47,13 +53,33 @@ impl Ended {
         } else {
             error.downcast_ref().copied().map_or(Trap::Unreachable, trap)
         };
-        Self { outcome: Outcome::Trap(trap), detail: Some(describe(error)) }
+
+        let mut detail = describe(&error);
+        if let frames @ [_, ..] = guest_frames(&error, trap) {
+            let sources = debug_info.locate(engine, frames).await;
+            detail = format!("{detail}\n{}", backtrace::format(frames, &sources));
+        }
+        Self { outcome: Outcome::Trap(trap), detail: Some(detail) }
+    }
+
+    /// Returns the description of a trap, if it has a backtrace.
+    pub(crate) fn backtrace(&self) -> Option<&str> {
+        self.detail.as_deref().filter(|detail| detail.contains('\n'))
     }
 }
 
-/// Formats an error with the cause on the first line, followed by the backtrace.
+/// Returns the frames of an error's backtrace, without the function from which Husk's fuel counter reports.
+fn guest_frames(error: &wasmtime::Error, trap: Trap) -> &[FrameInfo] {
+    let counts_fuel = |frame: &FrameInfo| Preemption::from_engine(frame.module().engine()) == Preemption::HuskFuel;
+    match error.downcast_ref().map(WasmBacktrace::frames).unwrap_or_default() {
+        [report, callers @ ..] if trap == Trap::OutOfFuel && counts_fuel(report) => callers,
+        frames => frames,
+    }
+}
+
+/// Returns the causes of an error, without its backtrace.
 fn describe(error: &wasmtime::Error) -> String {
-    let backtrace = error.downcast_ref::<wasmtime::WasmBacktrace>().map(ToString::to_string);
+    let backtrace = error.downcast_ref::<WasmBacktrace>().map(ToString::to_string);
     let mut causes: Vec<String> = error.chain().map(ToString::to_string).collect();
     causes.retain(|part| backtrace.as_ref() != Some(part));
     causes.reverse();
@@ -63,8 +89,7 @@ fn describe(error: &wasmtime::Error) -> String {
     if causes.iter().any(|cause| cause.starts_with("mmap failed to reserve")) {
         causes.push("the agent is out of address space; run fewer containers, or see docs/limits.md".into());
     }
-    let reason = causes.join(": ");
-    backtrace.map_or(reason.clone(), |backtrace| format!("{reason}\n{backtrace}"))
+    causes.join(": ")
 }
 
 fn trap(trap: wasmtime::Trap) -> Trap {

@@ -4,17 +4,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use husk_compiler::preopens::Usage;
-use husk_core::io::Outcome;
 use wasmtime::component::Component;
 use wasmtime::{Module, Precompiled, Store};
 use wasmtime_wasi::p2::bindings::CommandPre;
 
+use crate::backtrace::DebugInfo;
 use crate::cache::{Cache, check_precompiled};
 use crate::guest::Guest;
 use crate::http::Handler;
 use crate::image::{ImageError, ModuleFile, NO_RUN, NO_START, PrecompiledCode};
 use crate::lifecycle;
-use crate::outcome::Ended;
 use crate::runtimes::{Runtime, Runtimes};
 use crate::working_dir::Support;
 
@@ -32,6 +31,8 @@ pub(crate) struct Program {
     pub(crate) working_dir: Support,
     /// The evidence that it selects preopened directories by position.
     pub(crate) preopens: Usage,
+    /// The source of the files and lines in its backtraces.
+    pub(crate) debug_info: Arc<DebugInfo>,
 }
 
 enum Entry {
@@ -98,15 +99,8 @@ impl Program {
         self.entry.is_some()
     }
 
-    /// Instantiates the module in a store and runs it to completion.
-    pub(crate) async fn run(&self, store: &mut Store<Guest>) -> Ended {
-        match self.call(&mut *store).await {
-            Ok(code) => Ended { outcome: Outcome::Code(code), detail: None },
-            Err(error) => Ended::from_error(&error),
-        }
-    }
-
-    async fn call(&self, store: &mut Store<Guest>) -> wasmtime::Result<i32> {
+    /// Instantiates the module in a store and runs it to completion. Returns its exit code.
+    pub(crate) async fn run(&self, store: &mut Store<Guest>) -> wasmtime::Result<i32> {
         match self.entry.as_ref().ok_or_else(|| wasmtime::Error::msg("the component is not a command"))? {
             Entry::Core(pre) => {
                 let instance = pre.instantiate_async(&mut *store).await?;
@@ -254,6 +248,7 @@ impl Code {
                     handles_signals,
                     working_dir,
                     preopens: Usage::from_exports(module.exports().map(|export| export.name())),
+                    debug_info: DebugInfo::new(file),
                 })
             }
             Self::Component(component, mapped) => {
@@ -280,6 +275,7 @@ impl Code {
                     handles_signals,
                     working_dir: Support::from_component(&component, engine),
                     preopens: Usage::from_exports(component.component_type().exports(engine).map(|(name, _)| name)),
+                    debug_info: DebugInfo::new(file),
                 })
             }
         }

@@ -11,6 +11,7 @@ use wasm_encoder::{BlockType, Encode, InstructionSink, ValType};
 use crate::charges::Charges;
 use crate::ir::{Body, Catch, FUNCTION, Kind, Label, Op};
 use crate::liveness::{LocalSet, live_locals};
+use crate::origins::{Origins, Span};
 use crate::runtime::{Runtime, push_minimum};
 use crate::sections::Items;
 use crate::{Error, Limit};
@@ -26,11 +27,13 @@ pub(crate) fn emit(
     charges: &Charges,
     checks_on_entry: bool,
     runtime: &mut Runtime,
+    origins: &mut Origins,
 ) -> Result<Vec<u8>, Error> {
     let mut emitter = Emitter {
         body,
         runtime,
         code: Vec::with_capacity(body.size * 5 / 4),
+        spans: Vec::new(),
         levels: vec![0; body.labels.len()],
         level: 0,
         live: live_locals(body),
@@ -56,6 +59,7 @@ pub(crate) fn emit(
         local.ty().encode(&mut declarations.bytes);
     }
     let mut function = declarations.appended_to(body.declarations)?;
+    origins.record(body, emitter.spans.into_iter().map(|span| span.shifted(function.len())).collect());
     function.extend(emitter.code);
     Limit::FunctionSize.check(function.len())?;
     Ok(function)
@@ -92,6 +96,8 @@ struct Emitter<'e, 'a> {
     body: &'e Body<'a>,
     runtime: &'e mut Runtime,
     code: Vec<u8>,
+    /// The parts of `code` that are copied from the original.
+    spans: Vec<Span>,
     /// The nesting level of each open label in the output.
     levels: Vec<u32>,
     /// The nesting level of the innermost block in the output.
@@ -110,10 +116,10 @@ struct Emitter<'e, 'a> {
 impl Emitter<'_, '_> {
     fn push(&mut self, op: &Op<'_>, on_branch: i64) {
         match *op {
-            Op::Code { bytes, .. } => self.code.extend(bytes),
+            Op::Code { bytes, .. } => self.copy(bytes),
             Op::Call { bytes, .. } | Op::Exit { bytes, .. } => {
                 self.store();
-                self.code.extend(bytes);
+                self.copy(bytes);
                 self.current = Copies::GLOBAL;
             }
             Op::ChargeLength { is_64 } => self.charge_length(is_64),
@@ -165,6 +171,11 @@ impl Emitter<'_, '_> {
             // Unreachable code puts no constraint on the label that follows it.
             self.current = Copies::BOTH;
         }
+    }
+
+    fn copy(&mut self, bytes: &[u8]) {
+        self.spans.extend(Span::from_copy(self.body, bytes, self.code.len()));
+        self.code.extend(bytes);
     }
 
     /// Opens a block. A loop is wrapped in a second one, through which it is entered again after a report. The inner

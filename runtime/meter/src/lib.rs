@@ -68,6 +68,8 @@ mod loops;
 #[cfg(feature = "rewrite")]
 mod module;
 #[cfg(feature = "rewrite")]
+mod origins;
+#[cfg(feature = "rewrite")]
 mod runtime;
 #[cfg(feature = "rewrite")]
 mod sections;
@@ -80,6 +82,13 @@ pub use self::error::{Error, Limit};
 pub use self::host::{Meter, OutOfFuel, Step, reported_fuel};
 #[cfg(feature = "rewrite")]
 pub use self::runtime::MAX_REPORT_INTERVAL;
+
+/// Items for Husk's other crates. They may change in any release.
+#[cfg(feature = "rewrite")]
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::origins::Origins;
+}
 
 /// Version of the rewrite, for the keys of code caches. Increment it whenever the output changes.
 pub const VERSION: u32 = 1;
@@ -105,8 +114,13 @@ const FEATURES: WasmFeatures = WasmFeatures::WASM3
 /// Fails if the binary is invalid or cannot be metered; see [`Error`].
 #[cfg(feature = "rewrite")]
 pub fn instrument(binary: &[u8]) -> Result<Vec<u8>, Error> {
+    instrument_recording(binary, &mut origins::Origins::default())
+}
+
+#[cfg(feature = "rewrite")]
+fn instrument_recording(binary: &[u8], origins: &mut origins::Origins) -> Result<Vec<u8>, Error> {
     match Parser::is_component(binary) {
-        true => component::instrument(binary),
-        false => module::instrument(binary, &module::Allocators::new()),
+        true => component::instrument(binary, origins),
+        false => module::instrument(binary, &module::Allocators::new(), origins),
     }
 }

@@ -9,6 +9,7 @@ use crate::decode::decode;
 use crate::emit::emit;
 use crate::ir::{Body, Op};
 use crate::layout::{Layout, Visibility};
+use crate::origins::Origins;
 use crate::runtime::Runtime;
 use crate::sections::{self, HEADER, Items};
 use crate::{Error, Limit, charges, checks, loops};
@@ -28,7 +29,7 @@ const ORDER: [SectionId; 13] = {
 const STALE_SECTIONS: [&str; 2] = [".debug_", "metadata.code."];
 
 /// Rewrites a core module so that it counts its own fuel.
-pub(crate) fn instrument(binary: &[u8], allocators: &Allocators<'_>) -> Result<Vec<u8>, Error> {
+pub(crate) fn instrument(binary: &[u8], allocators: &Allocators<'_>, origins: &mut Origins) -> Result<Vec<u8>, Error> {
     let layout = Layout::read(binary)?;
     let allocators = find_allocators(&layout, allocators)?;
     if layout.bodies.is_empty() {
@@ -37,7 +38,7 @@ pub(crate) fn instrument(binary: &[u8], allocators: &Allocators<'_>) -> Result<V
     let mut runtime = Runtime::new(layout.types())?;
     let mut bodies = (0..layout.bodies.len()).map(|index| decode(&layout, index)).collect::<Result<Vec<_>, _>>()?;
     allocators.into_iter().for_each(|function| charge_allocation(&mut bodies[function]));
-    let code = code_section(bodies, &layout.visibility, &mut runtime)?;
+    let code = code_section(bodies, &layout.visibility, &mut runtime, origins)?;
     assemble(binary, &code, &runtime)
 }
 
@@ -55,7 +56,12 @@ fn charge_allocation(body: &mut Body<'_>) {
 }
 
 /// Returns the content of the new code section.
-fn code_section(mut bodies: Vec<Body<'_>>, visibility: &[Visibility], runtime: &mut Runtime) -> Result<Vec<u8>, Error> {
+fn code_section(
+    mut bodies: Vec<Body<'_>>,
+    visibility: &[Visibility],
+    runtime: &mut Runtime,
+    origins: &mut Origins,
+) -> Result<Vec<u8>, Error> {
     bodies.iter_mut().for_each(loops::reshape);
     let checks = checks::place(&mut bodies, visibility);
     let (mut prices, mut encoded) = (vec![0; bodies.len()], vec![Vec::new(); bodies.len()]);
@@ -66,7 +72,7 @@ fn code_section(mut bodies: Vec<Body<'_>>, visibility: &[Visibility], runtime: &
         if !checks_on_entry && visibility[function] == Visibility::Direct {
             prices[function] = std::mem::take(&mut charges.entry);
         }
-        encoded[function] = emit(body, &charges, checks_on_entry, runtime)?;
+        encoded[function] = emit(body, &charges, checks_on_entry, runtime, origins)?;
     }
     Limit::BinarySize.check(encoded.iter().map(Vec::len).sum())?;
     let mut section = Vec::new();

@@ -95,6 +95,11 @@ pub struct Kubelet {
     epoch: SystemTime,
 }
 
+/// Returns the engine that runs a kubelet's containers.
+pub fn engine(kubelet: &Kubelet) -> &Engine {
+    &kubelet.engine
+}
+
 /// A handle to an applied pod.
 #[derive(Clone, Debug)]
 pub struct PodHandle {

@@ -60,6 +60,7 @@ pub mod internal {
     pub use crate::container::stop_signals::{PodStopSignals, stop_signals};
     pub use crate::host::peripherals::line::{InvalidLineSetting, LineSettings};
     pub use crate::host::peripherals::linux::peripheral_with_line;
+    pub use crate::kubelet::engine;
     pub use crate::pod::job::JOB_NAME_LABEL;
     pub use crate::write_budget::{WriteBudget, WriteClass, WriteSource};
 }

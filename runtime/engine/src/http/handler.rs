@@ -220,13 +220,17 @@ impl Instances {
         let call = call(&mut instance, request, response, verdict.clone());
         let result = tokio::select! {
             biased;
-            result = self.context.with_credentials(call) => result.map_err(|error| Ended::from_error(&error)),
+            result = self.context.with_credentials(call) => result,
             is_overdue = wait_for_cancellation(completed) => {
                 if is_overdue {
                     report(&format!("the handler was still running {LINGER_TIMEOUT:?} after its response"));
                 }
                 return;
             }
+        };
+        let result = match result {
+            Ok(()) => Ok(()),
+            Err(error) => Err(self.ended(error).await),
         };
         let verdict = verdict.lock().unwrap_or_else(PoisonError::into_inner).take();
         match (result, verdict) {
@@ -272,7 +276,14 @@ impl Instances {
             let exports = handler.instantiate(&mut store).await?;
             Ok(Instance { store, exports, requests: 0, _slot: slot })
         };
-        self.context.with_credentials(instantiate).await.map_err(|error: wasmtime::Error| Ended::from_error(&error))
+        match self.context.with_credentials(instantiate).await {
+            Ok(instance) => Ok(instance),
+            Err(error) => Err(self.ended(error).await),
+        }
+    }
+
+    async fn ended(&self, error: wasmtime::Error) -> Ended {
+        Ended::from_error(error, &self.context.engine, &self.parts.debug_info).await
     }
 
     /// Updates the footprint, which follows an increase at once and a decrease slowly.

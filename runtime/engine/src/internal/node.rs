@@ -4,10 +4,11 @@ use tokio::sync::watch;
 
 pub use crate::ahead::{AheadCompiler, PendingModule};
 pub use crate::conventions::{Conventions, InvalidOrder, Warning};
+pub use crate::debugging::{Profiler, enable_debugging, profile_container};
 pub use crate::devices::{serial_with_hang_up, with_connection_check};
 pub use crate::net::tls::{TlsCredentials, TlsDestination, TlsVolume};
 use crate::net::{Attachment, Standalone};
-use crate::{Container, ContainerConfig, Engine, Log, StartError};
+use crate::{Container, ContainerConfig, Engine, Line, Log, StartError};
 
 /// Returns the number of root directories that the engine has created on the disk since the last call.
 pub fn take_new_roots(engine: &Engine) -> u32 {
@@ -25,6 +26,12 @@ pub async fn create_container(
     let attachment =
         attachment.unwrap_or_else(|| Attachment::new(std::sync::Arc::new(Standalone::from_config(&config))));
     Container::create(engine.clone(), config, attachment, conventions, log).await
+}
+
+/// Like [`Container::lines`], without the backtrace that the engine appends after a trap.
+pub fn guest_lines(container: &Container) -> Vec<Line> {
+    let end = container.0.context.backtrace_start.get().copied().unwrap_or(u64::MAX);
+    container.lines().into_iter().filter(|line| line.seq < end).collect()
 }
 
 /// Subscribes to the warnings of a container. The list only grows.

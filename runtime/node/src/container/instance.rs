@@ -54,7 +54,8 @@ pub fn reason(detail: Option<String>) -> String {
 pub(crate) fn exit_message(container: &Container, outcome: Outcome, policy: MessagePolicy) -> String {
     let mut message = termination_message::from_file(container.termination_message());
     if message.is_empty() && policy == MessagePolicy::FallbackToLogsOnError && outcome.exit_code() != 0 {
-        let lines = container.lines();
+        // A backtrace would displace the guest's own message.
+        let lines = internal::guest_lines(container);
         let lines: Vec<_> =
             lines.iter().map(|line| [&*line.text, if line.partial { "" } else { "\n" }].concat()).collect();
         message = termination_message::from_log(lines.iter().map(String::as_str));

@@ -8,7 +8,7 @@ use husk_core::io::{Hook, InstanceRef, PodUid, ProbeOutcome};
 use husk_core::memory::Throttle;
 use husk_core::spec::{ProbeKind, PullPolicy, Resources};
 use husk_core::{Input, reasons};
-use husk_engine::internal::{Warning, create_container};
+use husk_engine::internal::{Warning, create_container, profile_container};
 use husk_engine::{Container, StartError};
 use husk_images::{ImageUnavailable, PullContext, PullErrorKind, PullEvent, exec_programs};
 use husk_util::internal::{inherit, monitor};
@@ -143,6 +143,8 @@ impl Driver {
             }
         };
         let log = local.logs.get(&*instance.container).cloned().unwrap_or_default();
+        let [namespace, pod] = [&local.pod.metadata.namespace, &local.pod.metadata.name].map(Option::as_deref);
+        let name = format!("{}/{}/{}", namespace.unwrap_or_default(), pod.unwrap_or_default(), instance.container);
         let (engine, deps, toolbox) = (self.engine.clone(), self.deps.clone(), self.toolbox());
         self.instances.insert(instance.clone(), Slot::Starting { kill: false });
         self.spawn_task(async move {
@@ -154,6 +156,7 @@ impl Driver {
                 Ok(Prepared { config, attachment, conventions, view, user }) => {
                     create_container(&engine, config, Some(attachment), conventions, log).await.map(|container| {
                         container.set_toolbox(toolbox);
+                        profile_container(&container, name);
                         if let Some(view) = view {
                             husk_engine::task::spawn(update_view_while_running(container.clone(), view));
                         }
