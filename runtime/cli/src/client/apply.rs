@@ -1,15 +1,18 @@
 //! `husk apply`: server-side apply of manifests. Fields owned by other field managers are preserved.
 
 use clap::Args;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::connection::{Agent, ApiRequest, Connection};
 use super::failure::{Failure, for_each_reporting};
 use super::files::{Files, ResolvedObject, served};
+use super::follow::until_gone;
+use super::modules::{self, ModuleChange};
 use super::output::{OutputFormat, Printer, line};
 use super::query::Query;
 use super::resources::Resources;
 use super::target::Namespace;
+use crate::out::err;
 
 const MANAGER: &str = "husk";
 const PATCH: &str = "application/apply-patch+yaml";
@@ -46,6 +49,13 @@ struct Outcome {
     action: &'static str,
 }
 
+/// Whether a request changes anything.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Write,
+    DryRun,
+}
+
 impl Apply {
     /// Applies the objects in order. A failure does not stop the remaining ones.
     pub(crate) async fn run(self) -> Result<(), Failure> {
@@ -76,24 +86,66 @@ impl Apply {
         }
         let path = resolved.target.path(resolved.namespace.as_deref());
         let before = agent.find(ApiRequest::get(&path)).await?;
-        let query = Query::default()
-            .with("fieldManager", &self.field_manager)
-            .with("fieldValidation", "Strict")
-            .with("force", self.force_conflicts)
-            .maybe("dryRun", (self.dry_run == "server").then_some("All"));
-        let body = resolved.source.object(resolved.namespace.as_deref()).to_string();
-        let request = ApiRequest { method: "PATCH", body: Some((PATCH, body.into())), ..ApiRequest::get(path) };
-        let applied = agent.status_and_json(request.query(query)).await;
-        let (code, object) =
-            applied.map_err(|error| with_conflict_advice(resolved.source.explain(error, "applying")))?;
+
+        let mut body = resolved.source.object(resolved.namespace.as_deref());
+        let change = match self.connection.shares_files() {
+            true => modules::annotate(agent, &mut body, before.as_ref()).await?,
+            false => ModuleChange::None,
+        };
+
+        let mode = if self.dry_run == "server" { Mode::DryRun } else { Mode::Write };
+        if let (Some(live), ModuleChange::NeedsReplacement, Mode::Write) = (&before, change, mode) {
+            // An object that the server would reject must not cost the user the running one.
+            self.patch(agent, resolved, &body, Mode::DryRun).await?;
+            err(format_args!("{}: a module has changed; deleting the object to create it again", resolved.named(live)));
+            delete_with_pods(agent, resolved, &live["metadata"]["uid"]).await?;
+
+            // A manifest that was exported from the server identifies the deleted object.
+            if let Some(metadata) = body["metadata"].as_object_mut() {
+                metadata.retain(|field, _| !matches!(field.as_str(), "resourceVersion" | "uid"));
+            }
+        }
+
+        let (code, object) = self.patch(agent, resolved, &body, mode).await?;
         let version = |object: &Value| object["metadata"]["resourceVersion"].clone();
         let action = match before {
             None if code == 201 => "created",
-            Some(before) if version(&before) == version(&object) => "unchanged",
+            Some(before) if change == ModuleChange::None && version(&before) == version(&object) => "unchanged",
             _ => "configured",
         };
         Ok(Outcome { object, action })
     }
+
+    /// Sends the object, and returns the status code and the result.
+    async fn patch(
+        &self,
+        agent: &Agent,
+        resolved: &ResolvedObject,
+        body: &Value,
+        mode: Mode,
+    ) -> Result<(u16, Value), Failure> {
+        let path = resolved.target.path(resolved.namespace.as_deref());
+        let query = Query::default()
+            .with("fieldManager", &self.field_manager)
+            .with("fieldValidation", "Strict")
+            .with("force", self.force_conflicts)
+            .maybe("dryRun", (mode == Mode::DryRun).then_some("All"));
+        let request =
+            ApiRequest { method: "PATCH", body: Some((PATCH, body.to_string().into())), ..ApiRequest::get(path) };
+
+        let applied = agent.status_and_json(request.query(query)).await;
+        applied.map_err(|error| with_conflict_advice(resolved.source.explain(error, "applying")))
+    }
+}
+
+/// Deletes an object gracefully, and waits until it and its pods are gone.
+async fn delete_with_pods(agent: &Agent, resolved: &ResolvedObject, uid: &Value) -> Result<(), Failure> {
+    let namespace = resolved.namespace.as_deref();
+    let policy = if resolved.target.resource.kind == "Pod" { "Background" } else { "Foreground" };
+    let options = json!({"kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": policy, "preconditions": {"uid": uid}});
+
+    agent.find(ApiRequest::with("DELETE", resolved.target.path(namespace), &options)).await?;
+    until_gone(agent, &resolved.target, namespace, uid).await
 }
 
 /// Adds advice on resolving field manager conflicts to an error.

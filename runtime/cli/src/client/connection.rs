@@ -62,6 +62,15 @@ impl Connection {
         }
         true
     }
+
+    /// Returns whether the server opens image paths on this machine.
+    pub(crate) fn shares_files(&self) -> bool {
+        #[cfg(feature = "mcu")]
+        if BOARD.get().is_some() {
+            return false;
+        }
+        self.is_local()
+    }
 }
 
 /// Client for the agent's API.

@@ -25,6 +25,7 @@ mod help;
 mod images;
 mod jsonpath;
 mod logs;
+mod modules;
 mod output;
 mod process;
 mod query;
