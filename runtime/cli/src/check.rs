@@ -78,7 +78,7 @@ pub(crate) fn problems(warnings: &[Problem], errors: &[Problem]) {
 }
 
 /// Formats a problem as `file:line: error: path: message`, like a compiler, so that editors can jump to it.
-fn line(kind: &str, problem: &Problem) -> String {
+pub(crate) fn line(kind: &str, problem: &Problem) -> String {
     let location = match problem.line {
         Some(line) => format!("{}:{line}", problem.file),
         None => problem.file.clone(),

@@ -55,6 +55,11 @@ impl ManifestPod {
         self.source.problem(&self.file, &path, message)
     }
 
+    /// Returns the Pod or the workload that it came from, as written.
+    pub(crate) fn written(&self) -> &Value {
+        &self.source.json
+    }
+
     /// Returns the images of its containers, without duplicates.
     pub(crate) fn images(&self) -> Vec<&str> {
         let Some(spec) = &self.pod.spec else { return Vec::new() };

@@ -45,6 +45,7 @@ impl Json {
 impl Reporter for Json {
     fn update(&mut self, elapsed: Duration, pod: &PodRef, update: &Update) -> io::Result<()> {
         let (kind, rest) = match update {
+            Update::Created(_) => return Ok(()),
             Update::Event(event) => {
                 let kind = match event.kind {
                     EventKind::Normal => "Normal",

@@ -38,6 +38,16 @@ impl Lines {
     /// Formats an update as lines.
     fn format_update(&mut self, elapsed: Duration, pod_ref: &PodRef, update: &Update) -> Vec<String> {
         match update {
+            Update::Created(_) => {
+                let pods = self.phases.len().max(pod_ref.index + 1);
+                self.has_several_pods = pods > 1;
+                self.phases.resize(pods, None);
+                self.ready.resize(pods, false);
+
+                self.phases[pod_ref.index] = None;
+                self.ready[pod_ref.index] = false;
+                Vec::new()
+            }
             Update::Event(event) => {
                 let container = event.container();
                 let reason = match event.kind {
@@ -112,7 +122,7 @@ impl Reporter for Lines {
     }
 
     fn note(&mut self, elapsed: Duration, text: &str) -> io::Result<()> {
-        print(&note(elapsed, text))
+        print(&note(elapsed, &printable(text)))
     }
 }
 

@@ -63,6 +63,8 @@ impl Live {
     pub(crate) fn new(found: &[ManifestPod], epoch: SystemTime) -> io::Result<Self> {
         let roles: Vec<_> = found.iter().map(|found| roles(&found.pod)).collect();
         let needed_rows = 2 + roles.iter().map(|roles| 1 + roles.len()).sum::<usize>();
+        // With `--watch`, the pods may be unknown until the manifests have been corrected.
+        let needed_rows = if found.is_empty() { MAX_ROWS.into() } else { needed_rows };
         let rows = u16::try_from(needed_rows).unwrap_or(MAX_ROWS).min(MAX_ROWS);
         let terminal = terminal(rows)?;
         Ok(Self {
@@ -208,8 +210,15 @@ impl Live {
 
 impl Reporter for Live {
     fn update(&mut self, elapsed: Duration, pod_ref: &PodRef, update: &Update) -> io::Result<()> {
-        let pod = &mut self.pods[pod_ref.index];
         match update {
+            Update::Created(pod) => {
+                let pods = self.pods.len().max(pod_ref.index + 1);
+                self.pods.resize_with(pods, || None);
+                self.roles.resize_with(pods, HashMap::new);
+
+                self.pods[pod_ref.index] = None;
+                self.roles[pod_ref.index] = roles(pod);
+            }
             Update::Status(status, views, _) => {
                 let (status, views) = (status.clone(), views.clone());
                 for (name, end) in self.terminations.take_unreported(pod_ref.index, &status) {
@@ -222,7 +231,7 @@ impl Reporter for Live {
                 self.pods[pod_ref.index] = Some(Pod { name: pod_ref.name.clone(), status, views, gone });
             }
             Update::Gone => {
-                if let Some(pod) = pod {
+                if let Some(pod) = &mut self.pods[pod_ref.index] {
                     pod.gone = true;
                 }
             }
@@ -250,6 +259,12 @@ impl Reporter for Live {
         self.footer = text.to_owned();
         // The terminal has echoed ^C into the view.
         let _ = self.terminal.clear();
+        self.draw(elapsed);
+        Ok(())
+    }
+
+    fn message(&mut self, elapsed: Duration, text: &str) -> io::Result<()> {
+        self.print_above(prefixed(elapsed, "husk", Span::raw(printable(text))));
         self.draw(elapsed);
         Ok(())
     }

@@ -6,8 +6,10 @@ mod json;
 mod lines;
 mod live;
 mod printer;
+mod profile;
 mod reporter;
 mod session;
+mod watch;
 
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
@@ -24,6 +26,7 @@ use husk_api::k8s::PodSpec;
 use husk_core::backoff::BackoffConfig;
 use husk_core::duration::HumanDuration;
 use husk_engine::EngineError;
+use husk_engine::internal::{Profiler, enable_debugging};
 use husk_images::{ImageTable, ImagesConfig};
 use husk_node::{KubeletConfig, KubeletError, MemoryReferences, NodeLimits, PreflightError};
 
@@ -31,8 +34,10 @@ use self::data::DataDir;
 use self::interrupts::Interrupts;
 use self::live::Live;
 use self::printer::Printer;
+use self::profile::Profile;
 use self::reporter::Reporter;
 use self::session::{Outcome, Session};
+use self::watch::{Environment, Watcher};
 use crate::cache_dir::default_cache_dir;
 use crate::manifest::{self, ManifestPod, Manifests};
 use crate::out::err;
@@ -59,6 +64,12 @@ pub(crate) struct Run {
     /// Delete the pods after this time, such as 90s or 1h, and exit with 124
     #[arg(short, long, value_name = "TIME")]
     timeout: Option<HumanDuration>,
+    /// Restart a pod when its module or manifest changes, and keep running until Ctrl-C
+    #[arg(short, long)]
+    watch: bool,
+    /// Write a CPU profile of each container for speedscope when the run ends (default: husk.speedscope.json)
+    #[arg(long, value_name = "FILE", num_args = 0..=1, require_equals = true, default_missing_value = profile::DEFAULT_FILE)]
+    profile: Option<PathBuf>,
     /// Output format (default: live on a terminal, otherwise lines)
     #[arg(short, long, value_enum, value_name = "FORMAT")]
     output: Option<Output>,
@@ -87,63 +98,103 @@ enum Output {
 impl Run {
     /// Runs the pods. The exit code reflects their outcome.
     pub(crate) fn run(self) -> Result<ExitCode> {
+        if self.watch {
+            watch::check_manifests(&self.files)?;
+        }
+
+        // With `--watch`, this first reading only sizes the view. The watcher reports errors and waits for a correction.
         let mut manifests = manifest::read_for_run(&self.files);
-        if !manifests.errors.is_empty() {
+        if !self.watch && !manifests.errors.is_empty() {
             return Ok(report_errors(&manifests));
         }
-        if manifests.pods.is_empty() {
+        if !self.watch && manifests.pods.is_empty() {
             check::report(&manifests);
             err("the manifests define no pod, so there is nothing to run");
             return Ok(ExitCode::SUCCESS);
         }
         manifests.pods.iter_mut().filter_map(|found| found.pod.spec.as_mut()).for_each(remove_placement);
+
         let (file, lines) = self.config.as_deref().map(crate::config::read_with_lines).transpose()?.unwrap_or_default();
-        if let Err(error) = manifests.network.allocate(file.network().service_range) {
+        if !self.watch
+            && let Err(error) = manifests.network.allocate(file.network().service_range)
+        {
             err(format_args!("{}: {error}", style::red("error")));
             return Ok(report_errors(&manifests));
         }
+        let profile = self.profile.as_deref().map(Profile::new).transpose()?.map(Arc::new);
+
         let runtime = tokio::runtime::Runtime::new().context("cannot start the async runtime")?;
         runtime.block_on(async {
             let mut interrupts = Interrupts::catch();
             let data = DataDir::new(self.data_dir.clone())?;
-            let references = MemoryReferences::default();
-            manifests.config_maps.drain(..).for_each(|object| references.put_config_map(object));
-            manifests.secrets.drain(..).for_each(|object| references.put_secret(object));
-            references.set_claims(&manifests.claims, data.path());
-            references.set_network_objects(std::mem::take(&mut manifests.network));
-            let node = self.node(data.path(), references, &file, &lines)?;
-            for found in &manifests.pods {
-                let errors = tokio::select! {
-                    errors = self.preflight(&node, found) => errors,
-                    signal = interrupts.next() => {
-                        err("nothing was started");
-                        return Ok(ExitCode::from(128 + signal));
-                    }
-                };
-                for error in errors {
-                    manifests.errors.push(found.problem(&error.field, error.message));
-                }
+            let references = Arc::new(MemoryReferences::default());
+            if !self.watch {
+                install_references(&references, &mut manifests, data.path());
             }
-            if !manifests.errors.is_empty() {
-                return Ok(report_errors(&manifests));
+
+            let node = self.node(data.path(), references.clone(), &file, &lines)?;
+            let profiler = profile.clone().map(|profile| profile as Arc<dyn Profiler>);
+            enable_debugging(husk_node::internal::engine(&node), profiler);
+            if !self.watch
+                && let Some(code) = self.check_pods(&node, &mut manifests, &mut interrupts).await
+            {
+                return Ok(code);
             }
-            check::report(&manifests);
+
             let reporter = self.reporter(&node, &manifests.pods)?;
             let printer = Printer::start(reporter).context("cannot start the output thread")?;
-            let session = Session::start(node, manifests.pods, printer, interrupts, self.timeout);
-            Ok(match session.finish().await {
-                Outcome::Succeeded => ExitCode::SUCCESS,
-                Outcome::Failed => ExitCode::FAILURE,
-                Outcome::TimedOut => ExitCode::from(TIMED_OUT),
-                Outcome::Lost => ExitCode::from(INTERNAL),
-            })
+            let session = Session::new(&node, printer, interrupts, self.timeout);
+            let outcome = if self.watch {
+                let environment =
+                    Environment { node: &node, references: &references, configuration: &file, data_dir: data.path() };
+                self.watch(session, environment).await
+            } else {
+                session.run(manifests.pods).await
+            };
+            Ok(shut_down(node, profile.as_deref(), outcome).await)
         })
+    }
+
+    /// Prints the problems of the pods. Returns the exit code if nothing may be started.
+    async fn check_pods(
+        &self,
+        node: &LocalNode,
+        manifests: &mut Manifests,
+        interrupts: &mut Interrupts,
+    ) -> Option<ExitCode> {
+        for found in &manifests.pods {
+            let errors = tokio::select! {
+                errors = self.preflight(node, found) => errors,
+                signal = interrupts.next() => {
+                    err("nothing was started");
+                    return Some(ExitCode::from(128 + signal));
+                }
+            };
+            for error in errors {
+                manifests.errors.push(found.problem(&error.field, error.message));
+            }
+        }
+        if !manifests.errors.is_empty() {
+            return Some(report_errors(manifests));
+        }
+
+        check::report(manifests);
+        None
+    }
+
+    async fn watch(&self, session: Session<'_>, environment: Environment<'_>) -> Outcome {
+        let (sender, changes) = tokio::sync::mpsc::unbounded_channel();
+        let watcher = Watcher::new(environment, &self.files, &self.images, sender);
+        tokio::select! {
+            outcome = session.watch(changes) => outcome,
+            never = watcher.run() => match never {},
+        }
     }
 
     fn node(
         &self,
         data: &Path,
-        references: MemoryReferences,
+        references: Arc<MemoryReferences>,
         file: &AgentConfiguration,
         lines: &SerialLines,
     ) -> Result<LocalNode> {
@@ -156,7 +207,7 @@ impl Run {
                 ..ImagesConfig::default()
             },
             devices: lines.peripherals(file),
-            references: Arc::new(references),
+            references,
             node_name: "husk".into(),
             limits: NodeLimits {
                 crash_loop: BackoffConfig::standard(self.max_container_restart_period.map(|span| span.0)),
@@ -213,6 +264,31 @@ impl Run {
             Output::Lines => Box::new(lines::Lines::new(pods.len())),
             Output::Json => Box::new(json::Json::new(node.epoch())?),
         })
+    }
+}
+
+/// Moves the objects that pods refer to from the manifests into `references`.
+fn install_references(references: &MemoryReferences, manifests: &mut Manifests, data_dir: &Path) {
+    manifests.config_maps.drain(..).for_each(|object| references.put_config_map(object));
+    manifests.secrets.drain(..).for_each(|object| references.put_secret(object));
+    references.set_claims(&manifests.claims, data_dir);
+    references.set_network_objects(std::mem::take(&mut manifests.network));
+}
+
+/// Stops the node and writes the profile. Returns the exit code of the run.
+async fn shut_down(node: LocalNode, profile: Option<&Profile>, mut outcome: Outcome) -> ExitCode {
+    let stopped = node.shutdown().await.map_err(anyhow::Error::from);
+    let written = profile.map_or(Ok(()), |profile| profile.write().map(err));
+    for error in [stopped, written].into_iter().filter_map(Result::err) {
+        err(format_args!("error: {error:#}"));
+        outcome = Outcome::Lost;
+    }
+
+    match outcome {
+        Outcome::Succeeded => ExitCode::SUCCESS,
+        Outcome::Failed => ExitCode::FAILURE,
+        Outcome::TimedOut => ExitCode::from(TIMED_OUT),
+        Outcome::Lost => ExitCode::from(INTERNAL),
     }
 }
 

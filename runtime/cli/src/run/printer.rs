@@ -17,6 +17,7 @@ const BACKLOG: usize = 8192;
 enum Message {
     Update(Duration, PodRef, Update),
     Note(Duration, String),
+    Lasting(Duration, String),
     Tick(Duration),
     /// No more messages follow.
     End,
@@ -50,6 +51,7 @@ impl Printer {
                 let shown = match message {
                     Message::Update(elapsed, pod, update) => reporter.update(elapsed, &pod, &update),
                     Message::Note(elapsed, text) => reporter.note(elapsed, &text),
+                    Message::Lasting(elapsed, text) => reporter.message(elapsed, &text),
                     Message::Tick(elapsed) => reporter.tick(elapsed),
                     Message::End => break,
                 };
@@ -71,6 +73,11 @@ impl Printer {
     /// Queues a message about the run as a whole.
     pub(crate) fn note(&mut self, elapsed: Duration, text: &str) {
         self.enqueue(Message::Note(elapsed, text.to_owned()));
+    }
+
+    /// Like [`note`](Self::note), for a message that must stay visible after the next one.
+    pub(crate) fn message(&mut self, elapsed: Duration, text: String) {
+        self.enqueue(Message::Lasting(elapsed, text));
     }
 
     /// Queues a tick. It is dropped if the queue is full.

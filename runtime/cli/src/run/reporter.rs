@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use husk_api::k8s::Pod;
 use husk_core::event::Event;
 use husk_core::status::{ContainerState, ContainerStatus, PodStatus, Terminated};
 use husk_engine::Line;
@@ -22,6 +23,8 @@ pub(crate) struct PodRef {
 /// An update about a pod.
 #[derive(Clone, Debug)]
 pub(crate) enum Update {
+    /// The pod was created. It replaces any earlier one with its index.
+    Created(Arc<Pod>),
     /// An event was recorded.
     Event(Arc<Event>),
     /// A pod's status changed.
@@ -41,6 +44,11 @@ pub(crate) trait Reporter: Send {
 
     /// Reports a message about the run as a whole.
     fn note(&mut self, elapsed: Duration, text: &str) -> io::Result<()>;
+
+    /// Like [`note`](Self::note), for a message that must stay visible after the next one.
+    fn message(&mut self, elapsed: Duration, text: &str) -> io::Result<()> {
+        self.note(elapsed, text)
+    }
 
     /// Called periodically, to refresh the display.
     fn tick(&mut self, _elapsed: Duration) -> io::Result<()> {

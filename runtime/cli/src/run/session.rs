@@ -14,11 +14,12 @@ use husk_engine::{Follower, Line, Log};
 use husk_node::internal::{PodStopSignals, stop_signals};
 use husk_node::{NodeUpdate, PodHandle};
 use tokio::sync::broadcast::error::RecvError;
-use tokio::sync::{Notify, broadcast};
+use tokio::sync::{Notify, broadcast, mpsc};
 
 use super::interrupts::Interrupts;
 use super::printer::{Delivery, Printer};
 use super::reporter::{PodRef, Update};
+use super::watch::{Change, PodKey};
 use crate::manifest::ManifestPod;
 use crate::out::err;
 
@@ -43,8 +44,8 @@ pub(crate) enum Outcome {
 }
 
 /// State of a run.
-pub(crate) struct Session {
-    node: LocalNode,
+pub(crate) struct Session<'a> {
+    node: &'a LocalNode,
     printer: Printer,
     /// Whether the reader of the output has gone.
     reader_gone: bool,
@@ -56,6 +57,10 @@ pub(crate) struct Session {
     /// Notified when any log grows.
     grown: Arc<Notify>,
     pods: HashMap<PodUid, PodState>,
+    /// The changes that `--watch` detects. `None` without that flag, and once the run is stopping.
+    changes: Option<mpsc::UnboundedReceiver<Change>>,
+    /// The pods that `--watch` has started, by the index of their [`PodRef`].
+    watched: Vec<WatchedPod>,
     started: Instant,
     /// Time from the node's epoch to the start of the run.
     offset: Duration,
@@ -85,6 +90,17 @@ impl FollowedLog {
     }
 }
 
+/// A pod of the manifests, whose versions run one after the other.
+struct WatchedPod {
+    key: PodKey,
+    /// The version that is running, terminating or finished.
+    current: Option<PodUid>,
+    /// The version that starts when the current one has released its ports and peripherals.
+    next: Option<Box<ManifestPod>>,
+    /// Whether the pod is no longer in the manifests.
+    is_removed: bool,
+}
+
 struct PodState {
     pod_ref: PodRef,
     phase: Phase,
@@ -95,57 +111,107 @@ struct PodState {
     gone: bool,
 }
 
-impl Session {
-    /// Applies the pods.
-    pub(crate) fn start(
-        node: LocalNode,
-        found: Vec<ManifestPod>,
+impl<'a> Session<'a> {
+    /// Creates a session without pods.
+    pub(crate) fn new(
+        node: &'a LocalNode,
         printer: Printer,
         interrupts: Interrupts,
         timeout: Option<HumanDuration>,
     ) -> Self {
-        let node_updates = node.watch();
-        let offset = SystemTime::now().duration_since(node.epoch()).unwrap_or_default();
-        let (grown, mut all_logs, mut pods) = (Arc::new(Notify::new()), Vec::new(), HashMap::new());
-        for (index, found) in found.into_iter().enumerate() {
-            let pod_ref = PodRef { index, name: found.name().into() };
-            let PodHandle { uid, logs } = node.apply(found.pod, found.base);
-            for (container, log) in logs {
-                notify_on_growth(&log, &grown);
-                let (pod_ref, follower) = (pod_ref.clone(), log.follow());
-                all_logs.push(FollowedLog { pod_ref, container: container.into(), follower, missed: 0 });
-            }
-            pods.insert(
-                uid,
-                PodState {
-                    pod_ref,
-                    phase: Phase::Pending,
-                    reaped: false,
-                    stop_signals: PodStopSignals::default(),
-                    gone: false,
-                },
-            );
-        }
         Self {
             node,
             printer,
             reader_gone: false,
             interrupts,
-            node_updates,
-            logs: all_logs,
+            node_updates: node.watch(),
+            logs: Vec::new(),
             pending_lines: Vec::new(),
-            grown,
-            pods,
+            grown: Arc::default(),
+            pods: HashMap::new(),
+            changes: None,
+            watched: Vec::new(),
             started: Instant::now(),
-            offset,
+            offset: SystemTime::now().duration_since(node.epoch()).unwrap_or_default(),
             timeout: timeout.map(|span| span.0),
             timed_out: false,
             interrupt_count: 0,
         }
     }
 
-    /// Runs until all pods are gone.
-    pub(crate) async fn finish(mut self) -> Outcome {
+    /// Applies the pods, and runs until they are gone.
+    pub(crate) async fn run(mut self, pods: Vec<ManifestPod>) -> Outcome {
+        for (index, found) in pods.into_iter().enumerate() {
+            self.apply(index, found);
+        }
+        self.finish().await
+    }
+
+    /// Runs the pods that a watcher sends, until the run is stopped.
+    pub(super) async fn watch(mut self, changes: mpsc::UnboundedReceiver<Change>) -> Outcome {
+        self.changes = Some(changes);
+        self.finish().await
+    }
+
+    fn apply(&mut self, index: usize, found: ManifestPod) -> PodUid {
+        let pod_ref = PodRef { index, name: found.name().into() };
+        self.printer.update(self.started.elapsed(), &pod_ref, Update::Created(Arc::new(found.pod.clone())));
+
+        let PodHandle { uid, logs } = self.node.apply(found.pod, found.base);
+        for (container, log) in logs {
+            notify_on_growth(&log, &self.grown);
+            let (pod_ref, follower) = (pod_ref.clone(), log.follow());
+            self.logs.push(FollowedLog { pod_ref, container: container.into(), follower, missed: 0 });
+        }
+
+        let stop_signals = PodStopSignals::default();
+        self.pods
+            .insert(uid.clone(), PodState { pod_ref, phase: Phase::Pending, reaped: false, stop_signals, gone: false });
+        uid
+    }
+
+    fn on_change(&mut self, change: Change) {
+        let (key, next) = match change {
+            Change::Start(key, found) => (key, Some(found)),
+            Change::Remove(key) => (key, None),
+            Change::Message(text) => return self.printer.message(self.started.elapsed(), text),
+        };
+
+        let index = self.watched.iter().position(|pod| pod.key == key).unwrap_or(self.watched.len());
+        let current = self.watched.get(index).and_then(|pod| pod.current.clone());
+        let pod = WatchedPod { key, current: current.clone(), is_removed: next.is_none(), next };
+        match self.watched.get_mut(index) {
+            Some(known) => *known = pod,
+            None => self.watched.push(pod),
+        }
+
+        match current.filter(|uid| self.pods.get(uid).is_some_and(|pod| !pod.gone)) {
+            Some(uid) => self.node.delete(&uid, None),
+            None => self.replace(index),
+        }
+    }
+
+    /// Forgets a watched pod that is gone and outdated, and starts its next version.
+    fn replace(&mut self, index: usize) {
+        let Some(pod) = self.watched.get_mut(index).filter(|pod| pod.is_removed || pod.next.is_some()) else { return };
+        let next = pod.next.take();
+        if let Some(previous) = pod.current.take() {
+            self.pods.remove(&previous);
+            self.show_lines(None);
+            self.logs.retain(|log| log.pod_ref.index != index);
+        }
+
+        self.watched[index].current = next.map(|found| self.apply(index, *found));
+    }
+
+    /// Lets the run end when the current pods are gone.
+    fn stop_watching(&mut self) {
+        self.changes = None;
+        self.watched.iter_mut().for_each(|pod| pod.next = None);
+    }
+
+    /// Runs until all pods are gone, and no more can follow.
+    async fn finish(mut self) -> Outcome {
         let (timeout, mut ran_out) = (self.timeout, false);
         let mut time_is_up = pin!(async {
             match timeout {
@@ -157,7 +223,7 @@ impl Session {
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let (mut service_problems, mut reported) = (self.node.network().service_problems(), Vec::new());
         service_problems.mark_changed();
-        while !self.pods.values().all(|pod| pod.gone) {
+        while self.changes.is_some() || !self.pods.values().all(|pod| pod.gone) {
             tokio::select! {
                 // Order matters: user input first, and log lines only after all earlier notifications.
                 biased;
@@ -178,6 +244,7 @@ impl Session {
                         return self.end(Outcome::Lost).await;
                     }
                 },
+                Some(change) = async { self.changes.as_mut()?.recv().await } => self.on_change(change),
                 Ok(()) = service_problems.changed() => {
                     let current = service_problems.borrow_and_update().clone();
                     for problem in current.iter().filter(|problem| !reported.contains(*problem)) {
@@ -201,8 +268,7 @@ impl Session {
         self.end(outcome).await
     }
 
-    /// Flushes the remaining output and shuts the node down. An interrupt or a timeout cuts the wait for the reader
-    /// short.
+    /// Flushes the remaining output. An interrupt or a timeout cuts the wait for the reader short.
     async fn end(mut self, outcome: Outcome) -> Outcome {
         let limits_flush_time = self.timed_out || self.interrupt_count > 0;
         let mut interrupts = std::mem::replace(&mut self.interrupts, Interrupts::none());
@@ -224,13 +290,7 @@ impl Session {
             _ = interrupts.next() => {}
             () = give_up => {}
         }
-        match self.node.shutdown().await {
-            Ok(()) => outcome,
-            Err(error) => {
-                err(format_args!("error: {error}"));
-                Outcome::Lost
-            }
-        }
+        outcome
     }
 
     /// Stops the pods because the reader has gone (`| head`). They must not keep running unobserved.
@@ -244,7 +304,7 @@ impl Session {
         if self.timed_out {
             return Outcome::TimedOut;
         }
-        let all_succeeded = self.pods.values().all(|pod| pod.phase == Phase::Succeeded);
+        let all_succeeded = !self.pods.is_empty() && self.pods.values().all(|pod| pod.phase == Phase::Succeeded);
         if all_succeeded { Outcome::Succeeded } else { Outcome::Failed }
     }
 
@@ -275,8 +335,12 @@ impl Session {
                     self.node.delete(&pod, None);
                 }
             }
-            Update::Gone => state.gone = true,
-            Update::Event(_) | Update::Log(..) | Update::Lost(..) => {}
+            Update::Gone => {
+                state.gone = true;
+                let index = state.pod_ref.index;
+                self.replace(index);
+            }
+            Update::Created(_) | Update::Event(_) | Update::Log(..) | Update::Lost(..) => {}
         }
     }
 
@@ -320,7 +384,7 @@ impl Session {
     }
 
     fn on_timeout(&mut self) {
-        if self.pods.values().all(|pod| pod.phase.is_terminal()) {
+        if self.changes.is_none() && self.pods.values().all(|pod| pod.phase.is_terminal()) {
             // The pods finished in time. Only cleanup remains.
             return;
         }
@@ -330,7 +394,8 @@ impl Session {
         self.delete_all(None);
     }
 
-    fn delete_all(&self, grace: Option<i64>) {
+    fn delete_all(&mut self, grace: Option<i64>) {
+        self.stop_watching();
         for (uid, pod) in &self.pods {
             if !pod.gone {
                 self.node.delete(uid, grace);
