@@ -14,6 +14,7 @@ mod bundles;
 mod compile;
 mod consoles;
 mod copy;
+mod debugging;
 mod describe;
 mod drain;
 mod kubectl;
