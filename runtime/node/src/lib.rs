@@ -63,6 +63,7 @@ pub mod internal {
     pub use crate::host::peripherals::linux::can::can_peripheral;
     pub use crate::host::peripherals::linux::peripheral_with_settings;
     pub use crate::host::peripherals::pin::{InvalidPinSetting, PinSettings};
+    pub use crate::kubelet::engine;
     pub use crate::pod::job::JOB_NAME_LABEL;
     pub use crate::write_budget::{WriteBudget, WriteClass, WriteSource};
 }
