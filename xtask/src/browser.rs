@@ -14,6 +14,8 @@ use crate::{debian, setup};
 const TESTS: &str = "tests/browser";
 /// The directory with the source of the status page.
 const PAGE: &str = "runtime/apiserver/ui";
+/// The script that runs atomic instructions in Node.js.
+const ORACLE: &str = "runtime/compiler/tests/atomics/oracle.mjs";
 
 /// Runs oxlint, and checks the page's type annotations with TypeScript.
 pub(crate) fn lint() -> Result<()> {
@@ -23,7 +25,7 @@ pub(crate) fn lint() -> Result<()> {
         command.env("PATH", &path).current_dir(root());
         command
     };
-    run(tool("oxlint").args(["--deny-warnings", "--deny", "suspicious", "--no-ignore", PAGE, TESTS]))?;
+    run(tool("oxlint").args(["--deny-warnings", "--deny", "suspicious", "--no-ignore", PAGE, TESTS, ORACLE]))?;
     run(tool("tsc").args(["--project", PAGE]))
 }
 

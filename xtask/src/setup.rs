@@ -76,6 +76,7 @@ const TEST_PACKAGES: &[&str] = &[
     "mosquitto",
     "mosquitto-clients",
     "mount",
+    "nodejs",
     "procps",
     "python3",
     "systemd",

@@ -37,6 +37,7 @@ pub struct CannotMeter;
 
 /// Compiles a module or component to the format of [`wasmtime::Engine::precompile_module`].
 fn precompiled(config: wasmtime::Config, target: Target, binary: &[u8]) -> wasmtime::Result<Vec<u8>> {
+    let binary = &*crate::lower_atomics(binary)?;
     let engine = features::engine_for(config, binary)?;
     let precompile = |binary: &[u8]| match is_component(binary) {
         true => engine.precompile_component(binary),

@@ -20,8 +20,8 @@ const ASYNC_REMEDY: &str =
 const PROPOSALS: &[(WasmFeatures, &str, &str)] = &[
     (
         WasmFeatures::THREADS,
-        "threads (shared memory or atomic instructions)",
-        "build it for wasm32-wasip2 or wasm32-wasip1, without -pthread and -matomics",
+        "threads (a shared memory)",
+        "build it for wasm32-wasip2 or wasm32-wasip1, without -pthread and --shared-memory",
     ),
     (
         WasmFeatures::LEGACY_EXCEPTIONS,

@@ -2,7 +2,7 @@
 //!
 //! A module passes through these steps, in a worker process or on a workstation:
 //!
-//! 1. It is checked for proposals that the engine lacks.
+//! 1. Its atomic instructions are lowered to ordinary ones, and it is checked for proposals that the engine lacks.
 //! 2. Its C library is patched to use the container's working directory, and its conventions are recorded as exports.
 //! 3. Its bulk instructions are split, so that they can be preempted.
 //! 4. `husk-meter` makes it count its own fuel.
@@ -16,6 +16,8 @@
 #![forbid(unsafe_code)]
 
 pub mod address_space;
+#[cfg(feature = "compile")]
+mod atomics;
 pub mod binary;
 #[cfg(feature = "compile")]
 mod compile;
@@ -33,6 +35,8 @@ mod target;
 mod worker;
 pub mod working_dir;
 
+#[cfg(feature = "compile")]
+pub use atomics::lower_atomics;
 #[cfg(feature = "cross")]
 pub use compile::cross::{CrossCompileError, compile_for_target, cross_cache_key};
 #[cfg(feature = "compile")]

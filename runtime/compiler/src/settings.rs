@@ -8,7 +8,7 @@ use crate::target::{ENGINE_VERSION, Target};
 /// Default size of a guest's stack, in bytes.
 pub const DEFAULT_STACK: usize = 512 * 1024;
 
-/// Version of the rewrites in `split`, `working_dir` and `preopens`. Increment it whenever their output changes.
+/// Version of the rewrites in `atomics`, `split`, `working_dir` and `preopens`. Increment it whenever their output changes.
 const REWRITES: u32 = 4;
 
 /// The way in which a piece of compiled code is interrupted.

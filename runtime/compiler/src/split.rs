@@ -173,7 +173,7 @@ fn split_module(sections: &mut [Section<'_>], config: SplitConfig) -> Result<()>
 }
 
 /// Returns a section's content with `count` items appended.
-fn appended(content: &[u8], count: usize, items: &[u8]) -> Result<Vec<u8>> {
+pub(crate) fn appended(content: &[u8], count: usize, items: &[u8]) -> Result<Vec<u8>> {
     let mut reader = BinaryReader::new(content, 0);
     let before = reader.read_var_u32()?;
     let mut out = Vec::with_capacity(content.len() + items.len() + 5);
@@ -184,7 +184,7 @@ fn appended(content: &[u8], count: usize, items: &[u8]) -> Result<Vec<u8>> {
 }
 
 /// Returns the name section with function names appended, or `None` for any other custom section.
-fn with_function_names(content: &[u8], count: usize, names: &[u8]) -> Result<Option<Vec<u8>>> {
+pub(crate) fn with_function_names(content: &[u8], count: usize, names: &[u8]) -> Result<Option<Vec<u8>>> {
     const FUNCTION_NAMES: u8 = 1;
     let mut reader = BinaryReader::new(content, 0);
     if reader.read_string()? != "name" {

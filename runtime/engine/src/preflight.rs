@@ -2,7 +2,7 @@
 
 use husk_compiler::binary::{is_component, sections};
 use husk_compiler::features::{self, UnsupportedFeature};
-use husk_compiler::{CodeConfig, DEFAULT_STACK, Preemption, for_this_node};
+use husk_compiler::{CodeConfig, DEFAULT_STACK, Preemption, for_this_node, lower_atomics};
 use wasmparser::{BinaryReader, ComponentExportSectionReader, ExportSectionReader};
 
 use crate::image::{Image, ImageError, ModuleFile, NO_RUN, NO_START};
@@ -18,7 +18,8 @@ pub fn check_support(image: &Image) -> Result<(), ImageError> {
 
 fn check_module(module: &ModuleFile, binary: &[u8]) -> Result<(), ImageError> {
     let config = CodeConfig { preemption: Preemption::WasmtimeFuel, stack: DEFAULT_STACK, memory_reservation: None };
-    let engine = features::engine_for(for_this_node(config.to_wasmtime(), binary), binary);
+    let lowered = lower_atomics(binary).map_err(|error| compile_error(module, &error))?;
+    let engine = features::engine_for(for_this_node(config.to_wasmtime(), binary), &lowered);
     engine.map_err(|error| compile_error(module, &error))?;
 
     #[cfg(target_os = "linux")]

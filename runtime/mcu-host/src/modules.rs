@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use husk_engine::internal::lower_atomics;
 use husk_mcu_wire::bundle::ALIGNMENT;
 use husk_mcu_wire::call::Call;
 use husk_mcu_wire::{List, manifest};
@@ -89,7 +90,8 @@ impl Modules {
             !Parser::is_component(&binary),
             "it is a component, but a board runs only core modules: build it for wasm32v1-none"
         );
-        let types = Validator::new_with_features(FEATURES).validate_all(&binary).context("not valid for a board")?;
+        let lowered = lower_atomics(&binary).map_err(|error| anyhow!("{error}")).context("not valid for a board")?;
+        let types = Validator::new_with_features(FEATURES).validate_all(&lowered).context("not valid for a board")?;
         let types = types.as_ref();
         let signature_of =
             |entity| if let EntityType::Func(id) = entity { signature(types[id].unwrap_func()) } else { String::new() };
@@ -114,12 +116,12 @@ impl Modules {
                 self.types.push(func_type.clone());
             }
         }
-        let [module_heap, instance_heap] = estimate_heap(&binary, types)?;
+        let [module_heap, instance_heap] = estimate_heap(&lowered, types)?;
         self.heap += module_heap;
         self.peak = self.peak.max(self.heap + calls.len() * weight::CALL);
         let memories = (0..types.memory_count()).map(|index| types.memory_at(index));
 
-        let mut code = compile(&binary).map_err(|error| anyhow!("{}", error.root_cause()))?;
+        let mut code = compile(&lowered).map_err(|error| anyhow!("{}", error.root_cause()))?;
         firmware_format::convert(&mut code)?;
 
         let module = Module {

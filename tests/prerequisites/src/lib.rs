@@ -65,6 +65,8 @@ pub const CURL: Prerequisite = Prerequisite { name: "curl", remedy: RUN_SETUP };
 pub const BUSYBOX: Prerequisite = Prerequisite { name: "busybox", remedy: RUN_SETUP };
 /// The shell that the toolbox is compared with when it is called as `bash`.
 pub const BASH: Prerequisite = Prerequisite { name: "bash", remedy: RUN_SETUP };
+/// The JavaScript runtime whose atomic instructions are compared with Husk's.
+pub const NODE: Prerequisite = Prerequisite { name: "Node.js", remedy: RUN_SETUP };
 /// The DNS server.
 pub const DNSMASQ: Prerequisite = Prerequisite { name: "dnsmasq", remedy: RUN_SETUP };
 /// The time server.

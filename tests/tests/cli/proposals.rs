@@ -29,10 +29,11 @@ fn husk(directory: &Path, args: &str) -> CommandOutput {
 }
 
 #[test]
-fn exceptions_and_gc_run_and_cross_compile() {
+fn exceptions_gc_and_atomics_run_and_cross_compile() {
     for (fields, body) in [
         (r#"(memory (export "memory") 1) (tag $e)"#, "(block $h (try_table (catch $e $h) (throw $e)))"),
         (r#"(memory (export "memory") 1) (type $s (struct (field i32)))"#, "(drop (struct.new $s (i32.const 1)))"),
+        (r#"(memory (export "memory") 1)"#, "(drop (i32.atomic.rmw.add (i32.const 0) (i32.const 1)))"),
     ] {
         let directory = pod_with(fields, body);
         husk(directory.path(), "check pod.yaml").ok();
@@ -41,6 +42,14 @@ fn exceptions_and_gc_run_and_cross_compile() {
             husk(directory.path(), &format!("compile app.wat --target {target}")).ok();
         }
     }
+}
+
+#[test]
+fn atomics_are_bundled_for_microcontrollers() {
+    let body = "(drop (i64.atomic.rmw16.cmpxchg_u (i32.const 0) (i64.const 0) (i64.const 1)))";
+    let directory = pod_with("(memory 64 (pagesize 1))", body);
+    fs::write(directory.path().join("named.yaml"), POD.replace("./app.wat", "app")).expect("written");
+    husk(directory.path(), "bundle build named.yaml --image app=app.wat -t mcu:mps2-an500 -o app.husk").ok();
 }
 
 #[test]

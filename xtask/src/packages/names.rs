@@ -37,6 +37,7 @@ const PACKAGES: &[Package] = &[
     package("mosquitto-clients", "mosquitto", "mosquitto_sub"),
     package("mount", "util-linux", "mount"),
     package("mtools", "mtools", "mformat"),
+    package("nodejs", "nodejs", "node"),
     package("procps", "util-linux", "kill"),
     package("python3", "python3", "python3"),
     package("qemu-system-arm", "qemu-system-arm", "qemu-system-arm"),

@@ -71,8 +71,8 @@ async fn live_objects_count_against_memory_limit() {
 #[tokio::test]
 async fn unsupported_proposals_and_imports_are_named() {
     let cases = [
-        ("(memory 1 1 shared)", "threads (shared memory or atomic instructions); build it for wasm32-wasip2"),
-        ("(memory 1) (func (drop (i32.atomic.load (i32.const 0))))", "unsupported feature: threads"),
+        ("(memory 1 1 shared)", "threads (a shared memory); build it for wasm32-wasip2"),
+        ("(memory 1 1 shared) (func (drop (i32.atomic.load (i32.const 0))))", "threads (a shared memory)"),
         (r#"(import "env" "memory" (memory 1 1 shared))"#, "unsupported feature: threads"),
         (r#"(import "wasi" "thread-spawn" (func (param i32) (result i32)))"#, "threads are not supported"),
         ("(func try catch_all end)", "legacy exception handling; build it with"),
