@@ -228,6 +228,8 @@ fn build_rust(target: &str, guests: &[Guest], clang: Option<&Clang>) -> Result<V
     if let Some(clang) = clang {
         command.env(format!("CC_{}", target.replace('-', "_")), &clang.program);
         command.env(format!("AR_{}", target.replace('-', "_")), clang.archiver());
+        // A distribution's clang may have the headers of wasi-libc only for preview 1. Its objects suit both versions.
+        command.env(format!("CFLAGS_{}", target.replace('-', "_")), format!("--target={}", clang.target));
     }
     command.arg("--manifest-path").arg(sources().join("Cargo.toml")).arg("--target-dir").arg(&build_dir);
     for guest in guests {

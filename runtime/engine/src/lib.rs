@@ -65,6 +65,7 @@ cfg_if::cfg_if! {
         mod buffers;
         mod call_hook;
         mod compat;
+        mod config_store;
         mod container;
         mod context;
         mod conventions;
@@ -80,6 +81,7 @@ cfg_if::cfg_if! {
         mod lifecycle;
         mod limits;
         mod log;
+        mod logging;
         mod mount;
         pub mod net;
         mod outcome;

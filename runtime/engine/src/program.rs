@@ -324,6 +324,10 @@ fn component_import_error(error: &wasmtime::Error, names: &[String], file: &Modu
 /// Returns whether the linker has an interface of this name, regardless of its types.
 fn is_provided(import: &str) -> bool {
     const PACKAGES: &[&str] = &["cli", "clocks", "filesystem", "io", "random", "sockets"];
+    if crate::config_store::NAMES.contains(&import) || crate::logging::NAMES.contains(&import) {
+        return true;
+    }
+
     let Some((name, version)) = import.split_once('@') else { return false };
     let is_p3 = cfg!(feature = "wasi-p3") && version.starts_with("0.3.") && !version.contains('-');
     match name.split_once('/').map(|(package, _)| package).and_then(|package| package.split_once(':')) {

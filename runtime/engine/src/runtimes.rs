@@ -134,6 +134,8 @@ pub(crate) fn component_linker(engine: &wasmtime::Engine) -> wasmtime::Result<co
     buffers::add_to_components(&mut linker)?;
     vfs::add_to_components(&mut linker)?;
     crate::quota::components::add_to_linker(&mut linker)?;
+    crate::config_store::add_to_components(&mut linker)?;
+    crate::logging::add_to_components(&mut linker)?;
     lifecycle::add_to_components(&mut linker)?;
     devices::add_to_components(&mut linker)?;
     #[cfg(feature = "wasi-p3")]

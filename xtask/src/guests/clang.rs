@@ -20,7 +20,7 @@ const PROBE: &str = "#include <stdio.h>\nint main(void) { return puts(\"\"); }\n
 /// A C compiler that produces core modules for WASI preview 1.
 pub(crate) struct Clang {
     pub(crate) program: PathBuf,
-    target: &'static str,
+    pub(super) target: &'static str,
 }
 
 impl Clang {

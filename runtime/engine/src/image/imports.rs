@@ -14,6 +14,8 @@ const REMEDIES: &[(&[&str], &str)] = &[
         &["wbg::", "__wbindgen", "./", "env::emscripten_", "env::_emscripten_", "env::invoke_"],
         "it needs a JavaScript host: build it for wasm32-wasip2 or wasm32-wasip1",
     ),
+    (&["wasi:config/"], "build it against wasi:config/store@0.2.0-rc.1"),
+    (&["wasi:logging/"], "build it against wasi:logging/logging@0.1.0-draft"),
     (&["fermyon:", "spin:"], "Spin's own interfaces are not supported: use files, sockets or wasi:http"),
 ];
 

@@ -1,8 +1,10 @@
 //! Integration tests of the engine's public API, with guests written in the Wasm text format.
 
 mod ahead;
+mod atomics;
 mod cache;
 mod churn;
+mod config_and_logging;
 mod cpu;
 mod devices;
 mod exec;
