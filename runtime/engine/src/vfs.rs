@@ -10,6 +10,7 @@
 
 mod components;
 mod copy_up;
+mod dot_locks;
 mod guessed;
 mod host_mount;
 mod listing;
@@ -56,6 +57,8 @@ pub(crate) struct Files {
     /// The listings that preview 1 descriptors have started.
     snapshots: BTreeMap<u32, modules::Snapshot>,
     streams: Streams,
+    /// Must be the last field, because the locks are kept while the other fields refer to directories.
+    dot_locks: dot_locks::DotLocks,
 }
 
 /// The object behind a preview 1 descriptor that is not an ordinary file.
@@ -96,6 +99,7 @@ impl Files {
             snapshots: BTreeMap::new(),
             listings: HashMap::new(),
             streams,
+            dot_locks: dot_locks::DotLocks::default(),
         })
     }
 

@@ -16,6 +16,7 @@ mod rows;
 mod scripts;
 mod seeds;
 mod simulate;
+mod sqlite;
 mod termination_message;
 mod view;
 mod volumes;

@@ -20,7 +20,7 @@ use wasmtime_wasi::{FsPerms, OpenMode};
 use super::namespace::Leaf;
 use super::overlay::{Intent, Target};
 use super::streams::Stream;
-use super::{host_mount, synchronized};
+use super::{dot_locks, host_mount, synchronized};
 use crate::guest::WithGuest;
 use crate::quota::{self, Quota};
 
@@ -70,6 +70,16 @@ pub(super) fn to_error(errno: Errno) -> FsError {
 
 /// Resolves a path for an operation.
 pub(super) async fn resolve(guest: &mut impl WithGuest, at: At, intent: Intent) -> FsResult<Target> {
+    let target = find_target(guest, at, intent).await?;
+    if let Target::At { dir, .. } = &target
+        && intent != Intent::Read
+    {
+        guest.with(|guest| guest.files.dot_locks.track(&dir.dir));
+    }
+    Ok(target)
+}
+
+async fn find_target(guest: &mut impl WithGuest, at: At, intent: Intent) -> FsResult<Target> {
     let At { dir, path, lookup } = at;
     if let Some(route) = guest.with(|guest| guest.files.route(&dir)) {
         let (view, follow) = (guest.with(|guest| guest.files.view.clone()), lookup.contains(PathFlags::SYMLINK_FOLLOW));
@@ -147,8 +157,22 @@ pub(super) async fn open(
             synchronized::reopen(file).await?;
         }
         guest.with(|guest| guest.quotas.track(&file.file));
+        guest.with(|guest| guest.files.dot_locks.track(&file.file));
     }
     Ok(opened)
+}
+
+/// Opens a directory below a resolved one.
+pub(super) async fn open_directory(dir: Dir, path: &str) -> FsResult<Arc<std::fs::File>> {
+    let mut host = Host::default();
+    let dir = host.add(dir)?;
+    let lookup = PathFlags::SYMLINK_FOLLOW;
+    let handle = host.view().open_at(dir, lookup, path.into(), OpenFlags::DIRECTORY, DescriptorFlags::READ).await?;
+
+    match host.table.delete(handle)? {
+        Descriptor::Dir(opened) => Ok(opened.dir),
+        Descriptor::File(_) => Err(ErrorCode::NotDirectory.into()),
+    }
 }
 
 async fn open_leaf(guest: &mut impl WithGuest, leaf: Leaf, intent: Intent, reads: bool) -> FsResult<Descriptor> {
@@ -188,6 +212,10 @@ fn describe(guest: &mut impl WithGuest, leaf: &Leaf) -> FsResult<Descriptor> {
 }
 
 pub(super) async fn stat(guest: &mut impl WithGuest, target: &Target, lookup: PathFlags) -> FsResult<DescriptorStat> {
+    if dot_locks::is_hidden(guest, target).await? {
+        return Err(ErrorCode::NoEntry.into());
+    }
+
     match target {
         Target::At { dir, path, is_resolved, .. } => {
             call!(Descriptor::Dir(dir.clone()), stat_at(remaining(lookup, *is_resolved), path.clone()))
@@ -247,6 +275,10 @@ pub(super) async fn read_link(guest: &mut impl WithGuest, at: At) -> FsResult<St
 }
 
 pub(super) async fn create_directory(guest: &mut impl WithGuest, at: At) -> FsResult<()> {
+    if dot_locks::acquire(guest, &at).await? {
+        return Ok(());
+    }
+
     let (dir, path) = resolve_entry(guest, at, Intent::Create).await?;
     charge_entry(guest, &dir, PathFlags::empty(), &path).await?;
     call!(Descriptor::Dir(dir), create_directory_at(path))
@@ -262,7 +294,10 @@ pub(super) async fn symlink(guest: &mut impl WithGuest, target: String, at: At) 
 pub(super) async fn remove(guest: &mut impl WithGuest, at: At, intent: Intent) -> FsResult<()> {
     let Target::At { dir, path, .. } = resolve(guest, at, intent).await? else { return Ok(()) };
     match intent {
-        Intent::RemoveDirectory => call!(Descriptor::Dir(dir), remove_directory_at(path)),
+        Intent::RemoveDirectory => {
+            call!(Descriptor::Dir(dir.clone()), remove_directory_at(path.clone()))?;
+            dot_locks::release(guest, dir, &path).await
+        }
         _ => call!(Descriptor::Dir(dir), unlink_file_at(path)),
     }
 }
@@ -300,7 +335,7 @@ fn check_same_quota(guest: &mut impl WithGuest, from: &Dir, to: &Dir) -> FsResul
 }
 
 /// Charges a new entry of a directory, unless the path exists.
-async fn charge_entry(guest: &mut impl WithGuest, dir: &Dir, lookup: PathFlags, path: &str) -> FsResult<()> {
+pub(super) async fn charge_entry(guest: &mut impl WithGuest, dir: &Dir, lookup: PathFlags, path: &str) -> FsResult<()> {
     let Some(quota) = guest.with(|guest| guest.quotas.find(&dir.dir)) else { return Ok(()) };
     let exists = call!(Descriptor::Dir(dir.clone()), stat_at(lookup, path.into())).is_ok();
     let fits = exists || quota.charge(Quota::BLOCK, &guest.with(|guest| guest.threads.clone())).await;

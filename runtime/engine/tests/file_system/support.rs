@@ -123,3 +123,17 @@ pub(crate) async fn check(config: &ContainerConfig, steps: &[(&str, &str)]) {
         assert_eq!(line, expected, "{operation} in {}", config.image.id());
     }
 }
+
+/// Starts a container and waits for this number of lines.
+pub(crate) async fn start_until(config: ContainerConfig, lines: usize) -> Container {
+    let log = Log::default();
+    let container = ENGINE.start(config, log.clone()).await.expect("started");
+
+    let mut follower = log.follow_from(lines as u64 - 1);
+    tokio::select! {
+        biased;
+        _ = follower.next() => {}
+        outcome = container.wait() => panic!("{outcome:?}: {:?} {:?}", container.detail(), log.lines()),
+    }
+    container
+}

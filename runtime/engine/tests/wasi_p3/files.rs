@@ -113,3 +113,13 @@ async fn first_preopen_warns_unless_the_order_is_set() {
         assert_eq!(warnings(&container).borrow().is_empty(), is_set);
     }
 }
+
+#[tokio::test]
+async fn sqlite_lock_ends_with_its_instance() {
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("db"), "SQLite format 3\0").expect("written");
+
+    for _ in 0..2 {
+        assert_eq!(output(with_volume(dir.path(), false, &["mkdir /data/db.lock"; 2])).await, ["Exist"]);
+    }
+}
