@@ -258,6 +258,8 @@ fn compile(target: &str, packages: &[&str], build_dir: &Path, clang: Option<&Cla
     if let Some(clang) = clang {
         command.env(format!("CC_{}", target.replace('-', "_")), &clang.program);
         command.env(format!("AR_{}", target.replace('-', "_")), clang.archiver());
+        // A distribution's clang may have the headers of wasi-libc only for preview 1. Its objects suit both versions.
+        command.env(format!("CFLAGS_{}", target.replace('-', "_")), format!("--target={}", clang.target));
     }
     command.arg("--manifest-path").arg(sources().join("Cargo.toml")).arg("--target-dir").arg(build_dir);
     command.args(packages.iter().flat_map(|package| ["--package", package]));

@@ -40,7 +40,8 @@ pub fn for_this_node(config: wasmtime::Config, binary: &[u8]) -> wasmtime::Confi
 #[error("the module cannot count its own fuel")]
 pub struct CannotMeter;
 
-/// Applies all rewrites but metering, and returns `None` if they change nothing. `source_map` repeats them.
+/// Applies the rewrites between the lowering of atomics and metering, and returns `None` if they change nothing.
+/// `source_map` repeats them.
 pub(crate) fn rewrite(binary: &[u8], target: Target) -> Result<Option<Vec<u8>>, split::SplitError> {
     let patched = if has_release_1_conventions(binary) { None } else { patch::apply(binary) };
     let split = split::split(patched.as_deref().unwrap_or(binary), target)?.or(patched);
@@ -49,6 +50,7 @@ pub(crate) fn rewrite(binary: &[u8], target: Target) -> Result<Option<Vec<u8>>, 
 
 /// Compiles a module or component to the format of [`wasmtime::Engine::precompile_module`].
 fn precompiled(config: wasmtime::Config, target: Target, binary: &[u8]) -> wasmtime::Result<Vec<u8>> {
+    let binary = &*crate::lower_atomics(binary)?;
     let engine = features::engine_for(config, binary)?;
     let precompile = |binary: &[u8]| match is_component(binary) {
         true => engine.precompile_component(binary),

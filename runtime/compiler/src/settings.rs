@@ -13,7 +13,8 @@ pub const DEFAULT_STACK: usize = 512 * 1024;
 /// Maximum number of frames that wasmtime captures in a backtrace.
 pub const MAX_FRAMES: NonZeroUsize = NonZeroUsize::new(128).unwrap();
 
-/// Version of the rewrites in `split`, `working_dir` and `preopens`. Increment it whenever their output changes.
+/// Version of the rewrites in `atomics`, `split`, `working_dir` and `preopens`. Increment it whenever their output
+/// changes.
 const REWRITES: u32 = 5;
 
 /// The way in which a piece of compiled code is interrupted.

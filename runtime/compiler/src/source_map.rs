@@ -79,7 +79,8 @@ impl SourceMap {
             return None;
         }
 
-        let rewritten = crate::compile::rewrite(&binary, Target::here()).ok()?.unwrap_or_else(|| binary.clone());
+        let lowered = crate::lower_atomics(&binary).ok()?;
+        let rewritten = crate::compile::rewrite(&lowered, Target::here()).ok()?.unwrap_or_else(|| lowered.to_vec());
         let (compiled, origins) = match preemption {
             Preemption::HuskFuel => {
                 let (metered, origins) = Origins::instrument(&rewritten).ok()?;
