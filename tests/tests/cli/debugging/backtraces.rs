@@ -27,9 +27,13 @@ const DEMANGLED: [&str; 7] = [
     "   4: start",
 ];
 
-/// A program whose functions are changed by each rewrite: `copy` has a bulk instruction, and `sum` a loop to unroll.
+/// A program whose functions are changed by each rewrite: `copy` has a bulk instruction, and `sum` a loop to unroll
+/// and an atomic operation.
 const PROGRAM: &str = r#"
 use std::hint::black_box;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+static CALLS: AtomicU32 = AtomicU32::new(0);
 
 #[inline(always)]
 fn divide(total: u32, divisor: u32) -> u32 {
@@ -39,6 +43,7 @@ fn divide(total: u32, divisor: u32) -> u32 {
 
 #[inline(never)]
 fn sum(values: &[u32]) -> u32 {
+    black_box(&CALLS).fetch_add(1, Ordering::SeqCst);
     let mut total = 1;
     for value in values {
         total += divide(total, *value); // sum
@@ -135,10 +140,11 @@ fn exhausted_fuel_shows_the_busy_function() {
 
 #[test]
 fn dwarf_gives_files_and_lines() {
-    for target in ["wasm32-wasip1", "wasm32-wasip2"] {
+    let atomics = &["-Ctarget-feature=+atomics"][..];
+    for (target, features) in [("wasm32-wasip1", &[][..]), ("wasm32-wasip2", &[]), ("wasm32-wasip1", atomics)] {
         let project = Project::new();
         project.write("main.rs", PROGRAM);
-        project.rustc(target, &["-g", "-Copt-level=s", "-Cpanic=abort"]);
+        project.rustc(target, &[&["-g", "-Copt-level=s", "-Cpanic=abort"], features].concat());
 
         let ended = run(&project.manifest(&[pod("app", "./app.wasm")]), &[]);
         let log = ended.log("app");
