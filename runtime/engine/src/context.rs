@@ -168,6 +168,7 @@ impl ExecContext {
             interface: self.interface.clone(),
             http: http::State::new(self.outbound.clone()),
             threads: self.engine.threads().clone(),
+            timers: self.sched_entity.timers().clone(),
             files,
             quotas: Quotas::new(&self.quotas),
             #[cfg(feature = "wasi-p3")]

@@ -193,6 +193,7 @@ impl Engine {
             Metering::Epochs => Some(Ticker::start(runtimes.clone()).map_err(EngineError::Threads)?),
         };
         let scheduler = CpuScheduler::new(workers, threads.handle(), ticker);
+        scheduler.timers().start(threads.handle()).map_err(EngineError::Threads)?;
         Ok(Self(Arc::new(Inner {
             metering: config.metering,
             slice: config.slice.max(1),

@@ -15,6 +15,7 @@ use crate::limits::MemoryLimiter;
 use crate::net::Interface;
 use crate::quota::Quotas;
 use crate::signal::Pending;
+use crate::timers::Timers;
 use crate::vfs::Files;
 
 /// The store data of one instance.
@@ -40,6 +41,8 @@ pub(crate) struct Guest {
     pub(crate) http: http::State,
     /// The engine's threads, which run with the agent's credentials.
     pub(crate) threads: tokio::runtime::Handle,
+    /// The engine's timers.
+    pub(crate) timers: Timers,
     /// The instance's view of the container's file system.
     pub(crate) files: Files,
     /// The size limits of the directories that the instance can write to.

@@ -64,6 +64,7 @@ cfg_if::cfg_if! {
         mod bounds;
         mod buffers;
         mod call_hook;
+        mod clocks;
         mod compat;
         mod container;
         mod context;
@@ -103,6 +104,7 @@ cfg_if::cfg_if! {
         mod termination_message;
         mod threads;
         mod ticker;
+        mod timers;
         mod toolbox;
         mod vfs;
         mod wasi;

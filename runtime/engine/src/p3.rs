@@ -25,6 +25,7 @@ pub(crate) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
     wasmtime_wasi_http::p3::add_to_linker(linker)?;
     body_result::add_to_linker(linker)?;
     stdio::add_to_linker(linker)?;
+    crate::clocks::add_to_p3(linker)?;
     crate::vfs::p3::add_to_linker(linker)?;
     crate::sockets::p3::add_to_linker(linker)
 }

@@ -11,7 +11,7 @@ use wasmtime::component;
 use wasmtime_wasi::{I32Exit, p1, p2};
 
 use crate::guest::Guest;
-use crate::{buffers, devices, http, lifecycle, random, sockets, vfs};
+use crate::{buffers, clocks, devices, http, lifecycle, random, sockets, vfs};
 
 /// Whether a node can compile a module that has no usable code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,6 +132,7 @@ pub(crate) fn component_linker(engine: &wasmtime::Engine) -> wasmtime::Result<co
     sockets::add_to_linker(&mut linker)?;
     http::add_to_linker(&mut linker)?;
     buffers::add_to_components(&mut linker)?;
+    clocks::add_to_components(&mut linker)?;
     vfs::add_to_components(&mut linker)?;
     crate::quota::components::add_to_linker(&mut linker)?;
     lifecycle::add_to_components(&mut linker)?;
@@ -153,6 +154,7 @@ fn core_linker(engine: &wasmtime::Engine) -> wasmtime::Result<wasmtime::Linker<G
     })?;
     vfs::add_to_modules(&mut linker)?;
     crate::quota::modules::add_to_linker(&mut linker)?;
+    clocks::add_to_modules(&mut linker)?;
     random::add_to_modules(&mut linker)?;
     lifecycle::add_to_modules(&mut linker)?;
     devices::add_to_modules(&mut linker)?;

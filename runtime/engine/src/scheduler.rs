@@ -21,10 +21,14 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
 use crate::ticker::Ticker;
+use crate::timers::Timers;
 
 /// Minimum duration of a slice that ends because the instance has consumed its fuel. Charging a slice needs a system call
 /// and the run queue's lock, which would cost a fast guest a fifth of its time if it happened after each portion of fuel.
 const MIN_SLICE: Duration = Duration::from_micros(250);
+
+/// Minimum duration of a poll that ends because a timer is due. It limits the cost of one guest's timers to the others.
+const MIN_POLL: Duration = Duration::from_micros(100);
 
 /// The node's CPU scheduler.
 #[derive(Clone, Debug)]
@@ -38,6 +42,7 @@ struct Shared {
     sooner: Notify,
     /// The epoch timer, if guests are preempted by epochs.
     ticker: Option<Ticker>,
+    timers: Timers,
 }
 
 #[derive(Debug)]
@@ -72,11 +77,22 @@ impl CpuScheduler {
     /// Creates a scheduler with the given number of concurrent turns, and spawns its timer task on `threads`.
     pub(crate) fn new(turns: usize, threads: &Handle, ticker: Option<Ticker>) -> Self {
         let state = Mutex::new(State { queue: RunQueue::default(), free: turns, wake_at: None });
-        let shared = Shared { state, started: std::time::Instant::now(), sooner: Notify::new(), ticker };
+        let shared = Shared {
+            state,
+            started: std::time::Instant::now(),
+            sooner: Notify::new(),
+            ticker,
+            timers: Timers::default(),
+        };
         let scheduler = Self(Arc::new(shared));
         // The supervisor wakes idle loops, so this one also stalls if all guest threads are blocked.
         threads.spawn(inherit(monitor("cpu-scheduler", scheduler.clone().run_timer())));
         scheduler
+    }
+
+    /// Returns the guests' timers, whose deadlines interrupt running instances.
+    pub(crate) fn timers(&self) -> &Timers {
+        &self.0.timers
     }
 
     /// Registers a pod.
@@ -193,6 +209,11 @@ impl SchedEntity {
             .await
     }
 
+    /// Returns the guests' timers.
+    pub(crate) fn timers(&self) -> &Timers {
+        self.scheduler().timers()
+    }
+
     fn scheduler(&self) -> &CpuScheduler {
         &self.pod.0.scheduler
     }
@@ -279,6 +300,13 @@ enum RunState {
     Running(Duration),
 }
 
+/// The state of an instance at the end of a slice.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SliceEnd {
+    Runnable,
+    BlockedOrDone,
+}
+
 struct Scheduled<'s, F> {
     entity: &'s SchedEntity,
     guest: Pin<&'s mut F>,
@@ -306,28 +334,36 @@ impl<F: Future> Future for Scheduled<'_, F> {
                 return Poll::Pending;
             }
             self.run_state = RunState::Running(Duration::ZERO);
+        } else if !self.keeps_turn(Duration::ZERO, SliceEnd::Runnable) {
+            // An instance that has woken up since the last poll need not wait for another slice.
+            return Poll::Pending;
         }
         self.run_turn(context)
     }
 }
 
 impl<F: Future> Scheduled<'_, F> {
-    /// Runs the instance until it blocks or is preempted. After one quantum it yields to the runtime in any case, so
-    /// that timers and sockets on this thread are served.
+    /// Runs the instance until it blocks or is preempted. After one quantum, or when a guest's timer is due, it yields
+    /// to the runtime in any case, so that timers and sockets on this thread are served.
     fn run_turn(&mut self, context: &Context<'_>) -> Poll<F::Output> {
         let started = std::time::Instant::now();
         let entity = self.entity;
         let ticker = entity.scheduler().0.ticker.as_ref();
-        POLL.set(Some(started));
+        let deadline = entity.timers().next_deadline();
+        let end = deadline.map_or(started + QUANTUM, |at| at.clamp(started + MIN_POLL, started + QUANTUM));
+        POLL_END.set(Some(end));
         ticker.inspect(|ticker| ticker.enter());
         // Scheduling overhead is charged as well.
         let mut used = thread_cpu_time();
         let mut result = self.run_slice(&mut used);
-        while result.is_none() && started.elapsed() < QUANTUM {
+        while result.is_none() && !is_quantum_expired() {
             result = self.run_slice(&mut used);
         }
         ticker.inspect(|ticker| ticker.leave());
-        POLL.set(None);
+        POLL_END.set(None);
+        if deadline.is_some_and(|at| at <= end) {
+            entity.timers().fire();
+        }
         result.unwrap_or_else(|| {
             context.waker().wake_by_ref();
             Poll::Pending
@@ -342,31 +378,37 @@ impl<F: Future> Scheduled<'_, F> {
             self.ticket.poll.store(POLLING, Ordering::Release);
             let result = self.guest.as_mut().poll(&mut Context::from_waker(&self.waker));
             let has_more = self.ticket.poll.swap(NOT_POLLING, Ordering::AcqRel) == HAS_MORE;
-            if result.is_ready() || !has_more || is_slice_expired() || is_quantum_expired() {
+            if result.is_ready() || !has_more || is_slice_expired() {
                 break (result, has_more);
             }
         };
         let now_used = thread_cpu_time();
         let used = now_used.saturating_sub(std::mem::replace(before, now_used));
 
+        let end = if result.is_pending() && has_more { SliceEnd::Runnable } else { SliceEnd::BlockedOrDone };
+        (!self.keeps_turn(used, end)).then_some(result)
+    }
+
+    /// Charges CPU time, and returns whether the instance continues. Otherwise its turn passes to the next instance.
+    fn keeps_turn(&mut self, used: Duration, end: SliceEnd) -> bool {
         let scheduler = self.entity.scheduler();
         let now = scheduler.now();
         let mut state = scheduler.state();
         state.queue.spend(now, self.entity.member, used);
-        let RunState::Running(so_far) = self.run_state else { return Some(result) };
+        let RunState::Running(so_far) = self.run_state else { return false };
         let so_far = so_far + used;
-        if result.is_pending() && has_more && state.queue.may_continue(now, self.entity.member, so_far) {
+        if end == SliceEnd::Runnable && state.queue.may_continue(now, self.entity.member, so_far) {
             self.run_state = RunState::Running(so_far);
             scheduler.dispatch(&mut state, now, None);
-            return None;
+            return true;
         }
         state.free += 1;
         self.run_state = RunState::Blocked;
-        if result.is_pending() && has_more {
+        if end == SliceEnd::Runnable {
             self.enqueue(&mut state, now);
         }
         scheduler.dispatch(&mut state, now, None);
-        Some(result)
+        false
     }
 
     fn request_turn(&mut self) {
@@ -406,20 +448,21 @@ impl<F> Drop for Scheduled<'_, F> {
 }
 
 thread_local! {
-    /// Start time of the poll in progress on this thread.
-    static POLL: Cell<Option<std::time::Instant>> = const { Cell::new(None) };
+    /// Time at which the poll in progress on this thread has to end.
+    static POLL_END: Cell<Option<std::time::Instant>> = const { Cell::new(None) };
     /// Start time of the latest slice on this thread.
     static SLICE: Cell<Option<std::time::Instant>> = const { Cell::new(None) };
 }
 
 /// Returns whether the calling instance has run long enough for its slice to be charged.
 pub(crate) fn is_slice_expired() -> bool {
-    SLICE.get().is_none_or(|started| started.elapsed() >= MIN_SLICE)
+    let now = std::time::Instant::now();
+    SLICE.get().is_none_or(|started| now - started >= MIN_SLICE) || POLL_END.get().is_some_and(|end| now >= end)
 }
 
-/// Returns whether the calling instance has run for a full quantum.
+/// Returns whether the calling instance has run for a full quantum, or a guest's timer is due.
 pub(crate) fn is_quantum_expired() -> bool {
-    POLL.get().is_some_and(|started| started.elapsed() >= QUANTUM)
+    POLL_END.get().is_some_and(|end| std::time::Instant::now() >= end)
 }
 
 /// Yields if the calling instance has run for a full quantum. Slices are measured in fuel, which host calls do not

@@ -4,7 +4,7 @@ use std::io;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Nice value of guest threads: lower priority than the control plane, but higher than idle work.
+/// Nice value of guest threads, relative to the process: lower priority than the control plane, but higher than idle work.
 const NICE: i32 = husk_compiler::job::NICE;
 
 /// Number of task polls between checks of timers and sockets. A poll lasts up to a millisecond, so this bounds event
@@ -19,6 +19,8 @@ impl Threads {
     /// Starts a runtime with `workers` worker threads and on-demand blocking threads. Every thread runs the given hook
     /// when it starts.
     pub(crate) fn start(workers: usize, on_start: impl Fn() + Send + Sync + 'static) -> io::Result<Self> {
+        // A new thread inherits the value of its creator, which may be a guest thread, so the main thread is the base.
+        let nice = rustix::process::getpriority_process(Some(rustix::process::getpid())).unwrap_or(0) + NICE;
         Builder::new_multi_thread()
             .worker_threads(workers)
             .thread_name("guest")
@@ -27,7 +29,7 @@ impl Threads {
             .on_thread_start(move || {
                 // On Linux this affects only the calling thread. If it is not permitted, guests run at the agent's
                 // priority.
-                if let Err(error) = rustix::process::setpriority_process(None, NICE) {
+                if let Err(error) = rustix::process::setpriority_process(None, nice) {
                     tracing::debug!("guest thread keeps its priority: {error}");
                 }
                 on_start();

@@ -75,6 +75,7 @@ fn pod(ports: &Ports, ip: [u8; 4]) -> Guest {
         interface,
         http: http::State::new(outbound),
         threads,
+        timers: Default::default(),
         quotas: Default::default(),
     }
 }
