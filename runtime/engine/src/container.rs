@@ -24,6 +24,7 @@ use crate::image::{DEFAULT_PATH, Image, ImageError};
 use crate::log::{Line, Log, Stream};
 use crate::metering::Metering;
 use crate::mount::Mount;
+use crate::net::grants::Grants;
 use crate::net::tls::TlsClient;
 use crate::net::{Attachment, Egress, Interface, Protocol};
 use crate::outcome::Ended;
@@ -230,7 +231,7 @@ impl Container {
         };
         let (sched_entity, memory) = (Arc::new(sched_entity), Arc::new(memory));
         memory.set_throttle(config.memory_throttle);
-        let Attachment { network, client, server, tls } = attachment;
+        let Attachment { network, client, server, tls, udp } = attachment;
         let interface = Arc::new(Interface {
             lingering: Interface::linger_permits(),
             tls: TlsClient::new(
@@ -241,6 +242,7 @@ impl Container {
                 sched_entity.clone(),
                 engine.threads().clone(),
             ),
+            udp: udp.map(|access| Grants::new(access, engine.threads().clone())),
             ip: config.ip,
             is_enabled: config.network,
             network,

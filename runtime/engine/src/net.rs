@@ -10,6 +10,7 @@
 //! to an endpoint, and a socket that was accepted on a published port is handed to the guest.
 
 mod datagram;
+pub(crate) mod grants;
 mod interface;
 mod listener;
 mod options;
@@ -167,6 +168,8 @@ pub struct Attachment {
     pub server: ServerConfig,
     /// The servers to which the node speaks TLS for the container.
     pub(crate) tls: Vec<tls::TlsDestination>,
+    /// The grants for broadcast and multicast.
+    pub(crate) udp: Option<grants::UdpAccess>,
 }
 
 impl Attachment {
@@ -177,7 +180,7 @@ impl Attachment {
 
     /// Creates an attachment with the default server settings.
     pub fn with_client(network: Arc<dyn Network>, client: HttpClient) -> Self {
-        Self { network, client, server: ServerConfig::default(), tls: Vec::new() }
+        Self { network, client, server: ServerConfig::default(), tls: Vec::new(), udp: None }
     }
 }
 

@@ -71,7 +71,8 @@ impl Host {
         result
     }
 
-    fn new() -> Self {
+    /// Creates a host that has only a loopback interface.
+    pub(crate) fn new() -> Self {
         let create = || {
             // SAFETY: The call takes no pointers, and affects only this thread.
             check(unsafe { libc::unshare(libc::CLONE_NEWNET) });

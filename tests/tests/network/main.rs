@@ -3,6 +3,9 @@
 #[path = "../agent/client.rs"]
 #[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod client;
+#[path = "../fleet/network.rs"]
+#[expect(dead_code, reason = "this test binary uses only part of the module")]
+mod hosts;
 #[path = "../e2e/husk.rs"]
 #[expect(dead_code, reason = "this test binary uses only part of the module")]
 mod husk;
@@ -17,7 +20,9 @@ mod forward;
 mod http_client;
 mod http_server;
 mod inbound;
+mod lan;
 mod mqtt;
+mod multicast;
 mod namespace;
 mod outbound;
 mod peers;

@@ -5,6 +5,7 @@ use tokio::sync::watch;
 pub use crate::ahead::{AheadCompiler, PendingModule};
 pub use crate::conventions::{Conventions, InvalidOrder, Warning};
 pub use crate::devices::{serial_with_hang_up, with_connection_check};
+pub use crate::net::grants::{Ingress, LinkAddress, UDP_ANNOTATION, UdpAccess, UdpGrant, UdpHostPort};
 pub use crate::net::tls::{TlsCredentials, TlsDestination, TlsVolume};
 use crate::net::{Attachment, Standalone};
 use crate::{Container, ContainerConfig, Engine, Log, StartError};
@@ -30,6 +31,11 @@ pub async fn create_container(
 /// Subscribes to the warnings of a container. The list only grows.
 pub fn warnings(container: &Container) -> watch::Receiver<Vec<Warning>> {
     container.0.context.warnings.subscribe()
+}
+
+/// Lets a container use broadcast and multicast.
+pub fn grant_udp(attachment: &mut Attachment, access: UdpAccess) {
+    attachment.udp = Some(access);
 }
 
 /// Makes the node speak TLS on a container's connections to these destinations.

@@ -6,9 +6,11 @@
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::AsFd as _;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Instant;
 
 use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
@@ -17,10 +19,11 @@ use tokio::io::Interest;
 use tokio::net::UdpSocket;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-use super::interface::local_address;
+use super::grants::{Fanout, Grants, Membership, report_missing_grant};
+use super::interface::{Destination, local_address};
 use super::ports::{Inbox, OpenPort};
-use super::published::ReplyPath;
-use super::recent::Recent;
+use super::published::{HostSocket, ReplyPath};
+use super::recent::{PEER_TIMEOUT, Recent};
 use super::{Interface, Options, Protocol, Refused, canonical, in_family};
 
 /// Maximum size of a UDP payload, rounded up.
@@ -82,6 +85,12 @@ pub(crate) struct DatagramSocket {
     congested: Option<Arc<UdpSocket>>,
     /// Index of the source that the next poll starts with.
     next_source: usize,
+    /// Whether the guest has bound the socket to localhost, so that it has no port on the node.
+    is_localhost: bool,
+    /// The multicast groups of the socket's port.
+    membership: Option<Arc<Membership>>,
+    /// Time of the last broadcast or multicast from the uplink. Any address may reply to it.
+    last_query: Option<Instant>,
 }
 
 /// A kernel socket.
@@ -100,11 +109,22 @@ impl DatagramSocket {
         is_v6: bool,
         options: Options,
     ) -> io::Result<Self> {
+        let mut requested = canonical(requested);
+        if requested.ip().is_multicast() {
+            if !interface.groups(requested.port()).contains(&requested.ip()) {
+                report_missing_grant(&*interface.network, requested);
+            } else if !interface.network.is_host_network() {
+                requested.set_ip(Ipv4Addr::UNSPECIFIED.into());
+            }
+        }
+
         let bound = interface.bind(Protocol::Udp, requested, &options)?;
         let (sender, inbox) = mpsc::unbounded_channel();
         let capacity = u32::try_from(interface.socket_buffer).unwrap_or(u32::MAX).min(1 << 28);
         let queue = DatagramQueue { sender, space: Arc::new(Semaphore::new(capacity as usize)), capacity };
         let port = interface.open(Protocol::Udp, &bound, Inbox::Udp(queue));
+        let grants = interface.udp.as_ref().filter(|_| !bound.is_localhost);
+        let membership = grants.and_then(|grants| grants.join(&interface, bound.local.port()));
         Ok(Self {
             _port: port,
             interface,
@@ -119,6 +139,9 @@ impl DatagramSocket {
             clients: Recent::default(),
             congested: None,
             next_source: 0,
+            is_localhost: bound.is_localhost,
+            membership,
+            last_query: None,
         })
     }
 
@@ -136,7 +159,8 @@ impl DatagramSocket {
     /// Returns the memory that the socket occupies, in bytes. Its kernel buffers and its queue count as full.
     pub(crate) fn held_bytes(&self) -> u64 {
         let buffers = 2 * self.outlets().count() as u64 + 1;
-        buffers * self.interface.socket_buffer + self.servers.held_bytes() + self.clients.held_bytes()
+        let groups = self.membership.as_ref().map_or(0, |membership| membership.held_bytes());
+        buffers * self.interface.socket_buffer + self.servers.held_bytes() + self.clients.held_bytes() + groups
     }
 
     pub(crate) fn set_options(&mut self, options: Options) -> io::Result<()> {
@@ -155,8 +179,11 @@ impl DatagramSocket {
         let Some(remote) = remote.map(canonical) else { return Ok(()) };
         if self.clients.get(&remote).is_none() {
             match self.interface.route(Protocol::Udp, self.local.port(), remote) {
+                // These datagrams leave through sockets or on interfaces that a connection in the kernel would exclude.
+                Ok(destination) if self.is_granted(remote) || self.host_socket(remote, destination).is_some() => {}
                 Ok(destination) if !destination.is_from_pod_address => {
-                    self.outlet_to_host()?.connect(destination.real)?;
+                    let result = self.outlet_to_host()?.connect(destination.real);
+                    result.inspect_err(|error| self.report_denied_broadcast(remote, error))?;
                 }
                 // A server may start before the guest sends its first datagram.
                 Ok(_) | Err(Refused::NoListener) => {}
@@ -179,15 +206,35 @@ impl DatagramSocket {
 
     pub(crate) fn send(&mut self, payload: &[u8], to: SocketAddr) -> io::Result<()> {
         let to = canonical(to);
+        let interface = self.interface.clone();
+        if let Some(grants) = &interface.udp
+            && let Some(fanout) = grants.fanout(to)
+        {
+            interface.route(Protocol::Udp, self.local.port(), to)?;
+            self.send_granted(payload, to, grants, &fanout)?;
+            interface.count_sent(payload.len());
+            return Ok(());
+        }
+
         let (socket, address) = match self.clients.get(&to) {
-            Some(Some(reply)) => {
+            Some(Some(reply)) if reply.is_open() => {
                 reply.send(payload)?;
                 self.interface.count_sent(payload.len());
                 return Ok(());
             }
             Some(None) => (self.own.socket.clone(), in_family(to, self.own.is_v6)),
-            None => {
+            Some(Some(_)) | None => {
                 let destination = self.interface.route(Protocol::Udp, self.local.port(), to)?;
+                // With `hostNetwork`, a query from another port than the group's works without a grant.
+                if to.ip().is_multicast() && (!interface.network.is_host_network() || to.port() == self.local.port()) {
+                    report_missing_grant(&*interface.network, to);
+                }
+                if let Some(socket) = self.host_socket(to, destination) {
+                    socket.send(payload, to).inspect_err(|error| self.report_denied_broadcast(to, error))?;
+                    interface.count_sent(payload.len());
+                    return Ok(());
+                }
+
                 self.servers.insert(destination.real, to);
                 let is_connected = self.remote.is_some();
                 let outlet = if destination.is_from_pod_address { &mut self.own } else { self.outlet_to_host()? };
@@ -205,8 +252,51 @@ impl DatagramSocket {
             sent = socket.try_io(Interest::WRITABLE, send);
             self.congested = is_full(&sent).then(|| socket.clone());
         }
-        self.interface.count_sent(sent?);
+        self.interface.count_sent(sent.inspect_err(|error| self.report_denied_broadcast(to, error))?);
         Ok(())
+    }
+
+    /// Sends a broadcast or multicast datagram, from the guest's own port number if the pod has that on the node.
+    fn send_granted(&mut self, payload: &[u8], to: SocketAddr, grants: &Grants, fanout: &Fanout<'_>) -> io::Result<()> {
+        let network = self.interface.network.clone();
+        if let Some(socket) = grants.host_socket(self.local.port(), to.ip()).filter(|_| !self.is_localhost) {
+            return socket.with(|socket| fanout.send(&*network, socket, payload)).unwrap_or(Ok(()));
+        }
+
+        if let Some(membership) = &self.membership
+            && let Some(result) = fanout.send_as_member(&*network, membership, payload)
+        {
+            return result;
+        }
+
+        self.last_query = Some(Instant::now());
+        fanout.send(&*network, self.outlet_to_host()?.socket.as_fd(), payload)
+    }
+
+    /// Returns whether an address is a group or a broadcast address that the pod may send to.
+    fn is_granted(&self, to: SocketAddr) -> bool {
+        self.interface.udp.as_ref().is_some_and(|grants| grants.fanout(to).is_some())
+    }
+
+    /// Returns the host port through which a datagram leaves, if the socket's port has a grant and a host port.
+    fn host_socket(&self, to: SocketAddr, destination: Destination) -> Option<&HostSocket> {
+        // Replies to a host port are not translated back to the address of a Service.
+        let is_direct = !destination.is_from_pod_address && destination.real == to;
+        let grants = self.interface.udp.as_ref().filter(|_| is_direct && !self.is_localhost)?;
+        grants.host_socket(self.local.port(), to.ip())
+    }
+
+    /// Reports an error of the kernel if it means that the destination is a broadcast address.
+    fn report_denied_broadcast(&self, to: SocketAddr, error: &io::Error) {
+        if to.is_ipv4() && Errno::from_io_error(error) == Some(Errno::ACCESS) {
+            report_missing_grant(&*self.interface.network, to);
+        }
+    }
+
+    /// Returns whether a datagram at the uplink may be a reply to a broadcast or multicast, and the policies admit it.
+    fn admits_reply_to_query(&self, from: SocketAddr) -> bool {
+        self.last_query.is_some_and(|time| time.elapsed() < PEER_TIMEOUT)
+            && self.interface.udp.as_ref().is_some_and(|grants| grants.admits(from, self.local.port()))
     }
 
     /// Receives a datagram with its sender's address, in the guest's address family.
@@ -249,6 +339,7 @@ impl DatagramSocket {
                     // The uplink's port is not published, so it accepts only replies.
                     let connected = self.remote.filter(|_| uplink.connected_to == Some(from));
                     let server = connected.or_else(|| self.servers.get(&from).copied());
+                    let server = server.or_else(|| self.admits_reply_to_query(from).then_some(from));
                     return Poll::Ready(Ok(server.map(|server| (payload, server))));
                 }
                 (_, None) => {}

@@ -11,9 +11,13 @@ use rustix::net::sockopt;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 
+use super::grants::Grants;
 use super::ports::{Inbox, OpenPort, Port};
 use super::tls::TlsClient;
-use super::{LookupError, Network, Options, Ports, Protocol, Refused, Resolution, Route, canonical, in_family};
+use super::{
+    LookupError, Network, Options, Ports, Protocol, Refused, Resolution, Route, canonical,
+    in_family,
+};
 
 /// Lowest port that can be bound without privileges.
 const FIRST_UNPRIVILEGED: u16 = 1024;
@@ -31,12 +35,14 @@ pub(crate) struct Interface {
     pub(crate) is_enabled: bool,
     pub(crate) network: Arc<dyn Network>,
     pub(crate) ports: Ports,
-    /// Maximum size of a socket's kernel buffer in each direction, in bytes.
+    /// Initial size of a socket's kernel buffer in each direction, in bytes.
     pub(crate) socket_buffer: u64,
     /// One permit per connection that may finish sending after the guest has closed it.
     pub(crate) lingering: Arc<Semaphore>,
     /// The TLS client, if the pod declares TLS destinations.
     pub(crate) tls: Option<Arc<TlsClient>>,
+    /// The grants for broadcast and multicast, if the pod has any.
+    pub(crate) udp: Option<Grants>,
 }
 
 /// A bound kernel socket.
@@ -80,6 +86,11 @@ impl Interface {
         Options::new(self.socket_buffer)
     }
 
+    /// Returns the multicast groups that a UDP socket on a port joins.
+    pub(super) fn groups(&self, port: u16) -> &[IpAddr] {
+        self.udp.as_ref().map_or(&[], |grants| grants.groups(port))
+    }
+
     /// Creates a socket and binds it to the address that corresponds to `requested`.
     pub(crate) fn bind(&self, protocol: Protocol, requested: SocketAddr, options: &Options) -> io::Result<Bound> {
         if !self.is_enabled {
@@ -101,7 +112,8 @@ impl Interface {
             return Err(Errno::ADDRINUSE.into());
         }
         let socket = options.socket(protocol, address.is_ipv6())?;
-        if protocol == Protocol::Tcp && address.port() != 0 {
+        // The port of a multicast group is shared with other listeners on the node.
+        if (protocol == Protocol::Tcp && address.port() != 0) || !self.groups(address.port()).is_empty() {
             sockopt::set_socket_reuseaddr(&socket, true)?;
         }
         match rustix::net::bind(&socket, &address) {

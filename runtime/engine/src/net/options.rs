@@ -1,9 +1,11 @@
 //! Socket options, and the creation of kernel sockets that have them.
 
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
+use nix::libc::{self, c_int};
+use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 
 use super::Protocol;
@@ -105,6 +107,15 @@ impl Options {
 pub(crate) fn set_peer_timeout(socket: &dyn AsFd, timeout: Duration) -> io::Result<()> {
     let milliseconds = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
     Ok(sockopt::set_tcp_user_timeout(socket.as_fd(), milliseconds.unsigned_abs())?)
+}
+
+/// Sets a socket option for which neither rustix nor nix has a function.
+pub(super) fn set_integer_option(socket: BorrowedFd<'_>, level: c_int, name: c_int, value: c_int) -> Result<(), Errno> {
+    let length = size_of::<c_int>() as libc::socklen_t;
+
+    // SAFETY: the pointer and the length describe `value`, which the kernel only reads.
+    let result = unsafe { libc::setsockopt(socket.as_raw_fd(), level, name, (&raw const value).cast(), length) };
+    if result == 0 { Ok(()) } else { Err(Errno::from_raw_os_error(nix::Error::last_raw())) }
 }
 
 /// Closes a connection with a reset, so that the client fails at once and the kernel keeps no state.

@@ -3,7 +3,7 @@
 use std::future::poll_fn;
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, TcpStream};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsFd as _, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Poll, ready};
 use std::time::Duration;
@@ -11,9 +11,10 @@ use std::time::Duration;
 use nix::libc::{in6_addr, in6_pktinfo};
 use nix::sys::socket::{self as nix_socket, ControlMessage, ControlMessageOwned, MsgFlags, SockaddrStorage};
 use rustix::io::Errno;
-use rustix::net::{SocketFlags, sockopt};
+use rustix::net::{AddressFamily, SocketFlags, sockopt};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::AbortHandle;
 
@@ -57,7 +58,7 @@ pub struct Published {
 
 /// A socket that can be closed while tasks and guests still refer to it.
 #[derive(Clone, Debug)]
-struct HostSocket(Arc<Mutex<Option<AsyncFd<OwnedFd>>>>);
+pub(super) struct HostSocket(Arc<Mutex<Option<AsyncFd<OwnedFd>>>>);
 
 /// The path of a reply to a datagram that arrived at a published port.
 #[derive(Clone, Debug)]
@@ -80,16 +81,11 @@ impl Engine {
         dispatch: Arc<dyn Dispatch>,
     ) -> io::Result<Published> {
         let socket = bind_beside_guests(protocol, ip, port, &Options::new(self.0.bounds.socket_buffer))?;
-        let socket = {
-            let _runtime = self.threads().enter();
-            // SAFETY: an `OwnedFd` keeps the same open descriptor until it is dropped.
-            let socket = unsafe { AsyncFd::register_with_interest(socket, Interest::READABLE) }?;
-            HostSocket(Arc::new(Mutex::new(Some(socket))))
-        };
+        let socket = HostSocket::register(socket, self.threads())?;
         let forwarder = Forwarder { socket: socket.clone(), ports: self.ports().clone(), dispatch };
         let task = match protocol {
             Protocol::Tcp => self.spawn(forwarder.connections()),
-            Protocol::Udp => self.spawn(forwarder.datagrams()),
+            Protocol::Udp => self.spawn(forwarder.datagrams(None)),
         };
         Ok(Published { socket, task: task.abort_handle() })
     }
@@ -97,6 +93,29 @@ impl Engine {
     /// Returns the host address of a pod's port, if a guest listens on it.
     pub fn locate(&self, protocol: Protocol, address: SocketAddrV4) -> Option<SocketAddr> {
         self.ports().locate(protocol, address)
+    }
+}
+
+impl Published {
+    /// Binds a UDP socket to a group's address, and forwards the datagrams that arrive on the interface `link`.
+    pub(super) fn for_group(
+        socket: OwnedFd,
+        group: SocketAddr,
+        link: u32,
+        ports: Ports,
+        dispatch: Arc<dyn Dispatch>,
+        threads: &Handle,
+    ) -> io::Result<Self> {
+        request_packet_info(&socket, group.ip())?;
+        rustix::net::bind(&socket, &group)?;
+
+        let socket = HostSocket::register(socket, threads)?;
+        let task = threads.spawn(Forwarder { socket: socket.clone(), ports, dispatch }.datagrams(Some(link)));
+        Ok(Self { socket, task: task.abort_handle() })
+    }
+
+    pub(super) fn socket(&self) -> &HostSocket {
+        &self.socket
     }
 }
 
@@ -138,12 +157,9 @@ fn bind(protocol: Protocol, ip: Option<IpAddr>, port: u16, options: &Options, is
             Err(_) => (options.socket(protocol, false)?, Ipv4Addr::UNSPECIFIED.into()),
         },
     };
-    match (protocol, ip) {
-        (Protocol::Tcp, _) => sockopt::set_socket_reuseaddr(&socket, true)?,
-        (Protocol::Udp, IpAddr::V4(_)) => nix_socket::setsockopt(&socket, nix_socket::sockopt::Ipv4PacketInfo, &true)?,
-        (Protocol::Udp, IpAddr::V6(_)) => {
-            nix_socket::setsockopt(&socket, nix_socket::sockopt::Ipv6RecvPacketInfo, &true)?;
-        }
+    match protocol {
+        Protocol::Tcp => sockopt::set_socket_reuseaddr(&socket, true)?,
+        Protocol::Udp => request_packet_info(&socket, ip)?,
     }
     sockopt::set_socket_reuseport(&socket, is_shared)?;
     rustix::net::bind(&socket, &SocketAddr::new(ip, port))?;
@@ -153,7 +169,33 @@ fn bind(protocol: Protocol, ip: Option<IpAddr>, port: u16, options: &Options, is
     Ok(socket)
 }
 
+/// Makes a UDP socket of the family of `ip` report the local address and the interface of each datagram.
+fn request_packet_info(socket: &OwnedFd, ip: IpAddr) -> nix::Result<()> {
+    match ip {
+        IpAddr::V4(_) => nix_socket::setsockopt(socket, nix_socket::sockopt::Ipv4PacketInfo, &true),
+        IpAddr::V6(_) => nix_socket::setsockopt(socket, nix_socket::sockopt::Ipv6RecvPacketInfo, &true),
+    }
+}
+
 impl HostSocket {
+    fn register(socket: OwnedFd, threads: &Handle) -> io::Result<Self> {
+        let _runtime = threads.enter();
+        // SAFETY: an `OwnedFd` keeps the same open descriptor until it is dropped.
+        let socket = unsafe { AsyncFd::register_with_interest(socket, Interest::READABLE) }?;
+        Ok(Self(Arc::new(Mutex::new(Some(socket)))))
+    }
+
+    /// Calls `work` with exclusive use of the socket, unless it is closed.
+    pub(super) fn with<T>(&self, work: impl FnOnce(BorrowedFd<'_>) -> T) -> Option<T> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|socket| work(socket.as_fd()))
+    }
+
+    /// Sends a datagram that is not a reply. It is lost if the socket is closed or its send buffer is full.
+    pub(super) fn send(&self, payload: &[u8], to: SocketAddr) -> io::Result<()> {
+        let is_v6 = self.with(|socket| sockopt::socket_domain(socket)).transpose()? == Some(AddressFamily::INET6);
+        ReplyPath { socket: self.clone(), client: in_family(to, is_v6), local: None }.send(payload)
+    }
+
     /// Waits until the socket is readable and `operation` does not block. Never completes once the socket is closed.
     async fn read<T>(&self, mut operation: impl FnMut(&OwnedFd) -> io::Result<T>) -> io::Result<T> {
         poll_fn(|context| {
@@ -215,13 +257,18 @@ impl Forwarder {
         }
     }
 
-    async fn datagrams(self) {
+    /// Forwards datagrams. With `only_link`, it discards those from other interfaces.
+    async fn datagrams(self, only_link: Option<u32>) {
         let mut buffer = vec![0; MAX_DATAGRAM];
         loop {
-            let Ok((length, client, local)) = self.socket.read(|socket| receive(socket, &mut buffer)).await else {
+            let received = self.socket.read(|socket| receive(socket, &mut buffer)).await;
+            let Ok(Received { length, client, local, link }) = received else {
                 tokio::time::sleep(ERROR_DELAY).await;
                 continue;
             };
+            if only_link.is_some() && link != only_link {
+                continue;
+            }
             let Some((selected, Inbox::Udp(queue))) = self.select(Protocol::Udp, canonical(client)) else { continue };
             if !queue.push(&buffer[..length], ReplyPath { socket: self.socket.clone(), client, local }) {
                 let cause = "the container does not read them fast enough; raise its CPU limit or \
@@ -245,27 +292,46 @@ impl Forwarder {
     }
 }
 
-/// Receives a datagram. Returns its length, its sender and the local address for replies.
-fn receive(socket: &OwnedFd, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr, Option<IpAddr>)> {
+/// A datagram that has been read into a buffer.
+struct Received {
+    length: usize,
+    client: SocketAddr,
+    /// The local address for replies.
+    local: Option<IpAddr>,
+    /// The index of the interface on which the datagram arrived.
+    link: Option<u32>,
+}
+
+fn receive(socket: &OwnedFd, buffer: &mut [u8]) -> io::Result<Received> {
     let (mut parts, mut control) = ([IoSliceMut::new(buffer)], nix::cmsg_space!(in6_pktinfo));
     let message =
         nix_socket::recvmsg::<SockaddrStorage>(socket.as_raw_fd(), &mut parts, Some(&mut control), MsgFlags::empty())?;
-    let local = message.cmsgs()?.find_map(|control| match control {
-        ControlMessageOwned::Ipv4PacketInfo(info) => Some(IpAddr::from(info.ipi_spec_dst.s_addr.to_ne_bytes())),
-        ControlMessageOwned::Ipv6PacketInfo(info) => Some(IpAddr::from(info.ipi6_addr.s6_addr)),
+    let arrival = message.cmsgs()?.find_map(|control| match control {
+        ControlMessageOwned::Ipv4PacketInfo(info) => {
+            Some((IpAddr::from(info.ipi_spec_dst.s_addr.to_ne_bytes()), info.ipi_ifindex.cast_unsigned()))
+        }
+        ControlMessageOwned::Ipv6PacketInfo(info) => Some((IpAddr::from(info.ipi6_addr.s6_addr), info.ipi6_ifindex)),
         _ => None,
     });
     let client = message.address.and_then(|address| {
         let v4 = address.as_sockaddr_in().map(|address| SocketAddr::from(*address));
         v4.or_else(|| address.as_sockaddr_in6().map(|address| SocketAddr::from(*address)))
     });
-    Ok((message.bytes, client.ok_or(Errno::AFNOSUPPORT)?, local))
+    let (local, link) = arrival.unzip();
+    // With `ip_nonlocal_bind`, the kernel would accept an IPv6 group as the source of a reply.
+    let local = local.filter(|ip| !ip.is_multicast());
+    Ok(Received { length: message.bytes, client: client.ok_or(Errno::AFNOSUPPORT)?, local, link })
 }
 
 impl ReplyPath {
     /// Returns the client's address.
     pub(crate) fn client(&self) -> SocketAddr {
         canonical(self.client)
+    }
+
+    /// Returns whether the socket at which the request arrived still exists.
+    pub(super) fn is_open(&self) -> bool {
+        self.socket.with(|_| ()).is_some()
     }
 
     /// Sends a reply. It is lost if the port is no longer published or its send buffer is full.

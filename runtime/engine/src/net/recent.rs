@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 /// Number of recent peers that a socket remembers at least, in each direction.
 const RECENT_PEERS: usize = 256;
 /// Time without traffic after which a peer is forgotten. It is the default of Linux's connection tracking.
-const PEER_TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A map that keeps at least the [`RECENT_PEERS`] keys that were inserted last, and at most twice as many. An entry
 /// expires when it has not been used for [`PEER_TIMEOUT`].

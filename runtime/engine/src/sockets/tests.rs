@@ -45,6 +45,7 @@ fn pod(ports: &Ports, ip: [u8; 4]) -> Guest {
     let interface = Arc::new(Interface {
         lingering: Interface::linger_permits(),
         tls: None,
+        udp: None,
         ip: ip.into(),
         is_enabled: true,
         network: Arc::new(Standalone::new(hosts, Egress::Deny)),

@@ -22,6 +22,7 @@ pub(crate) mod server;
 mod service;
 mod table;
 pub(crate) mod tls;
+pub(crate) mod udp;
 
 pub use self::config::NetworkConfig;
 pub use self::host_addresses::NodeAddresses;

@@ -11,6 +11,7 @@ use husk_core::event::Event;
 use husk_core::io::PodUid;
 use husk_core::selector::Labels;
 use husk_engine::Engine;
+use husk_engine::internal::LinkAddress;
 use husk_engine::net::{HttpClient, Network as _, Protocol};
 use k8s_openapi::api::core::v1::Pod;
 use tokio::net::TcpStream;
@@ -43,6 +44,8 @@ pub(super) struct Shared {
     /// The pods' warning events, for the kubelet's task. They are already rate-limited.
     pub(super) events: mpsc::UnboundedSender<Event>,
     addresses: watch::Sender<NodeAddresses>,
+    /// The addresses of the interfaces, for broadcast and multicast.
+    pub(super) links: watch::Sender<Vec<LinkAddress>>,
     pub(super) problems: watch::Sender<Vec<ServiceProblem>>,
 }
 
@@ -88,6 +91,7 @@ impl NodeNetwork {
             http: HttpClient::new(config.http.clone()),
             events,
             addresses: watch::Sender::new(addresses.clone()),
+            links: watch::Sender::default(),
             problems: watch::Sender::default(),
             table: RwLock::new(Table::new(config, addresses)),
         }))
@@ -123,6 +127,11 @@ impl NodeNetwork {
 
     /// Reads the node's addresses again. Returns `true` if the internal ones have changed.
     pub(crate) fn refresh_addresses(&self) -> bool {
+        // After an error, pods keep their groups until the next change.
+        if let Ok(links) = LinkAddress::read_all() {
+            self.0.links.send_if_modified(|known| std::mem::replace(known, links.clone()) != links);
+        }
+
         let node_ip = self.table().config.node_ip;
         let current = NodeAddresses::read(node_ip);
         self.table_mut().node = current.clone();

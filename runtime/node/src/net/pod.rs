@@ -5,10 +5,11 @@ mod lookup;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Instant;
 
 use husk_core::io::PodUid;
+use husk_engine::internal::{Ingress, UdpAccess, UdpGrant, UdpHostPort, grant_udp};
 use husk_engine::net::{Attachment, Network, Protocol, ProxyUse, Refused, Resolution, Route, ServerConfig, Traffic};
 use k8s_openapi::api::core::v1::Pod;
 
@@ -16,6 +17,7 @@ use self::lookup::Names;
 use super::events::Warnings;
 use super::node::NodeNetwork;
 use super::pod_info::{is_host_network, namespace};
+use super::policy::Peer;
 use super::routing::Rejection;
 
 /// The network of one pod.
@@ -37,6 +39,8 @@ pub(crate) struct PodNetwork {
     /// Number of outgoing connections, datagrams and lookups that a policy denied.
     pub(crate) denied_egress: AtomicU64,
     warnings: Mutex<Warnings>,
+    /// The pod's UDP host ports, once they are open.
+    pub(super) udp_host_ports: OnceLock<Vec<UdpHostPort>>,
 }
 
 impl PodNetwork {
@@ -54,19 +58,40 @@ impl PodNetwork {
             denied_ingress: AtomicU64::new(0),
             denied_egress: AtomicU64::new(0),
             warnings: Mutex::default(),
+            udp_host_ports: OnceLock::new(),
         }
     }
 
     /// Returns the attachment for one of the pod's containers.
-    pub(crate) fn attachment(self: &Arc<Self>, server: ServerConfig) -> Attachment {
+    pub(crate) fn attachment(self: &Arc<Self>, server: ServerConfig, grants: Vec<UdpGrant>) -> Attachment {
         let mut attachment = Attachment::with_client(self.clone(), self.node.0.http.clone());
         attachment.server = server;
+
+        if !grants.is_empty() {
+            let host_ports = self.udp_host_ports.get().cloned().unwrap_or_default();
+            let links = self.node.0.links.subscribe();
+            grant_udp(&mut attachment, UdpAccess { grants, host_ports, links, ingress: self.clone() });
+        }
         attachment
     }
 
     /// Returns the address under which the pod is known: `status.podIP`.
     pub(crate) fn address(&self) -> IpAddr {
         if self.is_host_network { self.node.current_addresses().primary() } else { self.ip.into() }
+    }
+}
+
+impl Ingress for PodNetwork {
+    fn admits(&self, sender: SocketAddr, port: u16) -> bool {
+        let table = self.node.table();
+        let Some(pod) = table.pods.get(&self.ip) else { return false };
+        let result = table.check_ingress(pod, Peer { ip: sender.ip(), pod: None }, Protocol::Udp, port);
+        drop(table);
+
+        if let Err(Rejection::Denied(denial)) = &result {
+            self.node.report(denial);
+        }
+        result.is_ok()
     }
 }
 

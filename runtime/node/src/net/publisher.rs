@@ -6,12 +6,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
+use husk_engine::internal::UdpHostPort;
 use husk_engine::net::{Dispatch, Published, Selected};
 
 use super::node::{NodeNetwork, ServiceProblem};
 use super::pod::PodNetwork;
 use super::routing::Rejection;
-use super::table::Exposure;
+use super::table::{Exposure, Target};
 
 /// The listeners of all Services.
 pub(crate) struct Publisher {
@@ -60,7 +61,16 @@ impl Publisher {
     pub(crate) fn open_host_ports(&self, pod: &PodNetwork) -> Result<Vec<Published>, String> {
         let exposures: Vec<_> =
             self.network.table().pods.get(&pod.ip).into_iter().flat_map(|pod| pod.exposures()).collect();
-        exposures.iter().map(|exposure| listen(&self.network, exposure)).collect()
+        let listeners = exposures.iter().map(|each| listen(&self.network, each)).collect::<Result<Vec<_>, _>>()?;
+
+        let udp = exposures.iter().zip(&listeners).filter_map(|(exposure, listener)| match exposure.target {
+            Target::Pod(target) if exposure.is_udp => {
+                Some(UdpHostPort::new(listener, exposure.ip, exposure.port, target.port()))
+            }
+            _ => None,
+        });
+        pod.udp_host_ports.get_or_init(|| udp.collect());
+        Ok(listeners)
     }
 }
 

@@ -243,7 +243,14 @@ impl Table {
         }
     }
 
-    fn check_ingress(&self, server: &PodInfo, peer: Peer<'_>, protocol: Protocol, port: u16) -> Result<(), Rejection> {
+    /// Applies a pod's ingress policies.
+    pub(super) fn check_ingress(
+        &self,
+        server: &PodInfo,
+        peer: Peer<'_>,
+        protocol: Protocol,
+        port: u16,
+    ) -> Result<(), Rejection> {
         match self.policies.check(Direction::Ingress, server, peer, protocol, port) {
             Verdict::Denied(name) => Err(ingress_denial(server, peer, protocol, port, DenyRule::Policy(name.into()))),
             Verdict::Allowed | Verdict::NotIsolated => Ok(()),

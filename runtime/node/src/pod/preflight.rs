@@ -9,7 +9,7 @@ use husk_images::{Images, PullContext};
 use k8s_openapi::api::core::v1::{Container, EnvVarSource, Pod};
 
 use crate::container::ephemeral::ephemeral_containers;
-use crate::net::tls;
+use crate::net::{tls, udp};
 use crate::pod::env_sources::Sources;
 use crate::pod::sandbox::NodeDeps;
 use crate::process::Process;
@@ -33,6 +33,10 @@ pub(crate) async fn check(pod: &Pod, base: &Path, deps: &NodeDeps, engine: &Engi
         Volumes::check(deps.volume_context(pod, &mounted)).into_iter().map(PreflightError::from).collect();
     if let Err(error) = tls::destinations(pod, &Weak::new()) {
         let field = format!("metadata.annotations[{}]", tls::ANNOTATION);
+        found.push(PreflightError { field, message: error.to_string() });
+    }
+    if let Err(error) = udp::grants(pod) {
+        let field = format!("metadata.annotations[{}]", udp::ANNOTATION);
         found.push(PreflightError { field, message: error.to_string() });
     }
 

@@ -11,7 +11,7 @@ use husk_engine::{ContainerConfig, Image, StartError};
 use k8s_openapi::api::core::v1::{Container, LinuxContainerUser, Pod};
 
 use crate::container::logs::Output;
-use crate::net::{PodNetwork, node_files, own_hosts, server, tls};
+use crate::net::{PodNetwork, node_files, own_hosts, server, tls, udp};
 use crate::pod::env_sources::Sources;
 use crate::pod::sandbox::{NodeDeps, Sandbox};
 use crate::pod::target_view::TargetView;
@@ -70,7 +70,8 @@ impl Start {
         let Self { pod, container, image, sandbox, network, allocated, throttle, share, target } = self;
         let run_as = deps.users.run_as(&pod, &container, image.user(), sandbox.users)?;
         let (nodename, _) = node_files::identity(&pod)?;
-        let mut attachment = network.attachment(server::config(&pod, &container)?);
+        let grants = udp::grants(&pod).map_err(|error| format!("annotation {}: {error}", udp::ANNOTATION))?;
+        let mut attachment = network.attachment(server::config(&pod, &container)?, grants);
         let destinations = tls::destinations(&pod, &Arc::downgrade(&sandbox));
         let destinations = destinations.map_err(|error| format!("annotation {}: {error}", tls::ANNOTATION))?;
         let annotations = pod.metadata.annotations.as_ref();

@@ -5,6 +5,7 @@
 mod files;
 mod hostile;
 mod network;
+mod udp_peer;
 
 use std::fmt::Debug;
 use std::future::poll_fn;
@@ -59,6 +60,7 @@ async fn perform(words: &[&str]) -> Result {
         }
         ["file", words @ ..] => files::perform(words).await?,
         ["net", words @ ..] => network::perform(words).await?,
+        ["udp-peer", version, local, destinations @ ..] => udp_peer::run(version, local, destinations).await?,
         ["hostile", attack] => hostile::perform(attack).await?,
         _ => return Err(unknown()),
     }
