@@ -319,7 +319,8 @@ pub struct HuskConfiguration {
     ///
     /// Default: `2Mi`.
     pub guest_arguments_size: Option<String>,
-    /// Size of the kernel's buffer for a guest's socket in each direction, from `4Ki` to `1Gi`.
+    /// Initial size of the kernel's buffer for a guest's socket in each direction, from `4Ki` to `1Gi`. TCP buffers grow on
+    /// long links.
     ///
     /// Default: `32Ki`.
     pub guest_socket_buffer: Option<String>,

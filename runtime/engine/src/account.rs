@@ -207,10 +207,16 @@ impl Account {
     }
 
     /// Returns the lowest limit of this account and its ancestors.
-    #[cfg(feature = "network")]
     pub(crate) fn effective_limit(&self) -> u64 {
         let limit = self.state().limit;
         self.parent.as_ref().map_or(limit, |parent| parent.effective_limit().min(limit))
+    }
+
+    /// Returns the bytes that can be charged while each limit, divided by `divisor`, stays free.
+    pub(crate) fn room_beyond_reserve(&self, divisor: u64) -> u64 {
+        let AccountState { limit, used, .. } = *self.state();
+        let room = (limit - limit / divisor).saturating_sub(used);
+        self.parent.as_ref().map_or(room, |parent| parent.room_beyond_reserve(divisor).min(room))
     }
 
     pub(crate) fn has_room(&self, requested: u64) -> bool {

@@ -11,7 +11,7 @@ pub struct Bounds {
     pub execs: usize,
     /// Maximum combined size of an instance's arguments and environment, in bytes.
     pub arguments: usize,
-    /// Size of a socket's kernel buffer in each direction, in bytes.
+    /// Initial size of a socket's kernel buffer in each direction, in bytes. TCP buffers grow on long links.
     pub socket_buffer: u64,
 }
 

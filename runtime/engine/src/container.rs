@@ -26,7 +26,7 @@ use crate::metering::Metering;
 use crate::mount::Mount;
 use crate::net::grants::Grants;
 use crate::net::tls::TlsClient;
-use crate::net::{Attachment, Egress, Interface, Protocol};
+use crate::net::{Attachment, BufferBudget, Egress, Interface, Protocol};
 use crate::outcome::Ended;
 use crate::owner::{Owner, OwnerError};
 use crate::pod::Pod;
@@ -243,6 +243,7 @@ impl Container {
                 engine.threads().clone(),
             ),
             udp: udp.map(|access| Grants::new(access, engine.threads().clone())),
+            buffer_budget: BufferBudget::new(memory.clone(), engine.threads().clone()),
             ip: config.ip,
             is_enabled: config.network,
             network,

@@ -9,6 +9,7 @@
 //! every client of a [`Published`] port to a [`Dispatch`]. No bytes are proxied: a connection to a Service goes straight
 //! to an endpoint, and a socket that was accepted on a published port is handed to the guest.
 
+mod autotune;
 mod datagram;
 pub(crate) mod grants;
 mod interface;
@@ -28,6 +29,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+pub(crate) use self::autotune::{BufferBudget, Tuner};
 pub(crate) use self::datagram::DatagramSocket;
 pub(crate) use self::interface::{Bound, Interface};
 pub(crate) use self::listener::{Accepted, Listener};

@@ -21,6 +21,7 @@ mod http_client;
 mod http_server;
 mod inbound;
 mod lan;
+mod long_link;
 mod mqtt;
 mod multicast;
 mod namespace;

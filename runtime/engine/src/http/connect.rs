@@ -194,7 +194,7 @@ impl Connector {
                 false => attempt.await,
             };
             match result {
-                Ok(stream) => return Ok(Box::new(Metered { stream, peer, interface: self.interface.clone() })),
+                Ok(stream) => return Ok(Box::new(Metered::new(stream, peer, self.interface.clone()))),
                 Err(error) => drop(first_error.get_or_insert(error)),
             }
         }

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsFd as _;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -14,22 +15,28 @@ use tokio::net::TcpStream;
 use tokio::time::Sleep;
 use wasmtime_wasi_http::Error;
 
-use crate::net::Interface;
+use crate::net::{Interface, Tuner};
 
 /// A connection whose bytes and timeouts are reported to the pod's network.
 pub(super) struct Metered {
-    pub(super) stream: TcpStream,
-    pub(super) peer: SocketAddr,
-    pub(super) interface: Arc<Interface>,
+    stream: TcpStream,
+    peer: SocketAddr,
+    interface: Arc<Interface>,
+    tuner: Tuner,
 }
 
 impl Metered {
-    fn sent(&self, result: io::Result<usize>) -> Poll<io::Result<usize>> {
+    pub(super) fn new(stream: TcpStream, peer: SocketAddr, interface: Arc<Interface>) -> Self {
+        Self { stream, peer, interface, tuner: Tuner::default() }
+    }
+
+    fn sent(&self, result: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         match &result {
-            Ok(bytes) => self.interface.count_sent(*bytes),
-            Err(error) => self.interface.report_timeout(self.peer, error),
+            Poll::Ready(Ok(bytes)) => self.interface.count_sent(*bytes),
+            Poll::Ready(Err(error)) => self.interface.report_timeout(self.peer, error),
+            Poll::Pending => self.tuner.on_send_blocked(&self.interface, self.stream.as_fd()),
         }
-        Poll::Ready(result)
+        result
     }
 }
 
@@ -42,7 +49,11 @@ impl AsyncRead for Metered {
         let before = buffer.filled().len();
         let result = ready!(Pin::new(&mut self.stream).poll_read(context, buffer));
         match &result {
-            Ok(()) => self.interface.count_received(buffer.filled().len() - before),
+            Ok(()) => {
+                let bytes = buffer.filled().len() - before;
+                self.interface.count_received(bytes);
+                self.tuner.on_received(&self.interface, self.stream.as_fd(), bytes);
+            }
             Err(error) => self.interface.report_timeout(self.peer, error),
         }
         Poll::Ready(result)
@@ -51,7 +62,7 @@ impl AsyncRead for Metered {
 
 impl AsyncWrite for Metered {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let result = ready!(Pin::new(&mut self.stream).poll_write(context, bytes));
+        let result = Pin::new(&mut self.stream).poll_write(context, bytes);
         self.sent(result)
     }
 
@@ -60,7 +71,7 @@ impl AsyncWrite for Metered {
         context: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let result = ready!(Pin::new(&mut self.stream).poll_write_vectored(context, parts));
+        let result = Pin::new(&mut self.stream).poll_write_vectored(context, parts);
         self.sent(result)
     }
 

@@ -147,7 +147,7 @@ async fn serve_connection(
     });
     let mut builder = hyper::server::conn::http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(MAX_HEAD);
-    let stream = TokioIo::new(Metered { stream, peer, interface: interface.clone() });
+    let stream = TokioIo::new(Metered::new(stream, peer, interface.clone()));
     let mut connection = pin!(builder.serve_connection(stream, service));
     let result = tokio::select! {
         biased;

@@ -15,7 +15,7 @@ use super::grants::Grants;
 use super::ports::{Inbox, OpenPort, Port};
 use super::tls::TlsClient;
 use super::{
-    LookupError, Network, Options, Ports, Protocol, Refused, Resolution, Route, canonical,
+    BufferBudget, LookupError, Network, Options, Ports, Protocol, Refused, Resolution, Route, autotune, canonical,
     in_family,
 };
 
@@ -37,6 +37,8 @@ pub(crate) struct Interface {
     pub(crate) ports: Ports,
     /// Initial size of a socket's kernel buffer in each direction, in bytes.
     pub(crate) socket_buffer: u64,
+    /// The memory for TCP buffers that grow beyond their initial size.
+    pub(crate) buffer_budget: Arc<BufferBudget>,
     /// One permit per connection that may finish sending after the guest has closed it.
     pub(crate) lingering: Arc<Semaphore>,
     /// The TLS client, if the pod declares TLS destinations.
@@ -206,7 +208,7 @@ impl Interface {
                 (socket, real)
             }
         };
-        match rustix::net::connect(&socket, &real) {
+        match autotune::connect(socket.as_fd(), real) {
             Ok(()) | Err(Errno::INPROGRESS) => TcpStream::from_std(socket.into()),
             Err(error) => Err(error.into()),
         }

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{Shutdown, SocketAddr};
+use std::os::fd::AsFd as _;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,7 +24,7 @@ use wasmtime_wasi::runtime::poll_noop;
 
 use crate::buffers::{NOT_PERMITTED, STREAM_BUFFER};
 use crate::net::tls::Session;
-use crate::net::{Interface, reset};
+use crate::net::{Interface, Tuner, reset};
 
 /// Maximum number of bytes in one read or write.
 const CHUNK: usize = STREAM_BUFFER as usize;
@@ -43,6 +44,7 @@ pub(super) struct Connection {
     interface: Arc<Interface>,
     is_input_closed: AtomicBool,
     output: Mutex<OutputState>,
+    tuner: Tuner,
 }
 
 #[derive(Debug, Default)]
@@ -77,7 +79,16 @@ impl Connection {
         peer: SocketAddr,
         interface: Arc<Interface>,
     ) -> Arc<Self> {
-        Arc::new(Self { stream, tls, local, peer, interface, is_input_closed: false.into(), output: Mutex::default() })
+        Arc::new(Self {
+            stream,
+            tls,
+            local,
+            peer,
+            interface,
+            is_input_closed: false.into(),
+            output: Mutex::default(),
+            tuner: Tuner::default(),
+        })
     }
 
     pub(super) fn streams(self: &Arc<Self>) -> (DynInputStream, DynOutputStream) {
@@ -137,6 +148,9 @@ impl Connection {
         };
 
         self.interface.count_sent(before - bytes.len());
+        if result.as_ref().map_or_else(|error| error.kind() == io::ErrorKind::WouldBlock, |()| !bytes.is_empty()) {
+            self.tuner.on_send_blocked(&self.interface, self.stream.as_fd());
+        }
         result
     }
 
@@ -200,6 +214,7 @@ impl InputStream for Reader {
             Err(error) if error.kind() != io::ErrorKind::WouldBlock => connection.stream_error(error),
             Ok(()) | Err(_) => {
                 connection.interface.count_received(bytes.len());
+                connection.tuner.on_received(&connection.interface, connection.stream.as_fd(), bytes.len());
                 return Ok(bytes.into());
             }
         };

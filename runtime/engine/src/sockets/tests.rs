@@ -31,7 +31,7 @@ use crate::handles::{HandlePool, Lease};
 use crate::http::{self, Outbound};
 use crate::limits::MemoryLimiter;
 use crate::log::{Log, Stream};
-use crate::net::{Egress, HttpClient, HttpClientConfig, Interface, Ports, Protocol, Standalone};
+use crate::net::{BufferBudget, Egress, HttpClient, HttpClientConfig, Interface, Ports, Protocol, Standalone};
 use crate::scheduler::CpuScheduler;
 use crate::signal::Pending;
 use crate::stdio::{NullSink, Stdio};
@@ -46,6 +46,7 @@ fn pod(ports: &Ports, ip: [u8; 4]) -> Guest {
         lingering: Interface::linger_permits(),
         tls: None,
         udp: None,
+        buffer_budget: BufferBudget::new(Arc::new(Account::for_node(None)), tokio::runtime::Handle::current()),
         ip: ip.into(),
         is_enabled: true,
         network: Arc::new(Standalone::new(hosts, Egress::Deny)),
