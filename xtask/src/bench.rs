@@ -5,6 +5,7 @@ mod bridge;
 pub(crate) mod compute;
 mod end_to_end;
 mod fleet;
+mod jitter;
 mod limits;
 mod logs;
 mod memory;
@@ -34,7 +35,7 @@ pub(crate) const TASK: Task = Task {
     help: "\
 Usage: cargo xtask bench [--runs N] [--husk FILE] [--minutes N] [--agents N] [--pods N]... [SECTION...]
 
-Measures the named sections, or all except wear, bridge and fleet in one run:
+Measures the named sections, or all except link, wear, bridge and fleet in one run:
 
   core     time per event and memory per pod in the lifecycle engine, with 10,
            1,000 and 10,000 idle pods; needs only its own short build
@@ -59,6 +60,8 @@ Measures the named sections, or all except wear, bridge and fleet in one run:
   network  TCP through hostPort and ClusterIP compared with haproxy, wasi:http under wrk compared
            with `wasmtime serve`, memory per idle connection, and the delay from readiness to
            routing; uses haproxy and wrk from the PATH, and skips those that are missing
+  link     TCP transfers with a round trip of 150 ms, compared with a native client; needs root
+  jitter   lateness of a 10 ms poll beside two busy pods, compared with a native thread
   workloads
            time and disk writes of a rolling update of 10 and 100 replicas, and of 100 and 1,000 Jobs
   wear     writes to an ext4 loop device over --minutes (default: 15), for 1,000 waiting pods and for
@@ -98,13 +101,15 @@ enum Section {
     Agent,
     Logs,
     Network,
+    Link,
+    Jitter,
     Workloads,
     Wear,
     Bridge,
     Fleet,
 }
 
-const SECTIONS: [(&str, Section); 17] = [
+const SECTIONS: [(&str, Section); 19] = [
     ("core", Section::Core),
     ("compute", Section::Compute),
     ("peers", Section::Peers),
@@ -118,6 +123,8 @@ const SECTIONS: [(&str, Section); 17] = [
     ("agent", Section::Agent),
     ("logs", Section::Logs),
     ("network", Section::Network),
+    ("link", Section::Link),
+    ("jitter", Section::Jitter),
     ("workloads", Section::Workloads),
     ("wear", Section::Wear),
     ("bridge", Section::Bridge),
@@ -147,6 +154,8 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     setup::targets(&[WASIP2, WASIP1])?;
     if selected == [Section::Bridge] {
         guests::build_named(&["mqtt-bridge", "pause"])?;
+    } else if selected == [Section::Link] || selected == [Section::Jitter] {
+        guests::build_named(&["crasher", "net-bench"])?;
     } else if selected != [Section::Fleet] && selected != [Section::Wear] {
         guests::build_all_rust()?;
     }
@@ -197,6 +206,13 @@ fn bench(mut arguments: Arguments) -> Result<()> {
     }
     if is_selected(Section::Network) {
         network::measure(&husk)?;
+    }
+    #[cfg(target_os = "linux")]
+    if selected.contains(&Section::Link) {
+        network::long_link::measure(&husk)?;
+    }
+    if is_selected(Section::Jitter) {
+        jitter::measure(&husk)?;
     }
     if is_selected(Section::Workloads) {
         workloads::measure(&husk)?;

@@ -1,9 +1,11 @@
-//! Benchmarks pod networking. All traffic stays on the loopback interface.
+//! Benchmarks pod networking. All traffic stays on the loopback interface or in a network namespace.
 
 #[path = "../../../tests/guests/net-bench/src/client.rs"]
 mod client;
 pub(super) mod http;
 mod idle;
+#[cfg(target_os = "linux")]
+pub(super) mod long_link;
 mod readiness;
 mod tcp;
 
@@ -23,7 +25,7 @@ use crate::run::{line, target_dir, which};
 /// Number of times that each side of a comparison is measured. The sides alternate.
 const ROUNDS: usize = 5;
 /// The port on which guests listen.
-const PORT: u16 = 8080;
+pub(super) const PORT: u16 = 8080;
 /// Timeout for a server to start listening. It includes the compilation of its module.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Polling interval while a server starts.
@@ -37,7 +39,7 @@ pub(super) fn measure(husk: &Path) -> Result<()> {
     readiness::measure(husk)
 }
 
-fn start_agent(husk: &Path) -> Result<BenchAgent> {
+pub(super) fn start_agent(husk: &Path) -> Result<BenchAgent> {
     let mut agent = BenchAgent::new(husk)?;
     agent.start()?;
     Ok(agent)
@@ -69,7 +71,7 @@ fn http_server_pod(name: &str) -> Value {
 }
 
 /// Creates a pod, waits until it listens on [`PORT`], and returns that address.
-fn start_pod(agent: &BenchAgent, pod: &Value) -> Result<SocketAddr> {
+pub(super) fn start_pod(agent: &BenchAgent, pod: &Value) -> Result<SocketAddr> {
     let ip = create_running_pod(agent, pod)?;
     wait_for_listener((ip, PORT).into())
 }
@@ -160,6 +162,6 @@ fn median_ratio(values: &[f64], baseline: &[f64]) -> f64 {
 }
 
 /// Prints the header of a Markdown table.
-fn print_header(columns: &[&str]) {
+pub(super) fn print_header(columns: &[&str]) {
     println!("\n| {} |\n|{}", columns.join(" | "), "---|".repeat(columns.len()));
 }

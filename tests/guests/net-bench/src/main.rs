@@ -1,10 +1,11 @@
-//! Guest for `cargo xtask bench network`. It uses the sockets of wasi-libc, as most guests do.
+//! Guest for `cargo xtask bench network link jitter`. It uses the sockets of wasi-libc, as most guests do.
 //!
 //! - `net-bench server ADDRESS` serves the protocol of [`client`] to any number of connections.
 //! - `net-bench client ADDRESS` accepts control connections. For each line `TEST SERVER` it runs a test, and responds
-//!   with the result or an error.
+//!   with the result or an error. For a line `poll COUNT` it responds with the result of [`poll::lateness`].
 
 mod client;
+mod poll;
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -27,6 +28,11 @@ fn main() -> io::Result<()> {
 fn run_tests(mut control: &TcpStream) -> io::Result<()> {
     for line in BufReader::new(control).lines() {
         let line = line?;
+        if let Some(count) = line.strip_prefix("poll ").and_then(|count| count.parse().ok()) {
+            control.write_all(format!("{:?}\n", poll::lateness(count)).as_bytes())?;
+            continue;
+        }
+
         let (test, server) = line.split_once(' ').unwrap_or_default();
         let result = server.parse().map_err(io::Error::other).and_then(|server| client::run_test(test, server));
         let response = result.map_or_else(|error| format!("{error}\n"), |value| format!("{value}\n"));

@@ -30,25 +30,25 @@ const SOCKET_BUFFERS: [Option<&str>; 2] = [None, Some("256Ki")];
 const BASELINE: &str = "haproxy";
 
 /// A client and the address at which it reaches the server.
-struct Route {
-    name: &'static str,
+pub(super) struct Route {
+    pub(super) name: &'static str,
     /// The control address of a guest client, or `None` for the native client.
     guest: Option<SocketAddr>,
     server: SocketAddr,
     /// The results of each test, by round.
-    results: [Vec<f64>; TESTS.len()],
+    pub(super) results: [Vec<f64>; TESTS.len()],
 }
 
 impl Route {
-    fn new(name: &'static str, guest: Option<SocketAddr>, server: SocketAddr) -> Self {
+    pub(super) fn new(name: &'static str, guest: Option<SocketAddr>, server: SocketAddr) -> Self {
         Self { name, guest, server, results: Default::default() }
     }
 
-    fn client_name(&self) -> &'static str {
+    pub(super) fn client_name(&self) -> &'static str {
         if self.guest.is_some() { "Guest" } else { "Native" }
     }
 
-    fn run_test(&self, test: &str) -> Result<f64> {
+    pub(super) fn run_test(&self, test: &str) -> Result<f64> {
         let Some(guest) = self.guest else { return Ok(client::run_test(test, self.server)?) };
         let mut control = TcpStream::connect(guest)?;
         control.set_read_timeout(Some(START_TIMEOUT))?;
