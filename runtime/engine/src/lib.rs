@@ -65,6 +65,7 @@ cfg_if::cfg_if! {
         mod bounds;
         mod buffers;
         mod call_hook;
+        mod clocks;
         mod compat;
         mod config_store;
         mod container;
@@ -107,6 +108,7 @@ cfg_if::cfg_if! {
         mod termination_message;
         mod threads;
         mod ticker;
+        mod timers;
         mod toolbox;
         mod vfs;
         mod wasi;

@@ -9,7 +9,9 @@
 //! every client of a [`Published`] port to a [`Dispatch`]. No bytes are proxied: a connection to a Service goes straight
 //! to an endpoint, and a socket that was accepted on a published port is handed to the guest.
 
+mod autotune;
 mod datagram;
+pub(crate) mod grants;
 mod interface;
 mod listener;
 mod options;
@@ -27,6 +29,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+pub(crate) use self::autotune::{BufferBudget, Tuner};
 pub(crate) use self::datagram::DatagramSocket;
 pub(crate) use self::interface::{Bound, Interface};
 pub(crate) use self::listener::{Accepted, Listener};
@@ -167,6 +170,8 @@ pub struct Attachment {
     pub server: ServerConfig,
     /// The servers to which the node speaks TLS for the container.
     pub(crate) tls: Vec<tls::TlsDestination>,
+    /// The grants for broadcast and multicast.
+    pub(crate) udp: Option<grants::UdpAccess>,
 }
 
 impl Attachment {
@@ -177,7 +182,7 @@ impl Attachment {
 
     /// Creates an attachment with the default server settings.
     pub fn with_client(network: Arc<dyn Network>, client: HttpClient) -> Self {
-        Self { network, client, server: ServerConfig::default(), tls: Vec::new() }
+        Self { network, client, server: ServerConfig::default(), tls: Vec::new(), udp: None }
     }
 }
 
