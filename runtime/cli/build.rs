@@ -114,6 +114,8 @@ fn compile(build: &Path) -> Result<PathBuf, String> {
     let root = package.ancestors().nth(2).ok_or("the package `husk` is not inside the Husk repository")?;
     let sources = root.join("examples/guests");
     rerun_if_changed(&root.join("guest-sdk"));
+    // The toolbox includes this table.
+    rerun_if_changed(&root.join("runtime/api/src/schedule/zones.txt"));
     for input in GUESTS.iter().chain(&["support", "Cargo.toml", "Cargo.lock"]) {
         rerun_if_changed(&sources.join(input));
     }

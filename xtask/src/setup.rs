@@ -80,6 +80,7 @@ const TEST_PACKAGES: &[&str] = &[
     "python3",
     "systemd",
     "tmux",
+    "tzdata",
     "util-linux",
 ];
 

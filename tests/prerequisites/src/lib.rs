@@ -65,6 +65,8 @@ pub const CURL: Prerequisite = Prerequisite { name: "curl", remedy: RUN_SETUP };
 pub const BUSYBOX: Prerequisite = Prerequisite { name: "busybox", remedy: RUN_SETUP };
 /// The shell that the toolbox is compared with when it is called as `bash`.
 pub const BASH: Prerequisite = Prerequisite { name: "bash", remedy: RUN_SETUP };
+/// The time zone database in `/usr/share/zoneinfo`.
+pub const TZDATA: Prerequisite = Prerequisite { name: "tzdata", remedy: RUN_SETUP };
 /// The DNS server.
 pub const DNSMASQ: Prerequisite = Prerequisite { name: "dnsmasq", remedy: RUN_SETUP };
 /// The time server.

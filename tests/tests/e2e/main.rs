@@ -17,5 +17,6 @@ mod scripts;
 mod seeds;
 mod simulate;
 mod termination_message;
+mod time_zones;
 mod view;
 mod volumes;

@@ -1,12 +1,13 @@
 //! The environment of a running applet: its arguments, streams, files and error reporting.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::fmt::Display;
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufReader, Read, Write};
 use std::path::PathBuf;
 use std::rc::Rc;
 
+use super::date::Zone;
 use super::{Failure, Status, strerror};
 use crate::shell::Shell;
 use crate::stream::Stream;
@@ -23,6 +24,8 @@ pub(crate) struct Context<'a> {
     pub(crate) shell: &'a mut Shell,
     /// Whether [`Self::report`] was called, in which case the applet does not exit with 0.
     pub(super) has_failed: Cell<bool>,
+    /// The result of [`Zone::from_environment`].
+    pub(super) zone: OnceCell<Result<Zone, String>>,
 }
 
 /// A function that processes a named input.
@@ -33,7 +36,8 @@ type LineHandler<'a> = &'a mut dyn FnMut(&mut Context<'_>, &[u8]) -> Result<(), 
 
 impl<'a> Context<'a> {
     pub(super) fn new(shell: &'a mut Shell, args: &'a [String]) -> Self {
-        Context { args, input: shell.fds.stream(0), output: shell.fds.stream(1), shell, has_failed: false.into() }
+        let [input, output] = [0, 1].map(|fd| shell.fds.stream(fd));
+        Context { args, input, output, shell, has_failed: false.into(), zone: OnceCell::new() }
     }
 
     /// Returns the applet's name without a directory.

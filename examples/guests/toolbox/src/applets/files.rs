@@ -15,7 +15,7 @@ pub(super) fn touch(context: &mut Context<'_>) -> Status {
     let long = [("no-create", 'c'), ("date", 'd'), ("reference", 'r'), ("no-dereference", 'h')];
     let options = cmdline::parse(context.operands(), "chamfd:t:r:", &long)?;
     let mut times = match (options.value("d").or(options.value("t")), options.value("r")) {
-        (Some(date), _) => [Some(date::parse(date, &date::Zone::from_environment(context)?)?); 2],
+        (Some(date), _) => [Some(date::parse(date, date::Zone::from_environment(context)?)?); 2],
         (None, Some(name)) => {
             let info = context.path(name).and_then(|path| fs::info(&path, true)).map_err(about(name))?;
             [Some(info.accessed), Some(info.modified)]

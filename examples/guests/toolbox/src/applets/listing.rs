@@ -149,7 +149,7 @@ fn details(context: &Context<'_>, options: &Parsed<'_>, info: &Info) -> Result<S
         -900..HALF_YEAR => "%b %e %H:%M",
         _ => "%b %e  %Y",
     };
-    let date = Zone::from_environment(context).unwrap_or_default().format(format, time)?;
+    let date = Zone::from_environment(context).unwrap_or(&Zone::default()).format(format, time)?;
     Ok(format!("{mode} {:4} {owner:8} {owner:8} {size} {date} ", info.links))
 }
 

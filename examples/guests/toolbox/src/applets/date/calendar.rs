@@ -70,10 +70,12 @@ impl Zone {
     /// Returns the time of a local date. Fields that are out of range carry over, as in `mktime`.
     pub(in crate::applets) fn time(&self, [year, month, day, hour, minute, second]: Fields) -> Time {
         let local = (days_before(year, month) + day - 1) * DAY + hour * 3600 + minute * 60 + second;
-        // A local time that occurs twice, or not at all, counts as standard time.
-        let guess = Time::from_seconds(local - self.standard.seconds);
-        let corrected = Time::from_seconds(local - self.offset(guess).seconds);
-        if self.offset(corrected).seconds == self.offset(guess).seconds { corrected } else { guess }
+        let offset = |seconds| self.offset(Time::from_seconds(seconds)).seconds;
+        let guess = local - offset(local);
+        let [before, after] = [guess - DAY, guess + DAY].map(offset);
+
+        // A local time that occurs twice has the offset after the change, and a skipped one the offset before it.
+        Time::from_seconds(local - if offset(local - after) == after { after } else { before })
     }
 
     /// Formats a time like `strftime`.

@@ -2,6 +2,7 @@
 
 mod calendar;
 mod zone;
+mod zoneinfo;
 
 use calendar::DAYS;
 pub(super) use calendar::{MONTHS, Time};
@@ -37,12 +38,13 @@ const FORMATS: [&str; 17] = [
 pub(super) fn run(context: &mut Context<'_>) -> Status {
     let long = [("utc", 'u'), ("date", 'd'), ("reference", 'r'), ("rfc-2822", 'R'), ("iso-8601", 'I')];
     let options = cmdline::parse(context.operands(), "uRI::d:D:r:", &long)?.at_most(1)?;
-    let zone = if options.has("u") { Zone::default() } else { Zone::from_environment(context)? };
+    let utc = Zone::default();
+    let zone = if options.has("u") { &utc } else { Zone::from_environment(context)? };
     let time = match (options.value("d"), options.value("D"), options.value("r")) {
         (Some(date), Some(format), _) => {
-            parse_as(date, format, &zone).ok_or_else(|| format!("invalid date '{date}'"))?
+            parse_as(date, format, zone).ok_or_else(|| format!("invalid date '{date}'"))?
         }
-        (Some(date), None, _) => parse(date, &zone)?,
+        (Some(date), None, _) => parse(date, zone)?,
         (None, _, Some(name)) => {
             context.path(name).and_then(|path| fs::info(&path, true)).map_err(about(name))?.modified
         }

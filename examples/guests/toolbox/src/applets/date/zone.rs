@@ -1,6 +1,7 @@
-//! Time zones in the format of the POSIX variable `TZ`, such as `JST-9` or `CET-1CEST,M3.5.0,M10.5.0/3`.
+//! Time zones, and the POSIX format of their rules, such as `JST-9` or `CET-1CEST,M3.5.0,M10.5.0/3`.
 
 use super::calendar::{DAY, Time, date_and_time, days_before};
+use super::zoneinfo::{self, History};
 use crate::applets::Context;
 use crate::applets::format::digits;
 
@@ -10,7 +11,9 @@ const DEFAULT_RULES: &[u8] = b",M3.2.0,M11.1.0";
 
 /// A time zone.
 pub(in crate::applets) struct Zone {
-    pub(super) standard: Offset,
+    /// The offsets that apply before the yearly rule does.
+    history: History,
+    standard: Offset,
     /// The daylight saving time, with its start and its end.
     daylight: Option<(Offset, [Change; 2])>,
 }
@@ -40,23 +43,51 @@ enum Day {
 
 impl Default for Zone {
     fn default() -> Zone {
-        Zone { standard: Offset { name: "UTC".to_owned(), seconds: 0 }, daylight: None }
+        Zone::fixed(Offset { name: "UTC".to_owned(), seconds: 0 })
     }
 }
 
 impl Zone {
-    /// Returns the zone that `TZ` specifies. A name such as `Europe/Berlin` is UTC, as in an image without tzdata.
-    pub(in crate::applets) fn from_environment(context: &Context<'_>) -> Result<Zone, String> {
-        let text = context.shell.vars.exported().find(|(name, _)| *name == "TZ").map_or("", |(_, value)| value);
-        let mut rest = text.as_bytes();
-        let Some((name, west)) = name(&mut rest).zip(duration(&mut rest)) else { return Ok(Zone::default()) };
-        let invalid = || format!("TZ={text}: invalid daylight saving rules; use the form CET-1CEST,M3.5.0,M10.5.0/3");
-        let daylight = if rest.is_empty() { None } else { Some(daylight(rest, west).ok_or_else(invalid)?) };
-        Ok(Zone { standard: Offset { name, seconds: -west }, daylight })
+    /// Returns the zone that `TZ` specifies, which is loaded once per applet.
+    pub(in crate::applets) fn from_environment<'a>(context: &'a Context<'_>) -> Result<&'a Zone, String> {
+        let variable = |wanted| context.shell.vars.exported().find(|(name, _)| *name == wanted).map(|(_, value)| value);
+        context.zone.get_or_init(|| Zone::load(variable("TZ"), variable("TZDIR"))).as_ref().map_err(String::clone)
+    }
+
+    /// Interprets the values of `TZ` and `TZDIR`: as a file, or else as a built-in name, or else as a rule.
+    fn load(text: Option<&str>, directory: Option<&str>) -> Result<Zone, String> {
+        let text = text.map(|text| text.strip_prefix(':').unwrap_or(text));
+        if let Some((history, rule)) = zoneinfo::read(text, directory)
+            && let Some(zone) = Zone::from_rule(&rule)
+        {
+            return Ok(Zone { history, ..zone });
+        }
+
+        let text = text.unwrap_or_default();
+        Zone::from_rule(zoneinfo::built_in_rule(text).unwrap_or(text))
+            .ok_or_else(|| format!("TZ={text}: invalid daylight saving rules; use the form CET-1CEST,M3.5.0,M10.5.0/3"))
+    }
+
+    /// Parses a POSIX rule. As in glibc, a text without an offset is UTC, under the name that the text starts with.
+    fn from_rule(rule: &str) -> Option<Zone> {
+        let mut rest = rule.as_bytes();
+        let Some(name) = name(&mut rest) else { return Some(Zone::default()) };
+        let Some(west) = duration(&mut rest) else { return Some(Zone::fixed(Offset { name, seconds: 0 })) };
+
+        let daylight = if rest.is_empty() { None } else { Some(daylight(rest, west)?) };
+        Some(Zone { daylight, ..Zone::fixed(Offset { name, seconds: -west }) })
+    }
+
+    fn fixed(standard: Offset) -> Zone {
+        Zone { history: History::default(), standard, daylight: None }
     }
 
     /// Returns the offset that is in effect at a time.
     pub(super) fn offset(&self, time: Time) -> &Offset {
+        if let Some(offset) = self.history.offset(time) {
+            return offset;
+        }
+
         let Some((daylight, [start, end])) = &self.daylight else { return &self.standard };
         let [year, ..] = date_and_time(time.seconds.saturating_add(self.standard.seconds));
         let (start, end) = (start.at(year, &self.standard), end.at(year, daylight));

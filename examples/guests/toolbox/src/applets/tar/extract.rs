@@ -179,7 +179,7 @@ fn long_line(context: &Context<'_>, header: &Header, member: &Member) -> Result<
         Some(name) => String::from_utf8_lossy(name).into_owned(),
     };
     let (user, group) = (owner(header.username_bytes(), header.uid()), owner(header.groupname_bytes(), header.gid()));
-    let date = Zone::from_environment(context).unwrap_or_default().format("%F %T", member.modified)?;
+    let date = Zone::from_environment(context).unwrap_or(&Zone::default()).format("%F %T", member.modified)?;
     let arrow = if member.target.is_empty() { "" } else { " -> " };
     Ok(format!("{line} {user}/{group} {:9} {date} {}{arrow}{}", member.size, member.name, member.target))
 }
