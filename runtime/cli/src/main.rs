@@ -88,7 +88,7 @@ enum Subcommands {
     #[command(after_help = RUN_HELP)]
     #[cfg(all(target_os = "linux", feature = "tools"))]
     Run(run::Run),
-    /// Create a Rust guest with its pod manifest in a new directory
+    /// Create a guest with its pod manifest in a new directory
     #[command(after_help = new::HELP)]
     #[cfg(feature = "tools")]
     New(new::New),

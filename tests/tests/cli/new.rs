@@ -53,6 +53,35 @@ fn project_cannot_have_the_name_of_its_sdk() {
     assert_eq!(directory.path().read_dir().expect("readable").count(), 0);
 }
 
+/// The language tests build and run these projects.
+#[test]
+fn manifests_of_the_library_templates_are_valid() {
+    let directory = tempfile::tempdir().expect("a directory");
+    for template in ["rust-mqtt", "python-mqtt"] {
+        let instructions = succeed(command().current_dir(&directory).args(["new", "--template", template, template]));
+        assert!(instructions.contains("MQTT_URL") && instructions.ends_with("husk run pod.yaml\n"), "{instructions}");
+
+        for manifest in ["pod.yaml", "pod-tls.yaml"] {
+            succeed(command().current_dir(directory.path().join(template)).args(["check", manifest]));
+        }
+    }
+}
+
+#[test]
+fn invalid_template_creates_nothing() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let cases = [
+        ("new app --template java", "possible values: hello, rust-mqtt, python-mqtt"),
+        ("new app --template python-mqtt --sdk", "--sdk works only with the template `hello`"),
+    ];
+    for (arguments, message) in cases {
+        let output = command().current_dir(&directory).args(arguments.split(' ')).output().expect("husk starts");
+        let result = CommandOutput::new(output);
+        assert!(result.code == BAD_INPUT && result.err.contains(message), "{result:?}");
+    }
+    assert_eq!(directory.path().read_dir().expect("readable").count(), 0);
+}
+
 #[test]
 fn name_that_looks_like_a_yaml_value_stays_a_string() {
     let directory = tempfile::tempdir().expect("a directory");

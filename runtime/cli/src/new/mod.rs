@@ -1,39 +1,27 @@
-//! `husk new`: creates a Cargo project for a guest, with a pod manifest that runs it.
+//! `husk new`: creates a project for a guest, with a pod manifest that runs it.
 
 mod sdk;
+mod templates;
 
 use std::path::Path;
 use std::process::ExitCode;
-use std::{env, fs, io};
+use std::{fs, io};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
 
+use self::templates::{Project, Template};
 use crate::out::out;
 
 /// Text that follows the options in `--help`.
 pub(crate) const HELP: &str = "\
-Without --sdk, the project has no dependencies. Building it needs Rust and its target wasm32-wasip2.
+A Rust project needs the target wasm32-wasip2, and a Python project needs Python 3.10 or newer with venv.
 
 Example:
   husk new hello
   cd hello
   cargo build --release --target wasm32-wasip2
   husk run pod.yaml";
-
-/// The files of every project and their templates, in which `{{name}}` stands for the project's name.
-const FILES: &[(&str, &str)] = &[
-    (".gitignore", "/target\n"),
-    ("Cargo.toml", include_str!("Cargo.toml.in")),
-    ("pod.yaml", include_str!("pod.yaml.in")),
-];
-
-/// The kind of project to create.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Template {
-    Plain,
-    Sdk,
-}
 
 /// Name of the SDK's package, and of its directory in a project.
 const SDK: &str = "husk-guest";
@@ -50,6 +38,9 @@ pub(crate) struct New {
     /// Copy the guest SDK into the project and use it: stop signals, readiness, logging and peripherals
     #[arg(long)]
     sdk: bool,
+    /// Program to start from
+    #[arg(long, value_enum, default_value_t = Template::Hello)]
+    template: Template,
 }
 
 impl New {
@@ -60,6 +51,12 @@ impl New {
             bail!("`{SDK}` is the name of the SDK's package; choose another name");
         }
 
+        let project = match (self.template, self.sdk) {
+            (template, false) => template.project(name),
+            (Template::Hello, true) => templates::sdk(name),
+            (_, true) => bail!("--sdk works only with the template `hello`; omit --sdk or --template"),
+        };
+
         match fs::create_dir(name) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 bail!("`{name}` already exists; choose another name or remove it")
@@ -67,47 +64,36 @@ impl New {
             created => created.with_context(|| format!("cannot create the directory `{name}`"))?,
         }
 
-        let template = if self.sdk { Template::Sdk } else { Template::Plain };
-        if let Err(error) = write_files(name, template) {
+        if let Err(error) = self.write_files(&project.files) {
             // A partial project would block the next attempt.
             let _ = fs::remove_dir_all(name);
             return Err(error);
         }
-        // The manifest refers to ./target, so a shared target directory has to be overridden.
-        let is_redirected =
-            ["CARGO_TARGET_DIR", "CARGO_BUILD_TARGET_DIR"].iter().any(|name| env::var_os(name).is_some());
-        let target_dir = if is_redirected { " --target-dir target" } else { "" };
-        let verb = if cfg!(target_os = "linux") { "run" } else { "check" };
-        out(format_args!(
-            "Created {name}/ with Cargo.toml, src/main.rs and pod.yaml. To build and {verb} it:
 
-  rustup target add wasm32-wasip2
-  cd {name}
-  cargo build --release --target wasm32-wasip2{target_dir}
-  husk {verb} pod.yaml"
-        ));
+        let verb = if cfg!(target_os = "linux") { "run" } else { "check" };
+        let Project { summary, build, .. } = project;
+        out(format_args!("Created {name}/ with {summary} To build and {verb} it:\n\n{build}\n  husk {verb} pod.yaml"));
         Ok(ExitCode::SUCCESS)
+    }
+
+    fn write_files(&self, files: &[(&str, String)]) -> Result<()> {
+        let directory = Path::new(&self.name);
+        for (file, text) in files {
+            write_file(directory, file, text)?;
+        }
+
+        if self.sdk {
+            sdk::write(&directory.join(SDK))?;
+        }
+        Ok(())
     }
 }
 
-fn write_files(name: &str, template: Template) -> Result<()> {
-    let project = Path::new(name);
-    fs::create_dir(project.join("src")).with_context(|| format!("cannot create the directory `{name}/src`"))?;
-
-    let (main, dependencies) = match template {
-        Template::Plain => (include_str!("main.rs.in"), ""),
-        Template::Sdk => (include_str!("main-sdk.rs.in"), "husk-guest = { path = \"husk-guest\" }\n"),
-    };
-    for (file, text) in FILES.iter().chain(&[("src/main.rs", main)]) {
-        let path = project.join(file);
-        fs::write(&path, text.replace("{{name}}", name).replace("{{dependencies}}", dependencies))
-            .with_context(|| format!("cannot write {}", path.display()))?;
-    }
-
-    if template == Template::Sdk {
-        sdk::write(&project.join(SDK))?;
-    }
-    Ok(())
+/// Writes a file below `directory`, and creates its parents.
+fn write_file(directory: &Path, file: &str, text: &str) -> Result<()> {
+    let path = directory.join(file);
+    let created = fs::create_dir_all(path.parent().unwrap_or(directory));
+    created.and_then(|()| fs::write(&path, text)).with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// Accepts names that are valid for a Cargo binary, a pod and a container.

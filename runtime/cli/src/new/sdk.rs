@@ -1,9 +1,8 @@
 //! The sources of the guest SDK, which `husk new --sdk` copies into a project.
 
-use std::fs;
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
 /// Expands to the path and the text of each of these files in `guest-sdk`.
 macro_rules! embed {
@@ -60,9 +59,7 @@ pub(super) fn write(directory: &Path) -> Result<()> {
     let manifest: String = lines.filter(|line| !line.starts_with("workspace = ") && !line.starts_with('#')).collect();
 
     for (file, text) in [("Cargo.toml", manifest.as_str()), ("LICENSE", LICENSE)].iter().chain(FILES) {
-        let path = directory.join(file);
-        let created = fs::create_dir_all(path.parent().unwrap_or(directory));
-        created.and_then(|()| fs::write(&path, text)).with_context(|| format!("cannot write {}", path.display()))?;
+        super::write_file(directory, file, text)?;
     }
     Ok(())
 }

@@ -1,0 +1,128 @@
+//! The files and the build commands of each kind of project.
+
+use std::env;
+
+use clap::ValueEnum;
+
+const CARGO_MODULE: &str = "./target/wasm32-wasip2/release/{{name}}.wasm";
+
+const MQTT_DEPENDENCIES: &str = r#"# The node adds TLS, so rumqttc needs none of its own.
+rumqttc = { version = "0.25.1", default-features = false }
+tokio = { version = "1.55", features = ["macros", "net", "rt", "time"] }
+"#;
+
+const PYTHON_BUILD: &str = "  cd {{name}}
+  python3 -m venv .venv
+  . .venv/bin/activate
+  pip install -r requirements.txt
+  componentize-py -d world.wit componentize app -o {{name}}.wasm";
+
+/// The credentials that `pod-tls.yaml` has the user create, as lines of `.gitignore`.
+const CREDENTIALS: &str = "/secret.yaml\n/tls.key\n";
+
+/// The value of `--template`.
+#[derive(Clone, Copy, ValueEnum)]
+pub(super) enum Template {
+    /// Rust without dependencies: prints a greeting
+    Hello,
+    /// Rust with rumqttc and tokio: publishes to an MQTT broker
+    RustMqtt,
+    /// Python with pymodbus and paho-mqtt: polls a Modbus TCP device and publishes its readings
+    PythonMqtt,
+}
+
+/// The content of a new project.
+pub(super) struct Project {
+    /// The path and the text of each file.
+    pub(super) files: Vec<(&'static str, String)>,
+    /// The main files, and any settings that they need, as the end of a sentence.
+    pub(super) summary: &'static str,
+    /// The commands that build the module, one per indented line.
+    pub(super) build: String,
+}
+
+impl Template {
+    /// Returns the project for a name.
+    pub(super) fn project(self, name: &str) -> Project {
+        match self {
+            Self::Hello => hello(include_str!("main.rs.in"), ""),
+            Self::RustMqtt => rust_mqtt(),
+            Self::PythonMqtt => python_mqtt(),
+        }
+        .named(name)
+    }
+}
+
+impl Project {
+    fn named(mut self, name: &str) -> Self {
+        for text in self.files.iter_mut().map(|(_, text)| text).chain([&mut self.build]) {
+            *text = text.replace("{{name}}", name);
+        }
+        self
+    }
+}
+
+/// Returns the project that uses the SDK, without the SDK's own files.
+pub(super) fn sdk(name: &str) -> Project {
+    hello(include_str!("main-sdk.rs.in"), "husk-guest = { path = \"husk-guest\" }\n").named(name)
+}
+
+fn hello(main: &str, dependencies: &str) -> Project {
+    let files = vec![
+        (".gitignore", "/target\n".into()),
+        ("Cargo.toml", cargo_manifest(dependencies)),
+        ("pod.yaml", include_str!("pod.yaml.in").into()),
+        ("src/main.rs", main.into()),
+    ];
+    Project { files, summary: "Cargo.toml, src/main.rs and pod.yaml.", build: cargo_build() }
+}
+
+fn rust_mqtt() -> Project {
+    let mut files = vec![
+        (".cargo/config.toml", include_str!("mqtt/rust/config.toml").into()),
+        (".gitignore", format!("/target\n{CREDENTIALS}")),
+        ("Cargo.toml", cargo_manifest(MQTT_DEPENDENCIES)),
+        ("src/broker.rs", include_str!("mqtt/rust/broker.rs").into()),
+        ("src/main.rs", include_str!("mqtt/rust/main.rs").into()),
+    ];
+    files.extend(mqtt_pods(CARGO_MODULE, "", "16Mi"));
+
+    let summary = "Cargo.toml, src/main.rs and pod.yaml.\nSet MQTT_URL in pod.yaml, or in pod-tls.yaml for TLS.";
+    Project { files, summary, build: cargo_build() }
+}
+
+fn python_mqtt() -> Project {
+    let mut files = vec![
+        (".gitignore", format!("/.venv\n/*.wasm\n__pycache__\n{CREDENTIALS}")),
+        ("app.py", include_str!("mqtt/python/app.py").into()),
+        ("gateway.py", include_str!("mqtt/python/gateway.py").into()),
+        ("requirements.txt", include_str!("mqtt/python/requirements.txt").into()),
+        ("ssl_stand_in.py", include_str!("mqtt/python/ssl_stand_in.py").into()),
+        ("world.wit", include_str!("mqtt/python/world.wit").into()),
+    ];
+    let device = "    - {name: MODBUS_URL, value: \"tcp://meter.example.com:502\"}\n";
+    files.extend(mqtt_pods("./{{name}}.wasm", device, "64Mi"));
+
+    let summary = "gateway.py and pod.yaml.\nSet MQTT_URL and MODBUS_URL in pod.yaml, or in pod-tls.yaml for TLS.";
+    Project { files, summary, build: PYTHON_BUILD.into() }
+}
+
+/// Returns the manifests without and with TLS. `variables` are further lines of the container's `env`.
+fn mqtt_pods(image: &str, variables: &str, memory: &str) -> [(&'static str, String); 2] {
+    let fill =
+        |text: &str| text.replace("{{image}}", image).replace("{{env}}", variables).replace("{{memory}}", memory);
+    [("pod.yaml", fill(include_str!("mqtt/pod.yaml.in"))), ("pod-tls.yaml", fill(include_str!("mqtt/pod-tls.yaml.in")))]
+}
+
+fn cargo_manifest(dependencies: &str) -> String {
+    include_str!("Cargo.toml.in").replace("{{dependencies}}", dependencies)
+}
+
+fn cargo_build() -> String {
+    // The manifest refers to ./target, so a shared target directory has to be overridden.
+    let is_redirected = ["CARGO_TARGET_DIR", "CARGO_BUILD_TARGET_DIR"].iter().any(|name| env::var_os(name).is_some());
+    let target_dir = if is_redirected { " --target-dir target" } else { "" };
+
+    let commands = "  rustup target add wasm32-wasip2\n  cd {{name}}\n  cargo build --release --target wasm32-wasip2";
+    format!("{commands}{target_dir}")
+}
