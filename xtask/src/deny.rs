@@ -26,7 +26,8 @@ micromamba, mamba or conda installs cargo-deny into ~/.cache/husk.",
 const VERSION: &str = "0.19.0";
 
 /// The directories that have a `Cargo.lock`.
-const WORKSPACES: [&str; 5] = [".", "boards/mcu", "examples/guests", "tests/compute", "tests/fuzz"];
+const WORKSPACES: [&str; 6] =
+    [".", "boards/mcu", "examples/guests", "examples/languages/inference", "tests/compute", "tests/fuzz"];
 
 /// Runs the checks whose result depends only on this checkout.
 pub(crate) fn check() -> Result<()> {

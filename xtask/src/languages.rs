@@ -5,6 +5,7 @@
 
 use std::ffi::OsString;
 use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -12,24 +13,26 @@ use anyhow::{Context, Result, ensure};
 
 use crate::run::{output, root, run, target_dir};
 use crate::setup::languages as toolchains;
-use crate::{Task, python, reject_extra_args, setup};
+use crate::{Task, python, setup};
 
 pub(crate) const TASK: Task = Task {
     name: "languages",
-    summary: "Lint and build the guests in Go, Python, JavaScript and Zig, into target/languages",
+    summary: "Lint and build the guests of examples/languages, into target/languages",
     help: "\
-Usage: cargo xtask languages
+Usage: cargo xtask languages [NAME...]
 
 Copies each directory of examples/languages to target/languages, runs the language's linters
 and builds the guest with the command at the top of its pod.yaml. A guest is rebuilt only if
-its sources or its toolchain have changed.
+its sources or its toolchain have changed. Also checks the types of the Python template of
+`husk new`. With names, builds only those directories.
 
 The toolchains are installed into ~/.cache/husk: Go and Node.js from conda-forge, with
-micromamba, mamba or conda; componentize-py and Zig with pip; jco and oxlint with npm. A guest
-whose toolchain cannot be installed is left out; under CI=true that is an error.",
+micromamba, mamba or conda; componentize-py, Zig and the Python libraries with pip; jco and
+oxlint with npm. A guest whose toolchain cannot be installed is left out; under CI=true that
+is an error.",
     run: |arguments| {
-        reject_extra_args(arguments)?;
-        build_all()
+        let named = arguments.finish().iter().map(find).collect::<Result<Vec<_>>>()?;
+        if named.is_empty() { build_all() } else { build_each(named) }
     },
 };
 
@@ -37,6 +40,10 @@ whose toolchain cannot be installed is left out; under CI=true that is an error.
 const COMMAND_PREFIX: &str = "#   ";
 /// File in an example's build directory that records the toolchain of a successful build.
 const STAMP: &str = "built-with";
+/// The Python template of `husk new`. The tests build it from a generated project.
+const PYTHON_TEMPLATE: &str = "runtime/cli/src/new/mqtt/python";
+/// Symlink in an example's build directory to the programs of its toolchain, for tests that need a peer from it.
+const PROGRAMS: &str = "toolchain";
 
 struct Language {
     /// Name of the example's directory.
@@ -48,7 +55,9 @@ struct Language {
 
 const LANGUAGES: &[Language] = &[
     Language { name: "go", install: |_| toolchains::go(), lint: lint_go },
-    Language { name: "python", install: toolchains::componentize_py, lint: lint_python },
+    Language { name: "python", install: toolchains::python_packages, lint: lint_python },
+    Language { name: "opcua", install: toolchains::python_packages, lint: lint_python },
+    Language { name: "inference", install: toolchains::python_packages, lint: lint_inference },
     Language { name: "javascript", install: toolchains::npm_packages, lint: lint_javascript },
     Language { name: "zig", install: toolchains::zig, lint: |build| run(&mut build.shell("zig fmt --check main.zig")) },
 ];
@@ -61,18 +70,38 @@ struct Build {
 }
 
 impl Build {
+    fn new(dir: PathBuf, programs: &[PathBuf]) -> Result<Self> {
+        let inherited = std::env::var_os("PATH").unwrap_or_default();
+        let path = std::env::join_paths(programs.iter().cloned().chain(std::env::split_paths(&inherited)))?;
+        Ok(Self { dir, path })
+    }
+
     fn shell(&self, script: &str) -> Command {
         let mut command = Command::new("sh");
         command.args(["-c", script]).current_dir(&self.dir).env("PATH", &self.path);
         // Go must use the pinned toolchain, whatever the user has configured.
         command.env_remove("GOROOT").env("GOTOOLCHAIN", "local").env("GOFLAGS", "-buildvcs=false");
+        // Cargo's intermediate files outlast the directory, so that a change does not recompile the dependencies.
+        command.env("CARGO_BUILD_BUILD_DIR", target_dir().join("languages/cargo"));
         command
     }
 }
 
 /// Lints and builds all examples whose toolchains can be installed.
 pub(crate) fn build_all() -> Result<()> {
-    LANGUAGES.iter().try_for_each(|language| build(language).with_context(|| format!("the {} guest", language.name)))
+    build_each(LANGUAGES.iter().collect())
+}
+
+fn build_each(languages: Vec<&Language>) -> Result<()> {
+    lint_python_template().context("the Python template")?;
+    languages.iter().try_for_each(|language| build(language).with_context(|| format!("the {} guest", language.name)))
+}
+
+fn find(name: &OsString) -> Result<&'static Language> {
+    LANGUAGES.iter().find(|language| name == language.name).with_context(|| {
+        let names: Vec<_> = LANGUAGES.iter().map(|language| language.name).collect();
+        format!("there is no example {name:?}; choose from {}", names.join(", "))
+    })
 }
 
 fn build(language: &Language) -> Result<()> {
@@ -86,24 +115,32 @@ fn build(language: &Language) -> Result<()> {
         return Ok(());
     }
     // The tests must not find the result of an earlier build.
-    if dir.exists() {
-        fs::remove_dir_all(&dir).with_context(|| format!("could not remove {}", dir.display()))?;
-    }
+    recreate(&dir, &sources)?;
     if programs.is_empty() {
         return Ok(());
     }
-    fs::create_dir_all(&dir).with_context(|| format!("could not create {}", dir.display()))?;
-    for name in &files {
-        fs::copy(sources.join(name), dir.join(name)).with_context(|| format!("could not copy {}", name.display()))?;
-    }
     toolchains::link_node_modules(&programs, &dir)?;
-    programs.extend(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()));
-    let build = Build { dir, path: std::env::join_paths(programs)? };
+    let build = Build::new(dir, &programs)?;
     (language.lint)(&build)?;
     let command = build_command(&sources)?;
     eprintln!("languages: {command}");
     run(&mut build.shell(&command))?;
+    // Created last, so that the build tools do not search it.
+    symlink(&programs[0], build.dir.join(PROGRAMS)).context("could not link the toolchain")?;
     Ok(fs::write(build.dir.join(STAMP), stamp.as_encoded_bytes())?)
+}
+
+/// Replaces a directory with one that has a copy of an example's files.
+fn recreate(dir: &Path, sources: &Path) -> Result<()> {
+    if dir.exists() {
+        fs::remove_dir_all(dir).with_context(|| format!("could not remove {}", dir.display()))?;
+    }
+
+    fs::create_dir_all(dir).with_context(|| format!("could not create {}", dir.display()))?;
+    for name in source_files(sources)? {
+        fs::copy(sources.join(&name), dir.join(&name)).with_context(|| format!("could not copy {}", name.display()))?;
+    }
+    Ok(())
 }
 
 fn sources(language: &Language) -> PathBuf {
@@ -135,7 +172,37 @@ fn lint_go(build: &Build) -> Result<()> {
 fn lint_python(build: &Build) -> Result<()> {
     let bindings = "bindings";
     run(&mut build.shell(&format!("componentize-py --quiet -d world.wit bindings {bindings}")))?;
-    run(python::mypy()?.args(["--follow-imports=silent", "app.py"]).env("MYPYPATH", bindings).current_dir(&build.dir))
+    run(mypy(build)?.env("MYPYPATH", bindings))
+}
+
+fn lint_python_template() -> Result<()> {
+    let sources = root().join(PYTHON_TEMPLATE);
+    let mut programs = Vec::new();
+    setup::optional("the Python template", toolchains::python_packages(&sources).map(|found| programs = found))?;
+    if programs.is_empty() {
+        return Ok(());
+    }
+
+    let dir = target_dir().join("languages/python-template");
+    recreate(&dir, &sources)?;
+    lint_python(&Build::new(dir, &programs)?)
+}
+
+fn lint_inference(build: &Build) -> Result<()> {
+    run(&mut mypy(build)?)?;
+    run(build.shell("rustfmt --check --edition 2024 --config-path \"$0\" main.rs").arg(root()))?;
+    run(&mut build.shell("python model.py && cargo clippy --locked --release --target wasm32-wasip2 -- -D warnings"))
+}
+
+/// Returns a command that checks the Python files of a build directory against the libraries of its toolchain.
+fn mypy(build: &Build) -> Result<Command> {
+    let interpreter = output(&mut build.shell("command -v python"))?;
+    let mut files = source_files(&build.dir)?;
+    files.retain(|name| name.as_encoded_bytes().ends_with(b".py"));
+
+    let mut command = python::mypy()?;
+    command.args(["--follow-imports=silent", "--python-executable", &interpreter]).args(files).current_dir(&build.dir);
+    Ok(command)
 }
 
 fn lint_javascript(build: &Build) -> Result<()> {
@@ -148,7 +215,8 @@ mod tests {
 
     #[test]
     fn docs_give_the_tested_build_commands() {
-        let docs = fs::read_to_string(root().join("docs/languages.md")).expect("the page exists");
+        let read = |page| fs::read_to_string(root().join(page)).expect("the page exists");
+        let docs = ["docs/languages.md", "docs/libraries.md"].map(read).concat();
         for language in LANGUAGES {
             let command = build_command(&sources(language)).expect("a command");
             assert!(docs.lines().any(|line| line == command), "{command}");

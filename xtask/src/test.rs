@@ -48,7 +48,7 @@ the checkout. docs/building.md describes the shards. The steps, in order:
   clients      (--all) test the agent with Helm, k9s and ORAS, which micromamba, mamba or conda
                installs unless they are on the PATH, and with Buildah, Skopeo and the Python client
   browser      (--all) test the status page in Chromium
-  languages    (--all) lint, build and run the guests in Go, Python, JavaScript and Zig
+  languages    (--all) lint, build and run the guests in other languages, and the templates
   compat       (--all) compile the released examples, guests and board crates
   semver       (--all) compare the public signatures with those of release 2
   sdk          (--all) package husk-guest

@@ -19,6 +19,8 @@ static CODE_CACHE: Mutex<()> = Mutex::new(());
 /// An example's module, with host directories for the volumes of its pods.
 pub(crate) struct Example {
     module: PathBuf,
+    /// The directory in which the example was built.
+    pub(crate) directory: PathBuf,
     host: TempDir,
     _code_cache: MutexGuard<'static, ()>,
 }
@@ -28,18 +30,19 @@ impl Example {
     #[track_caller]
     pub(crate) fn find(module: &str) -> Option<Self> {
         let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().expect("in the target directory");
+        let directory = target.join("languages").join(module.split('/').next()?);
         let module = BUILT.check_some(Some(target.join("languages").join(module)).filter(|file| file.is_file()))?;
         let host = tempfile::tempdir().expect("a directory");
         for volume in ["other", "data"] {
             fs::create_dir(host.path().join(volume)).expect("created");
         }
         fs::create_dir(host.path().join("data/job")).expect("created");
-        Some(Self { module, host, _code_cache: CODE_CACHE.lock().unwrap_or_else(PoisonError::into_inner) })
+        Some(Self { module, directory, host, _code_cache: CODE_CACHE.lock().unwrap_or_else(PoisonError::into_inner) })
     }
 
     /// Runs the example's own manifest and asserts that the pod succeeds.
     pub(crate) fn run_manifest(&self) -> Ended {
-        let ended = husk::run(&self.module.with_file_name("pod.yaml"), &[]);
+        let ended = husk::run(&self.directory.join("pod.yaml"), &[]);
         let logs: Vec<_> = ended.seen.iter().filter_map(|object| object["text"].as_str()).collect();
         assert_eq!(ended.code, Some(SUCCEEDED), "{} {logs:#?} {}", ended.stderr, ended.status());
         ended

@@ -22,7 +22,7 @@ pub(crate) fn go() -> Result<Vec<PathBuf>> {
     Ok(vec![from_conda(GO)?])
 }
 
-pub(crate) fn componentize_py(example: &Path) -> Result<Vec<PathBuf>> {
+pub(crate) fn python_packages(example: &Path) -> Result<Vec<PathBuf>> {
     Ok(vec![from_pip(example, |_| Ok(()))?])
 }
 
