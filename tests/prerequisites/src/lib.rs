@@ -67,6 +67,8 @@ pub const BUSYBOX: Prerequisite = Prerequisite { name: "busybox", remedy: RUN_SE
 pub const BASH: Prerequisite = Prerequisite { name: "bash", remedy: RUN_SETUP };
 /// The JavaScript runtime whose atomic instructions are compared with Husk's.
 pub const NODE: Prerequisite = Prerequisite { name: "Node.js", remedy: RUN_SETUP };
+/// The time zone database in `/usr/share/zoneinfo`.
+pub const TZDATA: Prerequisite = Prerequisite { name: "tzdata", remedy: RUN_SETUP };
 /// The DNS server.
 pub const DNSMASQ: Prerequisite = Prerequisite { name: "dnsmasq", remedy: RUN_SETUP };
 /// The time server.

@@ -18,5 +18,6 @@ mod seeds;
 mod simulate;
 mod sqlite;
 mod termination_message;
+mod time_zones;
 mod view;
 mod volumes;
