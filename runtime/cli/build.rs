@@ -104,7 +104,7 @@ fn compile(build: &Path) -> Result<PathBuf, String> {
     rerun_if_changed(&root.join("guest-sdk"));
     // The toolbox includes this table.
     rerun_if_changed(&root.join("runtime/api/src/schedule/zones.txt"));
-    for input in GUESTS.lines().chain(["support", "Cargo.toml", "Cargo.lock"]) {
+    for input in GUESTS.lines().chain(["mqtt-client", "support", "Cargo.toml", "Cargo.lock"]) {
         rerun_if_changed(&sources.join(input));
     }
 
