@@ -57,6 +57,8 @@ pub(crate) struct Account {
 struct AccountState {
     limit: u64,
     used: u64,
+    /// The part of `used` that does not reduce the room of a container or a pod for other charges.
+    transient: u64,
     peak: u64,
     /// Number of charges that the limit rejected.
     refused: u64,
@@ -67,6 +69,14 @@ struct AccountState {
 }
 
 impl AccountState {
+    /// Returns the usage that is compared with the limit at this level.
+    fn firm_usage(&self, level: Level) -> u64 {
+        match level {
+            Level::Node => self.used,
+            Level::Pod | Level::Container => self.used.saturating_sub(self.transient),
+        }
+    }
+
     /// Returns the unused part of a pod's reservation.
     fn unused_reservation(&self) -> Reservation {
         self.reserved.without(Reservation { hard: self.used, soft: self.used })
@@ -167,8 +177,8 @@ impl Account {
 
     pub(crate) fn new(level: Level, parent: Option<Arc<Self>>, limit: Option<u64>) -> Self {
         let limit = limit.unwrap_or(u64::MAX);
-        let state =
-            AccountState { limit, used: 0, peak: 0, refused: 0, throttle: None, reserved: Reservation::default() };
+        let reserved = Reservation::default();
+        let state = AccountState { limit, used: 0, transient: 0, peak: 0, refused: 0, throttle: None, reserved };
         Self { level, parent, state: Mutex::new(state) }
     }
 
@@ -219,9 +229,20 @@ impl Account {
         self.parent.as_ref().map_or(room, |parent| parent.room_beyond_reserve(divisor).min(room))
     }
 
+    /// Changes a transient part of the usage from `before` to `after` bytes.
+    ///
+    /// Such memory is optional, but cannot be reclaimed at once. It must not get a guest killed that fits without it.
+    pub(crate) fn mark_transient(&self, before: u64, after: u64) {
+        let mut state = self.state();
+        state.transient = state.transient - before + after;
+        if let Some(parent) = &self.parent {
+            parent.mark_transient(before, after);
+        }
+    }
+
     pub(crate) fn has_room(&self, requested: u64) -> bool {
         let state = self.state();
-        let has_room = state.used.saturating_add(requested) <= state.limit;
+        let has_room = state.firm_usage(self.level).saturating_add(requested) <= state.limit;
         drop(state);
         has_room && self.parent.as_ref().is_none_or(|parent| parent.has_room(requested))
     }
@@ -258,7 +279,8 @@ impl Account {
         // Other pods' soft reservations yield to a request that the pod's own reservation covers.
         let is_within_reservation = before.hard + before.soft >= asked;
         let reserved = others.hard + if is_within_reservation { 0 } else { others.soft };
-        if total.saturating_add(reserved) > limit && (kind, self.level) != (ChargeKind::Assured, Level::Node) {
+        let needed = state.firm_usage(self.level).saturating_add(asked).saturating_add(reserved);
+        if needed > limit && (kind, self.level) != (ChargeKind::Assured, Level::Node) {
             state.refused += 1;
             return Err(OutOfMemory { whose: self.level, limit, used, reserved, asked });
         }

@@ -160,11 +160,16 @@ impl State {
 impl Buffers {
     fn start(interface: &Interface, socket: BorrowedFd<'_>) -> io::Result<(Arc<Self>, oneshot::Sender<()>)> {
         let budget = &interface.buffer_budget;
+        let permit = budget.admit().ok_or(io::ErrorKind::QuotaExceeded)?;
         let growth = Mutex::new([(); 2].map(|()| Growth { lease: budget.lease(), is_needed: false }));
         let buffers = Arc::new(Self { socket: socket.try_clone_to_owned()?, initial: interface.socket_buffer, growth });
 
         let (open, closed) = oneshot::channel();
-        budget.threads.spawn(buffers.clone().release_when_unused(closed));
+        let release = buffers.clone().release_when_unused(closed);
+        budget.threads.spawn(async move {
+            release.await;
+            drop(permit);
+        });
         Ok((buffers, open))
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::account::{Account, Charge};
 
@@ -11,6 +12,8 @@ use crate::account::{Account, Charge};
 const SHARE_DIVISOR: u64 = 8;
 /// Buffers grow only while each memory limit, divided by this number, stays free.
 const RESERVE_DIVISOR: u64 = 4;
+/// Maximum number of a container's connections with grown buffers. Each holds a second descriptor, also after its close.
+const MAX_CONNECTIONS: usize = 16;
 
 /// The budget of one container.
 #[derive(Debug)]
@@ -18,6 +21,7 @@ pub(crate) struct BufferBudget {
     account: Arc<Account>,
     /// Bytes that are leased.
     used: AtomicU64,
+    connections: Arc<Semaphore>,
     pub(super) threads: Handle,
 }
 
@@ -31,7 +35,13 @@ pub(super) struct Lease {
 
 impl BufferBudget {
     pub(crate) fn new(account: Arc<Account>, threads: Handle) -> Arc<Self> {
-        Arc::new(Self { account, used: AtomicU64::new(0), threads })
+        let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+        Arc::new(Self { account, used: AtomicU64::new(0), connections, threads })
+    }
+
+    /// Returns the permit that a connection needs to grow its buffers, unless all are in use.
+    pub(super) fn admit(&self) -> Option<OwnedSemaphorePermit> {
+        self.connections.clone().try_acquire_owned().ok()
     }
 
     /// Returns a lease of zero bytes.
@@ -58,7 +68,10 @@ impl Lease {
         });
 
         match self.charge.set(self.bytes + more) {
-            Ok(()) => self.bytes += more,
+            Ok(()) => {
+                account.mark_transient(self.bytes, self.bytes + more);
+                self.bytes += more;
+            }
             Err(_) => _ = used.fetch_sub(more, Ordering::Relaxed),
         }
     }
@@ -66,6 +79,8 @@ impl Lease {
     /// Reduces the lease to at most `bytes`.
     pub(super) fn shrink(&mut self, bytes: u64) {
         let bytes = bytes.min(self.bytes);
+        self.budget.account.mark_transient(self.bytes, bytes);
+
         // Lowering a charge cannot fail.
         let _ = self.charge.set(bytes);
         self.budget.used.fetch_sub(self.bytes - bytes, Ordering::Relaxed);
@@ -76,5 +91,43 @@ impl Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         self.shrink(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LIMIT: u64 = 32 << 20;
+
+    fn budget() -> Arc<BufferBudget> {
+        let pod = Account::for_pod(Arc::new(Account::for_node(None)), Some(LIMIT));
+        BufferBudget::new(Arc::new(Account::for_container(Arc::new(pod), Some(LIMIT))), Handle::current())
+    }
+
+    #[tokio::test]
+    async fn grown_buffers_leave_the_guest_its_whole_limit() {
+        let budget = budget();
+        let mut lease = budget.lease();
+        lease.grow(u64::MAX);
+        assert_eq!(budget.account.usage().used, LIMIT / SHARE_DIVISOR);
+
+        let mut guest = Charge::new(budget.account.clone());
+        assert!(guest.set(LIMIT).is_ok());
+        assert!(guest.set(LIMIT + 1).is_err());
+
+        drop(lease);
+        assert!(guest.set(LIMIT + 1).is_err());
+        assert_eq!(budget.account.usage().used, LIMIT);
+    }
+
+    #[tokio::test]
+    async fn connections_are_limited() {
+        let budget = budget();
+        let mut permits: Vec<_> = (0..=MAX_CONNECTIONS).map_while(|_| budget.admit()).collect();
+        assert_eq!(permits.len(), MAX_CONNECTIONS);
+
+        permits.pop();
+        assert!(budget.admit().is_some());
     }
 }
