@@ -47,6 +47,9 @@ async fn other_lock_directories_keep_their_meaning() {
             check(&config, &[(&lock, EXISTS)]).await;
         }
 
+        // The holder of an ordinary lock has truncated the file.
+        check(&config, &[("hold:/data/empty:0", "ok"), ("mkdir:/data/empty.lock", EXISTS)]).await;
+
         let open = ("hold:/data/opened:0", "ok");
         check(&config, &[open, ("mkdir:/data/opened.lock", "ok")]).await;
         check(&config, &[open, ("mkdir:/data/opened.lock", EXISTS)]).await;

@@ -119,6 +119,12 @@ pub(super) fn lock(place: Place, database: Database) -> io::Result<Attempt> {
     let is_marked = Mode::from_raw_mode(directory.metadata()?.mode()).contains(MARK)
         || (is_new && FAT_FILE_SYSTEMS.contains(&file_system));
 
+    // An empty file is too little evidence to take over a directory that Husk has not locked. FAT has no mark to check.
+    let is_unproven = database.evidence == Evidence::OpenAndEmpty && !FAT_FILE_SYSTEMS.contains(&file_system);
+    if !is_new && !is_marked && is_unproven && !place.has_journal()? {
+        return Ok(Attempt::Busy);
+    }
+
     let candidate = Candidate { directory, place, database: database.id };
     Ok(if is_marked { candidate.lock()?.map_or(Attempt::Busy, Attempt::Locked) } else { Attempt::Unmarked(candidate) })
 }
