@@ -88,6 +88,7 @@ impl Apply {
         let before = agent.find(ApiRequest::get(&path)).await?;
 
         let mut body = resolved.source.object(resolved.namespace.as_deref());
+        modules::keep_template_annotation(&mut body, before.as_ref());
         let change = match self.connection.shares_files() {
             true => modules::annotate(agent, &mut body, before.as_ref()).await?,
             false => ModuleChange::None,
@@ -97,13 +98,9 @@ impl Apply {
         if let (Some(live), ModuleChange::NeedsReplacement, Mode::Write) = (&before, change, mode) {
             // An object that the server would reject must not cost the user the running one.
             self.patch(agent, resolved, &body, Mode::DryRun).await?;
+            check_creation(agent, resolved, &body).await?;
             err(format_args!("{}: a module has changed; deleting the object to create it again", resolved.named(live)));
             delete_with_pods(agent, resolved, &live["metadata"]["uid"]).await?;
-
-            // A manifest that was exported from the server identifies the deleted object.
-            if let Some(metadata) = body["metadata"].as_object_mut() {
-                metadata.retain(|field, _| !matches!(field.as_str(), "resourceVersion" | "uid"));
-            }
         }
 
         let (code, object) = self.patch(agent, resolved, &body, mode).await?;
@@ -160,5 +157,17 @@ fn with_conflict_advice(error: Failure) -> Failure {
             ))
         }
         error => error,
+    }
+}
+
+/// Runs the admission checks that apply only to a new object.
+async fn check_creation(agent: &Agent, resolved: &ResolvedObject, body: &Value) -> Result<(), Failure> {
+    let collection = resolved.target.resource.collection(resolved.namespace.as_deref());
+    let request = ApiRequest::with("POST", collection, body).query(Query::default().with("dryRun", "All"));
+
+    match agent.json(request).await {
+        // The server looks for an existing object last.
+        Err(Failure::Server(status)) if status.reason == "AlreadyExists" => Ok(()),
+        result => result.map(drop).map_err(|error| resolved.source.explain(error, "applying")),
     }
 }

@@ -18,6 +18,9 @@ pub(super) const APPLY: &str = "\
 Manifests are checked first, as by `husk check`. Changing a field that another manager owns, such as one set by `kubectl`,
 is a conflict unless --force-conflicts is given.
 
+If a local module has changed, its pods restart. A Pod, Job, ReplicaSet or ReplicationController is then deleted and
+created again.
+
 Examples:
   husk apply -f pod.yaml
   husk apply -f manifests/

@@ -55,20 +55,29 @@ pub(super) async fn annotate(agent: &Agent, object: &mut Value, live: Option<&Va
         set_annotation(object, &digests);
     }
 
-    let kind = text(&object["kind"]).to_owned();
-    if matches!(kind.as_str(), "DaemonSet" | "Deployment" | "StatefulSet") {
-        // Omitting the current value would remove it, and start a rollout too.
-        let kept = live.and_then(|live| annotation(&live["spec"]["template"]));
-        if let Some(value) = if has_changed { Some(digests.as_str()) } else { kept } {
-            set_annotation(&mut object["spec"]["template"], value);
+    let Some(live) = live.filter(|_| has_changed) else { return Ok(ModuleChange::None) };
+    match text(&live["kind"]) {
+        "DaemonSet" | "Deployment" | "StatefulSet" => set_annotation(&mut object["spec"]["template"], &digests),
+        "Job" | "Pod" | "ReplicaSet" | "ReplicationController" => {
+            // The pods may have started after the module changed, and a Job must not run twice for one module.
+            let images = running_images(agent, live).await?;
+            let has_all = current.keys().all(|path| images.iter().any(|(name, _)| name == path));
+            if !has_all || images.iter().any(|(path, id)| is_outdated(path, id)) {
+                return Ok(ModuleChange::NeedsReplacement);
+            }
         }
+        _ => {}
     }
+    Ok(ModuleChange::Applied)
+}
 
-    Ok(match kind.as_str() {
-        _ if !has_changed => ModuleChange::None,
-        "Job" | "Pod" | "ReplicaSet" | "ReplicationController" => ModuleChange::NeedsReplacement,
-        _ => ModuleChange::Applied,
-    })
+/// Copies the annotation of a pod template from the object on the server. Omitting it would start a rollout.
+pub(super) fn keep_template_annotation(object: &mut Value, live: Option<&Value>) {
+    if let Some(value) = live.and_then(|live| annotation(&live["spec"]["template"]))
+        && object["spec"]["template"].is_object()
+    {
+        set_annotation(&mut object["spec"]["template"], value);
+    }
 }
 
 fn annotation(object: &Value) -> Option<&str> {
@@ -114,7 +123,7 @@ async fn running_images(agent: &Agent, live: &Value) -> Result<Vec<(String, Stri
     Ok(images.filter(|(_, id)| !id.is_empty()).map(|(name, id)| (name.to_owned(), id.to_owned())).collect())
 }
 
-/// Returns the pods that have the labels of a workload's template. A CronJob has none that could be restarted.
+/// Returns the pods of a workload. A CronJob has none that could be restarted.
 async fn selected_pods(agent: &Agent, workload: &Value) -> Result<Vec<Value>, Failure> {
     let Some(labels) = workload["spec"]["template"]["metadata"]["labels"].as_object() else { return Ok(Vec::new()) };
     let selector: Vec<String> = labels.iter().map(|(key, value)| format!("{key}={}", text(value))).collect();
@@ -122,5 +131,17 @@ async fn selected_pods(agent: &Agent, workload: &Value) -> Result<Vec<Value>, Fa
     let path = format!("/api/v1/namespaces/{}/pods", text(&workload["metadata"]["namespace"]));
     let query = Query::default().with("labelSelector", selector.join(","));
     let list = agent.json(ApiRequest::get(path).query(query)).await?;
-    Ok(items(&list["items"]).to_vec())
+
+    let is_owned = |pod: &&Value| items(&pod["metadata"]["ownerReferences"]).iter().any(|owner| owns(workload, owner));
+    Ok(items(&list["items"]).iter().filter(is_owned).cloned().collect())
+}
+
+/// Returns whether a pod's owner reference names the workload, or one of a Deployment's ReplicaSets.
+fn owns(workload: &Value, owner: &Value) -> bool {
+    if workload["kind"] != "Deployment" {
+        return owner["uid"] == workload["metadata"]["uid"];
+    }
+
+    let deployment = text(&owner["name"]).rsplit_once('-').map(|(name, _hash)| name);
+    owner["kind"] == "ReplicaSet" && deployment == workload["metadata"]["name"].as_str()
 }

@@ -313,7 +313,7 @@ impl<'a> Session<'a> {
             NodeUpdate::Event { at, event } => (at, event.pod.clone(), Update::Event(event)),
             NodeUpdate::Status { at, pod, status, views, .. } => {
                 let Some(state) = self.pods.get_mut(&pod) else { return };
-                state.stop_signals.0.extend(stop_signals(&self.node, &pod).0);
+                state.stop_signals.0.extend(stop_signals(self.node, &pod).0);
                 (at, pod, Update::Status(status, views, state.stop_signals.clone()))
             }
             NodeUpdate::Gone { at, pod } => (at, pod, Update::Gone),

@@ -108,3 +108,21 @@ fn pod_survives_dry_run_damaged_module_and_rejected_edit() {
     submit(&agent, "apply", &project.manifest(&[object]), &[]).failed();
     assert_eq!(wait_for_only_pod(&agent, "v1"), uid);
 }
+
+#[test]
+fn pod_that_started_with_the_new_module_stays() {
+    let agent = TestAgent::start();
+    let project = Project::new();
+    let manifest = project.manifest(&[workload("ReplicaSet")]);
+    project.write("app.wasm", service("v1"));
+    submit(&agent, "apply", &manifest, &[]).ok();
+    wait_for_only_pod(&agent, "v1");
+
+    project.write("app.wasm", service("v2"));
+    agent.husk(&["delete", "pods", "--all"]).ok();
+    let uid = wait_for_only_pod(&agent, "v2");
+    agent.husk(&["wait", "--for=condition=Ready", "pods", "--all", "--timeout=120s"]).ok();
+
+    submit(&agent, "apply", &manifest, &[]).ok();
+    assert_eq!(wait_for_only_pod(&agent, "v2"), uid);
+}
