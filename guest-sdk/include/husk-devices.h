@@ -128,7 +128,7 @@ HUSK_DEVICES_IMPORT("adc_read") int32_t husk_adc_read(int32_t handle, struct hus
 /* Waits for data and returns the number of bytes read, or 0 on timeout. A negative timeout waits forever. */
 HUSK_DEVICES_IMPORT("serial_read") int32_t husk_serial_read(int32_t handle, void *at, size_t length, int64_t timeout_ms);
 HUSK_DEVICES_IMPORT("serial_write") int32_t husk_serial_write(int32_t handle, const void *at, size_t length);
-/* Blocks until the port has transmitted all bytes. Agents before version 0.3.0 return at once. */
+/* Blocks until the port has transmitted all bytes. Older agents return at once. */
 static inline int32_t husk_serial_drain(int32_t handle) { return husk_serial_write(handle, "", 0); }
 
 /* Waits for a frame and returns 1, or 0 on timeout. A negative timeout waits forever. HUSK_DEVICE_OVERRUN reports lost frames. */

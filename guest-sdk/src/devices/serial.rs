@@ -77,8 +77,8 @@ impl Serial {
         if bytes.is_empty() { Ok(()) } else { self.port.write(bytes) }
     }
 
-    /// Blocks until the port has transmitted all bytes, as `tcdrain` does. `flush` calls this. Agents before version
-    /// 0.3.0 return at once.
+    /// Blocks until the port has transmitted all bytes, as `tcdrain` does. `flush` calls this. Older agents
+    /// return at once.
     ///
     /// # Errors
     /// Fails if the port is closed, or on a hardware error.
@@ -90,8 +90,7 @@ impl Serial {
     /// wait for the port and for sockets. The file itself has no data.
     ///
     /// # Errors
-    /// Fails with `Unsupported` on targets other than `wasm32-wasip2`, and with `NotFound` on agents before version
-    /// 0.3.0.
+    /// Fails with `Unsupported` on targets other than `wasm32-wasip2`, and with `NotFound` on older agents.
     #[cfg(not(target_os = "none"))]
     pub fn poll_file(&self) -> io::Result<std::fs::File> {
         super::poll::open_file(DOMAIN, &self.name)

@@ -94,8 +94,11 @@ impl Site {
         wait_until("the board's API", || Ok(output(&mut self.husk(&["get", "nodes"])).is_ok()))
     }
 
-    /// Applies the broker's credentials and the [`MANIFESTS`], each after `edit` has changed its text.
+    /// Applies the broker's credentials and the [`MANIFESTS`] during the first boot, each after `edit` has changed its text.
     pub fn deploy(&self, edit: impl Fn(String) -> String) -> Result<()> {
+        // The pods would otherwise start with a failed pull.
+        wait::wait_for_log(&self.board.console(), "images.tar: bundle images")?;
+
         self.apply(&self.broker.secret())?;
         for name in MANIFESTS {
             let manifest = fs::read_to_string(example(name)).with_context(|| format!("examples/site/{name}"))?;

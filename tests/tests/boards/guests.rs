@@ -125,3 +125,22 @@ fn deselected_fuel_counter_runs_only_as_a_last_resort() {
     let modules: BTreeSet<_> = warnings.filter_map(|line| line.split(' ').find(|word| word.contains('/'))).collect();
     assert_eq!(modules.len(), 1, "only one module lacks the selected code: {console}");
 }
+
+#[test]
+fn trap_logs_a_demangled_backtrace() {
+    // The atomic instruction makes the division fail, on boards that interpret their guests too.
+    let text = r#"(module (memory (export "memory") 1) (data (i32.const 0) "\01")
+        (func $decode (@name "_ZN5meter6decode17h0123456789abcdefE")
+            (drop (i32.atomic.rmw.sub (i32.const 0) (i32.const 1)))
+            (drop (i32.div_u (i32.const 1) (i32.atomic.load (i32.const 0)))))
+        (func $read (@name "_ZN3bus4Port4readEPKci") (call $decode))
+        (func (export "_start") (call $read)))"#;
+    let workstation = Workstation::new();
+    workstation.write("meter.wasm", ::wat::parse_str(text).expect("a module"));
+    workstation.bundle("data/bundles/pods.tar", &manifest(&[job("meter", "meter", &[])]), &BOARD_SPEC.code);
+
+    let mut board = Board::new(workstation);
+    board.power_on();
+    let log = board.wait_for_log("meter-husk", "1: bus::Port::read(char const*, int)");
+    assert!(log.contains("integer divide by zero") && log.contains("0: meter::decode\n"), "{log}");
+}
