@@ -1,5 +1,7 @@
 //! `husk apply`: server-side apply of manifests. Fields owned by other field managers are preserved.
 
+use std::time::Duration;
+
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -99,8 +101,9 @@ impl Apply {
             // An object that the server would reject must not cost the user the running one.
             self.patch(agent, resolved, &body, Mode::DryRun).await?;
             check_creation(agent, resolved, &body).await?;
+            check_no_finalizer(resolved, live)?;
             err(format_args!("{}: a module has changed; deleting the object to create it again", resolved.named(live)));
-            delete_with_pods(agent, resolved, &live["metadata"]["uid"]).await?;
+            delete_with_pods(agent, resolved, live).await?;
         }
 
         let (code, object) = self.patch(agent, resolved, &body, mode).await?;
@@ -135,14 +138,35 @@ impl Apply {
     }
 }
 
+/// Time that a deletion may take in addition to the grace period of the pods.
+const DELETION_MARGIN: Duration = Duration::from_secs(120);
+
+/// Rejects an object that would stop its pods and then stay, because only another client can complete its deletion.
+fn check_no_finalizer(resolved: &ResolvedObject, live: &Value) -> Result<(), Failure> {
+    let Some(finalizer) = live["metadata"]["finalizers"].get(0) else { return Ok(()) };
+    Err(Failure::other(format!(
+        "{}: a module has changed, but the finalizer {finalizer} would block the replacement; delete the object, and \
+         apply again when it is gone",
+        resolved.named(live)
+    )))
+}
+
 /// Deletes an object gracefully, and waits until it and its pods are gone.
-async fn delete_with_pods(agent: &Agent, resolved: &ResolvedObject, uid: &Value) -> Result<(), Failure> {
+async fn delete_with_pods(agent: &Agent, resolved: &ResolvedObject, live: &Value) -> Result<(), Failure> {
+    let uid = &live["metadata"]["uid"];
     let namespace = resolved.namespace.as_deref();
     let policy = if resolved.target.resource.kind == "Pod" { "Background" } else { "Foreground" };
     let options = json!({"kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": policy, "preconditions": {"uid": uid}});
 
     agent.find(ApiRequest::with("DELETE", resolved.target.path(namespace), &options)).await?;
-    until_gone(agent, &resolved.target, namespace, uid).await
+
+    let pod = live["spec"].get("template").unwrap_or(live);
+    let grace = Duration::from_secs(pod["spec"]["terminationGracePeriodSeconds"].as_u64().unwrap_or(30));
+    let gone = until_gone(agent, &resolved.target, namespace, uid);
+    tokio::time::timeout(grace.saturating_add(DELETION_MARGIN), gone).await.unwrap_or_else(|_| {
+        let name = resolved.named(live);
+        Err(Failure::other(format!("{name} is still being deleted; check its pods, and apply again when it is gone")))
+    })
 }
 
 /// Adds advice on resolving field manager conflicts to an error.

@@ -126,3 +126,23 @@ fn pod_that_started_with_the_new_module_stays() {
     submit(&agent, "apply", &manifest, &[]).ok();
     assert_eq!(wait_for_only_pod(&agent, "v2"), uid);
 }
+
+#[test]
+fn pod_with_a_finalizer_is_not_replaced() {
+    let agent = TestAgent::start();
+    let project = Project::new();
+    let mut object = pod("app", "./app.wasm");
+    object["metadata"]["finalizers"] = json!(["example.com/audit"]);
+    let manifest = project.manifest(&[object]);
+    project.write("app.wasm", service("v1"));
+    submit(&agent, "apply", &manifest, &[]).ok();
+    let uid = wait_for_only_pod(&agent, "v1");
+
+    project.write("app.wasm", service("v2"));
+    let output = submit(&agent, "apply", &manifest, &[]);
+    assert!(output.err.contains("example.com/audit"), "{output:?}");
+    output.failed();
+
+    let live = agent.json(&["get", "pod", "app"]);
+    assert!(live["metadata"]["uid"] == uid && live["metadata"]["deletionTimestamp"].is_null(), "{live}");
+}
