@@ -81,60 +81,16 @@ fn ephemeral_container(written: &k8s::EphemeralContainer) -> ContainerSpec {
 
 /// Converts an ephemeral container to a `Container`, dropping `targetContainerName`.
 pub fn as_container(written: &k8s::EphemeralContainer) -> k8s::Container {
-    let k8s::EphemeralContainer {
-        args,
-        command,
-        env,
-        env_from,
-        image,
-        image_pull_policy,
-        lifecycle,
-        liveness_probe,
-        name,
-        ports,
-        readiness_probe,
-        resize_policy,
-        resources,
-        restart_policy,
-        restart_policy_rules,
-        security_context,
-        startup_probe,
-        stdin,
-        stdin_once,
-        target_container_name: _,
-        termination_message_path,
-        termination_message_policy,
-        tty,
-        volume_devices,
-        volume_mounts,
-        working_dir,
-    } = written.clone();
-    k8s::Container {
-        args,
-        command,
-        env,
-        env_from,
-        image,
-        image_pull_policy,
-        lifecycle,
-        liveness_probe,
-        name,
-        ports,
-        readiness_probe,
-        resize_policy,
-        resources,
-        restart_policy,
-        restart_policy_rules,
-        security_context,
-        startup_probe,
-        stdin,
-        stdin_once,
-        termination_message_path,
-        termination_message_policy,
-        tty,
-        volume_devices,
-        volume_mounts,
-        working_dir,
+    macro_rules! convert {
+        ($($field:ident)*) => {{
+            let k8s::EphemeralContainer { target_container_name: _, $($field),* } = written.clone();
+            k8s::Container { $($field),* }
+        }};
+    }
+    convert! {
+        args command env env_from image image_pull_policy lifecycle liveness_probe name ports readiness_probe
+        resize_policy resources restart_policy restart_policy_rules security_context startup_probe stdin stdin_once
+        termination_message_path termination_message_policy tty volume_devices volume_mounts working_dir
     }
 }
 

@@ -1,7 +1,9 @@
 //! Utilities that Husk's crates share. This crate has no public API.
 
+mod http;
 mod limited;
 mod progress;
+mod replace;
 mod spare;
 
 /// Items for Husk's other crates. They may change in any release.
@@ -12,8 +14,10 @@ pub mod internal {
         pub use crate::spare::{Removal, protect, repair, report_repair, take_repairs, update, update_existing};
     }
 
+    pub use crate::http::{Tunnel, open_tunnel, percent_encode};
     pub use crate::limited::{check_size, read_file_limited, read_limited};
     pub use crate::progress::blocking::run_blocking;
     pub use crate::progress::supervisor::{LoopStatus, STALL_TIMEOUT, Supervisor};
     pub use crate::progress::{RestartableLoop, idle, inherit, monitor, progress, supervise};
+    pub use crate::replace::{Durability, FileMode, Replacement, StagedFile, parent_dir, sync_dir};
 }

@@ -1,8 +1,8 @@
 //! Validation of probes, and of the actions that they share with lifecycle hooks.
 
 use k8s_openapi::api::core::v1 as k8s;
-use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
+use super::addresses::port_number_or_name;
 use super::container::port_number;
 use super::errors::{Errors, Path};
 use super::names;
@@ -73,7 +73,7 @@ impl Actions<'_> {
             http_get(action, &path.child("httpGet"), only.errors);
         }
         if let Some(action) = only.first(self.tcp_socket, "tcpSocket") {
-            port(&action.port, &path.child("tcpSocket").child("port"), only.errors);
+            port_number_or_name(&action.port, &path.child("tcpSocket").child("port"), only.errors);
         }
         if let Some(action) = only.first(self.grpc, "grpc") {
             let path = path.child("grpc");
@@ -118,7 +118,7 @@ fn exec(action: &k8s::ExecAction, path: &Path, errors: &mut Errors) {
 
 fn http_get(action: &k8s::HTTPGetAction, path: &Path, errors: &mut Errors) {
     errors.required_text(action.path.as_deref(), &path.child("path"), "");
-    port(&action.port, &path.child("port"), errors);
+    port_number_or_name(&action.port, &path.child("port"), errors);
     errors.one_of(text(&action.scheme), &path.child("scheme"), &["HTTP", "HTTPS"]);
     if let Some(protocol) = action.protocol.as_deref() {
         errors.one_of(protocol, &path.child("protocol"), &["HTTP1", "HTTP2"]);
@@ -128,13 +128,6 @@ fn http_get(action: &k8s::HTTPGetAction, path: &Path, errors: &mut Errors) {
     }
     for header in action.http_headers.iter().flatten() {
         errors.invalid_all(&path.child("httpHeaders"), names::header(&header.name));
-    }
-}
-
-fn port(port: &IntOrString, path: &Path, errors: &mut Errors) {
-    match port {
-        IntOrString::Int(number) => port_number(*number, path, errors),
-        IntOrString::String(name) => errors.invalid_all(path, names::port(name)),
     }
 }
 

@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::errors::{Errors, FieldError, Path};
 use super::objects::{ObjectRules, Report};
 use super::{metadata, names, placement, resources};
+use crate::internal::json::text;
 use crate::scheduling::{PREEMPT_LOWER_PRIORITY, SYSTEM_PRIORITY_CLASSES};
 use crate::{Gates, from_json};
 
@@ -73,10 +74,6 @@ impl ObjectRules for Object<'_> {
         let is_changed = fixed(&old_spec["schedulingPolicy"]) != fixed(&spec["schedulingPolicy"]);
         errors.invalid_if(is_changed, &path.child("schedulingPolicy"), IMMUTABLE);
     }
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
 }
 
 fn priority_class(class: &Value, errors: &mut Errors) {

@@ -1,0 +1,33 @@
+//! Accessors for objects in JSON form. They accept any value, so that a malformed object cannot cause a panic.
+
+use serde_json::Value;
+
+/// Returns a JSON string, or `""` for any other value.
+pub fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// Returns the items of a JSON array, or none for any other value.
+pub fn items(value: &Value) -> &[Value] {
+    value.as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
+/// Returns the strings of a JSON array.
+pub fn texts(value: &Value) -> Vec<&str> {
+    items(value).iter().map(text).collect()
+}
+
+/// Returns an object's `metadata.name`.
+pub fn name(object: &Value) -> &str {
+    text(&object["metadata"]["name"])
+}
+
+/// Returns an object's `metadata.uid`.
+pub fn uid(object: &Value) -> &str {
+    text(&object["metadata"]["uid"])
+}
+
+/// Returns whether an object is being deleted.
+pub fn is_terminating(object: &Value) -> bool {
+    !object["metadata"]["deletionTimestamp"].is_null()
+}
