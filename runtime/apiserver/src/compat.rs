@@ -1,8 +1,13 @@
 //! Deprecated items that programs written against a release still use.
 
+use std::net::IpAddr;
+
 use husk_core::event::EventKind;
 
-use crate::{Api, Check, Involved, Listener, NodeInfo, Objects, StorageError, controllers, serve_connections};
+use crate::{
+    Api, Check, Involved, Listener, NodeCondition, NodeInfo, NodeReport, NodeReportOptions, Objects, StorageError,
+    controllers, serve_connections,
+};
 
 #[doc(hidden)]
 #[deprecated(note = "use `Registry::create_default_namespaces`, `controllers::run` and `serve_connections`")]
@@ -28,6 +33,27 @@ pub use crate::Endpoint as Door;
 pub type Reading = crate::DecodedObject;
 
 impl Objects {
+    #[doc(hidden)]
+    #[deprecated(note = "use `report_node_with_options`")]
+    pub async fn report_node_with_addresses(
+        &self,
+        report: &NodeReport,
+        addresses: &[IpAddr],
+    ) -> Result<(), StorageError> {
+        self.report_node_with_options(report, NodeReportOptions { addresses, conditions: &[] }).await
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `report_node_with_options`")]
+    pub async fn report_node_with_conditions(
+        &self,
+        report: &NodeReport,
+        addresses: &[IpAddr],
+        conditions: &[NodeCondition],
+    ) -> Result<(), StorageError> {
+        self.report_node_with_options(report, NodeReportOptions { addresses, conditions }).await
+    }
+
     #[doc(hidden)]
     #[deprecated(note = "renamed to `record_occurrence`")]
     pub async fn record_remark(

@@ -46,7 +46,7 @@ pub use http::system_update::SystemUpdates;
 pub use manifests::ManifestKinds;
 pub use objects::Objects;
 pub use objects::event_record::{EventTimes, Involved};
-pub use objects::node_object::{NodeCondition, NodeReport};
+pub use objects::node_object::{NodeCondition, NodeReport, NodeReportOptions};
 pub use registry::services::ServiceConfig;
 pub use registry::{
     DeleteOptions, Deleted, FieldValidation, ObjectRef, Preconditions, Registry, WriteOptions, Written,

@@ -1,9 +1,7 @@
 //! The description of an action that RBAC allows or denies.
 
-use serde_json::Value;
-
-use crate::access::list;
 use crate::access::user::User;
+use crate::access::view::{List, PolicyRule};
 use crate::status::ApiError;
 
 /// An action on a resource or on a non-resource URL.
@@ -23,24 +21,22 @@ pub(crate) struct Attributes<'a> {
 
 impl Attributes<'_> {
     /// Returns whether a `PolicyRule` allows the action.
-    pub(crate) fn is_allowed_by(&self, rule: &Value) -> bool {
-        let any = |field: &str, matches: &dyn Fn(&str) -> bool| {
-            list(&rule[field]).iter().filter_map(Value::as_str).any(|entry| entry == "*" || matches(entry))
-        };
-        if !any("verbs", &|verb| verb == self.verb) {
+    pub(crate) fn is_allowed_by(&self, rule: PolicyRule<'_>) -> bool {
+        if !includes(rule.verbs(), |verb| verb == self.verb) {
             return false;
         }
         if let Some(path) = self.path {
             let matches = |url: &str| url == path || url.ends_with('*') && path.starts_with(url.trim_end_matches('*'));
-            return any("nonResourceURLs", &matches);
+            return includes(rule.non_resource_urls(), matches);
         }
+
         let subresource = self.resource.split_once('/').map(|(_, subresource)| subresource);
         let is_resource =
             |entry: &str| entry == self.resource || subresource.is_some() && entry.strip_prefix("*/") == subresource;
-        let names = list(&rule["resourceNames"]);
-        any("apiGroups", &|group| group == self.group)
-            && any("resources", &is_resource)
-            && (names.is_empty() || !self.name.is_empty() && names.iter().any(|name| name == self.name))
+        let mut names = rule.resource_names();
+        includes(rule.api_groups(), |group| group == self.group)
+            && includes(rule.resources(), is_resource)
+            && (names.len() == 0 || !self.name.is_empty() && names.any(|name| name == self.name))
     }
 
     /// Returns upstream's 403 error for the action. `reason` is appended unless it is empty.
@@ -69,4 +65,9 @@ impl Attributes<'_> {
         }
         error
     }
+}
+
+/// Returns whether a list of a rule has the wildcard or an entry that matches.
+fn includes<'a>(mut entries: List<'a, &'a str>, matches: impl Fn(&str) -> bool) -> bool {
+    entries.any(|entry| entry == "*" || matches(entry))
 }

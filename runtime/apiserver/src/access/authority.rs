@@ -1,12 +1,12 @@
 //! The node's certificate authority, whose key also protects service account tokens.
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::fs;
+use std::io;
 use std::net::IpAddr;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use husk_util::internal::{Durability, FileMode, Replacement};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
 };
@@ -49,12 +49,10 @@ impl Authority {
 
     /// Atomically writes the key and the certificate to a PEM file that only the current user can read.
     pub fn save(&self, path: &Path) -> io::Result<()> {
-        let new = path.with_extension("new");
-        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-        file.write_all((pem("PRIVATE KEY", self.key.serialized_der()) + &self.certificate).as_bytes())?;
-        file.sync_all()?;
-        fs::rename(new, path)?;
-        path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())
+        let text = pem("PRIVATE KEY", self.key.serialized_der()) + &self.certificate;
+        Replacement::new(path, FileMode::PRIVATE, Durability::New)
+            .via(path.with_extension("new"))
+            .write(text.as_bytes())
     }
 
     /// Returns the authority's certificate in PEM, which pods get as `ca.crt`.

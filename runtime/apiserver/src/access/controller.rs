@@ -6,7 +6,8 @@ use std::time::Duration;
 use husk_util::internal::{idle, supervise};
 
 use crate::access::namespace_defaults::{DEFAULT_ACCOUNT, ROOT_CA, ensure_account, ensure_root_ca};
-use crate::access::{roles, text};
+use crate::access::roles;
+use crate::access::view::Object;
 use crate::objects::Objects;
 use crate::resource::Resource;
 use crate::resources::access::{CLUSTER_ROLES, SERVICE_ACCOUNTS};
@@ -48,7 +49,7 @@ async fn reconcile(objects: &Objects, certificate: &str, is_installed: &mut bool
     let (mut namespaces, mut accounts) = (watch(&NAMESPACES)?, watch(&SERVICE_ACCOUNTS)?);
     let mut config_maps = watch(&CONFIG_MAPS)?;
     for namespace in objects.list(&NAMESPACES.scope(None)).await?.items {
-        ensure_defaults(objects, text(&namespace["metadata"]["name"]), certificate).await?;
+        ensure_defaults(objects, Object(&namespace).metadata().name(), certificate).await?;
     }
     if !*is_installed {
         roles::install(objects).await?;

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::access::attributes::Attributes;
 use crate::access::rbac::{Grants, decide, referenced_role};
 use crate::access::user::User;
-use crate::access::{list, text, texts};
+use crate::access::view::{Object, PolicyRule, Role};
 use crate::objects::Objects;
 use crate::resource::Resource;
 use crate::resources::access::RBAC_GROUP;
@@ -27,7 +27,8 @@ pub(crate) async fn check(
     if resource.group != RBAC_GROUP {
         return Ok(());
     }
-    let (namespace, name) = (text(&object["metadata"]["namespace"]), text(&object["metadata"]["name"]));
+    let namespace = Object(object).metadata().namespace();
+    let name = Object(object).metadata().name();
     let is_binding = resource.kind.ends_with("Binding");
     let (verb, (roles, role_name)) =
         if is_binding { ("bind", referenced_role(object)) } else { ("escalate", (resource, name)) };
@@ -42,24 +43,24 @@ pub(crate) async fn check(
         let role = objects.get(&roles.key(namespace, role_name)).await;
         let role = role.map_err(|error| api_error(error, roles, role_name))?;
         let role = role.ok_or_else(|| ApiError::not_found(roles, role_name))?;
-        return confirm_held(&grants, user, &role["rules"]).map_err(forbidden);
+        return confirm_held(&grants, user, Role(&role)).map_err(forbidden);
     }
-    confirm_held(&grants, user, &object["rules"]).map_err(forbidden)?;
+    confirm_held(&grants, user, Role(object)).map_err(forbidden)?;
     // A selector can collect any rule, including those of roles that are created later.
-    if old.into_iter().chain([object]).any(|role| !role["aggregationRule"].is_null()) {
-        let everything = json!([
+    if old.into_iter().chain([object]).any(|role| Role(role).is_aggregate()) {
+        let everything = json!({"rules": [
             {"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]},
             {"verbs": ["*"], "nonResourceURLs": ["*"]},
-        ]);
-        confirm_held(&grants, user, &everything)
+        ]});
+        confirm_held(&grants, user, Role(&everything))
             .map_err(|_| forbidden("must have cluster-admin privileges to use the aggregationRule".into()))?;
     }
     Ok(())
 }
 
-/// Checks that the grants cover all rules. The error is upstream's message, which lists the missing permissions.
-fn confirm_held(grants: &Grants, user: &User, rules: &Value) -> Result<(), String> {
-    if list(rules).iter().map(permission_count).fold(0, usize::saturating_add) > MAX_PERMISSIONS {
+/// Checks that the grants cover all rules of a role. The error is upstream's message, which lists the missing permissions.
+fn confirm_held(grants: &Grants, user: &User, role: Role<'_>) -> Result<(), String> {
+    if role.rules().map(permission_count).fold(0, usize::saturating_add) > MAX_PERMISSIONS {
         return Err(format!(
             "the role has more than {MAX_PERMISSIONS} permissions to check; split it, or ask for the verb \
              \"escalate\" or \"bind\""
@@ -67,8 +68,8 @@ fn confirm_held(grants: &Grants, user: &User, rules: &Value) -> Result<(), Strin
     }
     let mut missing = Vec::new();
     let mut bytes = 0;
-    for rule in list(rules) {
-        let verbs = texts(&rule["verbs"]);
+    for rule in role.rules() {
+        let verbs: Vec<&str> = rule.verbs().collect();
         if verbs.is_empty() {
             continue;
         }
@@ -84,14 +85,13 @@ fn confirm_held(grants: &Grants, user: &User, rules: &Value) -> Result<(), Strin
                 missing.push(line);
             }
         };
-        let names = Some(texts(&rule["resourceNames"])).filter(|names| !names.is_empty()).unwrap_or(vec![""]);
-        let resources = texts(&rule["resources"]);
-        for group in texts(&rule["apiGroups"]) {
-            for resource in &resources {
+        let names = if rule.resource_names().len() == 0 { vec![""] } else { rule.resource_names().collect() };
+        for group in rule.api_groups() {
+            for resource in rule.resources() {
                 names.iter().for_each(|name| check(Attributes { group, resource, name, ..Attributes::default() }));
             }
         }
-        for url in texts(&rule["nonResourceURLs"]) {
+        for url in rule.non_resource_urls() {
             check(Attributes { path: Some(url), ..Attributes::default() });
         }
     }
@@ -109,11 +109,10 @@ fn confirm_held(grants: &Grants, user: &User, rules: &Value) -> Result<(), Strin
     ))
 }
 
-fn permission_count(rule: &Value) -> usize {
-    let count = |field: &str| list(&rule[field]).len();
-    let on_objects =
-        count("apiGroups").saturating_mul(count("resources")).saturating_mul(count("resourceNames").max(1));
-    on_objects.saturating_add(count("nonResourceURLs")).saturating_mul(count("verbs"))
+fn permission_count(rule: PolicyRule<'_>) -> usize {
+    let resources = rule.api_groups().len().saturating_mul(rule.resources().len());
+    let objects = resources.saturating_mul(rule.resource_names().len().max(1));
+    objects.saturating_add(rule.non_resource_urls().len()).saturating_mul(rule.verbs().len())
 }
 
 fn describe(target: &Attributes<'_>, verbs: &[&str]) -> String {

@@ -14,20 +14,6 @@ mod roles;
 pub(crate) mod token_file;
 pub(crate) mod tokens;
 pub(crate) mod user;
+pub(crate) mod view;
 
-use serde_json::Value;
-
-/// Returns a JSON string, or `""` for any other value.
-pub(crate) fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
-/// Returns the items of a JSON array, or none for any other value.
-pub(crate) fn list(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
-}
-
-/// Returns the strings of a JSON array.
-pub(crate) fn texts(value: &Value) -> Vec<&str> {
-    list(value).iter().map(text).collect()
-}
+pub(crate) use husk_api::internal::json::{items as list, text, texts};

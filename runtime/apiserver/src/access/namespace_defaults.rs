@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::access::text;
+use crate::access::view::Object;
 use crate::metadata::set_identity;
 use crate::objects::Objects;
 use crate::resource::Resource;
@@ -54,12 +54,12 @@ async fn create(
     };
     // The namespace may have been emptied during the write.
     if !is_active(objects, namespace).await? {
-        objects.remove(&key, text(&created["metadata"]["uid"])).await?;
+        objects.remove(&key, Object(&created).metadata().uid()).await?;
     }
     Ok(())
 }
 
 async fn is_active(objects: &Objects, namespace: &str) -> Result<bool, StorageError> {
     let found = objects.get(&NAMESPACES.key("", namespace)).await?;
-    Ok(found.is_some_and(|namespace| namespace["metadata"]["deletionTimestamp"].is_null()))
+    Ok(found.is_some_and(|namespace| Object(&namespace).metadata().deletion_timestamp().is_none()))
 }

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use crate::access::attributes::Attributes;
 use crate::access::user::{MASTERS, ROLE_GROUP_PREFIX, User, service_account_user};
-use crate::access::{list, text};
+use crate::access::view::{Binding, Object, PolicyRule, Reference, Role};
 use crate::objects::Objects;
 use crate::resource::Resource;
 use crate::resources::access::{CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLE_BINDINGS, ROLES};
@@ -37,14 +37,14 @@ impl Grants {
             }
             let bindings = objects.list(&resource.scope(Some(namespace))).await;
             for binding in bindings.map_err(|error| api_error(error, resource, ""))?.items {
-                let mut subjects = list(&binding["subjects"]).iter();
+                let mut subjects = Binding(&binding).subjects();
                 let Some(subject) = subjects.find_map(|subject| describe_match(subject, namespace, user)) else {
                     continue;
                 };
                 let (roles, name) = referenced_role(&binding);
                 match objects.get(&roles.key(namespace, name)).await.map_err(|error| api_error(error, roles, name))? {
                     Some(role) => {
-                        let binding = qualified(text(&binding["metadata"]["name"]), namespace);
+                        let binding = qualified(Object(&binding).metadata().name(), namespace);
                         let source = format!("{} {binding:?} of {} {name:?} to {subject}", resource.kind, roles.kind);
                         grants.roles.push((role, source));
                     }
@@ -64,13 +64,13 @@ impl Grants {
     }
 
     /// Returns all `PolicyRule`s of the roles.
-    pub(crate) fn rules(&self) -> impl Iterator<Item = &Value> {
-        self.roles.iter().flat_map(|(role, _)| list(&role["rules"]))
+    pub(crate) fn rules(&self) -> impl Iterator<Item = PolicyRule<'_>> {
+        self.roles.iter().flat_map(|(role, _)| Role(role).rules())
     }
 
     /// Returns the description of a binding that allows an action.
     pub(crate) fn allowing(&self, action: &Attributes<'_>) -> Option<&str> {
-        let allows = |role: &Value| list(&role["rules"]).iter().any(|rule| action.is_allowed_by(rule));
+        let allows = |role: &Value| Role(role).rules().any(|rule| action.is_allowed_by(rule));
         self.roles.iter().find(|(role, _)| allows(role)).map(|(_, source)| source.as_str())
     }
 
@@ -104,14 +104,15 @@ pub(crate) async fn authorize(objects: &Objects, user: &User, action: &Attribute
 
 /// Returns the resource and the name of the role that a binding refers to.
 pub(crate) fn referenced_role(binding: &Value) -> (&'static Resource, &str) {
-    let reference = &binding["roleRef"];
-    (if reference["kind"] == ROLES.kind { &ROLES } else { &CLUSTER_ROLES }, text(&reference["name"]))
+    let reference = Binding(binding).role_ref();
+    (if reference.kind() == ROLES.kind { &ROLES } else { &CLUSTER_ROLES }, reference.name())
 }
 
 /// Describes a subject of a binding in `namespace`, if the subject includes the user.
-fn describe_match(subject: &Value, namespace: &str, user: &User) -> Option<String> {
-    let (kind, name) = (text(&subject["kind"]), text(&subject["name"]));
-    let own_namespace = Some(text(&subject["namespace"])).filter(|own| !own.is_empty()).unwrap_or(namespace);
+fn describe_match(subject: Reference<'_>, namespace: &str, user: &User) -> Option<String> {
+    let kind = subject.kind();
+    let name = subject.name();
+    let own_namespace = Some(subject.namespace()).filter(|own| !own.is_empty()).unwrap_or(namespace);
     let (is_match, namespace) = match kind {
         "User" => (user.name == name, ""),
         "Group" => (user.is_in(name), ""),

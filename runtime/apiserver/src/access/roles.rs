@@ -6,7 +6,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde_json::Value;
 
 use crate::access::builtin::{self, AUTOUPDATE};
-use crate::access::{list, text};
+use crate::access::list;
+use crate::access::view::{Binding, Object, Role};
 use crate::metadata::{labels, set_identity};
 use crate::objects::Objects;
 use crate::resource::Resource;
@@ -40,12 +41,12 @@ async fn install_one(
     mut desired: Value,
     field: &str,
 ) -> Result<(), StorageError> {
-    let key = resource.key("", text(&desired["metadata"]["name"]));
+    let key = resource.key("", name(&desired));
     let complete = |stored: &mut Value| {
         // Subjects must not be added to a binding that a user has created for another role.
-        let is_exempt = stored["metadata"]["annotations"][AUTOUPDATE] == "false"
-            || !stored["aggregationRule"].is_null()
-            || stored["roleRef"] != desired["roleRef"];
+        let is_exempt = Object(stored).metadata().annotations()[AUTOUPDATE] == "false"
+            || Role(stored).is_aggregate()
+            || Binding(stored).role_ref().0 != Binding(&desired).role_ref().0;
         let present = list(&stored[field]);
         let missing: Vec<Value> =
             list(&desired[field]).iter().filter(|item| !present.contains(item)).cloned().collect();
@@ -67,11 +68,10 @@ pub(super) async fn aggregate(objects: &Objects) -> Result<(), StorageError> {
     let roles = objects.list(&CLUSTER_ROLES.scope(None)).await?.items;
     let all: Vec<&Value> = roles.iter().map(|role| &**role).collect();
     for role in &all {
-        let Some(rules) = aggregated_rules(role, &all).filter(|rules| list(rules) != list(&role["rules"])) else {
-            continue;
-        };
+        let differs = |rules: &Value| !Role(role).rules().map(|rule| rule.0).eq(list(rules));
+        let Some(rules) = aggregated_rules(role, &all).filter(differs) else { continue };
         let set_rules = |stored: &mut Value| {
-            let is_current = stored["aggregationRule"] == role["aggregationRule"];
+            let is_current = Role(stored).aggregation_rule().0 == Role(role).aggregation_rule().0;
             put(stored, "rules", if list(&rules).is_empty() { Value::Null } else { rules.clone() });
             is_current
         };
@@ -90,7 +90,7 @@ fn aggregated_rules(role: &Value, all: &[&Value]) -> Option<Value> {
     let (mut reached, mut next) = (vec![role], 0);
     while let Some(&aggregate) = reached.get(next) {
         next += 1;
-        for selector in list(&aggregate["aggregationRule"]["clusterRoleSelectors"]) {
+        for selector in Role(aggregate).aggregation_rule().selectors() {
             let selector = husk_api::from_json::<LabelSelector>(selector).ok();
             let Ok(selector) = husk_api::label_selector(selector.as_ref()) else { continue };
             for (other, _) in all.iter().zip(&all_labels).filter(|(_, labels)| selector.matches(labels)) {
@@ -100,12 +100,13 @@ fn aggregated_rules(role: &Value, all: &[&Value]) -> Option<Value> {
             }
         }
     }
-    reached.retain(|role| role["aggregationRule"].is_null());
+    reached.retain(|role| !Role(role).is_aggregate());
     reached.sort_unstable_by_key(|role| name(role));
     let mut seen = HashSet::new();
-    Some(reached.iter().flat_map(|role| list(&role["rules"])).filter(|rule| seen.insert(*rule)).cloned().collect())
+    let rules = reached.iter().flat_map(|role| Role(role).rules()).map(|rule| rule.0);
+    Some(rules.filter(|rule| seen.insert(*rule)).cloned().collect())
 }
 
 fn name(role: &Value) -> &str {
-    text(&role["metadata"]["name"])
+    Object(role).metadata().name()
 }

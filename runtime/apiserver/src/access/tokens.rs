@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use crate::access::authority::Authority;
 use crate::access::user::{User, service_account_user};
+use crate::access::view::{Metadata, Object};
 use crate::access::{text, texts};
 use crate::metadata::now;
 use crate::objects::Objects;
@@ -148,11 +149,11 @@ fn check_time(claims: &Value, boot: &str, uptime: Duration, now: i64) -> Result<
 async fn check_exists(objects: &Objects, resource: &Resource, namespace: &str, bound: &Value) -> Result<(), String> {
     let found = objects.get(&resource.key(namespace, text(&bound["name"]))).await.map_err(|error| error.to_string())?;
     // A pod needs its token while it terminates. After that, a finalizer must not keep the token valid.
-    let is_live = |metadata: &Value| {
-        metadata["deletionTimestamp"].is_null() || metadata["deletionGracePeriodSeconds"].as_i64().unwrap_or(0) > 0
+    let is_live = |metadata: Metadata<'_>| {
+        metadata.deletion_timestamp().is_none() || metadata.deletion_grace_period_seconds().unwrap_or(0) > 0
     };
-    match found {
-        Some(object) if object["metadata"]["uid"] == bound["uid"] && is_live(&object["metadata"]) => Ok(()),
+    match found.as_ref().map(|object| Object(object).metadata()) {
+        Some(metadata) if metadata.uid() == text(&bound["uid"]) && is_live(metadata) => Ok(()),
         _ => Err("service account token has been invalidated".into()),
     }
 }

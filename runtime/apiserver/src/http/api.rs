@@ -38,17 +38,16 @@ impl Api {
     /// Creates the API over an object store and the backend that runs the pods.
     pub fn new(objects: Objects, backend: Arc<dyn Backend>, node_info: NodeInfo) -> Self {
         let registry = Registry::new(objects, node_info);
-        let (checks, authority, inspector, credentials) = Default::default();
         Self(Arc::new(Inner {
             registry,
             backend,
             shutdown: watch::Sender::new(false),
-            checks,
-            authority,
-            inspector,
+            checks: OnceLock::new(),
+            authority: OnceLock::new(),
+            inspector: OnceLock::new(),
             backups: OnceLock::new(),
             system_updates: OnceLock::new(),
-            credentials,
+            credentials: OnceLock::new(),
         }))
     }
 
@@ -162,4 +161,20 @@ pub struct Check {
     pub is_vital: bool,
     /// Runs the check and returns the reason if it fails.
     pub look: Box<dyn Fn() -> BoxFuture<Result<(), String>> + Send + Sync>,
+}
+
+impl Check {
+    /// Creates a check that is part of `/readyz` only.
+    pub fn readiness<F>(name: &'static str, run: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<(), String>> + Send + 'static,
+    {
+        Self { name, is_vital: false, look: Box::new(move || Box::pin(run())) }
+    }
+
+    /// Adds the check to `/livez` and `/healthz`, because a restart could fix its failure.
+    #[must_use]
+    pub fn also_for_liveness(self) -> Self {
+        Self { is_vital: true, ..self }
+    }
 }

@@ -84,7 +84,7 @@ pub(crate) async fn serve(api: &Api, endpoint: HealthEndpoint, name: Option<&str
 
 /// Returns the `ping` check, which always passes.
 fn ping() -> Check {
-    Check { name: "ping", is_vital: true, look: Box::new(|| Box::pin(async { Ok(()) })) }
+    Check::readiness("ping", || async { Ok(()) }).also_for_liveness()
 }
 
 #[cfg(test)]

@@ -66,24 +66,14 @@ impl Query {
     }
 }
 
-/// Decodes percent escapes and `+`. Malformed escapes are left unchanged.
-pub(crate) fn url_decode(text: &str) -> String {
-    let bytes = text.as_bytes();
-    let (mut decoded, mut at) = (Vec::with_capacity(bytes.len()), 0);
-    while let Some(&byte) = bytes.get(at) {
-        let hex = |offset: usize| bytes.get(at + offset).and_then(|byte| (*byte as char).to_digit(16));
-        match (byte, hex(1), hex(2)) {
-            (b'%', Some(high), Some(low)) => {
-                decoded.push((high * 16 + low) as u8);
-                at += 3;
-                continue;
-            }
-            (b'+', ..) => decoded.push(b' '),
-            _ => decoded.push(byte),
-        }
-        at += 1;
-    }
-    String::from_utf8_lossy(&decoded).into_owned()
+/// Decodes the percent escapes in a path segment or a header name. Malformed escapes are left unchanged.
+pub(crate) fn percent_decode(text: &str) -> String {
+    percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned()
+}
+
+/// Like [`percent_decode`], for a part of a query, where `+` is a space.
+fn url_decode(text: &str) -> String {
+    percent_decode(&text.replace('+', " "))
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Routing of request paths.
 
 use crate::http::health::HealthEndpoint;
-use crate::http::query::url_decode;
+use crate::http::query::percent_decode;
 use crate::http::status_page::PageRoute;
 use crate::resource::{Resource, Subresource};
 use crate::resources;
@@ -82,7 +82,7 @@ impl Location {
 
 /// Parses a request path. Returns `None` if it is not served.
 pub(crate) fn route(path: &str) -> Option<Route> {
-    let parts: Vec<String> = path.split('/').filter(|part| !part.is_empty()).map(decoded).collect();
+    let parts: Vec<String> = path.split('/').filter(|part| !part.is_empty()).map(percent_decode).collect();
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
     if let Some((endpoint, check)) =
         parts.split_first().and_then(|(first, rest)| Some((HealthEndpoint::parse(first)?, rest)))
@@ -146,11 +146,6 @@ fn within_resource(resource: &'static Resource, namespace: Option<String>, parts
         _ => return None,
     };
     Some(Location { resource, namespace, name: name.map(str::to_owned), subresource })
-}
-
-/// Percent-decodes a path segment. Unlike in a query, `+` is literal.
-pub(crate) fn decoded(part: &str) -> String {
-    url_decode(&part.replace('+', "%2B"))
 }
 
 #[cfg(test)]

@@ -51,39 +51,30 @@ pub struct NodeCondition {
     pub message: String,
 }
 
+/// Further parts of a `Node` status. Start from `NodeReportOptions::default()`.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct NodeReportOptions<'a> {
+    /// The `InternalIP` addresses, in order. [`NodeReport::address`] is used only if there is none.
+    pub addresses: &'a [IpAddr],
+    /// Conditions besides the standard ones.
+    pub conditions: &'a [NodeCondition],
+}
+
 impl Objects {
     /// Creates the `Node` object, or updates its status and well-known labels. Fields set by clients are preserved.
     pub async fn report_node(&self, report: &NodeReport) -> Result<(), StorageError> {
-        self.write_node(report, report.address.as_slice(), &[]).await
+        self.report_node_with_options(report, NodeReportOptions::default()).await
     }
 
-    /// Reports the node like [`report_node`](Self::report_node), with one `InternalIP` for each of `addresses`, in
-    /// order. [`NodeReport::address`] is used only if `addresses` is empty.
-    pub async fn report_node_with_addresses(
+    /// Like [`report_node`](Self::report_node), with the given options.
+    pub async fn report_node_with_options(
         &self,
         report: &NodeReport,
-        addresses: &[IpAddr],
+        options: NodeReportOptions<'_>,
     ) -> Result<(), StorageError> {
-        self.report_node_with_conditions(report, addresses, &[]).await
-    }
-
-    /// Reports the node like [`report_node_with_addresses`](Self::report_node_with_addresses), with further conditions.
-    pub async fn report_node_with_conditions(
-        &self,
-        report: &NodeReport,
-        addresses: &[IpAddr],
-        extra: &[NodeCondition],
-    ) -> Result<(), StorageError> {
-        let addresses: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
-        self.write_node(report, if addresses.is_empty() { report.address.as_slice() } else { &addresses }, extra).await
-    }
-
-    async fn write_node(
-        &self,
-        report: &NodeReport,
-        internal_ips: &[String],
-        extra: &[NodeCondition],
-    ) -> Result<(), StorageError> {
+        let addresses: Vec<String> = options.addresses.iter().map(IpAddr::to_string).collect();
+        let internal_ips = if addresses.is_empty() { report.address.as_slice() } else { &addresses };
         let key = NODES.key("", &report.name);
         let labels = labels(report);
         let updated = self.update(&key, |node| {
@@ -91,7 +82,7 @@ impl Objects {
             for (label, value) in &labels {
                 node["metadata"]["labels"][label] = value.as_str().into();
             }
-            node["status"] = status(report, internal_ips, extra, &before["status"]);
+            node["status"] = status(report, internal_ips, options.conditions, &before["status"]);
             // Skip the write if only the heartbeat changed. The lease serves as the heartbeat.
             !equal_ignoring_heartbeat(&before, node)
         });
@@ -108,7 +99,7 @@ impl Objects {
                 "labels": labels,
             },
             "spec": {},
-            "status": status(report, internal_ips, extra, &Value::Null),
+            "status": status(report, internal_ips, options.conditions, &Value::Null),
         });
         match self.create(&key, node).await {
             Ok(_) | Err(StorageError::Conflict) => Ok(()),

@@ -1,5 +1,6 @@
 //! Building blocks that the definitions of Services, endpoints and network policies share.
 
+pub(crate) use husk_api::internal::json::items;
 use husk_api::{from_json, network_warnings};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -21,11 +22,6 @@ pub(super) fn modify<T: DeserializeOwned + Serialize>(json: &mut Value, change: 
     if let Ok(changed) = serde_json::to_value(object) {
         *json = changed;
     }
-}
-
-/// Returns the items of a JSON array, or none for any other value.
-pub(crate) fn items(list: &Value) -> &[Value] {
-    list.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
 /// Formats a scalar without quotes.

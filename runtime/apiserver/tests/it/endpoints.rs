@@ -52,7 +52,9 @@ fn web() -> Value {
 async fn report_addresses(objects: &Objects, addresses: &[&str]) {
     let addresses: Vec<_> = addresses.iter().map(|address| address.parse().expect("an address")).collect();
     let report = NodeReport { name: NODE.into(), ..NodeReport::default() };
-    objects.report_node_with_addresses(&report, &addresses).await.expect("stored");
+    let mut options = husk_apiserver::NodeReportOptions::default();
+    options.addresses = &addresses;
+    objects.report_node_with_options(&report, options).await.expect("stored");
 }
 
 // spec: NET-03

@@ -1,9 +1,26 @@
 //! The checks of the level `baseline`.
 
-use serde_json::Value;
+use super::rule::{Rule, Violation};
+use super::subject::{Scope, Subject, containers, counted, except, plural, quoted};
+use crate::access::text;
+use crate::access::view::{SecurityContext, Sysctl};
 
-use super::subject::{Subject, Violation, counted, except, plural, quoted};
-use crate::access::{list, text, texts};
+/// The rules, in the order of upstream's messages.
+pub(super) const RULES: &[Rule] = &[
+    Rule::new(app_armor),
+    Rule::new(capabilities).replaced_in_restricted_since(22),
+    Rule::new(host_namespaces),
+    Rule::new(host_paths).replaced_in_restricted_since(0),
+    Rule::new(host_ports),
+    Rule::new(probe_hosts).since(34),
+    Rule::new(privileged),
+    Rule::new(proc_mount).replaced_in_restricted_since(35).waived_in_user_namespace(),
+    Rule::new(se_linux),
+    Rule::new(seccomp).replaced_in_restricted_since(19),
+    Rule::new(sysctls),
+    Rule::new(host_process),
+    Rule::new(image_paths),
+];
 
 const CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD NET_BIND_SERVICE SETFCAP SETGID \
     SETPCAP SETUID SYS_CHROOT";
@@ -24,147 +41,149 @@ const SYSCTLS: [(u32, &str); 4] = [
     (32, "net.ipv4.tcp_rmem net.ipv4.tcp_wmem"),
 ];
 
-/// Returns the violations of a pod. With `is_restricted`, the checks that this stricter level replaces are skipped.
-pub(super) fn check(pod: &Subject<'_>, is_restricted: bool) -> Vec<Violation> {
-    let unless_replaced_since = |minor: u32, check: fn(&Subject<'_>) -> Option<Violation>| {
-        if is_restricted && pod.minor >= minor { None } else { check(pod) }
-    };
-    let found = [
-        app_armor(pod),
-        unless_replaced_since(22, capabilities),
-        host_namespaces(pod),
-        unless_replaced_since(0, host_paths),
-        host_ports(pod),
-        probe_hosts(pod),
-        privileged(pod),
-        unless_replaced_since(35, proc_mount).filter(|_| !pod.has_user_namespace()),
-        se_linux(pod),
-        unless_replaced_since(19, seccomp),
-        sysctls(pod),
-        host_process(pod),
-        image_paths(pod),
-    ];
-    found.into_iter().flatten().collect()
-}
-
-fn app_armor(pod: &Subject<'_>) -> Option<Violation> {
-    let offenders = pod.with_forbidden_profile("appArmorProfile");
+/// Forbids AppArmor profiles other than the default and local ones, in fields and in annotations.
+fn app_armor(subject: &Subject<'_>) -> Option<Violation> {
     let is_allowed = |value: &str| matches!(value, "" | "runtime/default") || value.starts_with("localhost/");
-    let annotations = pod.annotations.as_object().into_iter().flatten().filter(|(key, value)| {
+    let annotations = subject.pod.metadata().annotations().as_object().into_iter().flatten().filter(|(key, value)| {
         key.starts_with("container.apparmor.security.beta.kubernetes.io/") && !is_allowed(text(value))
     });
     let annotations: Vec<String> = annotations.map(|(key, value)| format!("{key}={value}")).collect();
-    let mut setters: Vec<String> = offenders.names().into_iter().collect();
-    setters.extend((!annotations.is_empty()).then(|| plural("annotation", annotations.len())));
-    let values = [offenders.values(), annotations].concat();
-    let reason = if values.len() == 1 { "forbidden AppArmor profile" } else { "forbidden AppArmor profiles" };
-    let detail = || format!("{} must not set AppArmor profile type to {}", setters.join(" and "), quoted(&values));
-    (!values.is_empty()).then(|| (reason, detail()))
+
+    let found = subject.find_profiles(SecurityContext::app_armor_profile);
+    let mut setters = Vec::from_iter(found.names());
+    if !annotations.is_empty() {
+        setters.push(plural("annotation", annotations.len()));
+    }
+
+    let values = [found.values(), annotations].concat();
+    let reason = match values.len() {
+        0 => return None,
+        1 => "forbidden AppArmor profile",
+        _ => "forbidden AppArmor profiles",
+    };
+    Some((reason, format!("{} must not set AppArmor profile type to {}", setters.join(" and "), quoted(&values))))
 }
 
+/// Forbids adding capabilities other than the default ones.
 fn capabilities(pod: &Subject<'_>) -> Option<Violation> {
     Some(("non-default capabilities", added_capabilities(pod, CAPABILITIES)?))
 }
 
 /// Describes the containers that add capabilities other than the space-separated `allowed` ones.
 pub(super) fn added_capabilities(pod: &Subject<'_>, allowed: &str) -> Option<String> {
-    let found =
-        pod.in_containers(&|container| except(texts(&container["securityContext"]["capabilities"]["add"]), allowed));
+    let found = pod.find_in_contexts(Scope::Containers, &|context| except(context.capabilities().added(), allowed));
     Some(format!("{} must not include {} in securityContext.capabilities.add", found.names()?, quoted(&found.values())))
 }
 
+/// Forbids sharing the node's network, PID and IPC namespaces.
 fn host_namespaces(pod: &Subject<'_>) -> Option<Violation> {
-    let fields = ["hostNetwork", "hostPID", "hostIPC"].into_iter().filter(|field| pod.spec[field] == true);
-    let found: Vec<String> = fields.map(|field| format!("{field}=true")).collect();
+    let spec = pod.spec();
+    let fields = [("hostNetwork", spec.host_network()), ("hostPID", spec.host_pid()), ("hostIPC", spec.host_ipc())];
+    let shared = fields.into_iter().filter(|(_, value)| *value == Some(true));
+    let found: Vec<String> = shared.map(|(field, _)| format!("{field}=true")).collect();
     (!found.is_empty()).then(|| ("host namespaces", found.join(", ")))
 }
 
+/// Forbids `hostPath` volumes.
 fn host_paths(pod: &Subject<'_>) -> Option<Violation> {
-    let volumes = list(&pod.spec["volumes"]).iter().filter(|volume| !volume["hostPath"].is_null());
-    let names: Vec<String> = volumes.map(|volume| text(&volume["name"]).to_owned()).collect();
+    let volumes = pod.spec().volumes().filter(|volume| !volume.host_path().is_null());
+    let names: Vec<String> = volumes.map(|volume| volume.name().to_owned()).collect();
     (!names.is_empty()).then(|| ("hostPath volumes", counted("volume", &names)))
 }
 
+/// Forbids host ports.
 fn host_ports(pod: &Subject<'_>) -> Option<Violation> {
-    let found = pod.in_containers(&|container| {
-        let ports = list(&container["ports"]).iter().filter_map(|port| port["hostPort"].as_i64());
+    let found = pod.find_in_containers(&|container| {
+        let ports = container.ports().filter_map(|port| port.host_port());
         ports.filter(|port| *port != 0).map(|port| port.to_string()).collect()
     });
     let ports = found.values();
     Some(("hostPort", format!("{} {} {}", found.names_use()?, plural("hostPort", ports.len()), ports.join(", "))))
 }
 
+/// Forbids probes and hooks that name a host, to which the node would connect.
 fn probe_hosts(pod: &Subject<'_>) -> Option<Violation> {
     const REASON: &str = "probe or lifecycle host";
-    let found = pod.in_containers(&|container| {
-        let probes = ["livenessProbe", "readinessProbe", "startupProbe"].map(|probe| &container[probe]);
-        let hooks = ["postStart", "preStop"].map(|hook| &container["lifecycle"][hook]);
-        let actions = probes.into_iter().chain(hooks).flat_map(|handler| [&handler["httpGet"], &handler["tcpSocket"]]);
-        except(actions.map(|action| text(&action["host"])).collect(), "")
+
+    let found = pod.find_in_containers(&|container| {
+        let probes = [container.liveness_probe(), container.readiness_probe(), container.startup_probe()];
+        let hooks = [container.lifecycle().post_start(), container.lifecycle().pre_stop()];
+        let actions = probes.into_iter().chain(hooks).flat_map(|handler| [handler.http_get(), handler.tcp_socket()]);
+        actions.map(|action| action.host().to_owned()).filter(|host| !host.is_empty()).collect()
     });
-    let users = found.names_use().filter(|_| pod.minor >= 34)?;
-    Some((REASON, format!("{users} {}", counted(REASON, &found.values()))))
+    Some((REASON, format!("{} {}", found.names_use()?, counted(REASON, &found.values()))))
 }
 
+/// Forbids privileged containers.
 fn privileged(pod: &Subject<'_>) -> Option<Violation> {
-    let names = pod.containers_where(&|context| context["privileged"] == true).names()?;
+    let names = pod.names_where(Scope::Containers, &|context| context.privileged() == Some(true))?;
     Some(("privileged", format!("{names} must not set securityContext.privileged=true")))
 }
 
+/// Forbids an unmasked `/proc`.
 pub(super) fn proc_mount(pod: &Subject<'_>) -> Option<Violation> {
-    let found = pod.in_containers(&|container| {
-        except(container["securityContext"]["procMount"].as_str().into_iter().collect(), "Default")
-    });
-    let (names, values) = (found.names()?, quoted(&found.values()));
-    Some(("procMount", format!("{names} must not set securityContext.procMount to {values}")))
+    let found = pod.find_in_contexts(Scope::Containers, &|context| except(context.proc_mount(), "Default"));
+    let values = quoted(&found.values());
+    Some(("procMount", format!("{} must not set securityContext.procMount to {values}", found.names()?)))
 }
 
+/// Forbids SELinux users and roles, and types other than those of containers.
 fn se_linux(pod: &Subject<'_>) -> Option<Violation> {
-    let is_allowed = |kind: &str| {
-        matches!(kind, "" | "container_t" | "container_init_t" | "container_kvm_t")
-            || kind == "container_engine_t" && pod.minor >= 31
+    let is_allowed_type = |kind: &str| match kind {
+        "" | "container_t" | "container_init_t" | "container_kvm_t" => true,
+        "container_engine_t" => pod.minor >= 31,
+        _ => false,
     };
-    let option = |holder: &Value, name: &str| text(&holder["securityContext"]["seLinuxOptions"][name]).to_owned();
-    let forbidden = |holder: &Value, name: &str| {
-        Some(option(holder, name)).filter(|value| if name == "type" { !is_allowed(value) } else { !value.is_empty() })
-    };
-    let find =
-        |names: &[&str]| pod.anywhere(&|holder| names.iter().filter_map(|name| forbidden(holder, name)).collect());
-    let setters = find(&["type", "user", "role"]).names()?;
-    let types = find(&["type"]).values();
-    let mut details: Vec<String> = (!types.is_empty()).then(|| counted("type", &types)).into_iter().collect();
-    let set = ["user", "role"].into_iter().filter(|name| !find(&[name]).values.is_empty());
-    details.extend(set.map(|name| format!("{name} may not be set")));
-    Some(("seLinuxOptions", format!("{setters} set forbidden securityContext.seLinuxOptions: {}", details.join("; "))))
+    let sets_user = |context: SecurityContext<'_>| !context.se_linux_options().user().is_empty();
+    let sets_role = |context: SecurityContext<'_>| !context.se_linux_options().role().is_empty();
+    let setters = pod.names_where(Scope::PodAndContainers, &|context| {
+        !is_allowed_type(context.se_linux_options().kind()) || sets_user(context) || sets_role(context)
+    })?;
+
+    let types = pod.find_in_contexts(Scope::PodAndContainers, &|context| match context.se_linux_options().kind() {
+        kind if is_allowed_type(kind) => Vec::new(),
+        kind => vec![kind.to_owned()],
+    });
+    let details = [
+        types.names().map(|_| counted("type", &types.values())),
+        pod.names_where(Scope::PodAndContainers, &sets_user).map(|_| "user may not be set".into()),
+        pod.names_where(Scope::PodAndContainers, &sets_role).map(|_| "role may not be set".into()),
+    ];
+    let details = Vec::from_iter(details.into_iter().flatten()).join("; ");
+    Some(("seLinuxOptions", format!("{setters} set forbidden securityContext.seLinuxOptions: {details}")))
 }
 
+/// Forbids disabling seccomp.
 pub(super) fn seccomp(pod: &Subject<'_>) -> Option<Violation> {
-    let found = pod.with_forbidden_profile("seccompProfile");
-    let (names, values) = (found.names()?, quoted(&found.values()));
-    Some(("seccompProfile", format!("{names} must not set securityContext.seccompProfile.type to {values}")))
+    let found = pod.find_profiles(SecurityContext::seccomp_profile);
+    let values = quoted(&found.values());
+    Some(("seccompProfile", format!("{} must not set securityContext.seccompProfile.type to {values}", found.names()?)))
 }
 
+/// Forbids sysctls other than the safe ones.
 fn sysctls(pod: &Subject<'_>) -> Option<Violation> {
     let allowed: Vec<&str> = SYSCTLS.iter().filter(|(since, _)| pod.minor >= *since).map(|(_, names)| *names).collect();
-    let names = list(&pod.spec["securityContext"]["sysctls"]).iter().map(|sysctl| text(&sysctl["name"]));
-    let found = except(names.collect(), &allowed.join(" "));
+    let found = except(pod.spec().security_context().sysctls().map(Sysctl::name), &allowed.join(" "));
     (!found.is_empty()).then(|| ("forbidden sysctls", found.join(", ")))
 }
 
+/// Forbids the host processes of Windows.
 fn host_process(pod: &Subject<'_>) -> Option<Violation> {
-    let names = pod.contexts_where(&|context| context["windowsOptions"]["hostProcess"] == true).names()?;
+    let names =
+        pod.names_where(Scope::PodAndContainers, &|context| context.windows_options().host_process() == Some(true))?;
     Some(("hostProcess", format!("{names} must not set securityContext.windowsOptions.hostProcess=true")))
 }
 
-/// Finds image names that can refer to any file on the node. Upstream has no such names, and so no such check.
+/// Forbids image names that can refer to any file on the node. Upstream has no such names, and so no such rule.
 fn image_paths(pod: &Subject<'_>) -> Option<Violation> {
     // This must cover every name that `ImageTable::is_path` in `husk-images` accepts.
     let is_path = |name: &str| {
         let names_module = [".wasm", ".wat"].iter().any(|suffix| name.ends_with(suffix));
         name.starts_with(['.', '/']) || name.contains("..") || names_module
     };
-    let volumes = list(&pod.spec["volumes"]).iter().map(|volume| &volume["image"]["reference"]);
-    let names = pod.images().into_iter().chain(volumes).map(text);
+
+    let of_volumes = pod.spec().volumes().map(|volume| volume.image().reference());
+    let names = containers(pod.spec()).map(|container| container.image()).chain(of_volumes);
     let paths: Vec<String> = names.filter(|name| is_path(name)).map(str::to_owned).collect();
     (!paths.is_empty()).then(|| ("image paths", counted("image", &paths)))
 }

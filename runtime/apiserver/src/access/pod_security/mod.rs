@@ -3,15 +3,18 @@
 mod baseline;
 mod policy;
 mod restricted;
+mod rule;
 mod subject;
 
 use std::collections::BTreeMap;
 
+use husk_api::manifest::template_path;
 use serde_json::Value;
 
 use self::policy::{Level, Policy, Standard};
-use self::subject::{Subject, Violation};
-use crate::access::text;
+use self::rule::{Rule, Violation};
+use self::subject::{Subject, containers};
+use crate::access::view::{Container, Object, Pod};
 use crate::objects::Objects;
 use crate::resource::Resource;
 use crate::resources::{NAMESPACES, PODS};
@@ -28,33 +31,30 @@ pub(crate) async fn admit(
     let pod = match resource.kind {
         "Namespace" => return admit_namespace(objects, object, old).await,
         // Other changes must stay possible for a pod that is older than the label.
-        "Pod" if old.is_some_and(|old| Subject::new(old, 0).images() == Subject::new(object, 0).images()) => {
-            return Ok(Vec::new());
-        }
+        "Pod" if old.is_some_and(|old| images(old) == images(object)) => return Ok(Vec::new()),
         "Pod" => object,
-        "PodTemplate" => &object["template"],
-        "CronJob" => &object["spec"]["jobTemplate"]["spec"]["template"],
-        _ => &object["spec"]["template"],
+        kind => template_path(kind).unwrap_or("spec.template").split('.').fold(object, |value, field| &value[field]),
     };
     if pod.is_null() {
         return Ok(Vec::new());
     }
-    let name = text(&object["metadata"]["namespace"]);
+    let name = Object(object).metadata().namespace();
     let namespace = objects.get(&NAMESPACES.key("", name)).await;
     let Some(namespace) = namespace.map_err(|error| api_error(error, &NAMESPACES, name))? else {
         return Ok(Vec::new());
     };
     let Policy { enforce, warn, .. } = Policy::from_namespace(&namespace);
     if let Some(found) = is_pod.then(|| describe(enforce, pod)).flatten() {
-        return Err(ApiError::forbidden(resource, text(&object["metadata"]["name"]), &format!("violates {found}")));
+        return Err(ApiError::forbidden(resource, Object(object).metadata().name(), &format!("violates {found}")));
     }
     Ok(describe(warn, pod).map(|found| format!("would violate {found}")).into_iter().collect())
 }
 
 /// Validates the labels of a namespace, and warns about the pods that violate a new enforced level.
 async fn admit_namespace(objects: &Objects, namespace: &Value, old: Option<&Value>) -> Result<Vec<String>, ApiError> {
-    let name = text(&namespace["metadata"]["name"]);
-    let (new, old) = (Policy::from_namespace(namespace), old.map(Policy::from_namespace));
+    let name = Object(namespace).metadata().name();
+    let new = Policy::from_namespace(namespace);
+    let old = old.map(Policy::from_namespace);
     if !new.errors.is_empty() && old.as_ref().is_none_or(|old| old.errors != new.errors) {
         return Err(ApiError::invalid(&NAMESPACES, name, &new.errors));
     }
@@ -69,7 +69,7 @@ async fn admit_namespace(objects: &Objects, namespace: &Value, old: Option<&Valu
     for pod in &pods {
         let reasons: Vec<&str> = violations(standard, pod).iter().map(|(reason, _)| *reason).collect();
         if !reasons.is_empty() {
-            let first = (text(&pod["metadata"]["name"]), 0);
+            let first = (Pod(pod).metadata().name(), 0);
             by_reasons.entry(reasons.join(", ")).and_modify(|(_, others)| *others += 1).or_insert(first);
         }
     }
@@ -90,16 +90,18 @@ async fn admit_namespace(objects: &Objects, namespace: &Value, old: Option<&Valu
 
 /// Returns the violations of a pod or a pod template, in upstream's order.
 fn violations(standard: Standard, pod: &Value) -> Vec<Violation> {
-    if standard.level == Level::Privileged {
-        return Vec::new();
-    }
-    let pod = Subject::new(pod, standard.minor.unwrap_or(u32::MAX));
-    let is_restricted = standard.level == Level::Restricted;
-    let mut found = baseline::check(&pod, is_restricted);
-    if is_restricted {
-        found.extend(restricted::check(&pod));
-    }
-    found
+    let rules: &[&[Rule]] = match standard.level {
+        Level::Privileged => &[],
+        Level::Baseline => &[baseline::RULES],
+        Level::Restricted => &[baseline::RULES, restricted::RULES],
+    };
+    let subject = Subject { pod: Pod(pod), minor: standard.minor.unwrap_or(u32::MAX) };
+    rules.iter().copied().flatten().filter_map(|rule| rule.check(standard.level, &subject)).collect()
+}
+
+/// Returns the image of each container of a pod.
+fn images(pod: &Value) -> Vec<&str> {
+    containers(Pod(pod).spec()).map(Container::image).collect()
 }
 
 /// Describes the standard and its violations, or returns `None` if the pod complies.

@@ -5,6 +5,8 @@ use std::fmt;
 use husk_api::{ErrorKind, FieldError};
 use serde_json::Value;
 
+use crate::access::view::Object;
+
 const LABEL_PREFIX: &str = "pod-security.kubernetes.io/";
 const LEVELS: [(&str, Level); 3] =
     [("privileged", Level::Privileged), ("baseline", Level::Baseline), ("restricted", Level::Restricted)];
@@ -36,7 +38,7 @@ pub(super) struct Policy {
 impl Policy {
     /// Reads the labels of a namespace. An invalid level to enforce counts as `restricted`.
     pub(super) fn from_namespace(namespace: &Value) -> Self {
-        let labels = &namespace["metadata"]["labels"];
+        let labels = Object(namespace).metadata().labels();
         let mut errors = Vec::new();
         let enforce = read(labels, "enforce", Level::Restricted, &mut errors);
         read(labels, "audit", Level::Privileged, &mut errors);

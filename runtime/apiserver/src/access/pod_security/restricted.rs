@@ -3,80 +3,94 @@
 use std::collections::BTreeSet;
 
 use super::baseline;
-use super::subject::{Subject, Violation, counted, except};
-use crate::access::{list, text, texts};
+use super::rule::{Rule, Violation};
+use super::subject::{Scope, Subject, counted, except};
+use crate::access::view::SecurityContext;
+
+/// The rules, in the order of upstream's messages.
+pub(super) const RULES: &[Rule] = &[
+    Rule::new(privilege_escalation).since(8),
+    Rule::new(capabilities).since(22),
+    Rule::new(baseline::proc_mount).since(35),
+    Rule::new(volumes),
+    Rule::new(non_root).waived_in_user_namespace(),
+    Rule::new(root_user).since(23).waived_in_user_namespace(),
+    Rule::new(seccomp).since(19),
+];
 
 /// The allowed fields of a volume.
 const VOLUME_FIELDS: &str =
     "name configMap csi downwardAPI emptyDir ephemeral image persistentVolumeClaim projected secret";
 
-/// Returns the violations of a pod.
-pub(super) fn check(pod: &Subject<'_>) -> Vec<Violation> {
-    let since = |minor: u32, check: fn(&Subject<'_>) -> Option<Violation>| (pod.minor >= minor).then(|| check(pod))?;
-    let found = [
-        since(8, privilege_escalation),
-        since(22, capabilities),
-        since(35, baseline::proc_mount),
-        volumes(pod),
-        non_root(pod).filter(|_| !pod.has_user_namespace()),
-        since(23, root_user).filter(|_| !pod.has_user_namespace()),
-        since(19, seccomp),
-    ];
-    found.into_iter().flatten().collect()
-}
-
+/// Requires every container to disable privilege escalation.
 fn privilege_escalation(pod: &Subject<'_>) -> Option<Violation> {
-    let names = pod.containers_where(&|context| context["allowPrivilegeEscalation"] != false).names()?;
+    let names = pod.names_where(Scope::Containers, &|context| context.allow_privilege_escalation() != Some(false))?;
     let detail = format!("{names} must set securityContext.allowPrivilegeEscalation=false");
     Some(("allowPrivilegeEscalation != false", detail))
 }
 
+/// Requires every container to drop all capabilities, and to add at most `NET_BIND_SERVICE`.
 fn capabilities(pod: &Subject<'_>) -> Option<Violation> {
-    let keeping = pod.containers_where(&|context| !texts(&context["capabilities"]["drop"]).contains(&"ALL")).names();
+    let keeping =
+        pod.names_where(Scope::Containers, &|context| !context.capabilities().dropped().any(|name| name == "ALL"));
     let keeping = keeping.map(|names| format!("{names} must set securityContext.capabilities.drop=[\"ALL\"]"));
-    let details: Vec<String> =
-        keeping.into_iter().chain(baseline::added_capabilities(pod, "NET_BIND_SERVICE")).collect();
+    let adding = baseline::added_capabilities(pod, "NET_BIND_SERVICE");
+
+    let details: Vec<String> = keeping.into_iter().chain(adding).collect();
     (!details.is_empty()).then(|| ("unrestricted capabilities", details.join("; ")))
 }
 
+/// Forbids the types of volumes that are not listed as allowed.
 fn volumes(pod: &Subject<'_>) -> Option<Violation> {
-    let (mut names, mut kinds) = (Vec::new(), BTreeSet::new());
-    for volume in list(&pod.spec["volumes"]) {
-        let fields = volume.as_object().into_iter().flatten().filter(|(_, source)| !source.is_null());
-        let forbidden = except(fields.map(|(field, _)| field.as_str()).collect(), VOLUME_FIELDS);
+    let mut names = Vec::new();
+    let mut kinds = BTreeSet::new();
+    for volume in pod.spec().volumes() {
+        let fields = volume.0.as_object().into_iter().flatten().filter(|(_, source)| !source.is_null());
+        let forbidden = except(fields.map(|(field, _)| field.as_str()), VOLUME_FIELDS);
         if !forbidden.is_empty() {
-            names.push(text(&volume["name"]).to_owned());
+            names.push(volume.name().to_owned());
             kinds.extend(forbidden);
         }
     }
-    let (verb, kinds) = (if names.len() == 1 { "uses" } else { "use" }, Vec::from_iter(kinds));
-    let detail = || format!("{} {verb} {}", counted("volume", &names), counted("restricted volume type", &kinds));
-    (!names.is_empty()).then(|| ("restricted volume types", detail()))
+
+    let verb = match names.len() {
+        0 => return None,
+        1 => "uses",
+        _ => "use",
+    };
+    let kinds = counted("restricted volume type", &Vec::from_iter(kinds));
+    Some(("restricted volume types", format!("{} {verb} {kinds}", counted("volume", &names))))
 }
 
+/// Requires `runAsNonRoot: true` for every container, and forbids `false` anywhere.
 fn non_root(pod: &Subject<'_>) -> Option<Violation> {
-    let detail = match pod.contexts_where(&|context| context["runAsNonRoot"] == false).names() {
+    let detail = match pod.names_where(Scope::PodAndContainers, &|context| context.run_as_non_root() == Some(false)) {
         Some(names) => format!("{names} must not set securityContext.runAsNonRoot=false"),
-        None => format!("pod or {} must set securityContext.runAsNonRoot=true", lacking(pod, "runAsNonRoot")?),
+        None => {
+            let names = lacking(pod, |context| context.run_as_non_root().is_some())?;
+            format!("pod or {names} must set securityContext.runAsNonRoot=true")
+        }
     };
     Some(("runAsNonRoot != true", detail))
 }
 
+/// Forbids the user ID 0.
 fn root_user(pod: &Subject<'_>) -> Option<Violation> {
-    let names = pod.contexts_where(&|context| context["runAsUser"] == 0).names()?;
+    let names = pod.names_where(Scope::PodAndContainers, &|context| context.run_as_user() == Some(0))?;
     Some(("runAsUser=0", format!("{names} must not set runAsUser=0")))
 }
 
+/// Requires a seccomp profile for every container.
 fn seccomp(pod: &Subject<'_>) -> Option<Violation> {
     baseline::seccomp(pod).or_else(|| {
-        let names = lacking(pod, "seccompProfile")?;
+        let names = lacking(pod, |context| !context.seccomp_profile().0.is_null())?;
         let rule = "must set securityContext.seccompProfile.type to \"RuntimeDefault\" or \"Localhost\"";
         Some(("seccompProfile", format!("pod or {names} {rule}")))
     })
 }
 
-/// Names the containers for which neither they nor the pod set a field of the `securityContext`.
-fn lacking(pod: &Subject<'_>, field: &str) -> Option<String> {
-    let is_inherited = !pod.spec["securityContext"][field].is_null();
-    pod.containers_where(&|context| !is_inherited && context[field].is_null()).names()
+/// Names the containers for which neither they nor the pod set a field of the security context.
+fn lacking(pod: &Subject<'_>, is_set: fn(SecurityContext<'_>) -> bool) -> Option<String> {
+    let is_inherited = is_set(pod.spec().security_context().inherited());
+    pod.names_where(Scope::Containers, &|context| !is_inherited && !is_set(context))
 }

@@ -2,23 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
-
-use crate::access::{list, text};
-
-/// The short reason for a rejection, and the details.
-pub(super) type Violation = (&'static str, String);
-
-/// A function that returns the forbidden values in a container or in a pod's spec.
-type Finder<'a> = &'a dyn Fn(&Value) -> Vec<String>;
+use crate::access::view::{Container, Pod, PodSpec, Profile, SecurityContext};
 
 /// A pod or a pod template, and the version of the standard that it is checked against.
 pub(super) struct Subject<'a> {
-    pub(super) annotations: &'a Value,
-    pub(super) spec: &'a Value,
+    pub(super) pod: Pod<'a>,
     /// The minor version of Kubernetes whose rules apply.
     pub(super) minor: u32,
-    containers: Vec<&'a Value>,
+}
+
+/// The security contexts that a rule reads.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Scope {
+    Containers,
+    PodAndContainers,
 }
 
 /// The parts of a pod that have forbidden values.
@@ -26,63 +23,66 @@ pub(super) struct Subject<'a> {
 pub(super) struct Offenders {
     has_pod: bool,
     containers: Vec<String>,
-    pub(super) values: BTreeSet<String>,
+    values: BTreeSet<String>,
+}
+
+/// Returns the containers of all three kinds.
+pub(super) fn containers(spec: PodSpec<'_>) -> impl Iterator<Item = Container<'_>> {
+    spec.init_containers().chain(spec.containers()).chain(spec.ephemeral_containers())
 }
 
 impl<'a> Subject<'a> {
-    pub(super) fn new(pod: &'a Value, minor: u32) -> Self {
-        let spec = &pod["spec"];
-        let lists = ["initContainers", "containers", "ephemeralContainers"];
-        let containers = lists.iter().flat_map(|name| list(&spec[name])).collect();
-        Self { annotations: &pod["metadata"]["annotations"], spec, minor, containers }
-    }
-
-    /// Returns the image of each container.
-    pub(super) fn images(&self) -> Vec<&'a Value> {
-        self.containers.iter().map(|container| &container["image"]).collect()
-    }
-
-    /// Returns whether the pod has its own user namespace, for which some rules are relaxed.
-    pub(super) fn has_user_namespace(&self) -> bool {
-        self.minor >= 35 && self.spec["hostUsers"] == false
+    pub(super) fn spec(&self) -> PodSpec<'a> {
+        self.pod.spec()
     }
 
     /// Returns the containers in which `find` finds forbidden values.
-    pub(super) fn in_containers(&self, find: Finder<'_>) -> Offenders {
+    pub(super) fn find_in_containers(&self, find: &dyn Fn(Container<'a>) -> Vec<String>) -> Offenders {
         let mut offenders = Offenders::default();
-        for container in &self.containers {
+        for container in containers(self.spec()) {
             let values = find(container);
             if !values.is_empty() {
-                offenders.containers.push(text(&container["name"]).to_owned());
+                offenders.containers.push(container.name().to_owned());
                 offenders.values.extend(values);
             }
         }
         offenders
     }
 
-    /// Like [`in_containers`](Self::in_containers), but includes the pod's spec, which also has a `securityContext`.
-    pub(super) fn anywhere(&self, find: Finder<'_>) -> Offenders {
-        let (mut offenders, own) = (self.in_containers(find), find(self.spec));
-        offenders.has_pod = !own.is_empty();
-        offenders.values.extend(own);
+    /// Returns the owners of the security contexts in which `find` finds forbidden values.
+    pub(super) fn find_in_contexts(
+        &self,
+        scope: Scope,
+        find: &dyn Fn(SecurityContext<'a>) -> Vec<String>,
+    ) -> Offenders {
+        let mut offenders = self.find_in_containers(&|container| find(container.security_context()));
+        if scope == Scope::PodAndContainers {
+            let values = find(self.spec().security_context().inherited());
+            offenders.has_pod = !values.is_empty();
+            offenders.values.extend(values);
+        }
         offenders
     }
 
-    /// Returns the containers whose `securityContext` is forbidden.
-    pub(super) fn containers_where(&self, is_forbidden: &dyn Fn(&Value) -> bool) -> Offenders {
-        self.in_containers(&|container| flag(is_forbidden(&container["securityContext"])))
-    }
-
-    /// Returns the pod and the containers whose `securityContext` is forbidden.
-    pub(super) fn contexts_where(&self, is_forbidden: &dyn Fn(&Value) -> bool) -> Offenders {
-        self.anywhere(&|holder| flag(is_forbidden(&holder["securityContext"])))
+    /// Names the owners of the forbidden security contexts, or returns `None` if there are none.
+    pub(super) fn names_where(
+        &self,
+        scope: Scope,
+        is_forbidden: &dyn Fn(SecurityContext<'a>) -> bool,
+    ) -> Option<String> {
+        let containers = containers(self.spec()).filter(|container| is_forbidden(container.security_context()));
+        let offenders = Offenders {
+            has_pod: scope == Scope::PodAndContainers && is_forbidden(self.spec().security_context().inherited()),
+            containers: containers.map(|container| container.name().to_owned()).collect(),
+            values: BTreeSet::new(),
+        };
+        offenders.names()
     }
 
     /// Returns the pod and the containers whose seccomp or AppArmor profile has a forbidden type.
-    pub(super) fn with_forbidden_profile(&self, field: &str) -> Offenders {
-        self.anywhere(&|holder| {
-            let kind = holder["securityContext"][field]["type"].as_str();
-            except(kind.into_iter().collect(), "RuntimeDefault Localhost")
+    pub(super) fn find_profiles(&self, profile: fn(SecurityContext<'a>) -> Profile<'a>) -> Offenders {
+        self.find_in_contexts(Scope::PodAndContainers, &|context| {
+            except(profile(context).kind(), "RuntimeDefault Localhost")
         })
     }
 }
@@ -110,7 +110,7 @@ impl Offenders {
 }
 
 /// Returns the values that are not in the space-separated list `allowed`.
-pub(super) fn except(values: Vec<&str>, allowed: &str) -> Vec<String> {
+pub(super) fn except<'a>(values: impl IntoIterator<Item = &'a str>, allowed: &str) -> Vec<String> {
     values.into_iter().filter(|value| !allowed.split(' ').any(|known| known == *value)).map(str::to_owned).collect()
 }
 
@@ -127,8 +127,4 @@ pub(super) fn counted(noun: &str, items: &[String]) -> String {
 /// Returns a noun in the singular or plural.
 pub(super) fn plural(noun: &str, count: usize) -> String {
     if count == 1 { noun.into() } else { format!("{noun}s") }
-}
-
-fn flag(is_forbidden: bool) -> Vec<String> {
-    if is_forbidden { vec![String::new()] } else { Vec::new() }
 }

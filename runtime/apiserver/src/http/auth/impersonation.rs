@@ -5,7 +5,7 @@ use hyper::HeaderMap;
 use crate::access::attributes::Attributes;
 use crate::access::rbac::authorize;
 use crate::access::user::{AUTHENTICATED, UNAUTHENTICATED, User, split_service_account};
-use crate::http::query::url_decode;
+use crate::http::query::percent_decode;
 use crate::objects::Objects;
 use crate::resources::access::AUTHENTICATION_GROUP;
 use crate::status::ApiError;
@@ -56,7 +56,7 @@ fn parse(headers: &HeaderMap) -> Result<Option<User>, ApiError> {
             ("uid", _) if user.uid.is_empty() => user.uid = value,
             ("user" | "uid", _) => return Err(invalid("it is repeated; send it once")),
             ("group", _) => user.groups.push(value),
-            (_, Some(key)) => user.extra.entry(url_decode(&key.replace('+', "%2B"))).or_default().push(value),
+            (_, Some(key)) => user.extra.entry(percent_decode(key)).or_default().push(value),
             _ => return Err(invalid("it is not supported; use Impersonate-User, -Group, -Uid or -Extra-KEY")),
         }
     }

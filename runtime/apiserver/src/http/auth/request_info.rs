@@ -5,7 +5,7 @@
 use hyper::{Method, Uri};
 
 use crate::access::attributes::Attributes;
-use crate::http::query::{Query, url_decode};
+use crate::http::query::{Query, percent_decode};
 
 /// Subresources that connect to a container. They need the verb `create` even if a WebSocket makes the method `GET`.
 const CONNECTING: [&str; 3] = ["pods/exec", "pods/attach", "pods/portforward"];
@@ -25,7 +25,7 @@ impl RequestInfo {
     pub(super) fn new(method: &Method, uri: &Uri) -> Self {
         // The segments must be split and decoded exactly as the router does it.
         let segments = uri.path().split('/').filter(|part| !part.is_empty());
-        let segments: Vec<String> = segments.map(|part| url_decode(&part.replace('+', "%2B"))).collect();
+        let segments: Vec<String> = segments.map(percent_decode).collect();
         let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
         let method = method.as_str().to_ascii_lowercase();
         let (group, rest) = match segments.as_slice() {

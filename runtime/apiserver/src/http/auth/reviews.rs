@@ -118,9 +118,9 @@ async fn review_rules(api: &Api, user: &User, namespace: &str) -> Result<Value, 
         return Err(ApiError::bad_request("no namespace on request"));
     }
     let grants = Grants::load(api.objects(), user, namespace).await?;
-    let with = |field: &str| grants.rules().filter(|rule| !list(&rule[field]).is_empty()).cloned().collect::<Value>();
-    let mut status =
-        json!({"resourceRules": with("resources"), "nonResourceRules": with("nonResourceURLs"), "incomplete": false});
+    let on_resources: Vec<_> = grants.rules().filter(|rule| rule.resources().len() > 0).map(|rule| rule.0).collect();
+    let on_urls: Vec<_> = grants.rules().filter(|rule| rule.non_resource_urls().len() > 0).map(|rule| rule.0).collect();
+    let mut status = json!({"resourceRules": on_resources, "nonResourceRules": on_urls, "incomplete": false});
     if let Some(error) = grants.error() {
         status["evaluationError"] = error.into();
     }

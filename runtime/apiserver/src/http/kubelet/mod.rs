@@ -12,8 +12,8 @@ use crate::backend::Target;
 use crate::http::api::Api;
 use crate::http::health::{self, HealthEndpoint};
 use crate::http::query::Query;
+use crate::http::query::percent_decode;
 use crate::http::respond::{self, Response};
-use crate::http::route::decoded;
 use crate::http::{container, exec, logs, metrics, port_forward};
 use crate::resources::PODS;
 use crate::status::ApiError;
@@ -60,7 +60,7 @@ impl Kubelet<'_> {
         let query = Query::parse(uri.query().unwrap_or_default());
         let mut segments = uri.path().trim_end_matches('/').split('/').skip(1);
         let root = segments.next().unwrap_or_default();
-        let rest: Vec<String> = segments.map(decoded).collect();
+        let rest: Vec<String> = segments.map(percent_decode).collect();
         let rest: Vec<&str> = rest.iter().map(String::as_str).collect();
         let allows_post = matches!(root, "exec" | "attach" | "portForward");
         if request.method() != Method::GET && !(allows_post && request.method() == Method::POST) {

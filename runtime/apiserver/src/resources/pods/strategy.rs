@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use husk_api::internal::json::items;
 use husk_api::{ErrorKind, FieldError};
 use husk_core::reasons::BUILT_IN_CONDITIONS;
 use serde_json::Value;
@@ -118,8 +119,4 @@ pub(super) fn validate_status(new: &Value) -> Vec<FieldError> {
 
 fn is_built_in(condition: &Value) -> bool {
     condition["type"].as_str().is_some_and(|kind| BUILT_IN_CONDITIONS.contains(&kind))
-}
-
-fn items(list: &Value) -> &[Value] {
-    list.as_array().map(Vec::as_slice).unwrap_or_default()
 }

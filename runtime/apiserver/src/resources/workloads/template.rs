@@ -1,6 +1,7 @@
 //! Handling of a workload's pod template. It delegates to the strategy of pods, so that a field gets the same warning
 //! or error in a template as in a pod.
 
+pub(super) use husk_api::manifest::template_path as path;
 use husk_api::{Gates, from_json, gates_with_used};
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::Value;
@@ -10,18 +11,6 @@ use crate::resources::{PODS, put};
 
 /// The fields that a pod has and a template lacks.
 const POD_ONLY_FIELDS: [&str; 3] = ["apiVersion", "kind", "status"];
-
-/// Returns the field path of a kind's pod template, or `None` if it has none.
-pub(super) fn path(kind: &str) -> Option<&'static str> {
-    match kind {
-        "Deployment" | "ReplicaSet" | "DaemonSet" | "StatefulSet" | "Job" | "ReplicationController" => {
-            Some("spec.template")
-        }
-        "CronJob" => Some("spec.jobTemplate.spec.template"),
-        "PodTemplate" => Some("template"),
-        _ => None,
-    }
-}
 
 /// Returns the pod template of a workload, or null if it has none.
 pub(super) fn get(object: &Value) -> &Value {
