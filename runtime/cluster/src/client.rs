@@ -6,7 +6,7 @@ mod session;
 mod tls;
 pub(crate) mod transport;
 
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -267,11 +267,5 @@ pub(crate) fn too_large() -> Error {
 
 /// Percent-encodes a path segment or the value of a query parameter.
 pub fn encode(text: &str) -> String {
-    text.bytes().fold(String::new(), |mut encoded, byte| {
-        match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            true => encoded.push(char::from(byte)),
-            false => write!(encoded, "%{byte:02X}").unwrap_or_default(),
-        }
-        encoded
-    })
+    husk_util::internal::percent_encode(text)
 }

@@ -1,5 +1,6 @@
 //! Access to objects in JSON form. Unlike typed objects, they add no serialization code to the binary.
 
+pub(crate) use husk_api::internal::json::{is_terminating as is_deleted, items, name, text, uid};
 use jiff::Timestamp;
 use serde_json::{Map, Value};
 
@@ -17,14 +18,6 @@ pub fn merge_patch(object: &mut Value, patch: &Value) {
     }
 }
 
-pub(crate) fn items(list: &Value) -> &[Value] {
-    list.as_array().map(Vec::as_slice).unwrap_or_default()
-}
-
-pub(crate) fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
 pub(crate) fn number(value: &Value) -> i64 {
     value.as_i64().unwrap_or_default()
 }
@@ -36,18 +29,6 @@ pub(crate) fn time(value: &Value) -> Option<Timestamp> {
 /// Returns the entries of a map of strings, such as labels.
 pub(crate) fn pairs(map: &Value) -> impl Iterator<Item = (&str, &str)> {
     map.as_object().into_iter().flatten().map(|(key, value)| (key.as_str(), text(value)))
-}
-
-pub(crate) fn name(object: &Value) -> &str {
-    text(&object["metadata"]["name"])
-}
-
-pub(crate) fn uid(object: &Value) -> &str {
-    text(&object["metadata"]["uid"])
-}
-
-pub(crate) fn is_deleted(object: &Value) -> bool {
-    !object["metadata"]["deletionTimestamp"].is_null()
 }
 
 pub(crate) fn has_finalizer(object: &Value, finalizer: &str) -> bool {

@@ -1,17 +1,12 @@
 //! Arithmetic with wall-clock times that were recorded before a possible jump of the clock.
 
 use jiff::{SignedDuration, Timestamp};
-use serde_json::Value;
 
+pub(crate) use crate::json::timestamp as stamp;
 use crate::{Plan, PodInfo};
 
 /// Number of seconds by which a time in a pod's status may be ahead of the clock without counting as a jump.
 const MAX_SKEW: i64 = 60;
-
-/// Returns a time as the API stores it, in whole seconds.
-pub(crate) fn stamp(time: Timestamp) -> Value {
-    Timestamp::from_second(time.as_second()).unwrap_or(time).to_string().into()
-}
 
 /// Adds seconds to a time, and saturates.
 pub(crate) fn plus(time: Timestamp, seconds: i64) -> Timestamp {

@@ -13,14 +13,15 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashSet};
 use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Read as _};
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
+use husk_util::internal::{Durability, FileMode, Replacement};
 use rustix::fs::{Mode, OFlags, XattrFlags};
 use sha2::{Digest as _, Sha256};
 
@@ -146,22 +147,10 @@ impl Cache {
         let attempt = ATTEMPTS.fetch_add(1, Ordering::Relaxed);
         let unfinished = self.directory.join(format!(".{}-{attempt}{UNFINISHED}", std::process::id()));
         let name = format!("{}{}{SUFFIX}", self.prefix(module), hex(&Sha256::digest(code)));
-        let written = fs::OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&unfinished)
-            .and_then(|mut file| {
-                file.write_all(code)?;
-                file.sync_all()
-            })
-            .and_then(|()| fs::rename(&unfinished, self.directory.join(&name)));
-        match &written {
-            Ok(()) => self.prune(&name),
-            Err(_) => drop(fs::remove_file(&unfinished)),
-        }
-        written.map(|()| self.directory.join(name))
+        let path = self.directory.join(&name);
+        Replacement::new(&path, FileMode::PRIVATE, Durability::OldOrNew).via(unfinished).write(code)?;
+        self.prune(&name);
+        Ok(path)
     }
 
     /// Evicts files to make room for `stored`. Running code is unaffected, because a mapped file outlives its directory

@@ -5,6 +5,8 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
+use husk_util::internal::parent_dir;
+pub(crate) use husk_util::internal::sync_dir;
 use rustix::fs::{Mode, OFlags};
 
 /// Opens a regular file. Other file types are rejected, because they may be endless, block until a writer appears, or
@@ -49,17 +51,12 @@ pub fn make_dir(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let parent = parent_dir(path);
     make_dir(parent)?;
     match fs::DirBuilder::new().mode(0o700).create(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
         _ => sync_dir(parent),
     }
-}
-
-/// Syncs a directory, which makes the renames and removals in it durable.
-pub(crate) fn sync_dir(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
 }
 
 /// Returns whether a file was modified in the last six hours. Marking it as used again is then not worth a write.

@@ -1,10 +1,12 @@
 //! The store's index: maps names to images, and holds the metadata of each image and bundle.
 
 use std::collections::BTreeMap;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use husk_util::internal::spare::{self, Removal};
+use husk_util::internal::{Durability, FileMode, Replacement};
 use serde::{Deserialize, Serialize};
 
 use crate::code::AcceptedCode;
@@ -115,9 +117,11 @@ impl Index {
         self.version = VERSION;
         let (path, new) = (current_path(dir), dir.join("index.json.new"));
         let text = serde_json::to_vec_pretty(self).map_err(|error| io_error_at(&path)(error.into()))?;
-        files::remove(&new).and_then(|()| files::write(&new, &text)).map_err(io_error_at(&new))?;
+        let replacement = Replacement::new(&path, FileMode::PRIVATE, Durability::New).via(&new);
+        let staged = files::remove(&new).and_then(|()| replacement.stage(&mut |mut file| file.write_all(&text)));
+        let staged = staged.map_err(io_error_at(&new))?;
         keep_previous(dir).map_err(io_error_at(&previous_path(dir)))?;
-        spare::update(&path, || fs::rename(&new, &path).and_then(|()| files::sync_dir(dir))).map_err(io_error_at(&path))
+        spare::update(&path, || staged.commit()).map_err(io_error_at(&path))
     }
 
     /// Resolves a name to a manifest digest. A digest in the name may also be that of an image index. Like a manifest's

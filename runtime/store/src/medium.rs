@@ -6,7 +6,7 @@ use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use husk_util::internal::spare;
+use husk_util::internal::{Durability, FileMode, Replacement, spare};
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 use rustix::io::Errno;
 
@@ -254,12 +254,11 @@ impl Medium for FileMedium {
     }
 
     fn create_key(&self, contents: &str) -> io::Result<()> {
-        let new = with_suffix(&self.key_path(), ".new");
-        let mut file = options().truncate(true).open(&new)?;
-        file.write_all(contents.as_bytes())?;
-        file.sync_all()?;
-        let publish = || fs::rename(new, self.key_path());
-        if self.has_journal() { spare::update(&self.key_path(), publish) } else { publish() }?;
+        let path = self.key_path();
+        let replacement =
+            Replacement::new(&path, FileMode::PRIVATE, Durability::OldOrNew).via(with_suffix(&path, ".new"));
+        let staged = replacement.stage(&mut |mut file| file.write_all(contents.as_bytes()))?;
+        if self.has_journal() { spare::update(&path, || staged.commit()) } else { staged.commit() }?;
         // The caller does not use a key that may not be durable, so a later attempt must not find it.
         self.sync_directory().inspect_err(|_| drop(fs::remove_file(self.key_path())))
     }

@@ -5,13 +5,14 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use husk_util::internal::parent_dir;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::net::UnixDatagram;
 use tokio::time::sleep;
 
 use super::timing::RECHECK_INTERVAL;
-use super::{JoinConfig, doorbell, files};
+use super::{JoinConfig, doorbell};
 
 /// Interval of polling if events are unavailable, for example because the user has too many inotify instances.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -30,8 +31,8 @@ pub(super) struct Changes {
 impl Changes {
     /// Opens the sources that are missing. Directories are watched only for a member, or for configured files.
     pub(super) fn update(&mut self, config: &JoinConfig, is_member: bool) {
-        self.doorbell = self.doorbell.take().or_else(|| doorbell::listen(files::parent(&config.dir)).ok());
-        let configured = config.kubeconfig.iter().chain(&config.bootstrap_kubeconfig).map(|path| files::parent(path));
+        self.doorbell = self.doorbell.take().or_else(|| doorbell::listen(parent_dir(&config.dir)).ok());
+        let configured = config.kubeconfig.iter().chain(&config.bootstrap_kubeconfig).map(|path| parent_dir(path));
         self.dirs = configured.chain(is_member.then_some(config.dir.as_path())).map(Path::to_owned).collect();
         self.inotify = if self.dirs.is_empty() { None } else { self.inotify.take().or_else(inotify::open) };
         self.add_watches();

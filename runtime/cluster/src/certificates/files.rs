@@ -1,11 +1,11 @@
 //! File operations that survive a power cut.
 
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::io::{self, Read as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
-use husk_util::internal::spare;
+use husk_util::internal::{Durability, FileMode, Replacement, parent_dir, spare, sync_dir};
 
 use crate::Error;
 
@@ -33,19 +33,12 @@ pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
 ///
 /// After a power cut the file has either its old or its new content.
 pub fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let dir = parent(path);
+    let dir = parent_dir(path);
     if !dir.is_dir() {
         DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-        File::open(parent(dir))?.sync_all()?;
+        sync_dir(parent_dir(dir))?;
     }
-    let new = path.with_added_extension(TEMPORARY);
-    // A leftover file could have another mode.
-    let _ = fs::remove_file(&new);
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&new)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(new, path)?;
-    File::open(dir)?.sync_all()
+    Replacement::new(path, FileMode::PRIVATE, Durability::New).via(path.with_added_extension(TEMPORARY)).write(bytes)
 }
 
 /// Like [`write_atomically`], with an error that names the file.
@@ -60,15 +53,8 @@ pub(super) fn remove(path: &Path) -> Result<(), Error> {
     let _ = fs::remove_file(path.with_added_extension(TEMPORARY));
     match spare::update_existing(path, || fs::remove_file(path)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => {
-            removed.and_then(|()| File::open(parent(path))?.sync_all()).map_err(|error| unwritable(path, &error))
-        }
+        removed => removed.and_then(|()| sync_dir(parent_dir(path))).map_err(|error| unwritable(path, &error)),
     }
-}
-
-/// Returns the directory that contains `path`.
-pub(super) fn parent(path: &Path) -> &Path {
-    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 fn unwritable(path: &Path, error: &io::Error) -> Error {

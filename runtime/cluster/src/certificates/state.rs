@@ -6,6 +6,8 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use husk_util::internal::parent_dir;
+
 use super::{Identity, digest, doorbell, files, read_file};
 use crate::discovery::is_bootstrap_token;
 use crate::kubeconfig::OWN_CONTEXT;
@@ -128,7 +130,7 @@ impl JoinConfig {
 
     /// Makes the agent reread its files, and returns whether one is running in this network namespace.
     pub fn wake_agent(&self) -> bool {
-        doorbell::ring(files::parent(&self.dir))
+        doorbell::ring(parent_dir(&self.dir))
     }
 
     pub(super) fn load(&self) -> State {

@@ -1,17 +1,15 @@
 //! Extracts a few fields from X.509 certificates (RFC 5280), which `rustls` verifies but does not expose.
 
 use std::net::IpAddr;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-const SEQUENCE: u8 = 0x30;
-const SET: u8 = 0x31;
-const OID: u8 = 0x06;
-const UTC_TIME: u8 = 0x17;
-const GENERALIZED_TIME: u8 = 0x18;
-const VERSION: u8 = 0xa0;
-const EXTENSIONS: u8 = 0xa3;
-const DNS_NAME: u8 = 0x82;
-const IP_ADDRESS: u8 = 0x87;
+use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
+use der::{Encode as _, Reader as _, SliceReader, Tag, TagNumber, Tagged as _};
+
+const VERSION: Tag = Tag::ContextSpecific { constructed: true, number: TagNumber::N0 };
+const EXTENSIONS: Tag = Tag::ContextSpecific { constructed: true, number: TagNumber::N3 };
+const DNS_NAME: Tag = Tag::ContextSpecific { constructed: false, number: TagNumber::N2 };
+const IP_ADDRESS: Tag = Tag::ContextSpecific { constructed: false, number: TagNumber::N7 };
 
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
 const ORGANIZATION: &[u8] = &[0x55, 4, 10];
@@ -38,32 +36,22 @@ pub struct CertificateInfo {
 impl CertificateInfo {
     /// Parses a certificate in DER, without verifying it. Returns `None` if it is malformed.
     pub fn parse(der: &[u8]) -> Option<Self> {
-        let mut fields = Reader(der).nested(SEQUENCE)?.nested(SEQUENCE)?;
-        if fields.0.first() == Some(&VERSION) {
-            fields.element()?;
-        }
-        let (_serial, _algorithm, _issuer) = (fields.element()?, fields.element()?, fields.element()?);
-        let mut validity = fields.nested(SEQUENCE)?;
-        let (not_before, not_after) = (time(validity.element()?)?, time(validity.element()?)?);
-        let mut subject = fields.nested(SEQUENCE)?;
-        let before = fields.0;
-        fields.nested(SEQUENCE)?;
-        let public_key = before[..before.len() - fields.0.len()].to_vec();
-        let (mut common_name, mut organizations) = (String::new(), Vec::new());
-        while !subject.0.is_empty() {
-            let mut attributes = subject.nested(SET)?;
-            while !attributes.0.is_empty() {
-                let mut attribute = attributes.nested(SEQUENCE)?;
-                let (kind, (_, value)) = (attribute.nested(OID)?.0, attribute.element()?);
-                match kind {
-                    COMMON_NAME => common_name = String::from_utf8(value.to_vec()).ok()?,
-                    ORGANIZATION => organizations.push(String::from_utf8(value.to_vec()).ok()?),
-                    _ => {}
-                }
-            }
-        }
-        let names = alternative_names(fields).unwrap_or_default();
-        Some(Self { common_name, organizations, names, not_before, not_after, public_key })
+        let certificate = children(SliceReader::new(der).ok()?.decode().ok()?, Tag::Sequence)?;
+        let mut fields = children(*certificate.first()?, Tag::Sequence)?;
+        fields.retain(|field| field.tag() != VERSION);
+        let [_serial, _algorithm, _issuer, validity, subject, public_key, ref optional @ ..] = fields[..] else {
+            return None;
+        };
+        let [not_before, not_after] = children(validity, Tag::Sequence)?[..] else { return None };
+
+        Some(Self {
+            common_name: attributes(subject, COMMON_NAME)?.pop().unwrap_or_default(),
+            organizations: attributes(subject, ORGANIZATION)?,
+            names: alternative_names(optional).unwrap_or_default(),
+            not_before: time(not_before)?,
+            not_after: time(not_after)?,
+            public_key: public_key.to_der().ok()?,
+        })
     }
 
     /// Returns the name of the node, if this is a node's certificate.
@@ -73,63 +61,85 @@ impl CertificateInfo {
     }
 }
 
-/// Returns the alternative names in the fields that follow the public key.
-fn alternative_names(mut fields: Reader<'_>) -> Option<Vec<String>> {
-    let (_, extensions) = std::iter::from_fn(|| fields.element()).find(|(tag, _)| *tag == EXTENSIONS)?;
-    let mut extensions = Reader(extensions).nested(SEQUENCE)?;
-    loop {
-        let mut extension = extensions.nested(SEQUENCE)?;
-        if extension.nested(OID)?.0 != SUBJECT_ALT_NAME {
-            continue;
-        }
-        let (_, value) = std::iter::from_fn(|| extension.element()).last()?;
-        let mut names = Reader(value).nested(SEQUENCE)?;
-        let names = std::iter::from_fn(|| names.element()).filter_map(|(tag, name)| match (tag, name.len()) {
-            (DNS_NAME, _) => String::from_utf8(name.to_vec()).ok(),
-            (IP_ADDRESS, 4) => Some(IpAddr::from(<[u8; 4]>::try_from(name).ok()?).to_string()),
-            (IP_ADDRESS, _) => Some(IpAddr::from(<[u8; 16]>::try_from(name).ok()?).to_string()),
-            _ => None,
-        });
-        return Some(names.collect());
-    }
-}
-
-fn time((tag, text): (u8, &[u8])) -> Option<SystemTime> {
-    let digits = text.strip_suffix(b"Z").filter(|digits| digits.iter().all(u8::is_ascii_digit))?;
-    let pairs: Vec<i8> = digits.chunks_exact(2).map(|pair| ((pair[0] - b'0') * 10 + pair[1] - b'0') as i8).collect();
-    let (century, rest) = match (tag, digits.len()) {
-        (UTC_TIME, 12) => (if pairs[0] < 50 { 20 } else { 19 }, &pairs[..]),
-        (GENERALIZED_TIME, 14) => (pairs[0], &pairs[1..]),
-        _ => return None,
-    };
-    let year = i16::from(century) * 100 + i16::from(rest[0]);
-    let civil = jiff::civil::DateTime::new(year, rest[1], rest[2], rest[3], rest[4], rest[5], 0).ok()?;
-    let seconds = civil.duration_since(jiff::civil::datetime(1970, 1, 1, 0, 0, 0, 0)).as_secs();
-    SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(u64::try_from(seconds).unwrap_or(0)))
-}
-
-/// The unread part of a sequence of DER elements.
-struct Reader<'a>(&'a [u8]);
-
-impl<'a> Reader<'a> {
-    /// Returns the tag and the content of the next element.
-    fn element(&mut self) -> Option<(u8, &'a [u8])> {
-        let (&[tag, first], rest) = self.0.split_first_chunk::<2>()?;
-        let (length, rest) = match first {
-            0..=0x7f => (usize::from(first), rest),
-            0x81..=0x83 => {
-                let (bytes, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
-                (bytes.iter().fold(0, |length, byte| length << 8 | usize::from(*byte)), rest)
+/// Returns the values of one type of attribute in a name.
+fn attributes(name: AnyRef<'_>, oid: &[u8]) -> Option<Vec<String>> {
+    let mut values = Vec::new();
+    for set in children(name, Tag::Sequence)? {
+        for attribute in children(set, Tag::Set)? {
+            // Other attributes are not decoded, because `der` lacks some of their string types.
+            let mut reader = SliceReader::new(attribute.value()).ok()?;
+            if reader.decode::<AnyRef<'_>>().ok()?.value() == oid {
+                values.push(text(reader.decode().ok()?)?);
             }
-            _ => return None,
-        };
-        let (content, rest) = rest.split_at_checked(length)?;
-        self.0 = rest;
-        Some((tag, content))
+        }
     }
+    Some(values)
+}
 
-    /// Returns the content of the next element, which must have the tag `expected`.
-    fn nested(&mut self, expected: u8) -> Option<Self> {
-        self.element().filter(|(tag, _)| *tag == expected).map(|(_, content)| Self(content))
+/// Returns the alternative names in the fields that follow the public key.
+fn alternative_names(fields: &[AnyRef<'_>]) -> Option<Vec<String>> {
+    let extensions = content(*fields.iter().find(|field| field.tag() == EXTENSIONS)?)?;
+    let mut extensions = children(extensions, Tag::Sequence)?.into_iter().filter_map(|it| children(it, Tag::Sequence));
+    let extension = extensions.find(|parts| parts.first().is_some_and(|oid| oid.value() == SUBJECT_ALT_NAME))?;
+
+    let names = children(content(*extension.last()?)?, Tag::Sequence)?;
+    let names = names.into_iter().filter_map(|name| match (name.tag(), name.value().len()) {
+        (DNS_NAME, _) => text(name),
+        (IP_ADDRESS, 4) => Some(IpAddr::from(<[u8; 4]>::try_from(name.value()).ok()?).to_string()),
+        (IP_ADDRESS, _) => Some(IpAddr::from(<[u8; 16]>::try_from(name.value()).ok()?).to_string()),
+        _ => None,
+    });
+    Some(names.collect())
+}
+
+fn time(field: AnyRef<'_>) -> Option<SystemTime> {
+    match (field.tag(), field.value()) {
+        // `der` rejects years before 1970, such as the year 1 that Go writes for an unset time.
+        (Tag::UtcTime, [b'5' | b'6', ..]) => Some(SystemTime::UNIX_EPOCH),
+        (Tag::GeneralizedTime, digits) if digits < b"1970".as_slice() => Some(SystemTime::UNIX_EPOCH),
+        (Tag::UtcTime, _) => Some(field.decode_as::<UtcTime>().ok()?.to_system_time()),
+        _ => Some(field.decode_as::<GeneralizedTime>().ok()?.to_system_time()),
+    }
+}
+
+fn text(field: AnyRef<'_>) -> Option<String> {
+    String::from_utf8(field.value().to_vec()).ok()
+}
+
+/// Returns the element that an explicit tag or an octet string wraps.
+fn content(wrapper: AnyRef<'_>) -> Option<AnyRef<'_>> {
+    SliceReader::new(wrapper.value()).ok()?.decode().ok()
+}
+
+/// Returns the elements of a sequence or a set, which must have the tag `expected`.
+fn children(parent: AnyRef<'_>, expected: Tag) -> Option<Vec<AnyRef<'_>>> {
+    let mut reader = SliceReader::new(parent.value()).ok().filter(|_| parent.tag() == expected)?;
+    std::iter::from_fn(|| (!reader.is_finished()).then(|| reader.decode().ok())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, DnType, DnValue, KeyPair, PublicKeyData as _, date_time_ymd};
+
+    use super::*;
+
+    #[test]
+    fn unusual_dates_and_attributes_are_read() {
+        let key = KeyPair::generate().expect("a key");
+        let mut params = CertificateParams::new(["a.example", "10.0.0.1", "fd00::1"].map(String::from)).expect("valid");
+        params
+            .distinguished_name
+            .push(DnType::LocalityName, DnValue::UniversalString("Zürich".try_into().expect("valid")));
+        params.distinguished_name.push(DnType::CommonName, "system:node:a");
+        params.distinguished_name.push(DnType::OrganizationName, "system:nodes");
+
+        for year in [1, 1949, 1950, 1969, 1970, 2049, 2050, 9999] {
+            params.not_before = date_time_ymd(year, 12, 31);
+            let info = CertificateInfo::parse(params.self_signed(&key).expect("signed").der()).expect("well-formed");
+            assert_eq!(info.not_before, SystemTime::from(params.not_before).max(SystemTime::UNIX_EPOCH), "{year}");
+            assert_eq!(info.node_name(), Some("a"));
+            assert_eq!(info.names, ["a.example", "10.0.0.1", "fd00::1"]);
+            assert_eq!(info.public_key, key.subject_public_key_info());
+        }
     }
 }

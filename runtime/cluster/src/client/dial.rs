@@ -4,7 +4,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use husk_util::internal::{Tunnel, open_tunnel};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -16,8 +17,6 @@ use crate::{Credentials, Server, simulation};
 
 /// Timeout for each step: the name lookup, the TCP handshake and the TLS handshake.
 pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum size of a proxy's response.
-const MAX_PROXY_RESPONSE: usize = 8 << 10;
 
 /// Returns a connection on which HTTP/2 has been negotiated.
 pub(super) async fn dial(credentials: &Credentials) -> io::Result<TlsStream<Transport>> {
@@ -78,16 +77,10 @@ async fn connect(server: &Server) -> io::Result<TcpStream> {
 
 /// Sends `CONNECT` and reads the response.
 async fn tunnel(stream: &mut TcpStream, server: &Server) -> io::Result<()> {
-    stream.write_all(format!("CONNECT {0} HTTP/1.1\r\nHost: {0}\r\n\r\n", server.authority()).as_bytes()).await?;
-    let mut response = Vec::new();
-    while !response.ends_with(b"\r\n\r\n") && response.len() < MAX_PROXY_RESPONSE {
-        response.push(stream.read_u8().await?);
-    }
-    let response = String::from_utf8_lossy(&response);
-    let status = response.lines().next().unwrap_or_default();
-    match status.split(' ').nth(1) {
-        Some(code) if code.starts_with('2') => Ok(()),
-        _ => Err(io::Error::other(format!("the proxy responded with {status:?}"))),
+    match open_tunnel(stream, &server.authority(), None).await? {
+        Tunnel::Open => Ok(()),
+        Tunnel::Refused(status) if status.is_empty() => Err(io::ErrorKind::UnexpectedEof.into()),
+        Tunnel::Refused(status) => Err(io::Error::other(format!("the proxy responded with {status:?}"))),
     }
 }
 

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use husk_api::internal::json::{text, texts};
 use husk_apiserver::ApiError;
 use hyper::header::AUTHORIZATION;
 use hyper::{HeaderMap, Method};
@@ -93,9 +94,9 @@ impl Access {
         headers: &HeaderMap,
     ) -> Result<(), Refusal> {
         let user = self.authenticate(chain, headers).await?;
-        let name = user["username"].as_str().unwrap_or_default();
+        let name = &user.name;
         let (verb, subresources) = (verb(method), subresources(path));
-        let mut spec = json!({"user": name, "uid": user["uid"], "groups": user["groups"], "extra": user["extra"]});
+        let mut spec = json!({"user": name, "uid": user.uid, "groups": user.groups, "extra": user.extra});
         for subresource in subresources {
             spec["resourceAttributes"] = json!({
                 "verb": verb, "version": "v1", "resource": "nodes", "subresource": subresource, "name": self.node_name,
@@ -122,8 +123,8 @@ impl Access {
         Err(Refusal { error: ApiError::new(403, "Forbidden", message), advice: Some(advice) })
     }
 
-    /// Returns the caller as a `UserInfo`. The certificate is checked for each request, because it may expire.
-    async fn authenticate(&self, chain: &[CertificateDer<'static>], headers: &HeaderMap) -> Result<Value, Refusal> {
+    /// Returns the caller. The certificate is checked for each request, because it may expire.
+    async fn authenticate(&self, chain: &[CertificateDer<'static>], headers: &HeaderMap) -> Result<Caller, Refusal> {
         let mut advice = None;
         if !chain.is_empty() {
             // The API server's time is used if it is known, because the node's clock may be far off.
@@ -131,7 +132,7 @@ impl Access {
             let authorities = tls::authorities(self.client_ca_file.as_deref(), &self.client);
             match authorities.and_then(|authorities| tls::verify_client(chain, authorities, now)) {
                 Ok(info) => {
-                    return Ok(authenticated(json!({"username": info.common_name, "groups": info.organizations})));
+                    return Ok(Caller::new(info.common_name, info.organizations));
                 }
                 Err(cause) => {
                     advice = Some(format!(
@@ -143,7 +144,7 @@ impl Access {
         }
         if let Some(token) = bearer_token(headers) {
             match self.tokens.review(&self.client, &json!({"token": token})).await {
-                Ok(Some(status)) if status["user"].is_object() => return Ok(authenticated(status["user"].clone())),
+                Ok(Some(status)) if status["user"].is_object() => return Ok(Caller::from_user_info(&status["user"])),
                 Ok(_) => {}
                 Err(error) => advice = Some(format!("the TokenReview failed: {error}")),
             }
@@ -196,15 +197,33 @@ impl Reviewer {
     }
 }
 
-/// Adds the group of all authenticated users to a `UserInfo`, unless the user is anonymous or has it already.
-fn authenticated(mut user: Value) -> Value {
-    let mut groups = user["groups"].as_array().cloned().unwrap_or_default();
-    let is_classified = groups.iter().any(|group| group == "system:authenticated" || group == "system:unauthenticated");
-    if !is_classified && user["username"] != "system:anonymous" {
-        groups.push("system:authenticated".into());
+/// An authenticated caller. `uid` and `extra` are only passed on from a TokenReview to a SubjectAccessReview.
+struct Caller {
+    name: String,
+    groups: Vec<String>,
+    uid: Value,
+    extra: Value,
+}
+
+impl Caller {
+    /// Adds the group of all authenticated users, unless the caller is anonymous or has it already.
+    fn new(name: String, mut groups: Vec<String>) -> Self {
+        let is_classified =
+            groups.iter().any(|group| group == "system:authenticated" || group == "system:unauthenticated");
+        if !is_classified && name != "system:anonymous" {
+            groups.push("system:authenticated".into());
+        }
+        Self { name, groups, uid: Value::Null, extra: Value::Null }
     }
-    user["groups"] = groups.into();
-    user
+
+    fn from_user_info(user: &Value) -> Self {
+        let groups = texts(&user["groups"]).into_iter().map(String::from).collect();
+        Self {
+            uid: user["uid"].clone(),
+            extra: user["extra"].clone(),
+            ..Self::new(text(&user["username"]).into(), groups)
+        }
+    }
 }
 
 fn bearer_token(headers: &HeaderMap) -> Option<&str> {

@@ -1,5 +1,6 @@
 //! Accessors for objects in JSON form. They accept any value, so that a malformed object cannot cause a panic.
 
+pub(crate) use husk_api::internal::json::{is_terminating, items, text, uid as uid_of};
 use jiff::Timestamp;
 use serde_json::{Map, Value};
 
@@ -8,28 +9,12 @@ use crate::encode;
 /// The namespace and the name of an object.
 pub(crate) type Name = (String, String);
 
-pub(crate) fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
-pub(crate) fn items(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
-}
-
 pub(crate) fn fields(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
     value.as_object().into_iter().flatten()
 }
 
 pub(crate) fn name_of(object: &Value) -> Name {
     (text(&object["metadata"]["namespace"]).to_owned(), text(&object["metadata"]["name"]).to_owned())
-}
-
-pub(crate) fn uid_of(object: &Value) -> &str {
-    text(&object["metadata"]["uid"])
-}
-
-pub(crate) fn is_terminating(object: &Value) -> bool {
-    !object["metadata"]["deletionTimestamp"].is_null()
 }
 
 /// Returns whether a pod's phase is terminal.

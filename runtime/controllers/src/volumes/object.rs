@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-pub(super) use crate::json::{is_deleted as is_terminating, items, name, text, uid};
+pub(super) use crate::json::{is_deleted as is_terminating, items, name, text, timestamp, uid};
 
 /// Annotation that marks a binding which the controller has chosen.
 pub(super) const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
@@ -68,15 +68,10 @@ pub(super) fn with_finalizer(object: &Value, finalizer: &str, is_present: bool) 
 /// Sets the phase of a volume, and the message that explains it.
 pub(super) fn set_phase(volume: &mut Value, new: &str, message: Option<&str>, now: Timestamp) {
     if phase(volume) != new {
-        volume["status"] = json!({"phase": new, "lastPhaseTransitionTime": api_time(now)});
+        volume["status"] = json!({"phase": new, "lastPhaseTransitionTime": timestamp(now)});
     }
     match message {
         Some(message) => volume["status"]["message"] = message.into(),
         None => remove(&mut volume["status"], "message"),
     }
-}
-
-/// Formats a time in whole seconds.
-pub(super) fn api_time(time: Timestamp) -> String {
-    Timestamp::from_second(time.as_second()).unwrap_or(time).to_string()
 }

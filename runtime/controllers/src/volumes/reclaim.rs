@@ -3,7 +3,7 @@
 use husk_api::storage::{self, VOLUME_PROTECTION};
 
 use super::object::{
-    BOUND_BY_CONTROLLER, api_time, claim_uid, is_terminating, name, remove, remove_annotation, set_phase, text,
+    BOUND_BY_CONTROLLER, claim_uid, is_terminating, name, remove, remove_annotation, set_phase, text, timestamp,
     volume_name, with_finalizer,
 };
 use super::{Action, Object, Planner};
@@ -85,7 +85,7 @@ impl<'a> Planner<'a> {
         } else {
             let mut deleted = with_finalizer(volume, VOLUME_PROTECTION, false);
             if !is_terminating(volume) {
-                deleted["metadata"]["deletionTimestamp"] = api_time(self.now).into();
+                deleted["metadata"]["deletionTimestamp"] = timestamp(self.now);
                 deleted["metadata"]["deletionGracePeriodSeconds"] = 0.into();
             }
             self.update(volume, deleted);

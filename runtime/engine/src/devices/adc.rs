@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use wasmtime::component::Resource;
 
-use super::bindings::adc::{ErrorCode, Host, HostAdcChannel, Sample as Told};
+use super::bindings::adc::{ErrorCode, Host, HostAdcChannel, Sample as GuestSample};
 use super::bindings::claims::OpenError;
 use super::claim::{Claims, Opened};
 use super::hardware::{Driver, Sample};
@@ -37,9 +37,9 @@ impl HostAdcChannel for Guest {
         self.push_resource(opened)
     }
 
-    async fn read(&mut self, this: Resource<Channel>) -> wasmtime::Result<Result<Told, ErrorCode>> {
+    async fn read(&mut self, this: Resource<Channel>) -> wasmtime::Result<Result<GuestSample, ErrorCode>> {
         let channel = self.get_resource(&this)?;
-        Ok(channel.read().await.map(|Sample { raw, scaled }| Told { raw, scaled }))
+        Ok(channel.read().await.map(|Sample { raw, scaled }| GuestSample { raw, scaled }))
     }
 
     async fn drop(&mut self, this: Resource<Channel>) -> wasmtime::Result<()> {

@@ -6,11 +6,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use husk_util::internal::{Tunnel, open_tunnel};
 use hyper::Uri;
 use hyper::header::HeaderValue;
 use hyper::http::uri::Scheme;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::OnceCell;
 use tokio_rustls::TlsConnector;
@@ -25,8 +26,6 @@ use crate::net::{HttpClientConfig, Interface, LookupError, Protocol, Proxies, Pr
 
 /// Time after which the next address of a host is tried, if there is one.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum size of a proxy's response to `CONNECT`, in bytes.
-const MAX_TUNNEL_RESPONSE: usize = 8 << 10;
 
 /// A connection, with or without TLS.
 pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -228,29 +227,11 @@ impl Connector {
         host: &str,
         port: u16,
     ) -> Result<(), Error> {
-        let mut request = format!("CONNECT {host}:{port} HTTP/1.1\r\nHost: {host}:{port}\r\n").into_bytes();
-        if let Some(credentials) = proxy.basic_auth() {
-            request.extend([b"Proxy-Authorization: ", credentials.as_bytes(), b"\r\n"].concat());
-        }
-        request.extend(b"\r\n");
-        let exchange = async {
-            stream.write_all(&request).await?;
-            stream.flush().await?;
-            // The server sends nothing before the TLS handshake, so these reads cannot consume its data.
-            let mut response = Vec::with_capacity(512);
-            while !response.ends_with(b"\r\n\r\n") && response.len() < MAX_TUNNEL_RESPONSE {
-                if stream.read_buf(&mut response).await? == 0 {
-                    break;
-                }
-            }
-            io::Result::Ok(response)
-        };
-        let response = exchange.await.map_err(|_| Error::ConnectionTerminated)?;
-        let status = response.split(|byte| byte.is_ascii_whitespace()).nth(1).filter(|status| status.len() == 3);
-        if status.is_some_and(|status| status[0] == b'2') && response.ends_with(b"\r\n\r\n") {
-            return Ok(());
-        }
-        let status = status.unwrap_or(b"none").escape_ascii();
+        let tunnel =
+            open_tunnel(stream, &format!("{host}:{port}"), proxy.basic_auth().map(HeaderValue::as_bytes)).await;
+        let Tunnel::Refused(line) = tunnel.map_err(|_| Error::ConnectionTerminated)? else { return Ok(()) };
+
+        let status = line.split(' ').nth(1).filter(|status| status.len() == 3).unwrap_or("none").escape_default();
         let message = format_args!(
             "proxy {} refused the tunnel to {host}:{port} (status {status}); check its credentials and rules",
             proxy.uri()

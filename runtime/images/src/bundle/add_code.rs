@@ -41,7 +41,7 @@ mod tests {
 
     use super::*;
     use crate::ImageTable;
-    use crate::bundle::{ForNode, Plan, PrivateKey, Trust, build_with_images, sign, take};
+    use crate::bundle::{BuildOptions, ForNode, Plan, PrivateKey, Trust, build_with_options, sign, take};
     use crate::index::Index;
 
     #[test]
@@ -55,7 +55,9 @@ mod tests {
             let compile = |_: Target, _: Metering, _: &[u8]| Ok(name.as_bytes().to_vec());
             let (pods, targets, metering) = (Vec::new(), &[Target::here()], Metering::Fuel);
             let plan = Plan { name: "edge", pods, images: &images, targets, metering, compile: &compile };
-            build_with_images(plan, &["app:1".to_owned()], &path(name)).expect("a bundle");
+            let added = &["app:1".to_owned()];
+            build_with_options(plan, &BuildOptions { added, ..BuildOptions::default() }, &path(name))
+                .expect("a bundle");
         }
         let (key, mut trust) = (PrivateKey::generate().expect("random numbers"), Trust::default());
         trust.add(key.public());
@@ -91,7 +93,9 @@ mod tests {
             let compile = |_: Target, _: Metering, _: &[u8]| Ok(b"code".to_vec());
             let metering = Metering::Fuel;
             let plan = Plan { name: "edge", pods: Vec::new(), images: &images, targets, metering, compile: &compile };
-            build_with_images(plan, &["app:1".to_owned()], &path(name)).expect("a bundle");
+            let added = &["app:1".to_owned()];
+            build_with_options(plan, &BuildOptions { added, ..BuildOptions::default() }, &path(name))
+                .expect("a bundle");
         }
 
         let key = PrivateKey::generate().expect("random numbers");

@@ -69,29 +69,7 @@ pub struct Plan<'a> {
 /// Returns all problems with the manifests and image names, or the error of the first invalid image. Nothing is written
 /// in that case.
 pub fn build(plan: Plan<'_>, to: &Path) -> Result<Bundle, BundleError> {
-    build_with_images(plan, &[], to)
-}
-
-/// Like [`build`], but also includes the named images, which no manifest of the plan needs to use.
-///
-/// # Errors
-/// Returns the errors of [`build`].
-pub fn build_with_images(plan: Plan<'_>, added: &[String], to: &Path) -> Result<Bundle, BundleError> {
-    build_with_version(plan, added, None, to)
-}
-
-/// Like [`build_with_images`], but gives the bundle a version. A node that has imported it rejects older bundles of the
-/// same name.
-///
-/// # Errors
-/// Returns the errors of [`build`].
-pub fn build_with_version(
-    plan: Plan<'_>,
-    added: &[String],
-    version: Option<&semver::Version>,
-    to: &Path,
-) -> Result<Bundle, BundleError> {
-    build_with_options(plan, &BuildOptions { added, version, ..BuildOptions::default() }, to)
+    build_with_options(plan, &BuildOptions::default(), to)
 }
 
 /// Like [`build`], with the given options.

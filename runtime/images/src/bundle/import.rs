@@ -16,6 +16,7 @@ use super::error::BundleError;
 use super::pods::{ForNode, check, join};
 use super::read::Bundle;
 use super::trust::{Signed, Trust};
+use crate::error::io_error_at;
 use crate::import::{Imported, Origin, Staged};
 use crate::index::{BundleRecord, Index};
 use crate::{Digest, ImageStore, StoreError, files};
@@ -303,10 +304,6 @@ impl PodsFile {
     fn discard_staged(&self) {
         let _ = files::remove(&self.staged);
     }
-}
-
-fn io_error_at(path: &Path) -> impl FnOnce(io::Error) -> StoreError {
-    move |source| StoreError::Io { path: path.to_path_buf(), source }
 }
 
 impl std::fmt::Display for TakenBundle {

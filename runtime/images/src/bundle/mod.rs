@@ -32,13 +32,12 @@ mod trust;
 mod version;
 mod write;
 
+#[allow(deprecated)]
+pub use crate::compat::{build_with_images, build_with_version};
 pub use add_code::add_trusted_code;
 #[cfg(feature = "pull")]
 pub(crate) use attestation::SignedImage;
-pub use build::{
-    BuildOptions, CompileFor, CompileWithHuskFuel, Plan, build, build_with_images, build_with_options,
-    build_with_version,
-};
+pub use build::{BuildOptions, CompileFor, CompileWithHuskFuel, Plan, build, build_with_options};
 pub use error::BundleError;
 pub(crate) use import::pods_path;
 pub use import::{InstalledBundle, TakenBundle, installed, installed_versions, remove, take};

@@ -2,12 +2,14 @@
 
 use std::path::Path;
 
+use husk_util::internal::{Durability, FileMode, Replacement, parent_dir};
+
 use super::error::BundleError;
 use super::keys::PrivateKey;
 use super::read::Bundle;
 use super::write::{Content, Contents, write_tar};
 use super::{SIGNATURE_SUFFIX, SIGNATURES};
-use crate::{Digest, StoreError, files};
+use crate::{Digest, StoreError};
 
 /// Files of a layout other than its blobs.
 const METADATA_FILES: [&str; 2] = ["index.json", "oci-layout"];
@@ -37,15 +39,7 @@ pub(super) fn signature_name(key: Digest) -> String {
 
 /// Writes a file atomically, creating its directory if needed.
 fn write_atomically(path: &Path, bytes: &[u8]) -> Result<(), BundleError> {
-    let dir = path.parent().unwrap_or(Path::new("."));
-    let write = || {
-        std::fs::create_dir_all(dir)?;
-        let mut new = tempfile::NamedTempFile::new_in(dir)?;
-        std::io::Write::write_all(&mut new, bytes)?;
-        new.as_file().set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o644))?;
-        new.as_file().sync_all()?;
-        new.persist(path).map_err(|error| error.error)?;
-        files::sync_dir(dir)
-    };
-    write().map_err(|source| StoreError::Io { path: path.to_path_buf(), source }.into())
+    let replacement = Replacement::new(path, FileMode::Exact(0o644), Durability::New);
+    let written = std::fs::create_dir_all(parent_dir(path)).and_then(|()| replacement.write(bytes));
+    written.map_err(|source| StoreError::Io { path: path.to_path_buf(), source }.into())
 }

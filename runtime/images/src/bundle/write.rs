@@ -1,14 +1,16 @@
 //! Writes OCI image layouts reproducibly: the same content always yields the same bytes.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File};
 use std::io::{self, Read, Seek as _, SeekFrom, Write as _};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use husk_util::internal::{Durability, FileMode, Replacement, StagedFile, parent_dir};
+
+use super::build::io_error_at;
 use super::error::BundleError;
+use crate::files;
 use crate::layout::{Layout, is_layout};
-use crate::{StoreError, files};
 
 /// The files of a layout, keyed by their path within it.
 pub(super) type Contents<'a> = BTreeMap<String, Content<'a>>;
@@ -38,9 +40,8 @@ pub(super) fn write_tar(contents: &Contents<'_>, to: &Path) -> Result<(), Bundle
     if to.is_dir() {
         return Err(BundleError::refused(to, "is a directory, but a name that ends in .tar must be a file"));
     }
-    let write = || {
-        let new = tempfile::Builder::new().prefix(".").suffix(".new").tempfile_in(parent_dir(to))?;
-        let mut tar = tar::Builder::new(io::BufWriter::new(new.as_file()));
+    let mut fill = |file: &File| {
+        let mut tar = tar::Builder::new(io::BufWriter::new(file));
         for (name, content) in contents {
             // The size of a member must be known before its header is written.
             let (size, mut bytes) = open(name, content)?;
@@ -51,13 +52,10 @@ pub(super) fn write_tar(contents: &Contents<'_>, to: &Path) -> Result<(), Bundle
             header.set_entry_type(tar::EntryType::Regular);
             tar.append_data(&mut header, name, &mut bytes)?;
         }
-        tar.into_inner()?.flush()?;
-        new.as_file().set_permissions(Permissions::from_mode(0o644))?;
-        new.as_file().sync_all()?;
-        new.persist(to).map_err(|error| error.error)?;
-        files::sync_dir(parent_dir(to))
+        tar.into_inner()?.flush()
     };
-    write().map_err(io_error_at(to))
+    let staged = Replacement::new(to, FileMode::Exact(0o644), Durability::New).stage(&mut fill);
+    staged.and_then(StagedFile::commit).map_err(io_error_at(to))
 }
 
 fn write_dir(contents: &Contents<'_>, to: &Path) -> Result<(), BundleError> {
@@ -107,14 +105,6 @@ fn open<'a>(name: &str, content: &'a Content<'_>) -> io::Result<(u64, Box<dyn Re
     }
 }
 
-fn parent_dir(path: &Path) -> &Path {
-    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
-}
-
 fn is_empty(dir: &Path) -> bool {
     fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_none())
-}
-
-fn io_error_at(path: &Path) -> impl FnOnce(io::Error) -> BundleError {
-    move |source| StoreError::Io { path: path.to_path_buf(), source }.into()
 }

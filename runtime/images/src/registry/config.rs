@@ -19,13 +19,13 @@ pub const CAN_PULL: bool = cfg!(feature = "pull");
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RegistryConfig {
-    /// Host of the registry, with the port unless it is the default, such as `registry.example.com:5000`.
+    /// Host of the registry, with the port unless it is the default, such as `registry.example.com:5000`. Required.
     pub host: String,
     /// Whether to use plain HTTP. An attacker on the network can then read user names and passwords, but cannot modify
-    /// an image that is pinned by digest.
+    /// an image that is pinned by digest. Default: `false`.
     #[serde(default)]
     pub insecure: bool,
-    /// PEM file with the CA certificates that verify the registry. Defaults to the system's.
+    /// PEM file with the CA certificates that verify the registry. Default: the system's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<PathBuf>,
 }
