@@ -1,5 +1,7 @@
 //! Deprecated items that programs written against a release still use.
 
+mod configuration;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -7,10 +9,13 @@ use std::time::SystemTime;
 use husk_api::k8s::Pod;
 use husk_core::Input;
 use husk_core::io::PodUid;
-use husk_node::{KubeletConfig, KubeletError, NodeUpdate, Peripherals, PreflightError, RestoredState};
+use husk_node::net::NetworkConfig;
+use husk_node::{Kubelet, KubeletConfig, KubeletError, NodeUpdate, Peripherals, PreflightError, RestoredState};
 use tokio::sync::broadcast;
 
-use crate::{AgentConfiguration, Daemon, LocalNode, StaticPods, StaticPodsConfig};
+#[allow(deprecated)]
+pub use self::configuration::{AgentConfiguration, HuskConfiguration};
+use crate::{Daemon, DaemonConfig, DaemonError, DaemonOptions, LocalNode, StaticPods, StaticPodsConfig};
 
 #[doc(hidden)]
 #[deprecated(note = "use `husk_node::host::peripherals::config::AdcChannel`")]
@@ -256,20 +261,6 @@ pub mod bundle {
     pub use crate::BundlesConfig;
 }
 
-impl AgentConfiguration {
-    #[doc(hidden)]
-    #[deprecated(note = "use `from_yaml`, which returns a typed error")]
-    pub fn parse(text: &str) -> Result<Self, String> {
-        Self::from_yaml(text).map_err(|error| error.to_string())
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `apply_reloadable`")]
-    pub fn take_what_takes_effect(&mut self, other: &Self) {
-        self.apply_reloadable(other)
-    }
-}
-
 impl StaticPods {
     #[doc(hidden)]
     #[deprecated(note = "renamed to `restore`")]
@@ -286,6 +277,24 @@ impl StaticPods {
 
 impl Daemon {
     #[doc(hidden)]
+    #[deprecated(note = "use `start_with_options`")]
+    pub async fn start_with(config: DaemonConfig, network: NetworkConfig) -> Result<Self, DaemonError> {
+        Self::start_with_options(config, DaemonOptions { network, ..DaemonOptions::default() }).await
+    }
+
+    #[cfg(feature = "cluster")]
+    #[doc(hidden)]
+    #[deprecated(note = "use `start_with_options`")]
+    pub async fn start_in_cluster(
+        config: DaemonConfig,
+        network: NetworkConfig,
+        cluster: crate::ClusterConfig,
+    ) -> Result<Self, DaemonError> {
+        let options = DaemonOptions { network, cluster: Some(cluster), ..DaemonOptions::default() };
+        Self::start_with_options(config, options).await
+    }
+
+    #[doc(hidden)]
     #[deprecated(note = "renamed to `rescan`")]
     pub fn look(&self) {
         self.rescan()
@@ -299,6 +308,16 @@ impl Daemon {
 }
 
 impl LocalNode {
+    #[doc(hidden)]
+    #[deprecated(note = "use `Kubelet::start_with_options` and `LocalNode::from`")]
+    pub fn start_with(
+        config: KubeletConfig,
+        network: NetworkConfig,
+        state: Option<RestoredState>,
+    ) -> Result<Self, KubeletError> {
+        Kubelet::start_with_options(config, network, state, Default::default()).map(Self::from)
+    }
+
     #[doc(hidden)]
     #[deprecated(note = "renamed to `restore`")]
     pub fn go_on(config: KubeletConfig, state: RestoredState) -> Result<Self, KubeletError> {

@@ -1,19 +1,16 @@
 //! The agent's configuration file. It is a `KubeletConfiguration` with upstream's field names, plus Husk's own settings
 //! under `husk`.
 //!
-//! The doc comments of the fields are the source of `docs/configuration.md`; see `config/reference.rs`.
+//! The doc comments of the fields are the source of the configuration reference; see `config/reference.rs`.
 
 mod check;
 mod cluster;
 mod eviction;
 mod file;
-mod fuel_counter;
 mod kubelet_only;
 mod limits;
 mod logs;
 mod network;
-pub(crate) mod peripherals;
-mod writes;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -23,25 +20,30 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use husk_api::duration::ConfigDuration;
-use husk_api::{Gate, Gates};
+use husk_api::k8s::Taint;
+use husk_api::{Gate, Gates, Settings};
 use husk_core::backoff::BackoffConfig;
 use husk_core::eviction::Observation;
 use husk_core::memory::ReservationPolicy;
 use husk_core::quantity::Quantity;
 use husk_core::spec::ResourceList;
-use husk_engine::{Compiler, EngineConfig};
+use husk_engine::{Compiler, EngineConfig, FuelCounter};
 use husk_images::{CAN_PULL, ImageSource, ImagesConfig, Registries, RegistryConfig};
 use husk_node::host::machine;
-use husk_node::host::peripherals::config::NamedPeripherals;
+use husk_node::host::peripherals::config::PeripheralSettings;
 use husk_node::security::users::IDS_PER_POD;
-use husk_node::{MemoryQos, NodeLimits, Peripherals};
+use husk_node::{MemoryQos, NodeLimits};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use self::cluster::ClusterSection;
 pub use self::cluster::ClusterSettings;
-use self::file::read_text;
+pub(crate) use self::file::parse_file;
 pub use self::file::{ConfigurationError, InvalidConfiguration};
+pub(crate) use self::kubelet_only::CLUSTER_FIELDS;
+use self::logs::LogsSection;
 pub use self::network::{EgressDefault, NetworkSettings};
+use crate::DaemonOptions;
 
 /// Default compile timeout. A large module takes a minute on a development machine, and several on a small CPU.
 const COMPILE_TIME: Duration = Duration::from_secs(300);
@@ -78,126 +80,117 @@ const RELOADABLE_FIELDS: [&str; 22] = [
 /// The agent's configuration. Every field is optional. Fields that neither Husk nor the kubelet has are errors.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct AgentConfiguration {
-    /// API version of the file. No other value is accepted.
-    ///
-    /// Default: `kubelet.config.k8s.io/v1beta1`.
+#[non_exhaustive]
+pub struct Configuration {
+    /// API version of the file. No other value is accepted. Default: `kubelet.config.k8s.io/v1beta1`.
     pub api_version: Option<String>,
-    /// Kind of the file. No other value is accepted.
-    ///
-    /// Default: `KubeletConfiguration`.
+    /// Kind of the file. No other value is accepted. Default: `KubeletConfiguration`.
     pub kind: Option<String>,
-    /// Directory with the manifests of static pods.
-    ///
-    /// Default: none.
+    /// Directory with the manifests of static pods. Default: none.
     pub static_pod_path: Option<PathBuf>,
-    /// Interval at which `staticPodPath` is rescanned in the absence of change notifications.
-    ///
-    /// Default: `20s`.
+    /// Interval at which `staticPodPath` is rescanned in the absence of change notifications. Default: `20s`.
     pub file_check_frequency: Option<ConfigDuration>,
     /// Time that pods have to terminate when the agent shuts down. With `0s`, pods are not terminated, and resume when
-    /// the agent restarts.
-    ///
-    /// Default: `0s`.
+    /// the agent restarts. Default: `0s`.
     pub shutdown_grace_period: Option<ConfigDuration>,
     /// Part of `shutdownGracePeriod` that is reserved for critical pods. If both fields are set, this one must not be
-    /// longer.
-    ///
-    /// Default: `10s`.
+    /// longer. Default: `10s`.
     pub shutdown_grace_period_critical_pods: Option<ConfigDuration>,
-    /// Maximum number of pods, at least 1. Lowering it does not stop running pods.
-    ///
-    /// Default: `1000`.
+    /// Maximum number of pods, at least 1. Lowering it does not stop running pods. Default: `1000`.
     pub max_pods: Option<u32>,
-    /// Resources that are withheld from pods for the system, such as `memory: 64Mi`.
-    ///
-    /// Default: none.
+    /// Resources that are withheld from pods for the system, such as `memory: 64Mi`. Default: none.
     pub system_reserved: BTreeMap<String, String>,
-    /// Resources that are withheld from pods for the agent, in addition to `systemReserved`.
-    ///
-    /// Default: none.
+    /// Resources that are withheld from pods for the agent, in addition to `systemReserved`. Default: none.
     pub kube_reserved: BTreeMap<String, String>,
     /// Thresholds that trigger eviction immediately, such as `memory.available: 100Mi` or `nodefs.available: 10%`.
-    /// Setting this field replaces the default.
-    ///
-    /// Default: the lesser of 100Mi and 5% for `memory.available`.
+    /// Setting this field replaces the default. Default: the lesser of 100Mi and 5% for `memory.available`.
     pub eviction_hard: Option<BTreeMap<String, String>>,
-    /// Thresholds that trigger eviction after the grace period in `evictionSoftGracePeriod`.
-    ///
-    /// Default: none.
+    /// Thresholds that trigger eviction after the grace period in `evictionSoftGracePeriod`. Default: none.
     pub eviction_soft: BTreeMap<String, String>,
-    /// Grace period for each signal in `evictionSoft`. Every soft threshold requires one.
-    ///
-    /// Default: none.
+    /// Grace period for each signal in `evictionSoft`. Every soft threshold requires one. Default: none.
     pub eviction_soft_grace_period: BTreeMap<String, ConfigDuration>,
-    /// Amount to reclaim beyond the threshold of each signal before the pressure ends.
-    ///
-    /// Default: none.
+    /// Amount to reclaim beyond the threshold of each signal before the pressure ends. Default: none.
     pub eviction_minimum_reclaim: BTreeMap<String, String>,
-    /// Maximum termination grace period, in seconds, of a pod evicted for an `evictionSoft` threshold.
-    ///
-    /// Default: `0`.
+    /// Maximum termination grace period, in seconds, of a pod evicted for an `evictionSoft` threshold. Default: `0`.
     pub eviction_max_pod_grace_period: Option<i64>,
-    /// Time for which the node keeps reporting a pressure condition after the pressure ends.
-    ///
-    /// Default: `5m`.
+    /// Time for which the node keeps reporting a pressure condition after the pressure ends. Default: `5m`.
     pub eviction_pressure_transition_period: Option<ConfigDuration>,
     /// Restart back-off settings for crashing containers.
     pub crash_loop_back_off: CrashLoopBackOff,
-    /// Disk usage, in percent, above which image garbage collection starts.
-    ///
-    /// Default: `85`.
+    /// Disk usage, in percent, above which image garbage collection starts. Default: `85`.
     #[serde(rename = "imageGCHighThresholdPercent")]
     pub image_gc_high_threshold_percent: Option<u8>,
-    /// Disk usage, in percent, at which image garbage collection stops.
-    ///
-    /// Default: `80`.
+    /// Disk usage, in percent, at which image garbage collection stops. Default: `80`.
     #[serde(rename = "imageGCLowThresholdPercent")]
     pub image_gc_low_threshold_percent: Option<u8>,
-    /// Minimum age of an image before it can be garbage-collected.
-    ///
-    /// Default: `2m`.
+    /// Minimum age of an image before it can be garbage-collected. Default: `2m`.
     #[serde(rename = "imageMinimumGCAge")]
     pub image_minimum_gc_age: Option<ConfigDuration>,
-    /// Time after which an unused image is removed regardless of disk usage. `0s` disables this limit.
-    ///
-    /// Default: `0s`.
+    /// Time after which an unused image is removed regardless of disk usage. `0s` disables this limit. Default: `0s`.
     #[serde(rename = "imageMaximumGCAge")]
     pub image_maximum_gc_age: Option<ConfigDuration>,
-    /// Whether images are pulled one at a time.
-    ///
-    /// Default: `true`.
+    /// Whether images are pulled one at a time. Default: `true`.
     pub serialize_image_pulls: Option<bool>,
-    /// Maximum number of concurrent pulls. Values above 1 require `serializeImagePulls: false`.
-    ///
-    /// Default: unlimited.
+    /// Maximum number of concurrent pulls. Values above 1 require `serializeImagePulls: false`. Default: unlimited.
     pub max_parallel_image_pulls: Option<i32>,
-    /// Maximum size of a container's in-memory log, from `4Ki` to `1Gi`. The oldest lines are dropped first.
-    ///
-    /// Default: `256Ki`.
+    /// Maximum size of a container's in-memory log, from `4Ki` to `1Gi`. The oldest lines are dropped first. Default:
+    /// `256Ki`.
     pub container_log_max_size: Option<String>,
-    /// Resolver configuration whose name servers and search domains pods inherit. With `""`, pods have none.
-    ///
-    /// Default: `/etc/resolv.conf`.
+    /// Resolver configuration whose name servers and search domains pods inherit. With `""`, pods have none. Default:
+    /// `/etc/resolv.conf`.
     pub resolv_conf: Option<PathBuf>,
     /// User namespace settings.
     pub user_namespaces: UserNamespaces,
     /// Fraction of the range from a container's memory request to its limit at which the container is throttled. Must
-    /// be greater than 0 and at most 1.
-    ///
-    /// Default: no throttling.
+    /// be greater than 0 and at most 1. Default: no throttling.
     pub memory_throttling_factor: Option<f64>,
     /// Policy for reserving containers' memory. `TieredReservation` reserves memory requests according to the pod's QoS
-    /// class.
-    ///
-    /// Default: `None`.
+    /// class. Default: `None`.
     pub memory_reservation_policy: Option<MemoryReservationPolicy>,
-    /// Feature gates to enable or disable, by name.
-    ///
-    /// Default: none.
+    /// Feature gates to enable or disable, by name. Default: none.
     pub feature_gates: BTreeMap<String, bool>,
     /// Settings that are specific to Husk.
-    pub husk: HuskConfiguration,
+    pub husk: HuskSettings,
+
+    // `Configuration::cluster` returns the next fields, where a zero or an empty string selects the default.
+    /// Address of the kubelet API of a node in a cluster. Default: `0.0.0.0`.
+    #[serde(skip_serializing)]
+    pub(crate) address: String,
+    /// Port of the kubelet API. Default: `10250`.
+    #[serde(skip_serializing)]
+    pub(crate) port: u16,
+    /// Certificate of the kubelet API. Default: self-signed.
+    #[serde(skip_serializing)]
+    pub(crate) tls_cert_file: PathBuf,
+    /// Key of `tlsCertFile`. Default: none.
+    #[serde(skip_serializing)]
+    pub(crate) tls_private_key_file: PathBuf,
+    /// Whether the certificate of the kubelet API is requested from the cluster, where it needs approval. Default:
+    /// `false`.
+    #[serde(skip_serializing, rename = "serverTLSBootstrap")]
+    pub(crate) server_tls_bootstrap: bool,
+    /// Its `x509.clientCAFile` is the CA of the kubelet API's clients. The rest is ignored. Default: the cluster's CA.
+    #[serde(skip_serializing)]
+    pub(crate) authentication: Value,
+    /// Whether the node's client certificate is rotated. Default: `true`.
+    #[serde(skip_serializing)]
+    pub(crate) rotate_certificates: Option<bool>,
+    /// Taints that the Node is created with in a cluster. Default: husk.dev/runtime=wasm:NoSchedule.
+    #[serde(skip_serializing)]
+    pub(crate) register_with_taints: Option<Vec<Taint>>,
+    /// The Node's `spec.providerID` in a cluster. Default: none.
+    #[serde(skip_serializing, rename = "providerID")]
+    pub(crate) provider_id: String,
+    /// Four times the default of `husk.cluster.leaseInterval`. Default: none.
+    #[serde(skip_serializing)]
+    pub(crate) node_lease_duration_seconds: u32,
+    /// Interval at which an unchanged node status is sent to the cluster. Default: `5m`, or never if
+    /// `husk.cluster.metered`.
+    #[serde(skip_serializing)]
+    pub(crate) node_status_report_frequency: Option<ConfigDuration>,
+
+    #[serde(skip)]
+    pub(crate) warnings: Vec<String>,
 }
 
 /// Restart back-off settings for crashing containers.
@@ -205,9 +198,7 @@ pub struct AgentConfiguration {
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct CrashLoopBackOff {
     /// Maximum delay before a container is restarted, from `1s` to `300s`. The feature gate
-    /// `ReduceDefaultCrashLoopBackOffDecay` lowers the default to `60s`.
-    ///
-    /// Default: `300s`.
+    /// `ReduceDefaultCrashLoopBackOffDecay` lowers the default to `60s`. Default: `300s`.
     pub max_container_restart_period: Option<ConfigDuration>,
 }
 
@@ -216,7 +207,6 @@ pub struct CrashLoopBackOff {
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct UserNamespaces {
     /// Number of IDs for each pod with `hostUsers: false`, a multiple of 65536. Pods that already have a range keep it.
-    ///
     /// Default: `65536`.
     pub ids_per_pod: Option<u32>,
 }
@@ -248,180 +238,150 @@ pub enum Metering {
     Epochs,
 }
 
+/// The values of `husk.fuelCounter`.
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
+pub(crate) enum Counter {
+    Husk,
+    Wasmtime,
+}
+
 /// Settings that have no equivalent in `KubeletConfiguration`.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct HuskConfiguration {
-    /// Directory for the state, volumes and images, which persist across restarts of the agent.
-    ///
-    /// Default: `/var/lib/husk` for root.
+#[non_exhaustive]
+pub struct HuskSettings {
+    /// Directory for the state, volumes and images, which persist across restarts of the agent. Default:
+    /// `/var/lib/husk` for root.
     pub data_dir: Option<PathBuf>,
-    /// Directory for compiled code.
-    ///
-    /// Default: `modules` in the data directory.
+    /// Directory for compiled code. Default: `modules` in the data directory.
     pub cache_dir: Option<PathBuf>,
-    /// Unix socket of the API.
-    ///
-    /// Default: `/run/husk/husk.sock` for root.
+    /// Unix socket of the API. Default: `/run/husk/husk.sock` for root.
     pub socket: Option<PathBuf>,
     /// Loopback address at which the API is served without authentication, such as `127.0.0.1:8001`. Any local user can
-    /// access it.
-    ///
-    /// Default: none.
+    /// access it. Default: none.
     pub listen: Option<SocketAddr>,
-    /// Address at which the API is served with TLS and token authentication, such as `0.0.0.0:6443`.
-    ///
-    /// Default: none.
+    /// Address at which the API is served with TLS and token authentication, such as `0.0.0.0:6443`. Default: none.
     pub secure_listen: Option<SocketAddr>,
-    /// Directory with the certificate and the tokens that `husk kubeconfig` creates for remote access.
-    ///
-    /// Default: `credentials` in the data directory.
+    /// Directory with the certificate and the tokens that `husk kubeconfig` creates for remote access. Default:
+    /// `credentials` in the data directory.
     pub credentials_path: Option<PathBuf>,
-    /// Name of the Node object. Must be a DNS subdomain.
-    ///
-    /// Default: the host name.
+    /// Name of the Node object. Must be a DNS subdomain. Default: the host name.
     pub node_name: Option<String>,
     /// Directories to pull images from, in order. Each is an OCI image layout, or contains layouts, Wasm files, or
-    /// archives of layouts or from `docker save`, which may be compressed with gzip or zstd.
-    ///
-    /// Default: none.
+    /// archives of layouts or from `docker save`, which may be compressed with gzip or zstd. Default: none.
     pub image_sources: Vec<PathBuf>,
-    /// Registries that need special settings. Each entry has a `host`, and optionally `insecure` for plain HTTP or a
-    /// `caFile`. They take precedence over the built-in aliases such as `busybox`.
-    ///
-    /// Default: none.
+    /// Registries that need special settings. They take precedence over the built-in aliases such as
+    /// `busybox`. Default: none.
     pub registries: Vec<RegistryConfig>,
-    /// File with registry credentials, in the format that `docker login` writes.
-    ///
-    /// Default: none.
+    /// File with registry credentials, in the format that `docker login` writes. Default: none.
     pub registry_credentials: Option<PathBuf>,
-    /// Time after which a pull that receives no data fails.
-    ///
-    /// Default: `1m`.
+    /// Time after which a pull that receives no data fails. Default: `1m`.
     pub image_pull_progress_timeout: Option<ConfigDuration>,
-    /// Number of threads that run guests, at a lower priority than the agent's own threads.
-    ///
-    /// Default: the number of CPUs.
+    /// Number of threads that run guests, at a lower priority than the agent's own threads. Default: the number of
+    /// CPUs.
     pub guest_threads: Option<NonZeroU32>,
-    /// Mechanism that preempts running guests.
-    ///
-    /// Default: `Fuel`.
+    /// Mechanism that preempts running guests. Default: `Fuel`.
     pub metering: Option<Metering>,
-    /// Maximum number of files, directories, sockets, streams and timers that one instance may have open.
-    ///
-    /// Default: `8192`.
+    /// Maximum number of files, directories, sockets, streams and timers that one instance may have open. Default:
+    /// `8192`.
     pub guest_open_files: Option<NonZeroU32>,
-    /// Maximum number of concurrent `exec` sessions in one container.
-    ///
-    /// Default: `64`.
+    /// Maximum number of concurrent `exec` sessions in one container. Default: `64`.
     pub guest_execs: Option<NonZeroU32>,
-    /// Maximum combined size of a container's arguments and environment, from `4Ki` to `1Gi`.
-    ///
-    /// Default: `2Mi`.
+    /// Maximum combined size of a container's arguments and environment, from `4Ki` to `1Gi`. Default: `2Mi`.
     pub guest_arguments_size: Option<String>,
-    /// Initial size of the kernel's buffer for a guest's socket in each direction, from `4Ki` to `1Gi`. TCP buffers grow on
-    /// long links.
-    ///
-    /// Default: `32Ki`.
+    /// Initial size of the kernel's buffer for a guest's socket in each direction, from `4Ki` to `1Gi`. TCP buffers
+    /// grow on long links. Default: `32Ki`.
     pub guest_socket_buffer: Option<String>,
     /// Maximum number of bytes per second that a container may log, from `4Ki` to `1Gi`. Writes beyond this rate block.
-    ///
     /// Default: `8Mi`.
     pub container_log_rate: Option<String>,
-    /// Maximum size of the cache of compiled code.
-    ///
-    /// Default: `256Mi`.
+    /// Maximum size of the cache of compiled code. Default: `256Mi`.
     pub compiled_code_limit: Option<String>,
-    /// Maximum CPU time for compiling one module, at least `1s`.
-    ///
-    /// Default: `5m`.
+    /// Maximum CPU time for compiling one module, at least `1s`. Default: `5m`.
     pub compile_timeout: Option<ConfigDuration>,
-    /// Maximum memory for compiling one module, at least `16Mi`.
-    ///
-    /// Default: half of the node's memory divided among the concurrent compilations, at most `1Gi` each.
+    /// Maximum memory for compiling one module, at least `16Mi`. Default: half of the node's memory divided among the
+    /// concurrent compilations, at most `1Gi` each.
     pub compile_memory: Option<String>,
     /// Number of terminated pods to keep. The oldest are deleted first; `0` keeps all. The default is lower than
-    /// upstream's 12,500 to suit flash storage.
-    ///
-    /// Default: `500`.
+    /// upstream's 12,500 to suit flash storage. Default: `500`.
     #[serde(rename = "terminatedPodGCThreshold")]
     pub terminated_pod_gc_threshold: Option<usize>,
-    /// Directory from which bundles are imported as they appear, for example on a USB drive.
-    ///
-    /// Default: `bundles` in the data directory.
+    /// Directory from which bundles are imported as they appear, for example on a USB drive. Default: `bundles` in the
+    /// data directory.
     pub bundles_path: Option<PathBuf>,
-    /// Public keys that are trusted to sign bundles: PEM files, or directories of them.
-    ///
-    /// Default: `trust.d` in the data directory.
+    /// Public keys that are trusted to sign bundles: PEM files, or directories of them. Default: `trust.d` in the data
+    /// directory.
     pub trusted_keys: Option<Vec<PathBuf>>,
     /// Whether only images from bundles signed by a trusted key are imported and run. They are pulled only from
-    /// `husk.registries`. Cannot be combined with `husk.imageSources`.
-    ///
-    /// Default: `false`.
+    /// `husk.registries`. Cannot be combined with `husk.imageSources`. Default: `false`.
     pub require_signed_bundles: Option<bool>,
     /// Settings for the traffic of pods.
     pub network: NetworkSettings,
-    /// Peripherals (pins, buses, ADCs and serial ports) that pods can claim, by resource name.
-    ///
-    /// Default: none.
-    pub devices: NamedPeripherals,
-    /// Local files or directories by image name, such as `redis: /usr/share/husk/redis.wasm`.
-    ///
-    /// Default: none.
+    /// Peripherals (pins, buses, ADCs and serial ports) that pods can claim, by resource name. Default: none.
+    pub devices: PeripheralSettings,
+    /// Local files or directories by image name, such as `redis: /usr/share/husk/redis.wasm`. Default: none.
     pub images: BTreeMap<String, PathBuf>,
+    /// Code that counts fuel. `Husk` rewrites the module and runs faster; `Wasmtime` compiles faster. Default: `Husk`.
+    #[serde(skip_serializing)]
+    pub(crate) fuel_counter: Option<Counter>,
+    /// Bytes that the agent may write in a day, from `1Mi` to `1Pi`. Default: 384Mi plus `husk.logs.writesPerDay`.
+    #[serde(skip_serializing)]
+    pub(crate) writes_per_day: Option<String>,
+    #[serde(skip_serializing)]
+    pub(crate) logs: LogsSection,
+    #[serde(skip_serializing)]
+    pub(crate) cluster: ClusterSection,
 }
 
-impl AgentConfiguration {
+impl Configuration {
     /// Reads and validates a configuration file.
     ///
     /// # Errors
     /// Fails if the file cannot be read or is invalid. The message names the line or the field.
     pub fn read(path: &Path) -> Result<Self, ConfigurationError> {
-        Self::read_with_warnings(path).map(|(configuration, _)| configuration)
-    }
-
-    /// Like [`read`](Self::read), and also returns warnings about the file's syntax and about fields without effect.
-    pub fn read_with_warnings(path: &Path) -> Result<(Self, Vec<String>), ConfigurationError> {
-        Self::decode_file(path, &read_text(path)?)
-    }
-
-    fn decode_file(path: &Path, text: &str) -> Result<(Self, Vec<String>), ConfigurationError> {
-        let wrong = |message| ConfigurationError::Wrong { path: path.to_owned(), message };
-        let (configuration, warnings) = Self::decode(text).map_err(|error| wrong(error.to_string()))?;
-        Ok((configuration, warnings.iter().map(|warning| format!("{}: {warning}", path.display())).collect()))
+        parse_file(path, Self::from_yaml)
     }
 
     /// Parses and validates the text of a configuration file.
     pub fn from_yaml(text: &str) -> Result<Self, InvalidConfiguration> {
-        Self::decode(text).map(|(configuration, _)| configuration)
+        let mut settings = Settings::parse(text)?;
+        let (audience, ignored) = kubelet_only::remove(settings.json_mut());
+
+        let mut configuration: Self = settings.decode()?;
+        configuration.default_zero_durations(audience);
+        configuration.check().map_err(InvalidConfiguration::Value)?;
+
+        configuration.warnings = settings.warnings().to_vec();
+        if !ignored.is_empty() {
+            configuration.warnings.push(format!("these kubelet fields have no effect in Husk: {}", ignored.join(", ")));
+        }
+        Ok(configuration)
     }
 
-    fn decode(text: &str) -> Result<(Self, Vec<String>), InvalidConfiguration> {
-        let mut settings = husk_api::Settings::parse(text)?;
-        let cluster = ClusterSettings::decode(&settings);
-        let log_policy = logs::decode(&settings);
-        let writes_per_day = writes::decode(&settings);
-        let fuel_counter = fuel_counter::decode(&settings);
-        if let Some(husk) = settings.json_mut().get_mut("husk").and_then(Value::as_object_mut) {
-            husk.retain(|field, _| !["cluster", "logs", "fuelCounter", "writesPerDay"].contains(&field.as_str()));
+    /// Returns the warnings about the file's syntax and about fields without effect.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// Returns the agent's options, except for the cluster to join.
+    pub fn daemon_options(&self) -> DaemonOptions {
+        DaemonOptions {
+            network: self.network(),
+            // Validated when the configuration was parsed.
+            logs: self.husk.logs.policy().unwrap_or_default(),
+            writes_per_day: self.writes_per_day().unwrap_or_default(),
+            fuel_counter: self.fuel_counter(),
+            #[cfg(feature = "cluster")]
+            cluster: None,
         }
-        let peripheral_settings = peripherals::PeripheralSettings::parse(text)?;
-        peripherals::remove(&mut settings);
-        let mut ignored = kubelet_only::remove(settings.json_mut());
-        let mut read: Self = settings.decode()?;
-        cluster?;
-        log_policy?;
-        fuel_counter?;
-        writes_per_day?;
-        read.default_zero_durations(!ignored.is_empty());
-        ignored.retain(|field| !cluster::KUBELET_FIELDS.contains(&field.as_str()));
-        read.check().map_err(InvalidConfiguration::Value)?;
-        peripheral_settings.check_against(&read.husk.devices)?;
-        let mut warnings = settings.warnings().to_vec();
-        if !ignored.is_empty() {
-            warnings.push(format!("these kubelet fields have no effect in Husk: {}", ignored.join(", ")));
+    }
+
+    /// Returns the code that counts the fuel of guests.
+    pub fn fuel_counter(&self) -> FuelCounter {
+        match self.husk.fuel_counter {
+            None | Some(Counter::Husk) => FuelCounter::Husk,
+            Some(Counter::Wasmtime) => FuelCounter::Wasmtime,
         }
-        Ok((read, warnings))
     }
 
     /// Returns the enabled feature gates, and warnings about settings that have no effect.
@@ -480,11 +440,17 @@ impl AgentConfiguration {
         };
         let mut names = differing("", &before, &after);
         names.extend(differing("husk.", &own.0, &own.1));
-        names
-            .into_iter()
-            .map(|name| (RELOADABLE_FIELDS.contains(&name.as_str()), name))
-            .map(|(now, name)| (name, now))
-            .collect()
+
+        // These are compared by their effect, and are not serialized.
+        let others = [
+            ("cluster settings", self.cluster() != other.cluster()),
+            ("husk.logs", self.husk.logs.policy() != other.husk.logs.policy()),
+            ("husk.fuelCounter", self.fuel_counter() != other.fuel_counter()),
+            ("husk.writesPerDay", self.writes_per_day() != other.writes_per_day()),
+            ("serial line settings, pin settings or CAN buses", !self.husk.devices.has_options_of(&other.husk.devices)),
+        ];
+        names.extend(others.into_iter().filter(|(_, differs)| *differs).map(|(name, _)| name.to_owned()));
+        names.into_iter().map(|name| (name.clone(), RELOADABLE_FIELDS.contains(&name.as_str()))).collect()
     }
 
     /// Copies from `other` the fields that take effect without a restart, and leaves the rest unchanged.
@@ -534,12 +500,6 @@ impl AgentConfiguration {
             memory: configured.and_then(|bytes| u64::try_from(bytes.value()).ok()).unwrap_or_else(own),
             time: self.husk.compile_timeout.map_or(COMPILE_TIME, |span| span.0),
         }
-    }
-
-    /// Returns the node's peripherals, without opening any. This type holds neither CAN buses, nor the bias and
-    /// debouncing of pins, nor line settings, so serial ports use 8N1.
-    pub fn devices(&self) -> Peripherals {
-        peripherals::PeripheralSettings::default().peripherals(self)
     }
 
     /// Returns the settings for pulling images from registries.

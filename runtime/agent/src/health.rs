@@ -1,12 +1,12 @@
 //! The agent's health checks, which back `/livez` and `/readyz`.
 
+use std::future::ready;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use husk_apiserver::Check;
-use husk_core::event::EventKind;
 use husk_node::host::clock::Clock;
 use husk_node::volumes::is_read_only;
 use husk_store::{Batch, CommitError, DiskError, Store};
@@ -40,6 +40,12 @@ struct WriteFailure {
     last_attempt: Instant,
 }
 
+impl WriteFailure {
+    fn new(reason: impl ToString) -> Self {
+        Self { reason: reason.to_string(), is_full: false, last_attempt: Instant::now() }
+    }
+}
+
 /// The mutable health state of the agent.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
@@ -54,7 +60,7 @@ impl StoreHealth {
     /// Records a failed write.
     pub(crate) fn record_failure(&self, error: &DiskError) {
         let was_full = self.is_full();
-        self.set(Some(error.to_string()), error.is_full());
+        self.set(Some(WriteFailure { is_full: error.is_full(), ..WriteFailure::new(error) }));
         if error.is_full() && !was_full {
             self.disk_filled.notify_one();
         }
@@ -65,8 +71,7 @@ impl StoreHealth {
         self.failure().is_some_and(|failure| failure.is_full)
     }
 
-    fn set(&self, reason: Option<String>, is_full: bool) {
-        let failure = reason.map(|reason| WriteFailure { reason, is_full, last_attempt: Instant::now() });
+    fn set(&self, failure: Option<WriteFailure>) {
         *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = failure;
     }
 
@@ -74,12 +79,12 @@ impl StoreHealth {
     /// written.
     pub(crate) fn take_event(&self, data_dir: &Path) -> Option<NodeEvent> {
         if self.failure().is_none() && is_read_only(data_dir).unwrap_or(false) {
-            self.set(Some(format!("{}: {}", data_dir.display(), rustix::io::Errno::ROFS)), false);
+            self.set(Some(WriteFailure::new(format!("{}: {}", data_dir.display(), rustix::io::Errno::ROFS))));
         }
         let failure = self.failure();
         let was_reported = self.is_reported.swap(failure.is_some(), Ordering::Relaxed);
         let WriteFailure { reason, .. } = failure.filter(|_| !was_reported)?;
-        Some((EventKind::Warning, "StateNotWritten", reason))
+        Some(NodeEvent::warning("StateNotWritten", reason))
     }
 
     fn failure(&self) -> Option<WriteFailure> {
@@ -90,77 +95,68 @@ impl StoreHealth {
 impl Health {
     /// Returns the health checks. They hold weak references, because they may outlive the store and the node.
     pub(crate) fn checks(self: &Arc<Self>, node: &Arc<LocalNode>, store: &Arc<Store>, clock: Clock) -> Vec<Check> {
-        let (node, store) = (Arc::downgrade(node), Arc::downgrade(store));
-        let (health, restore_health, shutdown_health) = (self.clone(), self.clone(), self.clone());
+        let node = Arc::downgrade(node);
         let supervisor = Supervisor::current().unwrap_or_default();
-        vec![
-            Check {
-                name: "syncloop",
-                is_vital: true,
-                look: Box::new(move || {
-                    let node = node.clone();
-                    let failed = supervisor.failed();
-                    Box::pin(async move {
-                        if !failed.is_empty() {
-                            return Err(format!("stalled loops: {}; restart the agent", failed.join(", ")));
-                        }
+        let sync_loop = Check::readiness("syncloop", move || check_loops(supervisor.failed(), node.clone()));
 
-                        let node = node.upgrade().ok_or("the node has ended")?;
-                        match tokio::time::timeout(RESPONSE_TIMEOUT, node.is_responsive()).await {
-                            Ok(true) => Ok(()),
-                            Ok(false) => Err("the node has ended".into()),
-                            Err(_) => {
-                                Err(format!("the node has not answered for {} seconds", RESPONSE_TIMEOUT.as_secs()))
-                            }
-                        }
-                    })
-                }),
-            },
-            Check {
-                name: "store",
-                is_vital: false,
-                look: Box::new(move || {
-                    let (health, store) = (health.clone(), store.clone());
-                    Box::pin(async move { health.check_store(store, clock).await })
-                }),
-            },
-            Check {
-                name: "restore",
-                is_vital: false,
-                look: Box::new(move || {
-                    let is_restored = restore_health.is_restored.load(Ordering::Relaxed);
-                    let reason = "pods of the previous run are being restored";
-                    Box::pin(async move { if is_restored { Ok(()) } else { Err(reason.into()) } })
-                }),
-            },
-            Check {
-                name: "shutdown",
-                is_vital: false,
-                look: Box::new(move || {
-                    let is_shutting_down = shutdown_health.is_shutting_down.load(Ordering::Relaxed);
-                    Box::pin(
-                        async move { if is_shutting_down { Err("the node is shutting down".into()) } else { Ok(()) } },
-                    )
-                }),
-            },
-        ]
+        let health = self.clone();
+        let store = Arc::downgrade(store);
+        let store = Check::readiness("store", move || {
+            let health = health.clone();
+            let store = store.clone();
+            async move { health.check_store(store, clock).await }
+        });
+
+        let health = self.clone();
+        let restore = Check::readiness("restore", move || {
+            ready(require(health.is_restored.load(Ordering::Relaxed), "pods of the previous run are being restored"))
+        });
+
+        let health = self.clone();
+        let shutdown = Check::readiness("shutdown", move || {
+            ready(require(!health.is_shutting_down.load(Ordering::Relaxed), "the node is shutting down"))
+        });
+
+        vec![sync_loop.also_for_liveness(), store, restore, shutdown]
     }
 
     /// Checks the store. After a failure it retries with a test write, so that the check passes as soon as the disk
     /// recovers.
     pub(crate) async fn check_store(&self, store: Weak<Store>, clock: Clock) -> Result<(), String> {
-        let Some(WriteFailure { reason, last_attempt: tried, .. }) = self.store.failure() else { return Ok(()) };
-        let Some(store) = store.upgrade().filter(|_| tried.elapsed() >= RETRY_INTERVAL) else { return Err(reason) };
+        let Some(WriteFailure { reason, last_attempt, .. }) = self.store.failure() else { return Ok(()) };
+        let Some(store) = store.upgrade().filter(|_| last_attempt.elapsed() >= RETRY_INTERVAL) else {
+            return Err(reason);
+        };
+
         let now = clock.now();
         let batch = Batch::new().fact(TEST_WRITE_KEY, now.as_nanos().to_le_bytes().to_vec());
-        let committed = husk_engine::task::spawn_blocking(move || store.commit(now, batch)).await;
-        let is_full = matches!(&committed, Ok(Err(CommitError::Disk(error))) if error.is_full());
-        let reason = match committed {
+        let failure = match husk_engine::task::spawn_blocking(move || store.commit(now, batch)).await {
             Ok(Ok(_)) => None,
-            Ok(Err(error)) => Some(error.to_string()),
-            Err(error) => Some(error.to_string()),
+            Ok(Err(error)) => {
+                let is_full = matches!(&error, CommitError::Disk(error) if error.is_full());
+                Some(WriteFailure { is_full, ..WriteFailure::new(error) })
+            }
+            Err(error) => Some(WriteFailure::new(error)),
         };
-        self.store.set(reason.clone(), is_full);
-        reason.map_or(Ok(()), Err)
+
+        self.store.set(failure.clone());
+        failure.map_or(Ok(()), |failure| Err(failure.reason))
     }
+}
+
+/// Checks that no supervised loop has stalled, and that the kubelet responds.
+async fn check_loops(stalled: Vec<&'static str>, node: Weak<LocalNode>) -> Result<(), String> {
+    if !stalled.is_empty() {
+        return Err(format!("stalled loops: {}; restart the agent", stalled.join(", ")));
+    }
+
+    let node = node.upgrade().ok_or("the node has ended")?;
+    match tokio::time::timeout(RESPONSE_TIMEOUT, node.is_responsive()).await {
+        Ok(is_responsive) => require(is_responsive, "the node has ended"),
+        Err(_) => Err(format!("the node has not answered for {} seconds", RESPONSE_TIMEOUT.as_secs())),
+    }
+}
+
+fn require(condition: bool, otherwise: &str) -> Result<(), String> {
+    if condition { Ok(()) } else { Err(otherwise.to_owned()) }
 }

@@ -48,7 +48,7 @@ cfg_if::cfg_if! {
         pub use compat::*;
         pub use config::ClusterSettings;
         pub use config::{
-            AgentConfiguration, ConfigurationError, CrashLoopBackOff, EgressDefault, HuskConfiguration, InvalidConfiguration,
+            Configuration, ConfigurationError, CrashLoopBackOff, EgressDefault, HuskSettings, InvalidConfiguration,
             MemoryReservationPolicy, Metering, NetworkSettings, UserNamespaces,
         };
         pub use daemon::{Daemon, DaemonConfig, DaemonError, DaemonOptions, Reconfiguration};
@@ -65,8 +65,6 @@ pub mod internal {
     #[cfg(target_os = "linux")]
     pub use crate::backup::apply::is_restore_staged;
     pub use crate::backup_format::{BackupSummary, verify_backup};
-    #[cfg(target_os = "linux")]
-    pub use crate::config::peripherals::PeripheralSettings;
     #[cfg(target_os = "linux")]
     pub use crate::state::upkeep::protect_cluster_credentials;
 }

@@ -2,7 +2,6 @@
 
 use std::ops::Deref;
 
-use husk_node::net::NetworkConfig;
 use husk_node::{Kubelet, KubeletConfig, KubeletError, RestoredState};
 
 use crate::backend::Containers;
@@ -19,15 +18,6 @@ impl LocalNode {
     /// Starts a kubelet with the pods of its previous run, as [`Kubelet::restore`] does.
     pub fn restore(config: KubeletConfig, state: RestoredState) -> Result<Self, KubeletError> {
         Kubelet::restore(config, state).map(Self)
-    }
-
-    /// Starts a kubelet with the given network settings, as [`Kubelet::start_with`] does.
-    pub fn start_with(
-        config: KubeletConfig,
-        network: NetworkConfig,
-        state: Option<RestoredState>,
-    ) -> Result<Self, KubeletError> {
-        Kubelet::start_with(config, network, state).map(Self)
     }
 
     /// Returns the API server's backend for logs, `exec`, `attach` and port forwarding.

@@ -10,15 +10,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
-use husk_agent::internal::PeripheralSettings;
 use husk_agent::{
-    AgentConfiguration, BundlesConfig, ClusterSettings, Daemon, DaemonConfig, DaemonOptions, LocalNode,
-    StaticPodsConfig, default_data_dir, default_socket,
+    BundlesConfig, Configuration, Daemon, DaemonConfig, LocalNode, StaticPodsConfig, default_data_dir, default_socket,
 };
-use husk_engine::FuelCounter;
 use husk_images::bundle::trusted_keys;
 use husk_images::{CAN_PULL, ImageTable, ImagesConfig};
-use husk_node::container::log_store::LogPolicy;
 use husk_node::{KubeletConfig, MemoryReferences, check_open_files};
 use husk_util::internal::Supervisor;
 use sd_notify::NotifyState;
@@ -82,29 +78,6 @@ enum LogFormat {
     Json,
 }
 
-/// The settings outside `AgentConfiguration`. Changing one needs a restart.
-struct FixedSettings {
-    cluster: Option<ClusterSettings>,
-    logs: Option<LogPolicy>,
-    counter: Option<FuelCounter>,
-    writes: Option<u64>,
-    lines: Option<PeripheralSettings>,
-}
-
-impl FixedSettings {
-    /// Returns the names of the settings in which `other` differs.
-    fn differences(&self, other: &Self) -> impl Iterator<Item = &'static str> {
-        let settings = [
-            ("cluster settings", self.cluster != other.cluster),
-            ("husk.logs", self.logs != other.logs),
-            ("husk.fuelCounter", self.counter != other.counter),
-            ("husk.writesPerDay", self.writes != other.writes),
-            ("serial line settings, pin settings or CAN buses", self.lines != other.lines),
-        ];
-        settings.into_iter().filter_map(|(name, differs)| differs.then_some(name))
-    }
-}
-
 impl Agent {
     /// Runs the agent until it receives SIGTERM or SIGINT.
     pub(crate) fn run(self) -> Result<ExitCode> {
@@ -125,15 +98,11 @@ impl Agent {
         result
     }
 
-    fn read_config_file(&self) -> Result<AgentConfiguration> {
-        Ok(match &self.config {
-            Some(path) => {
-                let (file, warnings) = AgentConfiguration::read_with_warnings(path)?;
-                warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-                file
-            }
-            None => AgentConfiguration::default(),
-        })
+    fn read_config_file(&self) -> Result<Configuration> {
+        let Some(path) = &self.config else { return Ok(Configuration::default()) };
+        let file = Configuration::read(path)?;
+        file.warnings().iter().for_each(|warning| tracing::warn!("{}: {warning}", path.display()));
+        Ok(file)
     }
 
     fn init_logging(&self) {
@@ -150,7 +119,7 @@ impl Agent {
     }
 
     /// Merges the flags, the configuration file and the defaults, in that order of precedence.
-    fn daemon_config(&self, file: &AgentConfiguration) -> Result<DaemonConfig> {
+    fn daemon_config(&self, file: &Configuration) -> Result<DaemonConfig> {
         let husk_config = &file.husk;
         let data_dir = self.data_dir.clone().or_else(|| husk_config.data_dir.clone()).unwrap_or_else(default_data_dir);
         let data_dir =
@@ -159,7 +128,7 @@ impl Agent {
         // A host name from DHCP may change, but the cluster knows the node by the name in its certificate.
         #[cfg(feature = "cluster")]
         let node_name = node_name.or_else(|| {
-            let settings = self.cluster.settings(self.config.as_deref(), file).ok()?;
+            let settings = self.cluster.settings(file).ok()?;
             husk_agent::internal::protect_cluster_credentials(&data_dir);
             crate::join::certified_name(&crate::join::join_config(&settings, &data_dir))
         });
@@ -181,7 +150,7 @@ impl Agent {
                 cache_dir: Some(husk_config.cache_dir.clone().unwrap_or_else(|| data_dir.join("modules"))),
                 images: ImageTable::new(images),
                 images_config: images_config(file),
-                devices: PeripheralSettings::read(self.config.as_deref())?.peripherals(file),
+                devices: husk_config.devices.peripherals(),
                 references: Arc::new(MemoryReferences::default()),
                 node_name: node_name.unwrap_or_else(default_node_name),
                 limits: file.limits(),
@@ -199,7 +168,7 @@ impl Agent {
         })
     }
 
-    async fn serve(&self, mut file: AgentConfiguration, config: DaemonConfig) -> Result<ExitCode> {
+    async fn serve(&self, mut file: Configuration, config: DaemonConfig) -> Result<ExitCode> {
         let mut terminate = signal(SignalKind::terminate()).context("cannot install signal handler")?;
         let mut interrupt = signal(SignalKind::interrupt()).context("cannot install signal handler")?;
         let mut hang_up = signal(SignalKind::hangup()).context("cannot install signal handler")?;
@@ -210,7 +179,6 @@ impl Agent {
         if let Some(path) = &self.config {
             daemon.set_config_file(path.clone());
         }
-        let initial = self.fixed_settings();
         tracing::info!(socket = %socket.display(), "ready");
         notify_systemd(NotifyState::Ready);
         tokio::spawn(feed_watchdog(Arc::downgrade(daemon.node()), supervisor));
@@ -218,7 +186,7 @@ impl Agent {
             tokio::select! {
                 _ = terminate.recv() => break None,
                 _ = interrupt.recv() => break None,
-                _ = hang_up.recv() => self.reload(&mut file, &initial, &mut daemon),
+                _ = hang_up.recv() => self.reload(&mut file, &mut daemon),
                 cause = daemon.task_exited() => break Some(cause),
             }
         };
@@ -243,71 +211,33 @@ impl Agent {
     }
 
     #[cfg(feature = "cluster")]
-    async fn start(&self, file: &AgentConfiguration, config: DaemonConfig) -> Result<Daemon> {
-        let settings = self.cluster.settings(self.config.as_deref(), file)?;
+    async fn start(&self, file: &Configuration, config: DaemonConfig) -> Result<Daemon> {
+        let settings = self.cluster.settings(file)?;
         let mut join = crate::join::join_config(&settings, &config.node.data_dir);
         join.node_name = config.node.node_name.clone();
-        let mut options = self.daemon_options(file)?;
+        let mut options = file.daemon_options();
         options.network.node_ip = settings.node_ip.first().copied();
         options.cluster = Some(husk_agent::ClusterConfig::new(join, settings));
         Ok(Daemon::start_with_options(config, options).await?)
     }
 
     #[cfg(not(feature = "cluster"))]
-    async fn start(&self, file: &AgentConfiguration, config: DaemonConfig) -> Result<Daemon> {
-        if self.cluster_settings().is_some_and(|it| it.kubeconfig.is_some() || it.bootstrap_kubeconfig.is_some()) {
+    async fn start(&self, file: &Configuration, config: DaemonConfig) -> Result<Daemon> {
+        let cluster = file.cluster();
+        if cluster.kubeconfig.is_some() || cluster.bootstrap_kubeconfig.is_some() {
             tracing::warn!("husk.cluster is ignored: this build of husk cannot join a cluster");
         }
-        Ok(Daemon::start_with_options(config, self.daemon_options(file)?).await?)
-    }
-
-    fn daemon_options(&self, file: &AgentConfiguration) -> Result<DaemonOptions> {
-        let mut options = DaemonOptions::default();
-        (options.network, options.logs) = (file.network(), self.log_policy()?);
-        options.writes_per_day = self.writes_per_day()?;
-        options.fuel_counter = self.fuel_counter()?;
-        Ok(options)
-    }
-
-    /// Returns the settings under `husk.logs` in the configuration file.
-    fn log_policy(&self) -> Result<LogPolicy> {
-        Ok(self.config.as_deref().map(AgentConfiguration::read_log_policy).transpose()?.unwrap_or_default())
-    }
-
-    /// Returns `husk.writesPerDay` in the configuration file.
-    fn writes_per_day(&self) -> Result<Option<u64>> {
-        Ok(self.config.as_deref().map(AgentConfiguration::read_writes_per_day).transpose()?.flatten())
-    }
-
-    /// Returns `husk.fuelCounter` in the configuration file.
-    fn fuel_counter(&self) -> Result<FuelCounter> {
-        Ok(self.config.as_deref().map(AgentConfiguration::read_fuel_counter).transpose()?.unwrap_or_default())
-    }
-
-    /// Returns the cluster settings in the configuration file, without the flags.
-    fn cluster_settings(&self) -> Option<ClusterSettings> {
-        ClusterSettings::read(self.config.as_ref()?).ok()
-    }
-
-    fn fixed_settings(&self) -> FixedSettings {
-        FixedSettings {
-            cluster: self.cluster_settings(),
-            logs: self.log_policy().ok(),
-            counter: self.fuel_counter().ok(),
-            writes: self.writes_per_day().ok().flatten(),
-            lines: PeripheralSettings::read(self.config.as_deref()).ok(),
-        }
+        Ok(Daemon::start_with_options(config, file.daemon_options()).await?)
     }
 
     /// Reloads the configuration and rescans the static pod directory.
-    fn reload(&self, file: &mut AgentConfiguration, initial: &FixedSettings, daemon: &mut Daemon) {
+    fn reload(&self, file: &mut Configuration, daemon: &mut Daemon) {
         daemon.rescan();
         let (new, config) = match self.read_config_file().and_then(|new| Ok((self.daemon_config(&new)?, new))) {
             Ok((config, new)) => (new, config),
             Err(error) => return tracing::error!("reload failed, keeping the current configuration: {error:#}"),
         };
-        let mut differences = file.differences(&new);
-        differences.extend(initial.differences(&self.fixed_settings()).map(|field| (field.into(), false)));
+        let differences = file.differences(&new);
         for (field, takes_effect) in &differences {
             match takes_effect {
                 true => tracing::info!(field, "configuration field changed and applied"),
@@ -325,7 +255,7 @@ impl Agent {
 }
 
 /// Returns the image sources, together with the compile and pull worker commands.
-fn images_config(file: &AgentConfiguration) -> ImagesConfig {
+fn images_config(file: &Configuration) -> ImagesConfig {
     let mut config = ImagesConfig { compiler: compile::compiler(file), ..file.images() };
     if !CAN_PULL && !file.husk.registries.is_empty() {
         tracing::warn!("husk.registries is ignored: this build of husk has no registry support");

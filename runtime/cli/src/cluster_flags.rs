@@ -1,11 +1,11 @@
 //! The flags of `husk agent` for a node in a cluster. They have the kubelet's names.
 
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
-use husk_agent::{AgentConfiguration, ClusterSettings};
+use husk_agent::{ClusterSettings, Configuration};
 use husk_api::k8s::Taint;
 
 /// A key and a value, or `None` for an empty item.
@@ -45,9 +45,9 @@ pub(crate) struct ClusterFlags {
 }
 
 impl ClusterFlags {
-    /// Merges the flags and the configuration file at `path`, whose other fields are in `file`.
-    pub(crate) fn settings(&self, path: Option<&Path>, file: &AgentConfiguration) -> Result<ClusterSettings> {
-        let mut settings = path.map(ClusterSettings::read).transpose()?.unwrap_or_default();
+    /// Merges the flags and the configuration file.
+    pub(crate) fn settings(&self, file: &Configuration) -> Result<ClusterSettings> {
+        let mut settings = file.cluster();
         settings.kubeconfig = self.kubeconfig.clone().or(settings.kubeconfig);
         settings.bootstrap_kubeconfig = self.bootstrap_kubeconfig.clone().or(settings.bootstrap_kubeconfig);
         settings.node_labels.extend(self.node_labels.iter().flatten().cloned());

@@ -5,19 +5,19 @@
 
 use clap::ValueEnum;
 #[cfg(target_os = "linux")]
-use husk_agent::AgentConfiguration;
+use husk_agent::Configuration;
 #[cfg(target_os = "linux")]
 use husk_engine::Compiler;
 use husk_engine::Metering;
 
 /// First argument with which the agent starts the compiler process.
 #[cfg(feature = "compile")]
-pub(crate) const WORKER_SUBCOMMAND: &str = "compile-as-told";
+pub(crate) const WORKER_SUBCOMMAND: &str = "compile-worker";
 
 /// Returns the compiler process for a configuration. Returns `None` if this binary cannot re-execute itself, in which
 /// case modules are compiled in process.
 #[cfg(all(target_os = "linux", feature = "compile"))]
-pub(crate) fn compiler(configuration: &AgentConfiguration) -> Option<Compiler> {
+pub(crate) fn compiler(configuration: &Configuration) -> Option<Compiler> {
     /// Path of the running binary. It stays valid even if the file has been replaced.
     const SELF_EXE: &str = "/proc/self/exe";
     std::path::Path::new(SELF_EXE)
@@ -27,7 +27,7 @@ pub(crate) fn compiler(configuration: &AgentConfiguration) -> Option<Compiler> {
 
 /// Returns the program `husk-compiler`, if it is installed beside this binary.
 #[cfg(all(target_os = "linux", not(feature = "compile")))]
-pub(crate) fn compiler(configuration: &AgentConfiguration) -> Option<Compiler> {
+pub(crate) fn compiler(configuration: &Configuration) -> Option<Compiler> {
     husk_engine::internal::installed_compiler().map(|program| configuration.compiler(program, Vec::new()))
 }
 
@@ -72,13 +72,13 @@ pub(crate) use self::cross::Compile;
 
 #[cfg(feature = "cross")]
 mod cross {
-    use std::fs;
     use std::path::PathBuf;
     use std::process::ExitCode;
 
     use anyhow::{Context, Result, anyhow, bail};
     use clap::Args;
     use husk_engine::{ENGINE_VERSION, Target, cross_compile, cross_compile_with_husk_fuel};
+    use husk_util::internal::{Durability, FileMode, Replacement, parent_dir};
 
     use super::{Counter, Meter};
     use crate::out::out;
@@ -120,13 +120,10 @@ mod cross {
             if output == *module {
                 bail!("{}: the output would overwrite the module; choose another --output", output.display());
             }
-            // Write the file atomically.
-            let dir = output.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(".".as_ref());
-            let mut new = tempfile::NamedTempFile::new_in(dir).with_context(|| format!("{}", dir.display()))?;
-            std::io::Write::write_all(&mut new, &code).with_context(|| format!("{}", output.display()))?;
-            let mode = std::os::unix::fs::PermissionsExt::from_mode(0o644);
-            fs::set_permissions(new.path(), mode).with_context(|| format!("{}", output.display()))?;
-            new.persist(&output).with_context(|| format!("{}", output.display()))?;
+            let replacement = Replacement::new(&output, FileMode::Exact(0o644), Durability::Volatile);
+            let staged = replacement.stage(&mut |mut file| std::io::Write::write_all(&mut file, &code));
+            let staged = staged.with_context(|| parent_dir(&output).display().to_string())?;
+            staged.commit().with_context(|| output.display().to_string())?;
             let kib = code.len().div_ceil(1024);
             out(format_args!("{}: {kib} KiB of code for {target}, engine {ENGINE_VERSION}", output.display()));
             Ok(ExitCode::SUCCESS)

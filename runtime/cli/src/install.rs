@@ -4,12 +4,14 @@ mod service_user;
 
 use std::fmt::Write as _;
 use std::fs;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use husk_agent::AgentConfiguration;
+use husk_agent::Configuration;
+use husk_util::internal::{Durability, FileMode, Replacement};
 
 use self::service_user::ServiceUser;
 use crate::out::out;
@@ -70,8 +72,7 @@ impl Install {
         if let Some(user) = &user {
             // The user comes first, because a unit without it would fail at the next boot.
             let account = user.create(self.units.as_deref())?;
-            let settings = config.as_deref().map(AgentConfiguration::read_with_warnings).transpose()?;
-            let settings = settings.map(|(settings, _)| settings).unwrap_or_default();
+            let settings = config.as_deref().map(Configuration::read).transpose()?.unwrap_or_default();
             user.prepare_dirs(account, &settings)?;
             user.warn_about_access(&program, config.as_deref(), &settings);
         }
@@ -89,9 +90,12 @@ impl Install {
 
 /// Atomically writes a file, reports it and returns its path.
 fn write_file(dir: &Path, name: &str, text: &str) -> Result<PathBuf> {
-    let (path, new) = (dir.join(name), dir.join(format!(".{name}.new")));
-    fs::write(&new, text).with_context(|| format!("cannot write {}", new.display()))?;
-    fs::rename(&new, &path).with_context(|| format!("cannot write {}", path.display()))?;
+    let path = dir.join(name);
+    let new = dir.join(format!(".{name}.new"));
+    let replacement = Replacement::new(&path, FileMode::DEFAULT, Durability::Volatile).via(&new);
+    let staged = replacement.stage(&mut |mut file| file.write_all(text.as_bytes()));
+    let staged = staged.with_context(|| format!("cannot write {}", new.display()))?;
+    staged.commit().with_context(|| format!("cannot write {}", path.display()))?;
     out(format_args!("wrote {}", path.display()));
     Ok(path)
 }

@@ -81,11 +81,9 @@ pub(crate) struct Leave {
 
 impl Location {
     fn join_config(&self) -> Result<JoinConfig> {
-        let (configured, settings) = match &self.config {
-            Some(path) => (crate::config::read(path)?.husk.data_dir, ClusterSettings::read(path)?),
-            None => Default::default(),
-        };
-        Ok(join_config(&settings, &self.data_dir.clone().or(configured).unwrap_or_else(default_data_dir)))
+        let file = self.config.as_deref().map(crate::config::read).transpose()?.unwrap_or_default();
+        let data_dir = self.data_dir.clone().or_else(|| file.husk.data_dir.clone()).unwrap_or_else(default_data_dir);
+        Ok(join_config(&file.cluster(), &data_dir))
     }
 }
 

@@ -144,15 +144,15 @@ enum Subcommands {
     Client(client::ClientCommand),
     /// Internal: compile the module on standard input for an agent
     #[cfg(feature = "compile")]
-    #[command(name = compile::WORKER_SUBCOMMAND, hide = true)]
-    CompileAsTold {
+    #[command(name = compile::WORKER_SUBCOMMAND, alias = "compile-as-told", hide = true)]
+    CompileWorker {
         /// Compilation limits, encoded as one argument
         bounds: String,
     },
     /// Internal: pull the image described on standard input for an agent
-    #[command(name = pull::WORKER_SUBCOMMAND, hide = true)]
+    #[command(name = pull::WORKER_SUBCOMMAND, alias = "pull-as-told", hide = true)]
     #[cfg(feature = "pull")]
-    PullAsTold,
+    PullWorker,
     /// Internal: perform one step of a system update on a board
     #[command(name = husk_update::WORKER_SUBCOMMAND, hide = true)]
     #[cfg(target_os = "linux")]
@@ -322,9 +322,9 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         #[cfg(feature = "cross")]
         Subcommands::Compile(compile) => compile.run(),
         #[cfg(feature = "compile")]
-        Subcommands::CompileAsTold { bounds } => Ok(husk_engine::run_compile_worker(&bounds)),
+        Subcommands::CompileWorker { bounds } => Ok(husk_engine::run_compile_worker(&bounds)),
         #[cfg(feature = "pull")]
-        Subcommands::PullAsTold => Ok(husk_images::run_pull_worker()),
+        Subcommands::PullWorker => Ok(husk_images::run_pull_worker()),
         #[cfg(target_os = "linux")]
         Subcommands::UpdateWorker { operation } => Ok(husk_init::run_update_worker(&operation)),
         #[cfg(feature = "tools")]

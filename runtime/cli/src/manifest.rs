@@ -190,7 +190,7 @@ impl Manifests {
             Ok(pods) => pods,
             Err(message) => return self.errors.push(entry.written.problem(&file, "spec.replicas", message)),
         };
-        let base = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let base = husk_util::internal::parent_dir(path);
         let (source, template) = (Arc::new(entry.written), template_path(entry.kind));
         for mut pod in pods {
             fill_metadata(&mut pod);

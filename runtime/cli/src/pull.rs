@@ -6,7 +6,7 @@ use std::path::Path;
 use husk_images::Puller;
 
 /// First argument with which the pull worker is started.
-pub(crate) const WORKER_SUBCOMMAND: &str = "pull-as-told";
+pub(crate) const WORKER_SUBCOMMAND: &str = "pull-worker";
 
 /// Path of the running binary. It stays valid even if the file has been replaced.
 const SELF_EXE: &str = "/proc/self/exe";

@@ -15,14 +15,14 @@ use crate::wifi::Wifi;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub(crate) struct Board {
-    /// Hostname. Also the node name, unless the agent's configuration sets one.
+    /// Hostname. Also the node name, unless the agent's configuration sets one. Default: a generated name.
     pub(crate) hostname: Option<String>,
     pub(crate) data: Data,
     pub(crate) network: Option<Network>,
     pub(crate) wifi: Option<Wifi>,
     pub(crate) time: Option<Time>,
     watchdog: Option<Watchdog>,
-    /// The join files that are accepted from USB drives.
+    /// The join files that are accepted from USB drives. Default: `Unused`.
     pub(crate) usb_join: Option<UsbJoin>,
     pub(crate) update: Option<crate::update::Settings>,
 }
@@ -31,10 +31,11 @@ pub(crate) struct Board {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub(crate) struct Data {
-    /// A device path, or `LABEL=name` for ext4.
+    /// A device path, or `LABEL=name` for ext4. Default: `LABEL=husk-data`.
     pub(crate) device: String,
+    /// Type of the file system. Default: `ext4`.
     pub(crate) file_system: String,
-    /// Seconds to wait for the partition before continuing without it. An SD card may take a while to appear.
+    /// Seconds to wait for the partition before continuing without it. Default: `60`.
     pub(crate) wait_seconds: u64,
 }
 
@@ -48,11 +49,12 @@ impl Default for Data {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub(crate) struct Watchdog {
+    /// Path of the watchdog. Default: `/dev/watchdog`.
     pub(crate) device: PathBuf,
-    /// Seconds after which the hardware resets the board if the kernel or init hangs.
+    /// Seconds after which the hardware resets the board if the kernel or init hangs. Default: `15`.
     pub(crate) timeout_seconds: u32,
     /// Seconds after which init reboots the board if the agent is not healthy or the data partition is unusable. 0
-    /// disables this.
+    /// disables this. Default: `600`.
     pub(crate) reboot_after_seconds: u32,
 }
 

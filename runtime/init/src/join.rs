@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use husk_agent::AgentConfiguration;
+use husk_agent::Configuration;
 use husk_images::bundle::pods_dir;
 use serde::Deserialize;
 
@@ -53,7 +53,7 @@ pub(crate) fn from_data_partition(config: &Path) {
 ///
 /// Its owner relies on USB drives needing a signature, which a join file does not have.
 fn is_standalone(config: &Path, data_dir: &Path) -> bool {
-    let Ok(config) = AgentConfiguration::read(config) else { return true };
+    let Ok(config) = Configuration::read(config) else { return true };
     let has_files = |dir: &Path| {
         let mut entries = fs::read_dir(dir).into_iter().flatten().flatten();
         entries.any(|entry| !entry.file_name().to_string_lossy().starts_with('.'))

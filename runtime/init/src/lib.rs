@@ -36,7 +36,7 @@ mod wifi;
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 
-use husk_agent::AgentConfiguration;
+use husk_agent::Configuration;
 
 use self::board::Board;
 use self::logging::log;
@@ -108,10 +108,13 @@ pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
 /// would start, and the board could not be repaired.
 fn config() -> PathBuf {
     let custom = Path::new(DATA).join("config.yaml");
-    match custom.exists().then(|| AgentConfiguration::read(&custom)) {
+    match custom.exists().then(|| Configuration::read(&custom)) {
         Some(Ok(_)) => return custom,
         Some(Err(error)) => log(format_args!("{error}; falling back to {CONFIG}")),
         None => {}
     }
     CONFIG.into()
 }
+
+#[cfg(test)]
+mod reference_tests;

@@ -1,8 +1,10 @@
 //! The board's `/etc/resolv.conf`, through which the agent resolves names for pods and for image pulls.
 
+use std::io;
 use std::net::IpAddr;
 use std::path::Path;
-use std::{fs, io};
+
+use husk_util::internal::{Durability, FileMode, Replacement};
 
 pub(crate) const PATH: &str = "/etc/resolv.conf";
 
@@ -62,9 +64,8 @@ impl ResolvConf {
 
     /// Replaces the file atomically, because the agent may read it at any time.
     pub(crate) fn write(&self, path: &Path) -> io::Result<()> {
-        let new = path.with_extension("new");
-        fs::write(&new, self.text())?;
-        fs::rename(new, path)
+        let replacement = Replacement::new(path, FileMode::DEFAULT, Durability::Volatile);
+        replacement.via(path.with_extension("new")).write(self.text().as_bytes())
     }
 }
 
@@ -116,6 +117,6 @@ mod tests {
         let path = dir.path().join("resolv.conf");
         settings(&["10.0.0.1"], &["lan"]).write(&path).expect("written");
         ResolvConf::default().write(&path).expect("written");
-        assert_eq!(fs::read_to_string(&path).expect("a file"), "");
+        assert_eq!(std::fs::read_to_string(&path).expect("a file"), "");
     }
 }

@@ -30,9 +30,9 @@ const HOLD_OFF: Duration = Duration::from_secs(3600);
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub(crate) struct Time {
-    /// Names or addresses of NTP servers, each with an optional port. If set, they replace those of a DHCP lease.
+    /// Names or addresses of NTP servers, each with an optional port. Default: those of the DHCP lease.
     servers: Vec<String>,
-    /// Seconds after boot for which CronJobs wait while the time is unknown.
+    /// Seconds after boot for which CronJobs wait while the time is unknown. Default: `120`.
     wait_seconds: u64,
 }
 

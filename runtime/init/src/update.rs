@@ -30,9 +30,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub(crate) struct Settings {
-    /// Seconds after its start by which a system on trial must be healthy.
+    /// Seconds after its start by which a system on trial must be healthy. Default: `600`.
     trial_seconds: u32,
-    /// Seconds for which it must stay healthy before it is committed.
+    /// Seconds for which a system on trial must stay healthy before it is committed. Default: `30`.
     settle_seconds: u32,
 }
 

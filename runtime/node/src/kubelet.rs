@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 
 use crate::checkpoint::RestoredState;
 use crate::config::{KubeletConfig, KubeletOptions};
-use crate::container::log_store::{LogPolicy, LogStore};
+use crate::container::log_store::LogStore;
 use crate::container::logs::Logs;
 use crate::driver::{Command, Driver, DriverDeps};
 use crate::host::clock::Clock;
@@ -113,37 +113,17 @@ impl Kubelet {
     /// Starts a kubelet on the current runtime. Dropping the handle stops the kubelet and its containers;
     /// [`shutdown`](Self::shutdown) also waits for them to stop.
     pub fn start(config: KubeletConfig) -> Result<Self, KubeletError> {
-        Self::start_with(config, NetworkConfig::default(), None)
+        Self::start_with_options(config, NetworkConfig::default(), None, KubeletOptions::default())
     }
 
     /// Starts a kubelet that restores the pods of the previous run. Their state is kept when the kubelet stops, so that
     /// the next run can resume them.
     pub fn restore(config: KubeletConfig, restored: RestoredState) -> Result<Self, KubeletError> {
-        Self::start_with(config, NetworkConfig::default(), Some(restored))
+        Self::start_with_options(config, NetworkConfig::default(), Some(restored), KubeletOptions::default())
     }
 
-    /// Like [`start`](Self::start) or [`restore`](Self::restore), with the given network settings.
-    pub fn start_with(
-        config: KubeletConfig,
-        network: NetworkConfig,
-        restored: Option<RestoredState>,
-    ) -> Result<Self, KubeletError> {
-        Self::start_with_logs(config, network, restored, LogPolicy::default())
-    }
-
-    /// Like [`start_with`](Self::start_with), with the given limits for saved logs. A kubelet without a restored state
-    /// saves no logs.
-    pub fn start_with_logs(
-        config: KubeletConfig,
-        network: NetworkConfig,
-        restored: Option<RestoredState>,
-        log_policy: LogPolicy,
-    ) -> Result<Self, KubeletError> {
-        let options = KubeletOptions { logs: log_policy, ..KubeletOptions::default() };
-        Self::start_with_options(config, network, restored, options)
-    }
-
-    /// Like [`start_with`](Self::start_with), with the given options.
+    /// Like [`start`](Self::start) or [`restore`](Self::restore), with the given network settings and options. A kubelet
+    /// without a restored state saves no logs.
     pub fn start_with_options(
         config: KubeletConfig,
         network: NetworkConfig,

@@ -58,11 +58,6 @@ cfg_if::cfg_if! {
 #[doc(hidden)]
 pub mod internal {
     pub use crate::container::stop_signals::{PodStopSignals, stop_signals};
-    pub use crate::host::peripherals::can::{CanSettings, InvalidCanSetting};
-    pub use crate::host::peripherals::line::{InvalidLineSetting, LineSettings};
-    pub use crate::host::peripherals::linux::can::can_peripheral;
-    pub use crate::host::peripherals::linux::peripheral_with_settings;
-    pub use crate::host::peripherals::pin::{InvalidPinSetting, PinSettings};
     pub use crate::kubelet::engine;
     pub use crate::pod::job::JOB_NAME_LABEL;
     pub use crate::write_budget::{WriteBudget, WriteClass, WriteSource};

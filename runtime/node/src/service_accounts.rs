@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use husk_engine::Mount;
+use husk_util::internal::{Durability, FileMode, Replacement};
 use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection};
 
 use crate::references::References;
@@ -123,10 +124,8 @@ impl AccountDir {
                 _ if fs::read(&path).ok().as_deref() == content.map(str::as_bytes) => {}
                 None => fs::remove_file(path)?,
                 Some(content) => {
-                    let new = self.path.join("..new");
-                    fs::write(&new, content)?;
-                    fs::set_permissions(&new, Permissions::from_mode(0o644))?;
-                    fs::rename(new, path)?;
+                    let replacement = Replacement::new(&path, FileMode::Exact(0o644), Durability::Volatile);
+                    replacement.via(self.path.join("..new")).write(content.as_bytes())?;
                 }
             }
         }

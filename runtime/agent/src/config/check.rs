@@ -6,7 +6,7 @@ use husk_api::{Gate, Gates};
 use husk_core::quantity::Quantity;
 use husk_node::security::users::IDS_PER_POD;
 
-use super::AgentConfiguration;
+use super::Configuration;
 
 const API_VERSION: &str = "kubelet.config.k8s.io/v1beta1";
 const KIND: &str = "KubeletConfiguration";
@@ -14,9 +14,12 @@ const KIND: &str = "KubeletConfiguration";
 /// Memory that the compiler needs for the smallest module, in bytes.
 const MIN_COMPILE_MEMORY: i64 = 16 << 20;
 
-impl AgentConfiguration {
+impl Configuration {
     /// Checks the constraints that the types cannot express.
     pub(super) fn check(&self) -> Result<(), String> {
+        self.checked_cluster()?;
+        self.husk.logs.policy()?;
+        self.writes_per_day()?;
         for (field, actual, expected) in [("apiVersion", &self.api_version, API_VERSION), ("kind", &self.kind, KIND)] {
             if let Some(actual) = actual.as_ref().filter(|actual| *actual != expected) {
                 return Err(format!("{field}: `{actual}` is not supported: write {expected}, or leave it out"));

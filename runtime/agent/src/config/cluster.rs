@@ -9,31 +9,15 @@ use husk_api::duration::ConfigDuration;
 use husk_api::k8s::Taint;
 use husk_core::names::{is_label_value, is_qualified_name};
 use serde::Deserialize;
-use serde_json::Value;
 
-use super::{ConfigurationError, InvalidConfiguration, read_text};
-
-/// The kubelet's fields that take effect in a cluster.
-pub(super) const KUBELET_FIELDS: [&str; 11] = [
-    "address",
-    "authentication",
-    "nodeLeaseDurationSeconds",
-    "nodeStatusReportFrequency",
-    "port",
-    "providerID",
-    "registerWithTaints",
-    "rotateCertificates",
-    "serverTLSBootstrap",
-    "tlsCertFile",
-    "tlsPrivateKeyFile",
-];
+use super::Configuration;
 
 /// The labels in Kubernetes' own domains that a node may set, in addition to two subdomains.
 const NODE_LABELS: &str = "beta.kubernetes.io/arch beta.kubernetes.io/instance-type beta.kubernetes.io/os \
     failure-domain.beta.kubernetes.io/region failure-domain.beta.kubernetes.io/zone kubernetes.io/arch \
     kubernetes.io/hostname kubernetes.io/os topology.kubernetes.io/region topology.kubernetes.io/zone";
 
-/// How the agent joins a cluster and presents itself to it. `docs/cluster.md` describes the fields.
+/// How the agent joins a cluster and presents itself to it.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct ClusterSettings {
@@ -75,90 +59,69 @@ pub struct ClusterSettings {
     pub relay_ca_file: Option<PathBuf>,
 }
 
-/// The relevant part of the configuration file. `AgentConfiguration` validates the rest.
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct File {
-    address: String,
-    authentication: Value,
-    node_lease_duration_seconds: u32,
-    node_status_report_frequency: Option<ConfigDuration>,
-    port: Option<u16>,
-    #[serde(rename = "providerID")]
-    provider_id: String,
-    register_with_taints: Option<Vec<Taint>>,
-    rotate_certificates: Option<bool>,
-    #[serde(rename = "serverTLSBootstrap")]
-    server_tls_bootstrap: bool,
-    tls_cert_file: String,
-    tls_private_key_file: String,
-    husk: Husk,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Husk {
-    cluster: Cluster,
-}
-
-#[derive(Default, Deserialize)]
+/// The fields under `husk.cluster`.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-struct Cluster {
+pub(crate) struct ClusterSection {
+    /// Kubeconfig with the node's credentials. Default: `cluster/kubeconfig` in the data directory.
     kubeconfig: Option<PathBuf>,
+    /// Kubeconfig or join command that is used while the node has no working certificate. Default: none.
     bootstrap_kubeconfig: Option<PathBuf>,
+    /// Further labels of the Node, or other values for `kubernetes.io/os` and `kubernetes.io/arch`. Default: none.
     node_labels: BTreeMap<String, String>,
+    /// Whether idle traffic is reduced at the cost of slower failure detection. Default: `false`.
     metered: bool,
+    /// Interval of lease renewals, from `250ms` to `24h`. Keep it 15 s below the cluster's
+    /// `--node-monitor-grace-period`. Default: `10s`, or `30s` if metered.
     lease_interval: Option<ConfigDuration>,
+    /// Relay to dial, as `HOST:PORT`. Default: none.
     relay: Option<String>,
+    /// CA of the relay's certificate. Default: the cluster's CA.
     #[serde(rename = "relayCAFile")]
     relay_ca_file: Option<PathBuf>,
 }
 
-impl ClusterSettings {
-    /// Reads the settings from the agent's configuration file.
-    pub fn read(path: &Path) -> Result<Self, ConfigurationError> {
-        let wrong =
-            |error: InvalidConfiguration| ConfigurationError::Wrong { path: path.into(), message: error.to_string() };
-        Self::from_yaml(&read_text(path)?).map_err(wrong)
+impl Configuration {
+    /// Returns the settings for joining a cluster. The node's addresses are left to the caller.
+    pub fn cluster(&self) -> ClusterSettings {
+        // Validated when the configuration was parsed.
+        self.checked_cluster().unwrap_or_default()
     }
 
-    /// Parses and validates the settings in the text of a configuration file.
-    pub fn from_yaml(text: &str) -> Result<Self, InvalidConfiguration> {
-        Self::decode(&husk_api::Settings::parse(text)?)
-    }
-
-    pub(super) fn decode(settings: &husk_api::Settings) -> Result<Self, InvalidConfiguration> {
-        let file: File = settings.decode()?;
+    pub(crate) fn checked_cluster(&self) -> Result<ClusterSettings, String> {
         // As in the kubelet, a zero or an empty string selects the default.
         let text = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
+        let path = |path: &Path| Some(path.to_owned()).filter(|path| !path.as_os_str().is_empty());
         let span = |span: Option<ConfigDuration>| span.map(|span| span.0).filter(|span| !span.is_zero());
-        let address = text(&file.address).map(|text| text.parse()).transpose();
-        let not_an_address = |_| InvalidConfiguration::Value("address: expected an IP address such as 0.0.0.0".into());
-        let lease = Duration::from_secs(file.node_lease_duration_seconds.into());
-        let cluster = file.husk.cluster;
-        let settings = Self {
+
+        let address = text(&self.address).map(|text| text.parse()).transpose();
+        let lease = Duration::from_secs(self.node_lease_duration_seconds.into());
+        let cluster = self.husk.cluster.clone();
+        let settings = ClusterSettings {
             kubeconfig: cluster.kubeconfig,
             bootstrap_kubeconfig: cluster.bootstrap_kubeconfig,
-            rotate_certificates: file.rotate_certificates,
+            rotate_certificates: self.rotate_certificates,
             node_labels: cluster.node_labels,
-            register_with_taints: file.register_with_taints,
-            provider_id: text(&file.provider_id),
+            register_with_taints: self.register_with_taints.clone(),
+            node_ip: Vec::new(),
+            provider_id: text(&self.provider_id),
             metered: cluster.metered,
             lease_interval: span(cluster.lease_interval).or(Some(lease / 4).filter(|span| !span.is_zero())),
-            node_status_report_frequency: span(file.node_status_report_frequency),
-            address: address.map_err(not_an_address)?,
-            port: file.port.filter(|port| *port != 0),
-            tls_cert_file: text(&file.tls_cert_file).map(Into::into),
-            tls_private_key_file: text(&file.tls_private_key_file).map(Into::into),
-            client_ca_file: file.authentication["x509"]["clientCAFile"].as_str().and_then(text).map(Into::into),
-            server_tls_bootstrap: file.server_tls_bootstrap,
+            node_status_report_frequency: span(self.node_status_report_frequency),
+            address: address.map_err(|_| "address: expected an IP address such as 0.0.0.0")?,
+            port: Some(self.port).filter(|port| *port != 0),
+            tls_cert_file: path(&self.tls_cert_file),
+            tls_private_key_file: path(&self.tls_private_key_file),
+            client_ca_file: self.authentication["x509"]["clientCAFile"].as_str().and_then(text).map(Into::into),
+            server_tls_bootstrap: self.server_tls_bootstrap,
             relay: cluster.relay,
             relay_ca_file: cluster.relay_ca_file,
-            ..Self::default()
         };
-        settings.check().map(|()| settings).map_err(InvalidConfiguration::Value)
+        settings.check().map(|()| settings)
     }
+}
 
+impl ClusterSettings {
     /// Checks the settings that the API server would reject at every attempt to register the node.
     pub fn check(&self) -> Result<(), String> {
         for (key, value) in &self.node_labels {

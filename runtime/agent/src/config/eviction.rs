@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use husk_core::eviction::{Amount, EvictionConfig, Signal, Threshold};
 
-use super::AgentConfiguration;
+use super::Configuration;
 
 type Amounts = BTreeMap<String, String>;
 
-impl AgentConfiguration {
+impl Configuration {
     /// Returns the eviction settings. As in the kubelet, `evictionHard` replaces all defaults, so omitted signals are
     /// not monitored.
     pub(super) fn evictions(&self) -> Result<EvictionConfig, String> {
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     fn evictions_from(text: &str) -> EvictionConfig {
-        AgentConfiguration::from_yaml(text).expect("valid").limits().evictions
+        Configuration::from_yaml(text).expect("valid").limits().evictions
     }
 
     // spec: RES-09
@@ -127,7 +127,7 @@ evictionPressureTransitionPeriod: 1m
             ("evictionMinimumReclaim: {nodefs.available: some}", "evictionMinimumReclaim.nodefs.available: "),
             ("evictionMaxPodGracePeriod: -1", "evictionMaxPodGracePeriod: must not be negative"),
         ] {
-            let error = AgentConfiguration::from_yaml(text).expect_err(text).to_string();
+            let error = Configuration::from_yaml(text).expect_err(text).to_string();
             assert!(error.contains(expected_error), "{text}: {error}");
         }
     }

@@ -37,10 +37,15 @@ pub enum InvalidConfiguration {
     Value(String),
 }
 
-/// Returns the text of a configuration file.
-pub(super) fn read_text(path: &Path) -> Result<String, ConfigurationError> {
+/// Reads a configuration file and passes its text to `parse`.
+pub(crate) fn parse_file<T>(
+    path: &Path,
+    parse: impl FnOnce(&str) -> Result<T, InvalidConfiguration>,
+) -> Result<T, ConfigurationError> {
     let unreadable = |error| ConfigurationError::Unreadable { path: path.to_owned(), error };
+    let wrong = |message| ConfigurationError::Wrong { path: path.to_owned(), message };
+
     let bytes = husk_util::internal::read_file_limited(path, MAX_FILE_BYTES).map_err(unreadable)?;
-    let wrong = |error| ConfigurationError::Wrong { path: path.to_owned(), message: format!("the file {error}") };
-    Ok(husk_api::decode_text(&bytes).map_err(wrong)?.into_owned())
+    let text = husk_api::decode_text(&bytes).map_err(|error| wrong(format!("the file {error}")))?;
+    parse(&text).map_err(|error| wrong(error.to_string()))
 }

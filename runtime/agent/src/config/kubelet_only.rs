@@ -3,28 +3,31 @@
 use husk_api::Gates;
 use serde_json::Value;
 
-use super::AgentConfiguration;
+use super::Configuration;
 
-/// The fields of upstream's `KubeletConfiguration` that `AgentConfiguration` does not have, separated by spaces.
+/// The fields of upstream's `KubeletConfiguration` that `Configuration` does not have, separated by spaces.
 const FIELDS: &str = "\
-    address allowedUnsafeSysctls authentication authorization cgroupDriver cgroupRoot cgroupsPerQOS clusterDNS \
-    clusterDomain configMapAndSecretChangeDetectionStrategy containerLogMaxFiles containerLogMaxWorkers \
-    containerLogMonitorInterval containerRuntimeEndpoint contentType cpuCFSQuota cpuCFSQuotaPeriod cpuManagerPolicy \
-    cpuManagerPolicyOptions cpuManagerReconcilePeriod enableContentionProfiling enableControllerAttachDetach \
-    enableDebugFlagsHandler enableDebuggingHandlers enableProfilingHandler enableServer enableSystemLogHandler \
-    enableSystemLogQuery enforceNodeAllocatable eventBurst eventRecordQPS failCgroupV1 failSwapOn hairpinMode \
-    healthzBindAddress healthzPort httpCheckFrequency imagePullCredentialsVerificationPolicy imageServiceEndpoint \
-    iptablesDropBit iptablesMasqueradeBit kernelMemcgNotification kubeAPIBurst kubeAPIQPS kubeReservedCgroup \
-    kubeletCgroups localStorageCapacityIsolation logging makeIPTablesUtilChains maxOpenFiles memoryManagerPolicy \
-    memorySwap mergeDefaultEvictionSettings nodeLeaseDurationSeconds nodeStatusMaxImages nodeStatusReportFrequency \
-    nodeStatusUpdateFrequency oomScoreAdj podCIDR podLogsDir podPidsLimit podsPerCore port \
-    preloadedImagesVerificationAllowlist protectKernelDefaults providerID qosReserved readOnlyPort registerNode \
-    registerWithTaints registryBurst registryPullQPS reservedMemory reservedSystemCPUs rotateCertificates runOnce \
-    runtimeRequestTimeout seccompDefault serverTLSBootstrap showHiddenMetricsForVersion \
-    shutdownGracePeriodByPodPriority singleProcessOOMKill staticPodURL staticPodURLHeader \
-    streamingConnectionIdleTimeout syncFrequency systemCgroups systemReservedCgroup tlsCertFile tlsCipherSuites \
-    tlsCurvePreferences tlsMinVersion tlsPrivateKeyFile topologyManagerPolicy topologyManagerPolicyOptions \
-    topologyManagerScope tracing volumePluginDir volumeStatsAggPeriod";
+    allowedUnsafeSysctls authorization cgroupDriver cgroupRoot cgroupsPerQOS clusterDNS clusterDomain \
+    configMapAndSecretChangeDetectionStrategy containerLogMaxFiles containerLogMaxWorkers containerLogMonitorInterval \
+    containerRuntimeEndpoint contentType cpuCFSQuota cpuCFSQuotaPeriod cpuManagerPolicy cpuManagerPolicyOptions \
+    cpuManagerReconcilePeriod enableContentionProfiling enableControllerAttachDetach enableDebugFlagsHandler \
+    enableDebuggingHandlers enableProfilingHandler enableServer enableSystemLogHandler enableSystemLogQuery \
+    enforceNodeAllocatable eventBurst eventRecordQPS failCgroupV1 failSwapOn hairpinMode healthzBindAddress \
+    healthzPort httpCheckFrequency imagePullCredentialsVerificationPolicy imageServiceEndpoint iptablesDropBit \
+    iptablesMasqueradeBit kernelMemcgNotification kubeAPIBurst kubeAPIQPS kubeReservedCgroup kubeletCgroups \
+    localStorageCapacityIsolation logging makeIPTablesUtilChains maxOpenFiles memoryManagerPolicy memorySwap \
+    mergeDefaultEvictionSettings nodeStatusMaxImages nodeStatusUpdateFrequency oomScoreAdj podCIDR podLogsDir \
+    podPidsLimit podsPerCore preloadedImagesVerificationAllowlist protectKernelDefaults qosReserved readOnlyPort \
+    registerNode registryBurst registryPullQPS reservedMemory reservedSystemCPUs runOnce runtimeRequestTimeout \
+    seccompDefault showHiddenMetricsForVersion shutdownGracePeriodByPodPriority singleProcessOOMKill staticPodURL \
+    staticPodURLHeader streamingConnectionIdleTimeout syncFrequency systemCgroups systemReservedCgroup tlsCipherSuites \
+    tlsCurvePreferences tlsMinVersion topologyManagerPolicy topologyManagerPolicyOptions topologyManagerScope tracing \
+    volumePluginDir volumeStatsAggPeriod";
+
+/// The kubelet's fields that take effect only in a cluster, separated by spaces.
+pub(crate) const CLUSTER_FIELDS: &str = "\
+    address authentication nodeLeaseDurationSeconds nodeStatusReportFrequency port providerID registerWithTaints \
+    rotateCertificates serverTLSBootstrap tlsCertFile tlsPrivateKeyFile";
 
 /// The eviction signals that only the kubelet has.
 const SIGNALS: [&str; 4] =
@@ -34,14 +37,25 @@ const SIGNALS: [&str; 4] =
 const EVICTION_FIELDS: [&str; 4] =
     ["evictionHard", "evictionMinimumReclaim", "evictionSoft", "evictionSoftGracePeriod"];
 
+/// The program that a file was written for.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Audience {
+    Husk,
+    /// The file has one of [`FIELDS`] or [`CLUSTER_FIELDS`].
+    Kubelet,
+}
+
 /// Removes the fields that only the kubelet has, and returns their paths.
 ///
-/// If there is such a field, the file was written for a kubelet. The feature gates and eviction signals that Husk lacks
-/// are then removed too. In any other file they are mistakes, which validation reports.
-pub(super) fn remove(file: &mut Value) -> Vec<String> {
+/// From a kubelet's file, the feature gates and eviction signals that Husk lacks are removed too. In any other file they
+/// are mistakes, which validation reports.
+pub(super) fn remove(file: &mut Value) -> (Audience, Vec<String>) {
     let mut removed = Vec::new();
     remove_keys(Some(file), "", |name| FIELDS.split(' ').any(|field| field == name), &mut removed);
-    if !removed.is_empty() {
+
+    let has_cluster_field = CLUSTER_FIELDS.split(' ').any(|field| file.get(field).is_some());
+    let audience = if has_cluster_field || !removed.is_empty() { Audience::Kubelet } else { Audience::Husk };
+    if audience == Audience::Kubelet {
         for field in EVICTION_FIELDS {
             remove_keys(file.get_mut(field), &format!("{field}."), |name| SIGNALS.contains(&name), &mut removed);
         }
@@ -49,7 +63,7 @@ pub(super) fn remove(file: &mut Value) -> Vec<String> {
         remove_keys(file.get_mut("featureGates"), "featureGates.", is_unknown, &mut removed);
     }
     removed.sort();
-    removed
+    (audience, removed)
 }
 
 fn remove_keys(map: Option<&mut Value>, prefix: &str, is_ignored: fn(&str) -> bool, removed: &mut Vec<String>) {
@@ -58,13 +72,13 @@ fn remove_keys(map: Option<&mut Value>, prefix: &str, is_ignored: fn(&str) -> bo
     map.retain(|name, _| !is_ignored(name));
 }
 
-impl AgentConfiguration {
+impl Configuration {
     /// Unsets durations of `0s`, which kubeadm writes for unset fields and the kubelet replaces with their defaults.
     ///
     /// In a file that was not written for a kubelet, zero keeps its literal meaning wherever that is usable.
-    pub(super) fn default_zero_durations(&mut self, is_for_kubelet: bool) {
+    pub(super) fn default_zero_durations(&mut self, audience: Audience) {
         self.file_check_frequency.take_if(|span| span.0.is_zero());
-        if is_for_kubelet {
+        if audience == Audience::Kubelet {
             self.eviction_pressure_transition_period.take_if(|span| span.0.is_zero());
             self.image_minimum_gc_age.take_if(|span| span.0.is_zero());
         }

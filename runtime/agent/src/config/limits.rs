@@ -1,11 +1,11 @@
-//! Per-container limits on resources that manifests cannot limit (RES-06).
+//! Limits on resources that manifests cannot limit (RES-06).
 
 use husk_core::quantity::Quantity;
 use husk_engine::{Bounds, LogConfig};
 
-use super::AgentConfiguration;
+use super::Configuration;
 
-impl AgentConfiguration {
+impl Configuration {
     /// Returns the limits for a container's instances.
     pub(super) fn guest_limits(&self) -> Result<Bounds, String> {
         let (husk, default) = (&self.husk, Bounds::default());
@@ -28,6 +28,15 @@ impl AgentConfiguration {
             max_line: default.max_line.min(max_bytes),
             rate: bytes("husk.containerLogRate", &self.husk.container_log_rate, default.rate)?,
         })
+    }
+
+    /// Returns `husk.writesPerDay` in bytes.
+    pub(crate) fn writes_per_day(&self) -> Result<Option<u64>, String> {
+        let Some(text) = &self.husk.writes_per_day else { return Ok(None) };
+        match Quantity::parse(text).ok().and_then(|quantity| u64::try_from(quantity.value()).ok()) {
+            Some(bytes) if (1 << 20..=1 << 50).contains(&bytes) => Ok(Some(bytes)),
+            _ => Err(format!("husk.writesPerDay: {text} must be a quantity from 1Mi to 1Pi")),
+        }
     }
 }
 

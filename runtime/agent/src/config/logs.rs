@@ -1,6 +1,5 @@
-//! The settings under `husk.logs`, which `docs/logs.md` describes.
+//! The settings under `husk.logs`.
 
-use std::path::Path;
 use std::time::Duration;
 
 use husk_api::duration::ConfigDuration;
@@ -8,58 +7,35 @@ use husk_core::quantity::Quantity;
 use husk_node::container::log_store::{LogPersistence, LogPolicy};
 use serde::Deserialize;
 
-use super::{AgentConfiguration, ConfigurationError, InvalidConfiguration, read_text};
-
 const KI: u64 = 1 << 10;
 const MI: u64 = 1 << 20;
 const TI: u64 = 1 << 40;
 
-/// The relevant part of the configuration file. `AgentConfiguration` validates the rest.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct File {
-    husk: Husk,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Husk {
-    logs: Logs,
-}
-
-#[derive(Default, Deserialize)]
+/// The limits of saved logs.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-struct Logs {
+pub(crate) struct LogsSection {
+    /// Whether output is saved when an instance exits, or also while it runs. Default: `Tail`.
     persist: Option<LogPersistence>,
+    /// Size of the saved end of an instance's output, from `1Ki` to `1Mi`. `containerLogMaxSize` limits it too.
+    /// Default: `16Ki`.
     tail_size: Option<String>,
+    /// Size at which a file is rotated, from `4Ki` to `64Mi`. Default: `512Ki`.
     max_file_size: Option<String>,
+    /// Number of files of one instance, from 2 to 100. A log request may read them all into memory. Default: `4`.
     max_files: Option<u32>,
+    /// Disk space for all saved logs and timelines, from `1Mi` to `1Ti`, and at least twice `maxFileSize` and twice
+    /// `tailSize`. Default: `32Mi`.
     max_size: Option<String>,
+    /// Bytes of logs and timelines that are written in a day on average, from `1Mi` to `1Ti`. Default: `128Mi`.
     writes_per_day: Option<String>,
+    /// With `All`, the time for which output is collected before it is written, from `1s` to `1h`. Default: `10s`.
     flush_interval: Option<ConfigDuration>,
 }
 
-impl AgentConfiguration {
-    /// Reads the settings under `husk.logs` from a configuration file.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be read or one of these settings is invalid.
-    pub fn read_log_policy(path: &Path) -> Result<LogPolicy, ConfigurationError> {
-        parse(&read_text(path)?)
-            .map_err(|error| ConfigurationError::Wrong { path: path.into(), message: error.to_string() })
-    }
-}
-
-fn parse(text: &str) -> Result<LogPolicy, InvalidConfiguration> {
-    decode(&husk_api::Settings::parse(text)?)
-}
-
-pub(super) fn decode(settings: &husk_api::Settings) -> Result<LogPolicy, InvalidConfiguration> {
-    settings.decode::<File>()?.husk.logs.policy().map_err(InvalidConfiguration::Value)
-}
-
-impl Logs {
-    fn policy(&self) -> Result<LogPolicy, String> {
+impl LogsSection {
+    /// Validates the fields, and fills in their defaults.
+    pub(crate) fn policy(&self) -> Result<LogPolicy, String> {
         let mut policy = LogPolicy::default();
         for (field, text, value, range, range_text) in [
             ("tailSize", &self.tail_size, &mut policy.tail_size, KI..=MI, "1Ki to 1Mi"),
@@ -91,13 +67,17 @@ impl Logs {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Configuration;
+
+    fn parse(text: &str) -> LogPolicy {
+        Configuration::from_yaml(text).expect(text).daemon_options().logs
+    }
 
     #[test]
     fn settings_override_the_defaults() {
-        assert_eq!(parse("maxPods: 3").expect("valid"), LogPolicy::default());
+        assert_eq!(parse("maxPods: 3"), LogPolicy::default());
         let text = "husk: {logs: {persist: All, tailSize: 4Ki, maxFiles: 3, writesPerDay: 1Gi, flushInterval: 1m}}";
-        AgentConfiguration::from_yaml(text).expect("valid");
-        let policy = parse(text).expect("valid");
+        let policy = parse(text);
         assert_eq!((policy.persist, policy.tail_size, policy.max_files), (LogPersistence::All, 4096, 3));
         assert_eq!((policy.writes_per_day, policy.flush_interval), (1 << 30, Duration::from_secs(60)));
     }
@@ -114,7 +94,7 @@ mod tests {
             ("maxFiles: 1", "husk.logs.maxFiles"),
             ("flushInterval: 0s", "husk.logs.flushInterval"),
         ] {
-            let error = AgentConfiguration::from_yaml(&format!("husk: {{logs: {{{field}}}}}")).expect_err(field);
+            let error = Configuration::from_yaml(&format!("husk: {{logs: {{{field}}}}}")).expect_err(field);
             assert!(error.to_string().contains(expected), "{field}: {error}");
         }
     }

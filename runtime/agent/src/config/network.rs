@@ -8,7 +8,7 @@ use husk_node::net::NetworkConfig;
 use ipnet::{IpNet, Ipv4Net};
 use serde::{Deserialize, Serialize};
 
-use super::AgentConfiguration;
+use super::Configuration;
 
 /// Settings for the traffic of pods.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
@@ -16,40 +16,28 @@ use super::AgentConfiguration;
 #[non_exhaustive]
 pub struct NetworkSettings {
     /// Whether pods may connect to the node and to other machines. With `Deny`, a pod reaches only other pods, the
-    /// addresses in `allowedCIDRs`, and those that a NetworkPolicy allows.
-    ///
-    /// Default: `Allow`.
+    /// addresses in `allowedCIDRs`, and those that a NetworkPolicy allows. Default: `Allow`.
     pub egress: Option<EgressDefault>,
     /// Ranges that pods may reach despite `egress: Deny`, such as `192.168.1.0/24`. Link-local addresses are reachable
-    /// only if a link-local range is listed here.
-    ///
-    /// Default: none.
+    /// only if a link-local range is listed here. Default: none.
     #[serde(rename = "allowedCIDRs")]
     pub allowed_cidrs: Vec<String>,
     /// IPv4 range for the cluster IPs of Services, from /8 to /28. An allocated address hides the machine that has it.
-    ///
     /// Default: `10.96.0.0/12`.
     #[serde(rename = "serviceCIDR")]
     pub service_cidr: Option<String>,
-    /// Address that the node reports as its own.
-    ///
-    /// Default: that of the interface with the default route.
+    /// Address that the node reports as its own. Default: that of the interface with the default route.
     #[serde(rename = "nodeIP")]
     pub node_ip: Option<IpAddr>,
-    /// PEM files with root certificates for the `wasi:http` requests of guests, in addition to the system's.
-    ///
-    /// Default: none.
+    /// PEM files with root certificates for the `wasi:http` requests of guests, in addition to the system's. Default:
+    /// none.
     pub ca_files: Vec<PathBuf>,
     /// Proxy for the `http` requests of guests, such as `http://proxy.example:3128`. An empty string means none.
-    ///
     /// Default: the agent's `HTTP_PROXY`.
     pub http_proxy: Option<String>,
-    /// Proxy for the `https` requests of guests. An empty string means none.
-    ///
-    /// Default: the agent's `HTTPS_PROXY`.
+    /// Proxy for the `https` requests of guests. An empty string means none. Default: the agent's `HTTPS_PROXY`.
     pub https_proxy: Option<String>,
     /// Comma-separated domains, addresses and ranges that are reached without a proxy. Pods and Services always are.
-    ///
     /// Default: the agent's `NO_PROXY`.
     pub no_proxy: Option<String>,
 }
@@ -63,7 +51,7 @@ pub enum EgressDefault {
     Deny,
 }
 
-impl AgentConfiguration {
+impl Configuration {
     /// Returns the node's network settings. The address of the secure API is left to the caller.
     pub fn network(&self) -> NetworkConfig {
         // Validated when the configuration was parsed.

@@ -1,9 +1,9 @@
 //! Tests of `husk.devices` in a configuration file.
 
-use crate::config::AgentConfiguration;
+use crate::config::Configuration;
 
-fn parse(devices: &str) -> Result<AgentConfiguration, String> {
-    AgentConfiguration::from_yaml(&format!("husk:\n  devices:\n{devices}")).map_err(|error| error.to_string())
+fn parse(devices: &str) -> Result<Configuration, String> {
+    Configuration::from_yaml(&format!("husk:\n  devices:\n{devices}")).map_err(|error| error.to_string())
 }
 
 const ALL: &str = "
@@ -22,7 +22,7 @@ const ALL: &str = "
 #[test]
 fn parses_every_device_kind() {
     let read = parse(ALL).expect("valid");
-    assert_eq!(read.husk.devices.0.len(), 9);
+    assert_eq!(read.husk.devices.named.0.len(), 9);
     let written = serde_json::to_value(&read.husk.devices).expect("JSON");
     assert_eq!(written["i2c.husk.dev/sensor"]["addresses"], serde_json::json!([0x48, 73]));
     assert_eq!(written["gpio.husk.dev/button"]["line"], "BUTTON_1");

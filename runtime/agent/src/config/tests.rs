@@ -2,7 +2,7 @@ use super::*;
 
 #[test]
 fn parses_full_configuration() {
-    let read = AgentConfiguration::from_yaml(
+    let read = Configuration::from_yaml(
         "apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
 staticPodPath: /etc/husk/pods
@@ -24,7 +24,7 @@ husk:
     assert_eq!(read.shutdown_grace_period, Some(ConfigDuration(Duration::from_secs(90))));
     assert_eq!(read.reserved()["memory"], Quantity::parse("96Mi").expect("a quantity"));
     assert_eq!(read.husk.node_name.as_deref(), Some("gateway-7"));
-    assert_eq!(AgentConfiguration::from_yaml("# nothing\n").expect("valid"), AgentConfiguration::default());
+    assert_eq!(Configuration::from_yaml("# nothing\n").expect("valid"), Configuration::default());
 }
 
 #[test]
@@ -35,14 +35,14 @@ fn accepts_upstream_sample_configurations() {
         include_str!("../../tests/seeds/restart-delay-100s.yaml"),
         include_str!("../../tests/seeds/restart-delay-2s.yaml"),
     ] {
-        let read = AgentConfiguration::from_yaml(text).expect(text);
-        assert_ne!(read, AgentConfiguration::from_yaml("kind: KubeletConfiguration").expect("valid"), "{text}");
+        let read = Configuration::from_yaml(text).expect(text);
+        assert_ne!(read, Configuration::from_yaml("kind: KubeletConfiguration").expect("valid"), "{text}");
     }
 }
 
 #[test]
 fn memory_qos_needs_configuration_and_feature_gate() {
-    let parse = |text: &str| AgentConfiguration::from_yaml(text).expect("valid").limits().memory_qos;
+    let parse = |text: &str| Configuration::from_yaml(text).expect("valid").limits().memory_qos;
     let yaml = include_str!("../../tests/seeds/memory-qos.yaml");
     let expected = MemoryQos { throttling_factor: Some(0.9), reservation: ReservationPolicy::TieredReservation };
     assert_eq!(parse(yaml), expected);
@@ -52,7 +52,7 @@ fn memory_qos_needs_configuration_and_feature_gate() {
 
 #[test]
 fn differences_report_changed_and_reloadable_fields() {
-    let parse = |text: &str| AgentConfiguration::from_yaml(text).expect("valid");
+    let parse = |text: &str| Configuration::from_yaml(text).expect("valid");
     let before = parse("{maxPods: 5, staticPodPath: /a, husk: {nodeName: a, images: {x: /x.wasm}}}");
     let after = parse("{maxPods: 6, shutdownGracePeriod: 1m, husk: {nodeName: b, images: {x: /y.wasm}}}");
     let named = |list: &[(&str, bool)]| -> Vec<_> {
@@ -79,7 +79,7 @@ fn differences_report_changed_and_reloadable_fields() {
 
 #[test]
 fn parses_image_pull_settings() {
-    let parse = |text: &str| AgentConfiguration::from_yaml(text).expect(text).images().registries.expect("some");
+    let parse = |text: &str| Configuration::from_yaml(text).expect(text).images().registries.expect("some");
     for (text, parallel) in [
         ("{}", Some(1)),
         ("maxParallelImagePulls: 1", Some(1)),
@@ -99,7 +99,7 @@ fn parses_image_pull_settings() {
 /// Guards against renaming a field without updating the list of reloadable fields.
 #[test]
 fn reloadable_fields_exist() {
-    let fields = serde_json::to_value(AgentConfiguration::default()).expect("JSON");
+    let fields = serde_json::to_value(Configuration::default()).expect("JSON");
     for name in RELOADABLE_FIELDS {
         let known = match name.strip_prefix("husk.") {
             Some(own) => fields["husk"].get(own),
@@ -111,7 +111,7 @@ fn reloadable_fields_exist() {
 
 #[test]
 fn feature_gate_reduces_crash_loop_back_off() {
-    let parse = |text: &str| AgentConfiguration::from_yaml(text).expect("valid").limits().crash_loop;
+    let parse = |text: &str| Configuration::from_yaml(text).expect("valid").limits().crash_loop;
     assert_eq!(parse("featureGates: {ReduceDefaultCrashLoopBackOffDecay: true}"), BackoffConfig::reduced(None));
     assert_eq!(parse("featureGates: {}"), BackoffConfig::standard(None));
 }
@@ -158,7 +158,7 @@ fn errors_name_the_invalid_field() {
         ("husk: {compileMemory: 0}", "husk.compileMemory: must be at least 16Mi"),
         ("husk: {compileTimeout: 1ms}", "husk.compileTimeout: must be at least 1s"),
     ] {
-        let error = AgentConfiguration::from_yaml(text).expect_err(text).to_string();
+        let error = Configuration::from_yaml(text).expect_err(text).to_string();
         assert!(error.contains(expected_error), "{text}: {error}");
     }
 }
@@ -171,7 +171,7 @@ fn rejects_out_of_range_limits() {
         ("husk: {guestSocketBuffer: -64Ki}", "husk.guestSocketBuffer: -64Ki must be"),
         ("husk: {guestArgumentsSize: much}", "husk.guestArgumentsSize: "),
     ] {
-        let error = AgentConfiguration::from_yaml(text).expect_err(text).to_string();
+        let error = Configuration::from_yaml(text).expect_err(text).to_string();
         assert!(error.starts_with(expected), "{error}");
     }
 }
@@ -188,11 +188,47 @@ fn invalid_network_settings_name_their_field() {
         ("nodeIP: 0.0.0.0", "husk.network.nodeIP"),
         ("httpsProxy: 'socks5://user:secret@proxy'", "husk.network.httpsProxy"),
     ] {
-        let error = AgentConfiguration::from_yaml(&format!("husk: {{network: {{{settings}}}}}")).expect_err(settings);
+        let error = Configuration::from_yaml(&format!("husk: {{network: {{{settings}}}}}")).expect_err(settings);
         assert!(error.to_string().contains(expected) && !error.to_string().contains("secret"), "{error}");
     }
     let text = "resolvConf: ''\nhusk: {network: {allowedCIDRs: [192.0.2.7, 10.1.2.3/8], httpProxy: ''}}";
-    let network = AgentConfiguration::from_yaml(text).expect("valid").network();
+    let network = Configuration::from_yaml(text).expect("valid").network();
     assert_eq!(format!("{:?}", network.allowed_cidrs), "[192.0.2.7/32, 10.0.0.0/8]");
     assert_eq!((network.resolv_conf, network.http.proxies.http.as_str()), (None, ""));
+}
+
+#[test]
+fn fuel_counter_defaults_to_husk() {
+    for (text, counter) in [("{}", FuelCounter::Husk), ("husk: {fuelCounter: Wasmtime}", FuelCounter::Wasmtime)] {
+        assert_eq!(Configuration::from_yaml(text).expect(text).daemon_options().fuel_counter, counter);
+    }
+
+    let error = Configuration::from_yaml("husk: {fuelCounter: None}").expect_err("unknown").to_string();
+    assert!(error.contains("fuelCounter") && error.contains("Wasmtime"), "{error}");
+}
+
+#[test]
+fn write_budget_must_be_in_range() {
+    for (value, is_valid) in [("1Mi", true), ("1Pi", true), ("1Ki", false), ("-1Gi", false), ("lots", false)] {
+        let read = Configuration::from_yaml(&format!("husk: {{writesPerDay: {value}}}"));
+        assert_eq!(read.is_ok(), is_valid, "{value}");
+        assert!(read.err().is_none_or(|error| error.to_string().contains("husk.writesPerDay")));
+    }
+}
+
+#[test]
+fn unserialized_settings_need_a_restart() {
+    for (text, field) in [
+        ("port: 1", "cluster settings"),
+        ("husk: {cluster: {metered: true}}", "cluster settings"),
+        ("husk: {logs: {maxFiles: 3}}", "husk.logs"),
+        ("husk: {fuelCounter: Wasmtime}", "husk.fuelCounter"),
+        ("husk: {writesPerDay: 1Gi}", "husk.writesPerDay"),
+        ("husk: {devices: {can.husk.dev/a: {interface: can0}}}", "serial line settings, pin settings or CAN buses"),
+    ] {
+        let changed = Configuration::from_yaml(text).expect(text);
+        let mut running = Configuration::default();
+        running.apply_reloadable(&changed);
+        assert_eq!(running.differences(&changed), [(field.to_owned(), false)], "{text}");
+    }
 }

@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use husk_apiserver::Api;
 use husk_core::Input;
-use husk_core::event::EventKind;
 use husk_core::node::MAX_SUSPEND_DURATION;
 use husk_node::NodeUpdate;
 use husk_node::host::clock::Clock;
@@ -27,7 +26,7 @@ use self::tasks::Tasks;
 use crate::health::Health;
 use crate::inspector::NodeInspector;
 use crate::node::LocalNode;
-use crate::node_events;
+use crate::node_events::{self, NodeEvent};
 use crate::sources::bundles::inbox::RescanHandle;
 use crate::sources::static_pods::StaticPods;
 use crate::state::records::RecordWriter;
@@ -120,7 +119,7 @@ impl Daemon {
         let Self { node, api, static_pods, records, store, clock, mut tasks, grace, health, .. } = self;
         let (grace, critical) = grace;
         health.is_shutting_down.store(true, Ordering::Relaxed);
-        let event = (EventKind::Normal, "Shutdown", "Shutdown manager detected shutdown event".to_owned());
+        let event = NodeEvent::normal("Shutdown", "Shutdown manager detected shutdown event".to_owned());
         node_events::record(api.objects(), node.node_name(), vec![event]).await;
         if let Some(static_pods) = static_pods {
             static_pods.stop().await;

@@ -7,12 +7,10 @@ use std::time::Duration;
 use husk_apiserver::{
     Api, Listener, Memory, NODE_METRICS, Objects, POD_METRICS, Registry, ServiceConfig, controllers, serve_connections,
 };
-use husk_core::event::EventKind;
 use husk_core::record::Interruption;
 use husk_images::bundle::{ForNode, pods_dir};
 use husk_node::host::clock::Clock;
 use husk_node::internal::WriteBudget;
-use husk_node::net::NetworkConfig;
 use husk_node::pod::directory::remove;
 use husk_node::{Kubelet, KubeletConfig, KubeletOptions, RestoredState, volumes};
 use husk_store::{Opened, Store};
@@ -24,12 +22,10 @@ use super::open::open_store;
 use super::tasks::{Tasks, named, restartable};
 use super::{Daemon, DaemonConfig, DaemonError, DaemonOptions, grace};
 use crate::backup::NodeBackups;
-#[cfg(feature = "cluster")]
-use crate::cluster::ClusterConfig;
 use crate::health::Health;
 use crate::inspector::NodeInspector;
 use crate::node::LocalNode;
-use crate::node_events;
+use crate::node_events::{self, NodeEvent};
 use crate::pod_sync::PodSync;
 use crate::pod_sync::scheduling::SchedulingSync;
 use crate::sources::bundles;
@@ -73,24 +69,7 @@ struct State {
 impl Daemon {
     /// Starts the agent on the current Tokio runtime and restores the pods of its previous run.
     pub async fn start(config: DaemonConfig) -> Result<Self, DaemonError> {
-        Self::start_with(config, NetworkConfig::default()).await
-    }
-
-    /// Like [`start`](Self::start), with the given network settings.
-    pub async fn start_with(config: DaemonConfig, network: NetworkConfig) -> Result<Self, DaemonError> {
-        Self::start_with_options(config, DaemonOptions { network, ..DaemonOptions::default() }).await
-    }
-
-    /// Like [`start_with`](Self::start_with), for an agent that has joined a cluster or may join one later. The start
-    /// does not wait for the cluster.
-    #[cfg(feature = "cluster")]
-    pub async fn start_in_cluster(
-        config: DaemonConfig,
-        network: NetworkConfig,
-        cluster: ClusterConfig,
-    ) -> Result<Self, DaemonError> {
-        let options = DaemonOptions { network, cluster: Some(cluster), ..DaemonOptions::default() };
-        Self::start_with_options(config, options).await
+        Self::start_with_options(config, DaemonOptions::default()).await
     }
 
     /// Like [`start`](Self::start), with the given options.
@@ -140,7 +119,7 @@ impl Daemon {
         let node_status = NodeStatusUpdater::new(node.clone(), state.objects.clone(), max_pods.subscribe(), disk, loss);
         let scheduling = SchedulingSync::start(node.clone(), state.objects.clone()).await;
         let name = node.node_name();
-        events.push((EventKind::Normal, "NodeReady", format!("Node {name} status is now: NodeReady")));
+        events.push(NodeEvent::normal("NodeReady", format!("Node {name} status is now: NodeReady")));
         node_events::record(&state.objects, name, events).await;
 
         let pod_sync = start_pod_sync(&config, &state, &node, &node_status, &mut recovery).await;

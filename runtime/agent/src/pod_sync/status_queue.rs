@@ -61,7 +61,9 @@ impl StatusQueue {
             NodeUpdate::Moved { pod, file, .. } => self.push_file_change(&pod, file),
             NodeUpdate::Gone { pod, .. } => self.entry(pod).is_gone = true,
             NodeUpdate::Forgotten { pod, .. } => self.entry(pod).is_forgotten = true,
-            NodeUpdate::Node { kind, reason, message, .. } => self.node_events.push((kind, reason, message)),
+            NodeUpdate::Node { kind, reason, message, .. } => {
+                self.node_events.push(NodeEvent { kind, reason, message })
+            }
             NodeUpdate::ShutDown { .. } => {}
         }
     }

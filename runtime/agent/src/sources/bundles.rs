@@ -6,7 +6,6 @@ mod retry;
 use std::path::Path;
 
 use husk_apiserver::Objects;
-use husk_core::event::EventKind;
 use husk_images::bundle::{ForNode, finish_interrupted_import, pods_dir};
 use husk_images::{ImageStore, files};
 
@@ -65,16 +64,16 @@ fn to_node_event(event: &InboxEvent) -> NodeEvent {
             });
             let message = format!("{}: {taken}{}", path.display(), notes.collect::<String>());
             tracing::info!("{message}");
-            (EventKind::Normal, "BundleTaken", message)
+            NodeEvent::normal("BundleTaken", message)
         }
         InboxEvent::Rejected(error) => {
             let message = format!("bundle rejected, and nothing was changed: {error}");
             tracing::warn!("{message}");
-            (EventKind::Warning, "BundleRefused", message)
+            NodeEvent::warning("BundleRefused", message)
         }
         InboxEvent::InvalidKey(error) => {
             tracing::warn!("ignoring an invalid key: {error}");
-            (EventKind::Warning, "InvalidKey", error.to_string())
+            NodeEvent::warning("InvalidKey", error.to_string())
         }
     }
 }

@@ -3,7 +3,6 @@
 use husk_api::internal::deep_json::{self, KEPT_DEPTH};
 use husk_api::internal::placeholder;
 use husk_apiserver::{NAMESPACES, RESOURCES, StorageError};
-use husk_core::event::EventKind;
 use husk_store::{Object, Scope, Store};
 use serde_json::{Value, json};
 
@@ -47,7 +46,7 @@ pub(crate) fn report(store: &Store) -> Vec<NodeEvent> {
             format!("{} is nested too deeply, so only {KEPT_DEPTH} levels are read; replace or delete it", object.key)
         });
         tracing::error!("{message}");
-        events.push((EventKind::Warning, "ObjectUnreadable", message));
+        events.push(NodeEvent::warning("ObjectUnreadable", message));
     }
     events.truncate(MAX_EVENTS);
     events

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_apiserver::{Credentials, Objects};
-use husk_core::event::EventKind;
 use husk_store::Store;
 use husk_store::internal::{self as store, Finding};
 use husk_util::internal::spare::{self, Removal};
@@ -86,10 +85,10 @@ pub(crate) fn events(store: &Store) -> Vec<NodeEvent> {
             Finding::Unprotected(message) => ("StateCopyFailed", message),
         };
         tracing::warn!("{message}");
-        (EventKind::Warning, reason, message)
+        NodeEvent::warning(reason, message)
     });
     let of_files = spare::take_repairs().into_iter().map(|path| {
-        (EventKind::Warning, "StateRepaired", format!("{}: repaired a damaged or missing file", path.display()))
+        NodeEvent::warning("StateRepaired", format!("{}: repaired a damaged or missing file", path.display()))
     });
     of_store.chain(of_files).collect()
 }

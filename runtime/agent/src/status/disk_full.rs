@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
-use husk_core::event::EventKind;
 use husk_core::eviction::Signal;
 use husk_node::host::clock::Clock;
 use husk_node::host::machine;
@@ -63,11 +62,11 @@ impl DiskMonitor {
         if is_full {
             let message = format!("{disk} is full: containers cannot start; delete pods or files to free space");
             tracing::warn!("{message}");
-            (EventKind::Warning, "DiskFull", message)
+            NodeEvent::warning("DiskFull", message)
         } else {
             let message = format!("{disk} has free space again");
             tracing::info!("{message}");
-            (EventKind::Normal, "DiskAvailable", message)
+            NodeEvent::normal("DiskAvailable", message)
         }
     }
 }

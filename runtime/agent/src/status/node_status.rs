@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_apiserver::{NODES, NodeCondition, NodeReport, Objects, Shared, StorageError};
+use husk_apiserver::{NODES, NodeCondition, NodeReport, NodeReportOptions, Objects, Shared, StorageError};
 use husk_core::Input;
 use husk_core::admission::NodeState;
 use husk_core::eviction::Pressure;
@@ -142,7 +142,11 @@ impl NodeStatusUpdater {
             reason: "FilesystemIsReadOnly",
             message,
         }));
-        self.objects.report_node_with_conditions(&fields, addresses.internal(), &conditions).await
+
+        let mut options = NodeReportOptions::default();
+        options.addresses = addresses.internal();
+        options.conditions = &conditions;
+        self.objects.report_node_with_options(&fields, options).await
     }
 
     /// Records events for the peripherals that became unavailable or available.

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+pub(crate) use husk_api::internal::json::{is_terminating, uid as object_uid};
 use husk_api::internal::placeholder::is_placeholder;
 use husk_api::{WallClockEpoch, status_object};
 use husk_apiserver::{Key, PODS, STATIC_POD_UID, node_pod_uid};
@@ -45,11 +46,6 @@ pub(crate) fn key_of(object: &Value) -> Key {
 /// Returns the uid under which the node runs the object's pod.
 pub(crate) fn uid_of(object: &Value) -> PodUid {
     PodUid::from(node_pod_uid(object))
-}
-
-/// Returns `metadata.uid`, which for a mirror pod may differ from [`uid_of`].
-pub(crate) fn object_uid(object: &Value) -> &str {
-    object["metadata"]["uid"].as_str().unwrap_or_default()
 }
 
 /// Returns the pod that the node runs for an object, or `None` if the object is not a valid pod.
@@ -144,11 +140,6 @@ fn is_evicted(object: &Value) -> bool {
     conditions
         .filter(|condition| condition["type"] == reasons::DISRUPTION_TARGET)
         .any(|condition| condition["reason"] == "EvictionByEvictionAPI")
-}
-
-/// Returns whether the object is being deleted.
-pub(crate) fn is_terminating(object: &Value) -> bool {
-    !object["metadata"]["deletionTimestamp"].is_null()
 }
 
 /// Returns the input that terminates a pod that is being deleted. It carries the full grace period even for an old

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use husk_apiserver::Objects;
-use husk_core::event::EventKind;
 use husk_util::internal::{LoopStatus, STALL_TIMEOUT, Supervisor, idle, supervise};
 
 use crate::node_events::{self, NodeEvent};
@@ -31,5 +30,5 @@ fn event(name: &str, status: &LoopStatus) -> NodeEvent {
         0 => ("LoopStalled", "/livez fails if it stays stalled"),
         _ => ("LoopRestarted", "it was restarted, and /livez fails if that does not help"),
     };
-    (EventKind::Warning, reason, format!("Loop {name} made no progress for {STALL_TIMEOUT:?}; {response}"))
+    NodeEvent::warning(reason, format!("Loop {name} made no progress for {STALL_TIMEOUT:?}; {response}"))
 }

@@ -50,7 +50,7 @@ async fn follow(
         let mut events = Vec::new();
         if let Some(node) = objects.get(&key).await? {
             let request = request(&node);
-            let invalid = request.clone().err().map(|problem| (EventKind::Warning, "UpdateRequestInvalid", problem));
+            let invalid = request.clone().err().map(|problem| NodeEvent::warning("UpdateRequestInvalid", problem));
             if requests.send_if_modified(|known| std::mem::replace(known, request) != *known) {
                 events.extend(invalid);
             }
@@ -133,5 +133,5 @@ fn event(status: &Status) -> Option<NodeEvent> {
     };
     let target = status.target.as_ref().map(|target| format!(" to version {target}")).unwrap_or_default();
     let cause = status.message.as_ref().map(|message| format!(": {message}")).unwrap_or_default();
-    Some((kind, reason, format!("The update{target} {verb}{cause}")))
+    Some(NodeEvent { kind, reason, message: format!("The update{target} {verb}{cause}") })
 }

@@ -7,6 +7,8 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use husk_util::internal::sync_dir;
+
 /// Suffix of the file that names a directory's claim. The name of a volume cannot contain an underscore.
 const OWNER_SUFFIX: &str = "_claim";
 
@@ -38,17 +40,17 @@ pub(super) fn own(root: &Path, name: &str, owner: &str) -> io::Result<()> {
     let directory = root.join(name);
     fs::create_dir_all(&directory)?;
     fs::set_permissions(&directory, Permissions::from_mode(0o777))?;
-    directory.ancestors().take(3).try_for_each(sync)?;
+    directory.ancestors().take(3).try_for_each(sync_dir)?;
     let mut record = File::create(owner_file(root, name))?;
     record.write_all(format!("{owner}\n").as_bytes())?;
     record.sync_all()?;
-    sync(root)
+    sync_dir(root)
 }
 
 /// Removes the record of a directory's owner.
 pub(super) fn disown(root: &Path, name: &str) -> io::Result<()> {
     unless_missing(fs::remove_file(owner_file(root, name)))?;
-    sync(root)
+    sync_dir(root)
 }
 
 /// Removes a directory with its contents.
@@ -59,15 +61,11 @@ pub(super) fn remove(root: &Path, name: &str) -> io::Result<()> {
     {
         return Err(error);
     }
-    sync(root)
+    sync_dir(root)
 }
 
 fn owner_file(root: &Path, name: &str) -> PathBuf {
     root.join(format!("{name}{OWNER_SUFFIX}"))
-}
-
-fn sync(directory: &Path) -> io::Result<()> {
-    File::open(directory)?.sync_all()
 }
 
 fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {

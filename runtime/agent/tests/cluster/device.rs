@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use husk_agent::{AgentConfiguration, ClusterConfig, ClusterSettings, Daemon, DaemonConfig, StaticPodsConfig};
+use husk_agent::{ClusterConfig, ClusterSettings, Configuration, Daemon, DaemonConfig, StaticPodsConfig};
 use husk_api::{Gates, RawObject};
 use husk_apiserver::{ObjectRef, PODS, Registry, Resource, WriteOptions};
 use husk_cluster::JoinConfig;
@@ -56,7 +56,7 @@ impl Device {
         let crash_loop = BackoffConfig::standard(Some(Duration::from_secs(1)));
         let images = [("toolbox", "toolbox.wasm"), ("busybox", "toolbox.wasm"), ("nginx", "web.wasm")];
         let images = images.map(|(name, file)| (name.into(), husk_prerequisites::built::guest(file)));
-        let file = AgentConfiguration::from_yaml(&json!({"husk": self.husk}).to_string()).expect("a configuration");
+        let file = Configuration::from_yaml(&json!({"husk": self.husk}).to_string()).expect("a configuration");
         let config = DaemonConfig {
             node: KubeletConfig {
                 data_dir: dir.join("data"),
@@ -81,7 +81,10 @@ impl Device {
         let mut network = NetworkConfig::default();
         network.resolv_conf = None;
         let runtime = Runtime::new().expect("a runtime");
-        let daemon = runtime.block_on(Daemon::start_in_cluster(config, network, self.cluster.clone()));
+        let mut options = husk_agent::DaemonOptions::default();
+        options.network = network;
+        options.cluster = Some(self.cluster.clone());
+        let daemon = runtime.block_on(Daemon::start_with_options(config, options));
         self.running = Some((daemon.expect("the agent starts"), runtime));
     }
 

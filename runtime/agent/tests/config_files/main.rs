@@ -1,16 +1,20 @@
 //! Tests of configuration files as kubeadm and editors save them.
 
+mod released_types;
+
 use std::path::Path;
 use std::time::Duration;
 
-use husk_agent::{AgentConfiguration, ClusterSettings};
+use husk_agent::Configuration;
 
 const KUBEADM: &str = include_str!("kubeadm.yaml");
 
-fn read(bytes: &[u8]) -> Result<(AgentConfiguration, Vec<String>), String> {
+fn read(bytes: &[u8]) -> Result<(Configuration, Vec<String>), String> {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, bytes).expect("written");
-    AgentConfiguration::read_with_warnings(file.path()).map_err(|error| error.to_string())
+    let configuration = Configuration::read(file.path()).map_err(|error| error.to_string())?;
+    let warnings = configuration.warnings().to_vec();
+    Ok((configuration, warnings))
 }
 
 #[test]
@@ -26,11 +30,11 @@ fn kubeadm_file_gives_one_warning() {
 
 #[test]
 fn kubeadm_zeros_mean_defaults() {
-    let (kubeadm, default) = (AgentConfiguration::from_yaml(KUBEADM).expect("valid"), AgentConfiguration::default());
+    let (kubeadm, default) = (Configuration::from_yaml(KUBEADM).expect("valid"), Configuration::default());
     assert_eq!((kubeadm.limits(), kubeadm.images()), (default.limits(), default.images()));
     assert_eq!(kubeadm.file_check_frequency, None);
 
-    let own = AgentConfiguration::from_yaml("{imageMinimumGCAge: 0s, fileCheckFrequency: 0s}").expect("valid");
+    let own = Configuration::from_yaml("{imageMinimumGCAge: 0s, fileCheckFrequency: 0s}").expect("valid");
     assert_eq!((own.images().minimum_age, own.file_check_frequency), (Duration::ZERO, None));
 }
 
@@ -64,11 +68,11 @@ fn cluster_fields_are_read() {
     let text = "port: 10260\nnodeLeaseDurationSeconds: 120\nregisterWithTaints: [{key: a, effect: NoSchedule}]\n\
         husk: {cluster: {kubeconfig: /k, metered: true, nodeLabels: {kubernetes.io/os: linux, site: a}}}";
     assert_eq!(read(text.as_bytes()).map(|(_, warnings)| warnings), Ok(Vec::new()));
-    let settings = ClusterSettings::from_yaml(text).expect("valid");
+    let settings = Configuration::from_yaml(text).expect("valid").cluster();
     assert_eq!((settings.port, settings.lease_interval), (Some(10260), Some(Duration::from_secs(30))));
     assert_eq!((settings.kubeconfig, settings.metered, settings.node_labels.len()), (Some("/k".into()), true, 2));
 
-    let kubeadm = ClusterSettings::from_yaml(KUBEADM).expect("valid");
+    let kubeadm = Configuration::from_yaml(KUBEADM).expect("valid").cluster();
     assert_eq!(kubeadm.client_ca_file, Some("/etc/kubernetes/pki/ca.crt".into()));
     assert_eq!((kubeadm.rotate_certificates, kubeadm.node_status_report_frequency), (Some(true), None));
 }
@@ -88,4 +92,12 @@ fn invalid_cluster_fields_are_errors() {
         let error = read(text.as_bytes()).expect_err(text);
         assert!(error.contains(expected), "{text}: {error}");
     }
+}
+
+#[test]
+fn cluster_field_marks_a_kubelet_file() {
+    let (configuration, warnings) =
+        read(b"{port: 10260, featureGates: {NodeSwap: true}, imageMinimumGCAge: 0s}").expect("valid");
+    assert_eq!(warnings, ["these kubelet fields have no effect in Husk: featureGates.NodeSwap"]);
+    assert_eq!(configuration.image_minimum_gc_age, None);
 }

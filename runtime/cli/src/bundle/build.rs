@@ -11,6 +11,7 @@ use husk_api::manifest::{Audience, Classes};
 use husk_engine::{Metering, Target};
 use husk_images::ImageTable;
 use husk_images::bundle::{self, BuildOptions, BundleError, Plan, PodFile, Trust, Version};
+use husk_util::internal::parent_dir;
 
 use super::cross::{compile, compile_with_husk_fuel};
 use super::text;
@@ -159,7 +160,7 @@ impl Build {
                 _ => Err("a manifest in a bundle needs a file name; pass a file".to_owned()),
             };
             match read {
-                Ok(file) => pods.push((file, parent_dir(path))),
+                Ok(file) => pods.push((file, parent_dir(path).to_owned())),
                 Err(message) => {
                     let file = path.display().to_string();
                     problems.push(Problem { file, document: 1, line: None, path: String::new(), message });
@@ -174,10 +175,6 @@ fn report_problems(problems: &[Problem]) -> ExitCode {
     check::problems(&[], problems);
     err("no bundle was built");
     ExitCode::from(BAD_INPUT)
-}
-
-pub(super) fn parent_dir(path: &Path) -> PathBuf {
-    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new(".")).to_path_buf()
 }
 
 /// Derives a bundle name from the output path: `edge` for `out/edge.tar`.

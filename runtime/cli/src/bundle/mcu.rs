@@ -1,7 +1,7 @@
 //! `husk bundle` support for microcontroller bundles.
 
-use std::fs::{self, File, Permissions};
-use std::io::{Read as _, Write as _};
+use std::fs::{self, File};
+use std::io::Read as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
@@ -10,6 +10,7 @@ use husk_images::Digest;
 use husk_images::bundle::{PrivateKey, Trust};
 use husk_mcu_host::internal::read_file;
 use husk_mcu_wire::bundle::{Bundle, BundleError, MAGIC, SIGNATURE};
+use husk_util::internal::{Durability, FileMode, Replacement};
 
 /// Maximum size of a file in bytes. Larger than any board's flash.
 const MAX_FILE_SIZE: u64 = 64 << 20;
@@ -27,13 +28,8 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
 
 /// Writes a file atomically.
 pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<()> {
-    let write = || -> Result<File> {
-        let permissions = fs::metadata(path).map_or(Permissions::from_mode(0o666), |before| before.permissions());
-        let mut new = tempfile::Builder::new().permissions(permissions).tempfile_in(super::build::parent_dir(path))?;
-        new.write_all(bytes)?;
-        Ok(new.persist(path)?)
-    };
-    write().map(drop).with_context(|| path.display().to_string())
+    let mode = fs::metadata(path).map_or(FileMode::DEFAULT, |before| FileMode::Masked(before.permissions().mode()));
+    Replacement::new(path, mode, Durability::Volatile).write(bytes).with_context(|| path.display().to_string())
 }
 
 /// Signs a bundle. The format holds a single signature, so any previous one is replaced.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
-use husk_agent::AgentConfiguration;
+use husk_agent::Configuration;
 use husk_images::bundle::{BundleError, ForNode, Trust, trusted_keys};
 
 use crate::out::err;
@@ -25,14 +25,14 @@ pub(crate) struct NodeArgs {
 /// The agent's resolved data directory and configuration.
 pub(crate) struct Settings {
     pub(crate) data_dir: PathBuf,
-    configuration: AgentConfiguration,
+    configuration: Configuration,
 }
 
 impl NodeArgs {
     pub(crate) fn settings(&self) -> Result<Settings> {
         let configuration = match &self.config {
             Some(path) => crate::config::read(path)?,
-            None => AgentConfiguration::default(),
+            None => Configuration::default(),
         };
         let husk_config = &configuration.husk;
         let data_dir = self.data_dir.clone().or_else(|| husk_config.data_dir.clone());

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::io::{self, Write};
 
+pub(crate) use husk_api::internal::json::{name as name_of, text};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -188,16 +189,6 @@ fn pretty(value: &Value) -> Result<String, Failure> {
 fn yaml(value: &Value) -> Result<String, Failure> {
     let options = serde_saphyr::ser_options! { folded_wrap_chars: usize::MAX };
     serde_saphyr::to_string_with_options(value, options).map_err(Failure::other)
-}
-
-/// Returns an object's `metadata.name`.
-pub(crate) fn name_of(object: &Value) -> &str {
-    text(&object["metadata"]["name"])
-}
-
-/// Returns a JSON string's contents, or an empty string for any other value.
-pub(crate) fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
 }
 
 /// Writes a line to standard output.

@@ -1,6 +1,8 @@
 //! URL query strings and percent-encoding.
 
-use std::fmt::{self, Display, Write};
+use std::fmt::{self, Display};
+
+pub(crate) use husk_util::internal::percent_encode as encoded;
 
 /// A query string, as a list of key-value pairs.
 #[derive(Clone, Debug, Default)]
@@ -35,20 +37,6 @@ impl Display for Query {
         }
         Ok(())
     }
-}
-
-/// Percent-encodes text for use in a path segment or query.
-pub(crate) fn encoded(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            encoded.push(char::from(byte));
-        } else {
-            // Writing to a string can't fail.
-            let _ = write!(encoded, "%{byte:02X}");
-        }
-    }
-    encoded
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub(crate) use husk_api::internal::json::items;
 use serde_json::Value;
 
 use super::connection::{Agent, ApiRequest};
@@ -115,11 +116,6 @@ impl Resources {
     pub(crate) fn kinds(&self) -> BTreeMap<String, String> {
         self.0.iter().map(|resource| (resource.kind.clone(), resource.api_version())).collect()
     }
-}
-
-/// Returns the items of a JSON array, or an empty slice for any other value.
-pub(crate) fn items(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
 fn parse_resource(group: &Value, version: &Value, resource: &Value) -> Resource {

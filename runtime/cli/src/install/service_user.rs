@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use husk_agent::AgentConfiguration;
+use husk_agent::Configuration;
 
 use super::write_file;
 use crate::agent_user::AgentUser;
@@ -89,7 +89,7 @@ impl<'a> ServiceUser<'a> {
 
     /// Creates the agent's missing directories for the user, and gives it the credentials. Prints a warning for each
     /// directory that the administrator must give to it. Without an `account`, it changes nothing.
-    pub(super) fn prepare_dirs(&self, account: Option<AgentUser>, config: &AgentConfiguration) -> Result<()> {
+    pub(super) fn prepare_dirs(&self, account: Option<AgentUser>, config: &Configuration) -> Result<()> {
         let (name, warning, settings) = (self.name, style::yellow("warning"), &config.husk);
         let (data_dir, credentials) = (settings.data_dir.as_deref(), settings.credentials_path.as_deref());
         let dirs = [data_dir.or(Some(Path::new(OWN_DIRS[0]))), settings.cache_dir.as_deref(), credentials];
@@ -117,7 +117,7 @@ impl<'a> ServiceUser<'a> {
     }
 
     /// Prints a warning for each input or group that the service may be unable to use.
-    pub(super) fn warn_about_access(&self, program: &Path, config_file: Option<&Path>, config: &AgentConfiguration) {
+    pub(super) fn warn_about_access(&self, program: &Path, config_file: Option<&Path>, config: &Configuration) {
         let (name, warning) = (self.name, style::yellow("warning"));
         let manifests = config.static_pod_path.iter().flat_map(fs::read_dir).flatten().flatten();
         let manifests: Vec<_> = manifests.map(|entry| entry.path()).collect();

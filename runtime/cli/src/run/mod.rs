@@ -20,15 +20,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
-use husk_agent::internal::PeripheralSettings;
-use husk_agent::{AgentConfiguration, LocalNode};
+use husk_agent::{Configuration, LocalNode};
 use husk_api::k8s::PodSpec;
 use husk_core::backoff::BackoffConfig;
 use husk_core::duration::HumanDuration;
 use husk_engine::EngineError;
 use husk_engine::internal::{Profiler, enable_debugging};
 use husk_images::{ImageTable, ImagesConfig};
-use husk_node::{KubeletConfig, KubeletError, MemoryReferences, NodeLimits, PreflightError};
+use husk_node::{Kubelet, KubeletConfig, KubeletError, KubeletOptions, MemoryReferences, NodeLimits, PreflightError};
 
 use self::data::DataDir;
 use self::interrupts::Interrupts;
@@ -114,7 +113,7 @@ impl Run {
         }
         manifests.pods.iter_mut().filter_map(|found| found.pod.spec.as_mut()).for_each(remove_placement);
 
-        let (file, lines) = self.config.as_deref().map(crate::config::read_with_lines).transpose()?.unwrap_or_default();
+        let file = self.config.as_deref().map(crate::config::read).transpose()?.unwrap_or_default();
         if !self.watch
             && let Err(error) = manifests.network.allocate(file.network().service_range)
         {
@@ -132,7 +131,7 @@ impl Run {
                 install_references(&references, &mut manifests, data.path());
             }
 
-            let node = self.node(data.path(), references.clone(), &file, &lines)?;
+            let node = self.node(data.path(), references.clone(), &file)?;
             let profiler = profile.clone().map(|profile| profile as Arc<dyn Profiler>);
             enable_debugging(husk_node::internal::engine(&node), profiler);
             if !self.watch
@@ -191,22 +190,16 @@ impl Run {
         }
     }
 
-    fn node(
-        &self,
-        data: &Path,
-        references: Arc<MemoryReferences>,
-        file: &AgentConfiguration,
-        lines: &PeripheralSettings,
-    ) -> Result<LocalNode> {
+    fn node(&self, data: &Path, references: Arc<MemoryReferences>, file: &Configuration) -> Result<LocalNode> {
         let config = KubeletConfig {
             data_dir: data.to_owned(),
             cache_dir: self.cache_dir.clone().or_else(default_cache_dir),
             images: ImageTable::new(self.images.clone()),
             images_config: ImagesConfig {
-                compiler: compile::compiler(&AgentConfiguration::default()),
+                compiler: compile::compiler(&Configuration::default()),
                 ..ImagesConfig::default()
             },
-            devices: lines.peripherals(file),
+            devices: file.husk.devices.peripherals(),
             references,
             node_name: "husk".into(),
             limits: NodeLimits {
@@ -214,12 +207,13 @@ impl Run {
                 ..NodeLimits::default()
             },
         };
-        match LocalNode::start_with(config.clone(), file.network(), None) {
+        let start = |config| Kubelet::start_with_options(config, file.network(), None, KubeletOptions::default());
+        match start(config.clone()).map(LocalNode::from) {
             // An unusable cache is not fatal unless the user specified it.
             Err(error @ KubeletError::Engine(EngineError::Cache(_)))
                 if self.cache_dir.is_none() && config.cache_dir.is_some() =>
             {
-                let node = LocalNode::start_with(KubeletConfig { cache_dir: None, ..config }, file.network(), None)?;
+                let node = LocalNode::from(start(KubeletConfig { cache_dir: None, ..config })?);
                 let warning = style::yellow("warning");
                 err(format_args!(
                     "{warning}: {error}; continuing without a cache, so modules are compiled on each run"

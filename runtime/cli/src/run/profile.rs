@@ -1,17 +1,15 @@
 //! `husk run --profile`: adds up the samples of each container, and writes them in speedscope's file format.
 
 use std::collections::{BTreeMap, HashMap};
-use std::fs::Permissions;
-use std::io::{self, BufWriter, Write as _};
-use std::os::unix::fs::PermissionsExt as _;
+use std::io::{BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use husk_engine::internal::Profiler;
+use husk_util::internal::{Durability, FileMode, Replacement, StagedFile};
 use serde::Serialize;
-use tempfile::NamedTempFile;
 
 /// The file that `--profile` writes unless it has a value.
 pub(super) const DEFAULT_FILE: &str = "husk.speedscope.json";
@@ -48,7 +46,7 @@ impl Profile {
         let context = || format!("cannot write the profile {}; pass another with --profile=FILE", path.display());
         let is_replaceable = path.metadata().map_or(path.file_name().is_some(), |file| file.is_file());
         ensure!(is_replaceable, "{}: it is not a regular file", context());
-        temporary_beside(path).with_context(context)?;
+        replacement(path).stage(&mut |_| Ok(())).with_context(context)?;
 
         Ok(Self { path: path.to_owned(), samples: Mutex::new(Samples::new(MAX_MEMORY)) })
     }
@@ -56,16 +54,14 @@ impl Profile {
     /// Replaces the file, and returns a message for the user.
     pub(super) fn write(&self) -> Result<String> {
         let samples = self.samples();
-        let write = || -> io::Result<()> {
-            let mut temporary = temporary_beside(&self.path)?;
-            let mut writer = BufWriter::new(temporary.as_file_mut());
+        let staged = replacement(&self.path).stage(&mut |file| {
+            let mut writer = BufWriter::new(file);
             serde_json::to_writer(&mut writer, &samples.to_speedscope())?;
-            writer.flush()?;
-            drop(writer);
-            temporary.persist(&self.path)?;
-            Ok(())
-        };
-        write().with_context(|| format!("cannot write the profile {}", self.path.display()))?;
+            writer.flush()
+        });
+        staged
+            .and_then(StagedFile::commit)
+            .with_context(|| format!("cannot write the profile {}", self.path.display()))?;
 
         let path = self.path.display();
         Ok(match samples.containers.is_empty() {
@@ -85,10 +81,8 @@ impl Profiler for Profile {
     }
 }
 
-fn temporary_beside(path: &Path) -> io::Result<NamedTempFile> {
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    // The umask applies.
-    tempfile::Builder::new().permissions(Permissions::from_mode(0o666)).tempfile_in(directory)
+fn replacement(path: &Path) -> Replacement<'_> {
+    Replacement::new(path, FileMode::DEFAULT, Durability::Volatile)
 }
 
 impl Samples {

@@ -10,7 +10,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
-use husk_agent::{AgentConfiguration, LocalNode};
+use husk_agent::{Configuration, LocalNode};
 use husk_api::Problem;
 use husk_api::k8s::{ConfigMap, Secret};
 use husk_images::ImageTable;
@@ -40,7 +40,7 @@ pub(super) enum Change {
 pub(super) struct Environment<'a> {
     pub(super) node: &'a LocalNode,
     pub(super) references: &'a MemoryReferences,
-    pub(super) configuration: &'a AgentConfiguration,
+    pub(super) configuration: &'a Configuration,
     pub(super) data_dir: &'a Path,
 }
 

@@ -13,22 +13,20 @@ use crate::wifi::Wifi;
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct Network {
-    /// The only wired interface to use, such as `eth0`. By default all are used.
-    #[serde(default)]
+    /// The only wired interface to use, such as `eth0`. Default: all.
     interface: Option<String>,
-    /// `dhcp`, `none`, or a static IPv4 address in CIDR notation, such as `192.168.1.7/24`.
+    /// `dhcp`, `none`, or a static IPv4 address in CIDR notation, such as `192.168.1.7/24`. Required.
     address: String,
-    #[serde(default)]
+    /// Default route of a static address. Default: none.
     pub(crate) gateway: Option<Ipv4Addr>,
-    /// A static IPv6 address in CIDR notation, in addition to those from router advertisements.
-    #[serde(default)]
+    /// A static IPv6 address in CIDR notation, in addition to those from router advertisements. Default: none.
     address6: Option<String>,
-    #[serde(default)]
+    /// Default route of `address6`. Default: that of router advertisements.
     gateway6: Option<Ipv6Addr>,
-    /// Name servers. If set, they replace those that the network provides.
+    /// Name servers. Default: those that the network provides.
     #[serde(default)]
     nameservers: Vec<IpAddr>,
-    /// Search domains. If set, they replace those that the network provides.
+    /// Search domains. Default: those that the network provides.
     #[serde(default)]
     searches: Vec<String>,
 }

@@ -5,7 +5,7 @@ use std::os::fd::AsRawFd as _;
 use std::path::Path;
 use std::time::Duration;
 
-use husk_agent::AgentConfiguration;
+use husk_agent::Configuration;
 use husk_core::eviction::Pressure;
 use husk_engine::internal::{AheadCompiler, PendingModule};
 use husk_engine::{EngineConfig, Image, ImageError};
@@ -68,7 +68,7 @@ pub(super) fn compile_ahead(slot: Slot, engine: &str, progress: &dyn Fn(String))
 }
 
 /// Opens the compiler in `slot` and lists its tasks. Returns `None` if that system has no separate compiler.
-fn prepare(slot: Slot, engine: &str, configuration: &AgentConfiguration) -> Result<Option<Work>, Error> {
+fn prepare(slot: Slot, engine: &str, configuration: &Configuration) -> Result<Option<Work>, Error> {
     let opened =
         system_slot::open_compiler(slot).map_err(Error::io(format!("cannot read the compiler in slot {slot}")));
     let Some(program) = opened? else { return Ok(None) };
@@ -81,10 +81,10 @@ fn prepare(slot: Slot, engine: &str, configuration: &AgentConfiguration) -> Resu
 }
 
 /// Returns the compiler at `program` with the agent's limits and cache.
-async fn open(configuration: &AgentConfiguration, program: &Path) -> Result<AheadCompiler, Error> {
+async fn open(configuration: &Configuration, program: &Path) -> Result<AheadCompiler, Error> {
     let compiler = configuration.compiler(program.to_owned(), Vec::new());
     let cache_dir = configuration.husk.cache_dir.clone().unwrap_or_else(|| agent_data_dir().join("modules"));
-    let counter = AgentConfiguration::read_fuel_counter(&Path::new(DATA).join("config.yaml")).unwrap_or_default();
+    let counter = configuration.fuel_counter();
     let engine = EngineConfig {
         metering: configuration.limits().metering,
         cache_bytes: configuration.images().compiled_code_limit,
@@ -95,7 +95,7 @@ async fn open(configuration: &AgentConfiguration, program: &Path) -> Result<Ahea
 }
 
 /// Lists the modules of the image store, and then those that pods have loaded from other files.
-fn tasks(compiler: &AheadCompiler, configuration: &AgentConfiguration, engine: &str) -> Result<Vec<Task>, Error> {
+fn tasks(compiler: &AheadCompiler, configuration: &Configuration, engine: &str) -> Result<Vec<Task>, Error> {
     let store = ImageStore::of(&agent_data_dir());
     let stored = images_for_engine(&store, engine, configuration.limits().metering);
     let mut stored = stored.map_err(|error| Error::Io(error.to_string()))?;
@@ -122,7 +122,7 @@ fn tasks(compiler: &AheadCompiler, configuration: &AgentConfiguration, engine: &
     Ok(tasks)
 }
 
-async fn compile(compiler: &AheadCompiler, configuration: &AgentConfiguration, task: &Task) -> Result<(), Error> {
+async fn compile(compiler: &AheadCompiler, configuration: &Configuration, task: &Task) -> Result<(), Error> {
     const REMEDY: &str = "or include signed code for it in the update with `--bundle`";
     let image = &task.image;
 
@@ -151,7 +151,7 @@ async fn compile(compiler: &AheadCompiler, configuration: &AgentConfiguration, t
 }
 
 /// Returns when the agent is about to evict pods. It stops its own compilers first, but does not know of this one.
-async fn memory_runs_low(configuration: &AgentConfiguration) {
+async fn memory_runs_low(configuration: &Configuration) {
     loop {
         tokio::time::sleep(MEMORY_POLL_INTERVAL).await;
         if let Some(memory) = machine::memory()

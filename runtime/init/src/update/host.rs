@@ -5,7 +5,7 @@ use std::io::{self, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use husk_agent::AgentConfiguration;
+use husk_agent::Configuration;
 use husk_core::eviction::Pressure;
 use husk_images::ImageStore;
 use husk_images::bundle::{BundleError, Trust, add_trusted_code, trusted_keys};
@@ -44,13 +44,13 @@ pub(super) fn agent_data_dir() -> PathBuf {
 }
 
 /// Returns the configuration that process 1 chooses for the agent.
-pub(super) fn configuration() -> AgentConfiguration {
-    let custom = AgentConfiguration::read(&Path::new(DATA).join("config.yaml"));
-    custom.or_else(|_| AgentConfiguration::read(Path::new(CONFIG))).unwrap_or_default()
+pub(super) fn configuration() -> Configuration {
+    let custom = Configuration::read(&Path::new(DATA).join("config.yaml"));
+    custom.or_else(|_| Configuration::read(Path::new(CONFIG))).unwrap_or_default()
 }
 
 /// Returns the number of bytes that must stay free of a resource with `capacity` bytes, or else pods are evicted.
-pub(super) fn eviction_threshold(configuration: &AgentConfiguration, pressure: Pressure, capacity: u64) -> u64 {
+pub(super) fn eviction_threshold(configuration: &Configuration, pressure: Pressure, capacity: u64) -> u64 {
     let thresholds = configuration.limits().evictions.thresholds.into_iter();
     let relevant = thresholds.filter(|threshold| threshold.signal.pressure() == pressure);
     relevant.map(|threshold| threshold.least.resolve(capacity)).max().unwrap_or(0)
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn download_stays_above_eviction_threshold() {
-        let mut configuration = AgentConfiguration::default();
+        let mut configuration = Configuration::default();
         assert_eq!(eviction_threshold(&configuration, Pressure::Disk, 1000), 0);
         let thresholds = [("memory.available", "500"), ("nodefs.available", "10%"), ("imagefs.available", "50")];
         configuration.eviction_hard = Some(thresholds.map(|(signal, least)| (signal.into(), least.into())).into());

@@ -14,14 +14,13 @@ const ITERATIONS: NonZeroU32 = NonZeroU32::new(4096).expect("not zero");
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct Wifi {
+    /// Name of the WPA2-Personal network. Required.
     pub(crate) ssid: String,
-    /// The passphrase, or the key as 64 hexadecimal digits.
+    /// The passphrase, or the key as 64 hexadecimal digits. Required.
     passphrase: String,
-    /// The ISO 3166 code of the country whose radio regulations apply.
-    #[serde(default)]
+    /// The ISO 3166 code of the country whose radio regulations apply. Default: none.
     country: Option<String>,
-    /// The interface to use. Defaults to the first Wi-Fi interface.
-    #[serde(default)]
+    /// The interface to use. Default: the first Wi-Fi interface.
     pub(crate) interface: Option<String>,
 }
 

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
+use husk_util::internal::{Durability, FileMode, Replacement};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -28,9 +29,9 @@ pub(super) fn lock() -> io::Result<Lock> {
 impl Lock {
     /// Replaces a file atomically.
     pub(super) fn write(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
-        let new = Path::new(DIRECTORY).join("new");
-        fs::write(&new, serde_json::to_vec(value)?)?;
-        fs::rename(new, Path::new(DIRECTORY).join(name))
+        let path = Path::new(DIRECTORY).join(name);
+        let replacement = Replacement::new(&path, FileMode::DEFAULT, Durability::Volatile);
+        replacement.via(path.with_file_name("new")).write(&serde_json::to_vec(value)?)
     }
 }
 

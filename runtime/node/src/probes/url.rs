@@ -1,13 +1,18 @@
 //! URLs for probes and hooks, built from an action's fields or from a redirect.
 
 use hyper::Uri;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+
+/// The characters that are not allowed in a URL. `%` is not among them, so existing escapes are kept.
+const FORBIDDEN: &AsciiSet =
+    &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'\\').add(b'^').add(b'`').add(b'{').add(b'|').add(b'}');
 
 /// Builds `SCHEME://AUTHORITY/PATH`. The path may contain a query and characters that need escaping. A fragment is
 /// dropped.
 pub(super) fn parse(scheme: &str, authority: &str, path: &str) -> Option<Uri> {
     let path = path.split('#').next().unwrap_or_default();
     let slash = if path.starts_with('/') { "" } else { "/" };
-    format!("{scheme}://{authority}{slash}{}", escape(path)).parse().ok()
+    format!("{scheme}://{authority}{slash}{}", utf8_percent_encode(path, FORBIDDEN)).parse().ok()
 }
 
 /// Resolves a `Location` against a URL. Returns the result and whether the location names a host, or `None` if it is
@@ -63,20 +68,6 @@ fn remove_dot_segments(path: &str) -> String {
         }
     }
     format!("/{}", parts.join("/"))
-}
-
-/// Percent-encodes the characters that are not allowed in a URL. Existing escapes are kept.
-fn escape(path: &str) -> String {
-    let mut escaped = String::with_capacity(path.len());
-    for byte in path.bytes() {
-        match byte {
-            0..=b' ' | b'"' | b'<' | b'>' | b'\\' | b'^' | b'`' | b'{' | b'|' | b'}' | 127.. => {
-                escaped.push_str(&format!("%{byte:02X}"));
-            }
-            _ => escaped.push(char::from(byte)),
-        }
-    }
-    escaped
 }
 
 #[cfg(test)]

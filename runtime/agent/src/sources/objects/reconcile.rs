@@ -7,7 +7,6 @@ use std::time::Duration;
 use husk_api::internal::placeholder::{self, is_placeholder};
 use husk_api::manifest::template_path;
 use husk_apiserver::{Key, NAMESPACES, ObjectRef, Objects, Registry, Resource, Scope, WriteOptions};
-use husk_core::event::EventKind;
 use husk_util::internal::{RestartableLoop, idle};
 use serde_json::Value;
 use tokio::task::JoinSet;
@@ -15,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::prune::{delete, prune};
 use super::{DIGEST_ANNOTATION, FILE_ANNOTATION, FileObject, MANAGER, Subscriber, describe, file_of};
-use crate::node_events;
+use crate::node_events::{self, NodeEvent};
 
 /// Delay before a deleted object is recreated, and before the first retry. It limits the rate of writes if a client
 /// keeps deleting an object.
@@ -225,8 +224,7 @@ impl Reporter {
         new.iter().take(MAX_LOGGED).for_each(|problem| tracing::warn!(%problem, "manifest"));
         if let [first, more @ ..] = new.as_slice() {
             let more = if more.is_empty() { String::new() } else { format!(" (and {} more)", more.len()) };
-            node_events::record(objects, node, vec![(EventKind::Warning, "FailedApply", format!("{first}{more}"))])
-                .await;
+            node_events::record(objects, node, vec![NodeEvent::warning("FailedApply", format!("{first}{more}"))]).await;
         }
         self.reported = errors.iter().cloned().collect();
     }

@@ -128,8 +128,8 @@ impl StaticPods {
         let (report, problems) = watch::channel(Vec::new());
         let running: BTreeMap<Identity, StaticPod> =
             pods.into_iter().filter_map(StaticPod::from_mirror).map(|pod| (pod.identity.clone(), pod)).collect();
-        let mut folder = ManifestDirs::new(config.clone(), node.node_name().to_owned(), running.values());
-        folder.allows_objects = objects.is_some();
+        let mut dirs = ManifestDirs::new(config.clone(), node.node_name().to_owned(), running.values());
+        dirs.allows_objects = objects.is_some();
         let reconciler = StaticPodReconciler {
             watchers: config.sources().into_iter().map(|source| DirWatcher::new(source.path, rescan.clone())).collect(),
             config,
@@ -137,7 +137,7 @@ impl StaticPods {
             rescan: rescan.clone(),
             report,
             objects,
-            dirs: Some(folder),
+            dirs: Some(dirs),
             running,
             has_scanned: false,
             terminating: HashSet::new(),
@@ -226,19 +226,19 @@ impl StaticPodReconciler {
     /// Scans the directories and returns the time of the next scan.
     async fn scan(&mut self) -> Instant {
         self.watchers.iter_mut().for_each(DirWatcher::renew);
-        let Some(mut folder) = self.dirs.take() else { return Instant::now() + self.config.check };
+        let Some(mut dirs) = self.dirs.take() else { return Instant::now() + self.config.check };
         let running: HashSet<PodUid> = self.running.values().map(|pod| pod.uid.clone()).collect();
         let scanned = run_blocking(move || {
-            let settled = folder.scan(std::time::Instant::now(), SystemTime::now());
-            let problems = folder.choose(&running);
-            (folder, settled, problems)
+            let settled = dirs.scan(std::time::Instant::now(), SystemTime::now());
+            let problems = dirs.choose(&running);
+            (dirs, settled, problems)
         });
         // Only a bug can make the scan panic. The scan state is then lost, and no further scans run.
-        let Ok((folder, settled, problems)) = scanned.await else { return Instant::now() + self.config.check };
+        let Ok((dirs, settled, problems)) = scanned.await else { return Instant::now() + self.config.check };
         if let Some(objects) = &mut self.objects {
-            objects.publish(folder.snapshot(settled)).await;
+            objects.publish(dirs.snapshot(settled)).await;
         }
-        (self.dirs, self.has_scanned) = (Some(folder), true);
+        (self.dirs, self.has_scanned) = (Some(dirs), true);
         self.report_problems(problems);
         self.reconcile();
         if settled {
@@ -250,16 +250,16 @@ impl StaticPodReconciler {
     /// Removes the directories of pods that no manifest names. This waits until all manifests are known, so that a pod
     /// keeps its volumes even if the store was lost. No such pod can start meanwhile, because this task starts them.
     async fn remove_leftovers(&mut self) {
-        let Some(folder) = self.dirs.as_ref().filter(|folder| folder.is_complete()) else { return };
+        let Some(dirs) = self.dirs.as_ref().filter(|dirs| dirs.is_complete()) else { return };
         self.node.forget_unclaimed();
         let mut leftovers = std::mem::take(&mut self.leftovers);
         if leftovers.is_empty() {
             return;
         }
-        let named: HashSet<&OsStr> = folder.desired_pods().values().map(|pod| OsStr::new(&*pod.uid.0)).collect();
+        let named: HashSet<&OsStr> = dirs.desired_pods().values().map(|pod| OsStr::new(&*pod.uid.0)).collect();
         leftovers.retain(|left| left.file_name().is_none_or(|name| !named.contains(name)));
         // If this is interrupted, the next start removes the rest.
-        let _ = run_blocking(move || leftovers.iter().for_each(|folder| remove(folder))).await;
+        let _ = run_blocking(move || leftovers.iter().for_each(|dir| remove(dir))).await;
     }
 
     fn report_problems(&self, problems: Vec<ManifestProblem>) {
@@ -282,8 +282,8 @@ impl StaticPodReconciler {
 
     /// Reconciles the running pods with the manifests.
     fn reconcile(&mut self) {
-        let Some(folder) = self.dirs.as_ref().filter(|_| self.has_scanned) else { return };
-        let wanted = folder.desired_pods();
+        let Some(dirs) = self.dirs.as_ref().filter(|_| self.has_scanned) else { return };
+        let wanted = dirs.desired_pods();
         let ended: Vec<_> = self
             .running
             .iter()
@@ -304,7 +304,7 @@ impl StaticPodReconciler {
                 None => pod.clone(),
             };
             if !self.terminating.contains(&pod.uid) {
-                self.node.apply(pod.pod.clone(), folder.base_of(&pod));
+                self.node.apply(pod.pod.clone(), dirs.base_of(&pod));
                 self.running.insert(identity.clone(), pod);
             }
         }

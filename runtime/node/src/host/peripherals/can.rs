@@ -19,26 +19,32 @@ const MAX_NAME: usize = 15;
 /// The configuration of a CAN bus.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct CanSettings {
-    /// The name of the network interface, or a USB selector.
+pub(crate) struct CanSettings {
+    /// The name of the network interface, or a USB selector. Required.
     pub(super) interface: String,
-    /// If unset, the agent does not configure the interface.
+    /// Bits per second, from 1000 to 1000000. With it, the agent configures the interface. Default: unchanged.
     bit_rate: Option<u32>,
+    /// With `bitRate`, enables CAN FD with this bit rate in the data phase. Default: none.
     data_bit_rate: Option<u32>,
+    /// With `bitRate`, the time for which the controller stays bus-off, from `1ms` to `1h`. Default: `100ms`.
     restart_delay: Option<ConfigDuration>,
-    /// Whether the agent creates the interface as a `vcan`.
+    /// Whether the agent creates the interface as a `vcan`. Default: `false`.
     #[serde(default, rename = "virtual")]
     is_virtual: bool,
+    /// Up to 16 filters for the frames that the container receives. Default: all frames.
     receive: Option<Vec<IdFilter>>,
+    /// Up to 16 filters for the frames that the container may send. Default: all frames.
     send: Option<Vec<IdFilter>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct IdFilter {
+    /// The ID to match. Required.
     id: u32,
-    /// The bits of the ID that are compared. Defaults to all.
+    /// The bits of the ID that are compared. Default: all.
     mask: Option<u32>,
+    /// Whether the filter matches 29-bit IDs, and not 11-bit IDs. Default: `false`.
     #[serde(default)]
     extended: bool,
 }
@@ -65,7 +71,7 @@ pub(super) struct Timing {
 /// A setting of a CAN bus that is out of range or contradicts another.
 #[derive(Debug, thiserror::Error)]
 #[error("{field}: {problem}")]
-pub struct InvalidCanSetting {
+pub(crate) struct InvalidCanSetting {
     field: String,
     problem: String,
 }
@@ -76,7 +82,7 @@ fn invalid(field: impl Into<String>, problem: impl Into<String>) -> Result<(), I
 
 impl CanSettings {
     /// Checks the constraints that the types cannot express.
-    pub fn check(&self) -> Result<(), InvalidCanSetting> {
+    pub(crate) fn check(&self) -> Result<(), InvalidCanSetting> {
         match Selector::parse(Path::new(&self.interface)) {
             Err(error) => return invalid("interface", error.to_string()),
             Ok(Some(_)) if self.is_virtual => return invalid("interface", "must be a name if virtual is true"),
@@ -114,7 +120,7 @@ impl CanSettings {
     }
 
     /// Checks that two containers can hold this bus and the one named `name` at the same time.
-    pub fn check_against(&self, name: &str, other: &Self) -> Result<(), InvalidCanSetting> {
+    pub(crate) fn check_against(&self, name: &str, other: &Self) -> Result<(), InvalidCanSetting> {
         if self.interface != other.interface {
             return Ok(());
         }

@@ -1,15 +1,12 @@
 //! `husk.devices`: the node's peripherals, keyed by the resource names that pods claim.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::path::{Path, PathBuf};
 
 use husk_api::duration::ConfigDuration;
-use husk_engine::PeripheralKind;
-use husk_engine::internal::can::DOMAIN as CAN_DOMAIN;
-use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, Visitor};
 use serde::{Deserialize, Serialize};
 
+pub use super::settings::PeripheralSettings;
 use super::usb::Selector;
 
 /// Default baud rate of a serial port.
@@ -50,10 +47,10 @@ pub struct GpioLine {
     pub line: LineId,
     /// Whether the pin is an input or an output.
     pub direction: Direction,
-    /// Whether the pin is active when the line is low. Defaults to false.
+    /// Whether the pin is active when the line is low. Default: `false`.
     #[serde(default)]
     pub active_low: bool,
-    /// State of an output while no container holds it. Defaults to inactive.
+    /// State of an output while no container holds it. Default: `inactive`.
     pub safe: Option<PinState>,
 }
 
@@ -91,9 +88,10 @@ pub enum PinState {
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct I2cBus {
-    /// Path of the bus, such as `/dev/i2c-1`.
+    /// Path of the bus, such as `/dev/i2c-1`. Required.
     pub path: PathBuf,
-    /// Addresses that the claiming container may access. Defaults to all addresses.
+    /// Addresses that the claiming container may access. Two entries can share a bus if their addresses differ.
+    /// Default: all.
     pub addresses: Option<Vec<u8>>,
 }
 
@@ -101,15 +99,15 @@ pub struct I2cBus {
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SpiChip {
-    /// Path of the device, such as `/dev/spidev0.0`.
+    /// Path of the device, such as `/dev/spidev0.0`. Required.
     pub path: PathBuf,
-    /// Maximum clock rate in Hz. Defaults to 1000000.
+    /// Maximum clock rate in Hz. Default: `1000000`.
     #[serde(default = "spi_hertz")]
     pub max_speed_hz: u32,
-    /// The SPI mode, 0 to 3. Defaults to 0.
+    /// The SPI mode, 0 to 3. Default: `0`.
     #[serde(default)]
     pub mode: u8,
-    /// Whether the least significant bit is sent first. Defaults to false.
+    /// Whether the least significant bit is sent first. Default: `false`.
     #[serde(default)]
     pub lsb_first: bool,
 }
@@ -118,17 +116,17 @@ pub struct SpiChip {
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct PwmChannel {
-    /// The PWM chip, as a name such as `pwmchip0` or a path.
+    /// The PWM chip, as a name such as `pwmchip0` or a path. Required.
     pub chip: PathBuf,
-    /// The channel's number on the chip. Defaults to 0.
+    /// The channel's number on the chip. Default: `0`.
     #[serde(default)]
     pub channel: u32,
-    /// Length of one period, such as `20ms` or `40us`.
+    /// Length of one period, such as `20ms` or `40us`. Required.
     pub period: ConfigDuration,
-    /// Duty cycle in percent while no container holds the channel. Defaults to 0.
+    /// Duty cycle in percent while no container holds the channel. Default: `0`.
     #[serde(default)]
     pub safe_percent: u8,
-    /// Whether the output is on when the line is low. Defaults to false.
+    /// Whether the output is on when the line is low. Default: `false`.
     #[serde(default)]
     pub active_low: bool,
 }
@@ -137,9 +135,9 @@ pub struct PwmChannel {
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AdcChannel {
-    /// The IIO device, as a name such as `iio:device0` or a path.
+    /// The IIO device, as a name such as `iio:device0` or a path. Required.
     pub device: PathBuf,
-    /// The channel's name, such as `voltage0`.
+    /// The channel's name, such as `voltage0`. Required.
     pub channel: String,
 }
 
@@ -149,12 +147,12 @@ pub struct AdcChannel {
 pub struct SerialPort {
     /// Path of the port, such as `/dev/ttyUSB0`, or a USB selector, such as `usb:serial=A50285BI`.
     pub path: PathBuf,
-    /// Baud rate in bits per second. Defaults to 115200.
+    /// Baud rate in bits per second. Default: `115200`.
     #[serde(default = "baud_rate")]
     pub baud_rate: u32,
 }
 
-fn baud_rate() -> u32 {
+pub(super) fn baud_rate() -> u32 {
     BAUD_RATE
 }
 
@@ -277,58 +275,4 @@ impl PeripheralConfiguration {
 /// Returns whether the text is a valid ADC channel name, which becomes part of file names.
 fn is_channel(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_')
-}
-
-/// Deserialises the configuration of a peripheral of the given kind.
-struct KindSeed(PeripheralKind);
-
-impl<'de> DeserializeSeed<'de> for KindSeed {
-    type Value = PeripheralConfiguration;
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<PeripheralConfiguration, D::Error> {
-        Ok(match self.0 {
-            PeripheralKind::Gpio => PeripheralConfiguration::Gpio(Deserialize::deserialize(deserializer)?),
-            PeripheralKind::I2c => PeripheralConfiguration::I2c(Deserialize::deserialize(deserializer)?),
-            PeripheralKind::Spi => PeripheralConfiguration::Spi(Deserialize::deserialize(deserializer)?),
-            PeripheralKind::Pwm => PeripheralConfiguration::Pwm(Deserialize::deserialize(deserializer)?),
-            PeripheralKind::Adc => PeripheralConfiguration::Adc(Deserialize::deserialize(deserializer)?),
-            PeripheralKind::Serial => PeripheralConfiguration::Serial(Deserialize::deserialize(deserializer)?),
-        })
-    }
-}
-
-impl<'de> Deserialize<'de> for NamedPeripherals {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Names;
-
-        impl<'de> Visitor<'de> for Names {
-            type Value = NamedPeripherals;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("devices by their names, as in `gpio.husk.dev/relay-1: {chip: gpiochip0, line: 3, direction: output}`")
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<NamedPeripherals, A::Error> {
-                let mut devices = BTreeMap::new();
-                while let Some(name) = map.next_key::<String>()? {
-                    let kind =
-                        PeripheralKind::of_resource(&name).filter(|_| husk_core::names::is_qualified_name(&name));
-                    let Some(kind) = kind else { return Err(A::Error::custom(bad_name(&name))) };
-                    let device = map.next_value_seed(KindSeed(kind))?;
-                    devices.insert(name, device);
-                }
-                Ok(NamedPeripherals(devices))
-            }
-        }
-
-        deserializer.deserialize_map(Names)
-    }
-}
-
-fn bad_name(name: &str) -> String {
-    let domains = PeripheralKind::ALL.map(PeripheralKind::domain).join(", ");
-    format!(
-        "husk.devices[{name}]: a device is called KIND/NAME, where KIND is one of {domains}, {CAN_DOMAIN}, and NAME has \
-         letters, digits, `-`, `_` and `.`, 63 at most"
-    )
 }

@@ -4,25 +4,18 @@ use std::time::Duration;
 
 use husk_api::duration::ConfigDuration;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 
 /// Linux's maximum for the delays of RS-485.
 const MAX_RTS_DELAY: Duration = Duration::from_millis(100);
 
-/// The fields of a serial port's entry in `husk.devices` that [`SerialPort`](super::config::SerialPort) lacks.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct LineSettings {
-    // These two are listed so that the error for an unknown field names all valid ones.
-    path: IgnoredAny,
-    baud_rate: IgnoredAny,
+/// The settings of a serial port besides its path and baud rate. `PortEntry` describes them.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct LineSettings {
     pub(super) data_bits: Option<u8>,
     pub(super) parity: Option<Parity>,
     pub(super) stop_bits: Option<u8>,
     pub(super) flow_control: Option<FlowControl>,
-    /// Whether the kernel switches the transceiver's direction. If unset, the port keeps its mode.
     pub(super) rs485: Option<bool>,
-    /// Whether RTS is set while sending and cleared afterwards, or the reverse.
     pub(super) rts_on_send: Option<bool>,
     pub(super) rts_delay_before_send: Option<ConfigDuration>,
     pub(super) rts_delay_after_send: Option<ConfigDuration>,
@@ -49,14 +42,14 @@ pub(super) enum FlowControl {
 /// A line setting that is out of range or contradicts another.
 #[derive(Debug, thiserror::Error)]
 #[error("{field}: {problem}")]
-pub struct InvalidLineSetting {
+pub(crate) struct InvalidLineSetting {
     field: &'static str,
     problem: &'static str,
 }
 
 impl LineSettings {
     /// Checks the constraints that the types cannot express.
-    pub fn check(&self) -> Result<(), InvalidLineSetting> {
+    pub(crate) fn check(&self) -> Result<(), InvalidLineSetting> {
         let invalid = |field, problem| Err(InvalidLineSetting { field, problem });
 
         let delays =

@@ -10,6 +10,7 @@ pub mod config;
 pub(crate) mod line;
 pub(crate) mod linux;
 pub(crate) mod pin;
+mod settings;
 mod usb;
 
 use std::collections::BTreeMap;

@@ -2,20 +2,12 @@
 
 use husk_api::duration::ConfigDuration;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 
 use super::config::Direction;
 
-/// The fields of a pin's entry in `husk.devices` that [`GpioLine`](super::config::GpioLine) lacks.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub struct PinSettings {
-    // These five are listed so that the error for an unknown field names all valid ones.
-    chip: IgnoredAny,
-    line: IgnoredAny,
-    direction: IgnoredAny,
-    active_low: IgnoredAny,
-    safe: IgnoredAny,
+/// The settings of a pin that [`GpioLine`](super::config::GpioLine) lacks.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct PinSettings {
     /// If unset, the line keeps its bias.
     pub(super) bias: Option<Bias>,
     /// Time for which a new level must be stable before it is reported.
@@ -33,7 +25,7 @@ pub(super) enum Bias {
 
 /// A setting of a pin that is out of range or contradicts its direction.
 #[derive(Debug, thiserror::Error)]
-pub enum InvalidPinSetting {
+pub(crate) enum InvalidPinSetting {
     /// The pin is an output, whose bias follows its safe level.
     #[error("{0}: applies only to inputs; remove it, or set `direction: input`")]
     Output(&'static str),
@@ -44,7 +36,7 @@ pub enum InvalidPinSetting {
 
 impl PinSettings {
     /// Checks the constraints that the types cannot express.
-    pub fn check(&self, direction: Direction) -> Result<(), InvalidPinSetting> {
+    pub(crate) fn check(&self, direction: Direction) -> Result<(), InvalidPinSetting> {
         match (direction, self.bias, self.debounce_us()) {
             (Direction::Output, Some(_), _) => Err(InvalidPinSetting::Output("bias")),
             (Direction::Output, _, Some(_)) => Err(InvalidPinSetting::Output("debounce")),

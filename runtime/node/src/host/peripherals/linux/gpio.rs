@@ -214,7 +214,8 @@ mod tests {
 
     #[test]
     fn input_request_carries_bias_and_debounce() {
-        let settings = husk_api::parse_settings("{bias: pullUp, debounce: 20ms}").expect("valid");
+        let settings =
+            PinSettings { bias: Some(Bias::PullUp), debounce: husk_api::parse_settings("20ms").expect("valid") };
         let config = request(5, LineFlags::INPUT, false, &settings).config;
         assert_eq!((config.flags, config.num_attrs), (LineFlags::INPUT | LineFlags::BIAS_PULL_UP, 1));
 

@@ -33,7 +33,7 @@ pub fn peripheral(name: &str, configuration: &PeripheralConfiguration) -> Periph
 }
 
 /// Like [`peripheral`]. A serial port or a pin gets its settings each time it is opened.
-pub fn peripheral_with_settings(
+pub(super) fn peripheral_with_settings(
     name: &str,
     configuration: &PeripheralConfiguration,
     line: LineSettings,

@@ -18,7 +18,7 @@ use crate::host::peripherals::can::CanSettings;
 use crate::host::peripherals::usb::Selector;
 
 /// Creates the peripheral for a CAN bus. Its interface is set up each time it is checked or opened.
-pub fn can_peripheral(name: &str, settings: CanSettings) -> Peripheral {
+pub(crate) fn can_peripheral(name: &str, settings: CanSettings) -> Peripheral {
     let label = name.split_once('/').map_or(name, |(_, label)| label);
     let checked = Arc::new(Bus { settings, history: Mutex::default() });
     let opened = checked.clone();
