@@ -44,6 +44,8 @@ pub(crate) enum Outcome {
     Failed,
     /// The test returned without a failure, but reported that it could not check everything, for this reason.
     Skipped(String),
+    /// The suite's filter leaves the test to another tier or shard.
+    Deselected,
 }
 
 /// The results of a suite.
@@ -72,6 +74,11 @@ impl Suite {
     /// Selects the test target of a board.
     pub(crate) fn board(name: &str, target: &str, description: PathBuf) -> Self {
         Self { name: name.to_owned(), board: Some(description), ..Self::target(target) }
+    }
+
+    /// Sets the name under which the results are recorded.
+    pub(crate) fn named(self, name: &str) -> Self {
+        Self { name: name.to_owned(), ..self }
     }
 
     /// Restricts the selection with a nextest filter expression.
@@ -148,7 +155,7 @@ fn tool_config(store: &Path, junit: &Path) -> String {
         "store.dir = {store}\n\
          [profile.default]\n\
          slow-timeout = {{ period = \"60s\", terminate-after = 10 }}\n\
-         junit = {{ path = {junit}, store-success-output = true, report-skipped = \"ignored\" }}\n"
+         junit = {{ path = {junit}, store-success-output = true, report-skipped = \"all\" }}\n"
     )
 }
 
@@ -167,8 +174,9 @@ fn outcome(case: Node<'_, '_>) -> Outcome {
     if child("failure").or(child("error")).is_some() {
         return Outcome::Failed;
     }
-    if child("skipped").is_some() {
-        return Outcome::Skipped("marked #[ignore]".to_owned());
+    if let Some(skipped) = child("skipped") {
+        let is_filtered = skipped.attribute("message").is_some_and(|message| message.contains("expression filters"));
+        return if is_filtered { Outcome::Deselected } else { Outcome::Skipped("marked #[ignore]".to_owned()) };
     }
     match skip_reasons(child("system-err").and_then(|stderr| stderr.text()).unwrap_or_default()).as_slice() {
         [] => Outcome::Passed,
@@ -183,6 +191,7 @@ mod tests {
     use super::*;
 
     const TESTS: &str = r#"
+        #[test] fn deselected() { panic!(); }
         #[test] #[ignore] fn ignored() {}
         #[test] fn passes() { eprintln!("<not> a skip"); }
         #[test] fn skips() { husk_prerequisites::MOUNTS.missing(); }
@@ -206,7 +215,7 @@ mod tests {
     fn outcomes_are_read_from_a_real_run() {
         let Some(nextest) = NEXTEST.check_some(setup::find_nextest()) else { return };
         let dir = tempfile::tempdir().expect("a directory");
-        let suite = sample(dir.path());
+        let suite = sample(dir.path()).filtered("not test(deselected)");
         let outcomes = |ci: &str| {
             let mut command = tool(&nextest);
             command.env("CI", ci).stderr(std::process::Stdio::null());
@@ -218,8 +227,12 @@ mod tests {
         };
         let reason = "needs permission to mount; run the tests as root, with CAP_SYS_ADMIN";
         let ignored = || Outcome::Skipped("marked #[ignore]".to_owned());
-        assert_eq!(outcomes(""), [ignored(), Outcome::Passed, Outcome::Skipped(reason.to_owned()), Outcome::Failed]);
-        assert_eq!(outcomes("true"), [ignored(), Outcome::Passed, Outcome::Failed, Outcome::Failed]);
+        let skipped = Outcome::Skipped(reason.to_owned());
+        assert_eq!(outcomes(""), [Outcome::Deselected, ignored(), Outcome::Passed, skipped, Outcome::Failed]);
+        assert_eq!(
+            outcomes("true"),
+            [Outcome::Deselected, ignored(), Outcome::Passed, Outcome::Failed, Outcome::Failed]
+        );
         // The report of the previous run must not stand in for a build that fails.
         fs::write(dir.path().join("tests/it.rs"), "not Rust").expect("written");
         assert_eq!(outcomes(""), []);

@@ -5,6 +5,7 @@ mod plan;
 mod progress;
 mod report;
 mod runner;
+mod slow;
 mod steps;
 
 use anyhow::{Result, ensure};
@@ -39,10 +40,11 @@ the checkout. docs/building.md describes the shards. The steps, in order:
   clippy       clippy for the workspace and the guests (--all: and the benchmark programs)
   docs         (--all) rustdoc without warnings
   husk         build the programs that tests start
-  tests        the workspace's tests and doc tests
+  tests        the workspace's tests and doc tests, without the slow ones
+  slow-tests   (--all) the tests with long timers, a control plane or thousands of pods
   vectors      compare decisions with the results of upstream's functions
   fuzz         (--all) build the fuzz targets and run each on 500 fixed inputs
-  sim          two million steps of random pods in virtual time (--all: ten million)
+  sim          one million steps of random pods in virtual time (--all: ten million)
   guest-tests  the guests' own tests, compiled for this machine
   install      (--all) install husk outside the checkout and run pods with it
   clients      (--all) test the agent with Helm, k9s and ORAS, which micromamba, mamba or conda

@@ -1,7 +1,7 @@
 //! The record of test results that `cargo xtask test` writes and `cargo xtask conformance` reads.
 //!
 //! Each line is `SUITE<TAB>SOURCE<TAB>NAME` for a test that passed, with `<TAB>REASON` appended for one that was
-//! skipped. The line whose source is `begun` gives the start time of the suite in seconds since 1970. A suite is
+//! skipped or deselected. The line whose source is `begun` gives the start time of the suite in seconds since 1970. A suite is
 //! replaced as a whole.
 
 use std::collections::BTreeMap;
@@ -16,6 +16,9 @@ use crate::run::target_dir;
 
 /// Value of the source field in the line that holds a suite's start time.
 const START_TIME_MARKER: &str = "begun";
+
+/// Value of the reason field for a test that the suite's filter leaves out.
+const DESELECTED: &str = "deselected";
 
 /// Name of the case that stands for all tests of a binary that could not run.
 pub(crate) const EVERY_TEST: &str = "*";
@@ -103,11 +106,12 @@ impl TestsRun {
             if source == START_TIME_MARKER {
                 suite.started = name.parse().unwrap_or_default();
             } else {
-                suite.cases.push(Case {
-                    source,
-                    name,
-                    outcome: fields.next().map_or(Outcome::Passed, Outcome::Skipped),
-                });
+                let outcome = match fields.next() {
+                    None => Outcome::Passed,
+                    Some(reason) if reason == DESELECTED => Outcome::Deselected,
+                    Some(reason) => Outcome::Skipped(reason),
+                };
+                suite.cases.push(Case { source, name, outcome });
             }
         }
         all
@@ -121,6 +125,7 @@ impl TestsRun {
                 match outcome {
                     Outcome::Passed => text.push_str(&format!("{suite}\t{source}\t{name}\n")),
                     Outcome::Skipped(reason) => text.push_str(&format!("{suite}\t{source}\t{name}\t{reason}\n")),
+                    Outcome::Deselected => text.push_str(&format!("{suite}\t{source}\t{name}\t{DESELECTED}\n")),
                     Outcome::Failed => {}
                 }
             }
@@ -142,7 +147,11 @@ mod tests {
     #[test]
     fn record_keeps_passes_and_skips_but_not_failures() {
         let case = |name: &str, outcome| Case { source: "core/src/lib.rs".into(), name: name.into(), outcome };
-        let kept = vec![case("a::b", Outcome::Passed), case("c", Outcome::Skipped("needs root".into()))];
+        let kept = vec![
+            case("a::b", Outcome::Passed),
+            case("c", Outcome::Skipped("needs root".into())),
+            case("e", Outcome::Deselected),
+        ];
         let all = [kept.clone(), vec![case("d", Outcome::Failed)]].concat();
         let text = TestsRun::default().with("workspace", 7, all).text();
         assert_eq!(TestsRun::parse(&text), TestsRun::default().with("workspace", 7, kept));

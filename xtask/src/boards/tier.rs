@@ -158,21 +158,22 @@ fn log_failure(board: &str, result: Result<()>) -> Option<&str> {
 /// A board that runs under an emulator.
 enum Emulated {
     Linux(Box<Board>, TestSet),
-    Mcu(Mcu),
+    /// A microcontroller, with the nextest filter expression of its tests.
+    Mcu(Mcu, &'static str),
 }
 
 impl Emulated {
     fn name(&self) -> &str {
         match self {
             Self::Linux(board, _) => &board.name,
-            Self::Mcu(mcu) => &mcu.name,
+            Self::Mcu(mcu, _) => &mcu.name,
         }
     }
 
     fn test_target(&self) -> &'static str {
         match self {
             Self::Linux(..) => "boards",
-            Self::Mcu(_) => "mcu",
+            Self::Mcu(..) => "mcu",
         }
     }
 }
@@ -195,7 +196,7 @@ impl BoardSuite {
         let name = self.board.name();
         match &self.board {
             Emulated::Linux(board, _) => check_linux(board)?,
-            Emulated::Mcu(mcu) => check_mcu(mcu)?,
+            Emulated::Mcu(mcu, _) => check_mcu(mcu)?,
         }
 
         let file = description(name);
@@ -206,7 +207,11 @@ impl BoardSuite {
         build_tested_binaries()?;
 
         let suite = Suite::board(&self.name, self.board.test_target(), file);
-        let Emulated::Linux(_, tests) = self.board else { return Ok(suite) };
+        let tests = match self.board {
+            Emulated::Linux(_, tests) => tests,
+            Emulated::Mcu(_, filter) => return Ok(suite.filtered(filter)),
+        };
+
         let path = if tests.includes(TestSet::Update) { crate::browser::install()? } else { None };
         Ok(suite.filtered(&tests.filter()).with_path(path))
     }
@@ -218,7 +223,8 @@ pub(crate) fn testable(selection: &Selection) -> Result<Vec<BoardSuite>> {
         let tests = selection.tests(&board.name);
         Emulated::Linux(Box::new(board), tests)
     });
-    let mcus = selection.mcus()?.into_iter().filter(Mcu::is_emulated).map(Emulated::Mcu);
+    let mcus =
+        selection.mcus()?.into_iter().filter(Mcu::is_emulated).map(|mcu| Emulated::Mcu(mcu, selection.mcu_filter()));
 
     let suite = |board: Emulated| BoardSuite { name: selection.suite_name(board.name()), board };
     Ok(linux.chain(mcus).map(suite).collect())

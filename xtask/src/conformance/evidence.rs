@@ -74,11 +74,14 @@ fn verdict<'a>(root: &Path, test: &Test, run: &'a TestsRun) -> Verdict<'a> {
         Outcome::Skipped(reason) => Some(reason),
         _ => None,
     });
+    let is_in_a_shard = results.iter().any(|(_, case)| case.outcome == Outcome::Deselected);
+
     match (passed, skipped) {
         (Some(started), _) if !changed_since(&root.join(&test.file), started) => Verdict::Passed,
-        (Some(_), _) if test.needs_all() => Verdict::OtherTier,
+        (Some(_), _) if is_in_a_shard || test.needs_all() => Verdict::OtherTier,
         (Some(_), _) => Verdict::Unproven("was changed after it ran: run `cargo xtask test` again"),
         (None, Some(reason)) => Verdict::Skipped(reason),
+        (None, None) if is_in_a_shard => Verdict::OtherTier,
         (None, None) if test.needs_all() && !run.has_suite(INSTALL) => Verdict::OtherTier,
         (None, None) => Verdict::Unproven("did not run and pass in the last `cargo xtask test`"),
     }
@@ -171,6 +174,17 @@ mod tests {
 
         let other = BTreeMap::from([(ROW.to_owned(), vec![test("runtime/core/src/lib.rs", "a")])]);
         assert_eq!(check(&root(), &other, &run, false).errors.len(), 1);
+    }
+
+    #[test]
+    fn deselected_test_earns_its_row_only_in_its_shard() {
+        let default_tier = run(u64::MAX, &[("a", Outcome::Deselected)]);
+        let evidence = check(&root(), &claims(&["a"]), &default_tier, true);
+        assert_eq!((&*evidence.unearned[ROW], evidence.errors.len()), ("a runs only with --all", 0));
+
+        let pass = Case { source: "xtask/src/main.rs".into(), name: "a".into(), outcome: Outcome::Passed };
+        let evidence = check(&root(), &claims(&["a"]), &default_tier.with("slow", u64::MAX, vec![pass]), true);
+        assert!(evidence.unearned.is_empty() && evidence.errors.is_empty(), "{evidence:?}");
     }
 
     #[test]

@@ -11,7 +11,7 @@ use crate::sim::sim;
 use crate::{bench, boards, fuzz, guests};
 
 pub(super) fn simulate(tier: Tier) -> Result<()> {
-    let steps = if tier == Tier::All { "10000000" } else { "2000000" };
+    let steps = if tier == Tier::All { "10000000" } else { "1000000" };
     sim(&["--steps".into(), steps.into()])
 }
 

@@ -71,6 +71,7 @@ impl Summary {
         for Case { source, name, outcome } in cases {
             match outcome {
                 Outcome::Passed => self.passed += 1,
+                Outcome::Deselected => {}
                 Outcome::Failed => {
                     self.failed += 1;
                     self.notes.push(format!("failed: {name} ({suite}, {source})"));

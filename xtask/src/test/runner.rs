@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use super::commands::{guests_manifest, guests_target_dir, native_guests, workspace};
 use super::plan::Plan;
 use super::report::{Status, StepResult, Summary, Times};
+use super::slow;
 use super::steps::{BOARDS, IMAGES};
 use crate::boards::tier::{self, BoardSuite, Preparation};
 use crate::missing::Policy;
@@ -111,7 +112,7 @@ impl Run<'_> {
     }
 
     pub(super) fn workspace_tests(&mut self) -> Result<()> {
-        let tests = self.suite(&Suite::workspace());
+        let tests = self.suite(&Suite::workspace().filtered(&format!("not ({})", slow::filter())));
         tests.and(self.doc_tests(workspace("test")))
     }
 

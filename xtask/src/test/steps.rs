@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 
 use super::commands::{clippy, docs, format, simulate};
 use super::runner::Run;
-use super::{INSTALL, Tier};
+use super::{INSTALL, Tier, slow};
 use crate::conformance::conformance;
 use crate::nextest::Suite;
 use crate::run::build_tested_binaries;
@@ -53,6 +53,7 @@ pub(super) const STEPS: &[Step] = &[
     Step::new("docs", Tier::All, |_| docs()),
     Step::new("husk", Tier::Default, |_| build_tested_binaries()),
     Step::new("tests", Tier::Default, |run| run.workspace_tests()),
+    Step::new("slow-tests", Tier::All, |run| run.suite(&Suite::workspace().named("slow").filtered(&slow::filter()))),
     Step::new("vectors", Tier::Default, |_| vectors(&[])),
     Step::new("fuzz", Tier::All, |_| fuzz::short()),
     Step::new("sim", Tier::Default, |run| simulate(run.plan.tier)),

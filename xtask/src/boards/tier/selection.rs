@@ -136,6 +136,11 @@ impl Selection {
         }
     }
 
+    /// Returns the nextest filter expression for the tests of the selected microcontrollers.
+    pub(super) fn mcu_filter(&self) -> &'static str {
+        if *self == Self::Default { "not test(/two_hundred_power_cuts/)" } else { "all()" }
+    }
+
     /// Returns the name under which the results of one of the selected boards are recorded.
     pub(super) fn suite_name(&self, board: &str) -> String {
         match self {

@@ -8,11 +8,14 @@ const UPGRADE: &str = "test(/^engine_update::/)";
 const UPDATES: &str = "test(/^(update|unattended::|storage::recurring_)/)";
 /// The update that every board performs.
 const ONE_UPDATE: &str = "test(/^update::delta_/)";
+/// One standard test of each main function. None checks a budget, which applies only to a fully optimised image.
+const QUICK: &str = "test(/^(boot::board_without_|compiler::plain_module|demo_site::|devices::examples_|\
+                     power_loss::log_|remote::|update::delta_)/)";
 
 /// A part of the tests of a Linux board.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TestSet {
-    /// The standard tests without the budgets, which apply only to a fully optimised image.
+    /// The standard tests of the default tier.
     Quick,
     /// The tests that belong to none of the long sets.
     Standard,
@@ -38,7 +41,7 @@ impl TestSet {
     /// Returns the nextest filter expression that selects the set.
     pub(super) fn filter(self) -> String {
         match self {
-            Self::Quick => format!("({}) - test(/^budget::/)", Self::Standard.filter()),
+            Self::Quick => QUICK.into(),
             Self::Standard => format!("not ({NETWORK} | {UPDATES} | {UPGRADE} | {SITE}) | {ONE_UPDATE}"),
             Self::Network => NETWORK.into(),
             Self::Update => format!("{UPDATES} - ({POWER_CUTS} | {ONE_UPDATE})"),
@@ -62,7 +65,8 @@ mod tests {
 
     /// Modules with the name of a test, and the sets that contain it.
     const SAMPLES: &[(&str, &str, &[TestSet])] = &[
-        ("boot", "reboot", &[Quick, Standard]),
+        ("boot", "board_without_network", &[Quick, Standard]),
+        ("faults", "watchdog", &[Standard]),
         ("budget", "idle_memory", &[Standard]),
         ("cluster", "daemon_set", &[Network]),
         ("compiler", "plain_module", &[Quick, Standard]),
