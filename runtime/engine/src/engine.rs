@@ -1,8 +1,9 @@
-//! The node's engine: the wasmtime engines, code cache and guest threads.
+//! The node's engine, which wires the layers below it together.
 
-mod programs;
+pub(crate) mod ahead;
 
-use std::collections::HashMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -11,29 +12,31 @@ use std::time::Duration;
 use husk_compiler::{CodeConfig, DEFAULT_STACK, address_space};
 use husk_core::cpu::CpuShare;
 use rustix::process::{Resource, Rlimit};
-use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 
-use self::programs::{Failure, Slot};
-use crate::account::Account;
-use crate::bounds::Bounds;
-use crate::cache::Cache;
-use crate::compiler::Compiler;
-use crate::container::{Container, ContainerConfig, StartError};
-use crate::debugging::Debugging;
-use crate::handles::HandlePool;
-use crate::http;
-use crate::internal::{self, Conventions};
-use crate::log::Log;
-use crate::metering::{FuelCounter, Metering, preemption};
-use crate::net::{Attachment, Ports};
-use crate::owner::Owners;
-use crate::pod::Pod;
-use crate::runtimes::{Compilation, Runtimes};
-use crate::scheduler::CpuScheduler;
-use crate::scratch::ScratchArea;
-use crate::threads::Threads;
-use crate::ticker::Ticker;
+use crate::code::HAS_COMPILER;
+use crate::code::cache::Cache;
+use crate::code::compiler::Compiler;
+use crate::code::image::{Image, ImageError};
+use crate::code::runtimes::{Compilation, Runtimes};
+use crate::error::{EngineError, StartError};
+use crate::host::net::{Attachment, Dispatch, Ports, Protocol, Published};
+use crate::host::stdio::log::Log;
+use crate::instance::config::ContainerConfig;
+use crate::instance::container::Container;
+use crate::instance::engine_state::EngineState;
+use crate::instance::owner::Owners;
+use crate::instance::scratch::ScratchArea;
+use crate::instance::server::Pools;
+use crate::limits::account::Account;
+use crate::limits::handles::HandlePool;
+use crate::limits::pod::Pod;
+use crate::limits::scheduler::CpuScheduler;
+use crate::limits::threads::Threads;
+use crate::limits::ticker::Ticker;
+use crate::spec::bounds::Bounds;
+use crate::spec::conventions::Conventions;
+use crate::spec::metering::{FuelCounter, Metering, preemption};
 
 /// Configuration of an [`Engine`]. Start from `EngineConfig::default()`.
 #[derive(Clone, Debug)]
@@ -101,63 +104,13 @@ impl EngineConfig {
     }
 }
 
-/// Error returned when the engine cannot be created.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum EngineError {
-    /// wasmtime could not be initialised on this machine.
-    #[error("wasmtime could not be set up: {0}")]
-    Wasmtime(String),
-    /// `cache_dir` is unusable. The engine would start without it.
-    #[error("cache of compiled code: {0}")]
-    Cache(String),
-    /// `scratch_dir` is unusable.
-    #[error("directory for containers: {0}")]
-    Scratch(std::io::Error),
-    /// The guest threads could not be spawned.
-    #[error("threads for guests could not be started: {0}")]
-    Threads(std::io::Error),
-}
-
 /// The node's engine. Cheap to clone. Guests run for as long as any clone or [`Container`] exists.
 #[derive(Clone)]
-pub struct Engine(pub(crate) Arc<Inner>);
-
-pub(crate) struct Inner {
-    pub(crate) metering: Metering,
-    /// Fuel that a guest consumes between preemption checks.
-    pub(crate) slice: u64,
-    pub(crate) bounds: Bounds,
-    ports: Ports,
-    runtimes: Arc<Runtimes>,
-    #[cfg_attr(not(feature = "network"), expect(dead_code))]
-    pub(crate) pools: http::Pools,
-    cache: Option<Arc<Cache>>,
-    compiler: Option<Compiler>,
-    code: CodeConfig,
-    /// Cancels the running compiler processes. Each compilation subscribes to it.
-    cancel_compilation: watch::Sender<()>,
-    /// Modules that could not be compiled.
-    failures: Mutex<HashMap<[u8; 32], Failure>>,
-    /// Permits that limit concurrent compilations.
-    compilers: Arc<Semaphore>,
-    /// Number of compilations started.
-    compiled: AtomicU64,
-    /// Compiled programs, by the module's key.
-    programs: Mutex<HashMap<[u8; 32], Slot>>,
-    scratch: Arc<ScratchArea>,
-    scheduler: CpuScheduler,
-    pub(crate) handles: Arc<HandlePool>,
-    memory: Arc<Account>,
-    threads: Threads,
-    owners: Owners,
-    /// Set if the engine debugs its guests.
-    pub(crate) debugging: OnceLock<Debugging>,
-}
+pub struct Engine(pub(crate) Arc<EngineState>);
 
 impl std::fmt::Debug for Engine {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Engine").field("cache", &self.0.cache).finish_non_exhaustive()
+        self.0.fmt(f)
     }
 }
 
@@ -172,13 +125,13 @@ impl Engine {
     pub fn with_fuel_counter(config: EngineConfig, counter: FuelCounter) -> Result<Self, EngineError> {
         let open_files = raise_open_files();
         let code = config.code(counter);
-        let compilation = match crate::HAS_COMPILER || config.compiler.is_some() {
+        let compilation = match HAS_COMPILER || config.compiler.is_some() {
             true => Compilation::Available,
             false => Compilation::Unavailable,
         };
         let runtimes = Arc::new(Runtimes::new(code, code.memory_reservation != config.memory_reservation, compilation));
         runtimes.main_engine().map_err(|error| EngineError::Wasmtime(format!("{error:#}")))?;
-        let pools = http::Pools::new(code);
+        let pools = Pools::new(code);
         let cache = match &config.cache_dir {
             Some(directory) => {
                 let opened = Cache::open(directory, config.cache_bytes, code.cache_key())
@@ -193,11 +146,15 @@ impl Engine {
         let threads = Threads::start(workers, || {}).map_err(EngineError::Threads)?;
         let ticker = match config.metering {
             Metering::Fuel => None,
-            Metering::Epochs => Some(Ticker::start(runtimes.clone()).map_err(EngineError::Threads)?),
+            Metering::Epochs => {
+                let runtimes = runtimes.clone();
+                let tick = move || runtimes.engines().for_each(wasmtime::Engine::increment_epoch);
+                Some(Ticker::start(tick).map_err(EngineError::Threads)?)
+            }
         };
         let scheduler = CpuScheduler::new(workers, threads.handle(), ticker);
         scheduler.timers().start(threads.handle()).map_err(EngineError::Threads)?;
-        Ok(Self(Arc::new(Inner {
+        Ok(Self(Arc::new(EngineState {
             metering: config.metering,
             slice: config.slice.max(1),
             bounds: config.bounds,
@@ -224,7 +181,8 @@ impl Engine {
 
     /// Creates a container without running it. [`Container::start`] runs it.
     pub async fn create(&self, config: ContainerConfig, log: Log) -> Result<Container, StartError> {
-        internal::create_container(self, config, None, Conventions::default(), log).await
+        let attachment = config.standalone_attachment();
+        self.create_attached(config, attachment, log).await
     }
 
     /// Like [`create`](Self::create), for a container whose routes and names come from a [`Network`](crate::net::Network).
@@ -234,7 +192,7 @@ impl Engine {
         attachment: Attachment,
         log: Log,
     ) -> Result<Container, StartError> {
-        Container::create(self.clone(), config, attachment, Conventions::default(), log).await
+        Container::create(self.0.clone(), config, attachment, Conventions::default(), log).await
     }
 
     /// Creates and starts a container. Returns when the guest's first instruction is about to run.
@@ -247,7 +205,7 @@ impl Engine {
     /// Creates a pod ([`ContainerConfig::pod`]). Its containers compete for CPU with other pods as a group, and share
     /// `memory_limit` bytes.
     pub fn pod(&self, cpu: CpuShare, memory_limit: Option<u64>) -> Pod {
-        Pod::new(self, cpu, memory_limit)
+        Pod::new(self.0.scheduler(), self.0.memory(), cpu, memory_limit)
     }
 
     /// Sets the memory limit for all containers together, in bytes (`enforceNodeAllocatable`). It applies regardless of
@@ -261,44 +219,48 @@ impl Engine {
         self.0.memory.usage().used
     }
 
-    /// Returns the table of loopback ports that guests can reach.
-    pub(crate) fn ports(&self) -> &Ports {
-        &self.0.ports
+    /// Compiles all modules of an image, or loads them from the cache, and returns the first error. Containers of a
+    /// prepared image start immediately; others wait for compilation.
+    pub async fn prepare(&self, image: &Image) -> Result<(), ImageError> {
+        self.0.prepare(image).await
     }
 
-    /// Returns the directory that holds containers' root directories.
-    pub(crate) fn scratch(&self) -> &Arc<ScratchArea> {
-        &self.0.scratch
+    /// Returns whether [`prepare`](Self::prepare) has to compile a module of the image, or wait for its compilation.
+    pub async fn needs_compilation(&self, image: &Image) -> bool {
+        self.0.needs_compilation(image).await
     }
 
-    /// Returns the runtime that guests run on.
-    pub(crate) fn threads(&self) -> &Handle {
-        self.0.threads.handle()
+    /// Kills the running compiler processes; their modules are retried later. Returns `false` if none was running.
+    pub fn stop_compiling(&self) -> bool {
+        self.0.stop_compiling()
     }
 
-    /// Runs a task on the guest threads.
-    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> tokio::task::JoinHandle<()> {
-        self.threads().spawn(Box::pin(task) as std::pin::Pin<Box<dyn Future<Output = ()> + Send>>)
+    /// Returns the number of compilations since the engine started, not counting cache hits.
+    pub fn compiled(&self) -> u64 {
+        self.0.compiled()
     }
 
-    /// Returns the node's memory account.
-    pub(crate) fn memory(&self) -> &Arc<Account> {
-        &self.0.memory
+    /// Removes compiled code that no container uses from memory and disk, and returns the disk space freed in bytes.
+    /// Blocks on disk I/O.
+    pub fn forget_unused_code(&self) -> u64 {
+        self.0.forget_unused_code()
     }
 
-    /// Returns the CPU scheduler for the guest threads.
-    pub(crate) fn scheduler(&self) -> &CpuScheduler {
-        &self.0.scheduler
+    /// Listens on a port of the node, and hands each client to the guest that `dispatch` selects. Without `ip`, it
+    /// listens on all IPv4 and IPv6 addresses. An address that the node does not have yet works as soon as it appears.
+    pub fn publish(
+        &self,
+        protocol: Protocol,
+        ip: Option<IpAddr>,
+        port: u16,
+        dispatch: Arc<dyn Dispatch>,
+    ) -> io::Result<Published> {
+        Published::bind(protocol, (ip, port), self.0.bounds.socket_buffer, self.0.ports.clone(), dispatch, self.0.threads())
     }
 
-    /// Returns the registry of identities under which guests access files.
-    pub(crate) fn owners(&self) -> &Owners {
-        &self.0.owners
-    }
-
-    pub(crate) async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        let working = self.threads().spawn_blocking(work).await;
-        working.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
+    /// Returns the host address of a pod's port, if a guest listens on it.
+    pub fn locate(&self, protocol: Protocol, address: SocketAddrV4) -> Option<SocketAddr> {
+        self.0.ports.locate(protocol, address)
     }
 }
 

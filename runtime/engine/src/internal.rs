@@ -10,12 +10,12 @@ pub use husk_compiler::working_dir::keep_release_1_conventions;
 
 #[cfg(target_os = "linux")]
 pub use self::node::*;
-use crate::Image;
-pub use crate::compiler::{can_compile, installed_compiler};
+use crate::code::image::Image;
+pub use crate::code::compiler::{can_compile, installed_compiler};
 #[cfg(feature = "cross")]
-pub use crate::cross::CrossCompiler;
-pub use crate::release_1::is_release_1_code;
-pub use crate::shortage::{Shortage, check_descriptors};
+pub use crate::code::cross::CrossCompiler;
+pub use crate::code::release_1::is_release_1_code;
+pub use husk_util::internal::{Shortage, check_descriptors};
 
 /// Marks the modules with these digests as precompiled by release 1. If the node has to compile them, they keep the
 /// conventions of that release.

@@ -8,6 +8,9 @@
 //! A container's memory is accounted across all its instances. Its output goes to a bounded [`Log`], and its sockets
 //! are bound to the pod's own loopback address ([`net`]).
 //!
+//! The modules are layers, and imports point down: `engine`, `instance`, `host` (everything that a guest can call),
+//! `code`, `limits`, and the plain data in `error` and `spec`.
+//!
 //! ```no_run
 //! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
 //! use husk_engine::{ContainerConfig, Engine, EngineConfig, Image, Log};
@@ -27,117 +30,69 @@
 // Only a node uses all of the shared modules. The build for Linux checks for dead code.
 #![cfg_attr(not(target_os = "linux"), allow(dead_code))]
 
-mod cache;
-pub mod certificate_time;
-mod compiler;
-#[cfg(feature = "cross")]
-mod cross;
-mod image;
+mod code;
 #[doc(hidden)]
 pub mod internal;
-mod metering;
 #[cfg(feature = "compile")]
 mod preflight;
-mod release_1;
-mod shortage;
-pub mod task;
+mod spec;
 
-pub use compiler::Compiler;
+/// Validity periods of server certificates on a board that does not know the time.
+pub mod certificate_time {
+    pub use husk_util::internal::certificate_time::{TIME_UNKNOWN_FILE, Verifier, verify_from};
+}
+
+/// Wrappers for spawning tasks, which add less code to the binary than tokio's generic functions.
+pub mod task {
+    pub use husk_util::internal::task::{detach, spawn, spawn_blocking};
+}
+
+pub use code::HAS_COMPILER;
+pub use code::compiler::Compiler;
 #[cfg(feature = "cross")]
-pub use cross::{cross_compile, cross_compile_with_husk_fuel};
+pub use code::cross::{cross_compile, cross_compile_with_husk_fuel};
+pub use code::image::{Image, ImageConfig, ImageError, PrecompiledCode};
 #[cfg(feature = "cross")]
 pub use husk_compiler::CrossCompileError;
 #[cfg(feature = "compile")]
 pub use husk_compiler::run_compile_worker;
 pub use husk_compiler::{ENGINE_VERSION, Target, UnknownTarget};
-pub use image::{Image, ImageConfig, ImageError, PrecompiledCode};
-pub use metering::{FuelCounter, Metering};
 #[cfg(feature = "compile")]
 pub use preflight::check_support;
+pub use spec::metering::{FuelCounter, Metering};
 
 // Guests run only on Linux. Other systems read, check and compile modules.
 cfg_if::cfg_if! {
     if #[cfg(target_os = "linux")] {
-        mod account;
-        mod ahead;
-        mod attach;
-        mod backtrace;
-        mod bounds;
-        mod buffers;
-        mod call_hook;
-        mod clocks;
         mod compat;
-        mod config_store;
-        mod container;
-        mod context;
-        mod conventions;
-        mod debugging;
-        mod devices;
         mod engine;
-        mod exec;
-        mod fuel;
-        mod guest;
-        mod handles;
-        mod heap;
-        #[cfg_attr(not(feature = "network"), path = "http/absent.rs")]
-        mod http;
-        mod lifecycle;
+        mod error;
+        mod host;
+        mod instance;
         mod limits;
-        mod log;
-        mod logging;
-        mod mount;
-        pub mod net;
-        mod outcome;
-        mod owner;
-        #[cfg(feature = "wasi-p3")]
-        mod p3;
-        mod pod;
-        mod preopens;
-        mod program;
-        mod quota;
-        mod random;
-        mod remove;
-        mod root;
-        mod runtimes;
-        mod scheduler;
-        mod scratch;
-        mod signal;
-        mod sockets;
-        mod stdio;
-        mod terminal;
-        mod termination_message;
-        mod threads;
-        mod ticker;
-        mod timers;
-        mod toolbox;
-        mod vfs;
-        mod wasi;
-        mod well_known;
-        mod working_dir;
 
-        pub use account::{InUse, MemoryUse};
-        pub use attach::{Attached, Detached};
-        pub use bounds::Bounds;
-        pub use container::{Container, ContainerConfig, StartError};
-        pub use devices::{
+        pub use engine::{Engine, EngineConfig};
+        pub use error::{EngineError, StartError};
+        pub use host::net;
+        pub use host::peripherals::{
             Adc, Change, ClaimError, EdgeError, Edges, Hardware, Kind as PeripheralKind, Output as OutputWiring, Peripheral,
             Sample, Unusable,
         };
-        pub use engine::{Engine, EngineConfig, EngineError};
-        pub use exec::{Exec, ExecOutput, Process, Streams};
-        pub use heap::trim_heap;
-        pub use log::{Follower, Line, Log, LogConfig, Stream};
-        pub use mount::Mount;
-        pub use owner::Owner;
-        pub use pod::Pod;
-        pub use quota::Quota;
-        pub use remove::{remove_tree, remove_tree_in};
-        pub use signal::{Delivery, UnknownSignal};
-        pub use toolbox::ToolboxSource;
+        pub use host::signal::{Delivery, UnknownSignal};
+        pub use host::stdio::log::{Follower, Line, Log, LogConfig, Stream};
+        pub use husk_util::internal::{remove_tree, remove_tree_in, trim_heap};
+        pub use instance::attach::{Attached, Detached};
+        pub use instance::config::ContainerConfig;
+        pub use instance::container::Container;
+        pub use instance::exec::{Exec, ExecOutput, Process, Streams};
+        pub use instance::toolbox::ToolboxSource;
+        pub use limits::account::{InUse, MemoryUse};
+        pub use limits::pod::Pod;
+        pub use limits::quota::Quota;
+        pub use spec::bounds::Bounds;
+        pub use spec::mount::Mount;
+        pub use spec::owner::Owner;
         #[allow(deprecated)]
         pub use compat::*;
     }
 }
-
-/// Whether this build includes a compiler. A build without one needs precompiled code or a [`Compiler`].
-pub const HAS_COMPILER: bool = cfg!(feature = "compile");

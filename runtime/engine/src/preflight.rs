@@ -1,11 +1,12 @@
 //! Checks of a module's imports and features that do not compile its functions.
 
 use husk_compiler::binary::{is_component, sections};
-use husk_compiler::features::{self, UnsupportedFeature};
+use husk_compiler::features;
 use husk_compiler::{CodeConfig, DEFAULT_STACK, Preemption, for_this_node, lower_atomics};
 use wasmparser::{BinaryReader, ComponentExportSectionReader, ExportSectionReader};
 
-use crate::image::{Image, ImageError, ModuleFile, NO_RUN, NO_START};
+use crate::code::image::{Image, ImageError, ModuleFile, NO_RUN, NO_START};
+use crate::code::compiler::compile_error;
 
 /// Checks that this build supports the features and provides the imports of all modules of an image, and that each has an
 /// entry point. It takes a fraction of the time that compiling them does.
@@ -35,8 +36,8 @@ fn check_imports(config: CodeConfig, module: &ModuleFile, binary: &[u8]) -> Resu
     use husk_compiler::binary::imports_only;
     use husk_compiler::compile_for_this_node;
 
-    use crate::program::Program;
-    use crate::runtimes::{Compilation, Runtimes};
+    use crate::instance::program::Program;
+    use crate::code::runtimes::{Compilation, Runtimes};
 
     if let Some(Ok(code)) = imports_only(binary).map(|imports| compile_for_this_node(config, &imports)) {
         Program::check_imports(&Runtimes::new(config, false, Compilation::Available), &code, module)?;
@@ -62,12 +63,3 @@ fn exports_entry_point(binary: &[u8]) -> bool {
     })
 }
 
-/// Converts an error of the compiler in this process.
-pub(crate) fn compile_error(module: &ModuleFile, error: &wasmtime::Error) -> ImageError {
-    let path = module.path.clone();
-    let detail = error.root_cause().to_string();
-    match error.is::<UnsupportedFeature>() {
-        true => ImageError::Unsupported { path, detail },
-        false => ImageError::Invalid { path, detail },
-    }
-}

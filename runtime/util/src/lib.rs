@@ -1,19 +1,41 @@
 //! Utilities that Husk's crates share. This crate has no public API.
 
+#[cfg(feature = "tls")]
+mod certificate_time;
+mod heap;
 mod limited;
 mod progress;
+#[cfg(target_os = "linux")]
+mod remove;
+mod shortage;
 mod spare;
+mod task;
 
 /// Items for Husk's other crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    /// Validity periods of server certificates on a board that does not know the time.
+    #[cfg(feature = "tls")]
+    pub mod certificate_time {
+        pub use crate::certificate_time::{TIME_UNKNOWN_FILE, Verifier, verify_from};
+    }
+
+    /// Wrappers for spawning tasks.
+    pub mod task {
+        pub use crate::task::{detach, spawn, spawn_blocking};
+    }
+
     /// Spare copies of small files.
     pub mod spare {
         pub use crate::spare::{Removal, protect, repair, report_repair, take_repairs, update, update_existing};
     }
 
+    pub use crate::heap::trim_heap;
     pub use crate::limited::{check_size, read_file_limited, read_limited};
     pub use crate::progress::blocking::run_blocking;
     pub use crate::progress::supervisor::{LoopStatus, STALL_TIMEOUT, Supervisor};
     pub use crate::progress::{RestartableLoop, idle, inherit, monitor, progress, supervise};
+    #[cfg(target_os = "linux")]
+    pub use crate::remove::{remove_tree, remove_tree_in};
+    pub use crate::shortage::{Shortage, check_descriptors};
 }

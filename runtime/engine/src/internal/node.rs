@@ -1,19 +1,26 @@
 //! The internal items that run guests.
 
+use std::sync::Arc;
+
 use tokio::sync::watch;
 
-pub use crate::ahead::{AheadCompiler, PendingModule};
-pub use crate::conventions::{Conventions, InvalidOrder, Warning};
-pub use crate::debugging::{Profiler, enable_debugging, profile_container};
-pub use crate::devices::{Drain, can_driver as can, serial_with_hang_up, with_connection_check};
-pub use crate::net::grants::{Ingress, LinkAddress, UDP_ANNOTATION, UdpAccess, UdpGrant, UdpHostPort};
-pub use crate::net::tls::{TlsCredentials, TlsDestination, TlsVolume};
-use crate::net::{Attachment, Standalone};
-use crate::{Container, ContainerConfig, Engine, Line, Log, StartError};
+pub use crate::engine::ahead::{AheadCompiler, PendingModule};
+pub use crate::spec::conventions::{Conventions, InvalidOrder, Warning};
+pub use crate::instance::debugging::{Profiler, profile_container};
+pub use crate::host::peripherals::{Drain, can_driver as can, serial_with_hang_up, with_connection_check};
+pub use crate::host::net::grants::{Ingress, LinkAddress, UDP_ANNOTATION, UdpAccess, UdpGrant, UdpHostPort};
+pub use crate::host::net::tls::{TlsCredentials, TlsDestination, TlsVolume};
+use crate::host::net::Attachment;
+use crate::instance::container::Container;
+use crate::instance::config::ContainerConfig;
+use crate::engine::Engine;
+use crate::host::stdio::log::{Line, Log};
+use crate::error::StartError;
+use crate::instance::debugging::Debugging;
 
 /// Returns the number of root directories that the engine has created on the disk since the last call.
 pub fn take_new_roots(engine: &Engine) -> u32 {
-    engine.scratch().take_new_roots()
+    engine.0.scratch().take_new_roots()
 }
 
 /// Like [`Engine::create_attached`], or [`Engine::create`] without an attachment, with the pod's conventions.
@@ -25,8 +32,8 @@ pub async fn create_container(
     log: Log,
 ) -> Result<Container, StartError> {
     let attachment =
-        attachment.unwrap_or_else(|| Attachment::new(std::sync::Arc::new(Standalone::from_config(&config))));
-    Container::create(engine.clone(), config, attachment, conventions, log).await
+        attachment.unwrap_or_else(|| config.standalone_attachment());
+    Container::create(engine.0.clone(), config, attachment, conventions, log).await
 }
 
 /// Like [`Container::lines`], without the backtrace that the engine appends after a trap.
@@ -49,3 +56,12 @@ pub fn grant_udp(attachment: &mut Attachment, access: UdpAccess) {
 pub fn originate_tls(attachment: &mut Attachment, destinations: Vec<TlsDestination>) {
     attachment.tls = destinations;
 }
+
+/// Makes the engine look up the source lines of traps, and sample the containers that [`profile_container`] names. Only the
+/// first call has an effect.
+///
+/// The engine then parses DWARF without limits on time and memory, so this is only for modules that the user trusts.
+pub fn enable_debugging(engine: &Engine, profiler: Option<Arc<dyn Profiler>>) {
+    engine.0.debugging.get_or_init(|| Debugging { profiler });
+}
+

@@ -1,0 +1,117 @@
+//! SQLite's lock directories, which end with the instance that holds them.
+//!
+//! WASI has no file locks, so SQLite locks the database `NAME` by creating the directory `NAME.lock`, and a killed guest
+//! leaves it behind. The instance that creates such a directory therefore also holds a kernel lock on it. Creating the
+//! directory succeeds exactly if the caller gets that kernel lock, even if the directory exists.
+//!
+//! [`database`] decides which directories are such locks, [`directory`] locks them, and [`held`] keeps them until the
+//! instance's last write has ended.
+
+mod database;
+mod directory;
+mod held;
+mod processes;
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::Arc;
+
+use wasmtime_wasi::WasiView as _;
+use wasmtime_wasi::filesystem::Dir;
+use wasmtime_wasi::p2::FsResult;
+use wasmtime_wasi::p2::bindings::filesystem::types::{ErrorCode, PathFlags};
+use wasmtime_wasi::runtime::spawn_blocking;
+
+use self::directory::{Attempt, Place};
+pub(super) use self::held::DotLocks;
+use super::operations::{self, At};
+use super::overlay::{Intent, Target};
+use crate::host::fs::WithGuest;
+
+/// The end of the name of a lock directory.
+const SUFFIX: &str = ".lock";
+
+/// The device and the inode number of a file.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct FileId(u64, u64);
+
+impl FileId {
+    fn new(metadata: &std::fs::Metadata) -> Self {
+        Self(metadata.dev(), metadata.ino())
+    }
+
+    fn from_file(file: &File) -> io::Result<Self> {
+        file.metadata().map(|metadata| Self::new(&metadata))
+    }
+}
+
+/// Creates or takes over the lock directory of a database. Returns `false` if the path is not such a directory.
+pub(super) async fn acquire(guest: &mut impl WithGuest, at: &At) -> FsResult<bool> {
+    let Some(database_path) = at.path.strip_suffix(SUFFIX) else { return Ok(false) };
+    let Some(database) = database::find(guest, &at.dir, database_path).await? else { return Ok(false) };
+
+    // Unlike `Intent::Create`, this also resolves an entry that exists.
+    let intent = Intent::Write { create: true, truncate: false };
+    let entry = At { dir: at.dir.clone(), path: at.path.clone(), lookup: PathFlags::empty() };
+    let (dir, path) = match operations::resolve(guest, entry, intent).await {
+        Ok(Target::At { dir, path, .. }) if path.ends_with(SUFFIX) => (dir, path),
+        Err(error) if error.downcast_ref() != Some(&ErrorCode::ReadOnly) => return Err(error),
+        _ => return Ok(false),
+    };
+    operations::charge_entry(guest, &dir, PathFlags::empty(), &path).await?;
+
+    let place = locate(dir, &path).await?;
+    held::wait_for_ended_holder(database.id).await;
+    let threads = guest.with(|guest| guest.threads.clone());
+    let lock = match spawn_blocking(move || directory::lock(place, database)).await? {
+        Attempt::Locked(lock) => lock,
+        Attempt::Ordinary => return Ok(true),
+        Attempt::Busy => return Err(ErrorCode::Exist.into()),
+        Attempt::Unmarked(candidate) => {
+            // Only the agent's own credentials can read the descriptors of other users' processes.
+            if threads.spawn_blocking(move || processes::have_open(database.id)).await.unwrap_or(true) {
+                return Err(ErrorCode::Exist.into());
+            }
+            spawn_blocking(move || candidate.lock()).await?.ok_or(ErrorCode::Exist)?
+        }
+    };
+
+    guest.with(|guest| guest.files.dot_locks.insert(lock, guest.wasi.ctx().table, threads))?;
+    Ok(true)
+}
+
+/// Releases the kernel lock of a directory that the instance has removed, if it holds one.
+pub(super) async fn release(guest: &mut impl WithGuest, dir: Dir, path: &str) -> FsResult<()> {
+    if !path.trim_end_matches('/').ends_with(SUFFIX) || guest.with(|guest| guest.files.dot_locks.is_empty()) {
+        return Ok(());
+    }
+
+    // The removal has succeeded. A lock that cannot be found here ends when it is next acquired, or with the instance.
+    let Ok(place) = locate(dir, path.trim_end_matches('/')).await else { return Ok(()) };
+    let Ok(key) = place.key() else { return Ok(()) };
+    Ok(guest.with(|guest| guest.files.dot_locks.remove(&key, guest.wasi.ctx().table))?)
+}
+
+/// Returns whether a path must appear to be missing: it is the instance's own lock, and was acquired beside a journal.
+///
+/// Before version 3.47, SQLite takes its own lock directory for that of a writer. It then skips the rollback of the
+/// journal, and reads a half-written transaction.
+pub(super) async fn is_hidden(guest: &mut impl WithGuest, target: &Target) -> FsResult<bool> {
+    let Target::At { dir, path, .. } = target else { return Ok(false) };
+    if !path.ends_with(SUFFIX) || !guest.with(|guest| guest.files.dot_locks.any_beside_journal()) {
+        return Ok(false);
+    }
+
+    let key = locate(dir.clone(), path).await?.key()?;
+    Ok(guest.with(|guest| guest.files.dot_locks.is_beside_journal(&key)))
+}
+
+/// Returns the host's directory that contains the last name of a path.
+async fn locate(dir: Dir, path: &str) -> FsResult<Place> {
+    let (parent, name): (Arc<File>, _) = match path.rfind('/') {
+        Some(slash) => (operations::open_directory(dir, &path[..=slash]).await?, &path[slash + 1..]),
+        None => (dir.dir, path),
+    };
+    Ok(Place { parent, name: name.to_owned() })
+}

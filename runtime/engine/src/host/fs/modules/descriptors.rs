@@ -1,0 +1,165 @@
+//! The preview 1 functions on descriptors of directories and streams.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use wasmtime::Linker;
+use wasmtime::component::Resource;
+use wasmtime_wasi::filesystem::{Descriptor, Dir};
+use wasmtime_wasi::p1::WasiP1Ctx;
+use wasmtime_wasi::p1::types::{Ciovec, Errno, Error, Fd, Fdflags, Filetype, Fstflags, Lookupflags, Oflags, Rights};
+use wasmtime_wasi::p1::wasi_snapshot_preview1::WasiSnapshotPreview1 as _;
+use wasmtime_wasi::p2::{DynOutputStream, FsError};
+use wasmtime_wasi::{FsPerms, OpenMode, WasiView as _};
+use wiggle::{GuestMemory, GuestPtr};
+
+use super::{directory, function, readdir};
+use crate::host::fs::Opened;
+use crate::host::fs::streams::Stream;
+use crate::limits::scheduler;
+use crate::host::fs::quota;
+use crate::host::fs::{FsState, FsView};
+
+/// Maximum number of buffers in one write, as on Linux.
+const IOV_MAX: u32 = 1024;
+/// Number of bytes that are written between two checks of the log's rate limit.
+const CHUNK: usize = 4096;
+
+pub(super) fn add_to_linker<G: FsView>(linker: &mut Linker<G>) -> wasmtime::Result<()> {
+    function!(linker, "fd_close", |guest, memory, fd: u32| {
+        guest.files.descriptors.remove(&fd);
+        guest.files.snapshots.remove(&fd);
+        guest.quotas.descriptors.remove(&fd);
+        guest.wasi.fd_close(memory, fd.into()).await
+    });
+    function!(linker, "fd_renumber", |guest, memory, from: u32, to: u32| {
+        guest.wasi.fd_renumber(memory, from.into(), to.into()).await?;
+        renumber(&mut guest.files.descriptors, from, to);
+        renumber(&mut guest.files.snapshots, from, to);
+        renumber(&mut guest.quotas.descriptors, from, to);
+        Ok(())
+    });
+    function!(linker, "fd_read", |guest, memory, fd: u32, buffers: u32, count: u32, result: u32| {
+        let fd = if stream(guest, fd) == Some(Stream::Stdin) { 0 } else { fd };
+        let read = guest.wasi.fd_read(memory, fd.into(), GuestPtr::new((buffers, count))).await?;
+        Ok(memory.write(GuestPtr::new(result), read)?)
+    });
+    function!(linker, "fd_write", |guest, memory, fd: u32, buffers: u32, count: u32, result: u32| {
+        let buffers = GuestPtr::new((buffers, count));
+        let written = match stream(guest, fd).and_then(|stream| guest.files.streams.writer(stream)) {
+            Some(writer) => write(writer, memory, buffers).await?,
+            None => quota::modules::fd_write(guest, memory, fd, buffers).await?,
+        };
+        Ok(memory.write(GuestPtr::new(result), written)?)
+    });
+    function!(linker, "fd_filestat_set_times", |guest, memory, fd: u32, read: u64, written: u64, flags: i32| {
+        let flags = Fstflags::try_from(flags)?;
+        match guest.wasi.fd_filestat_get(memory, fd.into()).await?.filetype {
+            // The times of a device belong to the host.
+            Filetype::CharacterDevice => Ok(()),
+            _ => guest.wasi.fd_filestat_set_times(memory, fd.into(), read, written, flags).await,
+        }
+    });
+    function!(linker, "fd_readdir", |guest, memory, fd: u32, buffer: u32, room: u32, cookie: u64, result: u32| {
+        write_truncated(memory, readdir::records(guest, fd, cookie).await?, (buffer, room), result)
+    });
+    Ok(())
+}
+
+fn renumber<T>(descriptors: &mut BTreeMap<u32, T>, from: u32, to: u32) {
+    match descriptors.remove(&from) {
+        Some(moved) => descriptors.insert(to, moved),
+        None => descriptors.remove(&to),
+    };
+}
+
+fn stream(guest: &FsState<'_>, fd: u32) -> Option<Stream> {
+    match guest.files.descriptors.get(&fd)? {
+        Opened::Stream(stream) => Some(*stream),
+        Opened::Dir(_) => None,
+    }
+}
+
+/// Writes the first buffer that is not empty, as wasmtime-wasi does for stdout, and returns its length.
+async fn write(
+    mut writer: DynOutputStream,
+    memory: &GuestMemory<'_>,
+    buffers: GuestPtr<[Ciovec]>,
+) -> Result<u32, Error> {
+    if buffers.len() > IOV_MAX {
+        return Err(Errno::Inval.into());
+    }
+    for buffer in buffers.iter() {
+        let Ciovec { buf, buf_len } = memory.read(buffer?)?;
+        if buf_len == 0 {
+            continue;
+        }
+        for chunk in memory.as_cow(buf.as_array(buf_len))?.chunks(CHUNK) {
+            writer.blocking_write_and_flush(Bytes::copy_from_slice(chunk)).await?;
+            scheduler::yield_if_quantum_expired().await;
+        }
+        return Ok(buf_len);
+    }
+    Ok(0)
+}
+
+/// Copies as many bytes as fit into a buffer of the guest, and stores their number at `result`.
+pub(super) fn write_truncated(
+    memory: &mut GuestMemory<'_>,
+    bytes: &[u8],
+    (buffer, room): (u32, u32),
+    result: u32,
+) -> Result<(), Error> {
+    let bytes = &bytes[..bytes.len().min(room as usize)];
+    memory.copy_from_slice(bytes, GuestPtr::new((buffer, bytes.len() as u32)))?;
+    Ok(memory.write(GuestPtr::new(result), bytes.len() as u32)?)
+}
+
+/// Adds an open file or directory to the guest's descriptors. `dir` is any descriptor of a directory.
+///
+/// The table of descriptors is private to wasmtime-wasi, and only its `path_open` adds to it. This function therefore
+/// opens the host's `/dev` or `/dev/null` read-only, and replaces the result. The guest does not run in between.
+pub(super) async fn adopt(guest: &mut FsState<'_>, dir: u32, opened: Descriptor, flags: Fdflags) -> Result<Fd, Error> {
+    let dev = Dir::new(std::fs::File::open("/dev").map_err(FsError::from)?, FsPerms::ReadOnly, OpenMode::READ, true);
+    let (original, dev) = (Descriptor::Dir(directory(guest, dir)?), Descriptor::Dir(dev));
+    let wasi = &mut *guest.wasi;
+    // The table reuses the entry that was freed last, so this is where the new descriptor will be.
+    let vacant = wasi.ctx().table.push(()).map_err(FsError::from)?;
+    let slot = Resource::<Descriptor>::new_borrow(vacant.rep());
+    wasi.ctx().table.delete(vacant).map_err(FsError::from)?;
+    let mut name = if matches!(opened, Descriptor::Dir(_)) { b".".to_vec() } else { b"null".to_vec() };
+    let path = GuestPtr::new((0, name.len() as u32));
+    let (lookup, how, rights) = (Lookupflags::empty(), Oflags::empty(), Rights::FD_READ);
+    let flags = flags & (Fdflags::APPEND | Fdflags::NONBLOCK);
+    replace(wasi, &original, dev.clone());
+    let memory = &mut GuestMemory::Unshared(&mut name);
+    let fd = wasi.path_open(memory, dir.into(), lookup, path, how, rights, rights, flags).await;
+    replace(wasi, &dev, original);
+    let fd = fd?;
+    *wasi.ctx().table.get_mut(&slot).map_err(FsError::from)? = opened.clone();
+    match opened {
+        Descriptor::Dir(dir) => drop(guest.files.descriptors.insert(fd.into(), Opened::Dir(dir))),
+        Descriptor::File(file) => match guest.files.streams.find(&file) {
+            Some(stream) => drop(guest.files.descriptors.insert(fd.into(), Opened::Stream(stream))),
+            None => quota::modules::opened(guest, fd.into(), &file.file, flags),
+        },
+    }
+    Ok(fd)
+}
+
+/// Replaces the first entry of the resource table that is the descriptor `old`.
+fn replace(wasi: &mut WasiP1Ctx, old: &Descriptor, new: Descriptor) {
+    let mut descriptors = wasi.ctx().table.iter_mut().filter_map(|entry| entry.downcast_mut::<Descriptor>());
+    if let Some(descriptor) = descriptors.find(|descriptor| address(descriptor) == address(old)) {
+        *descriptor = new;
+    }
+}
+
+/// Returns a number that identifies an open file or directory.
+fn address(descriptor: &Descriptor) -> usize {
+    match descriptor {
+        Descriptor::File(file) => Arc::as_ptr(&file.file).addr(),
+        Descriptor::Dir(dir) => Arc::as_ptr(&dir.dir).addr(),
+    }
+}

@@ -1,0 +1,189 @@
+//! The mount table of a container, which all its instances share.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io;
+use std::ops::Bound;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use rustix::fs::{Mode, OFlags};
+
+use super::guessed::Written;
+use super::streams::Stream;
+use crate::spec::conventions::{PreopenOrder, Warnings};
+use crate::host::peripherals::{Peripheral, poll_file};
+use crate::spec::mount::Mount;
+use crate::error::RootError;
+use crate::spec::mount::relative_path;
+use crate::host::fs::RootUse;
+
+/// The devices of every container, each with the host's device that implements it.
+const DEVICES: [(&str, &str); 4] =
+    [("null", "/dev/null"), ("zero", "/dev/zero"), ("random", "/dev/urandom"), ("urandom", "/dev/urandom")];
+
+/// An object that is mounted at a path.
+#[derive(Clone, Debug)]
+pub(super) enum Mounted {
+    /// A directory, by its index in [`Namespace::directories`].
+    Directory(usize),
+    Leaf(Leaf),
+}
+
+impl Mounted {
+    /// Returns whether the directories above this object appear in the mounted directory with this index. The streams
+    /// add none to a volume, so that an ephemeral container's `/proc/1` disappears with its target.
+    pub(super) fn shows_ancestors_in(&self, mount: usize) -> bool {
+        mount == 0 || !matches!(self, Self::Leaf(Leaf::Stream(_)))
+    }
+}
+
+/// A mounted object that is not a directory.
+#[derive(Clone, Debug)]
+pub(super) enum Leaf {
+    /// A regular file, opened with `O_PATH`.
+    File {
+        file: Arc<File>,
+        read_only: bool,
+    },
+    /// A device, by its path on the host.
+    Device(&'static str),
+    Stream(Stream),
+}
+
+/// The mounts of a container and the state of its root. All paths in it are relative to the root.
+#[derive(Debug)]
+pub(crate) struct Namespace {
+    mounts: BTreeMap<PathBuf, Mounted>,
+    /// The mounted directories in the order [`PreopenOrder::RootFirst`].
+    pub(super) directories: Vec<(PathBuf, Mount)>,
+    /// The indices of the mounted directories in the order [`PreopenOrder::VolumesFirst`].
+    pub(super) volumes_first: Vec<usize>,
+    /// The order that the container's paths imply.
+    pub(super) observed_order: OnceLock<PreopenOrder>,
+    pub(super) warnings: Warnings,
+    /// Whether the root is a scratch directory, and not a volume.
+    pub(super) has_private_root: bool,
+    /// Tracks changes of the root, which is reused if there are none.
+    pub(super) root_use: Arc<RootUse>,
+    /// The files of the image, which are the lower layer of a private root.
+    pub(super) image: Option<Arc<File>>,
+    pub(super) working_dir: PathBuf,
+    /// The paths of the image that the container has removed or copied. They need no whiteouts on disk, because the
+    /// root does not outlive the agent.
+    hidden: Mutex<BTreeSet<PathBuf>>,
+    /// The files that the container has written through guessed paths.
+    pub(super) written: Written,
+}
+
+/// The settings of a container that determine its namespace.
+pub(crate) struct NamespaceConfig<'a> {
+    pub(crate) mounts: &'a [Mount],
+    pub(crate) devices: &'a [Peripheral],
+    /// The directory of an image that has files.
+    pub(crate) image_root: Option<&'a Path>,
+    pub(crate) working_dir: Option<&'a str>,
+}
+
+impl Namespace {
+    /// Creates the namespace of a container that has a directory mounted at `/`.
+    pub(crate) fn new(
+        config: &NamespaceConfig<'_>,
+        has_private_root: bool,
+        root_use: Arc<RootUse>,
+        warnings: Warnings,
+    ) -> Result<Self, RootError> {
+        let mut mounts: BTreeMap<_, _> = built_in().map(|(path, leaf)| (path.into(), Mounted::Leaf(leaf))).collect();
+        let poll_files = poll_file::paths(config.devices);
+        mounts.extend(
+            poll_files.map(|(index, path)| (path.into(), Mounted::Leaf(Leaf::Stream(Stream::Peripheral(index))))),
+        );
+        let mut ordered: Vec<_> = config.mounts.iter().map(|mount| (relative_path(&mount.guest), mount)).collect();
+        ordered.sort_by_key(|(path, mount)| (!path.as_os_str().is_empty(), mount.guest == Mount::SERVICE_ACCOUNT_DIR));
+        let mut directories = Vec::new();
+        for (path, mount) in ordered {
+            let (host, guest) = (mount.host.clone(), mount.guest.clone());
+            let failed = |source| RootError::Mount { host: host.clone(), guest: guest.clone(), source };
+            let file = open_path(&mount.host).map_err(failed)?;
+            let metadata = file.metadata().map_err(failed)?;
+            let mounted = if metadata.is_dir() {
+                directories.push((path.clone(), mount.clone()));
+                Mounted::Directory(directories.len() - 1)
+            } else if path.as_os_str().is_empty() {
+                return Err(failed(io::ErrorKind::NotADirectory.into()));
+            } else if metadata.is_file() {
+                Mounted::Leaf(Leaf::File { file, read_only: mount.read_only })
+            } else {
+                return Err(RootError::Special { host, guest });
+            };
+            mounts.insert(path, mounted);
+        }
+
+        let mut volumes_first = Vec::from_iter(0..directories.len());
+        volumes_first.sort_by_cached_key(|index| {
+            let guest = &directories[*index].1.guest;
+            (guest == Mount::SERVICE_ACCOUNT_DIR, config.mounts.iter().position(|mount| mount.guest == *guest))
+        });
+
+        let image = config.image_root.filter(|_| has_private_root);
+        let image = image.map(|dir| open_path(dir).map_err(|source| RootError::Root { dir: dir.into(), source }));
+        Ok(Self {
+            mounts,
+            directories,
+            volumes_first,
+            observed_order: OnceLock::new(),
+            warnings,
+            has_private_root,
+            root_use,
+            image: image.transpose()?,
+            working_dir: relative_path(config.working_dir.unwrap_or_default()),
+            hidden: Mutex::default(),
+            written: Written::default(),
+        })
+    }
+
+    /// Returns the object that is mounted exactly at `path`.
+    pub(super) fn mounted_at(&self, path: &Path) -> Option<&Mounted> {
+        self.mounts.get(path)
+    }
+
+    /// Returns the mounts below `path`, each with its path relative to `path`.
+    pub(super) fn mounts_below<'a>(&'a self, path: &'a Path) -> impl Iterator<Item = (&'a Path, &'a Mounted)> {
+        let later = self.mounts.range::<Path, _>((Bound::Excluded(path), Bound::Unbounded));
+        later.map_while(move |(mount, mounted)| Some((mount.strip_prefix(path).ok()?, mounted)))
+    }
+
+    /// Returns whether `path` is a proper ancestor of a mount point.
+    pub(super) fn has_mounts_below(&self, path: &Path) -> bool {
+        self.mounts_below(path).next().is_some()
+    }
+
+    /// Returns the path and the index of the innermost mounted directory that contains `path`.
+    pub(super) fn innermost_directory<'a>(&self, path: &'a Path) -> (&'a Path, usize) {
+        let directory = |ancestor| match self.mounts.get::<Path>(ancestor) {
+            Some(Mounted::Directory(index)) => Some((ancestor, *index)),
+            _ => None,
+        };
+        path.ancestors().find_map(directory).unwrap_or((Path::new(""), 0))
+    }
+
+    /// Returns the paths of the image that the container has removed.
+    pub(super) fn hidden(&self) -> MutexGuard<'_, BTreeSet<PathBuf>> {
+        self.hidden.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn open_path(path: &Path) -> io::Result<Arc<File>> {
+    Ok(Arc::new(rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?.into()))
+}
+
+/// Returns the devices and streams that every container has, unless it mounts something else at the same path.
+fn built_in() -> impl Iterator<Item = (String, Leaf)> {
+    let devices = DEVICES.map(|(name, host)| (format!("dev/{name}"), Leaf::Device(host)));
+    let own = [("stdin", Stream::Stdin), ("stdout", Stream::Stdout), ("stderr", Stream::Stderr)];
+    let own = own.into_iter().enumerate().flat_map(|(fd, (name, stream))| {
+        [format!("dev/{name}"), format!("dev/fd/{fd}"), format!("proc/self/fd/{fd}")].map(|path| (path, stream))
+    });
+    let main = [("proc/1/fd/1".into(), Stream::MainStdout), ("proc/1/fd/2".into(), Stream::MainStderr)];
+    devices.into_iter().chain(own.chain(main).map(|(path, stream)| (path, Leaf::Stream(stream))))
+}

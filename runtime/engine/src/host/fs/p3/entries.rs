@@ -1,0 +1,114 @@
+//! The stream of a directory's entries.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use tokio::sync::oneshot;
+use wasmtime::StoreContextMut;
+use wasmtime::component::{Destination, FutureReader, ResourceTable, StreamProducer, StreamReader, StreamResult};
+use wasmtime_wasi::filesystem::{Descriptor, Dir, WasiFilesystemCtx, WasiFilesystemCtxView};
+use wasmtime_wasi::p2::bindings::filesystem::types::{DirectoryEntryStream, HostDescriptor as _};
+use wasmtime_wasi::p2::{FsError, FsResult};
+use wasmtime_wasi::p3::bindings::filesystem::types::{DirectoryEntry, ErrorCode};
+
+use super::{Fd, code, convert};
+use crate::limits::account::Charge;
+use crate::host::p3::Held;
+use crate::host::p3::streams::{Completion, Progress, blocked};
+use crate::host::fs::{components, listing};
+use crate::host::fs::{FsView};
+
+type Entries = Box<dyn Iterator<Item = FsResult<DirectoryEntry>> + Send>;
+
+struct Producer {
+    state: State,
+    error: Option<oneshot::Sender<ErrorCode>>,
+    /// Counts the directory's file descriptor, which may outlive the guest's handle.
+    _handle: Held,
+}
+
+enum State {
+    Reading(Pin<Box<dyn Future<Output = FsResult<State>> + Send>>),
+    Read { entries: Entries, _charge: Charge },
+}
+
+/// Performs `read-directory`. The directory is read when the guest first reads the stream.
+pub(super) fn read<G: FsView>(
+    mut store: StoreContextMut<'_, G>,
+    fd: &Fd,
+) -> wasmtime::Result<(StreamReader<DirectoryEntry>, Completion<ErrorCode>)> {
+    let guest = &mut store.data_mut().fs();
+    let dir = components::directory(guest, fd).map(|dir| (listing::prepare(guest, &dir), dir));
+    let listing = async move {
+        let (prepared, dir) = dir?;
+        let (charge, routed) = prepared.await?;
+        let entries: Entries = match routed {
+            Some(listed) => Box::new(
+                listed
+                    .into_iter()
+                    .map(|entry| Ok(DirectoryEntry { type_: convert::kind(entry.kind), name: entry.name })),
+            ),
+            None => list_plain(dir).await?,
+        };
+        Ok(State::Read { entries, _charge: charge })
+    };
+    let file_lock = guest.p3.file_lock.clone();
+    let state = State::Reading(Box::pin(async move {
+        let lock = file_lock.lock_owned().await;
+        // A blocking thread cannot be interrupted, so a task keeps the lock and the charge if the stream is dropped.
+        tokio::spawn(async move { (listing.await, lock).0 }).await.map_err(FsError::trap)?
+    }));
+    let (sender, error) = oneshot::channel();
+    let producer = Producer { state, error: Some(sender), _handle: Held::marker(guest, ())? };
+    let completion = async move { wasmtime::error::Ok(error.await.map_or(Ok(()), Err)) };
+    Ok((StreamReader::new(&mut store, producer)?, FutureReader::new(store, completion)?))
+}
+
+async fn list_plain(dir: Dir) -> FsResult<Entries> {
+    let (mut context, mut table) = (WasiFilesystemCtx::default(), ResourceTable::new());
+    let dir = table.push(Descriptor::Dir(dir))?;
+    let listing = WasiFilesystemCtxView { ctx: &mut context, table: &mut table }.read_directory(dir).await?;
+    let entries = table.delete::<DirectoryEntryStream>(listing)?.into_iter();
+    Ok(Box::new(
+        entries.map(|entry| entry.map(|entry| DirectoryEntry { type_: convert::kind(entry.type_), name: entry.name })),
+    ))
+}
+
+impl<G: FsView> StreamProducer<G> for Producer {
+    type Item = DirectoryEntry;
+    type Buffer = Option<DirectoryEntry>;
+
+    fn poll_produce<'a>(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        mut store: StoreContextMut<'a, G>,
+        mut destination: Destination<'a, DirectoryEntry, Self::Buffer>,
+        finish: bool,
+    ) -> Progress {
+        let next = loop {
+            match &mut self.state {
+                State::Reading(reading) => match reading.as_mut().poll(context) {
+                    Poll::Ready(Ok(state)) => self.state = state,
+                    Poll::Ready(Err(error)) => break Err(error),
+                    Poll::Pending => return blocked(finish),
+                },
+                State::Read { .. } if destination.remaining(&mut store) == Some(0) => {
+                    return Poll::Ready(Ok(StreamResult::Completed));
+                }
+                State::Read { entries, .. } => break entries.next().transpose(),
+            }
+        };
+        Poll::Ready(Ok(match code(next)? {
+            Ok(Some(entry)) => {
+                destination.set_buffer(Some(entry));
+                StreamResult::Completed
+            }
+            Ok(None) => StreamResult::Dropped,
+            Err(code) => {
+                // The guest may have dropped the future.
+                let _ = self.error.take().map(|sender| sender.send(code));
+                StreamResult::Dropped
+            }
+        }))
+    }
+}

@@ -1,0 +1,135 @@
+//! Per-instance state: the data of its wasmtime store, and the part of it that each interface can reach.
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+use wasmtime_wasi::p1::WasiP1Ctx;
+use wasmtime_wasi::sockets::WasiSocketsCtxView;
+use wasmtime_wasi::{WasiCtxView, WasiView};
+
+use super::abi::WasiState;
+use super::buffers::{Buffers, EntryKinds};
+use super::clocks::ClocksView;
+use super::fs::{Files, FsState, FsView};
+use super::http;
+use super::lifecycle::{Lifecycle, LifecycleView};
+use super::net::Interface;
+use super::peripherals::{Claims, Peripherals, PeripheralsView};
+use super::signal::Pending;
+use super::sockets::{Sockets, SocketsView, socket_use};
+use crate::limits::handles::Lease;
+use crate::limits::memory::MemoryLimiter;
+use crate::limits::quota::Quotas;
+use crate::limits::timers::Timers;
+
+/// The functions with which [`Buffers`] recognises the entries of a [`Guest`]'s resource table.
+pub(crate) const ENTRY_KINDS: EntryKinds = EntryKinds { socket_use, http_bytes: http::held_bytes };
+
+/// The store data of one instance.
+pub(crate) struct Guest {
+    /// WASI context. The preview 1 context wraps the preview 2 one, so it serves both modules and components.
+    pub(crate) wasi: WasiP1Ctx,
+    /// Charge for the instance's linear memories and tables.
+    pub(crate) meter: MemoryLimiter,
+    /// Charges for host buffers, on the same memory account.
+    pub(crate) buffers: Buffers,
+    /// The instance's handle quota.
+    pub(crate) handles: Lease,
+    /// Pending signals.
+    pub(crate) signals: Arc<Pending>,
+    /// Readiness reported by the guest (`husk:lifecycle/health`).
+    pub(crate) ready: watch::Sender<Option<bool>>,
+    /// Peripherals claimed by the container.
+    pub(crate) devices: Arc<Claims>,
+    /// The container's network interface.
+    pub(crate) interface: Arc<Interface>,
+    /// The instance's `wasi:http` state.
+    #[cfg_attr(not(feature = "network"), expect(dead_code))]
+    pub(crate) http: http::State,
+    /// The engine's threads, which run with the agent's credentials.
+    pub(crate) threads: tokio::runtime::Handle,
+    /// The engine's timers.
+    pub(crate) timers: Timers,
+    /// The instance's view of the container's file system.
+    pub(crate) files: Files,
+    /// The size limits of the directories that the instance can write to.
+    pub(crate) quotas: Quotas,
+    /// The instance's WASI 0.3 state.
+    #[cfg(feature = "wasi-p3")]
+    pub(crate) p3: crate::host::p3::State,
+}
+
+impl WasiView for Guest {
+    fn ctx(&mut self) -> WasiCtxView<'_> {
+        self.wasi.ctx()
+    }
+}
+
+
+impl WasiState for Guest {
+    fn wasi(&mut self) -> &mut WasiP1Ctx {
+        &mut self.wasi
+    }
+}
+
+impl ClocksView for Guest {
+    fn wasi_and_timers(&mut self) -> (&mut WasiP1Ctx, &Timers) {
+        (&mut self.wasi, &self.timers)
+    }
+}
+
+impl FsView for Guest {
+    fn fs(&mut self) -> FsState<'_> {
+        FsState {
+            wasi: &mut self.wasi,
+            files: &mut self.files,
+            quotas: &mut self.quotas,
+            buffers: &mut self.buffers,
+            devices: &self.devices,
+            threads: &self.threads,
+            #[cfg(feature = "wasi-p3")]
+            p3: &mut self.p3,
+        }
+    }
+}
+
+impl LifecycleView for Guest {
+    fn lifecycle(&mut self) -> Lifecycle<'_> {
+        Lifecycle { table: self.wasi.ctx().table, signals: &self.signals, ready: &self.ready }
+    }
+}
+
+impl PeripheralsView for Guest {
+    fn peripherals(&mut self) -> Peripherals<'_> {
+        Peripherals { table: self.wasi.ctx().table, devices: &self.devices }
+    }
+}
+
+impl SocketsView for Guest {
+    fn socket_state(&mut self) -> Sockets<'_> {
+        let WasiCtxView { ctx, table } = self.wasi.ctx();
+        Sockets {
+            inner: WasiSocketsCtxView { ctx: ctx.sockets(), table },
+            interface: &self.interface,
+            buffers: &mut self.buffers,
+            handles: &mut self.handles,
+            threads: &self.threads,
+            #[cfg(feature = "wasi-p3")]
+            p3: &mut self.p3,
+        }
+    }
+}
+
+#[cfg(feature = "network")]
+impl wasmtime_wasi_http::WasiHttpView for Guest {
+    fn http(&mut self) -> wasmtime_wasi_http::WasiHttpCtxView<'_> {
+        self.http.view(self.wasi.ctx().table)
+    }
+}
+
+#[cfg(feature = "wasi-p3")]
+impl super::p3::P3View for Guest {
+    fn p3(&mut self) -> (&mut super::p3::State, &mut wasmtime::component::ResourceTable) {
+        (&mut self.p3, self.wasi.ctx().table)
+    }
+}

@@ -1,0 +1,51 @@
+//! Building the WASI context of an instance: arguments, environment, directories and output.
+
+use std::path::PathBuf;
+
+use wasmtime_wasi::p1::WasiP1Ctx;
+use wasmtime_wasi::{FsPerms, WasiCtxBuilder};
+
+use crate::host::stdio::{Input, Output, Stdio};
+use crate::host::fs::Preopen;
+
+/// Settings for an instance's WASI context.
+pub(crate) struct WasiConfig<'a> {
+    pub(crate) argv: &'a [String],
+    pub(crate) env: &'a [(String, String)],
+    pub(crate) working_dir: Option<&'a str>,
+    pub(crate) preopens: &'a [Preopen],
+    pub(crate) stdio: Stdio,
+}
+
+/// Error returned when a directory cannot be mounted.
+#[derive(Debug, thiserror::Error)]
+#[error("mount {guest}: {}: {source}", host.display())]
+pub(crate) struct MountError {
+    guest: String,
+    host: PathBuf,
+    source: wasmtime::Error,
+}
+
+/// Builds the WASI context of an instance, for both modules and components.
+pub(crate) fn context(config: WasiConfig<'_>) -> Result<WasiP1Ctx, MountError> {
+    let mut builder = WasiCtxBuilder::new();
+    builder.args(config.argv).envs(config.env).max_random_size(crate::host::random::MAX_REQUEST);
+    if let Some(directory) = config.working_dir {
+        builder.initial_cwd(directory);
+    }
+    for Preopen { mount, .. } in config.preopens {
+        let permissions = if mount.read_only { FsPerms::ReadOnly } else { FsPerms::ReadWrite };
+        builder.preopened_dir(&mount.host, &mount.guest, permissions).map_err(|source| MountError {
+            guest: mount.guest.clone(),
+            host: mount.host.clone(),
+            source,
+        })?;
+    }
+    let Stdio { stdin, stdout, stderr, is_terminal } = config.stdio;
+    if let Some(stdin) = stdin {
+        builder.stdin(Input::new(stdin, is_terminal));
+    }
+    builder.stdout(Output { sink: stdout, is_terminal }).stderr(Output { sink: stderr, is_terminal });
+    Ok(builder.build_p1())
+}
+

@@ -1,0 +1,22 @@
+//! The executions of a container's modules: start, exec, attach, exit and backtrace, and the `wasi:http` server.
+
+pub(crate) mod attach;
+mod backtrace;
+mod call_hook;
+pub(crate) mod config;
+pub(crate) mod container;
+mod context;
+pub(crate) mod debugging;
+pub(crate) mod engine_state;
+pub(crate) mod exec;
+mod outcome;
+pub(crate) mod owner;
+pub(crate) mod program;
+mod programs;
+mod root;
+pub(crate) mod scratch;
+#[cfg_attr(not(feature = "network"), path = "instance/server/absent.rs")]
+pub(crate) mod server;
+mod termination_message;
+pub(crate) mod toolbox;
+mod well_known;

@@ -1,0 +1,279 @@
+//! State shared by the instances of a container, and the code that creates and runs an instance.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
+
+use husk_compiler::Preemption;
+use tokio::sync::{Semaphore, watch};
+
+use crate::limits::account::Account;
+use crate::host::stdio::output::ContainerOutput;
+use crate::instance::backtrace::DebugInfo;
+use crate::host::buffers::Buffers;
+use crate::instance::call_hook::HostCallHook;
+use crate::instance::config::ContainerConfig;
+use crate::error::StartError;
+use crate::spec::conventions::{Conventions, PreopenOrder, Warnings};
+use crate::instance::debugging::{ContainerProfile, Sampler};
+use crate::host::peripherals::Claims;
+use crate::instance::engine_state::EngineState;
+use crate::limits::fuel::FuelAccount;
+use crate::host::guest::{ENTRY_KINDS, Guest};
+use crate::limits::handles::Lease;
+use crate::host::http::{self, Outbound};
+use crate::code::image::{ModuleFile, Search, literals};
+use crate::limits::memory::MemoryLimiter;
+use crate::host::net::{Interface, ServerConfig};
+use crate::instance::outcome::Ended;
+use crate::instance::owner::OwnerThreads;
+use crate::host::fs::preopens::Layout;
+use crate::instance::program::Program;
+use crate::limits::quota::{Quota, Quotas};
+use crate::limits::scheduler::SchedEntity;
+use crate::host::signal::{self, Pending};
+use crate::host::stdio::Stdio;
+use crate::instance::toolbox::{Searches, ToolboxSource};
+use crate::host::fs::{Files, Namespace, Streams};
+use crate::host::wasi::{self, WasiConfig};
+
+/// State shared by all instances of a container: the main process and exec processes.
+#[derive(Debug)]
+pub(crate) struct ExecContext {
+    pub(crate) engine: Arc<EngineState>,
+    pub(crate) config: ContainerConfig,
+    pub(crate) namespace: Arc<Namespace>,
+    pub(crate) conventions: Conventions,
+    pub(crate) warnings: Warnings,
+    pub(crate) searches: Searches,
+    /// The source of the commands that the image lacks.
+    pub(crate) toolbox: OnceLock<Arc<dyn ToolboxSource>>,
+    pub(crate) interface: Arc<Interface>,
+    pub(crate) outbound: Outbound,
+    #[cfg_attr(not(feature = "network"), expect(dead_code))]
+    pub(crate) server: ServerConfig,
+    pub(crate) memory: Arc<Account>,
+    pub(crate) sched_entity: Arc<SchedEntity>,
+    pub(crate) devices: Arc<Claims>,
+    pub(crate) quotas: Vec<Arc<Quota>>,
+    /// Threads that run with the credentials of the container's user. `None` if it runs as the agent's user.
+    pub(crate) owner_threads: Option<OwnerThreads>,
+    pub(crate) ended: watch::Sender<Option<Ended>>,
+    pub(crate) termination_message: OnceLock<Vec<u8>>,
+    /// Fuel consumed by all instances.
+    pub(crate) fuel: Arc<AtomicU64>,
+    /// Permits that limit concurrent exec sessions.
+    pub(crate) execs: Arc<Semaphore>,
+    /// The stdout and stderr of the main process.
+    pub(crate) outputs: [Arc<ContainerOutput>; 2],
+    /// Sequence number of the log line at which the backtrace of the main process starts.
+    pub(crate) backtrace_start: OnceLock<u64>,
+    /// Set if the container is being profiled.
+    pub(crate) profile: OnceLock<Arc<ContainerProfile>>,
+}
+
+/// Per-instance settings.
+pub(crate) struct GuestParts<'a> {
+    pub(crate) argv: &'a [String],
+    pub(crate) stdio: Stdio,
+    pub(crate) signals: Arc<Pending>,
+    pub(crate) ready: watch::Sender<Option<bool>>,
+    pub(crate) layout: Layout,
+}
+
+/// Settings of a server container, whose instances are created per request.
+#[cfg_attr(not(feature = "network"), expect(dead_code))]
+pub(crate) struct ServerParts {
+    pub(crate) argv: Vec<String>,
+    pub(crate) stdout: Arc<ContainerOutput>,
+    pub(crate) stderr: Arc<ContainerOutput>,
+    /// The container's signals, which the server handles.
+    pub(crate) signals: Arc<Pending>,
+    pub(crate) ready: watch::Sender<Option<bool>>,
+    pub(crate) layout: Layout,
+    pub(crate) start: watch::Receiver<bool>,
+    pub(crate) stop: watch::Receiver<Option<i32>>,
+    pub(crate) debug_info: Arc<DebugInfo>,
+}
+
+impl ExecContext {
+    /// Resolves a command to a module and its `argv`.
+    pub(crate) fn module(&self, command: &[String], args: &[String]) -> Result<(&ModuleFile, Vec<String>), StartError> {
+        let image = &self.config.image;
+        if let Some(name) = command.first().filter(|name| image.lacks_module(name, self.search())) {
+            let message = format!("exec: `{name}` is not a module of the image; check the path and workingDir");
+            return Err(StartError { reason: "CreateContainerError", message });
+        }
+        Ok(image.resolve(command, args, self.search()))
+    }
+
+    /// Returns the settings with which commands are looked up.
+    pub(crate) fn search(&self) -> Search<'_> {
+        Search::new(&self.config.env, self.config.working_dir.as_deref())
+    }
+
+    /// Selects the preopened directories for a program.
+    pub(crate) fn layout(&self, program: &Program) -> Layout {
+        let support = program.working_dir.for_directory(self.config.working_dir.as_deref());
+        Layout::select(&self.namespace, self.conventions.preopen_order, support, program.preopens)
+    }
+
+    /// Settles the order of the preopened directories if the main program has a path into a volume in its data or its
+    /// arguments. Such a path starts at the root.
+    pub(crate) async fn find_paths_into_volumes(&self, module: &ModuleFile, program: &Program, argv: &[String]) {
+        let is_open = self.conventions.preopen_order.is_none()
+            && crate::host::fs::preopens::is_positional(program.preopens, program.working_dir);
+        if !is_open || self.namespace.first_volume().is_none() {
+            return;
+        }
+
+        let volumes: Vec<String> = self.namespace.volumes().map(|path| path.display().to_string()).collect();
+        let arguments = argv.get(1..).unwrap_or_default().join(" ");
+        let module = module.clone();
+        let search = move || {
+            let is_named = |binary: &[u8], dir: &str| {
+                literals::is_path_below(arguments.as_bytes(), dir) || literals::has_path_below(binary, dir)
+            };
+            module.inspect(|binary| volumes.iter().any(|dir| is_named(binary, dir)))
+        };
+        if let Ok(Some(true)) = self.engine.threads().spawn_blocking(search).await {
+            self.namespace.observe(PreopenOrder::RootFirst);
+        }
+    }
+
+    /// Creates the store data for an instance.
+    pub(crate) fn guest(&self, parts: GuestParts<'_>) -> Result<Guest, StartError> {
+        let bounds = &self.engine.bounds;
+        let strings = parts.argv.iter().chain(self.config.env.iter().flat_map(|(name, value)| [name, value]));
+        let bytes: usize = strings.map(|string| string.len() + 1).sum();
+        if bytes > bounds.arguments {
+            let message = format!(
+                "argument list too long: arguments and environment have {bytes} bytes, and this node allows {} \
+                 (husk.guestArgumentsSize); put what is big into a volume",
+                bounds.arguments
+            );
+            return Err(StartError { reason: "CreateContainerError", message });
+        }
+        let buffers = Buffers::new(self.memory.clone(), bounds.socket_buffer, &parts.stdio, ENTRY_KINDS);
+        let streams = Streams::new(&parts.stdio, self.outputs.clone());
+        let preopens = self.namespace.preopens(parts.layout);
+        let mut wasi = wasi::context(WasiConfig {
+            argv: parts.argv,
+            env: &self.config.env,
+            working_dir: self.config.working_dir.as_deref(),
+            preopens: &preopens,
+            stdio: parts.stdio,
+        })?;
+        let files = Files::new(self.namespace.clone(), preopens, &mut wasi, streams)
+            .map_err(|error| StartError { reason: "CreateContainerError", message: format!("{error:#}") })?;
+        Ok(Guest {
+            wasi,
+            buffers,
+            meter: MemoryLimiter::new(self.memory.clone()),
+            handles: Lease::new(self.engine.handles.clone()),
+            devices: self.devices.clone(),
+            signals: parts.signals,
+            ready: parts.ready,
+            interface: self.interface.clone(),
+            http: http::State::new(self.outbound.clone()),
+            threads: self.engine.threads().clone(),
+            timers: self.sched_entity.timers().clone(),
+            files,
+            quotas: Quotas::new(&self.quotas),
+            #[cfg(feature = "wasi-p3")]
+            p3: crate::host::p3::State::new(&self.memory),
+        })
+    }
+
+    /// Waits for the start signal, then runs an instance until it exits or is stopped. All its resources are released
+    /// when this returns.
+    pub(crate) async fn run(
+        &self,
+        program: Arc<Program>,
+        guest: Box<Guest>,
+        start: watch::Receiver<bool>,
+        stop: watch::Receiver<Option<i32>>,
+    ) -> Ended {
+        let stopped = stop.clone();
+        // Each future that wraps this one would otherwise hold two copies of it for as long as the instance runs.
+        let running = Box::pin(async {
+            let result = match self.store(program.engine(), *guest, stopped) {
+                Ok(mut store) => program.run(&mut store).await,
+                Err(error) => Err(error),
+            };
+            match result {
+                Ok(code) => Ended::code(code),
+                Err(error) => Ended::from_error(error, &self.engine, &program.debug_info).await,
+            }
+        });
+        self.supervise(start, stop, self.with_credentials(running)).await
+    }
+
+    /// Waits for the start signal, then runs `work` on the container's CPU share until it ends or is stopped.
+    pub(crate) async fn supervise(
+        &self,
+        mut start: watch::Receiver<bool>,
+        mut stop: watch::Receiver<Option<i32>>,
+        work: impl Future<Output = Ended>,
+    ) -> Ended {
+        let running = async {
+            if start.wait_for(|started| *started).await.is_err() {
+                // The container was dropped before it started, so the stop branch below completes.
+                std::future::pending::<()>().await;
+            }
+            work.await
+        };
+        tokio::select! {
+            // The stop signal is checked before each time slice, and by the call hook at each host call.
+            biased;
+            signal = signal::wait_for_value(&mut stop) => Ended::signal(signal.unwrap_or(signal::KILL)),
+            ended = self.sched_entity.run(running) => ended,
+        }
+    }
+
+    /// Creates the store of an instance, with the container's limits.
+    pub(crate) fn store(
+        &self,
+        engine: &wasmtime::Engine,
+        guest: Guest,
+        stop: watch::Receiver<Option<i32>>,
+    ) -> wasmtime::Result<wasmtime::Store<Guest>> {
+        let mut store = wasmtime::Store::new(engine, guest);
+        store.limiter_async(|guest| &mut guest.meter);
+        let fuel = self.config.fuel_budget.unwrap_or(u64::MAX);
+        let (ended, fuel_consumed) = (self.ended.subscribe(), self.fuel.clone());
+        let sampler = self.profile.get().cloned().map(Sampler::new);
+        store.call_hook_async(HostCallHook { stop, ended, fuel_left: fuel.into(), fuel_consumed, sampler });
+        self.configure_metering(&mut store, fuel)?;
+        #[cfg(feature = "wasi-p3")]
+        crate::host::p3::limit_store(&mut store, self.engine.bounds.handles);
+        Ok(store)
+    }
+
+    /// Configures the store to yield periodically, so that the instance can be stopped at any point.
+    fn configure_metering(&self, store: &mut wasmtime::Store<Guest>, fuel: u64) -> wasmtime::Result<()> {
+        match Preemption::from_engine(store.engine()) {
+            Preemption::HuskFuel => {
+                let account = FuelAccount::new(self.config.fuel_budget, self.engine.slice, self.fuel.clone());
+                store.data_mut().meter.fuel = Some(account);
+                Ok(())
+            }
+            Preemption::WasmtimeFuel => {
+                store.set_fuel(fuel)?;
+                store.fuel_async_yield_interval(Some(self.engine.slice))
+            }
+            Preemption::Epochs => {
+                store.set_epoch_deadline(1);
+                store.epoch_deadline_async_yield_and_update(1);
+                Ok(())
+            }
+        }
+    }
+
+    /// Polls an instance with the file system credentials of the container's user.
+    pub(crate) async fn with_credentials<T>(&self, running: impl Future<Output = T>) -> T {
+        match &self.owner_threads {
+            Some(owner) => owner.run(running).await,
+            None => running.await,
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Maps wasmtime results to container outcomes (STATE-07).
+
+use std::sync::Arc;
+
+use husk_compiler::Preemption;
+use husk_core::io::{Outcome, Trap};
+use wasmtime::component::ResourceTableError;
+use wasmtime::{FrameInfo, WasmBacktrace};
+use wasmtime_wasi::I32Exit;
+
+use crate::limits::account::OutOfMemory;
+use crate::instance::backtrace::{self, DebugInfo};
+use crate::instance::engine_state::EngineState;
+
+/// How an instance exited, with a description if it trapped.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Ended {
+    pub(crate) outcome: Outcome,
+    pub(crate) detail: Option<String>,
+}
+
+/// Error with which the call hook terminates an instance that has received a fatal signal.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("ended by signal {0}")]
+pub(crate) struct Stopped(pub(crate) i32);
+
+impl Ended {
+    pub(crate) fn code(code: i32) -> Self {
+        Self { outcome: Outcome::Code(code), detail: None }
+    }
+
+    pub(crate) fn signal(signal: i32) -> Self {
+        Self { outcome: Outcome::Signal(signal), detail: None }
+    }
+
+    /// Returns the outcome for an instance whose task ended without a result, which indicates a bug in the agent.
+    pub(crate) fn lost() -> Self {
+        Self { outcome: Outcome::Trap(Trap::Unreachable), detail: Some("the node lost track of this instance".into()) }
+    }
+
+    /// Derives the outcome from an error of instantiation or of a call into the guest.
+    pub(crate) async fn from_error(error: wasmtime::Error, engine: &EngineState, debug_info: &Arc<DebugInfo>) -> Self {
+        if let Some(I32Exit(code)) = error.downcast_ref() {
+            return Self::code(*code);
+        }
+        if let Some(Stopped(signal)) = error.downcast_ref() {
+            return Self::signal(*signal);
+        }
+        // The collector discards the limiter's error when its heap cannot grow, and reports its own.
+        let is_heap_full = error.is::<wasmtime::GcHeapOutOfMemory<()>>();
+        let trap = if is_heap_full || error.is::<OutOfMemory>() || error.is::<wasmtime::OutOfMemory>() {
+            Trap::OutOfMemory
+        } else {
+            error.downcast_ref().copied().map_or(Trap::Unreachable, trap)
+        };
+
+        let mut detail = describe(&error);
+        if let frames @ [_, ..] = guest_frames(&error, trap) {
+            let sources = debug_info.locate(engine, frames).await;
+            detail = format!("{detail}\n{}", backtrace::format(frames, &sources));
+        }
+        Self { outcome: Outcome::Trap(trap), detail: Some(detail) }
+    }
+
+    /// Returns the description of a trap, if it has a backtrace.
+    pub(crate) fn backtrace(&self) -> Option<&str> {
+        self.detail.as_deref().filter(|detail| detail.contains('\n'))
+    }
+}
+
+/// Returns the frames of an error's backtrace, without the function from which Husk's fuel counter reports.
+fn guest_frames(error: &wasmtime::Error, trap: Trap) -> &[FrameInfo] {
+    let counts_fuel = |frame: &FrameInfo| Preemption::from_engine(frame.module().engine()) == Preemption::HuskFuel;
+    match error.downcast_ref().map(WasmBacktrace::frames).unwrap_or_default() {
+        [report, callers @ ..] if trap == Trap::OutOfFuel && counts_fuel(report) => callers,
+        frames => frames,
+    }
+}
+
+/// Returns the causes of an error, without its backtrace.
+fn describe(error: &wasmtime::Error) -> String {
+    let backtrace = error.downcast_ref::<WasmBacktrace>().map(ToString::to_string);
+    let mut causes: Vec<String> = error.chain().map(ToString::to_string).collect();
+    causes.retain(|part| backtrace.as_ref() != Some(part));
+    causes.reverse();
+    if matches!(error.downcast_ref(), Some(ResourceTableError::Full)) {
+        causes = vec!["too many open files, sockets, streams and timers (husk.guestOpenFiles)".into()];
+    }
+    if causes.iter().any(|cause| cause.starts_with("mmap failed to reserve")) {
+        causes.push("the agent is out of address space; run fewer containers, or see docs/limits.md".into());
+    }
+    causes.join(": ")
+}
+
+fn trap(trap: wasmtime::Trap) -> Trap {
+    use wasmtime::Trap as Wasm;
+    match trap {
+        Wasm::IntegerOverflow | Wasm::IntegerDivisionByZero | Wasm::BadConversionToInteger => Trap::Arithmetic,
+        Wasm::StackOverflow
+        | Wasm::MemoryOutOfBounds
+        | Wasm::HeapMisaligned
+        | Wasm::TableOutOfBounds
+        | Wasm::IndirectCallToNull
+        | Wasm::BadSignature
+        | Wasm::NullReference
+        | Wasm::ArrayOutOfBounds => Trap::Fault,
+        Wasm::AllocationTooLarge => Trap::OutOfMemory,
+        Wasm::OutOfFuel => Trap::OutOfFuel,
+        // `unreachable`, and every other trap, is reported as an abort.
+        _ => Trap::Unreachable,
+    }
+}

@@ -1,0 +1,218 @@
+//! A compiled module, linked against what the node provides and ready to be instantiated any number of times.
+
+use std::sync::Arc;
+
+use husk_compiler::preopens::Usage;
+use wasmtime::Store;
+use wasmtime_wasi::p2::bindings::CommandPre;
+
+use crate::instance::backtrace::DebugInfo;
+use crate::code::cache::Cache;
+use crate::host::guest::Guest;
+use crate::instance::server::Handler;
+use crate::code::image::{ImageError, ModuleFile, NO_RUN, NO_START};
+use crate::host::lifecycle;
+use crate::code::runtimes::{Runtime, Runtimes};
+use crate::code::working_dir::Support;
+use crate::code::load::{Code, store_in_cache};
+use crate::host::linker::{component_linker, core_linker, is_provided};
+
+/// A compiled and linked module.
+pub(crate) struct Program {
+    /// The engine for which it was compiled.
+    engine: wasmtime::Engine,
+    /// The entry point of a command. A component that only exports the HTTP handler has none.
+    entry: Option<Entry>,
+    /// The HTTP handler, which takes precedence for a container's main process.
+    pub(crate) handler: Option<Handler>,
+    /// Whether it imports the signal functions of the lifecycle interface.
+    pub(crate) handles_signals: bool,
+    /// The way in which it learns its working directory.
+    pub(crate) working_dir: Support,
+    /// The evidence that it selects preopened directories by position.
+    pub(crate) preopens: Usage,
+    /// The source of the files and lines in its backtraces.
+    pub(crate) debug_info: Arc<DebugInfo>,
+}
+
+enum Entry {
+    /// A core module with `_start`.
+    Core(wasmtime::InstancePre<Guest>),
+    /// A component with `wasi:cli/run`.
+    Component(CommandPre<Guest>),
+    /// A component with `wasi:cli/run` of WASI 0.3.
+    #[cfg(feature = "wasi-p3")]
+    P3(wasmtime_wasi::p3::bindings::CommandPre<Guest>),
+}
+
+impl Program {
+    /// Loads a module's code from the cache or from its image, and links it. Returns `None` if there is no usable code
+    /// and the module should be compiled.
+    pub(crate) fn load(
+        runtimes: &Runtimes<Guest>,
+        cache: Option<&Cache>,
+        file: &ModuleFile,
+    ) -> Option<Result<Arc<Self>, ImageError>> {
+        let code = match cache.and_then(|cache| Code::load(runtimes, cache, file)) {
+            Some(code) => Ok(code),
+            None => Code::from_image(runtimes, file)?,
+        };
+        Some(code.and_then(|(code, runtime)| {
+            code.create_memory_images().map_err(|error| compiler_error(&error, file))?;
+            Self::link(code, runtime, file).map(Arc::new)
+        }))
+    }
+
+    /// Fails if code that this node's compiler has produced has an import that the linkers do not provide.
+    pub(crate) fn check_imports(runtimes: &Runtimes<Guest>, code: &[u8], file: &ModuleFile) -> Result<(), ImageError> {
+        match runtimes.load(|engine| Code::read(engine, code)).map(|(code, runtime)| Self::link(code, runtime, file)) {
+            Ok(Err(error @ (ImageError::UnknownImport { .. } | ImageError::WrongImport { .. }))) => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Caches and links code that this node's compiler has produced.
+    pub(crate) fn from_code(
+        runtimes: &Runtimes<Guest>,
+        cache: Option<&Cache>,
+        code: &[u8],
+        file: &ModuleFile,
+    ) -> Result<Arc<Self>, ImageError> {
+        // Map the cached file so that the code can be paged out. Fall back to the bytes in memory, because a concurrent
+        // store may have evicted the file.
+        let cached = cache
+            .and_then(|cache| store_in_cache(cache, file, code))
+            .and_then(|cached| runtimes.load(|engine| Code::open(engine, &cached)).ok());
+        let code = cached.map_or_else(|| runtimes.load(|engine| Code::read(engine, code)), Ok);
+        let (code, runtime) = code.map_err(|error| compiler_error(&error, file))?;
+        code.create_memory_images().map_err(|error| compiler_error(&error, file))?;
+        Self::link(code, runtime, file).map(Arc::new)
+    }
+
+    /// Returns the engine for the program's stores.
+    pub(crate) fn engine(&self) -> &wasmtime::Engine {
+        &self.engine
+    }
+
+    /// Returns whether the program can run as a command.
+    pub(crate) fn is_command(&self) -> bool {
+        self.entry.is_some()
+    }
+
+    /// Instantiates the module in a store and runs it to completion. Returns its exit code.
+    pub(crate) async fn run(&self, store: &mut Store<Guest>) -> wasmtime::Result<i32> {
+        match self.entry.as_ref().ok_or_else(|| wasmtime::Error::msg("the component is not a command"))? {
+            Entry::Core(pre) => {
+                let instance = pre.instantiate_async(&mut *store).await?;
+                let start = instance.get_typed_func::<(), ()>(&mut *store, "_start")?;
+                start.call_async(store, ()).await?;
+                Ok(0)
+            }
+            Entry::Component(pre) => {
+                let command = pre.instantiate_async(&mut *store).await?;
+                let result = command.wasi_cli_run().call_run(store).await?;
+                Ok(i32::from(result.is_err()))
+            }
+            #[cfg(feature = "wasi-p3")]
+            Entry::P3(pre) => {
+                let command = pre.instantiate_async(&mut *store).await?;
+                let result = store.run_concurrent(async |accessor| command.wasi_cli_run().call_run(accessor).await).await??;
+                Ok(i32::from(result.is_err()))
+            }
+        }
+    }
+}
+
+impl Program {
+    /// Resolves the imports of loaded code, and finds its entry points.
+    fn link(code: Code, runtime: &Runtime<Guest>, file: &ModuleFile) -> Result<Self, ImageError> {
+        match code {
+            Code::Core(module) => {
+                let handles_signals = lifecycle::module_handles_signals(&module);
+                let linker = runtime.core_linker(core_linker).map_err(|error| compiler_error(&error, file))?;
+                let pre = linker.instantiate_pre(&module).map_err(|error| core_import_error(&error, file))?;
+                let start = module.get_export("_start").and_then(|export| export.func().cloned());
+                if start.is_none_or(|start| start.params().len() + start.results().len() > 0) {
+                    return Err(ImageError::NoEntry { path: file.path.clone(), wanted: NO_START });
+                }
+                let working_dir = Support::from_module(&module);
+                Ok(Self {
+                    engine: module.engine().clone(),
+                    entry: Some(Entry::Core(pre)),
+                    handler: None,
+                    handles_signals,
+                    working_dir,
+                    preopens: Usage::from_exports(module.exports().map(|export| export.name())),
+                    debug_info: DebugInfo::new(file),
+                })
+            }
+            Code::Component(component, mapped) => {
+                let engine = component.engine();
+                let linker = runtime.component_linker(component_linker).map_err(|error| compiler_error(&error, file))?;
+                // The instance pool cannot load code with concurrent calls.
+                let mapped = mapped.filter(|_| !engine.get_concurrency_support());
+                let handles_signals = lifecycle::component_handles_signals(&component, engine);
+                let names: Vec<String> =
+                    component.component_type().imports(engine).map(|(name, _)| name.to_string()).collect();
+                let pre =
+                    linker.instantiate_pre(&component).map_err(|error| component_import_error(&error, &names, file))?;
+                let (handler, entry) =
+                    (Handler::new(&pre, mapped), CommandPre::new(pre.clone()).ok().map(Entry::Component));
+                #[cfg(feature = "wasi-p3")]
+                let entry = wasmtime_wasi::p3::bindings::CommandPre::new(pre).ok().map(Entry::P3).or(entry);
+                if handler.is_none() && entry.is_none() {
+                    return Err(ImageError::NoEntry { path: file.path.clone(), wanted: NO_RUN });
+                }
+                Ok(Self {
+                    engine: engine.clone(),
+                    entry,
+                    handler,
+                    handles_signals,
+                    working_dir: Support::from_component(&component, engine),
+                    preopens: Usage::from_exports(component.component_type().exports(engine).map(|(name, _)| name)),
+                    debug_info: DebugInfo::new(file),
+                })
+            }
+        }
+    }
+}
+
+fn compiler_error(error: &wasmtime::Error, file: &ModuleFile) -> ImageError {
+    ImageError::Compiler { path: file.path.clone(), detail: format!("{error:#}") }
+}
+
+fn core_import_error(error: &wasmtime::Error, file: &ModuleFile) -> ImageError {
+    let path = file.path.clone();
+    match error.downcast_ref::<wasmtime::UnknownImportError>() {
+        Some(unknown) => {
+            ImageError::UnknownImport { path, import: format!("{}::{}", unknown.module(), unknown.name()) }
+        }
+        None => {
+            let import = quoted(&error.to_string()).unwrap_or_else(|| "something".into());
+            ImageError::WrongImport { path, import, detail: error.root_cause().to_string() }
+        }
+    }
+}
+
+/// Converts a link error. wasmtime names the import only in its message, so the message is searched for the component's
+/// import names.
+fn component_import_error(error: &wasmtime::Error, names: &[String], file: &ModuleFile) -> ImageError {
+    let message = error.to_string();
+    let path = file.path.clone();
+    let import = names
+        .iter()
+        .find(|name| message.contains(&format!("`{name}`")))
+        .cloned()
+        .or_else(|| quoted(&message))
+        .unwrap_or_else(|| "something".into());
+    let detail = format!("{:#}", error);
+    if !is_provided(&import) {
+        return ImageError::UnknownImport { path, import };
+    }
+    ImageError::WrongImport { path, import, detail }
+}
+
+/// Returns the first text in backticks.
+fn quoted(text: &str) -> Option<String> {
+    text.split('`').nth(1).map(String::from)
+}

@@ -1,0 +1,175 @@
+//! The main process of a container that exports `wasi:http/incoming-handler`: an HTTP/1.1 server.
+
+mod export;
+mod handler;
+#[cfg(feature = "wasi-p3")]
+mod p3;
+mod pool;
+
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::io;
+use std::net::Ipv4Addr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::sync::{mpsc, watch};
+
+use crate::host::http::MAX_HEAD;
+pub(crate) use self::export::Handler;
+pub(crate) use self::pool::Pools;
+use self::handler::{Instances, STALL_TIMEOUT};
+use crate::host::http::io::Metered;
+use crate::limits::account::Charge;
+use crate::instance::context::{ExecContext, ServerParts};
+use crate::limits::handles::Lease;
+use crate::host::net::{Accepted, Listener, Protocol, set_peer_timeout};
+use crate::instance::outcome::Ended;
+use crate::host::signal::{self, Pending};
+use crate::host::stdio::Sink as _;
+
+/// Maximum time that a connection may be idle, or may take to send a request's headers.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
+/// Memory for a connection's read buffer and task, in bytes.
+const CONNECTION_BUFFER: u64 = 16 << 10;
+/// Number of connections beyond the limits that are accepted from the node, so that probes pass during a flood.
+const RESERVED_CONNECTIONS: usize = 8;
+/// Delay after an error from `accept`, which typically means that the node is out of file descriptors.
+const ERROR_DELAY: Duration = Duration::from_millis(100);
+
+/// Serves requests until the container is stopped. All its resources are released when this returns.
+pub(crate) async fn serve(context: Arc<ExecContext>, handler: Handler, parts: ServerParts) -> Ended {
+    let (start, stop, signals, log) =
+        (parts.start.clone(), parts.stop.clone(), parts.signals.clone(), parts.stderr.clone());
+    let ((running, cancellation), (alive, mut tasks)) = (watch::channel(()), mpsc::channel(1));
+    let instances = Arc::new(Instances::new(context.clone(), handler, parts, cancellation, alive));
+    let server = async move {
+        let _running = running;
+        if let Err(ended) = instances.warm_up().await {
+            return ended;
+        }
+        let listeners = match listen(&instances.context) {
+            Ok(listeners) => listeners,
+            Err(message) => {
+                log.write(format!("husk: {message}\n").into());
+                return Ended::code(1);
+            }
+        };
+        let draining = watch::Sender::new(false);
+        tokio::select! {
+            () = accept(&instances, listeners, &draining) => {}
+            () = wait_for_stop_signal(&signals) => {}
+        }
+        draining.send_replace(true);
+        draining.closed().await;
+        instances.wait_until_idle().await;
+        Ended::code(0)
+    };
+    let ended = context.supervise(start, stop, server).await;
+    tasks.recv().await;
+    ended
+}
+
+/// Opens the container's ports. The error is a message for its log.
+fn listen(context: &ExecContext) -> Result<Vec<Listener>, String> {
+    let (interface, options) = (&context.interface, context.interface.options());
+    let listen = |port: u16| -> io::Result<Listener> {
+        let bind = |any: std::net::IpAddr| interface.bind(Protocol::Tcp, (any, port).into(), &options);
+        let bound = bind(std::net::Ipv6Addr::UNSPECIFIED.into()).or_else(|_| bind(Ipv4Addr::UNSPECIFIED.into()))?;
+        Listener::new(interface, bound, &options)
+    };
+    let remedy = "use a containerPort that no other container has, and do not drop all capabilities";
+    let ports = context.server.ports.iter();
+    ports
+        .map(|port| listen(*port).map_err(|error| format!("cannot listen on port {port}: {error}; {remedy}")))
+        .collect()
+}
+
+/// Waits for a signal that terminates a process by default.
+async fn wait_for_stop_signal(signals: &Pending) {
+    while !signal::ends_by_default(signals.wait().await) {}
+}
+
+/// Accepts connections until the future is dropped. Each connection holds a receiver of `draining`.
+async fn accept(instances: &Arc<Instances>, mut listeners: Vec<Listener>, draining: &watch::Sender<bool>) {
+    let context = &instances.context;
+    let mut handles = Lease::new(context.engine.handles.clone());
+    loop {
+        // Rotate, so that a busy port does not starve the others.
+        if !listeners.is_empty() {
+            listeners.rotate_left(1);
+        }
+        let (port, accepted) = poll_fn(|task| {
+            let mut polls = listeners.iter_mut().map(|listener| (listener.local.port(), listener.poll_accept(task)));
+            let ready =
+                polls.find_map(|(port, poll)| if let Poll::Ready(result) = poll { Some((port, result)) } else { None });
+            ready.map_or(Poll::Pending, Poll::Ready)
+        })
+        .await;
+        let Ok(accepted) = accepted else {
+            tokio::time::sleep(ERROR_DELAY).await;
+            continue;
+        };
+        let reserve = if accepted.is_from_node() { RESERVED_CONNECTIONS } else { 0 };
+        match admit(context, &mut handles, (draining.receiver_count() + 1).saturating_sub(reserve)) {
+            Ok(charge) => {
+                instances.spawn(Box::pin(serve_connection(instances.clone(), accepted, draining.subscribe(), charge)));
+            }
+            Err(cause) => accepted.reject(&context.interface, port, cause),
+        }
+        crate::limits::scheduler::yield_if_quantum_expired().await;
+    }
+}
+
+/// Charges a new connection if `connections` fit. They may use a third of the memory limit. The error is a cause with
+/// its remedy.
+fn admit(context: &ExecContext, handles: &mut Lease, connections: usize) -> Result<Charge, &'static str> {
+    if !handles.resize(connections) {
+        return Err(crate::host::buffers::OUT_OF_HANDLES);
+    }
+    let bytes = 2 * context.interface.socket_buffer + CONNECTION_BUFFER;
+    let mut charge = Charge::new(context.memory.clone());
+    let is_within_share = bytes.saturating_mul(connections as u64) <= context.memory.effective_limit() / 3;
+    if is_within_share && charge.set(bytes).is_ok() { Ok(charge) } else { Err(crate::host::buffers::OUT_OF_MEMORY) }
+}
+
+async fn serve_connection(
+    instances: Arc<Instances>,
+    accepted: Accepted,
+    mut draining: watch::Receiver<bool>,
+    _charge: Charge,
+) {
+    let is_from_node = accepted.is_from_node();
+    let Accepted { stream, peer, .. } = accepted;
+    // Without it, the longer timeout of ordinary sockets applies.
+    let _ = set_peer_timeout(&stream, STALL_TIMEOUT);
+    let interface = instances.context.interface.clone();
+    let service = service_fn(move |request| {
+        let response = instances.clone().respond(request, is_from_node);
+        async { Ok::<_, Infallible>(response.await) }
+    });
+    let mut builder = hyper::server::conn::http1::Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(MAX_HEAD);
+    let stream = TokioIo::new(Metered::new(stream, peer, interface.clone()));
+    let mut connection = pin!(builder.serve_connection(stream, service));
+    let result = tokio::select! {
+        biased;
+        result = &mut connection => result,
+        _ = draining.changed() => {
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        }
+    };
+    if result.is_err_and(|error| error.is_parse_too_large()) {
+        let message = format_args!(
+            "rejected a request from {}: its request line and headers exceed {} KiB or 100 fields; send less",
+            peer.ip(),
+            MAX_HEAD >> 10
+        );
+        interface.network.warn("RequestTooLarge", message);
+    }
+}

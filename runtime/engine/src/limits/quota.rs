@@ -1,0 +1,228 @@
+//! Size limits of directories. A guest's call that would exceed one fails with `ENOSPC`.
+//!
+//! The calls that can add data are wrapped, and charge the growth before it happens. Calls that free space are not
+//! tracked, so the charged usage is an upper estimate. The directory is measured before a charge is rejected.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File, Metadata};
+use std::io;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedRwLockReadGuard, RwLock};
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+/// Spend at most 1/5 of the time on measuring a full directory, however often guests retry.
+const PAUSE_FACTOR: u32 = 4;
+
+/// The size limit of a directory tree, shared by all containers that write to it.
+#[derive(Debug)]
+pub struct Quota {
+    root: PathBuf,
+    limit: AtomicU64,
+    measure: fn(&Path) -> io::Result<u64>,
+    state: Mutex<State>,
+    /// Earliest time of the next measurement for a guest. The lock serializes these measurements.
+    next_measurement: tokio::sync::Mutex<Instant>,
+    /// Held shared while an entry is renamed or linked, and exclusively during a measurement, which could otherwise
+    /// miss the entry.
+    layout: Arc<RwLock<()>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The last measurement plus the charges since it started, or `None` before the first measurement.
+    used: Option<u64>,
+    /// Wrapping sum of all charges.
+    charged: u64,
+    /// The files that guests have open. They occupy space even after they are unlinked.
+    open: Vec<Weak<File>>,
+    /// Device and inode numbers of the files that are mounted on their own.
+    linked: BTreeSet<(u64, u64)>,
+}
+
+impl Quota {
+    /// Unit of accounting in bytes.
+    pub const BLOCK: u64 = 4096;
+
+    /// Creates the quota of a directory, which must be given by its canonical path. `measure` returns the sum of
+    /// [`cost`](Self::cost) over the entries below a directory. It is first called when a guest adds data.
+    pub fn new(root: PathBuf, limit: u64, measure: fn(&Path) -> io::Result<u64>) -> Self {
+        let next_measurement = tokio::sync::Mutex::new(Instant::now());
+        Self { root, limit: limit.into(), measure, state: Mutex::default(), next_measurement, layout: Arc::default() }
+    }
+
+    /// Returns the bytes that count for a file of the given length: whole blocks, and at least one. Holes count too.
+    pub fn cost(length: u64) -> u64 {
+        length.div_ceil(Self::BLOCK).max(1).saturating_mul(Self::BLOCK)
+    }
+
+    /// Returns the directory.
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
+    /// Returns the limit in bytes.
+    pub fn limit(&self) -> u64 {
+        self.limit.load(Ordering::Relaxed)
+    }
+
+    /// Changes the limit, also for running containers.
+    pub fn set_limit(&self, limit: u64) {
+        self.limit.store(limit, Ordering::Relaxed);
+    }
+
+    /// Returns an upper estimate of the usage in bytes, or `None` if the directory has not been measured.
+    pub fn used(&self) -> Option<u64> {
+        self.state().used
+    }
+
+    /// Applies the quota to a file of the directory that is mounted on its own.
+    pub fn include_file(&self, metadata: &Metadata) {
+        self.state().linked.insert((metadata.dev(), metadata.ino()));
+    }
+
+    /// Measures the directory. This blocks for a time that is proportional to the number of files. It keeps the
+    /// previous estimate if a guest is renaming a file at that moment.
+    pub fn remeasure(&self) {
+        if let Ok(_layout) = self.layout.try_write() {
+            self.measure_now();
+        }
+    }
+
+    /// Measures the directory. The caller holds `layout` exclusively.
+    fn measure_now(&self) {
+        let charged = self.state().charged;
+        let Ok(measured) = (self.measure)(&self.root) else { return };
+        let open: Vec<Arc<File>> = self.state().open.iter().filter_map(Weak::upgrade).collect();
+        let unlinked = open.iter().filter_map(|file| file.metadata().ok()).filter(|metadata| metadata.nlink() == 0);
+        let unlinked: BTreeMap<u64, u64> = unlinked.map(|metadata| (metadata.ino(), metadata.len())).collect();
+        let measured = unlinked.into_values().map(Self::cost).fold(measured, u64::saturating_add);
+        let mut state = self.state();
+        state.used = Some(measured.saturating_add(state.charged.wrapping_sub(charged)));
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records that a guest has opened a file of the directory.
+    fn track(&self, file: &Arc<File>) {
+        let open = &mut self.state().open;
+        open.retain(|known| known.strong_count() > 0 && known.as_ptr() != Arc::as_ptr(file));
+        open.push(Arc::downgrade(file));
+    }
+
+    /// Charges `bytes` if they fit according to the estimate.
+    pub(crate) fn try_charge(&self, bytes: u64) -> bool {
+        let mut state = self.state();
+        let used = state.used.and_then(|used| used.checked_add(bytes)).filter(|used| *used <= self.limit());
+        if used.is_some() {
+            (state.used, state.charged) = (used, state.charged.wrapping_add(bytes));
+        }
+        used.is_some() || bytes == 0
+    }
+
+    /// Measures the directory and then charges `bytes` if they fit. `threads` must have the agent's credentials.
+    pub(crate) fn charge_after_measuring(self: &Arc<Self>, bytes: u64, threads: &Handle) -> JoinHandle<bool> {
+        let quota = self.clone();
+        threads.spawn(async move {
+            let mut next_measurement = quota.next_measurement.lock().await;
+            // Another guest may have measured in the meantime.
+            if quota.try_charge(bytes) {
+                return true;
+            }
+            tokio::time::sleep_until(*next_measurement).await;
+            let layout = quota.layout.write().await;
+            let (started, measured) = (Instant::now(), quota.clone());
+            let _ = tokio::task::spawn_blocking(move || measured.measure_now()).await;
+            drop(layout);
+            *next_measurement = Instant::now() + started.elapsed() * PAUSE_FACTOR;
+            quota.try_charge(bytes)
+        })
+    }
+
+    /// Measures the directory, at the rate that guests are allowed, and returns its usage.
+    pub(crate) async fn measure_for_guest(self: &Arc<Self>, threads: &Handle) -> Option<u64> {
+        // A charge that cannot fit only causes the measurement.
+        self.charge_after_measuring(u64::MAX, threads).await.ok()?;
+        self.used()
+    }
+
+    /// Charges `bytes`, and returns whether they fit.
+    pub(crate) async fn charge(self: &Arc<Self>, bytes: u64, threads: &Handle) -> bool {
+        self.try_charge(bytes) || self.charge_after_measuring(bytes, threads).await.unwrap_or(false)
+    }
+}
+
+/// Returns the additional cost of writing `length` bytes to a file, at an offset or, with `None`, at its end.
+pub(crate) fn growth(file: &File, offset: Option<u64>, length: u64) -> u64 {
+    let size = file.metadata().map_or(0, |metadata| metadata.len());
+    Quota::cost(offset.unwrap_or(size).saturating_add(length)).saturating_sub(Quota::cost(size))
+}
+
+/// Returns whether two directories are on different sides of a quota. Files cannot be renamed or linked between such
+/// directories, as between file systems.
+pub(crate) fn crosses(from: Option<&Arc<Quota>>, to: Option<&Arc<Quota>>) -> bool {
+    from.map(Arc::as_ptr) != to.map(Arc::as_ptr)
+}
+
+/// Waits until a directory is not being measured, and prevents measurements until the guard is dropped.
+pub(crate) async fn lock_for_move(quota: Option<Arc<Quota>>) -> Option<OwnedRwLockReadGuard<()>> {
+    Some(quota?.layout.clone().read_owned().await)
+}
+
+/// The quotas that apply to one instance.
+#[derive(Default)]
+pub(crate) struct Quotas {
+    all: Vec<Arc<Quota>>,
+    /// The preview 1 descriptors of files that are subject to a quota.
+    pub(crate) descriptors: BTreeMap<u32, Limited>,
+}
+
+/// A preview 1 descriptor that is subject to a quota.
+pub(crate) struct Limited {
+    pub(crate) quota: Arc<Quota>,
+    /// The host's file.
+    pub(crate) file: Weak<File>,
+    pub(crate) appends: bool,
+}
+
+impl Quotas {
+    /// Creates the state of an instance.
+    pub(crate) fn new(all: &[Arc<Quota>]) -> Self {
+        Self { all: all.to_vec(), descriptors: BTreeMap::new() }
+    }
+
+    /// Records that the instance has opened a file.
+    pub(crate) fn track(&self, file: &Arc<File>) {
+        if let Some(quota) = self.find(file) {
+            quota.track(file);
+        }
+    }
+
+    /// Returns the quota that applies to an open file or directory.
+    pub(crate) fn find(&self, file: &File) -> Option<Arc<Quota>> {
+        self.all.first()?;
+        self.containing(fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()))).or_else(|| {
+            let id = file.metadata().map(|metadata| (metadata.dev(), metadata.ino())).ok()?;
+            self.all.iter().find(|quota| quota.state().linked.contains(&id)).cloned()
+        })
+    }
+
+    fn containing(&self, path: io::Result<PathBuf>) -> Option<Arc<Quota>> {
+        match path {
+            Ok(path) => {
+                let containing = self.all.iter().filter(|quota| path.starts_with(&quota.root));
+                containing.max_by_key(|quota| quota.root.as_os_str().len()).cloned()
+            }
+            // A path longer than `PATH_MAX` cannot be resolved, and must not be exempt from all limits.
+            Err(_) => self.all.first().cloned(),
+        }
+    }
+}
