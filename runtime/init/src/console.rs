@@ -7,10 +7,12 @@ use std::sync::mpsc::Sender;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::power::Power;
-use crate::stdio::out;
-use crate::supervise::Event;
-use crate::{child, journal, mounts};
+use crate::system::power::Power;
+use crate::journal::stdio::out;
+use crate::system::event::Event;
+use crate::system::child;
+use crate::journal;
+use crate::storage::mounts;
 
 /// List of the console commands.
 const HELP: &str = "\

@@ -1,6 +1,9 @@
 //! The board's persistent log: kernel warnings, init's messages, failures of pods, and the last output of each agent
 //! that exited.
 
+pub(crate) mod logging;
+pub(crate) mod stdio;
+
 use std::collections::VecDeque;
 use std::fmt::{Display, Write as _};
 use std::fs::{self, File};
@@ -11,13 +14,15 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use std::{mem, thread};
 
-use crate::progress::Step;
-use crate::stdio::err;
-use crate::{DATA, clock, mounts};
+use husk_node::host::storage::PROBLEM_FILE;
+
+pub(crate) use self::logging::log;
+use self::stdio::err;
+use crate::paths::DATA;
 
 /// File size in bytes at which the log is rotated. Also the maximum written per hour, to limit flash wear.
-const MAX_FILE_SIZE: usize = 128 << 10;
-const HOUR: Duration = Duration::from_secs(3600);
+pub(crate) const MAX_FILE_SIZE: usize = 128 << 10;
+pub(crate) const HOUR: Duration = Duration::from_secs(3600);
 /// Maximum number of buffered bytes. Later lines are dropped, because the start of a flood is the most informative
 /// part.
 const MAX_BUFFERED: usize = 32 << 10;
@@ -44,23 +49,6 @@ pub(crate) fn append(source: &str, line: impl Display) {
     }
 }
 
-/// Starts threads that collect kernel warnings since boot, flush the buffer, and record the time once per hour. Writing
-/// has its own thread because an SD card may stall for longer than the watchdog timeout.
-pub(crate) fn start() {
-    thread::spawn(collect_kernel_warnings);
-    thread::spawn(|| {
-        loop {
-            let (started, mut written) = (Instant::now(), 0);
-            while started.elapsed() < HOUR {
-                thread::sleep(Duration::from_secs(1));
-                let _step = Step::start("journal");
-                written += if written < MAX_FILE_SIZE { write() } else { 0 };
-            }
-            clock::save();
-        }
-    });
-}
-
 /// Flushes the buffer to disk and returns the number of bytes that it held.
 pub(crate) fn write() -> usize {
     let lines = mem::take(&mut *BUFFER.lock().unwrap_or_else(PoisonError::into_inner));
@@ -76,7 +64,7 @@ pub(crate) fn write() -> usize {
         // The cause may be a single bad block in this file. Rotating moves further lines to a new one.
         let is_unwritable = is_unwritable && fs::rename(new, old).is_err();
         if IS_UNWRITABLE.swap(is_unwritable, Ordering::Relaxed) != is_unwritable {
-            mounts::publish_problem(is_unwritable.then_some("the data partition is read-only after an error"));
+            publish_problem(is_unwritable.then_some("the data partition is read-only after an error"));
         }
     }
     lines.len()
@@ -87,6 +75,11 @@ pub(crate) fn write() -> usize {
 /// Only a write detects this on all kernels. Every kernel logs a warning when it happens, which causes such a write.
 pub(crate) fn is_unwritable() -> bool {
     IS_UNWRITABLE.load(Ordering::Relaxed)
+}
+
+/// Publishes why changes are not saved, for the Node's conditions and the status page. `None` means that they are.
+pub(crate) fn publish_problem(message: Option<&str>) {
+    let _ = message.map_or_else(|| fs::remove_file(PROBLEM_FILE), |message| fs::write(PROBLEM_FILE, message));
 }
 
 /// Forwards an agent's log to the console. Saves its lines about failed pods, and its last lines, which contain any
@@ -127,7 +120,7 @@ impl Failures {
     }
 }
 
-fn collect_kernel_warnings() -> io::Result<()> {
+pub(crate) fn collect_kernel_warnings() -> io::Result<()> {
     let (mut kernel, mut record) = (File::open("/dev/kmsg")?, vec![0; 8192]);
     loop {
         match kernel.read(&mut record) {

@@ -3,53 +3,37 @@
 //! It prepares the system, starts the agent and supervises it as systemd would, over the same `sd_notify` protocol. It
 //! is kept small and treats no error as fatal: whatever is broken on the board, the rest keeps running.
 
-mod board;
-mod child;
-mod clock;
 mod console;
-mod dhcp;
-mod disks;
-mod grow;
-mod hostname;
-mod join;
 mod journal;
-mod link;
-mod logging;
-mod modules;
-mod mounts;
 mod network;
-mod power;
-mod progress;
-mod repair;
-mod resolv_conf;
-pub mod slots;
-mod stdio;
-mod superblock;
+mod paths;
+mod provision;
+mod settings;
+mod storage;
 mod supervise;
-mod system_slot;
+mod system;
 mod time;
 mod update;
-mod usb;
-mod watchdog;
-mod wifi;
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 
 use husk_agent::AgentConfiguration;
 
-use self::board::Board;
-use self::logging::log;
-use self::power::Power;
+use self::journal::{log, logging};
+use self::paths::{CONFIG, DATA};
+use self::provision::{hostname, join};
+use self::settings::Board;
+pub use self::storage::slots;
+use self::storage::{journal_writer, mounts, system_slot};
+use self::system::modules;
+use self::system::power::Power;
+use self::system::watchdog::Watchdog;
+use self::time::clock;
 pub use self::update::run_update_worker;
-use self::watchdog::Watchdog;
 
-/// Mount point of the persistent data partition.
-const DATA: &str = "/data";
 /// The image's board configuration.
 pub const BOARD: &str = "/etc/husk/board.yaml";
-/// The image's agent configuration.
-const CONFIG: &str = "/etc/husk/config.yaml";
 
 /// Returns whether this process is PID 1 and is named `init`. The kernel passes no subcommand that would identify it.
 pub fn is_pid1_init() -> bool {
@@ -87,7 +71,7 @@ pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
     // The first DHCP request already carries the name.
     hostname::set(board.hostname.as_deref());
     network::start(&board);
-    journal::start();
+    journal_writer::start();
     system_slot::mount_running();
     let config = config();
     join::from_data_partition(&config);

@@ -2,15 +2,19 @@
 //!
 //! One thread owns the interfaces. It sleeps until the kernel, a DHCP client or the Wi-Fi supplicant sends an event.
 
-pub(crate) mod address;
-pub(crate) mod frames;
+mod address;
+mod dhcp;
+mod frames;
 mod interface;
+mod link;
 mod manager;
 mod messages;
 mod netlink;
-pub(crate) mod packet;
+mod packet;
+mod resolv_conf;
 mod selection;
 mod settings;
+mod wifi;
 
 use std::sync::OnceLock;
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -18,11 +22,10 @@ use std::thread;
 
 use self::manager::Manager;
 use self::messages::Advertisement;
-pub(crate) use self::settings::Network;
 use self::settings::Settings;
-use crate::board::Board;
-use crate::logging::log;
-use crate::{dhcp, time, wifi};
+use crate::settings::Board;
+use crate::journal::log;
+use crate::time;
 
 /// The kernel's index of the loopback interface.
 const LOOPBACK_INDEX: u32 = 1;

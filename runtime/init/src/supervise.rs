@@ -7,19 +7,22 @@ use std::path::Path;
 use std::process::{Child, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Resource, Rlimit, Signal, WaitOptions, WaitStatus, kill_process, setrlimit, wait};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::board::Board;
+use crate::settings::Board;
 use crate::console;
-use crate::logging::log;
-use crate::mounts::Mounted;
-use crate::power::{Power, watch_buttons};
-use crate::progress::StallMonitor;
-use crate::watchdog::Watchdog;
-use crate::{child, journal, usb};
+use crate::journal::log;
+use crate::storage::mounts::Mounted;
+use crate::system::power::{Power, watch_buttons};
+use crate::system::progress::StallMonitor;
+use crate::system::watchdog::Watchdog;
+use crate::system::child;
+use crate::journal;
+use crate::provision::usb;
+use crate::system::event::Event;
 
 /// Path of the `sd_notify` socket.
 const NOTIFY: &str = "/run/notify";
@@ -34,28 +37,6 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 const BACKOFF_RESET: Duration = Duration::from_secs(60);
 /// Interval at which conditions without a notification are polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// An event that the supervisor handles.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Event {
-    /// A child process exited.
-    ChildExited,
-    /// The agent reported that it is ready.
-    Ready,
-    /// The agent sent a watchdog heartbeat.
-    Heartbeat,
-    /// The agent requested this much time to shut down.
-    ExtendTimeout(Duration),
-    /// The agent must be restarted, because the host name has changed.
-    Restart,
-    /// A power-off or reboot was requested, for the given reason.
-    Shutdown(Power, &'static str),
-}
-
-/// Returns the board's wall clock time in seconds since the Unix epoch.
-pub(crate) fn wall_seconds() -> u64 {
-    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs())
-}
 
 /// The agent's limit on open files. Each directory and socket of each container uses one, and nothing else on the board
 /// needs any.

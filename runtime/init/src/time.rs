@@ -1,5 +1,6 @@
 //! Synchronises the clock with the time servers of `board.yaml` or of the DHCP lease. No server is built in.
 
+pub(crate) mod clock;
 mod query;
 mod schedule;
 mod sntp;
@@ -11,13 +12,12 @@ use std::{io, thread};
 
 use husk_node::host::time::{self as system_time, TimeSource};
 use jiff::Timestamp;
-use serde::Deserialize;
 
 use self::query::{KISS_OF_DEATH, Sample, query};
 use self::schedule::Schedule;
-use crate::clock;
-use crate::logging::log;
-use crate::progress::Step;
+use crate::journal::log;
+use crate::system::progress::Step;
+use crate::settings::Time;
 
 /// Maximum number of servers that are polled.
 const MAX_SERVERS: usize = 5;
@@ -25,22 +25,6 @@ const MAX_SERVERS: usize = 5;
 const STEP_THRESHOLD: i128 = 400_000_000;
 /// Time for which a server is not polled after a kiss-o'-death packet.
 const HOLD_OFF: Duration = Duration::from_secs(3600);
-
-/// The section `time` of `board.yaml`.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub(crate) struct Time {
-    /// Names or addresses of NTP servers, each with an optional port. If set, they replace those of a DHCP lease.
-    servers: Vec<String>,
-    /// Seconds after boot for which CronJobs wait while the time is unknown.
-    wait_seconds: u64,
-}
-
-impl Default for Time {
-    fn default() -> Self {
-        Self { servers: Vec::new(), wait_seconds: 120 }
-    }
-}
 
 /// The part of the network's state that the client depends on.
 pub(crate) struct Uplink {

@@ -14,37 +14,22 @@ use std::time::{Duration, Instant};
 
 use husk_update::{Baseline, Boot, Error, Host as _, Operation, Phase, RunDir, Slots as _, Trial, Verdict};
 use rustix::process::{Pid, Signal, kill_process};
-use serde::Deserialize;
 
 use self::host::System;
 pub use self::worker::run_update_worker;
-use crate::logging::log;
-use crate::mounts::Mounted;
-use crate::progress::Step;
-use crate::{child, slots};
+use crate::journal::log;
+use crate::storage::mounts::Mounted;
+use crate::system::progress::Step;
+use crate::system::child;
+use crate::storage::slots;
+use crate::settings::Update;
 
 /// Interval at which the board's health is observed during a trial.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The section `update` of `board.yaml`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub(crate) struct Settings {
-    /// Seconds after its start by which a system on trial must be healthy.
-    trial_seconds: u32,
-    /// Seconds for which it must stay healthy before it is committed.
-    settle_seconds: u32,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self { trial_seconds: 600, settle_seconds: 30 }
-    }
-}
-
 /// Publishes the update status, and starts the trial if this boot is one. It must be called before the agent starts,
 /// because the agent migrates stored data unless the boot is marked as a trial. An unreadable boot state also counts as one.
-pub(crate) fn start(settings: Settings, data: Mounted) {
+pub(crate) fn start(settings: Update, data: Mounted) {
     let slots = match slots::open() {
         Ok(slots) => slots,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return,
@@ -83,7 +68,7 @@ pub(crate) fn start(settings: Settings, data: Mounted) {
 }
 
 /// Observes the board until it has been committed. The error is the reason for a rollback.
-fn run_trial(system: &System, baseline: Baseline, settings: Settings, data: Mounted) -> Result<(), String> {
+fn run_trial(system: &System, baseline: Baseline, settings: Update, data: Mounted) -> Result<(), String> {
     let seconds = |seconds: u32| Duration::from_secs(seconds.into());
     let mut trial = Trial::new(baseline, seconds(settings.trial_seconds), seconds(settings.settle_seconds));
     let (started, mut published) = (Instant::now(), String::new());

@@ -10,7 +10,7 @@ use rustix::net::netlink::SocketAddrNetlink;
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, bind, recv, send, socket_with};
 
 use super::{Event, messages};
-use crate::logging::log;
+use crate::journal::log;
 
 /// `RTMGRP_LINK`, `RTMGRP_IPV6_IFADDR`, and the bit of `RTNLGRP_ND_USEROPT`.
 const GROUPS: u32 = 0x1 | 0x100 | (1 << 19);

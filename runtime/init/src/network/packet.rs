@@ -1,16 +1,15 @@
 //! Packet sockets (packet(7)), with which an interface communicates before it has an address.
 
 use std::net::Ipv4Addr;
-use std::os::fd::{AsFd, AsRawFd as _, OwnedFd};
-use std::time::{Duration, Instant};
+use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::time::Duration;
 use std::{io, mem};
 
-use rustix::io::Errno;
-use rustix::net::sockopt::{Timeout, set_socket_timeout};
-use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, recv, socket_with};
+use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 
 use super::frames::{self, Mac};
-use crate::link::Link;
+use crate::network::link::Link;
+use crate::system::socket::receive;
 
 /// Ethernet types.
 pub(crate) const IPV4: u16 = 0x0800;
@@ -111,25 +110,3 @@ pub(crate) fn probe(link: &Link, ip: Ipv4Addr) -> io::Result<Option<Mac>> {
     Ok(None)
 }
 
-/// Receives datagrams until `accept` returns a value. Returns `None` after the timeout.
-pub(crate) fn receive<T>(
-    socket: impl AsFd,
-    timeout: Duration,
-    mut accept: impl FnMut(&[u8]) -> Option<T>,
-) -> io::Result<Option<T>> {
-    let (started, mut buffer) = (Instant::now(), [0_u8; 1500]);
-    while let Some(left) = timeout.checked_sub(started.elapsed()).filter(|left| !left.is_zero()) {
-        set_socket_timeout(&socket, Timeout::Recv, Some(left))?;
-        match recv(&socket, &mut buffer[..], RecvFlags::empty()) {
-            Ok((length, _)) => {
-                if let Some(value) = accept(&buffer[..length]) {
-                    return Ok(Some(value));
-                }
-            }
-            // With a timeout set, any signal interrupts the call, and init gets SIGCHLD for every process that exits.
-            Err(Errno::AGAIN | Errno::INTR) => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
-    Ok(None)
-}

@@ -1,37 +1,12 @@
-//! The section `network` of `board.yaml`, and its validated form.
+//! The validated form of the section `network` of `board.yaml`.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
-use serde::Deserialize;
 
 use super::address::Address;
-use crate::link::Link;
-use crate::resolv_conf::{self, ResolvConf};
-use crate::wifi::Wifi;
-
-/// Network configuration of the board.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(crate) struct Network {
-    /// The only wired interface to use, such as `eth0`. By default all are used.
-    #[serde(default)]
-    interface: Option<String>,
-    /// `dhcp`, `none`, or a static IPv4 address in CIDR notation, such as `192.168.1.7/24`.
-    address: String,
-    #[serde(default)]
-    pub(crate) gateway: Option<Ipv4Addr>,
-    /// A static IPv6 address in CIDR notation, in addition to those from router advertisements.
-    #[serde(default)]
-    address6: Option<String>,
-    #[serde(default)]
-    gateway6: Option<Ipv6Addr>,
-    /// Name servers. If set, they replace those that the network provides.
-    #[serde(default)]
-    nameservers: Vec<IpAddr>,
-    /// Search domains. If set, they replace those that the network provides.
-    #[serde(default)]
-    searches: Vec<String>,
-}
+use crate::network::link::Link;
+use crate::network::resolv_conf::{self, ResolvConf};
+use crate::settings::{Network, Wifi};
 
 /// The valid part of the configuration.
 #[derive(Debug)]

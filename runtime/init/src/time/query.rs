@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSo
 use std::time::{Duration, Instant};
 
 use super::sntp::{self, Rejection};
-use crate::network::packet;
+use crate::system::socket::receive;
 
 const NTP_PORT: u16 = 123;
 /// Timeout for one reply.
@@ -71,7 +71,7 @@ fn exchange(server: SocketAddr, earliest: i128) -> io::Result<Sample> {
         let time = sntp::time_of_arrival(datagram, nonce, taken - sent, earliest)?;
         Some(time.map(|time| Sample { time, taken, uncertainty }))
     };
-    match packet::receive(&socket, REPLY_TIMEOUT, accept)? {
+    match receive(&socket, REPLY_TIMEOUT, accept)? {
         Some(Ok(sample)) => Ok(sample),
         Some(Err(rejection @ Rejection::KissOfDeath)) => Err(io::Error::new(KISS_OF_DEATH, rejection.to_string())),
         Some(Err(rejection)) => Err(io::Error::other(rejection.to_string())),

@@ -16,8 +16,9 @@ use husk_update::{Error, Host as _, Slot};
 use tokio::runtime::{Builder, Runtime};
 
 use super::host::{BoardHost, agent_data_dir, configuration, eviction_threshold};
-use crate::logging::log;
-use crate::{DATA, system_slot};
+use crate::journal::log;
+use crate::paths::DATA;
+use crate::storage::system_slot;
 
 /// Interval at which the available memory is checked during a compilation.
 const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(100);

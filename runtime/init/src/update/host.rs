@@ -13,8 +13,8 @@ use husk_update::{
     Directory, Error, Host, Observation, RELEASE_FILE, Release, RunDir, Slot, Slots, Source, Status, Updater,
 };
 
-use crate::logging::log;
-use crate::{CONFIG, DATA};
+use crate::journal::log;
+use crate::paths::{CONFIG, DATA};
 
 /// The parts of an [`Updater`] for this board.
 pub(super) struct System {

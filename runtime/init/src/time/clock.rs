@@ -14,9 +14,9 @@ use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
 };
 
-use crate::DATA;
-use crate::logging::log;
-use crate::progress::Step;
+use crate::paths::DATA;
+use crate::journal::log;
+use crate::system::progress::Step;
 
 /// Returns the path of the file whose mtime is a lower bound for the current time.
 fn stamp_path() -> PathBuf {
@@ -104,6 +104,11 @@ pub(crate) fn cpu_seconds() -> Option<f64> {
     let (up, idle) = times.trim().split_once(' ')?;
     let cpus = std::thread::available_parallelism().ok()?.get() as f64;
     Some(up.parse::<f64>().ok()? * cpus - idle.parse::<f64>().ok()?)
+}
+
+/// Returns the board's wall clock time in seconds since the Unix epoch.
+pub(crate) fn wall_seconds() -> u64 {
+    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
 #[cfg(test)]

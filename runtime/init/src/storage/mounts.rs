@@ -4,14 +4,16 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use husk_node::host::storage::PROBLEM_FILE;
 use rustix::mount::{MountFlags, UnmountFlags, mount};
 
-use crate::board::Data;
-use crate::logging::log;
-use crate::superblock::Superblock;
-use crate::watchdog::Watchdog;
-use crate::{DATA, disks, grow, journal, repair, slots, supervise};
+use crate::settings::Data;
+use crate::journal::log;
+use crate::storage::superblock::Superblock;
+use crate::system::watchdog::Watchdog;
+use crate::paths::DATA;
+use crate::storage::{disks, grow, repair, slots};
+use crate::journal;
+use crate::time::clock;
 
 /// Maximum number of kernel crash logs to keep.
 const MAX_CRASH_LOGS: usize = 10;
@@ -156,12 +158,7 @@ fn mount_and_verify(device: &Path, was_damaged: bool) -> Result<(), String> {
 /// Logs why changes are not saved, and publishes it.
 fn report_problem(message: &str) {
     log(message);
-    publish_problem(Some(message));
-}
-
-/// Publishes why changes are not saved, for the Node's conditions and the status page. `None` means that they are.
-pub(crate) fn publish_problem(message: Option<&str>) {
-    let _ = message.map_or_else(|| fs::remove_file(PROBLEM_FILE), |message| fs::write(PROBLEM_FILE, message));
+    journal::publish_problem(Some(message));
 }
 
 /// Mounts a read-only partition, such as a worn-out SD card, under a tmpfs overlay, because the agent cannot run
@@ -196,7 +193,7 @@ pub(crate) fn save_crash_logs() {
         let name = record.file_name().to_string_lossy().into_owned();
         let kept = fs::create_dir_all(&dir).and_then(|()| {
             let text = fs::read(record.path())?;
-            fs::write(dir.join(format!("{}-{name}", supervise::wall_seconds())), text)
+            fs::write(dir.join(format!("{}-{name}", clock::wall_seconds())), text)
         });
         match kept {
             Ok(()) => {

@@ -43,7 +43,7 @@ impl Now {
     pub(super) fn read() -> Self {
         Self {
             instant: Instant::now(),
-            wall: husk_node::host::time::status().known.then(crate::supervise::wall_seconds),
+            wall: husk_node::host::time::status().known.then(crate::time::clock::wall_seconds),
         }
     }
 }
@@ -155,7 +155,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::dhcp::reply::tests::datagram;
+    use crate::network::dhcp::reply::tests::datagram;
 
     const MAC: Mac = [2; 6];
     const START: u64 = 1_800_000_000;

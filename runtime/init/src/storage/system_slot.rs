@@ -11,9 +11,9 @@ use husk_engine::internal::{COMPILER_PROGRAM, installed_compiler};
 use husk_update::Slot;
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
-use crate::logging::log;
-use crate::progress::Step;
-use crate::{disks, slots, usb};
+use crate::journal::log;
+use crate::system::progress::Step;
+use crate::storage::{disks, slots};
 
 /// Mount point of the running slot. The symlink to the compiler in the initramfs points into it.
 const RUNNING: &str = "/boot";
@@ -71,7 +71,7 @@ fn running_device() -> Option<PathBuf> {
     }
 
     // Anyone can plug in a USB drive, and the compiler's output runs unchecked.
-    let is_internal_disk = |disk: &PathBuf| !usb::is_on_usb(disk) && disks::parent(disk).is_none();
+    let is_internal_disk = |disk: &PathBuf| !disks::is_on_usb(disk) && disks::parent(disk).is_none();
     disks::all().into_iter().filter(is_internal_disk).find(|disk| has_slot_label(disk))
 }
 

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use rustix::ioctl::{Updater, opcode};
 
-use crate::board;
-use crate::logging::log;
+use crate::settings;
+use crate::journal::log;
 
 /// `WDIOC_SETTIMEOUT` of linux/watchdog.h.
 const SET_TIMEOUT: rustix::ioctl::Opcode = opcode::read_write::<i32>(b'W', 6);
@@ -58,12 +58,12 @@ impl Watchdog {
     }
 
     /// Opens the device if it already exists. Its driver may still be waiting for another driver.
-    pub(crate) fn arm(&self, board: &board::Watchdog) {
+    pub(crate) fn arm(&self, board: &settings::Watchdog) {
         let _ = self.open(board);
     }
 
     /// Switches to the given device and timeout, and logs the result.
-    pub(crate) fn configure(&self, board: &board::Watchdog) {
+    pub(crate) fn configure(&self, board: &settings::Watchdog) {
         self.stop();
         match self.open(board) {
             Ok(seconds) => log(format_args!("{}: timeout {seconds} s", board.device.display())),
@@ -77,7 +77,7 @@ impl Watchdog {
 
     /// Opens the device and returns its timeout in seconds. A device that rejects the requested timeout keeps running
     /// with its own.
-    fn open(&self, board: &board::Watchdog) -> io::Result<i32> {
+    fn open(&self, board: &settings::Watchdog) -> io::Result<i32> {
         let mut state = self.state();
         (state.last_progress, state.is_stopped) = (Instant::now(), false);
         let device = state.device.insert(OpenOptions::new().write(true).open(&board.device)?);

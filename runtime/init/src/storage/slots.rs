@@ -11,7 +11,7 @@ use husk_slots::{BootState, Disk as _};
 use husk_update::{Slot, Slots};
 use rustix::fs::{Advice, fadvise};
 
-use crate::{disks, usb};
+use crate::storage::disks;
 
 /// Number of the partition from which the firmware of a Raspberry Pi booted, as a big-endian integer.
 const BOOT_PARTITION: &str = "/proc/device-tree/chosen/bootloader/partition";
@@ -64,7 +64,7 @@ fn find_card() -> Option<PathBuf> {
         sector.ok().and_then(PartitionTable::parse).is_some_and(|table| table.has_slots())
     };
     // A USB card reader may hold the card of another board.
-    disks::all().into_iter().find(|disk| !usb::is_on_usb(disk) && has_slots(disk))
+    disks::all().into_iter().find(|disk| !disks::is_on_usb(disk) && has_slots(disk))
 }
 
 /// Returns the slot that U-Boot named on the kernel command line, or else the one in the firmware's boot partition.

@@ -1,15 +1,14 @@
 //! Board configuration: the data partition, the network and the watchdog.
 
+mod sections;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
-use crate::join::UsbJoin;
-use crate::logging::log;
-use crate::network::Network;
-use crate::time::Time;
-use crate::wifi::Wifi;
+pub(crate) use self::sections::{Network, Time, Update, UsbJoin, Wifi};
+use crate::journal::log;
 
 /// Board configuration from the image's `/etc/husk/board.yaml`. A `board.yaml` on the data partition overrides it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -24,7 +23,7 @@ pub(crate) struct Board {
     watchdog: Option<Watchdog>,
     /// The join files that are accepted from USB drives.
     pub(crate) usb_join: Option<UsbJoin>,
-    pub(crate) update: Option<crate::update::Settings>,
+    pub(crate) update: Option<Update>,
 }
 
 /// The partition that holds persistent data.

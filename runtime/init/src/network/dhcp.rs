@@ -15,11 +15,11 @@ use std::{io, thread};
 use self::saved::{LeaseFile, Now};
 use self::state::{Client, Lease, Outcome, Step};
 use self::transaction::{REFUSED, Transaction};
-use crate::link::Link;
-use crate::logging::log;
+use crate::network::link::Link;
+use crate::journal::log;
 use crate::network::frames::Mac;
 use crate::network::{Event, packet};
-use crate::progress;
+use crate::system::progress;
 
 /// A host that answers the probes for this many different addresses is a router with proxy ARP, and not their user.
 const PROXY_ARP_THRESHOLD: usize = 3;
@@ -55,7 +55,7 @@ pub(crate) enum Change {
 pub(crate) fn start(link: Link, events: SyncSender<Event>) -> io::Result<Sender<Change>> {
     let (sender, changes) = channel();
     let worker = Worker {
-        file: LeaseFile::new(Path::new(crate::DATA).join(format!("lease-{}", link.name))),
+        file: LeaseFile::new(Path::new(crate::paths::DATA).join(format!("lease-{}", link.name))),
         link,
         events,
         client: Client::default(),

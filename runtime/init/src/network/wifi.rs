@@ -11,12 +11,12 @@ use std::sync::mpsc::SyncSender;
 use std::thread;
 use std::time::Duration;
 
-pub(crate) use self::settings::Wifi;
-use crate::link::Link;
-use crate::logging::log;
-use crate::modules;
+use crate::network::link::Link;
+use crate::journal::log;
+use crate::system::modules;
 use crate::network::Event;
-use crate::progress::Step;
+use crate::system::progress::Step;
+use crate::settings::Wifi;
 
 const SUPPLICANT: &str = "/sbin/wpa_supplicant";
 /// Directory of the configuration file, which only root can read, and the path of that file.

@@ -10,9 +10,10 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use super::messages::{Identity, Kind};
 use super::reply::{Reply, is_unicast};
 use super::state::Lease;
-use crate::link::Link;
+use crate::network::link::Link;
 use crate::network::{frames, packet};
-use crate::resolv_conf;
+use crate::network::resolv_conf;
+use crate::system::socket::receive;
 
 /// Number of transmissions of a message, and the time to wait after each. A reply to any of them is accepted.
 const TRANSMISSIONS: u32 = 5;
@@ -110,7 +111,7 @@ impl<'a> Transaction<'a> {
             self.identity.seconds = self.trying_since.elapsed().as_secs().try_into().unwrap_or(u16::MAX);
             send(self)?;
             let accept = |packet: &[u8]| self.accept(packet, expected, selected);
-            if let Some(reply) = packet::receive(&self.socket, RETRANSMIT_INTERVAL, accept)? {
+            if let Some(reply) = receive(&self.socket, RETRANSMIT_INTERVAL, accept)? {
                 return reply;
             }
 

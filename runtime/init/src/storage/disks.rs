@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::superblock::Superblock;
+use crate::storage::superblock::Superblock;
 
 /// The directory with the attributes of each block device.
 const SYSFS: &str = "/sys/class/block";
@@ -40,4 +40,10 @@ pub(crate) fn parent(partition: &Path) -> Option<PathBuf> {
     attribute(partition, "partition")?;
     let link = fs::read_link(Path::new(SYSFS).join(partition.file_name()?)).ok()?;
     Some(Path::new("/dev").join(link.parent()?.file_name()?))
+}
+
+/// Returns whether a disk or partition is attached by USB.
+pub(crate) fn is_on_usb(disk: &Path) -> bool {
+    let link = fs::read_link(Path::new("/sys/class/block").join(disk.file_name().unwrap_or_default()));
+    link.is_ok_and(|link| link.to_string_lossy().contains("/usb"))
 }

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::DATA;
-use crate::logging::log;
+use crate::paths::DATA;
+use crate::journal::log;
 
 /// Returns a command that runs this binary with `args`. It does not inherit the console's input.
 pub(crate) fn husk(args: &[&str]) -> Command {

@@ -7,8 +7,8 @@ use std::sync::mpsc::Sender;
 
 use rustix::system::{RebootCommand, reboot};
 
-use crate::logging::log;
-use crate::supervise::Event;
+use crate::journal::log;
+use crate::system::event::Event;
 
 /// The final action of a shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,29 +1,14 @@
-//! The section `wifi` of `board.yaml`, and the supplicant's configuration file that is made from it.
+//! Makes the supplicant's configuration file from the section `wifi` of `board.yaml`.
 
 use std::num::NonZeroU32;
 
 use ring::pbkdf2;
-use serde::Deserialize;
 
-use crate::link::Link;
+use crate::network::link::Link;
+use crate::settings::Wifi;
 
 /// Number of PBKDF2 iterations that turn a passphrase into a key (IEEE 802.11, J.4).
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(4096).expect("not zero");
-
-/// The WPA2-Personal network to join.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(crate) struct Wifi {
-    pub(crate) ssid: String,
-    /// The passphrase, or the key as 64 hexadecimal digits.
-    passphrase: String,
-    /// The ISO 3166 code of the country whose radio regulations apply.
-    #[serde(default)]
-    country: Option<String>,
-    /// The interface to use. Defaults to the first Wi-Fi interface.
-    #[serde(default)]
-    pub(crate) interface: Option<String>,
-}
 
 impl Wifi {
     /// Returns the interface to use among `links`, if it exists.

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use crate::logging::log;
+use crate::journal::log;
 
 /// Maximum duration of a step. The longest one queries five time servers while no name server responds.
 const STEP_TIMEOUT: Duration = Duration::from_secs(600);

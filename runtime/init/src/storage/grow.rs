@@ -11,10 +11,11 @@ use husk_slots::layout::PartitionTable;
 use husk_slots::{Disk as _, SECTOR_SIZE};
 use rustix::ioctl::{NoArg, Opcode, ioctl, opcode};
 
-use crate::logging::log;
-use crate::superblock::Superblock;
-use crate::watchdog::Watchdog;
-use crate::{DATA, disks};
+use crate::journal::log;
+use crate::storage::superblock::Superblock;
+use crate::system::watchdog::Watchdog;
+use crate::paths::DATA;
+use crate::storage::disks;
 
 /// `BLKRRPART` of linux/fs.h.
 const REREAD_PARTITIONS: Opcode = opcode::none(0x12, 95);

@@ -6,10 +6,12 @@ use std::process::Command;
 
 use husk_agent::AgentConfiguration;
 use husk_images::bundle::pods_dir;
-use serde::Deserialize;
 
-use crate::logging::log;
-use crate::{DATA, child, hostname};
+use crate::journal::log;
+use crate::paths::DATA;
+use crate::system::child;
+use crate::provision::hostname;
+use crate::settings::UsbJoin;
 
 /// Name of the file, which holds a join command or a bootstrap kubeconfig.
 pub(crate) const FILE: &str = "join.txt";
@@ -17,20 +19,6 @@ pub(crate) const FILE: &str = "join.txt";
 const CREDENTIALS: &str = "cluster/kubeconfig";
 /// The agent's store, relative to its data directory.
 const STORE: &str = "state.redb";
-
-/// The join files that are accepted from USB drives.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-pub(crate) enum UsbJoin {
-    /// None.
-    Never,
-    /// Like `FirstCluster`, except that a board with pods or API credentials of its own joins no first cluster.
-    #[default]
-    Unused,
-    /// Any file until the board has joined a cluster, and afterwards only those for the same CA.
-    FirstCluster,
-    /// Any file.
-    Always,
-}
 
 /// Submits the file on the data partition, and removes it once the agent has its own copy.
 ///

@@ -13,9 +13,11 @@ use std::time::Duration;
 
 use rustix::fs::{Advice, fadvise};
 
-use crate::logging::log;
-use crate::watchdog::Watchdog;
-use crate::{DATA, journal, modules};
+use crate::journal::log;
+use crate::system::watchdog::Watchdog;
+use crate::paths::DATA;
+use crate::journal;
+use crate::system::modules;
 
 const E2FSCK: &str = "/sbin/e2fsck";
 /// Maximum number of lines of its output that are logged.

@@ -6,8 +6,9 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use crate::logging::log;
-use crate::{DATA, network};
+use crate::journal::log;
+use crate::paths::DATA;
+use crate::network;
 
 /// The host name in the image's `board.yaml`.
 const DEFAULT: &CStr = c"husk";

@@ -9,10 +9,14 @@ use std::time::{Duration, Instant};
 
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
-use crate::join::{self, UsbJoin};
-use crate::logging::log;
-use crate::progress::Step;
-use crate::{DATA, child, disks, modules, update};
+use crate::provision::join;
+use crate::settings::UsbJoin;
+use crate::journal::log;
+use crate::system::progress::Step;
+use crate::paths::DATA;
+use crate::system::{child, modules};
+use crate::storage::disks;
+use crate::update;
 
 /// Temporary mount point of a drive.
 const MOUNT_POINT: &str = "/run/stick";
@@ -41,7 +45,7 @@ pub(crate) fn watch(config: PathBuf, usb_join: UsbJoin, restart_agent: impl Fn()
             // Another drive may have received the same name since the last poll, but its device file has a new inode.
             let with_inode = |disk: PathBuf| Some((fs::metadata(&disk).ok()?.ino(), disk));
             let present: Vec<_> =
-                disks::all().into_iter().filter(|disk| is_on_usb(disk)).filter_map(with_inode).collect();
+                disks::all().into_iter().filter(|disk| disks::is_on_usb(disk)).filter_map(with_inode).collect();
             present
                 .iter()
                 .filter(|disk| !known.contains(*disk))
@@ -50,11 +54,6 @@ pub(crate) fn watch(config: PathBuf, usb_join: UsbJoin, restart_agent: impl Fn()
             thread::sleep(POLL_INTERVAL);
         }
     });
-}
-
-pub(crate) fn is_on_usb(disk: &Path) -> bool {
-    let link = fs::read_link(Path::new("/sys/class/block").join(disk.file_name().unwrap_or_default()));
-    link.is_ok_and(|link| link.to_string_lossy().contains("/usb"))
 }
 
 fn is_join_file(path: &Path) -> bool {

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use rustix::io::Errno;
 
-use crate::logging::log;
+use crate::journal::log;
 
 /// Directory of the modules and of the order files, which list one module per line, each after its dependencies.
 const MODULES_DIR: &str = "/lib/modules";

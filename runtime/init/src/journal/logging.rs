@@ -31,6 +31,6 @@ fn ignore_noise(console: &File) {
 
 /// Writes a line to the console and also to the journal, because the console may be unattended.
 pub(crate) fn log(line: impl Display) {
-    super::journal::append("init", &line);
+    super::append("init", &line);
     let _ = writeln!(std::io::stderr().lock(), "init: {line}");
 }
