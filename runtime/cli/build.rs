@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs, io};
 
-/// Packages of `examples/guests` to embed: those behind the well-known names, and those that `examples/pods` and the
+/// Packages to embed: the images in `images`, and the guests in `examples/guests` that `examples/pods` and the
 /// documentation use. Each line has one name.
-const GUESTS: &str = include_str!("../../examples/guests/built-in.txt");
+const GUESTS: &str = include_str!("../../images/built-in.txt");
 
 const WASM_TARGET: &str = "wasm32-wasip2";
 
@@ -104,7 +104,9 @@ fn compile(build: &Path) -> Result<PathBuf, String> {
     rerun_if_changed(&root.join("guest-sdk"));
     // The toolbox includes this table.
     rerun_if_changed(&root.join("runtime/api/src/schedule/zones.txt"));
-    for input in GUESTS.lines().chain(["mqtt-client", "support", "Cargo.toml", "Cargo.lock"]) {
+    rerun_if_changed(&root.join("images"));
+    let examples = GUESTS.lines().filter(|guest| !root.join("images").join(guest).is_dir());
+    for input in examples.chain(["Cargo.toml", "Cargo.lock"]) {
         rerun_if_changed(&sources.join(input));
     }
 
@@ -123,7 +125,7 @@ fn compile(build: &Path) -> Result<PathBuf, String> {
     let status = cargo.stdout(io::stderr()).status().map_err(|error| failed("start", &program, &error))?;
     if !status.success() {
         // Unlike `cargo::error`, a failed exit makes Cargo show the compiler's messages.
-        eprintln!("the built-in images in {} failed to compile ({status}); see the errors above", sources.display());
+        eprintln!("the built-in images in {} failed to compile ({status}); see the errors above", root.display());
         std::process::exit(1);
     }
     Ok(build.join(WASM_TARGET).join("release"))

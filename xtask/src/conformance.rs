@@ -53,7 +53,7 @@ const PAGE: &str = "docs/conformance.md";
 /// Maximum number of errors to print.
 const MAX_ERRORS_SHOWN: usize = 20;
 /// Directories that are scanned for tests that claim rows.
-const SOURCES: [&str; 4] = ["runtime", "tests", "guest-sdk", "examples"];
+const SOURCES: [&str; 5] = ["runtime", "tests", "guest-sdk", "examples", "images"];
 
 /// The contract's rows with their tests and exclusions.
 struct Table {

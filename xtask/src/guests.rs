@@ -1,8 +1,8 @@
 //! `cargo xtask guests`: compiles every example guest to WebAssembly.
 //!
 //! This module does not hard-code any guest. Rust guests are the binaries and `cdylib` libraries of the workspace
-//! `examples/guests`. A package's manifest can list targets other than WASI preview 2, and declare that a dependency
-//! contains C code:
+//! `examples/guests`, which includes `images`. A package's manifest can list targets other than WASI preview 2, and
+//! declare that a dependency contains C code:
 //!
 //! ```toml
 //! [package.metadata.husk]
@@ -50,14 +50,14 @@ that is an error.",
 };
 
 /// The packages that `husk` embeds, one per line.
-pub(crate) const BUILT_IN: &str = include_str!("../../examples/guests/built-in.txt");
+pub(crate) const BUILT_IN: &str = include_str!("../../images/built-in.txt");
 
 /// Returns the output directory for the modules.
 pub(crate) fn dir() -> PathBuf {
     target_dir().join("guests")
 }
 
-/// Returns the directory with the guests' sources.
+/// Returns the root of the guests' workspace.
 pub(crate) fn sources() -> PathBuf {
     root().join("examples/guests")
 }

@@ -1,6 +1,6 @@
 //! Compares the toolbox's Wasm build with busybox and bash, on the toolbox's script corpus.
 
-#[path = "../../../examples/guests/toolbox/tests/reference/mod.rs"]
+#[path = "../../../images/toolbox/tests/reference/mod.rs"]
 mod reference;
 
 use std::fs;
@@ -21,7 +21,7 @@ const LAUNCHER: &str = r#"exec "$0" -c "$1" >> /test/stdout 2>> /test/stderr"#;
 async fn corpus_matches_reference() {
     let Some(reference) = Reference::find() else { return };
     let (engine, image) = load();
-    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/guests/toolbox/tests/corpus");
+    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../images/toolbox/tests/corpus");
     let mut differences = String::new();
     for script in reference::scripts(&corpus) {
         let (actual, stderr) = run(&engine, &image, &script).await;

@@ -21,7 +21,7 @@ pub const FROZEN_VARIABLE: &str = "HUSK_FROZEN_BUILD";
 pub const GUESTS_STAMP: &str = "built";
 
 /// Directories with the sources of the guests, relative to the repository.
-const GUEST_SOURCES: [&str; 3] = ["examples/guests", "tests/guests", "guest-sdk"];
+const GUEST_SOURCES: [&str; 4] = ["examples/guests", "images", "tests/guests", "guest-sdk"];
 
 /// Returns the path of a binary of the workspace, such as `husk`.
 ///

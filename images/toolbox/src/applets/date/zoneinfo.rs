@@ -8,7 +8,7 @@ use super::calendar::Time;
 use super::zone::Offset;
 
 /// The table that the agent uses for CronJobs. Each line has a POSIX rule and the zones that follow it today.
-const RULES: &str = include_str!("../../../../../../runtime/api/src/schedule/zones.txt");
+const RULES: &str = include_str!("../../../../../runtime/api/src/schedule/zones.txt");
 const DEFAULT_DIRECTORY: &str = "/usr/share/zoneinfo";
 /// Maximum size of a zone's file. Those of tzdata have less than 4 KiB.
 const MAX_FILE_SIZE: u64 = 64 * 1024;

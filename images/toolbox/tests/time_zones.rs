@@ -36,7 +36,7 @@ fn names_work_without_files() {
 
 #[test]
 fn every_built_in_rule_is_valid() {
-    let table = include_str!("../../../../runtime/api/src/schedule/zones.txt");
+    let table = include_str!("../../../runtime/api/src/schedule/zones.txt");
     let rows: Vec<_> = table.lines().skip(1).map(|line| line.split_once(' ').unwrap()).collect();
     let script = "export TZDIR=/nonexistent; while read -r zone; do TZ=$zone date -d @1720000000 +%Z%z || exit; done";
     let offsets = |zones: Vec<&str>| toolbox(Path::new("/"), &["sh", "-c", script], &(zones.join("\n") + "\n")).stdout;
