@@ -1,3 +1,5 @@
 //! Black-box tests of Husk: comparisons with upstream Kubernetes' results, and tests of the binary.
 
+#![forbid(unsafe_code)]
+
 pub mod vectors;

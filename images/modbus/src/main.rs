@@ -4,6 +4,8 @@
 //! time as an argument and reach their peers through a [`Link`](mqtt_client::link::Link). [`gateway`] connects them to
 //! the clocks and the node.
 
+#![forbid(unsafe_code)]
+
 mod bus;
 mod command;
 mod gateway;

@@ -13,6 +13,8 @@
 //! The agent watches [`Objects`] for pods, as a kubelet watches its API server. It writes statuses with
 //! [`Objects::update`] and completes a graceful deletion with [`Objects::end`].
 
+#![forbid(unsafe_code)]
+
 mod access;
 mod backend;
 mod compat;

@@ -1,5 +1,7 @@
 //! The compiler of an agent that has none built in. `husk_compiler::job` describes its interface.
 
+#![forbid(unsafe_code)]
+
 use std::process::ExitCode;
 
 use husk_compiler::job::{CACHE_KEY_FLAG, FAILED, Job};

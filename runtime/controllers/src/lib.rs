@@ -4,6 +4,8 @@
 //! and returns a [`Plan`]. The crate performs no I/O and reads no clock, so the agent and the simulator run the same
 //! code. The [`Manager`] decides which object is reconciled next, and contains the garbage collector.
 
+#![forbid(unsafe_code)]
+
 pub mod cron_job;
 pub mod daemon_set;
 mod deployment;

@@ -11,6 +11,7 @@
 //! Decisions are public pure functions of state, so that they can be tested with the same cases as their upstream
 //! counterparts (see the modules [`actions`], [`phase`], [`conditions`], [`restart`], [`backoff`], [`prober`]).
 
+#![forbid(unsafe_code)]
 #![cfg_attr(not(test), no_std)]
 
 extern crate alloc;

@@ -1,5 +1,7 @@
 //! Images on the node: resolution of `image:` names, pulling, storage and garbage collection.
 
+#![forbid(unsafe_code)]
+
 mod builtin;
 pub mod bundle;
 mod code;

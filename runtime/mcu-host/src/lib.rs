@@ -3,6 +3,8 @@
 //! [`build`] creates a bundle from manifests and modules. A [`Link`] communicates with a board over its serial line. A
 //! [`Proxy`] serves the board's state as the Kubernetes API, so that any client displays a board like a gateway.
 
+#![forbid(unsafe_code)]
+
 mod build;
 mod compat;
 mod fields;

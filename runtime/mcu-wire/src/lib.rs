@@ -4,6 +4,7 @@
 //! and code that may import the functions in [`call`]. [`admission`] decides which pods run and where in memory. A
 //! [`message`] travels over the serial line in a [`frame`]. `docs/microcontrollers.md` documents the formats.
 
+#![forbid(unsafe_code)]
 #![no_std]
 
 extern crate alloc;

@@ -44,6 +44,8 @@
 //! - If components may pass lists or strings to each other, each call of a `realloc` function costs one unit per byte.
 //!   That replaces the count of the copying code that wasmtime generates, and also applies to data from the host.
 
+#![forbid(unsafe_code)]
+
 #[cfg(feature = "rewrite")]
 mod charges;
 #[cfg(feature = "rewrite")]

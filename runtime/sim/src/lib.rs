@@ -4,6 +4,8 @@
 //! Invariants are checked at every step. A [`run`](run::run) simulates [`random`] cases. A case that violates an
 //! invariant is minimized ([`shrink`]) and [`report`]ed as a manifest and a scenario.
 
+#![forbid(unsafe_code)]
+
 pub mod broken;
 mod compat;
 pub mod counts;

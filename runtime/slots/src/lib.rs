@@ -3,6 +3,8 @@
 //! The image builder creates cards with this crate, and process 1 updates them with it. The other reader of the boot
 //! state is `boards/linux/u-boot/select.cmd`, or the firmware of a Raspberry Pi.
 
+#![forbid(unsafe_code)]
+
 pub mod fat;
 pub mod layout;
 mod state;

@@ -8,6 +8,8 @@
 //! priorities and settings are ignored. Flow-control windows are neither observed nor updated, because spdystream
 //! ignores them. The only back-pressure is that of the transport; see [`STALL_TIMEOUT`].
 
+#![forbid(unsafe_code)]
+
 mod connection;
 mod dictionary;
 mod frame;

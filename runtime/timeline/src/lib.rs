@@ -6,6 +6,8 @@
 //! * [`SavedTimeline`] is its form on disk, from which a recorder resumes after a restart of the agent.
 //! * [`Document`] is its JSON form, and [`Row`] is one change in it.
 
+#![forbid(unsafe_code)]
+
 mod change;
 mod compat;
 mod document;

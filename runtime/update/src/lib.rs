@@ -11,6 +11,8 @@
 //! [`write_update`] creates update files on a workstation. On the board, the [`Updater`] performs each [`Operation`] in
 //! a worker process. It does all I/O through traits, so that tests can cut the power after every write.
 
+#![forbid(unsafe_code)]
+
 mod delta;
 mod error;
 mod files;

@@ -2,6 +2,8 @@
 //!
 //! Each program runs for a few milliseconds and returns a checksum that is the same on every target.
 
+#![forbid(unsafe_code)]
+
 mod bytes;
 mod calls;
 mod data;

@@ -1,5 +1,7 @@
 //! Runs every program several times, and prints a line with its name, its checksum and its fastest time in nanoseconds.
 
+#![forbid(unsafe_code)]
+
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 

@@ -3,6 +3,8 @@
 //! A target panics if an invariant is violated. libFuzzer itself detects other panics, infinite loops (`-timeout`) and
 //! unbounded memory use (`-rss_limit_mb`, `-malloc_limit_mb`).
 
+#![forbid(unsafe_code)]
+
 mod answer;
 mod frames;
 mod life;

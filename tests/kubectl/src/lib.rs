@@ -1,5 +1,7 @@
 //! Runs a real `kubectl` against a server under test. `husk_prerequisites::kubectl` finds the installed versions.
 
+#![forbid(unsafe_code)]
+
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};

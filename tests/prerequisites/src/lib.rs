@@ -4,6 +4,8 @@
 //! a privilege therefore calls [`Prerequisite::check`] first, and returns if that is false. The call writes a line to
 //! standard error, from which `cargo xtask test` counts the test as skipped. Under `CI=true` the call panics instead.
 
+#![forbid(unsafe_code)]
+
 pub mod built;
 pub mod kubectl;
 mod programs;

@@ -1,5 +1,7 @@
 //! `vectors [--dir DIR] [--show N] [--pack] [FAMILY…]`: runs upstream's test vectors against Husk.
 
+#![forbid(unsafe_code)]
+
 use std::path::PathBuf;
 use std::process::ExitCode;
 

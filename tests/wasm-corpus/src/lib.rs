@@ -1,5 +1,7 @@
 //! WebAssembly modules that wasm-smith generates from fixed seeds, for differential tests.
 
+#![forbid(unsafe_code)]
+
 /// Returns the modules in the order of their seeds.
 ///
 /// Each is a valid core module that has no imports, exports all its items, is deterministic and terminates.

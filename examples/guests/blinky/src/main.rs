@@ -3,6 +3,8 @@
 //! Usage: `blinky PIN [MILLISECONDS]`. `PIN` is a pin that the container claims, such as `led` for `gpio.husk.dev/led`.
 //! The node turns the pin off when the container exits.
 
+#![forbid(unsafe_code)]
+
 use std::time::Duration;
 
 use embedded_hal::digital::StatefulOutputPin;

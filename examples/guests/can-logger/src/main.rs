@@ -9,6 +9,8 @@
 //! `MQTT_CLIENT_ID`, `MQTT_USERNAME`, `MQTT_PASSWORD` and `BUFFER_BYTES` are those of `modbus`. One `poll` waits for both
 //! the bus and the broker's socket.
 
+#![forbid(unsafe_code)]
+
 mod message;
 
 use std::error::Error;

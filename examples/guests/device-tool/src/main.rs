@@ -2,6 +2,8 @@
 //!
 //! It does not import the signal functions, so a stop signal terminates it through the default disposition.
 
+#![forbid(unsafe_code)]
+
 mod args;
 mod bus;
 mod can;

@@ -2,6 +2,8 @@
 //!
 //! It is a separate module because ring needs a C compiler and more than doubles the size.
 
+#![forbid(unsafe_code)]
+
 use std::fmt::Display;
 use std::net::TcpStream;
 use std::path::Path;

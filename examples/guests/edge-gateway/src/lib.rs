@@ -8,6 +8,8 @@
 //! If `MQTT_URL` is set, `ship` publishes the readings to that broker instead. It is a separate container, so the
 //! network never blocks the control loop. The module `edge-gateway-tls` is the same program with TLS.
 
+#![forbid(unsafe_code)]
+
 mod calibrate;
 mod gateway;
 mod mqtt;

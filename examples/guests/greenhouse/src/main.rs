@@ -2,6 +2,7 @@
 //! and sends each reading to the container `heater`. Given a target in degrees Celsius, it is that heater and drives a
 //! pin.
 
+#![forbid(unsafe_code)]
 #![cfg_attr(target_os = "none", no_std, no_main)]
 
 use core::time::Duration;

@@ -7,6 +7,8 @@
 //! | `/echo` | The request body, streamed |
 //! | `/upstream` | The response from the URL in the environment variable `UPSTREAM_URL` |
 
+#![forbid(unsafe_code)]
+
 use std::io::Write;
 
 use wasip2::exports::http::incoming_handler::Guest;

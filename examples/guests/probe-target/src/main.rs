@@ -4,6 +4,8 @@
 //! reports all three and always succeeds. For exec probes, `probe-target check healthz` queries the server in the same
 //! pod.
 
+#![forbid(unsafe_code)]
+
 mod check;
 mod schedule;
 

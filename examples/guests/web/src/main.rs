@@ -4,6 +4,8 @@
 //! page. `/healthz` reports liveness. On a stop signal it stops accepting connections, finishes the requests in
 //! progress and exits with code 0.
 
+#![forbid(unsafe_code)]
+
 mod files;
 mod hooks;
 mod options;

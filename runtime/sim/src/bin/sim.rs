@@ -1,5 +1,7 @@
 //! The simulator binary, run by `cargo xtask sim`.
 
+#![forbid(unsafe_code)]
+
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Mutex;

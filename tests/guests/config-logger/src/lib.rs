@@ -1,5 +1,6 @@
 //! An HTTP handler that logs the configuration value `GREETING`, with the request's path as the context.
 
+#![forbid(unsafe_code)]
 #![cfg(target_family = "wasm")]
 
 mod bindings;

@@ -1,5 +1,7 @@
 //! Performs the operation in its arguments through every name of `wasi:config` or `wasi:logging`.
 
+#![forbid(unsafe_code)]
+
 mod bindings;
 
 use self::bindings::wasi::{

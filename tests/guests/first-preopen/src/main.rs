@@ -1,5 +1,7 @@
 //! Writes the file `out` to the first preopened directory, which was the first volume in release 1.
 
+#![forbid(unsafe_code)]
+
 use wasip2::filesystem::preopens::get_directories;
 use wasip2::filesystem::types::{DescriptorFlags, OpenFlags, PathFlags};
 

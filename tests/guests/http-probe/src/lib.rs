@@ -17,6 +17,8 @@
 //!
 //! Generated bodies end with a newline. `url` and `text` extend to the end of the query and are not decoded.
 
+#![forbid(unsafe_code)]
+
 use std::hint::black_box;
 use std::io::Write;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -1,6 +1,8 @@
 //! Guest for the hostile-guest tests. It attempts socket and directory operations that should be denied or limited, and
 //! exits with the resulting error number.
 
+#![forbid(unsafe_code)]
+
 mod network;
 
 use std::io::{self, Read, Write};

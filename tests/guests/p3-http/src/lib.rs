@@ -1,4 +1,5 @@
 //! A WASI 0.3 HTTP handler for tests. The request's path selects the behaviour.
+#![forbid(unsafe_code)]
 #![cfg(target_os = "wasi")]
 
 use wasip3::http::types::{ErrorCode, Fields, Request, Response};

@@ -1,5 +1,6 @@
 //! A WASI 0.3 command for tests. It runs the operations in its arguments, each a list of words, and prints an error for
 //! each one that fails. The standard library imports WASI 0.2, so the component mixes both versions.
+#![forbid(unsafe_code)]
 #![cfg(target_os = "wasi")]
 
 mod files;

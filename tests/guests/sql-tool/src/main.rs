@@ -8,6 +8,8 @@
 //! | `allocate` | Exceeds the memory limit. |
 //! | Anything else | Runs statements. |
 
+#![forbid(unsafe_code)]
+
 use std::time::Duration;
 use std::{env, hint, thread};
 
