@@ -255,7 +255,14 @@ impl Engine {
         port: u16,
         dispatch: Arc<dyn Dispatch>,
     ) -> io::Result<Published> {
-        Published::bind(protocol, (ip, port), self.0.bounds.socket_buffer, self.0.ports.clone(), dispatch, self.0.threads())
+        Published::bind(
+            protocol,
+            (ip, port),
+            self.0.bounds.socket_buffer,
+            self.0.ports.clone(),
+            dispatch,
+            self.0.threads(),
+        )
     }
 
     /// Returns the host address of a pod's port, if a guest listens on it.

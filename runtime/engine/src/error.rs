@@ -53,4 +53,3 @@ pub(crate) enum RootError {
     )]
     ReadOnly { path: String, place: String },
 }
-

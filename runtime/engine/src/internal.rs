@@ -10,10 +10,10 @@ pub use husk_compiler::working_dir::keep_release_1_conventions;
 
 #[cfg(target_os = "linux")]
 pub use self::node::*;
-use crate::code::image::Image;
 pub use crate::code::compiler::{can_compile, installed_compiler};
 #[cfg(feature = "cross")]
 pub use crate::code::cross::CrossCompiler;
+use crate::code::image::Image;
 pub use crate::code::release_1::is_release_1_code;
 pub use husk_util::internal::{Shortage, check_descriptors};
 

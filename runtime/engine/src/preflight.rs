@@ -5,8 +5,8 @@ use husk_compiler::features;
 use husk_compiler::{CodeConfig, DEFAULT_STACK, Preemption, for_this_node, lower_atomics};
 use wasmparser::{BinaryReader, ComponentExportSectionReader, ExportSectionReader};
 
-use crate::code::image::{Image, ImageError, ModuleFile, NO_RUN, NO_START};
 use crate::code::compiler::compile_error;
+use crate::code::image::{Image, ImageError, ModuleFile, NO_RUN, NO_START};
 
 /// Checks that this build supports the features and provides the imports of all modules of an image, and that each has an
 /// entry point. It takes a fraction of the time that compiling them does.
@@ -36,8 +36,8 @@ fn check_imports(config: CodeConfig, module: &ModuleFile, binary: &[u8]) -> Resu
     use husk_compiler::binary::imports_only;
     use husk_compiler::compile_for_this_node;
 
-    use crate::instance::program::Program;
     use crate::code::runtimes::{Compilation, Runtimes};
+    use crate::instance::program::Program;
 
     if let Some(Ok(code)) = imports_only(binary).map(|imports| compile_for_this_node(config, &imports)) {
         Program::check_imports(&Runtimes::new(config, false, Compilation::Available), &code, module)?;
@@ -62,4 +62,3 @@ fn exports_entry_point(binary: &[u8]) -> bool {
         _ => false,
     })
 }
-

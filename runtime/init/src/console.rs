@@ -7,12 +7,12 @@ use std::sync::mpsc::Sender;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::system::power::Power;
-use crate::journal::stdio::out;
-use crate::system::event::Event;
-use crate::system::child;
 use crate::journal;
+use crate::journal::stdio::out;
 use crate::storage::mounts;
+use crate::system::child;
+use crate::system::event::Event;
+use crate::system::power::Power;
 
 /// List of the console commands.
 const HELP: &str = "\

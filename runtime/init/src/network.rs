@@ -23,8 +23,8 @@ use std::thread;
 use self::manager::Manager;
 use self::messages::Advertisement;
 use self::settings::Settings;
-use crate::settings::Board;
 use crate::journal::log;
+use crate::settings::Board;
 use crate::time;
 
 /// The kernel's index of the loopback interface.

@@ -12,17 +12,17 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Resource, Rlimit, Signal, WaitOptions, WaitStatus, kill_process, setrlimit, wait};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::settings::Board;
 use crate::console;
+use crate::journal;
 use crate::journal::log;
+use crate::provision::usb;
+use crate::settings::Board;
 use crate::storage::mounts::Mounted;
+use crate::system::child;
+use crate::system::event::Event;
 use crate::system::power::{Power, watch_buttons};
 use crate::system::progress::StallMonitor;
 use crate::system::watchdog::Watchdog;
-use crate::system::child;
-use crate::journal;
-use crate::provision::usb;
-use crate::system::event::Event;
 
 /// Path of the `sd_notify` socket.
 const NOTIFY: &str = "/run/notify";

@@ -16,8 +16,8 @@ use jiff::Timestamp;
 use self::query::{KISS_OF_DEATH, Sample, query};
 use self::schedule::Schedule;
 use crate::journal::log;
-use crate::system::progress::Step;
 use crate::settings::Time;
+use crate::system::progress::Step;
 
 /// Maximum number of servers that are polled.
 const MAX_SERVERS: usize = 5;

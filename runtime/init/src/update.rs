@@ -18,11 +18,11 @@ use rustix::process::{Pid, Signal, kill_process};
 use self::host::System;
 pub use self::worker::run_update_worker;
 use crate::journal::log;
-use crate::storage::mounts::Mounted;
-use crate::system::progress::Step;
-use crate::system::child;
-use crate::storage::slots;
 use crate::settings::Update;
+use crate::storage::mounts::Mounted;
+use crate::storage::slots;
+use crate::system::child;
+use crate::system::progress::Step;
 
 /// Interval at which the board's health is observed during a trial.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

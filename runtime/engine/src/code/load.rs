@@ -33,7 +33,11 @@ pub(crate) enum Code {
 }
 
 impl Code {
-    pub(crate) fn load<'a, G>(runtimes: &'a Runtimes<G>, cache: &Cache, file: &ModuleFile) -> Option<(Self, &'a Runtime<G>)> {
+    pub(crate) fn load<'a, G>(
+        runtimes: &'a Runtimes<G>,
+        cache: &Cache,
+        file: &ModuleFile,
+    ) -> Option<(Self, &'a Runtime<G>)> {
         let cached = cache.load(&file.key)?;
         Cache::record_source(&cached, &file.path);
         let code = runtimes.load(|engine| Self::open(engine, &cached));
@@ -46,7 +50,10 @@ impl Code {
 
     /// Loads the image's precompiled code. Returns `None` if there is no usable code and the node can compile the
     /// module.
-    pub(crate) fn from_image<'a, G>(runtimes: &'a Runtimes<G>, file: &ModuleFile) -> Option<Result<(Self, &'a Runtime<G>), ImageError>> {
+    pub(crate) fn from_image<'a, G>(
+        runtimes: &'a Runtimes<G>,
+        file: &ModuleFile,
+    ) -> Option<Result<(Self, &'a Runtime<G>), ImageError>> {
         let path = file.path.clone();
         let Some((preferred, others)) = file.code.split_first() else {
             return if runtimes.can_compile() { None } else { Some(Err(ImageError::NoCode { path })) };

@@ -107,12 +107,18 @@ impl<G> Runtime<G> {
     }
 
     /// Returns the linker for core modules, which the first call creates.
-    pub(crate) fn core_linker(&self, create: CreateLinker<wasmtime::Linker<G>>) -> wasmtime::Result<&wasmtime::Linker<G>> {
+    pub(crate) fn core_linker(
+        &self,
+        create: CreateLinker<wasmtime::Linker<G>>,
+    ) -> wasmtime::Result<&wasmtime::Linker<G>> {
         get_or_try_init(&self.core, || create(self.engine()?))
     }
 
     /// Returns the linker for components, which the first call creates.
-    pub(crate) fn component_linker(&self, create: CreateLinker<component::Linker<G>>) -> wasmtime::Result<&component::Linker<G>> {
+    pub(crate) fn component_linker(
+        &self,
+        create: CreateLinker<component::Linker<G>>,
+    ) -> wasmtime::Result<&component::Linker<G>> {
         get_or_try_init(&self.component, || create(self.engine()?))
     }
 }
@@ -124,4 +130,3 @@ fn get_or_try_init<T>(cell: &OnceLock<T>, create: impl FnOnce() -> wasmtime::Res
         None => create().map(|value| cell.get_or_init(|| value)),
     }
 }
-

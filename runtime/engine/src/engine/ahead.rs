@@ -10,8 +10,8 @@ use husk_compiler::CodeConfig;
 
 use crate::code::cache::Cache;
 use crate::code::compiler::Compiler;
-use crate::engine::EngineConfig;
 use crate::code::image::{Image, ImageError, ModuleFile};
+use crate::engine::EngineConfig;
 use crate::spec::metering::FuelCounter;
 
 /// The compiler of another system, and the cache that it shares with the running one.

@@ -3,8 +3,8 @@
 use wasmtime::{AsContextMut as _, Caller, Extern, Memory};
 use wasmtime_wasi::WasiView;
 use wasmtime_wasi::p1::WasiP1Ctx;
-use wiggle::GuestMemory;
 use wasmtime_wasi::p1::wasi_snapshot_preview1::WasiSnapshotPreview1 as _;
+use wiggle::GuestMemory;
 
 /// Size of a wasmtime-wasi stream's read-ahead or write buffer, in bytes.
 pub(crate) const STREAM_BUFFER: u64 = 64 << 10;
@@ -35,4 +35,3 @@ pub(crate) fn enter<'a, G: WasiState>(caller: &'a mut Caller<'_, G>) -> wasmtime
     guest.wasi().set_hostcall_fuel(fuel);
     Ok((GuestMemory::Unshared(memory), guest))
 }
-

@@ -3,9 +3,9 @@
 //! Neither wasmtime-wasi nor the kernel reports how full a buffer is, so streams and sockets are charged at their
 //! capacity.
 
+use std::any::Any;
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::any::Any;
 
 use wasmtime::StoreContextMut;
 use wasmtime::component::{Linker, Resource, ResourceTable};
@@ -13,11 +13,11 @@ use wasmtime_wasi::p2::bindings::filesystem::types::DirectoryEntryStream;
 use wasmtime_wasi::p2::bindings::io::streams::{Host as _, HostOutputStream};
 use wasmtime_wasi::p2::{DynInputStream, DynOutputStream};
 
-use crate::limits::account::{Account, Charge, OutOfMemory};
-use crate::limits::handles::Lease;
+use crate::host::abi::{NOT_PERMITTED, STREAM_BUFFER, WasiState};
 use crate::host::net::BACKLOG;
 use crate::host::stdio::{Sink, Stdio};
-use crate::host::abi::{NOT_PERMITTED, STREAM_BUFFER, WasiState};
+use crate::limits::account::{Account, Charge, OutOfMemory};
+use crate::limits::handles::Lease;
 
 /// Buffer space that is free of charge, like the stack. It covers the standard streams, a file, a listener and a
 /// probe's connection.

@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use wasmtime::component::{self, Resource};
 use wasmtime::{Caller, StoreContextMut};
 use wasmtime_wasi::clocks::WasiClocksView as _;
+use wasmtime_wasi::p1::WasiP1Ctx;
 use wasmtime_wasi::p1::types::{
     Clockid, Errno, Event, EventFdReadwrite, Eventrwflags, Eventtype, Subclockflags, Subscription, SubscriptionU,
 };
@@ -13,11 +14,10 @@ use wasmtime_wasi::p1::wasi_snapshot_preview1 as p1;
 use wasmtime_wasi::p2::bindings::clocks::monotonic_clock::Host as _;
 use wasmtime_wasi::p2::{DynPollable, Pollable, subscribe};
 use wiggle::{GuestMemory, GuestPtr};
-use wasmtime_wasi::p1::WasiP1Ctx;
 
-use crate::limits::timers::Timers;
-use crate::host::abi::enter;
 use crate::host::abi::WasiState;
+use crate::host::abi::enter;
+use crate::limits::timers::Timers;
 
 /// Maximum number of subscriptions of `poll_oneoff` that are searched for a timeout.
 const MAX_SUBSCRIPTIONS: u32 = 256;
@@ -127,7 +127,12 @@ pub(crate) fn add_to_modules<G: ClocksView>(linker: &mut wasmtime::Linker<G>) ->
 }
 
 /// Returns the nanoseconds until the earliest clock subscription is due, and its user data.
-fn earliest_timeout<G: ClocksView>(guest: &mut G, memory: &GuestMemory<'_>, address: u32, count: u32) -> Option<(u64, u64)> {
+fn earliest_timeout<G: ClocksView>(
+    guest: &mut G,
+    memory: &GuestMemory<'_>,
+    address: u32,
+    count: u32,
+) -> Option<(u64, u64)> {
     let subscriptions = GuestPtr::<Subscription>::new(address).as_array(count.min(MAX_SUBSCRIPTIONS));
     let timeouts = subscriptions.iter().filter_map(|pointer| {
         let subscription = memory.read(pointer.ok()?).ok()?;

@@ -7,7 +7,6 @@ use wasmtime_wasi::p2::bindings::cli::environment::Host as _;
 
 use crate::host::abi::WasiState;
 
-
 /// The names under which toolchains import the interface. They have the same functions, but the linker matches a
 /// pre-release version only exactly.
 pub(crate) const NAMES: [&str; 4] = [

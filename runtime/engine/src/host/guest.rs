@@ -65,7 +65,6 @@ impl WasiView for Guest {
     }
 }
 
-
 impl WasiState for Guest {
     fn wasi(&mut self) -> &mut WasiP1Ctx {
         &mut self.wasi

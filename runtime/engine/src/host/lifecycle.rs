@@ -6,10 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use wasmtime::component::{self, Component, HasData, Resource, ResourceTable};
 use wasmtime::{Caller, Module};
 use wasmtime_wasi::p2::{DynPollable, Pollable, subscribe};
-use tokio::sync::watch;
 
 use crate::host::signal::Pending;
 
@@ -57,7 +57,9 @@ pub(crate) fn add_to_components<G: LifecycleView>(linker: &mut component::Linker
 
 /// Adds the functions to the core module linker.
 pub(crate) fn add_to_modules<G: LifecycleView>(linker: &mut wasmtime::Linker<G>) -> wasmtime::Result<()> {
-    linker.func_wrap(MODULE, "signal_next", |mut caller: Caller<'_, G>| caller.data_mut().lifecycle().signals.take().unwrap_or(0))?;
+    linker.func_wrap(MODULE, "signal_next", |mut caller: Caller<'_, G>| {
+        caller.data_mut().lifecycle().signals.take().unwrap_or(0)
+    })?;
     linker.func_wrap_async(MODULE, "signal_wait", |mut caller: Caller<'_, G>, (timeout,): (i64,)| {
         let signals = caller.data_mut().lifecycle().signals.clone();
         Box::new(async move {

@@ -76,4 +76,3 @@ pub(crate) fn is_provided(import: &str) -> bool {
         _ => false,
     }
 }
-

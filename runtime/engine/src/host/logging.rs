@@ -8,7 +8,6 @@ use wasmtime_wasi::p2::bindings::cli::stderr::Host as _;
 
 use crate::host::abi::WasiState;
 
-
 /// The names under which toolchains import the interface.
 pub(crate) const NAMES: [&str; 2] = ["wasi:logging/logging@0.1.0-draft", "wasi:logging/logging"];
 

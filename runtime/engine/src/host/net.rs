@@ -33,6 +33,7 @@ use std::sync::atomic::AtomicU64;
 
 pub(crate) use self::autotune::{BufferBudget, Tuner};
 pub(crate) use self::datagram::DatagramSocket;
+pub use self::http_client::HttpClient;
 pub(crate) use self::interface::{Bound, Interface};
 pub(crate) use self::listener::{Accepted, Listener};
 #[cfg(feature = "network")]
@@ -41,7 +42,6 @@ pub(crate) use self::options::{BACKLOG, Options, reset};
 pub(crate) use self::ports::Ports;
 pub use self::published::{Dispatch, Published, Selected};
 pub(crate) use self::standalone::Standalone;
-pub use self::http_client::HttpClient;
 
 /// Policy for traffic from a guest to addresses outside the node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -3,9 +3,9 @@
 use wasmtime::Caller;
 use wasmtime_wasi::p2::bindings::random::random::Host as _;
 
+use crate::host::abi::WasiState;
 use crate::host::abi::memory_of;
 use crate::limits::scheduler;
-use crate::host::abi::WasiState;
 
 /// Maximum number of bytes that a component may request in one call. A larger request traps.
 pub(crate) const MAX_REQUEST: u64 = 1 << 20;

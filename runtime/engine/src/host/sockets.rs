@@ -22,8 +22,8 @@ use wasmtime_wasi::sockets::WasiSocketsCtxView;
 
 use self::network::ErrorCode;
 use crate::host::buffers::{Buffers, SocketUse};
-use crate::limits::handles::Lease;
 use crate::host::net::{Interface, Options};
+use crate::limits::handles::Lease;
 
 /// The TTL that is reported for a socket on which the guest has set none. It is Linux's default.
 const DEFAULT_HOP_LIMIT: u8 = 64;

@@ -19,7 +19,6 @@ use tokio::sync::mpsc;
 use wasmtime_wasi::cli::{IsTerminal, StdinStream, StdoutStream};
 use wasmtime_wasi::p2::{InputStream, OutputStream, Pollable, StreamError, StreamResult};
 
-
 /// Maximum number of bytes that a guest may write at once.
 const WRITE_PERMIT: usize = 64 * 1024;
 

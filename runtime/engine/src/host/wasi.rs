@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use wasmtime_wasi::p1::WasiP1Ctx;
 use wasmtime_wasi::{FsPerms, WasiCtxBuilder};
 
-use crate::host::stdio::{Input, Output, Stdio};
 use crate::host::fs::Preopen;
+use crate::host::stdio::{Input, Output, Stdio};
 
 /// Settings for an instance's WASI context.
 pub(crate) struct WasiConfig<'a> {
@@ -48,4 +48,3 @@ pub(crate) fn context(config: WasiConfig<'_>) -> Result<WasiP1Ctx, MountError> {
     builder.stdout(Output { sink: stdout, is_terminal }).stderr(Output { sink: stderr, is_terminal });
     Ok(builder.build_p1())
 }
-

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 
+use crate::host::stdio::Channel;
+use crate::host::stdio::output::Reader;
+use crate::host::stdio::terminal;
 use crate::instance::container::Container;
 use crate::instance::exec::Streams;
-use crate::host::stdio::output::Reader;
 use crate::instance::outcome::Ended;
-use crate::host::stdio::Channel;
-use crate::host::stdio::terminal;
 
 /// A client's attachment to a container's standard streams. Dropping it detaches the client.
 #[derive(Debug)]
@@ -100,4 +100,3 @@ async fn forward(mut from: mpsc::Receiver<Bytes>, to: mpsc::Sender<Bytes>) {
         }
     }
 }
-

@@ -11,11 +11,11 @@ use tokio::sync::watch;
 use wasmtime::{CallHook, CallHookHandler, StoreContextMut};
 use wasmtime_wasi::WasiView as _;
 
-use crate::instance::debugging::Sampler;
 use crate::host::guest::Guest;
+use crate::host::signal;
+use crate::instance::debugging::Sampler;
 use crate::instance::outcome::{Ended, Stopped};
 use crate::limits::scheduler;
-use crate::host::signal;
 
 /// Maximum number of bytes that the host copies for one call, in addition to the size of the guest's memory. Lists can
 /// refer to the same bytes repeatedly, so without a limit a small guest could make the host allocate a hundred

@@ -109,4 +109,3 @@ impl ContainerConfig {
         Attachment::new(Arc::new(Standalone::new(hosts, self.egress)))
     }
 }
-

@@ -12,37 +12,37 @@ use husk_core::io::Outcome;
 use husk_core::memory::Throttle;
 use tokio::sync::{Semaphore, mpsc, watch};
 
-use crate::limits::account::{InUse, MemoryUse};
-use crate::instance::attach::Attached;
-use crate::host::stdio::output::ContainerOutput;
-use crate::instance::context::{ExecContext, GuestParts, ServerParts};
-use crate::spec::conventions::{Conventions, Warnings};
-use crate::host::peripherals::{ClaimError, Claims};
-use crate::instance::exec::{Exec, Process, Streams};
-use crate::host::http::Outbound;
 use crate::code::image::{DEFAULT_PATH, ImageError};
-use crate::host::stdio::log::{Line, Log, Stream};
-use crate::spec::metering::Metering;
-use crate::spec::mount::relative_path;
+use crate::code::working_dir::Support;
+use crate::error::{RootError, StartError};
+use crate::host::fs::{Namespace, NamespaceConfig};
+use crate::host::http::Outbound;
 use crate::host::net::grants::Grants;
 use crate::host::net::tls::TlsClient;
 use crate::host::net::{Attachment, BufferBudget, Interface, Protocol};
+use crate::host::peripherals::{ClaimError, Claims};
+use crate::host::signal::{self, Control, Delivery, UnknownSignal};
+use crate::host::stdio::log::{Line, Log, Stream};
+use crate::host::stdio::output::ContainerOutput;
+use crate::host::stdio::{Sink as _, Stdio};
+use crate::host::wasi;
+use crate::instance::attach::Attached;
+use crate::instance::config::ContainerConfig;
+use crate::instance::context::{ExecContext, GuestParts, ServerParts};
+use crate::instance::engine_state::EngineState;
+use crate::instance::exec::{Exec, Process, Streams};
 use crate::instance::outcome::Ended;
 use crate::instance::owner::OwnerError;
-use crate::limits::pod::Pod;
 use crate::instance::root;
 use crate::instance::scratch::ContainerDirs;
-use crate::host::signal::{self, Control, Delivery, UnknownSignal};
-use crate::host::stdio::{Sink as _, Stdio};
+use crate::instance::server;
 use crate::instance::termination_message::TerminationMessageFile;
 use crate::instance::toolbox::{Searches, ToolboxSource};
-use crate::host::fs::{Namespace, NamespaceConfig};
-use crate::host::wasi;
-use crate::code::working_dir::Support;
-use crate::error::{RootError, StartError};
-use crate::instance::config::ContainerConfig;
-use crate::instance::engine_state::EngineState;
-use crate::instance::server;
+use crate::limits::account::{InUse, MemoryUse};
+use crate::limits::pod::Pod;
+use crate::spec::conventions::{Conventions, Warnings};
+use crate::spec::metering::Metering;
+use crate::spec::mount::relative_path;
 
 /// Maximum number of stdin chunks queued for the guest.
 const STDIN_CHUNKS: usize = 4;
@@ -135,8 +135,7 @@ impl Container {
             image_root: config.image.root(),
             working_dir: config.working_dir.as_deref(),
         };
-        let namespace =
-            Arc::new(Namespace::new(&paths, has_private_root, scratch.root_use.clone(), warnings.clone())?);
+        let namespace = Arc::new(Namespace::new(&paths, has_private_root, scratch.root_use.clone(), warnings.clone())?);
         let quotas = config.pod.as_ref().map(|pod| pod.quotas.clone()).unwrap_or_default();
         let (sched_entity, memory) = match config.pod.take() {
             Some(pod) => pod.container(config.cpu, config.memory_limit),

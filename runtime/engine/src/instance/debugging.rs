@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use wasmtime::{CallHook, StoreContextMut, WasmBacktrace};
 
+use crate::host::guest::Guest;
 use crate::instance::backtrace::function_name;
 use crate::instance::container::Container;
-use crate::host::guest::Guest;
 use crate::limits::scheduler::thread_cpu_time;
 
 /// CPU time between two samples of a container.

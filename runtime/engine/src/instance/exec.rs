@@ -7,11 +7,11 @@ use husk_core::io::Outcome;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 
 use crate::error::StartError;
+use crate::host::signal::{self, Control};
+use crate::host::stdio::terminal;
+use crate::host::stdio::{Channel, NullSink, Sink, Stdio};
 use crate::instance::context::{ExecContext, GuestParts};
 use crate::instance::outcome::Ended;
-use crate::host::signal::{self, Control};
-use crate::host::stdio::{Channel, NullSink, Sink, Stdio};
-use crate::host::stdio::terminal;
 use crate::instance::toolbox::Purpose;
 
 /// Maximum number of bytes of output captured. The rest is discarded.

@@ -8,9 +8,9 @@ use wasmtime::component::ResourceTableError;
 use wasmtime::{FrameInfo, WasmBacktrace};
 use wasmtime_wasi::I32Exit;
 
-use crate::limits::account::OutOfMemory;
 use crate::instance::backtrace::{self, DebugInfo};
 use crate::instance::engine_state::EngineState;
+use crate::limits::account::OutOfMemory;
 
 /// How an instance exited, with a description if it trapped.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,16 +6,16 @@ use husk_compiler::preopens::Usage;
 use wasmtime::Store;
 use wasmtime_wasi::p2::bindings::CommandPre;
 
-use crate::instance::backtrace::DebugInfo;
 use crate::code::cache::Cache;
-use crate::host::guest::Guest;
-use crate::instance::server::Handler;
 use crate::code::image::{ImageError, ModuleFile, NO_RUN, NO_START};
-use crate::host::lifecycle;
+use crate::code::load::{Code, store_in_cache};
 use crate::code::runtimes::{Runtime, Runtimes};
 use crate::code::working_dir::Support;
-use crate::code::load::{Code, store_in_cache};
+use crate::host::guest::Guest;
+use crate::host::lifecycle;
 use crate::host::linker::{component_linker, core_linker, is_provided};
+use crate::instance::backtrace::DebugInfo;
+use crate::instance::server::Handler;
 
 /// A compiled and linked module.
 pub(crate) struct Program {
@@ -116,7 +116,8 @@ impl Program {
             #[cfg(feature = "wasi-p3")]
             Entry::P3(pre) => {
                 let command = pre.instantiate_async(&mut *store).await?;
-                let result = store.run_concurrent(async |accessor| command.wasi_cli_run().call_run(accessor).await).await??;
+                let result =
+                    store.run_concurrent(async |accessor| command.wasi_cli_run().call_run(accessor).await).await??;
                 Ok(i32::from(result.is_err()))
             }
         }
@@ -148,7 +149,8 @@ impl Program {
             }
             Code::Component(component, mapped) => {
                 let engine = component.engine();
-                let linker = runtime.component_linker(component_linker).map_err(|error| compiler_error(&error, file))?;
+                let linker =
+                    runtime.component_linker(component_linker).map_err(|error| compiler_error(&error, file))?;
                 // The instance pool cannot load code with concurrent calls.
                 let mapped = mapped.filter(|_| !engine.get_concurrency_support());
                 let handles_signals = lifecycle::component_handles_signals(&component, engine);

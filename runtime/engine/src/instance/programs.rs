@@ -123,7 +123,12 @@ impl EngineState {
     }
 
     /// Fails if a large module has an import that the node lacks, which would otherwise show only after compilation.
-    async fn check_imports(self: &Arc<Self>, module: &ModuleFile, binary: &[u8], permit: &Permit) -> Result<(), ImageError> {
+    async fn check_imports(
+        self: &Arc<Self>,
+        module: &ModuleFile,
+        binary: &[u8],
+        permit: &Permit,
+    ) -> Result<(), ImageError> {
         let imports = (binary.len() >= CHECK_IMPORTS_FROM).then(|| imports_only(binary));
         let Some(imports) = imports.flatten() else { return Ok(()) };
         let code = match self.compile(self.code, module, imports, permit).await {

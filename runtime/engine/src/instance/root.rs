@@ -7,18 +7,18 @@ use std::fs;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{MetadataExt as _, lchown};
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 
-use crate::instance::config::ContainerConfig;
 use crate::code::image::follow_symlinks;
-use crate::spec::mount::Mount;
-use crate::spec::owner::Owner;
-use crate::instance::scratch::Scratch;
 use crate::error::RootError;
+use crate::instance::config::ContainerConfig;
+use crate::instance::scratch::Scratch;
+use crate::spec::mount::Mount;
 use crate::spec::mount::relative_path;
+use crate::spec::owner::Owner;
 
 const DIR_FLAGS: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 
@@ -134,4 +134,3 @@ fn chown_tree(path: &Path, owner: &Owner) -> Result<(), RootError> {
     }
     lchown(path, Some(owner.user), Some(owner.group)).map_err(failed)
 }
-

@@ -16,11 +16,11 @@ use std::{fs, io, thread};
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 
-use self::reuse::IdleRoots;
 pub(crate) use self::dir::Scratch;
 pub(crate) use self::reuse::ContainerDirs;
-use husk_util::internal::remove_tree;
+use self::reuse::IdleRoots;
 use husk_util::internal::Shortage;
+use husk_util::internal::remove_tree;
 
 /// Name prefix of an engine's scratch directory. The PID and boot ID follow.
 const PREFIX: &str = "husk-";

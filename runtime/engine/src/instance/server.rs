@@ -19,18 +19,18 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::sync::{mpsc, watch};
 
-use crate::host::http::MAX_HEAD;
 pub(crate) use self::export::Handler;
-pub(crate) use self::pool::Pools;
 use self::handler::{Instances, STALL_TIMEOUT};
+pub(crate) use self::pool::Pools;
+use crate::host::http::MAX_HEAD;
 use crate::host::http::io::Metered;
-use crate::limits::account::Charge;
-use crate::instance::context::{ExecContext, ServerParts};
-use crate::limits::handles::Lease;
 use crate::host::net::{Accepted, Listener, Protocol, set_peer_timeout};
-use crate::instance::outcome::Ended;
 use crate::host::signal::{self, Pending};
 use crate::host::stdio::Sink as _;
+use crate::instance::context::{ExecContext, ServerParts};
+use crate::instance::outcome::Ended;
+use crate::limits::account::Charge;
+use crate::limits::handles::Lease;
 
 /// Maximum time that a connection may be idle, or may take to send a request's headers.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);

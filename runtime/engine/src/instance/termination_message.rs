@@ -17,11 +17,11 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 
-use crate::instance::config::ContainerConfig;
-use crate::spec::mount::Mount;
-use crate::instance::scratch::Scratch;
 use crate::error::RootError;
+use crate::instance::config::ContainerConfig;
 use crate::instance::root::{create_dir_all_nofollow, find_mount, open_dir_nofollow};
+use crate::instance::scratch::Scratch;
+use crate::spec::mount::Mount;
 
 /// Maximum number of bytes read, from the end of the file.
 const MAX_BYTES: u64 = husk_core::termination_message::MAX_FILE_BYTES as u64;

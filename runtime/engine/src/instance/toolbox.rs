@@ -10,13 +10,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use async_trait::async_trait;
 
 pub(crate) use self::shadowing::Searches;
+use crate::code::image::Image;
+use crate::code::working_dir::Support;
 use crate::error::StartError;
 use crate::instance::context::ExecContext;
-use crate::spec::conventions::OWN_COMMANDS;
-use crate::code::image::Image;
 use crate::instance::program::Program;
 use crate::instance::well_known;
-use crate::code::working_dir::Support;
+use crate::spec::conventions::OWN_COMMANDS;
 
 /// The provider of the image that runs well-known commands. See [`Container::set_toolbox`](crate::Container::set_toolbox).
 #[async_trait]

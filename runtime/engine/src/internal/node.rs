@@ -4,19 +4,19 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
+use crate::engine::Engine;
 pub use crate::engine::ahead::{AheadCompiler, PendingModule};
-pub use crate::spec::conventions::{Conventions, InvalidOrder, Warning};
-pub use crate::instance::debugging::{Profiler, profile_container};
-pub use crate::host::peripherals::{Drain, can_driver as can, serial_with_hang_up, with_connection_check};
+use crate::error::StartError;
+use crate::host::net::Attachment;
 pub use crate::host::net::grants::{Ingress, LinkAddress, UDP_ANNOTATION, UdpAccess, UdpGrant, UdpHostPort};
 pub use crate::host::net::tls::{TlsCredentials, TlsDestination, TlsVolume};
-use crate::host::net::Attachment;
-use crate::instance::container::Container;
-use crate::instance::config::ContainerConfig;
-use crate::engine::Engine;
+pub use crate::host::peripherals::{Drain, can_driver as can, serial_with_hang_up, with_connection_check};
 use crate::host::stdio::log::{Line, Log};
-use crate::error::StartError;
+use crate::instance::config::ContainerConfig;
+use crate::instance::container::Container;
 use crate::instance::debugging::Debugging;
+pub use crate::instance::debugging::{Profiler, profile_container};
+pub use crate::spec::conventions::{Conventions, InvalidOrder, Warning};
 
 /// Returns the number of root directories that the engine has created on the disk since the last call.
 pub fn take_new_roots(engine: &Engine) -> u32 {
@@ -31,8 +31,7 @@ pub async fn create_container(
     conventions: Conventions,
     log: Log,
 ) -> Result<Container, StartError> {
-    let attachment =
-        attachment.unwrap_or_else(|| config.standalone_attachment());
+    let attachment = attachment.unwrap_or_else(|| config.standalone_attachment());
     Container::create(engine.0.clone(), config, attachment, conventions, log).await
 }
 
@@ -64,4 +63,3 @@ pub fn originate_tls(attachment: &mut Attachment, destinations: Vec<TlsDestinati
 pub fn enable_debugging(engine: &Engine, profiler: Option<Arc<dyn Profiler>>) {
     engine.0.debugging.get_or_init(|| Debugging { profiler });
 }
-

@@ -32,7 +32,12 @@ impl Pod {
 
     /// Creates the scheduler entity and memory account for a container that is its own pod. Changes to the container
     /// also apply to that pod.
-    pub(crate) fn standalone(scheduler: &CpuScheduler, node: &Arc<Account>, cpu: CpuShare, memory_limit: Option<u64>) -> (SchedEntity, Account) {
+    pub(crate) fn standalone(
+        scheduler: &CpuScheduler,
+        node: &Arc<Account>,
+        cpu: CpuShare,
+        memory_limit: Option<u64>,
+    ) -> (SchedEntity, Account) {
         let pod = Arc::new(Account::for_pod(node.clone(), None));
         (scheduler.entity(cpu), Account::for_container(pod, memory_limit))
     }

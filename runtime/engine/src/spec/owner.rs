@@ -10,4 +10,3 @@ pub struct Owner {
     /// Supplementary GIDs.
     pub groups: Vec<u32>,
 }
-

@@ -15,9 +15,9 @@ use std::{io, thread};
 use self::saved::{LeaseFile, Now};
 use self::state::{Client, Lease, Outcome, Step};
 use self::transaction::{REFUSED, Transaction};
-use crate::network::link::Link;
 use crate::journal::log;
 use crate::network::frames::Mac;
+use crate::network::link::Link;
 use crate::network::{Event, packet};
 use crate::system::progress;
 

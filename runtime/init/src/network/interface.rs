@@ -10,9 +10,9 @@ use husk_node::host::uplink::InterfaceStatus;
 use super::address::{Address, Route};
 use super::messages::{self, Advertisement, Change, DnsEntry};
 use super::{Event, netlink, packet};
+use crate::journal::log;
 use crate::network::dhcp;
 use crate::network::link::Link;
-use crate::journal::log;
 use crate::network::resolv_conf::ResolvConf;
 
 /// Maximum number of advertised name servers and search domains.

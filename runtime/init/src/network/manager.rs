@@ -10,10 +10,10 @@ use super::address::Address;
 use super::interface::Interface;
 use super::settings::Settings;
 use super::{Event, selection};
-use crate::network::link::Link;
 use crate::journal::log;
-use crate::system::progress::Step;
+use crate::network::link::Link;
 use crate::network::resolv_conf::{self, ResolvConf};
+use crate::system::progress::Step;
 use crate::time::Uplink;
 
 /// Delay before retrying after the kernel rejects a configuration or a thread.

@@ -109,4 +109,3 @@ pub(crate) fn probe(link: &Link, ip: Ipv4Addr) -> io::Result<Option<Mac>> {
     }
     Ok(None)
 }
-

@@ -2,7 +2,6 @@
 
 use std::net::IpAddr;
 
-
 use super::address::Address;
 use crate::network::link::Link;
 use crate::network::resolv_conf::{self, ResolvConf};

@@ -11,12 +11,12 @@ use std::sync::mpsc::SyncSender;
 use std::thread;
 use std::time::Duration;
 
-use crate::network::link::Link;
 use crate::journal::log;
-use crate::system::modules;
 use crate::network::Event;
-use crate::system::progress::Step;
+use crate::network::link::Link;
 use crate::settings::Wifi;
+use crate::system::modules;
+use crate::system::progress::Step;
 
 const SUPPLICANT: &str = "/sbin/wpa_supplicant";
 /// Directory of the configuration file, which only root can read, and the path of that file.

@@ -7,8 +7,8 @@ use std::io::{self, Read as _};
 use std::path::Path;
 
 use crate::journal::log;
-use crate::paths::DATA;
 use crate::network;
+use crate::paths::DATA;
 
 /// The host name in the image's `board.yaml`.
 const DEFAULT: &CStr = c"husk";

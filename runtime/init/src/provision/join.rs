@@ -9,9 +9,9 @@ use husk_images::bundle::pods_dir;
 
 use crate::journal::log;
 use crate::paths::DATA;
-use crate::system::child;
 use crate::provision::hostname;
 use crate::settings::UsbJoin;
+use crate::system::child;
 
 /// Name of the file, which holds a join command or a bootstrap kubeconfig.
 pub(crate) const FILE: &str = "join.txt";

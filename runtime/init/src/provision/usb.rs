@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
+use crate::journal::log;
+use crate::paths::DATA;
 use crate::provision::join;
 use crate::settings::UsbJoin;
-use crate::journal::log;
-use crate::system::progress::Step;
-use crate::paths::DATA;
-use crate::system::{child, modules};
 use crate::storage::disks;
+use crate::system::progress::Step;
+use crate::system::{child, modules};
 use crate::update;
 
 /// Temporary mount point of a drive.

@@ -88,4 +88,3 @@ pub(crate) enum UsbJoin {
     /// Any file.
     Always,
 }
-

@@ -12,10 +12,10 @@ use husk_slots::{Disk as _, SECTOR_SIZE};
 use rustix::ioctl::{NoArg, Opcode, ioctl, opcode};
 
 use crate::journal::log;
-use crate::storage::superblock::Superblock;
-use crate::system::watchdog::Watchdog;
 use crate::paths::DATA;
 use crate::storage::disks;
+use crate::storage::superblock::Superblock;
+use crate::system::watchdog::Watchdog;
 
 /// `BLKRRPART` of linux/fs.h.
 const REREAD_PARTITIONS: Opcode = opcode::none(0x12, 95);

@@ -23,4 +23,3 @@ pub(crate) fn start() {
         }
     });
 }
-

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use rustix::mount::{MountFlags, UnmountFlags, mount};
 
-use crate::settings::Data;
-use crate::journal::log;
-use crate::storage::superblock::Superblock;
-use crate::system::watchdog::Watchdog;
-use crate::paths::DATA;
-use crate::storage::{disks, grow, repair, slots};
 use crate::journal;
+use crate::journal::log;
+use crate::paths::DATA;
+use crate::settings::Data;
+use crate::storage::superblock::Superblock;
+use crate::storage::{disks, grow, repair, slots};
+use crate::system::watchdog::Watchdog;
 use crate::time::clock;
 
 /// Maximum number of kernel crash logs to keep.

@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use rustix::fs::{Advice, fadvise};
 
-use crate::journal::log;
-use crate::system::watchdog::Watchdog;
-use crate::paths::DATA;
 use crate::journal;
+use crate::journal::log;
+use crate::paths::DATA;
 use crate::system::modules;
+use crate::system::watchdog::Watchdog;
 
 const E2FSCK: &str = "/sbin/e2fsck";
 /// Maximum number of lines of its output that are logged.

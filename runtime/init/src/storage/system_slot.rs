@@ -12,8 +12,8 @@ use husk_update::Slot;
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
 use crate::journal::log;
-use crate::system::progress::Step;
 use crate::storage::{disks, slots};
+use crate::system::progress::Step;
 
 /// Mount point of the running slot. The symlink to the compiler in the initramfs points into it.
 const RUNNING: &str = "/boot";

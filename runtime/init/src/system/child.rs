@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::paths::DATA;
 use crate::journal::log;
+use crate::paths::DATA;
 
 /// Returns a command that runs this binary with `args`. It does not inherit the console's input.
 pub(crate) fn husk(args: &[&str]) -> Command {

@@ -20,4 +20,3 @@ pub(crate) enum Event {
     /// A power-off or reboot was requested, for the given reason.
     Shutdown(Power, &'static str),
 }
-

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use rustix::ioctl::{Updater, opcode};
 
-use crate::settings;
 use crate::journal::log;
+use crate::settings;
 
 /// `WDIOC_SETTIMEOUT` of linux/watchdog.h.
 const SET_TIMEOUT: rustix::ioctl::Opcode = opcode::read_write::<i32>(b'W', 6);

@@ -14,8 +14,8 @@ use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
 };
 
-use crate::paths::DATA;
 use crate::journal::log;
+use crate::paths::DATA;
 use crate::system::progress::Step;
 
 /// Returns the path of the file whose mtime is a lower bound for the current time.

@@ -11,8 +11,8 @@ use rustix::process::{Pid, Signal};
 use super::host::System;
 use super::{reboot_if_switching, request_reboot};
 use crate::journal::log;
-use crate::storage::slots;
 use crate::journal::stdio::out;
+use crate::storage::slots;
 
 /// Niceness of the worker, so that pods keep their share of the CPU during an update.
 const NICE: i32 = 10;

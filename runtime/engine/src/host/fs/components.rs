@@ -15,9 +15,9 @@ use super::listing;
 use super::operations::{self, At};
 use super::overlay::Intent;
 use super::streams::Stream;
-use crate::host::peripherals::poll_file;
 use crate::host::fs::quota::components::{call, to_guest, write_stream};
 use crate::host::fs::{FsState, FsView};
+use crate::host::peripherals::poll_file;
 
 type Store<'a, G> = StoreContextMut<'a, G>;
 type Fd = Resource<Descriptor>;

@@ -19,8 +19,8 @@ use super::namespace::{Leaf, Mounted};
 use super::operations::to_error;
 use super::overlay::Intent;
 use super::walk::{Directory, Found, View};
+use crate::host::fs::FsState;
 use crate::limits::account::Charge;
-use crate::host::fs::{FsState};
 
 /// Estimated bytes of memory per byte of the directory's size. On disk an entry is little more than its name; in memory
 /// it is a string and its allocation.

@@ -11,12 +11,12 @@ use rustix::fs::{Mode, OFlags};
 
 use super::guessed::Written;
 use super::streams::Stream;
-use crate::spec::conventions::{PreopenOrder, Warnings};
-use crate::host::peripherals::{Peripheral, poll_file};
-use crate::spec::mount::Mount;
 use crate::error::RootError;
-use crate::spec::mount::relative_path;
 use crate::host::fs::RootUse;
+use crate::host::peripherals::{Peripheral, poll_file};
+use crate::spec::conventions::{PreopenOrder, Warnings};
+use crate::spec::mount::Mount;
+use crate::spec::mount::relative_path;
 
 /// The devices of every container, each with the host's device that implements it.
 const DEVICES: [(&str, &str); 4] =

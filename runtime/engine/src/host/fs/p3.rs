@@ -23,9 +23,9 @@ use self::call::{Call, Caller};
 use super::components;
 use super::operations::{self, At};
 use super::overlay::Intent;
-use crate::host::p3::streams::{self, Completion, Input, Output};
+use crate::host::fs::FsView;
 use crate::host::fs::quota::components::charge_length;
-use crate::host::fs::{FsView};
+use crate::host::p3::streams::{self, Completion, Input, Output};
 
 type Fd = Resource<Descriptor>;
 type Store<G> = Accessor<G, Filesystem>;
@@ -93,7 +93,12 @@ impl<G: FsView> HostDescriptorWithStore<G> for Filesystem {
         WasiFilesystem::is_same_object(&call.caller.inner(), fd, other).await
     }
 
-    async fn set_times(store: &Store<G>, fd: Fd, accessed: NewTimestamp, modified: NewTimestamp) -> FilesystemResult<()> {
+    async fn set_times(
+        store: &Store<G>,
+        fd: Fd,
+        accessed: NewTimestamp,
+        modified: NewTimestamp,
+    ) -> FilesystemResult<()> {
         match Self::get_type(store, Resource::new_borrow(fd.rep())).await? {
             // The times of a device belong to the host.
             DescriptorType::CharacterDevice => Ok(()),

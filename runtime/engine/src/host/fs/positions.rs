@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use super::namespace::Namespace;
 use super::overlay::Intent;
 use super::walk::{Found, Origin, Route, View};
+use crate::code::working_dir::{self, Lookup, Support};
+use crate::host::fs::preopens::{Ambiguity, Layout};
 use crate::spec::conventions::{PREOPEN_ORDER, PreopenOrder};
 use crate::spec::mount::Mount;
-use crate::host::fs::preopens::{Ambiguity, Layout};
-use crate::code::working_dir::{self, Lookup, Support};
 
 /// A directory that is preopened for an instance.
 pub(crate) struct Preopen {

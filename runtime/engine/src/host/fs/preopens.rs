@@ -6,9 +6,9 @@
 
 use husk_compiler::preopens::Usage;
 
-use crate::spec::conventions::PreopenOrder;
-use crate::host::fs::{FIRST_PREOPEN, Namespace};
 use crate::code::working_dir::{Lookup, Support};
+use crate::host::fs::{FIRST_PREOPEN, Namespace};
+use crate::spec::conventions::PreopenOrder;
 
 /// Returns whether a program with this usage and support selects all its directories by position.
 pub(crate) fn is_positional(usage: Usage, support: Support) -> bool {

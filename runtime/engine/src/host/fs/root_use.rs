@@ -29,4 +29,3 @@ impl RootUse {
         *self.0.get_or_init(|| Fate::Released) == Fate::Released
     }
 }
-

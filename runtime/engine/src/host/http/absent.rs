@@ -40,4 +40,3 @@ pub(crate) fn add_to_linker<G: 'static>(_: &mut Linker<G>) -> wasmtime::Result<(
 pub(crate) fn held_bytes(_: &mut dyn Any) -> u64 {
     0
 }
-

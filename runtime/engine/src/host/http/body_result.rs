@@ -11,7 +11,6 @@ use wasmtime_wasi_http::p3::bindings::http::types::{ErrorCode, HostRequestWithSt
 use wasmtime_wasi_http::p3::{Request, Response};
 use wasmtime_wasi_http::{WasiHttp, WasiHttpView};
 
-
 /// Maximum length of the text of an error, in bytes.
 const MAX_TEXT: usize = 256;
 
@@ -36,7 +35,10 @@ pub(crate) fn add_to_linker<G: WasiHttpView + 'static>(linker: &mut Linker<G>) -
 }
 
 /// Returns a future with the same value, except that the text of an error is cut.
-fn shortened<G: WasiHttpView + 'static>(store: &mut Store<'_, G>, result: FutureReader<BodyResult>) -> wasmtime::Result<FutureReader<BodyResult>> {
+fn shortened<G: WasiHttpView + 'static>(
+    store: &mut Store<'_, G>,
+    result: FutureReader<BodyResult>,
+) -> wasmtime::Result<FutureReader<BodyResult>> {
     let (sender, receiver) = oneshot::channel();
     result.pipe(&mut *store, Shortener(Some(sender)))?;
     FutureReader::new(store, async move { wasmtime::error::Ok(receiver.await.unwrap_or(Ok(()))) })

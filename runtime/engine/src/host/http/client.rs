@@ -19,10 +19,10 @@ use wasmtime_wasi_http::{Error, RequestOptions, WasiBody, WasiHttpHooks};
 use super::connect::{Connected, Connector};
 use super::io::IdleTimeout;
 use super::{BODY_CHUNK, MAX_HEAD};
-use crate::limits::account::{Account, Charge};
-use crate::host::net::{HttpClient, Interface, Proxies};
-use crate::limits::scheduler::SchedEntity;
 use crate::host::net::http_client::matcher;
+use crate::host::net::{HttpClient, Interface, Proxies};
+use crate::limits::account::{Account, Charge};
+use crate::limits::scheduler::SchedEntity;
 
 /// Maximum number of requests that a container may have in flight.
 const MAX_REQUESTS: usize = 256;

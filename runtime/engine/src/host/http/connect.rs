@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
-use tokio_rustls::rustls;
+use tokio_rustls::rustls::{self, ClientConfig};
 use wasmtime_wasi_http::Error;
 
 use super::io::Metered;

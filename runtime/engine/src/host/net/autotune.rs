@@ -144,7 +144,8 @@ impl State {
         let wanted = wanted.min(MAX_BUFFER).next_power_of_two();
 
         // As on Linux, a buffer that the guest has made smaller keeps its size.
-        let is_reduced = direction.size(socket)? < interface.socket_buffer.min(crate::spec::bounds::Bounds::default().socket_buffer);
+        let is_reduced =
+            direction.size(socket)? < interface.socket_buffer.min(crate::spec::bounds::Bounds::default().socket_buffer);
         if self.is_short_link || is_reduced || wanted <= interface.socket_buffer {
             return Ok(());
         }

@@ -70,4 +70,3 @@ fn load_tls_config(ca_files: &[PathBuf]) -> Result<Arc<ClientConfig>, String> {
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(Arc::new(config))
 }
-

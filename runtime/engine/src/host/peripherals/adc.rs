@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use wasmtime::component::Resource;
 
+use super::Peripherals;
 use super::bindings::adc::{ErrorCode, Host, HostAdcChannel, Sample as Told};
 use super::bindings::claims::OpenError;
 use super::claim::{Claims, Opened};
 use super::hardware::{Driver, Sample};
 use super::peripheral::Kind;
-use super::Peripherals;
 
 #[derive(Clone)]
 #[expect(unreachable_pub, reason = "re-exported by the generated bindings")]

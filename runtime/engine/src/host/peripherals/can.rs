@@ -5,13 +5,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use wasmtime::component::Resource;
 use wasmtime_wasi::p2::{DynPollable, Pollable, subscribe};
 
+use super::Peripherals;
 use super::bindings::can::{ErrorCode, Filter, Frame, Host, HostCanBus};
 use super::bindings::claims::OpenError;
 use super::can_connection::{Connection, check_filters};
 use super::claim::{Claims, Opened};
 use super::hardware::Driver;
 use super::peripheral::CAN_DOMAIN;
-use super::Peripherals;
 
 /// A guest's handle to a CAN bus. After the interface went down it returns `closed` at least once, and it works again,
 /// with the same filters, when the interface is back.

@@ -7,12 +7,12 @@ use std::task::{Context, Poll, Waker};
 use wasmtime::component::Resource;
 use wasmtime_wasi::p2::{DynPollable, Pollable, subscribe};
 
+use super::Peripherals;
 use super::bindings::claims::OpenError;
 use super::bindings::gpio::{Edge, ErrorCode, Host, HostDigitalInPin, HostDigitalOutPin, HostEdgeWatch, PinState};
 use super::claim::{Claims, Opened};
 use super::hardware::Driver;
 use super::peripheral::Kind;
-use super::Peripherals;
 
 /// Maximum number of edges that a new subscription discards, so that a fast signal cannot delay it indefinitely.
 const MAX_STALE_EDGES: usize = 1024;

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use embedded_hal::i2c::{ErrorKind, NoAcknowledgeSource, Operation as HalOperation};
 use wasmtime::component::Resource;
 
+use super::Peripherals;
 use super::bindings::claims::OpenError;
 use super::bindings::i2c::{ErrorCode, Host, HostI2c, NoAcknowledgeSource as Source, Operation};
 use super::claim::{Claims, Opened};
 use super::hardware::{Driver, I2cBus};
 use super::peripheral::Kind;
-use super::Peripherals;
 
 /// Limits that Linux places on one transaction.
 const MAX_OPERATIONS: usize = 42;

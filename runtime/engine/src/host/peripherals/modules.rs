@@ -12,12 +12,12 @@ use wasmtime::component::Resource;
 use wasmtime::{Caller, Memory};
 use wasmtime_wasi::p2::Pollable as _;
 
+use super::PeripheralsView;
 use super::bindings::{claims, gpio, i2c, pwm, serial, spi};
 use super::can::OpenBus;
 use super::gpio::{InPin, OutPin, Watch};
 use super::{adc, i2c as i2c_bus, pwm as pwm_channel, serial as serial_port, spi as spi_device};
 use crate::host::abi::memory_of;
-use super::PeripheralsView;
 
 /// Module name of the imports.
 const MODULE: &str = "husk:devices";
@@ -197,7 +197,8 @@ impl<G: PeripheralsView> Call<'_, G> {
     /// Writes the names of the claimed peripherals to guest memory, one per line, truncated to the buffer. Returns the
     /// untruncated length.
     fn names(&mut self, pointer: i32, length: i32) -> CallResult {
-        let mut text: String = self.0.data_mut().peripherals().devices.names().iter().flat_map(|name| [name.as_str(), "\n"]).collect();
+        let mut text: String =
+            self.0.data_mut().peripherals().devices.names().iter().flat_map(|name| [name.as_str(), "\n"]).collect();
         let all = i32::try_from(text.len()).map_err(|_| Failure::TooLong)?;
         // Names are ASCII, so any index is a character boundary.
         text.truncate(usize::try_from(length).unwrap_or(0));
@@ -415,9 +416,8 @@ pub(crate) fn add_to_modules<G: PeripheralsView>(linker: &mut wasmtime::Linker<G
     linker.func_wrap(MODULE, "names", |caller: Caller<'_, G>, pointer: i32, length: i32| {
         to_return_value(Call(caller).names(pointer, length))
     })?;
-    linker.func_wrap(MODULE, "close", |caller: Caller<'_, G>, handle: i32| {
-        to_return_value(Call(caller).close(handle))
-    })?;
+    linker
+        .func_wrap(MODULE, "close", |caller: Caller<'_, G>, handle: i32| to_return_value(Call(caller).close(handle)))?;
     macro_rules! add {
         ($function:ident($($argument:ident: $type:ty),*)) => {
             linker.func_wrap_async(

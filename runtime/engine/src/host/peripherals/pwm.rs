@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use wasmtime::component::Resource;
 
+use super::Peripherals;
 use super::bindings::claims::OpenError;
 use super::bindings::pwm::{ErrorCode, Host, HostPwmChannel};
 use super::claim::{Claims, Opened};
 use super::hardware::{Driver, PwmChannel};
 use super::peripheral::Kind;
-use super::Peripherals;
 
 #[derive(Clone)]
 #[expect(unreachable_pub, reason = "re-exported by the generated bindings")]

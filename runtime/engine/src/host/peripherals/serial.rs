@@ -5,13 +5,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use wasmtime::component::Resource;
 use wasmtime_wasi::p2::{DynPollable, Pollable, subscribe};
 
+use super::Peripherals;
 use super::bindings::claims::OpenError;
 use super::bindings::serial::{ErrorCode, Host, HostSerialPort};
 use super::claim::{Claims, Opened};
 use super::hardware::Driver;
 use super::peripheral::Kind;
 use super::port::Port;
-use super::Peripherals;
 
 /// Maximum number of bytes returned by one read.
 const MAX_BYTES: usize = 64 << 10;

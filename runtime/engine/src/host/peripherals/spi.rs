@@ -5,12 +5,12 @@ use std::sync::Arc;
 use embedded_hal::spi::{ErrorKind, Operation as HalOperation, SpiDevice};
 use wasmtime::component::Resource;
 
+use super::Peripherals;
 use super::bindings::claims::OpenError;
 use super::bindings::spi::{ErrorCode, Host, HostSpiDevice, Operation};
 use super::claim::{Claims, Opened};
 use super::hardware::Driver;
 use super::peripheral::Kind;
-use super::Peripherals;
 
 const MAX_OPERATIONS: usize = 64;
 const MAX_BYTES: usize = 64 << 10;

@@ -8,9 +8,9 @@ use wasmtime_wasi::cli::WasiCliView as _;
 use wasmtime_wasi::p2::bindings::cli::{stderr::Host as _, stdin::Host as _, stdout::Host as _};
 use wasmtime_wasi::p3::bindings::cli::types::ErrorCode;
 
-use crate::host::p3::streams::{self, Input, Output};
 use crate::host::abi::WasiState;
 use crate::host::p3::P3View;
+use crate::host::p3::streams::{self, Input, Output};
 
 type Store<'a, G> = StoreContextMut<'a, G>;
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use wasmtime::FrameInfo;
 
 use super::FrameSource;
-use crate::instance::engine_state::EngineState;
 use crate::code::image::ModuleFile;
+use crate::instance::engine_state::EngineState;
 
 /// The debug information of a program, which this build cannot read.
 #[derive(Debug)]

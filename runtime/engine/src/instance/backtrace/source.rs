@@ -7,8 +7,8 @@ use husk_compiler::source_map::{Instruction, SourceFrame, SourceMap};
 use wasmtime::FrameInfo;
 
 use super::FrameSource;
-use crate::instance::engine_state::EngineState;
 use crate::code::image::ModuleFile;
+use crate::instance::engine_state::EngineState;
 
 /// The debug information of a program, which is read at its first trap.
 pub(crate) struct DebugInfo {

@@ -5,16 +5,16 @@
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
-use std::sync::atomic::Ordering;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::{ScratchArea, is_nearly_full};
-use crate::instance::config::ContainerConfig;
-use crate::instance::scratch::Scratch;
-use crate::instance::root::{self, find_mount};
 use crate::error::RootError;
 use crate::host::fs::RootUse;
+use crate::instance::config::ContainerConfig;
+use crate::instance::root::{self, find_mount};
+use crate::instance::scratch::Scratch;
 
 /// Number of idle roots above which the exit of a container adds none. One that cannot be created needs its root again
 /// in seconds, and is exempt.

@@ -18,12 +18,12 @@ use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 use wasmtime_wasi_http::{Error, WasiBody, WasiHttpView as _};
 
 use super::export::{Exports, Handler};
-use crate::host::http::io::IdleTimeout;
 use super::pool::PooledHandler;
-use crate::instance::context::{ExecContext, GuestParts, ServerParts};
 use crate::host::guest::Guest;
-use crate::instance::outcome::Ended;
+use crate::host::http::io::IdleTimeout;
 use crate::host::stdio::{Sink as _, Stdio};
+use crate::instance::context::{ExecContext, GuestParts, ServerParts};
+use crate::instance::outcome::Ended;
 
 /// Maximum time that a request waits for a free instance.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -319,9 +319,7 @@ async fn call(
             proxy.wasi_http_incoming_handler().call_handle(store, request, outparam).await
         }
         #[cfg(feature = "wasi-p3")]
-        Exports::P3(service) => {
-            super::p3::call(service, store, request.map(|body| body.boxed_unsync()), respond).await
-        }
+        Exports::P3(service) => super::p3::call(service, store, request.map(|body| body.boxed_unsync()), respond).await,
     }
 }
 

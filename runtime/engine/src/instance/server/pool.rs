@@ -15,8 +15,8 @@ use wasmtime_wasi_http::p2::bindings::ProxyPre;
 
 use super::export::ExportsPre;
 use crate::host::guest::Guest;
-use crate::limits::memory::{MAX_ELEMENTS, MAX_PARTS};
 use crate::host::linker::component_linker;
+use crate::limits::memory::{MAX_ELEMENTS, MAX_PARTS};
 
 /// Maximum number of pooled instances on the node.
 const MAX_SLOTS: u64 = 64;

@@ -9,12 +9,12 @@ use std::sync::{Mutex, PoisonError};
 use tokio::sync::watch;
 
 use super::Purpose;
-use crate::instance::context::ExecContext;
-use crate::spec::conventions::{OWN_COMMANDS, Warnings};
 use crate::code::image::{ModuleFile, literals};
 use crate::code::working_dir::Support;
 use crate::host::signal;
+use crate::instance::context::ExecContext;
 use crate::instance::well_known;
+use crate::spec::conventions::{OWN_COMMANDS, Warnings};
 
 /// The evidence that a module implements a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -53,7 +53,7 @@ pub(super) async fn find(guest: &mut impl WithGuest, dir: &Dir, path: &str) -> F
         Ok(None) | Err(_) => return Ok(None),
     };
 
-    let open_files: Vec<_> = guest.with(|guest| open_files(guest.ctx().table).cloned().collect());
+    let open_files: Vec<_> = guest.with(|guest| open_files(guest.wasi.ctx().table).cloned().collect());
     Ok(spawn_blocking(move || classify(&file, &open_files)).await?)
 }
 

@@ -16,10 +16,10 @@ use wiggle::{GuestMemory, GuestPtr};
 
 use super::{directory, function, readdir};
 use crate::host::fs::Opened;
-use crate::host::fs::streams::Stream;
-use crate::limits::scheduler;
 use crate::host::fs::quota;
+use crate::host::fs::streams::Stream;
 use crate::host::fs::{FsState, FsView};
+use crate::limits::scheduler;
 
 /// Maximum number of buffers in one write, as on Linux.
 const IOV_MAX: u32 = 1024;

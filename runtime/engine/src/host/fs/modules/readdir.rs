@@ -13,10 +13,10 @@ use wasmtime_wasi::p2::{FsError, FsResult};
 use wasmtime_wasi::runtime::spawn_blocking;
 
 use super::{directory, file_type};
-use crate::limits::account::Charge;
+use crate::host::fs::FsState;
 use crate::host::fs::listing;
 use crate::host::fs::operations::to_error;
-use crate::host::fs::{FsState};
+use crate::limits::account::Charge;
 
 /// Size of a `dirent` without its name, in bytes.
 const DIRENT_SIZE: usize = 24;

@@ -9,13 +9,14 @@ use wasmtime_wasi::p3::bindings::filesystem::types::PathFlags;
 use wasmtime_wasi::p3::filesystem::{FilesystemError, FilesystemResult};
 
 use super::{Fd, Filesystem, Store, convert};
-use crate::limits::account::Charge;
-use crate::host::p3::Held;
 use crate::host::fs::components;
 use crate::host::fs::operations::At;
-use crate::host::fs::{FsState, WithGuest};
+use crate::host::fs::{FsState, FsView, WithGuest};
+use crate::host::p3::Held;
+use crate::limits::account::Charge;
 
 type Operation<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+type StartOperation<T, G> = dyn for<'a> FnOnce(Caller<'a, G>) -> Operation<'a, T> + Send;
 
 /// Access to the instance that makes a call.
 pub(super) struct Caller<'a, G: 'static>(&'a Store<G>);
@@ -62,7 +63,7 @@ impl<'a, G: FsView> Call<'a, G> {
 
     /// Runs an operation to its end, even if the guest cancels the call. A blocking thread cannot be interrupted, so
     /// the operation's locks must not be released earlier.
-    pub(super) async fn complete<T: Send + 'static> (
+    pub(super) async fn complete<T: Send + 'static>(
         self,
         operation: impl for<'b> FnOnce(Caller<'b, G>) -> Operation<'b, T> + Send + 'static,
     ) -> FilesystemResult<T> {
@@ -74,7 +75,7 @@ impl<'a, G: FsView> Call<'a, G> {
 }
 
 struct Task<T, G: 'static> {
-    operation: Box<dyn for<'a> FnOnce(Caller<'a, G>) -> Operation<'a, T> + Send>,
+    operation: Box<StartOperation<T, G>>,
     sender: oneshot::Sender<T>,
     _guards: (Charge, OwnedMutexGuard<()>),
 }

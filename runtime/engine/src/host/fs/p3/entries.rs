@@ -12,11 +12,11 @@ use wasmtime_wasi::p2::{FsError, FsResult};
 use wasmtime_wasi::p3::bindings::filesystem::types::{DirectoryEntry, ErrorCode};
 
 use super::{Fd, code, convert};
-use crate::limits::account::Charge;
+use crate::host::fs::FsView;
+use crate::host::fs::{components, listing};
 use crate::host::p3::Held;
 use crate::host::p3::streams::{Completion, Progress, blocked};
-use crate::host::fs::{components, listing};
-use crate::host::fs::{FsView};
+use crate::limits::account::Charge;
 
 type Entries = Box<dyn Iterator<Item = FsResult<DirectoryEntry>> + Send>;
 

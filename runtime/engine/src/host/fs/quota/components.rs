@@ -10,8 +10,8 @@ use wasmtime_wasi::p2::bindings::filesystem::types::{ErrorCode, HostDescriptor a
 use wasmtime_wasi::p2::{DynOutputStream, FsResult};
 
 use super::stream::{ChargedStream, State};
-use crate::limits::quota::{Quota, growth};
 use crate::host::fs::{FsState, FsView, WithGuest};
+use crate::limits::quota::{Quota, growth};
 
 type Store<'a, G> = StoreContextMut<'a, G>;
 type Fd = Resource<Descriptor>;
@@ -55,7 +55,11 @@ pub(crate) fn to_guest<T>(result: FsResult<T>) -> wasmtime::Result<(Result<T, Er
 }
 
 /// Performs `write-via-stream` or, without an offset, `append-via-stream`.
-pub(crate) fn write_stream(guest: &mut FsState<'_>, fd: Fd, offset: Option<u64>) -> FsResult<Resource<DynOutputStream>> {
+pub(crate) fn write_stream(
+    guest: &mut FsState<'_>,
+    fd: Fd,
+    offset: Option<u64>,
+) -> FsResult<Resource<DynOutputStream>> {
     let limited = find(guest, &fd);
     let mut filesystem = guest.wasi.filesystem();
     let stream = match offset {

@@ -11,9 +11,9 @@ use wasmtime_wasi::p1::types::{Ciovec, Errno, Error, Fdflags};
 use wasmtime_wasi::p1::wasi_snapshot_preview1::{self as p1, WasiSnapshotPreview1 as _};
 use wiggle::{GuestMemory, GuestPtr};
 
-use crate::limits::quota::{Limited, Quota, growth};
 use crate::host::abi::enter;
 use crate::host::fs::{FsState, FsView};
+use crate::limits::quota::{Limited, Quota, growth};
 
 const MODULE: &str = "wasi_snapshot_preview1";
 const SUCCESS: i32 = Errno::Success as i32;
@@ -37,22 +37,18 @@ pub(crate) fn add_to_linker<G: FsView>(linker: &mut Linker<G>) -> wasmtime::Resu
             })
         },
     )?;
-    linker.func_wrap_async(
-        MODULE,
-        "fd_filestat_set_size",
-        |mut caller: Caller<'_, G>, (fd, size): (i32, i64)| {
-            Box::new(async move {
-                let (mut memory, data) = enter(&mut caller)?;
-                let guest = &mut data.fs();
-                if let Some((quota, file, _)) = limited_file(guest, fd)
-                    && !quota.charge(growth(&file, Some(0), size as u64), guest.threads).await
-                {
-                    return NO_SPACE;
-                }
-                p1::fd_filestat_set_size(guest.wasi, &mut memory, fd, size).await
-            })
-        },
-    )?;
+    linker.func_wrap_async(MODULE, "fd_filestat_set_size", |mut caller: Caller<'_, G>, (fd, size): (i32, i64)| {
+        Box::new(async move {
+            let (mut memory, data) = enter(&mut caller)?;
+            let guest = &mut data.fs();
+            if let Some((quota, file, _)) = limited_file(guest, fd)
+                && !quota.charge(growth(&file, Some(0), size as u64), guest.threads).await
+            {
+                return NO_SPACE;
+            }
+            p1::fd_filestat_set_size(guest.wasi, &mut memory, fd, size).await
+        })
+    })?;
     linker.func_wrap(MODULE, "fd_fdstat_set_flags", |mut caller: Caller<'_, G>, fd: i32, flags: i32| {
         let (mut memory, data) = enter(&mut caller)?;
         let guest = &mut data.fs();

@@ -23,7 +23,12 @@ pub(in crate::host::net) struct Fanout<'a> {
 
 impl Fanout<'_> {
     /// Sends a datagram from one socket. If that is bound to a unicast address, only its interface is used.
-    pub(in crate::host::net) fn send(&self, network: &dyn Network, socket: BorrowedFd<'_>, payload: &[u8]) -> io::Result<()> {
+    pub(in crate::host::net) fn send(
+        &self,
+        network: &dyn Network,
+        socket: BorrowedFd<'_>,
+        payload: &[u8],
+    ) -> io::Result<()> {
         let local = canonical(rustix::net::getsockname(socket)?.try_into()?).ip();
         let is_broadcast = local == Ipv4Addr::BROADCAST || self.links.iter().any(|link| link.broadcast == Some(local));
         let source = Some(local).filter(|ip| !ip.is_unspecified() && !ip.is_multicast() && !is_broadcast);

@@ -20,4 +20,3 @@ impl HttpClient {
         Err("this build of the agent has no root certificates; provide ca.crt in a volume".into())
     }
 }
-

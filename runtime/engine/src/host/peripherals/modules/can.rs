@@ -1,9 +1,9 @@
 //! The CAN functions for core modules.
 
 use super::{Call, CallError, CallResult, Failure, Handle, with_timeout};
+use crate::host::peripherals::PeripheralsView;
 use crate::host::peripherals::bindings::can::{ErrorCode, Filter, Frame, FrameKind};
 use crate::host::peripherals::can::OpenBus;
-use crate::host::peripherals::PeripheralsView;
 
 /// The size of `struct husk_can_frame`: the ID, the length, the flags, two reserved bytes, and the data.
 const FRAME_SIZE: u32 = 72;

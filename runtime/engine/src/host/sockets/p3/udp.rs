@@ -17,8 +17,8 @@ use wasmtime_wasi::p3::sockets::{SocketError, SocketResult};
 use super::{HasView, Store, View, address, any_address, error, p2_family};
 use crate::host::net::{DatagramSocket, canonical};
 use crate::host::p3::Held;
-use crate::host::sockets::{cast, udp};
 use crate::host::sockets::SocketsView;
+use crate::host::sockets::{cast, udp};
 
 /// A guest's UDP socket. With the WASI 0.2 socket it has two handles, for at most two file descriptors.
 struct Socket {
@@ -89,7 +89,7 @@ impl<G: SocketsView> HostUdpSocketWithStore<G> for HasView {
                 result => result.map(|()| None).map_err(ErrorCode::from),
             };
             let Some(congested) = store.with(|mut store| store.get().change(&this, send))?? else { return Ok(()) };
-            let charge = store.with(|mut store| store.data_mut().buffers.reserve(data.len() as u64));
+            let charge = store.with(|mut store| store.get().0.buffers.reserve(data.len() as u64));
             let _charge = charge.map_err(SocketError::trap)?;
             // A published port has no socket to wait for, so the datagram is dropped, as by a full queue on the way.
             let Some(socket) = congested else { return Ok(()) };
