@@ -13,8 +13,7 @@ use rustix::process::{Pid, Resource, Rlimit, Signal, WaitOptions, WaitStatus, ki
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::console;
-use crate::journal;
-use crate::journal::log;
+use crate::journal::{self, log};
 use crate::provision::usb;
 use crate::settings::Board;
 use crate::storage::mounts::Mounted;

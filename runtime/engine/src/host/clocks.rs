@@ -15,8 +15,7 @@ use wasmtime_wasi::p2::bindings::clocks::monotonic_clock::Host as _;
 use wasmtime_wasi::p2::{DynPollable, Pollable, subscribe};
 use wiggle::{GuestMemory, GuestPtr};
 
-use crate::host::abi::WasiState;
-use crate::host::abi::enter;
+use crate::host::abi::{WasiState, enter};
 use crate::limits::timers::Timers;
 
 /// Maximum number of subscriptions of `poll_oneoff` that are searched for a timeout.

@@ -3,8 +3,7 @@
 use wasmtime::Caller;
 use wasmtime_wasi::p2::bindings::random::random::Host as _;
 
-use crate::host::abi::WasiState;
-use crate::host::abi::memory_of;
+use crate::host::abi::{WasiState, memory_of};
 use crate::limits::scheduler;
 
 /// Maximum number of bytes that a component may request in one call. A larger request traps.

@@ -7,9 +7,8 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 
-use crate::host::stdio::Channel;
 use crate::host::stdio::output::Reader;
-use crate::host::stdio::terminal;
+use crate::host::stdio::{Channel, terminal};
 use crate::instance::container::Container;
 use crate::instance::exec::Streams;
 use crate::instance::outcome::Ended;

@@ -81,6 +81,7 @@ impl EngineState {
     }
 
     /// Runs a task on the guest threads.
+    #[cfg(feature = "network")]
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> tokio::task::JoinHandle<()> {
         self.threads().spawn(Box::pin(task) as std::pin::Pin<Box<dyn Future<Output = ()> + Send>>)
     }

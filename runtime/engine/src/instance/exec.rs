@@ -8,8 +8,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 
 use crate::error::StartError;
 use crate::host::signal::{self, Control};
-use crate::host::stdio::terminal;
-use crate::host::stdio::{Channel, NullSink, Sink, Stdio};
+use crate::host::stdio::{Channel, NullSink, Sink, Stdio, terminal};
 use crate::instance::context::{ExecContext, GuestParts};
 use crate::instance::outcome::Ended;
 use crate::instance::toolbox::Purpose;

@@ -16,8 +16,7 @@ use crate::code::image::follow_symlinks;
 use crate::error::RootError;
 use crate::instance::config::ContainerConfig;
 use crate::instance::scratch::Scratch;
-use crate::spec::mount::Mount;
-use crate::spec::mount::relative_path;
+use crate::spec::mount::{Mount, relative_path};
 use crate::spec::owner::Owner;
 
 const DIR_FLAGS: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);

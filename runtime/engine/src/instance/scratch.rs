@@ -19,8 +19,7 @@ use rustix::process::{Resource, getrlimit};
 pub(crate) use self::dir::Scratch;
 pub(crate) use self::reuse::ContainerDirs;
 use self::reuse::IdleRoots;
-use husk_util::internal::Shortage;
-use husk_util::internal::remove_tree;
+use husk_util::internal::{Shortage, remove_tree};
 
 /// Name prefix of an engine's scratch directory. The PID and boot ID follow.
 const PREFIX: &str = "husk-";

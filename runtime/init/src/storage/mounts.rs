@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 
 use rustix::mount::{MountFlags, UnmountFlags, mount};
 
-use crate::journal;
-use crate::journal::log;
+use crate::journal::{self, log};
 use crate::paths::DATA;
 use crate::settings::Data;
 use crate::storage::superblock::Superblock;

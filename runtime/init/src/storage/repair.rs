@@ -13,8 +13,7 @@ use std::time::Duration;
 
 use rustix::fs::{Advice, fadvise};
 
-use crate::journal;
-use crate::journal::log;
+use crate::journal::{self, log};
 use crate::paths::DATA;
 use crate::system::modules;
 use crate::system::watchdog::Watchdog;

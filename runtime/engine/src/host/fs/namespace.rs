@@ -15,8 +15,7 @@ use crate::error::RootError;
 use crate::host::fs::RootUse;
 use crate::host::peripherals::{Peripheral, poll_file};
 use crate::spec::conventions::{PreopenOrder, Warnings};
-use crate::spec::mount::Mount;
-use crate::spec::mount::relative_path;
+use crate::spec::mount::{Mount, relative_path};
 
 /// The devices of every container, each with the host's device that implements it.
 const DEVICES: [(&str, &str); 4] =

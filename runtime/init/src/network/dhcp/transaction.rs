@@ -11,8 +11,7 @@ use super::messages::{Identity, Kind};
 use super::reply::{Reply, is_unicast};
 use super::state::Lease;
 use crate::network::link::Link;
-use crate::network::resolv_conf;
-use crate::network::{frames, packet};
+use crate::network::{frames, packet, resolv_conf};
 use crate::system::socket::receive;
 
 /// Number of transmissions of a message, and the time to wait after each. A reply to any of them is accepted.

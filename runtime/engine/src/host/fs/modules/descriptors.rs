@@ -15,10 +15,8 @@ use wasmtime_wasi::{FsPerms, OpenMode, WasiView as _};
 use wiggle::{GuestMemory, GuestPtr};
 
 use super::{directory, function, readdir};
-use crate::host::fs::Opened;
-use crate::host::fs::quota;
 use crate::host::fs::streams::Stream;
-use crate::host::fs::{FsState, FsView};
+use crate::host::fs::{FsState, FsView, Opened, quota};
 use crate::limits::scheduler;
 
 /// Maximum number of buffers in one write, as on Linux.

@@ -13,9 +13,8 @@ use wasmtime_wasi::p2::{FsError, FsResult};
 use wasmtime_wasi::runtime::spawn_blocking;
 
 use super::{directory, file_type};
-use crate::host::fs::FsState;
-use crate::host::fs::listing;
 use crate::host::fs::operations::to_error;
+use crate::host::fs::{FsState, listing};
 use crate::limits::account::Charge;
 
 /// Size of a `dirent` without its name, in bytes.

@@ -12,8 +12,7 @@ use wasmtime_wasi::p2::{FsError, FsResult};
 use wasmtime_wasi::p3::bindings::filesystem::types::{DirectoryEntry, ErrorCode};
 
 use super::{Fd, code, convert};
-use crate::host::fs::FsView;
-use crate::host::fs::{components, listing};
+use crate::host::fs::{FsView, components, listing};
 use crate::host::p3::Held;
 use crate::host::p3::streams::{Completion, Progress, blocked};
 use crate::limits::account::Charge;

@@ -19,9 +19,8 @@ use super::accept::Acceptor;
 use super::{HasView, Store, View, address, any_address, error, network, p2_address, p2_family};
 use crate::host::p3::Held;
 use crate::host::p3::streams::{self, Completion, Input, Output};
-use crate::host::sockets::SocketsView;
 use crate::host::sockets::streams::Connection;
-use crate::host::sockets::{cast, tcp};
+use crate::host::sockets::{SocketsView, cast, tcp};
 
 /// A guest's TCP socket.
 pub(super) struct Socket {

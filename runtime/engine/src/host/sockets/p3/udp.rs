@@ -17,8 +17,7 @@ use wasmtime_wasi::p3::sockets::{SocketError, SocketResult};
 use super::{HasView, Store, View, address, any_address, error, p2_family};
 use crate::host::net::{DatagramSocket, canonical};
 use crate::host::p3::Held;
-use crate::host::sockets::SocketsView;
-use crate::host::sockets::{cast, udp};
+use crate::host::sockets::{SocketsView, cast, udp};
 
 /// A guest's UDP socket. With the WASI 0.2 socket it has two handles, for at most two file descriptors.
 struct Socket {
