@@ -29,3 +29,19 @@ impl RootUse {
         *self.0.get_or_init(|| Fate::Released) == Fate::Released
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn change_and_release_exclude_each_other() {
+        let changed = RootUse::default();
+        assert_eq!(changed.begin_change(), Ok(()));
+        assert!(!changed.try_release());
+
+        let released = RootUse::default();
+        assert!(released.try_release());
+        assert_eq!(released.begin_change(), Err(Errno::ROFS));
+    }
+}

@@ -119,19 +119,3 @@ impl ScratchArea {
         idle.remove(newest).map(|root| root.dir).filter(|dir| dir.path().is_dir())
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn change_and_release_exclude_each_other() {
-        let changed = RootUse::default();
-        assert_eq!(changed.begin_change(), Ok(()));
-        assert!(!changed.try_release());
-
-        let released = RootUse::default();
-        assert!(released.try_release());
-        assert_eq!(released.begin_change(), Err(Errno::ROFS));
-    }
-}
