@@ -37,11 +37,6 @@ pub(crate) struct Claims {
 }
 
 impl Claims {
-    #[cfg(test)]
-    pub(crate) fn none() -> Self {
-        Self { id: 0, peripherals: Vec::new(), threads: Handle::current(), is_released: AtomicBool::new(true) }
-    }
-
     /// Claims and opens peripherals.
     ///
     /// # Errors
