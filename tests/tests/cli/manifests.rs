@@ -213,3 +213,31 @@ fn run_reports_that_a_cron_job_needs_an_agent() {
     assert_eq!((ended.code, ended.seen.len()), (Some(0), 0), "{}", ended.stderr);
     assert!(ended.stderr.contains("CronJob \"night\" is not run without an agent"), "{}", ended.stderr);
 }
+
+#[test]
+fn check_warns_about_claims_that_cannot_be_provisioned() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let warnings = |fields: &str| {
+        let spec = format!("{{accessModes: [ReadWriteOnce], resources: {{requests: {{storage: 1Mi}}}}, {fields}}}");
+        let claim = format!("{{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {{name: c}}, spec: {spec}}}");
+        let volumes = format!("volumes: [{{name: v, ephemeral: {{volumeClaimTemplate: {{spec: {spec}}}}}}}]");
+        let pod = format!(
+            "{{apiVersion: v1, kind: Pod, metadata: {{name: p}}, spec: {{containers: [{{name: c, image: pause}}], {volumes}}}}}"
+        );
+        let file = directory.path().join("claims.yaml");
+        std::fs::write(&file, format!("---\n{claim}\n---\n{pod}\n")).expect("written");
+
+        let output = crate::husk::command().arg("check").arg(file).output().expect("husk starts");
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+    };
+
+    for (fields, name, count) in [
+        ("volumeMode: Block", "spec.volumeMode", 2),
+        ("volumeMode: Filesystem", "spec.volumeMode", 0),
+        ("dataSource: {kind: PersistentVolumeClaim, name: other}", "spec.dataSource", 2),
+    ] {
+        let printed = warnings(fields);
+        assert_eq!(printed.matches(name).count(), count, "{printed}");
+    }
+}

@@ -1,12 +1,14 @@
 //! Manifest schema of volumes. `warned` marks a field that has no effect, and `rejected` one that is an error.
 
-use super::Support::Rejected;
+use super::Support::{Partial, Rejected, Warned};
 use super::Type::*;
 use super::container::{OBJECT_FIELD_SELECTOR, RESOURCE_FIELD_SELECTOR};
 use super::meta::{
     LABEL_SELECTOR, LOCAL_OBJECT_REFERENCE, OBJECT_META, TYPED_LOCAL_OBJECT_REFERENCE, TYPED_OBJECT_REFERENCE,
 };
 use super::{Object, field, object};
+
+const NO_DATA_SOURCE: &str = "no data is copied, and the claim stays Pending unless a PersistentVolume matches";
 
 pub(super) static VOLUME: Object = object(
     "Volume",
@@ -154,13 +156,15 @@ pub(super) static PERSISTENT_VOLUME_CLAIM_SPEC: Object = object(
     "PersistentVolumeClaimSpec",
     &[
         field("accessModes", List(&Str)),
-        field("dataSource", Object(&TYPED_LOCAL_OBJECT_REFERENCE)),
-        field("dataSourceRef", Object(&TYPED_OBJECT_REFERENCE)),
+        field("dataSource", Object(&TYPED_LOCAL_OBJECT_REFERENCE)).warned(NO_DATA_SOURCE),
+        field("dataSourceRef", Object(&TYPED_OBJECT_REFERENCE)).warned(NO_DATA_SOURCE),
         field("resources", Object(&VOLUME_RESOURCE_REQUIREMENTS)),
-        field("selector", Object(&LABEL_SELECTOR)),
+        field("selector", Object(&LABEL_SELECTOR))
+            .with(Partial("the claim stays Pending unless a PersistentVolume matches")),
         field("storageClassName", Str),
         field("volumeAttributesClassName", Str),
-        field("volumeMode", Str),
+        field("volumeMode", Str)
+            .only(&["", "Filesystem"], Warned("a block device cannot be mounted, so the pod does not start")),
         field("volumeName", Str),
     ],
 );

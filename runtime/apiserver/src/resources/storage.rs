@@ -25,6 +25,7 @@ pub static PERSISTENT_VOLUME_CLAIMS: Resource = Resource {
     verbs: ALL_VERBS,
     subresources: &[Subresource::STATUS],
     strategy: Strategy {
+        read: read_claim,
         default: default_claim,
         prepare_create: |claim| claim["status"] = json!({"phase": "Pending"}),
         prepare_update: typed::keep_status,
@@ -128,6 +129,21 @@ pub static STORAGE_CLASSES: Resource = Resource {
     row: class_row,
     selectable: &[],
 };
+
+/// Decodes a claim, with a warning for each field that keeps it from being provisioned or mounted.
+fn read_claim(json: &Value) -> Result<DecodedObject, String> {
+    let mut decoded = typed::read::<PersistentVolumeClaim>(json)?;
+    let spec = &json["spec"];
+
+    if let Some(field) = ["dataSource", "dataSourceRef"].into_iter().find(|field| !spec[field].is_null()) {
+        let effect = "no data is copied, and the claim stays Pending unless a PersistentVolume matches";
+        decoded.remarks.push(format!("spec.{field}: {effect}; remove it, and copy the data with an init container"));
+    }
+    if spec["volumeMode"] == "Block" {
+        decoded.remarks.push("spec.volumeMode: a Husk node cannot mount a block device; use Filesystem".into());
+    }
+    Ok(decoded)
+}
 
 fn default_claim(claim: &mut Value) {
     let Some(defaulted) = husk_api::default_json(claim) else { return };
