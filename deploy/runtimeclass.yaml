@@ -12,7 +12,7 @@ scheduling:
   tolerations:
   - {key: husk.dev/runtime, operator: Exists, effect: NoSchedule}
 ---
-# The control plane does not evict pods of this class, however long their node is unreachable. See docs/offline.md.
+# The control plane does not evict pods of this class, however long their node is unreachable. See docs/guide/cluster.md#running-pods.
 apiVersion: node.k8s.io/v1
 kind: RuntimeClass
 metadata:

@@ -1,4 +1,4 @@
-# Creates a draft release from a tag. See docs/releasing.md.
+# Creates a draft release from a tag. See docs/dev/releasing.md.
 name: Release
 
 on:

@@ -1,5 +1,5 @@
 # Polls an energy meter on RS-485 and a boiler controller on the LAN, and publishes the readings to the Service
-# `mqtt-bridge`. See docs/modbus.md.
+# `mqtt-bridge`. See docs/guide/protocols.md#modbus.
 #
 # The node's configuration must declare the port under `husk.devices`, with the meter's framing:
 #

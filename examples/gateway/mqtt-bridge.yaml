@@ -1,5 +1,5 @@
 # A store-and-forward MQTT bridge. Pods publish to mqtt-bridge:1883, and the bridge forwards to your broker.
-# Replace broker.example.com in both places, and set the credentials. See docs/mqtt-bridge.md.
+# Replace broker.example.com in both places, and set the credentials. See docs/guide/protocols.md#mqtt-bridge.
 #
 #   kubectl create secret generic broker-tls --from-file=ca.crt --from-file=tls.crt --from-file=tls.key
 #   husk apply -f mqtt-bridge.yaml
@@ -26,7 +26,7 @@ spec:
   template:
     metadata:
       labels: {app: mqtt-bridge}
-      # The node speaks TLS to the broker. See docs/tls.md.
+      # The node speaks TLS to the broker. See docs/guide/networking.md#tls.
       annotations: {husk.dev/tls: "[{host: broker.example.com, port: 8883, volume: tls}]"}
     spec:
       volumes:

@@ -2,7 +2,7 @@
 #
 # `ship` keeps each reading in an outbox on disk until the broker acknowledges it, and sends the backlog in order after an
 # outage or a restart. Set MQTT_URL to your broker, or create the ExternalName Service `broker`. See
-# docs/writing-guests.md#publishing-to-mqtt for TLS and the other settings.
+# docs/guide/guests.md#example-guests for TLS and the other settings.
 #
 #   husk apply -f examples/pods/edge-gateway-mqtt.yaml
 #   mosquitto_sub -h BROKER -t husk/edge-gateway-mqtt/readings

@@ -12,7 +12,7 @@
 #       gpio.husk.dev/relay-1: {chip: gpiochip0, line: 3, direction: output}
 #
 # `calibrate` and `gateway` hold the bus in turn; `ship` does not claim it and cannot access it. The relay returns to its safe
-# state (off) when `gateway` ends. See docs/devices.md for its state after an agent crash or a power failure.
+# state (off) when `gateway` ends. See docs/guide/peripherals.md for its state after an agent crash or a power failure.
 #
 #   husk agent --config config.yaml &
 #   husk apply -f examples/pods/edge-gateway.yaml

@@ -1,4 +1,4 @@
-# Stores the site's messages on a claim, and forwards them to the broker. See docs/mqtt-bridge.md.
+# Stores the site's messages on a claim, and forwards them to the broker. See docs/guide/protocols.md#mqtt-bridge.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {name: mqtt-bridge}

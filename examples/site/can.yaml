@@ -1,4 +1,4 @@
-# Publishes each frame of the CAN bus to can/ID. See docs/devices.md.
+# Publishes each frame of the CAN bus to can/ID. See docs/guide/peripherals.md.
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: can-logger}

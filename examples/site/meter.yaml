@@ -1,4 +1,4 @@
-# Polls the energy meter, and publishes its readings to modbus/meter. See docs/modbus.md.
+# Polls the energy meter, and publishes its readings to modbus/meter. See docs/guide/protocols.md#modbus.
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: modbus}

@@ -30,7 +30,7 @@ Parts (all of them if none is named):
   boards      the microcontroller board crates, against husk-mcu and husk-mcu-rt
 
 The sources are those in tests/fixtures/*/sources.tar.gz. Warnings, such as the use of a
-deprecated alias, are allowed. See docs/compatibility.md.",
+deprecated alias, are allowed. See docs/reference/compatibility.md.",
     run: |arguments| {
         let select = |name: &std::ffi::OsString| {
             let part = PARTS.iter().find(|(known, _)| name == known).copied();
@@ -70,7 +70,7 @@ fn check_parts(parts: &[Part]) -> Result<()> {
     ensure!(
         failed.is_empty(),
         "released programs failed the check ({}); if a public item was renamed or removed, keep a deprecated alias \
-         (docs/compatibility.md)",
+         (docs/reference/compatibility.md)",
         failed.join(", ")
     );
     Ok(())

@@ -1,5 +1,5 @@
 //! `cargo xtask conformance`: reports which rows of the lifecycle contract are covered by a test that ran. The contract
-//! is `docs/rows.tsv`, which lists one Kubernetes pod lifecycle guarantee per row.
+//! is `docs/dev/rows.tsv`, which lists one Kubernetes pod lifecycle guarantee per row.
 //!
 //! A test that exercises a row through the public interface has `// spec: ID` on a line above its `#[test]`. The known
 //! edge cases are rows too (`EDGE-01` to `EDGE-36`), and their tests are named after them: `edge_01_…`.
@@ -28,10 +28,10 @@ pub(crate) const TASK: Task = Task {
 Usage: cargo xtask conformance [--check] [ROW...]
 
 Finds `// spec: ID` above tests and tests named edge_NN_..., prints what is covered,
-excluded and missing, and writes docs/conformance.md. With rows (INIT-03, EDGE-07, INIT)
+excluded and missing, and writes docs/dev/conformance.md. With rows (INIT-03, EDGE-07, INIT)
 it lists their tests instead, and writes nothing.
 
-  --check   write nothing; fail if docs/conformance.md is not up to date
+  --check   write nothing; fail if docs/dev/conformance.md is not up to date
 
 The command fails if a tag names an unknown row or is not above a test, if a test that claims a
 row is ignored, or did not run and pass in the last `cargo xtask test`, and if a row of
@@ -49,7 +49,7 @@ without any other test is printed as not earned; after a skip that is an error u
     },
 };
 
-const PAGE: &str = "docs/conformance.md";
+const PAGE: &str = "docs/dev/conformance.md";
 /// Maximum number of errors to print.
 const MAX_ERRORS_SHOWN: usize = 20;
 /// Directories that are scanned for tests that claim rows.
@@ -250,7 +250,8 @@ mod tests {
         let errors = contradictions(&table);
         let mentions = |row: &str, text: &str| errors.iter().any(|error| error.contains(row) && error.contains(text));
         assert!(
-            mentions("POD-09", "is not a row of docs/rows.tsv") && mentions("POD-08", "is not a row of docs/rows.tsv")
+            mentions("POD-09", "is not a row of docs/dev/rows.tsv")
+                && mentions("POD-08", "is not a row of docs/dev/rows.tsv")
         );
         assert!(mentions("POD-03", "has a test: remove the exclusion") && mentions("POD-02", "has no test"));
         assert_eq!(errors.len(), 4, "{errors:?}");

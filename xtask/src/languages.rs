@@ -215,8 +215,7 @@ mod tests {
 
     #[test]
     fn docs_give_the_tested_build_commands() {
-        let read = |page| fs::read_to_string(root().join(page)).expect("the page exists");
-        let docs = ["docs/languages.md", "docs/libraries.md"].map(read).concat();
+        let docs = fs::read_to_string(root().join("docs/guide/languages.md")).expect("the page exists");
         for language in LANGUAGES {
             let command = build_command(&sources(language)).expect("a command");
             assert!(docs.lines().any(|line| line == command), "{command}");

@@ -34,7 +34,7 @@ Compares the library crates in runtime/ and the guest SDK with tests/fixtures/*/
   --out DIRECTORY          where --record writes them
   --target-dir DIRECTORY   Cargo's build directory for --record (default: that of this checkout)
 
-See docs/compatibility.md.",
+See docs/reference/compatibility.md.",
     run: semver,
 };
 
@@ -84,7 +84,7 @@ fn check_packages(packages: &[String]) -> Result<()> {
     ensure!(
         count == 0,
         "{count} released signatures were removed or changed; restore them, or keep a deprecated alias in the crate's \
-         compat.rs (docs/compatibility.md)"
+         compat.rs (docs/reference/compatibility.md)"
     );
     Ok(())
 }

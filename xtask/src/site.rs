@@ -22,7 +22,7 @@ adapter and a CAN bus. The pods in examples/site forward their readings to mosqu
 mutual TLS. The state is in target/site, and is discarded at the next start.
 
 It prints how to reach the board and the broker, and then reads commands that cut the uplink
-or the power, or unplug the adapter. Ctrl-C stops everything. See docs/first-gateway.md.",
+or the power, or unplug the adapter. Ctrl-C stops everything. See docs/tutorials/first-gateway.md.",
     run: site,
 };
 

@@ -27,7 +27,7 @@ Usage: cargo xtask test                     the default tier
        cargo xtask test --list-shards       the names of the shards, one per line
 
 --resume leaves out the default tier and the shards if they have passed with the same content of
-the checkout. docs/building.md describes the shards. The steps, in order:
+the checkout. docs/dev/building.md describes the shards. The steps, in order:
 
   setup        install the toolchains and the programs that tests need
   format       rustfmt
@@ -56,7 +56,7 @@ the checkout. docs/building.md describes the shards. The steps, in order:
   deny         (--all) check the licences and sources of dependencies with cargo-deny
   workflows    (--all) check the GitHub workflows with actionlint
   boards       test one emulated Linux board and one microcontroller (--all: every board)
-  conformance  check that each claimed row has a test that passed, and docs/conformance.md
+  conformance  check that each claimed row has a test that passed, and docs/dev/conformance.md
 
 A failed step does not stop later ones, except for `setup` and `guests`. The summary gives the
 wall and CPU time of each step and names each test that failed or was skipped. A step or test

@@ -1,7 +1,7 @@
 //! The agent's configuration file. It is a `KubeletConfiguration` with upstream's field names, plus Husk's own settings
 //! under `husk`.
 //!
-//! The doc comments of the fields are the source of `docs/configuration.md`; see `config/reference.rs`.
+//! The doc comments of the fields are the source of `docs/reference/configuration.md`; see `config/reference.rs`.
 
 mod check;
 mod cluster;

@@ -1,4 +1,4 @@
-//! Prints the page of feature gates: `cargo run -p husk-api --example feature_gates > docs/feature-gates.md`.
+//! Prints the table of feature gates, which is the last section of the page that `manifest_fields` prints.
 
 fn main() {
     print!("{}", husk_api::gate_table_markdown());

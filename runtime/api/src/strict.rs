@@ -114,7 +114,7 @@ impl Walk<'_> {
         match support {
             Support::Honoured | Support::Partial(_) => return false,
             Support::WarnedStandalone(_) if self.runner == Runner::Agent => return false,
-            Support::Warned(what) | Support::WarnedStandalone(what) => {
+            Support::Warned(what) | Support::Conditional(what) | Support::WarnedStandalone(what) => {
                 self.warning(line, path, format!("it has no effect: {what}"))
             }
             Support::Rejected(what) => {

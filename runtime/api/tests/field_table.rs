@@ -4,10 +4,13 @@ use husk_api::{decode, field_table_markdown, gate_table_markdown};
 
 #[test]
 fn field_page_is_up_to_date() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/manifest-fields.md");
-    let page = std::fs::read_to_string(path).expect("docs/manifest-fields.md is part of the repository");
-    let command = "cargo run -p husk-api --example manifest_fields > docs/manifest-fields.md";
-    assert!(page == field_table_markdown(), "docs/manifest-fields.md is out of date; regenerate it with: {command}");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/manifest-fields.md");
+    let page = std::fs::read_to_string(path).expect("docs/reference/manifest-fields.md is part of the repository");
+    let command = "cargo run -p husk-api --example manifest_fields > docs/reference/manifest-fields.md";
+    assert!(
+        page == field_table_markdown(),
+        "docs/reference/manifest-fields.md is out of date; regenerate it with: {command}"
+    );
 }
 
 /// Decodes a pod with one extra line in its spec. Returns the paths of the warnings and of the errors.
@@ -34,9 +37,13 @@ fn no_field_is_silently_ignored() {
 }
 
 #[test]
-fn gate_page_is_up_to_date() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/feature-gates.md");
-    let page = std::fs::read_to_string(path).expect("docs/feature-gates.md is part of the repository");
-    let remedy = "run `cargo run -p husk-api --example feature_gates > docs/feature-gates.md`";
-    assert_eq!(page, gate_table_markdown(), "{remedy}");
+fn page_lists_only_fields_that_differ() {
+    let page = field_table_markdown();
+    let section = |title: &str| page.split("\n## ").find(|section| section.starts_with(title)).expect(title);
+
+    assert!(section("Rejected").contains("`nfs`"));
+    assert!(section("No effect").contains("`hostPID`") && section("No effect").contains("`dataSource`"));
+    assert!(section("Limited effect").contains("`priorityClassName`"));
+    assert!(section("Only with an agent").contains("`nodeSelector`"));
+    assert!(!page.contains("`livenessProbe`") && page.ends_with(&gate_table_markdown()));
 }

@@ -1,5 +1,5 @@
 //! Tests for the requirements on manifest validation and defaulting. Each `spec:` comment names the row of
-//! `docs/conformance.md` that a test covers.
+//! `docs/dev/conformance.md` that a test covers.
 
 use husk_api::{check, core_spec, default_pod, pod_of};
 

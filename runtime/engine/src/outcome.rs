@@ -87,7 +87,7 @@ fn describe(error: &wasmtime::Error) -> String {
         causes = vec!["too many open files, sockets, streams and timers (husk.guestOpenFiles)".into()];
     }
     if causes.iter().any(|cause| cause.starts_with("mmap failed to reserve")) {
-        causes.push("the agent is out of address space; run fewer containers, or see docs/limits.md".into());
+        causes.push("the agent is out of address space; run fewer containers, or see docs/reference/limits.md".into());
     }
     causes.join(": ")
 }

@@ -58,7 +58,7 @@ fn without_component_internal(section: &[u8]) -> Result<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    /// Compare the sources of both versions before changing this. docs/compatibility.md lists the parts that matter.
+    /// Compare the sources of both versions before changing this. docs/dev/releasing.md lists the parts that matter.
     #[test]
     fn conversion_was_reviewed_for_these_versions() {
         assert_eq!(husk_engine::ENGINE_VERSION, "48.0.12");

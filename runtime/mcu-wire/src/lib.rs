@@ -2,7 +2,7 @@
 //!
 //! A [`Board`] defines the capacities of a board. A [`bundle`] is written to its flash, and consists of a [`manifest`]
 //! and code that may import the functions in [`call`]. [`admission`] decides which pods run and where in memory. A
-//! [`message`] travels over the serial line in a [`frame`]. `docs/microcontrollers.md` documents the formats.
+//! [`message`] travels over the serial line in a [`frame`]. `docs/dev/formats.md` documents the formats.
 
 #![no_std]
 

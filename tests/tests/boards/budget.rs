@@ -82,7 +82,7 @@ fn boot_to_first_pod_is_within_budget() {
     assert!(seconds <= budget);
 }
 
-/// Checks a row of the compiler's table in docs/boards.md: with the default memory limit, the board compiles the image.
+/// Checks a row of the compiler's table in docs/guide/boards.md: with the default memory limit, the board compiles the image.
 fn assert_compiles(image: &str, memory: &'static str) {
     if BOARD_SPEC.code != "aarch64" {
         return not_applicable("the RAM for compiling is documented for aarch64");

@@ -1,7 +1,7 @@
 //! Tests the status page in Chromium, in a network namespace from which no packet can leave.
 //!
 //! The steps are in `tests/browser/status_page.js`. The screenshots are written to `target/tmp/status-page`, and with
-//! `HUSK_UPDATE_DOCS=1` also to `docs/status-page.png`.
+//! `HUSK_UPDATE_DOCS=1` also to `docs/guide/status-page.png`.
 
 mod chromium;
 #[path = "../agent/client.rs"]
@@ -69,7 +69,7 @@ fn status_page_works_in_chromium() {
         panic!("{error}\nThe agent's log:\n{}", world.log());
     }
     if updates_docs {
-        fs::copy(screenshots().join("desktop-overview.png"), husk::root().join("docs/status-page.png"))
+        fs::copy(screenshots().join("desktop-overview.png"), husk::root().join("docs/guide/status-page.png"))
             .expect("copied");
     }
 }

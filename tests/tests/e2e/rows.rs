@@ -1,4 +1,4 @@
-//! Miscellaneous requirements from docs/conformance.md, tested on real containers: exit codes, deadlines, conditions,
+//! Miscellaneous requirements from docs/dev/conformance.md, tested on real containers: exit codes, deadlines, conditions,
 //! hooks and readiness.
 
 use crate::husk::{FAILED, SUCCEEDED, run_text, start};

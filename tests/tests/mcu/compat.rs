@@ -1,5 +1,5 @@
 //! The current firmware runs the bundles, flash log, frames and guests of the released version. See
-//! `docs/compatibility.md`.
+//! `docs/reference/compatibility.md`.
 
 #[path = "../agent/compat/fixtures.rs"]
 mod fixtures;

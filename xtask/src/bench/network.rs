@@ -31,7 +31,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Polling interval while a server starts.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Runs the benchmarks and prints the tables of `docs/performance.md`.
+/// Runs the benchmarks and prints the tables of `docs/reference/performance.md`.
 pub(super) fn measure(husk: &Path) -> Result<()> {
     tcp::measure(husk)?;
     http::measure(husk)?;

@@ -42,7 +42,7 @@ fn can_fetch_images() -> bool {
 fn check_linux(board: &Board) -> Result<()> {
     let check = || {
         if !can_fetch_images() {
-            return Err(Missing::error("the image needs apt and Debian's archive; see docs/boards.md"));
+            return Err(Missing::error("the image needs apt and Debian's archive; see docs/guide/boards.md"));
         }
         packages::install(&linux_packages(board).iter().map(String::as_str).collect::<Vec<_>>())?;
         small::with_sources().map(drop)

@@ -1,5 +1,5 @@
 //! Decides from the recorded test results which conformance rows are earned. A row is one requirement in
-//! `docs/rows.tsv`. A test claims it with a tag, and the row is earned if such a test passed in the last run and has
+//! `docs/dev/rows.tsv`. A test claims it with a tag, and the row is earned if such a test passed in the last run and has
 //! not changed since.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Renders docs/conformance.md, and a summary of it for the terminal.
+//! Renders docs/dev/conformance.md, and a summary of it for the terminal.
 
 use std::fmt::Write;
 
@@ -62,7 +62,7 @@ pub(crate) fn brief(table: &Table) -> String {
     text
 }
 
-/// Returns the contents of docs/conformance.md.
+/// Returns the contents of docs/dev/conformance.md.
 pub(crate) fn page(table: &Table) -> String {
     let mut page = format!(
         "# Conformance\n\n\
@@ -73,7 +73,10 @@ pub(crate) fn page(table: &Table) -> String {
          * **yes**: tests in the listed files exercise the behaviour through the public interface.\n\
          * **yes, in `--all`**: the same, but only `cargo xtask test --all` runs the tests.\n\
          * **excluded**: a Wasm node differs, for the reason given.\n\
-         * **missing**: not yet implemented or not yet tested. `cargo xtask conformance ROW` lists the tests of a row by name.\n\n"
+         * **missing**: not yet implemented or not yet tested. `cargo xtask conformance ROW` lists the tests of a row by name.\n\n\
+         The tests of TERM-04 and RES-02 check that a guest is killed or throttled, but not the figures in those rows. Benchmarks\n\
+         measure the [time of a kill](../reference/performance.md#latency) and the\n\
+         [accuracy of CPU limits](../reference/performance.md#accuracy-of-cpu-limits).\n\n"
     );
     page.push_str("| | rows | covered | excluded | missing |\n|---|---:|---:|---:|---:|\n");
     for tier in TIERS {
@@ -111,7 +114,7 @@ fn sum_line(name: &str, sum: &Counts) -> String {
 fn links(table: &Table, row: &str) -> String {
     let mut files: Vec<&str> = table.tests.get(row).into_iter().flatten().map(|test| &*test.file).collect();
     files.dedup();
-    files.iter().map(|file| format!("[{}](../{file})", short(file))).collect::<Vec<_>>().join(", ")
+    files.iter().map(|file| format!("[{}](../../{file})", short(file))).collect::<Vec<_>>().join(", ")
 }
 
 /// Shortens a path for display: `runtime/core/tests/node/init.rs` becomes `core node/init`.

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 
-pub(crate) const ROWS: &str = "docs/rows.tsv";
-pub(crate) const EXCLUSIONS: &str = "docs/conformance-exclusions.txt";
+pub(crate) const ROWS: &str = "docs/dev/rows.tsv";
+pub(crate) const EXCLUSIONS: &str = "docs/dev/conformance-exclusions.txt";
 
 /// A group of related rows.
 pub(crate) struct Area {

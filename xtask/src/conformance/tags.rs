@@ -1,4 +1,4 @@
-//! Finds the tests that claim to cover a conformance row, a requirement in `docs/rows.tsv`: those with a tag (a `spec:`
+//! Finds the tests that claim to cover a conformance row, a requirement in `docs/dev/rows.tsv`: those with a tag (a `spec:`
 //! comment with the row's ID) above them, and those named `edge_NN_…`.
 //!
 //! The scanner is line-based, which suffices because `cargo xtask test` enforces rustfmt. If it misreads a file, it

@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn docs_list_every_shard() {
-        let docs = std::fs::read_to_string(crate::run::root().join("docs/building.md")).expect("the page exists");
+        let docs = std::fs::read_to_string(crate::run::root().join("docs/dev/building.md")).expect("the page exists");
         let (_, table) = docs.split_once("### Shards").expect("a section");
         for shard in Plan::shards().expect("the shards") {
             assert!(table.contains(&format!("`{}`", shard.name)), "{}", shard.name);

@@ -1,4 +1,4 @@
-//! The image `modbus`: polls the devices of a register map and publishes the readings. See `docs/modbus.md`.
+//! The image `modbus`: polls the devices of a register map and publishes the readings. See `docs/guide/protocols.md#modbus`.
 //!
 //! One thread runs everything, so nothing may block. [`bus`] and [`mqtt_client`] are state machines that receive the
 //! time as an argument and reach their peers through a [`Link`](mqtt_client::link::Link). [`gateway`] connects them to

@@ -1,4 +1,4 @@
-//! A local MQTT endpoint that stores messages on a volume and forwards them to a broker. See `docs/mqtt-bridge.md`.
+//! A local MQTT endpoint that stores messages on a volume and forwards them to a broker. See `docs/guide/protocols.md#mqtt-bridge`.
 //!
 //! [`bridge`] and the modules that it uses make all decisions. [`driver`] supplies them with sockets and the time.
 

@@ -27,7 +27,7 @@ impl fmt::Display for SettingError {
     }
 }
 
-/// The settings, which `docs/mqtt-bridge.md` describes.
+/// The settings, which `docs/guide/protocols.md#mqtt-bridge` describes.
 pub(crate) struct Settings {
     pub(crate) host: String,
     pub(crate) port: u16,

@@ -33,7 +33,7 @@ const NODE_LABELS: &str = "beta.kubernetes.io/arch beta.kubernetes.io/instance-t
     failure-domain.beta.kubernetes.io/region failure-domain.beta.kubernetes.io/zone kubernetes.io/arch \
     kubernetes.io/hostname kubernetes.io/os topology.kubernetes.io/region topology.kubernetes.io/zone";
 
-/// How the agent joins a cluster and presents itself to it. `docs/cluster.md` describes the fields.
+/// How the agent joins a cluster and presents itself to it. `docs/guide/cluster.md` describes the fields.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct ClusterSettings {

@@ -1,4 +1,4 @@
-//! The setting `husk.fuelCounter`, which `docs/limits.md` describes.
+//! The setting `husk.fuelCounter`, which `docs/reference/limits.md` describes.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The settings under `husk.logs`, which `docs/logs.md` describes.
+//! The settings under `husk.logs`, which `docs/guide/troubleshooting.md#logs` describes.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! The parts of `husk.devices` for which `AgentConfiguration` has no fields: the line settings of serial ports, the
-//! bias and debouncing of pins, and CAN buses. `docs/devices.md` describes them.
+//! bias and debouncing of pins, and CAN buses. `docs/guide/peripherals.md` describes them.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Generates `docs/configuration.md` from the struct definitions and doc comments in `config.rs` and
+//! Generates `docs/reference/configuration.md` from the struct definitions and doc comments in `config.rs` and
 //! `network.rs`.
 //!
 //! The doc comment of every field must end with a line `Default: VALUE.`. A value that consists of one code span is a
@@ -14,14 +14,14 @@ const INTRODUCTION: &str = "\
 
 <!-- Generated from runtime/agent/src/config.rs. CONTRIBUTING.md has the command that updates this page. -->
 
-This page lists the fields of the [agent's configuration file](agent.md#configuration), except for those of a
-[node in a cluster](cluster.md#settings), of [saved logs](logs.md#settings), of the
-[write budget](flash-wear.md#the-budget) and of the
+This page lists the fields of the [agent's configuration file](../guide/agent.md#configuration), except for those of a
+[node in a cluster](../guide/cluster.md), of [saved logs](../guide/troubleshooting.md#logs), of the
+[write budget](../guide/agent.md#flash-wear) and of the
 [fuel counter](limits.md#fuel-counters). All fields are optional. The
 kubelet's other fields cause a warning, and an unknown field is an error. A dot in a name denotes nesting:
 `husk.nodeName` is `nodeName` under `husk`.
 
-A [reload](agent.md#reloading) applies the fields marked in the column Reload. The others take effect at the next start.
+A [reload](../guide/agent.md#configuration) applies the fields marked in the column Reload. The others take effect at the next start.
 
 | Type | Syntax |
 |---|---|
@@ -35,23 +35,23 @@ const RELATED_PAGES: &str = "\
 
 | Fields | Page |
 |---|---|
-| `staticPodPath`, `fileCheckFrequency` | [Static pods](agent.md#static-pods) |
-| `shutdownGracePeriod*` | [Shutdown](restarts.md#shutdown) |
-| `systemReserved`, `kubeReserved` | [Allocatable resources](eviction.md#allocatable-resources) |
-| `eviction*` | [Eviction](eviction.md) and its [defaults](eviction.md#defaults) |
-| `imageGC*`, `image*GCAge` | [Image garbage collection](images.md#garbage-collection) |
+| `staticPodPath`, `fileCheckFrequency` | [Static pods](../guide/agent.md#static-pods) |
+| `shutdownGracePeriod*` | [Shutdown](../guide/agent.md#restarts-and-shutdown) |
+| `systemReserved`, `kubeReserved` | [Allocatable resources](../guide/agent.md#eviction) |
+| `eviction*` | [Eviction](../guide/agent.md#eviction) and its [defaults](../guide/agent.md#eviction) |
+| `imageGC*`, `image*GCAge` | [Image garbage collection](../guide/images.md#garbage-collection) |
 | `memoryThrottlingFactor`, `memoryReservationPolicy` | [Memory QoS](limits.md#memory-qos) |
-| `featureGates` | [Feature gates](feature-gates.md) |
-| `husk.dataDir`, `husk.socket` | [Default paths](agent.md#default-paths), including those of users other than root |
-| `husk.listen`, `husk.secureListen`, `husk.credentialsPath` | [The API](agent.md#the-api), [remote access](agent.md#remote-access) |
-| `husk.images`, `husk.imageSources` | [Name resolution](images.md#name-resolution), [image sources](images.md#image-sources) |
-| `husk.registries`, `husk.registryCredentials` | [Registries](images.md#registries) |
+| `featureGates` | [Feature gates](manifest-fields.md#feature-gates) |
+| `husk.dataDir`, `husk.socket` | [Default paths](../guide/agent.md#default-paths), including those of users other than root |
+| `husk.listen`, `husk.secureListen`, `husk.credentialsPath` | [The API](../guide/agent.md#the-api), [remote access](../guide/security.md#remote-access) |
+| `husk.images`, `husk.imageSources` | [Name resolution](../guide/images.md#name-resolution), [image sources](../guide/images.md#image-sources) |
+| `husk.registries`, `husk.registryCredentials` | [Registries](../guide/images.md#registries) |
 | `husk.guest*`, `husk.containerLogRate`, `husk.metering` | [Resource limits](limits.md), [metering](limits.md#metering) |
-| `husk.cacheDir`, `husk.compile*` | [Compiled code](images.md#compiled-code) |
-| `husk.bundlesPath` | [The watched directory](bundles.md#the-watched-directory) |
-| `husk.trustedKeys`, `husk.requireSignedBundles` | [Requiring signatures](bundles.md#requiring-signatures) |
-| `resolvConf`, `husk.network.*` | [Networking](networking.md), [Services](services.md) |
-| `husk.devices` | [Configuring peripherals](devices.md#configuring-peripherals) |
+| `husk.cacheDir`, `husk.compile*` | [Compiled code](../guide/images.md#garbage-collection) |
+| `husk.bundlesPath` | [The watched directory](../guide/bundles.md#the-watched-directory) |
+| `husk.trustedKeys`, `husk.requireSignedBundles` | [Requiring signatures](../guide/bundles.md#requiring-signatures) |
+| `resolvConf`, `husk.network.*` | [Networking](../guide/networking.md), [Services](../guide/networking.md#services) |
+| `husk.devices` | [Configuring peripherals](../guide/peripherals.md#configuring-peripherals) |
 ";
 
 /// A field of the configuration file that holds a value, as opposed to a group of other fields.
@@ -199,13 +199,13 @@ mod tests {
 
     #[test]
     fn page_is_up_to_date() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/configuration.md");
         if std::env::var_os("HUSK_UPDATE_DOCS").is_some_and(|value| value == "1") {
-            std::fs::write(&path, page()).expect("docs/configuration.md is writable");
+            std::fs::write(&path, page()).expect("docs/reference/configuration.md is writable");
         }
         assert!(
-            std::fs::read_to_string(&path).expect("docs/configuration.md is readable") == page(),
-            "docs/configuration.md is out of date: run `HUSK_UPDATE_DOCS=1 cargo test --workspace --lib config::reference`"
+            std::fs::read_to_string(&path).expect("docs/reference/configuration.md is readable") == page(),
+            "docs/reference/configuration.md is out of date: run `HUSK_UPDATE_DOCS=1 cargo test --workspace --lib config::reference`"
         );
     }
 

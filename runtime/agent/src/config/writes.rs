@@ -1,4 +1,4 @@
-//! The setting `husk.writesPerDay`, which `docs/flash-wear.md` describes.
+//! The setting `husk.writesPerDay`, which `docs/guide/agent.md#flash-wear` describes.
 
 use std::path::Path;
 

@@ -54,8 +54,7 @@ pub(super) static EPHEMERAL_CONTAINER: Object = object(
         field("name", Str),
         field("ports", List(&Object(&CONTAINER_PORT))),
         field("readinessProbe", Object(&PROBE)),
-        field("resizePolicy", List(&Object(&CONTAINER_RESIZE_POLICY)))
-            .warned_standalone("resources are not resized in place"),
+        field("resizePolicy", List(&Object(&CONTAINER_RESIZE_POLICY))),
         field("resources", Object(&RESOURCE_REQUIREMENTS)),
         field("restartPolicy", Str),
         field("restartPolicyRules", List(&Object(&CONTAINER_RESTART_RULE))),

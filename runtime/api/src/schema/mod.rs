@@ -91,6 +91,9 @@ pub(crate) enum Support {
     Partial(&'static str),
     /// The field is accepted but has no effect. The text describes the actual behaviour.
     Warned(&'static str),
+    /// The field has an effect only under the condition in the text, which one document does not settle. It causes the same
+    /// warning as [`Warned`](Self::Warned).
+    Conditional(&'static str),
     /// The field is supported by an agent, but has no effect on a pod that runs without one.
     WarnedStandalone(&'static str),
     /// A manifest that uses the field is rejected. The text suggests an alternative.
@@ -158,22 +161,6 @@ impl Type {
             Self::Object(object) => Some(object),
             Self::List(item) => item.nested(),
             _ => None,
-        }
-    }
-
-    /// Returns the name of the type for the table of fields.
-    pub(crate) fn column(&self) -> String {
-        match self {
-            Self::List(item) => format!("list of {}", item.column()),
-            Self::Map(item) => format!("map of {}", item.column()),
-            Self::Object(object) => object.name.into(),
-            Self::Bool => "boolean".into(),
-            Self::Int32 | Self::Int64 => "integer".into(),
-            Self::Str => "string".into(),
-            Self::Quantity => "quantity".into(),
-            Self::IntOrString => "integer or string".into(),
-            Self::Time => "time".into(),
-            Self::Any => "any".into(),
         }
     }
 }

@@ -3,6 +3,7 @@
 //! A plain `field` is fully supported. `warned` marks a field that has no effect, and `warned_standalone` one that has
 //! no effect without an agent. `except` lists values that cause no warning.
 
+use super::Support::Conditional;
 use super::Type::*;
 use super::container::{CONTAINER, EPHEMERAL_CONTAINER, RESOURCE_REQUIREMENTS};
 use super::meta::{LABEL_SELECTOR, LOCAL_OBJECT_REFERENCE, OBJECT_META};
@@ -56,14 +57,14 @@ pub(super) static POD_SPEC: Object = object(
         field("preemptionPolicy", Str).warned_standalone(NO_PREEMPTION).except(&["PreemptLowerPriority"]),
         field("priority", Int32).warned_standalone(NO_PREEMPTION),
         field("priorityClassName", Str)
-            .warned("there are no priority classes; an agent uses `priority` unless this class is created in its API")
+            .with(Conditional("a class applies only if it exists in an agent's API; otherwise `priority` is used"))
             .except(&["system-cluster-critical", "system-node-critical"]),
         field("readinessGates", List(&Object(&POD_READINESS_GATE))),
         field("resourceClaims", List(&Object(&POD_RESOURCE_CLAIM))).warned("no devices are allocated"),
         field("resources", Object(&RESOURCE_REQUIREMENTS)),
         field("restartPolicy", Str),
         field("runtimeClassName", Str)
-            .warned("there is only one runtime, and a class applies only if it is created in an agent's API"),
+            .with(Conditional("a class applies only if it exists in an agent's API, and selects no other engine")),
         field("schedulerName", Str).warned(ORDINARY_SCHEDULING).except(&["default-scheduler"]),
         field("schedulingGates", List(&Object(&POD_SCHEDULING_GATE))).warned_standalone(
             "`husk run` starts the pod immediately, but an agent keeps it Pending until its gates are removed",

@@ -1,4 +1,4 @@
-//! JSON Lines output, with one object per update. The format is described in docs/run-output.md.
+//! JSON Lines output, with one object per update. The format is described in docs/reference/cli.md#json-output.
 
 use std::io::{self, Write};
 use std::time::{Duration, SystemTime};

@@ -2,7 +2,7 @@
 //!
 //! Each table or oracle is derived from the documents named beside it, not from the code. The sources are the
 //! Kubernetes documentation (Pod Lifecycle, Init Containers, Sidecar Containers, Pod QoS Classes, Node-pressure
-//! Eviction, Container Lifecycle Hooks), the rows of docs/rows.tsv, and the known behaviour of the kubelet. Finite
+//! Eviction, Container Lifecycle Hooks), the rows of docs/dev/rows.tsv, and the known behaviour of the kubelet. Finite
 //! domains are tested exhaustively.
 
 mod backoff;

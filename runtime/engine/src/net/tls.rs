@@ -1,4 +1,4 @@
-//! TLS that the node originates for a guest's plain connections. `docs/tls.md` describes the behaviour.
+//! TLS that the node originates for a guest's plain connections. `docs/guide/networking.md#tls` describes the behaviour.
 
 mod credentials;
 mod destinations;

@@ -1,4 +1,4 @@
-//! Compatibility with the released version, tested on the fixtures in `tests/fixtures/v1`. See `docs/compatibility.md`.
+//! Compatibility with the released version, tested on the fixtures in `tests/fixtures/v1`. See `docs/reference/compatibility.md`.
 
 mod bundle_versions;
 mod bundles;
