@@ -21,8 +21,8 @@ and joins COUNT agents (default: 3). The programs come from the PATH, or else mi
 mamba or conda installs them into ~/.cache/husk. The state is in target/cluster, and is
 discarded at the next start.
 
-It prints the kubeconfig and a join command, and then reads commands that cut an agent's
-link or kill it. Ctrl-C stops everything.",
+`. target/cluster/env` sets up kubectl and husk in another terminal. This one reads commands
+that cut an agent's link or kill it. Ctrl-C stops everything. See docs/tutorials/fleet.md.",
     run: cluster,
 };
 

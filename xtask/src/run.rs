@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, bail};
 
 /// The binaries of the workspace that tests start.
-const TESTED_BINARIES: &[&str] = &["husk", "husk-compiler", "demo-site"];
+const TESTED_BINARIES: &[&str] = &["husk", "husk-compiler", "demo-site", "local-cluster"];
 
 /// Returns the root of the workspace.
 pub(crate) fn root() -> PathBuf {

@@ -1,7 +1,7 @@
 //! The program behind `cargo xtask cluster`: a control plane with agents whose links and power can be cut.
 
 use std::fs::{self, DirBuilder, File};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::{env, io, thread};
@@ -96,17 +96,14 @@ fn main() -> ExitCode {
     let mut agents: Vec<Agent> = names.map(|name| Agent::join(&plane, husk, &token, name)).collect();
     agents.iter_mut().for_each(|agent| agent.start(husk));
     agents.iter_mut().for_each(|agent| agent.wait_until_ready(&plane));
+    write_environment(&plane, Path::new(husk), &token);
     println!(
         "\nThe cluster is ready, with {count} agents. Logs are in {dir}. In another terminal:\n\n  \
-         export KUBECONFIG={}\n  {} get nodes\n\n\
+         . {dir}/env\n  kubectl get nodes\n\n\
          To use an agent's own API, which also works offline:\n\n  \
-         {husk} get pods --socket {dir}/edge-1/husk.sock\n\n\
-         To add an agent with its own --data-dir:\n\n  \
-         husk join 127.0.0.1:{} --token {token} --discovery-token-ca-cert-hash {}\n\n{COMMANDS}",
-        plane.admin_kubeconfig().display(),
-        plane.kubectl().get_program().display(),
-        plane.port(),
-        plane.ca_hash(),
+         husk get pods --socket {dir}/edge-1/husk.sock\n\n\
+         To add an agent:\n\n  \
+         husk join --file {dir}/join.txt --data-dir DIR\n\n{COMMANDS}"
     );
     for line in io::stdin().lines().map_while(Result::ok) {
         let (command, name) = line.trim().split_once(' ').unwrap_or((line.trim(), ""));
@@ -127,6 +124,23 @@ fn main() -> ExitCode {
     loop {
         thread::park();
     }
+}
+
+/// Writes `join.txt` with a join command, and `env`, a shell script that sets up `kubectl` and `husk`.
+fn write_environment(plane: &ControlPlane, husk: &Path, token: &str) {
+    let server = format!("127.0.0.1:{}", plane.port());
+    let join = format!("kubeadm join {server} --token {token} --discovery-token-ca-cert-hash {}\n", plane.ca_hash());
+    fs::write(plane.dir().join("join.txt"), join).expect("the directory is writable");
+
+    let programs = plane.dir().join("bin");
+    fs::create_dir(&programs).expect("a new directory");
+    symlink(husk, programs.join("husk")).expect("a symlink");
+    symlink(plane.kubectl().get_program(), programs.join("kubectl")).expect("a symlink");
+
+    let quote = |path: &Path| format!("'{}'", path.display().to_string().replace('\'', r"'\''"));
+    let script =
+        format!("export KUBECONFIG={} PATH={}:\"$PATH\"\n", quote(&plane.admin_kubeconfig()), quote(&programs));
+    fs::write(plane.dir().join("env"), script).expect("the directory is writable");
 }
 
 fn run(command: &mut Command) {

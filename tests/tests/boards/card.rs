@@ -120,16 +120,22 @@ impl Board {
         (self.command, self.memory) = (&BOARD_SPEC.u_boot.command[..], &BOARD_SPEC.u_boot.memory[..]);
     }
 
-    /// Returns a `husk update` command for this board. Paths are relative to the workstation's directory.
-    pub(crate) fn update(&self, args: &str) -> Command {
+    /// Returns the path of a kubeconfig with this board's address.
+    pub(crate) fn remote_kubeconfig(&self) -> PathBuf {
         let kubeconfig = fs::read_to_string(self.workstation.path("kubeconfig")).expect("a kubeconfig");
         let (server, path) = (format!("https://{}", self.address.expect("a network")), self.workstation.path("remote"));
         // A command that has just been started may be reading the file.
         if !path.exists() {
             fs::write(&path, kubeconfig.replace("https://board", &server)).expect("written");
         }
+        path
+    }
+
+    /// Returns a `husk update` command for this board. Paths are relative to the workstation's directory.
+    pub(crate) fn update(&self, args: &str) -> Command {
         let mut husk = crate::husk::command();
-        husk.arg("update").args(args.split(' ')).arg("--kubeconfig").arg(path).current_dir(self.workstation.path(""));
+        husk.arg("update").args(args.split(' ')).arg("--kubeconfig").arg(self.remote_kubeconfig());
+        husk.current_dir(self.workstation.path(""));
         husk
     }
 

@@ -4,15 +4,20 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::process::Command;
 
-use husk_slots::layout::{DATA_START, PartitionTable};
+use husk_slots::layout::{DATA_START, PartitionTable, slot_range};
+use husk_tests::tutorial::Tutorial;
 use husk_update::{Phase, Slot};
 use serde_json::{Value, json};
 
 use crate::api::app;
 use crate::board::{Board, until};
-use crate::card::{NEWER, first_version};
+use crate::card::{NEWER, first_version, release};
 use crate::kind::BOARD_SPEC;
 use crate::workstation::{Workstation, idle_pod, script, stdout_of};
+
+/// The versions in the tutorial.
+const OLD: &str = "1.0.0";
+const NEW: &str = "1.1.0";
 
 /// Returns a pod that records when it starts and when it stops.
 fn timekeeper() -> Value {
@@ -27,22 +32,46 @@ fn assert_status(board: &Board, version: &str, slot: Slot, phase: Phase) {
     assert_eq!((status.version.to_string().as_str(), status.slot, status.phase), (version, slot, phase), "{status:?}");
 }
 
-#[test]
-fn delta_is_staged_tried_and_committed() {
+/// Does the work of the tutorial's `cargo xtask boards` commands with the image that is already built. Returns the running
+/// board.
+fn start_tutorial_board(tutorial: &Tutorial) -> Board {
     let mut board = Board::with_slots(Workstation::with(&[timekeeper()]), 150, 3);
-    board.power_on();
-    let delta = board.workstation.delta_update(NEWER[0], &[]);
+    let workstation = &board.workstation;
+    workstation.full_update(OLD, &[]);
+    workstation.slot_image(NEW, &[]);
+    let delta = workstation.sign(&release(NEW), Some(OLD));
     println!("a delta that changes only the version has {delta}");
     assert!(delta.size < delta.image_size / 100);
+
+    let image = fs::read(workstation.path(&format!("{OLD}.img"))).expect("an image");
+    let card = File::options().write(true).open(workstation.path("card.img")).expect("a card");
+    card.write_all_at(&image, slot_range(Slot::A).start).expect("written");
+
+    let output = tutorial.path("target/boards/virt-aarch64");
+    fs::create_dir_all(&output).expect("a directory");
+    fs::copy(board.remote_kubeconfig(), output.join("kubeconfig")).expect("copied");
+    let delta = output.join(format!("virt-aarch64-{NEW}-from-{OLD}.huskup"));
+    fs::copy(workstation.path(&format!("{NEW}.huskup")), delta).expect("copied");
+
+    board.power_on();
+    board
+}
+
+/// Follows the tutorial, and cuts the power after the commit.
+#[test]
+fn delta_is_staged_tried_and_committed() {
+    let mut tutorial = Tutorial::open("docs/tutorials/staged-update.md", &crate::husk::command());
+    tutorial.skip("cargo xtask boards");
+    let mut board = start_tutorial_board(&tutorial);
     let before = board.wait_until_ready("shell-husk");
 
-    stdout_of(&mut board.update(&format!("install {}.huskup --stage-only", NEWER[0])));
-    assert_status(&board, &first_version(), Slot::A, Phase::Staged);
+    tutorial.run_through("--stage-only");
+    assert_status(&board, OLD, Slot::A, Phase::Staged);
     assert_eq!(app(&board.wait_until_ready("shell-husk"))["restartCount"], 0, "staging disturbed the pod");
 
-    stdout_of(&mut board.update("switch"));
+    tutorial.run_through("husk update switch");
     board.wait_for_sequence(&["husk: booting slot b", "update: trying", "update: committed"]);
-    assert_status(&board, NEWER[0], Slot::B, Phase::Committed);
+    tutorial.run_through("husk update status");
     assert_eq!(board.wait_until_ready("shell-husk")["metadata"]["uid"], before["metadata"]["uid"]);
     let [_, stopped, started] = until("three times", || {
         let times = stdout_of(&mut board.kubectl(&["exec", "shell-husk", "--", "cat", "/books/times"]));
@@ -52,8 +81,14 @@ fn delta_is_staged_tried_and_committed() {
 
     board.cut();
     board.power_on();
-    assert_status(&board, NEWER[0], Slot::B, Phase::Committed);
-    board.assert_slot_holds(Slot::B, NEWER[0]);
+    assert_status(&board, NEW, Slot::B, Phase::Committed);
+    board.assert_slot_holds(Slot::B, NEW);
+
+    board.wait_until_ready("shell-husk");
+    tutorial.run_through("husk update rollback");
+    board.wait_for_sequence(&["husk: booting slot a", "update: committed"]);
+    assert_eq!(board.wait_until_ready("shell-husk")["metadata"]["uid"], before["metadata"]["uid"]);
+    tutorial.finish();
 }
 
 #[test]

@@ -6,6 +6,8 @@
 mod husk;
 #[path = "../install/installation.rs"]
 mod installation;
+#[path = "../network/namespace.rs"]
+mod namespace;
 
 mod agent;
 mod build_script;
@@ -18,6 +20,7 @@ mod debugging;
 mod describe;
 mod drain;
 mod kubectl;
+mod links;
 mod manifests;
 mod migrate;
 mod new;
@@ -25,4 +28,5 @@ mod proposals;
 mod saved_files;
 mod subcommands;
 mod timeline;
+mod tutorials;
 mod version;

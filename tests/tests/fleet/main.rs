@@ -19,3 +19,4 @@ mod kubectl;
 mod network;
 mod outage;
 mod streams;
+mod tutorial;
