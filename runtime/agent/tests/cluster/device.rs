@@ -63,7 +63,7 @@ impl Device {
                 cache_dir: Some(target.join("modules")),
                 images: ImageTable::new(images),
                 images_config: file.images(),
-                devices: file.devices(),
+                devices: file.husk.devices.peripherals(),
                 references: Arc::new(MemoryReferences::default()),
                 node_name: "device".into(),
                 limits: NodeLimits { crash_loop, ..NodeLimits::default() },
