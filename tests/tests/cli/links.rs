@@ -53,7 +53,10 @@ fn links(page: &str) -> Vec<String> {
 /// Returns the paths below `docs/` that a text mentions, with their anchors. Parts of URLs do not count.
 fn mentions(text: &str) -> Vec<&str> {
     let is_delimiter = |char: char| !char.is_alphanumeric() && !"/.-_#".contains(char);
-    let words = text.split(is_delimiter).map(|word| word.trim_start_matches(['.', '/']).trim_end_matches('.'));
+    let lines = text.lines().filter(|line| line.contains("docs/"));
+    let words = lines
+        .flat_map(|line| line.split(is_delimiter))
+        .map(|word| word.trim_start_matches(['.', '/']).trim_end_matches('.'));
     words.filter(|word| word.starts_with("docs/") && word.contains('.')).collect()
 }
 
