@@ -1,4 +1,6 @@
 //! Black-box tests of Husk: comparisons with upstream Kubernetes' results, and tests of the binary.
 
+#![forbid(unsafe_code)]
+
 pub mod tutorial;
 pub mod vectors;
