@@ -5,7 +5,7 @@ use std::fmt;
 use husk_core::cpu::Usage;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
-use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::TypedMetric;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
@@ -98,14 +98,14 @@ impl Collector for UsageCollector {
     }
 }
 
-fn encode_containers<M: EncodeMetric + Kind>(
+fn encode_containers<M: EncodeMetric + TypedMetric>(
     encoder: &mut DescriptorEncoder<'_>,
     sample: &UsageSample,
     name: &str,
     help: &str,
     metric: impl Fn(&ContainerUsage) -> M,
 ) -> Result<(), fmt::Error> {
-    let mut family = encoder.encode_descriptor(name, help, None, M::KIND)?;
+    let mut family = encoder.encode_descriptor(name, help, None, M::TYPE)?;
     for pod in sample.pods.values() {
         let PodLabels { pod: name, namespace } = labels(pod);
         for container in &pod.containers {
@@ -117,31 +117,18 @@ fn encode_containers<M: EncodeMetric + Kind>(
     Ok(())
 }
 
-fn encode_pods<M: EncodeMetric + Kind>(
+fn encode_pods<M: EncodeMetric + TypedMetric>(
     encoder: &mut DescriptorEncoder<'_>,
     sample: &UsageSample,
     name: &str,
     help: &str,
     metric: impl Fn(&PodResourceUsage) -> M,
 ) -> Result<(), fmt::Error> {
-    let mut family = encoder.encode_descriptor(name, help, None, M::KIND)?;
+    let mut family = encoder.encode_descriptor(name, help, None, M::TYPE)?;
     for pod in sample.pods.values() {
         metric(pod).encode(family.encode_family(&labels(pod))?)?;
     }
     Ok(())
-}
-
-/// Provides the type of a metric family without needing a value of it.
-trait Kind {
-    const KIND: MetricType;
-}
-
-impl<N> Kind for ConstCounter<N> {
-    const KIND: MetricType = MetricType::Counter;
-}
-
-impl<N> Kind for ConstGauge<N> {
-    const KIND: MetricType = MetricType::Gauge;
 }
 
 fn labels(pod: &PodResourceUsage) -> PodLabels {
