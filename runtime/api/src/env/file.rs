@@ -3,10 +3,9 @@
 //! The syntax is one `NAME='value'` per line. The value is single-quoted, may span several lines, and may be followed
 //! only by a comment. No other quoting is allowed, so that every shell interprets the file in the same way.
 
-use std::fmt;
-
 /// A syntax error in an environment file, with its line number.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("line {line}: {problem}; write NAME='value'")]
 pub struct EnvFileError {
     line: usize,
     problem: &'static str,
@@ -86,14 +85,6 @@ impl<'a> Reader<'a> {
         EnvFileError { line: read.matches('\n').count() + 1, problem }
     }
 }
-
-impl fmt::Display for EnvFileError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "line {}: {}; write NAME='value'", self.line, self.problem)
-    }
-}
-
-impl std::error::Error for EnvFileError {}
 
 #[cfg(test)]
 mod tests {

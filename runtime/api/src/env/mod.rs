@@ -6,7 +6,6 @@ mod probe;
 mod services;
 
 use std::collections::{BTreeMap, HashMap};
-use std::fmt;
 use std::sync::Arc;
 
 use husk_core::expansion::{ByteBudget, TooLong, expand};
@@ -56,7 +55,8 @@ impl EnvSources for () {
 }
 
 /// Failure to build a container's environment. The container waits with the reason `CreateContainerConfigError`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct EnvError(String);
 
 /// Returns the environment variables of a container in order of definition, without duplicate names.
@@ -237,11 +237,3 @@ fn require_key(
 fn lossy_string(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
-
-impl fmt::Display for EnvError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for EnvError {}

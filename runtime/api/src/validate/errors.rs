@@ -1,12 +1,11 @@
 //! Validation errors in the format of Kubernetes.
 
-use core::fmt;
-
 /// Maximum number of errors that are reported for one object.
 const MAX_ERRORS: usize = 4096;
 
 /// A validation error for one field.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+#[error("{field}: {}", self.message())]
 pub struct FieldError {
     /// Field path, as in `spec.containers[0].image`.
     pub field: String,
@@ -14,12 +13,6 @@ pub struct FieldError {
     pub kind: ErrorKind,
     /// Description of the violated rule. Empty if the kind is sufficient.
     pub detail: String,
-}
-
-impl fmt::Display for FieldError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.field, self.message())
-    }
 }
 
 impl FieldError {

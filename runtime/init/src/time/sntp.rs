@@ -1,6 +1,5 @@
 //! The packets and the arithmetic of SNTP (RFC 4330), without I/O. Times are nanoseconds since the Unix epoch.
 
-use std::fmt;
 use std::time::Duration;
 
 pub(super) const SECOND: i128 = 1_000_000_000;
@@ -11,23 +10,16 @@ const UNIX_EPOCH: i128 = 2_208_988_800;
 const MAX_ROOT_DISTANCE: u64 = 16 << 16;
 
 /// The reason why a server's reply is not used.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Rejection {
     /// The server sent a kiss-o'-death packet that asks for fewer requests or none.
+    #[error("the server denies or limits requests; check its access rules")]
     KissOfDeath,
+    #[error("the server's own clock is not synchronised")]
     Unsynchronized,
     /// The server's time is before the date of the image.
+    #[error("the server's time is before the date of this image; correct its clock")]
     TooEarly,
-}
-
-impl fmt::Display for Rejection {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(match self {
-            Self::KissOfDeath => "the server denies or limits requests; check its access rules",
-            Self::Unsynchronized => "the server's own clock is not synchronised",
-            Self::TooEarly => "the server's time is before the date of this image; correct its clock",
-        })
-    }
 }
 
 /// Returns a version 4 client request. Its transmit timestamp is a random `nonce`, which the reply must repeat.
