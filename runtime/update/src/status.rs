@@ -40,17 +40,8 @@ impl Phase {
 
 impl fmt::Display for Phase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Idle => "Idle",
-            Self::Downloading => "Downloading",
-            Self::Staging => "Staging",
-            Self::Staged => "Staged",
-            Self::Switching => "Switching",
-            Self::Trial => "Trial",
-            Self::Committed => "Committed",
-            Self::RolledBack => "RolledBack",
-            Self::Failed => "Failed",
-        })
+        // The name of a phase is that of its variant, as in the JSON form.
+        fmt::Debug::fmt(self, f)
     }
 }
 
