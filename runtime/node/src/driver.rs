@@ -34,6 +34,7 @@ use husk_util::internal::idle;
 use k8s_openapi::api::core::v1::LinuxContainerUser;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
+use tokio::time::{Interval, MissedTickBehavior};
 
 use self::disk_usage::Measuring;
 use self::disks::Disks;
@@ -257,13 +258,13 @@ impl Driver {
     /// Runs until the command channel closes.
     pub(crate) async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
         let mut collection = self.deps.images.gc_interval();
-        let mut disk_checks = disks::timer();
+        let mut disk_checks = timer(disks::PERIOD);
         let mut readmissions = readmission::timer();
         let mut measurements = measuring::measurements();
-        let [mut memory, mut pressure] = pressure::timers();
-        let mut storage = disk_usage::timer();
+        let [mut memory, mut pressure] = [pressure::MEMORY_PERIOD, pressure::PERIOD].map(timer);
+        let mut storage = timer(disk_usage::PERIOD);
         let mut changes = self.deps.references.changes();
-        let mut listener_retries = network::retry_timer();
+        let mut listener_retries = timer(network::RETRY_INTERVAL);
         let monitor = AddressMonitor::new();
         let mut address_change = Box::pin(monitor.changed());
         self.refresh_addresses();
@@ -584,4 +585,11 @@ impl Driver {
     fn is_busy(&self) -> bool {
         !self.instances.is_empty() || self.pods.values().any(|local| !matches!(local.operation, SandboxOperation::None))
     }
+}
+
+/// Returns a timer that ticks at once, and after a late tick waits for a whole period.
+fn timer(period: time::Duration) -> Interval {
+    let mut timer = tokio::time::interval(period);
+    timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    timer
 }

@@ -8,14 +8,13 @@ use std::time::{Duration, Instant};
 use husk_core::Input;
 use husk_core::eviction::StorageLimits;
 use husk_core::io::PodUid;
-use tokio::time::{Interval, MissedTickBehavior};
 
 use super::{Driver, TaskResult};
 use crate::pod::directory::pod_dir;
 use crate::volumes::DiskUsage;
 
 /// Interval at which pods with a storage limit are measured. It matches the kubelet's period.
-const PERIOD: Duration = Duration::from_secs(10);
+pub(super) const PERIOD: Duration = Duration::from_secs(10);
 /// Spend at most 1/50 of the time on measuring disk usage, because counting many files on flash is slow.
 const PAUSE_FACTOR: u32 = 50;
 
@@ -37,13 +36,6 @@ pub(super) struct PodDirs {
 /// Tracks whether a measurement, or the pause after it, is in progress. It is released however the measuring task ends.
 #[derive(Default)]
 pub(super) struct Measuring(Weak<()>);
-
-/// Returns the timer for the storage limit checks.
-pub(super) fn timer() -> Interval {
-    let mut timer = tokio::time::interval(PERIOD);
-    timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    timer
-}
 
 impl Driver {
     /// Returns the directories of these pods. Pods that are not set up are included, because their files from a

@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use husk_core::Input;
 use husk_core::io::PodUid;
-use tokio::time::{Interval, MissedTickBehavior};
 
 use super::{Driver, TaskResult};
 use crate::pod::sandbox::Sandbox;
 use crate::volumes::DiskNumber;
 
 /// Interval at which all disks are checked.
-const PERIOD: Duration = Duration::from_secs(5);
+pub(super) const PERIOD: Duration = Duration::from_secs(5);
 
 /// The shared state of the disk checks.
 #[derive(Clone, Debug, Default)]
@@ -27,13 +26,6 @@ struct CheckState {
     suspects: HashMap<DiskNumber, HashSet<PodUid>>,
     /// Pods whose failure has been reported.
     reported: HashSet<PodUid>,
-}
-
-/// Returns the timer for the disk checks.
-pub(super) fn timer() -> Interval {
-    let mut timer = tokio::time::interval(PERIOD);
-    timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    timer
 }
 
 impl Driver {

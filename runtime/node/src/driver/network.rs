@@ -6,7 +6,6 @@ use husk_core::event::EventKind;
 use husk_core::io::PodUid;
 use husk_core::reasons;
 use husk_core::status::ConditionStatus;
-use tokio::time::{Interval, MissedTickBehavior};
 
 use super::Driver;
 use crate::net::pod_info::{self, PodInfo};
@@ -15,13 +14,7 @@ use crate::pod::sandbox::Sandbox;
 use crate::updates::NodeUpdate;
 
 /// Interval at which a Service's port is tried again while it cannot be opened.
-const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-
-pub(super) fn retry_timer() -> Interval {
-    let mut timer = tokio::time::interval(RETRY_INTERVAL);
-    timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    timer
-}
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Driver {
     /// Passes a pod's host ports to the scheduler. Must precede the pod's admission.

@@ -13,7 +13,6 @@ use husk_core::event::EventKind;
 use husk_core::eviction::{EvictionConfig, EvictionManager, Observations, PodUsage, Pressure, Verdict};
 use husk_core::io::PodUid;
 use husk_core::quantity::{Notation, Quantity};
-use tokio::time::{Interval, MissedTickBehavior};
 
 use super::disk_usage::PodDiskUsage;
 use super::{Driver, TaskResult};
@@ -24,9 +23,9 @@ use crate::volumes::DiskUsage;
 
 /// Interval between memory checks while pods run. Polling is needed because there is no kernel notification for low
 /// memory.
-const MEMORY_PERIOD: Duration = Duration::from_secs(1);
+pub(super) const MEMORY_PERIOD: Duration = Duration::from_secs(1);
 /// Interval between disk checks, and between memory checks when no pods run. It matches the kubelet's period.
-const PERIOD: Duration = Duration::from_secs(10);
+pub(super) const PERIOD: Duration = Duration::from_secs(10);
 
 /// Time for which cleanup and per-pod measurement are skipped after they found no pod to evict. Both cost disk I/O, and
 /// whatever fills the disk is not a pod.
@@ -83,15 +82,6 @@ impl PressureState {
         self.permit = Arc::downgrade(&permit);
         Some(permit)
     }
-}
-
-/// Returns the timers for the memory check and for the full check.
-pub(super) fn timers() -> [Interval; 2] {
-    [MEMORY_PERIOD, PERIOD].map(|period| {
-        let mut timers = tokio::time::interval(period);
-        timers.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        timers
-    })
 }
 
 impl Driver {
