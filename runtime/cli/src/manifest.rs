@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use husk_api::k8s::{ConfigMap, Pod, Secret};
 use husk_api::manifest::{Audience, Entry, Manifest, Reader, template_path};
+pub(crate) use husk_api::static_pod::problem as file_problem;
 use husk_api::{Gates, NetworkObjects, Object, Problem, Written};
 use husk_apiserver::ManifestKinds;
 use serde_json::Value;
@@ -95,11 +96,6 @@ pub(crate) fn read_file(path: &Path, audience: Audience) -> Manifest {
             manifest
         }
     }
-}
-
-/// Returns a problem that concerns a whole file.
-pub(crate) fn file_problem(path: &Path, message: String) -> Problem {
-    husk_api::static_pod::problem(path, message)
 }
 
 /// Reads the files for `husk run`, with one pod per replica. There may be no pod if there are other objects.

@@ -11,6 +11,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::backoff::pause;
 use crate::client::{Body, MAX_BODY_BYTES, too_large};
+use crate::replica::json::without_managed_fields;
 use crate::{Backoff, Client, Error, encode, jitter};
 
 /// Maximum number of objects in one response to a list request.
@@ -272,11 +273,6 @@ impl Stream {
 
 fn resource_version(object: &Value) -> Option<&str> {
     object["metadata"]["resourceVersion"].as_str().filter(|version| !version.is_empty())
-}
-
-fn without_managed_fields(mut object: Value) -> Value {
-    object.get_mut("metadata").and_then(Value::as_object_mut).and_then(|metadata| metadata.remove("managedFields"));
-    object
 }
 
 fn malformed(what: &str) -> Error {

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-pub(crate) use husk_api::internal::json::{is_terminating, uid as object_uid};
+pub(crate) use husk_api::internal::json::{has_finished, is_terminating, uid as object_uid};
 use husk_api::internal::placeholder::is_placeholder;
 use husk_api::{WallClockEpoch, status_object};
 use husk_apiserver::{Key, PODS, STATIC_POD_UID, node_pod_uid};
@@ -88,11 +88,6 @@ pub(crate) fn conditions(object: &Value) -> &[Value] {
 /// Returns the conditions that only the node determines.
 pub(crate) fn node_conditions(object: &Value) -> impl Iterator<Item = &Value> {
     conditions(object).iter().filter(|condition| condition["type"].as_str().is_some_and(reasons::is_owned_by_node))
-}
-
-/// Returns whether the pod's phase is terminal.
-pub(crate) fn has_finished(object: &Value) -> bool {
-    matches!(object["status"]["phase"].as_str(), Some("Succeeded" | "Failed"))
 }
 
 /// Returns whether a finalizer keeps the object after the pod's deletion.

@@ -31,3 +31,8 @@ pub fn uid(object: &Value) -> &str {
 pub fn is_terminating(object: &Value) -> bool {
     !object["metadata"]["deletionTimestamp"].is_null()
 }
+
+/// Returns whether a pod's phase is terminal.
+pub fn has_finished(pod: &Value) -> bool {
+    matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed")
+}

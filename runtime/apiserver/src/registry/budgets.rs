@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+pub(crate) use husk_api::internal::json::has_finished as has_ended;
 use husk_api::label_selector;
 use husk_core::pdb::{Budget, BudgetError, BudgetStatus, BudgetedPod, Share, budget_status, condition_reason};
 use husk_core::selector::Selector;
@@ -23,10 +24,6 @@ pub(crate) static SCALABLE: [&Resource; 4] = [&DEPLOYMENTS, &REPLICA_SETS, &STAT
 
 /// The workloads that set the scale of pods, by the UID of the pods' controller.
 type Workloads = BTreeMap<String, Shared>;
-
-pub(crate) fn has_ended(pod: &Value) -> bool {
-    matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"))
-}
 
 /// Returns a budget's pod selector. An empty selector matches all pods of the namespace, and an invalid one matches
 /// none.

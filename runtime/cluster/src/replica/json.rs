@@ -1,6 +1,6 @@
 //! Accessors for objects in JSON form. They accept any value, so that a malformed object cannot cause a panic.
 
-pub(crate) use husk_api::internal::json::{is_terminating, items, text, uid as uid_of};
+pub(crate) use husk_api::internal::json::{has_finished, is_terminating, items, text, uid as uid_of};
 use jiff::Timestamp;
 use serde_json::{Map, Value};
 
@@ -15,11 +15,6 @@ pub(crate) fn fields(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
 
 pub(crate) fn name_of(object: &Value) -> Name {
     (text(&object["metadata"]["namespace"]).to_owned(), text(&object["metadata"]["name"]).to_owned())
-}
-
-/// Returns whether a pod's phase is terminal.
-pub(crate) fn has_finished(pod: &Value) -> bool {
-    matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed")
 }
 
 /// Returns the condition of the given type in a status, or null.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::hash::Hasher as _;
 
+pub(super) use husk_api::internal::json::name;
 use husk_api::{DEFAULT_NAMESPACE, KUBERNETES_SERVICE};
 use serde_json::{Value, json};
 
@@ -110,11 +111,6 @@ pub(super) fn is_derived(object: &Value) -> bool {
 
 pub(super) fn has_selector(service: &Value) -> bool {
     service["spec"]["selector"].is_object()
-}
-
-/// Returns `metadata.name`.
-pub(super) fn name(object: &Value) -> &str {
-    object["metadata"]["name"].as_str().unwrap_or_default()
 }
 
 fn is_kubernetes_service(service: &Value) -> bool {
