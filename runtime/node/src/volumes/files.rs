@@ -35,35 +35,19 @@ pub(super) struct File {
 impl Files {
     /// Returns the sources of a volume, or `None` if it is of another kind.
     pub(super) fn from_volume(volume: &Volume) -> Option<Self> {
+        let mut projection = VolumeProjection::default();
         let (default_mode, default_user, sources) = if let Some(source) = &volume.config_map {
-            let config_map = ConfigMapProjection {
-                name: source.name.clone(),
-                items: source.items.clone(),
-                optional: source.optional,
-            };
-            (
-                source.default_mode,
-                source.default_user,
-                vec![VolumeProjection { config_map: Some(config_map), ..Default::default() }],
-            )
+            let name = source.name.clone();
+            projection.config_map =
+                Some(ConfigMapProjection { name, items: source.items.clone(), optional: source.optional });
+            (source.default_mode, source.default_user, vec![projection])
         } else if let Some(source) = &volume.secret {
-            let secret = SecretProjection {
-                name: source.secret_name.clone().unwrap_or_default(),
-                items: source.items.clone(),
-                optional: source.optional,
-            };
-            (
-                source.default_mode,
-                source.default_user,
-                vec![VolumeProjection { secret: Some(secret), ..Default::default() }],
-            )
+            let name = source.secret_name.clone().unwrap_or_default();
+            projection.secret = Some(SecretProjection { name, items: source.items.clone(), optional: source.optional });
+            (source.default_mode, source.default_user, vec![projection])
         } else if let Some(source) = &volume.downward_api {
-            let downward_api = DownwardAPIProjection { items: source.items.clone() };
-            (
-                source.default_mode,
-                source.default_user,
-                vec![VolumeProjection { downward_api: Some(downward_api), ..Default::default() }],
-            )
+            projection.downward_api = Some(DownwardAPIProjection { items: source.items.clone() });
+            (source.default_mode, source.default_user, vec![projection])
         } else {
             let source = volume.projected.as_ref()?;
             (source.default_mode, source.default_user, source.sources.clone().unwrap_or_default())
