@@ -61,9 +61,6 @@ enum Mode {
 impl Apply {
     /// Applies the objects in order. A failure does not stop the remaining ones.
     pub(crate) async fn run(self) -> Result<(), Failure> {
-        if self.files.is_empty() {
-            return Err(Failure::other("must specify -f: a file, a directory, or - for standard input"));
-        }
         let (objects, warnings) = self.files.checked()?;
         let agent = self.connection.agent().with_known_warnings(warnings);
         let resources = Resources::discover(&agent).await?;

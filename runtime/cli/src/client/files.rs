@@ -58,10 +58,13 @@ impl Files {
         self.read(false).map(|(objects, _)| objects)
     }
 
-    /// Returns the objects in the files if they pass client-side validation.
+    /// Returns the objects in the files if they pass client-side validation. Fails if no file was given.
     ///
     /// Prints all problems. The warnings are also returned, formatted as the server would send them.
     pub(crate) fn checked(&self) -> Result<(Vec<ManifestObject>, Vec<String>), Failure> {
+        if self.is_empty() {
+            return Err(Failure::other("must specify -f: a file, a directory, or - for standard input"));
+        }
         self.read(true)
     }
 
