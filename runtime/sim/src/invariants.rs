@@ -22,6 +22,7 @@ use crate::broken::{Violation, rule};
 use crate::scenario::Subject;
 
 /// Tracks the expected state of the node and checks the invariants.
+#[derive(Default)]
 pub(crate) struct InvariantChecker {
     pods: Vec<PodModel>,
     by_uid: HashMap<PodUid, usize>,
@@ -42,16 +43,7 @@ impl InvariantChecker {
     pub(crate) fn new(subjects: &[Subject]) -> Self {
         let pods: Vec<_> = subjects.iter().map(PodModel::new).collect();
         let by_uid = pods.iter().enumerate().map(|(n, pod)| (pod.uid.clone(), n)).collect();
-        Self {
-            pods,
-            by_uid,
-            allocatable: None,
-            used: ResourceList::new(),
-            shutting_down: false,
-            suspending: false,
-            pressures: BTreeSet::new(),
-            accepted: 0,
-        }
+        Self { pods, by_uid, ..Self::default() }
     }
 
     /// Records an input before the core receives it.

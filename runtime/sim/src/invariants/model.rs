@@ -90,16 +90,17 @@ pub(super) enum Sandbox {
 }
 
 /// Role of a container in its pod.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Role {
     Init,
     Sidecar,
+    #[default]
     App,
     Ephemeral,
 }
 
 /// Observed state of a container.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct ContainerModel {
     pub(super) name: Arc<str>,
     pub(super) role: Role,
@@ -441,27 +442,8 @@ impl ContainerModel {
             has_startup: container.startup_probe.is_some(),
             post_start: container.post_start,
             failure_thresholds: thresholds,
-            failures: [0; 3],
             restarts_for: restarts_for.map(|(resource, _)| resource.clone()).collect(),
-            resources: None,
-            pending_resize: None,
-            alive: None,
-            started: false,
-            started_at: None,
-            stopping: false,
-            signalled: None,
-            killed: false,
-            has_stop_cause: false,
-            pulling: None,
-            pulled: None,
-            last_attempt: None,
-            ended: None,
-            may_rerun: false,
-            ever_started: false,
-            lost: false,
-            restarts: 0,
-            open_probes: [None; 3],
-            hooks: [HookState::Not; 2],
+            ..Self::default()
         }
     }
 
