@@ -71,10 +71,10 @@ struct ErrorLabels {
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct ContainerLabels {
-    container: String,
-    pod: String,
-    namespace: String,
+pub(super) struct ContainerLabels {
+    pub(super) container: String,
+    pub(super) pod: String,
+    pub(super) namespace: String,
 }
 
 /// Labels of the probe duration, which upstream reports without the pod's UID.

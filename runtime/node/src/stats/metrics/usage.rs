@@ -9,18 +9,12 @@ use prometheus_client::metrics::TypedMetric;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
+use super::pods::ContainerLabels;
 use crate::stats::usage::{ContainerUsage, PodResourceUsage, UsageSample, UsageSampler};
 
 /// The collector that exports the latest usage sample.
 #[derive(Debug)]
 pub(super) struct UsageCollector(pub(super) UsageSampler);
-
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct ContainerLabels {
-    container: String,
-    pod: String,
-    namespace: String,
-}
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct PodLabels {
