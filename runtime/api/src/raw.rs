@@ -9,6 +9,7 @@ use serde_json::Value as Json;
 use crate::decode::typed_leniently;
 use crate::json;
 use crate::problem::Problem;
+use crate::scalar::replace_invalid_bytes;
 use crate::schema::{KINDS, Runner};
 use crate::strict::{self, Finding, FindingKind, Findings, NOT_SUPPORTED};
 use crate::text::decode_text;
@@ -72,7 +73,7 @@ fn body_problem(message: String) -> Problem {
 /// Reason why [`parse_json`] rejected its input. A retry cannot help.
 #[derive(Debug, thiserror::Error)]
 pub enum JsonError {
-    /// The input is not UTF-8.
+    /// The input is not UTF-8. [`parse_json`] no longer returns this.
     #[error(transparent)]
     Encoding(#[from] std::str::Utf8Error),
     /// The input is not a single JSON value.
@@ -83,9 +84,9 @@ pub enum JsonError {
     TooLarge,
 }
 
-/// Parses one JSON value without a schema.
+/// Parses one JSON value without a schema. As in Go, each byte of a string that is not UTF-8 becomes U+FFFD.
 pub fn parse_json(bytes: &[u8]) -> Result<RawObject, JsonError> {
-    let text = std::str::from_utf8(bytes)?;
+    let text = &*replace_invalid_bytes(bytes);
     if let Some([(_, node)]) = json::documents(text).as_deref() {
         return Ok(RawObject::from_node(node));
     }
@@ -196,6 +197,7 @@ mod tests {
         let deep = "[".repeat(MAX_DEPTH + 2) + &"]".repeat(MAX_DEPTH + 2);
         assert!(parse_json(deep.as_bytes()).is_err());
         assert!(parse_json(&[0xff, 0xfe]).is_err());
+        assert_eq!(parse_json(b"\"\xe2\x82\"").expect("it is JSON").value, "\u{fffd}\u{fffd}");
     }
 
     #[test]

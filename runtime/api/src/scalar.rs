@@ -1,5 +1,7 @@
 //! Resolution of YAML scalars, in kubectl's dialect (YAML 1.1 plus the `0o` octals of YAML 1.2).
 
+use std::borrow::Cow;
+
 use base64::Engine as _;
 use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
 
@@ -7,6 +9,10 @@ use crate::tree::Value;
 
 /// The prefix of the standard tags, which `!!` abbreviates.
 pub(crate) const CORE_TAG: &str = "tag:yaml.org,2002:";
+
+/// Go's standard base64 encoding, except that Go also skips line breaks.
+pub(crate) const GO_BASE64: GeneralPurpose =
+    GeneralPurpose::new(&base64::alphabet::STANDARD, GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true));
 
 /// The rules by which scalars get their types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,18 +52,24 @@ pub(crate) fn resolve(text: &str, is_plain: bool, tag: Option<&str>, dialect: Di
 
 /// Decodes `!!binary`. Like Go's JSON encoder, it replaces each byte that is not UTF-8.
 fn binary(text: &str) -> Result<Value, String> {
-    const BASE64: GeneralPurpose = GeneralPurpose::new(
-        &base64::alphabet::STANDARD,
-        GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true),
-    );
     let digits: Vec<u8> = text.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
-    let bytes = BASE64.decode(digits).map_err(|_| "the !!binary value is not base64; correct it or remove the tag")?;
+    let bytes =
+        GO_BASE64.decode(digits).map_err(|_| "the !!binary value is not base64; correct it or remove the tag")?;
+    Ok(Value::Str(replace_invalid_bytes(&bytes).into_owned()))
+}
+
+/// Decodes UTF-8 as Go's JSON packages do, which replace each invalid byte with U+FFFD.
+pub(crate) fn replace_invalid_bytes(bytes: &[u8]) -> Cow<'_, str> {
+    if let Ok(text) = str::from_utf8(bytes) {
+        return text.into();
+    }
+
     let mut decoded = String::new();
     for chunk in bytes.utf8_chunks() {
         decoded.push_str(chunk.valid());
         decoded.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
     }
-    Ok(Value::Str(decoded))
+    decoded.into()
 }
 
 /// Converts a scalar to a key. As in kubectl, `on` becomes `true`, and a float is formatted with single precision.

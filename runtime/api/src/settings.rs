@@ -114,8 +114,12 @@ impl Settings {
     /// Deserializes the content. An empty file yields the default value.
     pub fn decode<T: DeserializeOwned + Default>(&self) -> Result<T, SettingsError> {
         let Some(node) = &self.node else { return Ok(T::default()) };
-        from_json_loosely(&self.json, self.dialect)
-            .map_err(|error| SettingsError::Field { line: node.line_of(&error.path), error })
+        from_json_loosely(&self.json, self.dialect).map_err(|mut error| {
+            if error.path.contains('\u{a0}') || error.message.contains('\u{a0}') || error.message.contains("\\u{a0}") {
+                error.message += "; replace the no-break space (U+00A0) with a space";
+            }
+            SettingsError::Field { line: node.line_of(&error.path), error }
+        })
     }
 }
 
@@ -149,6 +153,14 @@ mod tests {
         ] {
             let error = parse_settings::<Sample>(text).expect_err(text).to_string();
             assert!(error.starts_with(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn no_break_space_is_named() {
+        for text in ["cpu:\u{a0}a", "cpu: a\n\u{a0}\u{a0}ports: []", "ports:\n- 1\u{a0}"] {
+            let error = parse_settings::<Sample>(text).expect_err(text).to_string();
+            assert!(error.contains("no-break space"), "{error}");
         }
     }
 }

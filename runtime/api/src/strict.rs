@@ -163,7 +163,10 @@ impl Walk<'_> {
             }
             (Type::Any, _) => node.to_json(),
             (Type::Bool, Value::Bool(value)) => (*value).into(),
-            (Type::Str | Type::Time, Value::Str(text)) => text.as_str().into(),
+            (Type::Str | Type::Bytes | Type::Time, Value::Str(text)) => text.as_str().into(),
+            (Type::Bytes, Value::List(items)) if items.iter().all(|item| matches!(item.value, Value::Int(0..=255))) => {
+                node.to_json()
+            }
             (Type::Quantity, Value::Str(text)) => self.quantity(node, text, path),
             (Type::Quantity, Value::Int(value)) => value.to_string().into(),
             (Type::Quantity, Value::Float(value)) => value.to_string().into(),
@@ -266,7 +269,7 @@ fn zero(ty: &Type) -> Json {
     match ty {
         Type::Bool => false.into(),
         Type::Int32 | Type::Int64 | Type::IntOrString => 0.into(),
-        Type::Str | Type::Time => "".into(),
+        Type::Str | Type::Bytes | Type::Time => "".into(),
         Type::Quantity => "0".into(),
         Type::Any => Json::Null,
         Type::List(_) => Json::Array(Vec::new()),

@@ -6,9 +6,12 @@
 
 mod variant;
 
+use std::any::type_name;
 use std::cell::RefCell;
 use std::fmt::{self, Display};
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use k8s_openapi::ByteString;
 use serde::Deserialize;
 use serde::de::{self, DeserializeSeed, Deserializer, Expected, MapAccess, SeqAccess, Unexpected, Visitor};
 use serde_json::{Number, Value};
@@ -141,7 +144,30 @@ impl<'de> ValueDeserializer<'de, '_> {
 
     /// Returns whether the value is null and may stand for an empty list or map.
     fn is_loose_null(&self) -> bool {
-        self.json.is_null() && self.context.borrow().is_loose
+        self.is_zero() || (self.json.is_null() && self.context.borrow().is_loose)
+    }
+
+    /// Returns whether the value is a null in a Kubernetes object, which Go decodes as the zero value of its type.
+    #[inline(never)]
+    fn is_zero(&self) -> bool {
+        self.json.is_null() && !matches!(self.path, ValuePath::Object) && !self.context.borrow().is_loose
+    }
+
+    /// Returns the canonical base64 of a value that Go decodes as bytes: base64 with line breaks, or a list of numbers.
+    #[inline(never)]
+    fn base64(&self) -> Option<String> {
+        let bytes: Vec<u8> = match self.json {
+            Value::String(text) => scalar::GO_BASE64.decode(text.replace(['\r', '\n'], "")).ok()?,
+            Value::Array(items) => items.iter().map(|item| item.as_u64()?.try_into().ok()).collect::<Option<_>>()?,
+            _ => return None,
+        };
+        Some(BASE64_STANDARD.encode(bytes))
+    }
+
+    /// Returns the text of a quantity. As in Go, it may be null or have surrounding whitespace.
+    #[inline(never)]
+    fn quantity(&self) -> Option<&'de str> {
+        if self.is_zero() { Some("0") } else { self.json.as_str().map(str::trim) }
     }
 
     #[inline(never)]
@@ -230,10 +256,25 @@ impl<'de> Deserializer<'de> for &ValueDeserializer<'de, '_> {
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ErrorMessage> {
+        // The visitor of `ByteString` decodes strictly, and its type is the only sign that the value is bytes.
+        if type_name::<V::Value>() == type_name::<ByteString>()
+            && let Some(text) = self.base64()
+        {
+            return visitor.visit_str(&text);
+        }
         match self.json {
             Value::String(text) => visitor.visit_borrowed_str(text),
+            _ if self.is_zero() => visitor.visit_borrowed_str(""),
             _ => self.deserialize_any(visitor),
         }
+    }
+
+    fn deserialize_i32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ErrorMessage> {
+        self.deserialize_i64(visitor)
+    }
+
+    fn deserialize_i64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ErrorMessage> {
+        if self.is_zero() { visitor.visit_i64(0) } else { self.deserialize_any(visitor) }
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ErrorMessage> {
@@ -265,9 +306,14 @@ impl<'de> Deserializer<'de> for &ValueDeserializer<'de, '_> {
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(
         self,
-        _: &'static str,
+        name: &'static str,
         visitor: V,
     ) -> Result<V::Value, ErrorMessage> {
+        if name == "Quantity"
+            && let Some(text) = self.quantity()
+        {
+            return visitor.visit_str(text);
+        }
         visitor.visit_newtype_struct(self)
     }
 
@@ -287,7 +333,7 @@ impl<'de> Deserializer<'de> for &ValueDeserializer<'de, '_> {
     }
 
     serde::forward_to_deserialize_any! {
-        i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char bytes byte_buf unit unit_struct tuple tuple_struct
+        i8 i16 i128 u8 u16 u32 u64 u128 f32 f64 char bytes byte_buf unit unit_struct tuple tuple_struct
         identifier
     }
 }
@@ -451,5 +497,31 @@ mod tests {
         let (_, mut unknown) = from_json_and_unknown::<Pod>(&json).expect("a pod");
         unknown.sort();
         assert_eq!(unknown, ["extra", "spec.containers[0].imag", "spec.nod"]);
+    }
+
+    #[test]
+    fn null_is_the_zero_value() {
+        let pod = |text: Value, number: Value, object: Value, quantity: Value| {
+            from_json::<Pod>(&json!({
+                "metadata": {"annotations": {"a": text}, "finalizers": [text]},
+                "spec": {"overhead": {"cpu": quantity}, "tolerations": [object],
+                    "securityContext": {"supplementalGroups": [number]}},
+            }))
+        };
+        let zeros = pod(json!(""), json!(0), json!({}), json!(" 0 ")).expect("a pod");
+        assert_eq!(pod(Value::Null, Value::Null, Value::Null, Value::Null), Ok(zeros));
+        assert!(from_json::<Pod>(&Value::Null).is_err());
+    }
+
+    #[test]
+    fn bytes_are_decoded_as_in_go() {
+        let decode =
+            |value: &Value| Some(from_json::<Secret>(&json!({"data": {"k": value}})).ok()?.data?["k"].0.clone());
+        for value in [json!("aG\r\nk=\n"), json!("aGl="), json!([104, 105])] {
+            assert_eq!(decode(&value), Some(b"hi".into()), "{value}");
+        }
+        for value in [json!("aGk"), json!("aG k="), json!("a-k="), json!([256])] {
+            assert_eq!(decode(&value), None, "{value}");
+        }
     }
 }

@@ -5,8 +5,9 @@
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
 
+use husk_api::internal::go_json::{self, Shape};
 use husk_engine::ImageConfig;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
 use crate::error::StoreError;
@@ -37,6 +38,36 @@ pub(crate) const REF_NAME: &str = "org.opencontainers.image.ref.name";
 pub(crate) const CONTAINERD_NAME: &str = "io.containerd.image.name";
 /// Annotation that holds the file name of a layer.
 pub(crate) const TITLE: &str = "org.opencontainers.image.title";
+
+const TEXTS: Shape = Shape::Items(&Shape::Text);
+const DESCRIPTOR: Shape = Shape::Struct(&[
+    ("mediaType", Shape::Text),
+    ("artifactType", Shape::Text),
+    ("digest", Shape::Text),
+    ("size", Shape::Other),
+    ("annotations", TEXTS),
+    ("platform", Shape::Struct(&[("architecture", Shape::Text), ("os", Shape::Text)])),
+]);
+/// The fields of an index and of a manifest.
+pub(crate) const DOCUMENT: Shape = Shape::Struct(&[
+    ("schemaVersion", Shape::Other),
+    ("mediaType", Shape::Text),
+    ("artifactType", Shape::Text),
+    ("annotations", TEXTS),
+    ("manifests", Shape::Items(&DESCRIPTOR)),
+    ("config", DESCRIPTOR),
+    ("layers", Shape::Items(&DESCRIPTOR)),
+]);
+const EXECUTION: Shape = Shape::Struct(&[
+    ("Entrypoint", TEXTS),
+    ("Cmd", TEXTS),
+    ("Env", TEXTS),
+    ("WorkingDir", Shape::Text),
+    ("User", Shape::Text),
+    ("StopSignal", Shape::Text),
+]);
+/// The fields of an image's config.
+pub(crate) const IMAGE_CONFIG: Shape = Shape::Struct(&[("config", EXECUTION)]);
 
 /// An OCI content descriptor, which references a blob.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -72,7 +103,7 @@ pub(crate) struct Index {
     pub(crate) schema_version: u32,
     #[serde(default)]
     pub(crate) media_type: String,
-    #[serde(default, deserialize_with = "nullable")]
+    #[serde(default)]
     pub(crate) manifests: Vec<Descriptor>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) annotations: BTreeMap<String, String>,
@@ -88,7 +119,7 @@ pub(crate) struct Manifest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) artifact_type: Option<String>,
     pub(crate) config: Descriptor,
-    #[serde(default, deserialize_with = "nullable")]
+    #[serde(default)]
     pub(crate) layers: Vec<Descriptor>,
 }
 
@@ -112,11 +143,6 @@ struct Execution {
     working_dir: Option<String>,
     #[serde(default)]
     user: Option<String>,
-}
-
-/// Deserializes a list that may be `null`, which is how Go writes an empty one.
-fn nullable<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Descriptor>, D::Error> {
-    Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
 impl Descriptor {
@@ -158,7 +184,7 @@ impl Descriptor {
 
 impl Index {
     pub(crate) fn parse(path: &Path, bytes: &[u8]) -> Result<Self, StoreError> {
-        serde_json::from_slice(bytes)
+        go_json::from_slice(bytes, DOCUMENT)
             .map_err(|error| StoreError::refused(path, format!("invalid OCI index: {}", json_error(&error))))
     }
 
@@ -184,7 +210,7 @@ impl Index {
 
 impl Manifest {
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
-        let manifest: Self = serde_json::from_slice(bytes)
+        let manifest: Self = go_json::from_slice(bytes, DOCUMENT)
             .map_err(|error| format!("invalid OCI image manifest: {}", json_error(&error)))?;
         // Files of unknown types are accepted only next to a module. Without one, this is another kind of artifact.
         let has_module = manifest.layers.iter().any(Descriptor::is_module);
@@ -255,7 +281,7 @@ impl Manifest {
         if config.is_empty() || !self.has_known_config() {
             return Ok(Config::default());
         }
-        serde_json::from_slice(config)
+        go_json::from_slice(config, IMAGE_CONFIG)
             .map_err(|error| format!("invalid OCI image configuration: {}", json_error(&error)))
     }
 

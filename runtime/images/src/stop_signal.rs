@@ -1,15 +1,16 @@
 //! The `StopSignal` of an image configuration, for which `ImageConfig` has no field.
 
+use husk_api::internal::go_json;
 use serde_json::Value;
 
-use crate::oci::Manifest;
+use crate::oci::{IMAGE_CONFIG, Manifest};
 
 /// Returns the stop signal in a configuration blob, if it has one and its media type is known.
 pub(crate) fn parse(manifest: &Manifest, config: &[u8]) -> Option<String> {
     if !manifest.has_known_config() {
         return None;
     }
-    let config: Value = serde_json::from_slice(config).ok()?;
+    let config: Value = go_json::from_slice(config, IMAGE_CONFIG).ok()?;
     config["config"]["StopSignal"].as_str().filter(|signal| !signal.is_empty()).map(String::from)
 }
 

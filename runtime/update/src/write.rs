@@ -9,6 +9,7 @@ use ed25519_dalek::pkcs8::DecodePrivateKey as _;
 use flate2::Compression;
 use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
+use husk_util::internal::pem;
 
 use crate::delta::{self, Patched};
 use crate::header::{Base, Blob, Manifest};
@@ -112,10 +113,9 @@ fn read_base(path: &Path, release: &Release) -> Result<(Release, Vec<u8>), Error
 }
 
 fn read_key(path: &Path) -> Result<SigningKey, Error> {
-    let text = fs::read_to_string(path).map_err(Error::io(path.display()))?;
-    // The strict parser rejects the blank lines and spaces that pasting adds.
-    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).filter(|line| !line.is_empty());
-    SigningKey::from_pkcs8_pem(&lines.flat_map(|line| [line, "\n"]).collect::<String>()).map_err(|error| {
+    let blocks = pem::blocks(&fs::read(path).map_err(Error::io(path.display()))?);
+    let key = blocks.iter().find(|block| block.label() == "PRIVATE KEY").map(pem::Block::to_string);
+    SigningKey::from_pkcs8_pem(&key.unwrap_or_default()).map_err(|error| {
         let path = path.display();
         Error::Invalid(format!("{path}: not an unencrypted Ed25519 private key ({error}); use `husk bundle keygen`"))
     })

@@ -1,7 +1,9 @@
 //! Utilities that Husk's crates share. This crate has no public API.
 
 mod limited;
+#[cfg(feature = "tasks")]
 mod progress;
+mod saved;
 mod spare;
 
 /// Items for Husk's other crates. They may change in any release.
@@ -13,7 +15,11 @@ pub mod internal {
     }
 
     pub use crate::limited::{check_size, read_file_limited, read_limited};
+    #[cfg(feature = "tasks")]
     pub use crate::progress::blocking::run_blocking;
+    #[cfg(feature = "tasks")]
     pub use crate::progress::supervisor::{LoopStatus, STALL_TIMEOUT, Supervisor};
+    #[cfg(feature = "tasks")]
     pub use crate::progress::{RestartableLoop, idle, inherit, monitor, progress, supervise};
+    pub use crate::saved::{pem, text};
 }

@@ -1,4 +1,5 @@
 //! Items for Husk's other crates. They are not covered by the compatibility promise.
 
 pub mod deep_json;
+pub mod go_json;
 pub mod placeholder;

@@ -8,7 +8,7 @@ pub(super) static CONFIG_MAP: Object = object(
     "ConfigMap",
     &[
         field("apiVersion", Str),
-        field("binaryData", Map(&Str)),
+        field("binaryData", Map(&Bytes)),
         field("data", Map(&Str)),
         field("immutable", Bool),
         field("kind", Str),
@@ -19,7 +19,7 @@ pub(super) static SECRET: Object = object(
     "Secret",
     &[
         field("apiVersion", Str),
-        field("data", Map(&Str)),
+        field("data", Map(&Bytes)),
         field("immutable", Bool),
         field("kind", Str),
         field("metadata", Object(&OBJECT_META)),

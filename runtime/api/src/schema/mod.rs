@@ -120,6 +120,8 @@ pub(crate) enum Type {
     Quantity,
     /// A number or a string, as in a port.
     IntOrString,
+    /// Bytes in base64. As in Go, a list of numbers is accepted too.
+    Bytes,
     /// An RFC 3339 time.
     Time,
     /// Any value.
@@ -139,7 +141,7 @@ impl Type {
             Self::Bool => "true or false",
             Self::Int32 => "an integer that fits in 32 bits",
             Self::Int64 => "an integer",
-            Self::Str => "a string",
+            Self::Str | Self::Bytes => "a string",
             Self::Quantity => "a quantity",
             Self::IntOrString => "an integer or a string",
             Self::Time => "an RFC 3339 time",
@@ -169,7 +171,7 @@ impl Type {
             Self::Object(object) => object.name.into(),
             Self::Bool => "boolean".into(),
             Self::Int32 | Self::Int64 => "integer".into(),
-            Self::Str => "string".into(),
+            Self::Str | Self::Bytes => "string".into(),
             Self::Quantity => "quantity".into(),
             Self::IntOrString => "integer or string".into(),
             Self::Time => "time".into(),

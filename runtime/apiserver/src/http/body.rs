@@ -84,7 +84,10 @@ impl Body {
 
     /// Decodes the body as YAML, which includes JSON.
     pub(crate) fn yaml(&self) -> Result<RawObject, ApiError> {
-        if let Ok(read) = husk_api::parse_json(&self.bytes) {
+        // Unlike JSON, YAML must not have invalid bytes.
+        if str::from_utf8(&self.bytes).is_ok()
+            && let Ok(read) = husk_api::parse_json(&self.bytes)
+        {
             return Ok(read);
         }
         husk_api::json_of_yaml_bytes(&self.bytes)

@@ -206,7 +206,7 @@ async fn select_platform(
             return Ok((Resolved { digest, text, indexes }, annotations));
         }
         indexes.push(digest);
-        let index: Index = serde_json::from_slice(&text)
+        let index: Index = husk_api::internal::go_json::from_slice(&text, crate::oci::DOCUMENT)
             .map_err(|error| registry.refused(format!("invalid OCI index: {}", json_error(&error))))?;
         let chosen = index.choose().map_err(|detail| registry.refused(detail))?.digest;
         annotations.extend(index.annotations);
@@ -225,7 +225,7 @@ fn is_index(text: &[u8]) -> bool {
         #[serde(default)]
         manifests: Option<Value>,
     }
-    serde_json::from_slice(text).is_ok_and(|document: Document| {
+    husk_api::internal::go_json::from_slice(text, crate::oci::DOCUMENT).is_ok_and(|document: Document| {
         Descriptor::new(&document.media_type, Digest::of(text), 0).is_index()
             || document.media_type.is_empty() && document.manifests.is_some()
     })

@@ -8,7 +8,9 @@ use std::fmt;
 use std::path::Path;
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD_NO_PAD;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
+use husk_api::internal::go_json::{self, Shape};
+use husk_util::internal::text;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use serde::{Deserialize, Serialize};
@@ -25,6 +27,11 @@ const DEFAULT_DOMAIN: &str = "docker.io";
 /// Supported Secret types, each with its data key and whether the entries are nested under `auths`.
 const SECRETS: [(&str, &str, bool); 2] =
     [("kubernetes.io/dockerconfigjson", ".dockerconfigjson", true), ("kubernetes.io/dockercfg", ".dockercfg", false)];
+
+const ENTRY: Shape = Shape::Struct(&[("username", Shape::Text), ("password", Shape::Text), ("auth", Shape::Text)]);
+const AUTHS: Shape = Shape::Items(&ENTRY);
+const DOCKER_CONFIG: Shape =
+    Shape::Struct(&[("auths", AUTHS), ("credsStore", Shape::Text), ("credHelpers", Shape::Items(&Shape::Text))]);
 
 /// A set of registry credentials.
 #[derive(Clone, Debug, Default)]
@@ -95,9 +102,13 @@ impl Keyring {
 
     /// Parses a Docker config into the pod's credentials (`ring` 0) or the node's (`ring` 1).
     fn add(&mut self, ring: usize, content: &[u8], has_auths: bool, from: &str) {
+        let content = match text::decode(content) {
+            Ok(content) => content,
+            Err(error) => return self.problems.push(format!("{from} {error}")),
+        };
         let parsed = match has_auths {
-            true => serde_json::from_slice::<DockerConfig>(content),
-            false => serde_json::from_slice(content).map(|auths| DockerConfig {
+            true => go_json::from_slice::<DockerConfig>(content.as_bytes(), DOCKER_CONFIG),
+            false => go_json::from_slice(content.as_bytes(), AUTHS).map(|auths| DockerConfig {
                 auths,
                 creds_store: None,
                 cred_helpers: BTreeMap::new(),
@@ -175,9 +186,12 @@ impl fmt::Debug for Login {
     }
 }
 
-/// Decodes base64 with or without padding.
+/// Decodes base64 with or without padding and line breaks.
 fn decoded(text: &str) -> Option<Vec<u8>> {
-    STANDARD_NO_PAD.decode(text.trim().trim_end_matches('=')).ok()
+    const BASE64: GeneralPurpose =
+        GeneralPurpose::new(&base64::alphabet::STANDARD, NO_PAD.with_decode_allow_trailing_bits(true));
+
+    BASE64.decode(text.split_whitespace().collect::<String>().trim_end_matches('=')).ok()
 }
 
 /// Strips the scheme and API version from a registry key: `https://registry.example.com/v1/team` →
@@ -354,6 +368,9 @@ mod tests {
             (r#"{"username": "u", "password": "p", "email": "e@x"}"#, Some(("u", "p"))),
             (r#"{"username": "other", "auth": "dXNlcjpwYXNz"}"#, Some(("user", "pass"))),
             (r#"{"auth": "", "username": "u"}"#, Some(("u", ""))),
+            (r#"{"Username": "u", "PASSWORD": "p", "auth": null}"#, Some(("u", "p"))),
+            (r#"{"Auth": "dXNlcjpw\r\nYXNz\n"}"#, Some(("user", "pass"))),
+            ("null", None),
             ("{}", None),
             (r#"{"identitytoken": "t"}"#, None),
         ] {
@@ -393,5 +410,19 @@ mod tests {
         ring.add_file(Path::new("/nowhere/config.json"));
         assert!(ring.problems()[0].starts_with("/nowhere/config.json: "), "{:?}", ring.problems());
         assert!(!format!("{:?}", self::ring(&["a.b"])).contains("\"p\""));
+    }
+
+    #[test]
+    fn config_saved_on_windows_is_read() {
+        let dir = tempfile::tempdir().expect("temp dir");
+        let file = dir.path().join("config.json");
+        let config = "\u{feff}{\"Auths\": {\"registry.io\": {\"auth\": \"YTpi\"}}, \"credHelpers\": null}\r\n";
+
+        for encoding in [text::Encoding::Utf8, text::Encoding::Utf16Le] {
+            std::fs::write(&file, encoding.encode(config)).expect("written");
+            let mut ring = Keyring::default();
+            ring.add_file(&file);
+            assert_eq!(users(&ring, "registry.io/image"), ["a"], "{:?}", ring.problems());
+        }
     }
 }

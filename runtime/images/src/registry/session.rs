@@ -10,6 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http_auth::ChallengeParser;
+use husk_api::internal::go_json::{self, Shape};
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue, LOCATION, WWW_AUTHENTICATE};
 use reqwest::{Method, Response, StatusCode, Url};
 use serde_json::Value;
@@ -168,7 +169,8 @@ impl<'a> Session<'a> {
             return Err(rejection.unavailable(self.transport).unwrap_or_else(|| self.denied(&explanation)));
         }
         let body = self.transport.body(&mut response, MAX_TOKEN_RESPONSE).await?;
-        let json: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let shape = Shape::Struct(&[("token", Shape::Text), ("access_token", Shape::Text)]);
+        let json: Value = go_json::from_slice(&body, shape).unwrap_or_default();
         let token = ["token", "access_token"].into_iter().filter_map(|key| json[key].as_str()).find(|t| !t.is_empty());
         token
             .and_then(|token| secret(&format!("Bearer {token}")))

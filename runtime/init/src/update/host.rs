@@ -123,8 +123,9 @@ impl Host for BoardHost {
 #[cfg(feature = "pull")]
 fn open_url(url: &str, offset: u64) -> io::Result<Source> {
     let ca_files = configuration().husk.network.ca_files;
-    let ca: Vec<String> = ca_files.iter().filter_map(|path| std::fs::read_to_string(path).ok()).collect();
-    let file = husk_images::HttpFile::open(url, offset, Some(&ca.join("\n")))?;
+    let ca: String =
+        ca_files.iter().flat_map(std::fs::read).map(|file| husk_util::internal::pem::normalize(&file)).collect();
+    let file = husk_images::HttpFile::open(url, offset, Some(&ca))?;
     Ok(Source { size: file.size(), reader: Box::new(file) })
 }
 

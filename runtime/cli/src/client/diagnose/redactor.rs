@@ -69,7 +69,9 @@ impl Redactor {
             Value::Object(fields) => {
                 fields.values().for_each(|field| self.add_strings(field));
                 // A Docker configuration has `user:password` in base64.
-                let login = value["auth"].as_str().and_then(|auth| BASE64_STANDARD.decode(auth).ok());
+                let auth = fields.iter().find(|(key, _)| key.eq_ignore_ascii_case("auth"));
+                let auth = auth.and_then(|(_, auth)| auth.as_str()).unwrap_or_default();
+                let login = BASE64_STANDARD_NO_PAD.decode(auth.replace(['=', '\r', '\n'], "")).ok();
                 if let Some((_, password)) = String::from_utf8_lossy(&login.unwrap_or_default()).split_once(':') {
                     self.insert(password);
                 }
