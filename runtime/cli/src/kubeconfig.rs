@@ -13,6 +13,8 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use clap::Args;
 use husk_api::duration::parse_signed;
 use husk_apiserver::{Credentials, ListedToken, TokenFile};
+use husk_util::internal::pem;
+use husk_util::internal::text::Encoding;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 use uuid::Uuid;
@@ -157,8 +159,8 @@ impl Kubeconfig {
             [Credentials::CERTIFICATE, Credentials::KEY, Credentials::TOKENS].map(|file| credentials.join(file));
         if !certificate.exists() && !key.exists() {
             let new = rcgen::generate_simple_self_signed([SERVER_NAME.to_owned()])?;
-            append(&key, &pem("PRIVATE KEY", &new.signing_key.serialize_der()))?;
-            append(&certificate, &pem("CERTIFICATE", new.cert.der()))?;
+            append(&key, pem::encode("PRIVATE KEY", &new.signing_key.serialize_der()))?;
+            append(&certificate, pem::encode("CERTIFICATE", new.cert.der()))?;
         }
         append(&tokens, "")?;
         // Report invalid credentials here, rather than later on an unattended node.
@@ -166,10 +168,16 @@ impl Kubeconfig {
         if let Some(user) = agent_user {
             ownership::give(credentials, user)?;
         }
-        let lacks_newline = fs::read(&tokens)?.last().is_some_and(|last| *last != b'\n');
-        let line = format!("{}{entry}\n", if lacks_newline { "\n" } else { "" });
+        let listed = fs::read(&tokens)?;
+        let encoding = Encoding::detect(&listed);
+        let lacks_newline = !listed.is_empty() && !listed.ends_with(&encoding.encode("\n"));
+        let line = encoding.encode(&format!("{}{entry}\n", if lacks_newline { "\n" } else { "" }));
         husk_util::internal::spare::update_existing(&tokens, || append(&tokens, &line))?;
-        let (authority, user) = (BASE64_STANDARD.encode(fs::read(&certificate)?), format!("{}@{host}", entry.user));
+
+        let blocks = pem::blocks(&fs::read(&certificate)?);
+        let chain = blocks.iter().filter(|block| block.label() == "CERTIFICATE").map(pem::Block::to_string);
+        let authority = BASE64_STANDARD.encode(chain.collect::<String>());
+        let user = format!("{}@{host}", entry.user);
         out(serde_json::to_string_pretty(&json!({
             "apiVersion": "v1", "kind": "Config", "current-context": host,
             "clusters": [{"name": host, "cluster": {"server": server, "tls-server-name": SERVER_NAME, "certificate-authority-data": authority}}],
@@ -192,12 +200,7 @@ fn print_tokens(tokens: &[ListedToken]) {
 }
 
 /// Appends to a file, creating it with access for the owner only.
-fn append(path: &Path, text: &str) -> Result<()> {
+fn append(path: &Path, content: impl AsRef<[u8]>) -> Result<()> {
     let file = File::options().create(true).append(true).mode(0o600).open(path);
-    file.and_then(|mut file| file.write_all(text.as_bytes())).with_context(|| path.display().to_string())
-}
-
-fn pem(label: &str, der: &[u8]) -> String {
-    let lines: String = der.chunks(48).map(|line| BASE64_STANDARD.encode(line) + "\n").collect();
-    format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
+    file.and_then(|mut file| file.write_all(content.as_ref())).with_context(|| path.display().to_string())
 }

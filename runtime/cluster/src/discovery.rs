@@ -4,17 +4,17 @@ use std::fmt;
 use std::path::Path;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
+use husk_util::internal::text::decode_pasted;
 use ring::hmac;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use crate::certificates::{digest, read_file};
+use crate::join_text::find_command;
 use crate::kubeconfig::{document, embedded_or_file, parse_authorities};
 use crate::{CertificateInfo, Client, Credentials, Error, Server};
 
 const CLUSTER_INFO: &str = "/api/v1/namespaces/kube-public/configmaps/cluster-info";
-const NEW_COMMAND: &str = "get a join command with `kubeadm token create --print-join-command`";
-/// The quotation marks of shells and of word processors.
-const QUOTES: [char; 6] = ['"', '\'', '“', '”', '‘', '’'];
+pub(crate) const NEW_COMMAND: &str = "get a join command with `kubeadm token create --print-join-command`";
 
 /// The means to request a node's first certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,11 +33,9 @@ impl Bootstrap {
 
     /// Parses either format. `path` names the source in errors, and locates the files that a kubeconfig refers to.
     pub fn parse(bytes: &[u8], path: &Path) -> Result<Self, Error> {
-        match command_arguments(&husk_api::decode_text(bytes).unwrap_or_default()) {
-            Some(words) => match JoinCommand::from_arguments(&words) {
-                Ok(command) => Ok(Self::Command(command)),
-                Err(error) => Err(Error::Invalid(format!("{}: {error}", path.display()))),
-            },
+        match find_command(&decode_pasted(bytes).unwrap_or_default()) {
+            Some(Ok(command)) => Ok(Self::Command(command)),
+            Some(Err(error)) => Err(Error::Invalid(format!("{}: {error}", path.display()))),
             None => Credentials::parse(bytes, path).map(Self::Kubeconfig),
         }
     }
@@ -100,8 +98,7 @@ impl JoinCommand {
         }
         let ca_hashes: Vec<_> =
             ca_hashes.iter().flat_map(|list| list.split(',')).map(str::to_ascii_lowercase).collect();
-        let is_hex = |hex: &str| hex.len() == 64 && hex.bytes().all(|byte| byte.is_ascii_hexdigit());
-        if !ca_hashes.iter().all(|hash| hash.strip_prefix("sha256:").is_some_and(is_hex)) {
+        if !ca_hashes.iter().all(|hash| is_ca_hash(hash)) {
             return invalid("--discovery-token-ca-cert-hash: expected sha256: and 64 hexadecimal digits");
         }
         if ca_hashes.is_empty() && !skip_ca_verification {
@@ -110,27 +107,8 @@ impl JoinCommand {
         Ok(Self { server, token: token.to_owned(), ca_hashes })
     }
 
-    fn from_arguments(words: &[&str]) -> Result<Self, Error> {
-        let (mut server, mut token, mut hashes, mut skip) = ("", "", Vec::new(), false);
-        let mut words =
-            words.iter().flat_map(|word| word.splitn(2, '=')).map(|word| word.trim_matches(QUOTES)).peekable();
-        while let Some(word) = words.next() {
-            match word {
-                "--token" => token = words.next().unwrap_or_default(),
-                "--discovery-token-ca-cert-hash" => hashes.push(words.next().unwrap_or_default().to_owned()),
-                "--discovery-token-unsafe-skip-ca-verification" => {
-                    skip = words.next_if(|value| ["true", "false"].contains(value)) != Some("false");
-                }
-                "--node-name" => return Err(Error::Invalid("--node-name: pass it to `husk agent` instead".into())),
-                _ if word.starts_with('-') => {
-                    return Err(Error::Invalid(format!("{word} is not supported; remove it")));
-                }
-                _ if server.is_empty() => server = word,
-                // The word is not repeated, because it may be a token.
-                _ => return Err(Error::Invalid(format!("the command has too many arguments; {NEW_COMMAND}"))),
-            }
-        }
-        Self::new(server, token, &hashes, skip)
+    pub(crate) fn is_for_same_cluster(&self, other: &Self) -> bool {
+        self.server == other.server && self.ca_hashes == other.ca_hashes
     }
 
     /// Fetches the cluster's CA, and verifies it with the token and the hashes. The token is not sent.
@@ -186,23 +164,11 @@ pub(crate) fn is_bootstrap_token(token: &str) -> bool {
     token.split_once('.').is_some_and(|(id, secret)| is_part(id, 6) && is_part(secret, 16))
 }
 
-/// Returns the arguments of the join command in `text`, or `None` if there is no command.
-///
-/// The words `kubeadm join` may be missing, or may follow other text, such as a prompt or kubeadm's warnings.
-fn command_arguments(text: &str) -> Option<Vec<&str>> {
-    let lines = text.trim_start_matches('\u{feff}').split(['\n', '\r', '\u{1a}']);
-    let words = lines.flat_map(|line| line.split_whitespace().take_while(|word| !word.starts_with('#')));
-    let mut words: Vec<_> = words.map(|word| word.trim_end_matches('\\')).filter(|word| !word.is_empty()).collect();
-    let is_command = |pair: &[&str]| pair[1] == "join" && (pair[0].ends_with("kubeadm") || pair[0].ends_with("husk"));
-    let is_flag = |word: &&str| word.starts_with("--token") || word.starts_with("--discovery-token");
-    let start = match words.windows(2).position(is_command) {
-        Some(at) => at + 2,
-        None if words.first() == Some(&"join") => 1,
-        // A credential plugin in a kubeconfig may have the same flags.
-        None if words.iter().any(is_flag) && !words.iter().any(|word| word.contains("clusters:")) => 0,
-        None => return None,
-    };
-    Some(words.split_off(start))
+/// Returns whether `hash` has the form `sha256:HEX`.
+pub(crate) fn is_ca_hash(hash: &str) -> bool {
+    hash.split_once(':').is_some_and(|(algorithm, hex)| {
+        algorithm.eq_ignore_ascii_case("sha256") && hex.len() == 64 && hex.bytes().all(|byte| byte.is_ascii_hexdigit())
+    })
 }
 
 /// Verifies a JSON Web Signature with detached content (RFC 7515, appendix F). The algorithm is always HS256.

@@ -4,6 +4,8 @@ use std::fmt;
 use std::path::Path;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use husk_util::internal::pem::normalize;
+use husk_util::internal::text::decode_pasted;
 use hyper::Uri;
 use serde_json::{Value, json};
 use tokio_rustls::rustls::RootCertStore;
@@ -119,7 +121,10 @@ impl Credentials {
                 _ => return Err("the user has only one of client-certificate and client-key; set both".into()),
             };
         credentials.token = match text(user, "tokenFile") {
-            Some(name) => Some(String::from_utf8_lossy(&named_file("tokenFile", name, dir)?).trim().to_owned()),
+            Some(name) => {
+                let token = decode_pasted(&named_file("tokenFile", name, dir)?);
+                Some(token.map_err(|error| format!("tokenFile: {name} {error}"))?.trim().to_owned())
+            }
             None => text(user, "token").map(|token| token.trim().to_owned()),
         };
         match &credentials.token {
@@ -203,7 +208,7 @@ pub(crate) fn document(bytes: &[u8]) -> Result<Value, String> {
 
 /// Parses a PEM bundle of CA certificates.
 pub(crate) fn parse_authorities(bundle: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    let all: Vec<_> = CertificateDer::pem_slice_iter(bundle).map_while(Result::ok).collect();
+    let all: Vec<_> = CertificateDer::pem_slice_iter(normalize(bundle).as_bytes()).map_while(Result::ok).collect();
     match RootCertStore::empty().add_parsable_certificates(all.iter().cloned()) {
         (0, _) => Err("certificate-authority: expected X.509 certificates in PEM".into()),
         _ => Ok(all),
@@ -241,7 +246,5 @@ pub(crate) fn embedded_or_file(object: &Value, field: &str, dir: &Path) -> Resul
 
 fn named_file(field: &str, name: &str, dir: &Path) -> Result<Vec<u8>, String> {
     let path = dir.join(name);
-    let bytes = read_file(&path).map_err(|error| format!("{field}: {}: {error}", path.display()))?;
-    let text = husk_api::decode_text(&bytes).map_err(|_| format!("{field}: {} is not a text file", path.display()))?;
-    Ok(text.trim_start_matches('\u{feff}').into())
+    read_file(&path).map_err(|error| format!("{field}: {}: {error}", path.display()))
 }

@@ -11,6 +11,7 @@ mod certificates;
 mod client;
 mod discovery;
 mod error;
+mod join_text;
 mod kubeconfig;
 mod kubelet_api;
 mod lease;

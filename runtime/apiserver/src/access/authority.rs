@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
-use base64::prelude::{BASE64_STANDARD, Engine as _};
+use husk_util::internal::pem;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
 };
@@ -51,7 +51,7 @@ impl Authority {
     pub fn save(&self, path: &Path) -> io::Result<()> {
         let new = path.with_extension("new");
         let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-        file.write_all((pem("PRIVATE KEY", self.key.serialized_der()) + &self.certificate).as_bytes())?;
+        file.write_all((pem::encode("PRIVATE KEY", self.key.serialized_der()) + &self.certificate).as_bytes())?;
         file.sync_all()?;
         fs::rename(new, path)?;
         path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())
@@ -67,7 +67,7 @@ impl Authority {
         let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id");
         Self {
             key,
-            certificate: pem("CERTIFICATE", certificate),
+            certificate: pem::encode("CERTIFICATE", certificate),
             token_key: hmac::Key::new(hmac::HMAC_SHA256, secret.as_ref()),
             boot: boot.map_or_else(|_| uuid::Uuid::new_v4().to_string(), |id| id.trim().to_owned()),
         }
@@ -112,9 +112,4 @@ fn authority_params() -> CertificateParams {
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     params
-}
-
-fn pem(label: &str, der: &[u8]) -> String {
-    let lines: String = der.chunks(48).map(|line| BASE64_STANDARD.encode(line) + "\n").collect();
-    format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
 }

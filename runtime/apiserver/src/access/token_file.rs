@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use husk_util::internal::text::{self, Encoding, Line};
 use jiff::Timestamp;
 
 use crate::access::user::{ADMIN, User};
@@ -52,8 +53,7 @@ impl ListedToken {
     }
 
     /// Parses a line. Returns `None` for a comment, and for a line with a restriction that is unknown or invalid.
-    fn parse(line: &[u8]) -> Option<Self> {
-        let line = String::from_utf8_lossy(line);
+    fn parse(line: &str) -> Option<Self> {
         let (first, user) = line.trim().split_once(char::is_whitespace).unwrap_or((line.trim(), ADMIN));
         // A restriction that follows a space would otherwise become part of an administrator's name.
         let mut words = user.split([' ', '\t', ',']);
@@ -78,7 +78,7 @@ impl ListedToken {
     /// separator.
     pub fn is_valid(&self) -> bool {
         let line = self.to_string();
-        !line.contains(char::is_control) && Self::parse(line.as_bytes()).as_ref() == Some(self)
+        !line.contains(char::is_control) && Self::parse(&line).as_ref() == Some(self)
     }
 
     /// Checks that the token is valid at a time. The error is the reason for rejecting it.
@@ -146,13 +146,32 @@ impl TokenFile {
         let mut last_read = self.last_read.lock().unwrap_or_else(PoisonError::into_inner);
         match bytes {
             Ok(bytes) => {
-                let tokens = lines(&bytes).filter_map(ListedToken::parse).collect();
+                let lines = text::lines(&bytes);
+                if last_read.as_ref().is_none_or(|snapshot| snapshot.revision != revision) {
+                    self.log_invalid_lines(&lines);
+                }
+                let tokens = lines.iter().filter_map(|line| ListedToken::parse(&line.text)).collect();
                 Ok(last_read.insert(Snapshot { revision, tokens }).tokens.clone())
             }
             Err(error) => {
                 let unchanged = last_read.as_ref().filter(|snapshot| snapshot.revision == revision);
                 unchanged.map(|snapshot| snapshot.tokens.clone()).ok_or(error)
             }
+        }
+    }
+
+    fn log_invalid_lines(&self, lines: &[Line]) {
+        let is_invalid = |text: &str| !text.is_empty() && !text.starts_with('#') && ListedToken::parse(text).is_none();
+        let mut numbers = (1_usize..).zip(lines).filter(|(_, line)| is_invalid(&line.text)).map(|(number, _)| number);
+
+        // The line is not quoted, because it may be a token instead of a digest.
+        if let Some(first) = numbers.next() {
+            tracing::warn!(
+                invalid_lines = 1 + numbers.count(),
+                "{}:{first}: the line is ignored, because it is not a SHA-256 digest followed by a user name; remove \
+                 it, and create a token with `husk kubeconfig`",
+                self.path.display()
+            );
         }
     }
 
@@ -166,20 +185,22 @@ impl TokenFile {
             .map_err(|error| self.named(&error))
     }
 
-    /// Replaces the first byte of each matching line by `#`. Unlike a rewrite, this needs no free space, cannot lose
+    /// Replaces the first character of each matching line by `#`. Unlike a rewrite, this needs no free space, cannot lose
     /// other lines in a power cut or a race, and keeps the file's owner.
     fn comment_out(&self, id_or_user: &str) -> io::Result<Vec<ListedToken>> {
         let mut file = File::options().read(true).write(true).open(&self.path)?;
-        let (mut bytes, mut revoked, mut offset) = (Vec::new(), Vec::new(), 0_u64);
+        let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
-        for line in lines(&bytes) {
-            if let Some(token) = ListedToken::parse(line)
+
+        let comment = Encoding::detect(&bytes).encode("#");
+        let mut revoked = Vec::new();
+        for line in text::lines(&bytes) {
+            if let Some(token) = ListedToken::parse(&line.text)
                 && (token.id() == id_or_user || token.user == id_or_user)
             {
-                file.write_all_at(b"#", offset)?;
+                file.write_all_at(&comment, line.offset as u64)?;
                 revoked.push(token);
             }
-            offset += line.len() as u64;
         }
         file.sync_data()?;
         Ok(revoked)
@@ -199,7 +220,7 @@ impl TokenFile {
         if !was_unreadable && let Err(error) = &tokens {
             tracing::warn!("{error}; its tokens are rejected until the agent's user can read it");
         }
-        tokens.ok()?.into_iter().find(|token| token.digest == digest)
+        tokens.ok()?.into_iter().find(|token| token.digest.eq_ignore_ascii_case(digest))
     }
 
     fn named(&self, error: &io::Error) -> io::Error {
@@ -223,17 +244,12 @@ impl TokenUse {
     }
 }
 
-/// Splits bytes into lines, each with its line break.
-fn lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
-    bytes.split_inclusive(|byte| *byte == b'\n')
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn parse(rest: &str) -> Option<ListedToken> {
-        ListedToken::parse(format!("{}{rest}", "a".repeat(DIGEST_LEN)).as_bytes())
+        ListedToken::parse(format!("{}{rest}", "a".repeat(DIGEST_LEN)).as_str())
     }
 
     #[test]
@@ -283,5 +299,22 @@ mod tests {
         assert!(file.find(&a).is_none() && file.find(&b).is_some() && file.find(&c).is_none());
         assert_eq!(file.revoke(&b[..ID_LEN]).expect("revoked").len(), 1);
         assert!(file.list().expect("read").is_empty());
+    }
+
+    #[test]
+    fn file_saved_on_windows_is_read_and_revoked() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("tokens");
+        let [a, b] = ["a", "b"].map(|digit| digit.repeat(DIGEST_LEN));
+
+        for encoding in [Encoding::Utf8, Encoding::Utf16Le, Encoding::Utf16Be] {
+            let content = format!("\u{feff}{a} ada\r\n{} bob\r\n", b.to_uppercase());
+            fs::write(&path, encoding.encode(&content)).expect("written");
+            let file = TokenFile::new(&path);
+            assert!(file.find(&a).is_some());
+
+            assert_eq!(file.revoke("ada").expect("revoked").len(), 1);
+            assert!(file.find(&a).is_none() && file.find(&b).is_some());
+        }
     }
 }

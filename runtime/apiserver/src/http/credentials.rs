@@ -66,6 +66,7 @@ impl Credentials {
             |file: &str, error: &dyn fmt::Display| io::Error::other(format!("{}: {error}", dir.join(file).display()));
         let read = |file: &str| {
             husk_util::internal::read_file_limited(&dir.join(file), MAX_PEM_BYTES)
+                .map(|bytes| husk_util::internal::pem::normalize(&bytes).into_bytes())
                 .map_err(|error| file_error(file, &error))
         };
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(Self::CERTIFICATE)?).collect();

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use base64::prelude::{BASE64_STANDARD, Engine as _};
+use husk_util::internal::pem::{encode as pem, normalize};
 use tokio_rustls::rustls::crypto::ring::sign::any_supported_type;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -27,10 +27,11 @@ impl Identity {
     /// Parses a chain and its key. Both may be the content of the same file.
     pub fn from_pem(certificates: &[u8], key: &[u8]) -> Result<Self, Error> {
         let invalid = |cause: &str| Error::Invalid(cause.to_owned());
-        let chain: Vec<_> = CertificateDer::pem_slice_iter(certificates).map_while(Result::ok).collect();
+        let [certificates, key] = [certificates, key].map(|file| normalize(file).into_bytes());
+        let chain: Vec<_> = CertificateDer::pem_slice_iter(&certificates).map_while(Result::ok).collect();
         let info = chain.first().and_then(|leaf| CertificateInfo::parse(leaf));
         let info = info.ok_or_else(|| invalid("the certificate is not valid X.509 in PEM"))?;
-        let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| invalid("the key is not an unencrypted PEM key"))?;
+        let key = PrivateKeyDer::from_pem_slice(&key).map_err(|_| invalid("the key is not an unencrypted PEM key"))?;
         let signer = any_supported_type(&key)
             .map_err(|_| invalid("the key's type is not supported; use P-256, P-384, Ed25519 or RSA-2048 to 4096"))?;
         if signer.public_key().is_some_and(|public| public.as_ref() != info.public_key.as_slice()) {
@@ -99,12 +100,6 @@ impl fmt::Debug for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "identity of {}", self.info().common_name)
     }
-}
-
-/// Encodes one PEM section.
-pub(crate) fn pem(label: &str, der: &[u8]) -> String {
-    let lines: String = der.chunks(48).map(|line| BASE64_STANDARD.encode(line) + "\n").collect();
-    format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
 }
 
 /// Returns the SHA-256 digest in hexadecimal.

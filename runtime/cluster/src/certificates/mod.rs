@@ -13,8 +13,9 @@ mod x509;
 
 pub(crate) use files::read_file;
 pub use files::write_atomically;
+pub(crate) use husk_util::internal::pem::encode as pem;
 pub use identity::Identity;
-pub(crate) use identity::{digest, pem};
+pub(crate) use identity::digest;
 pub use manager::{CertificateManager, Membership};
 pub use serving::maintain_serving_certificate;
 pub use state::{JoinConfig, JoinProgress};

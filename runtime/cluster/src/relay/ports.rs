@@ -36,10 +36,11 @@ impl PortTable {
             TryLockError::Error(error) => failed(dir, error),
         })?;
         let path = dir.join("ports");
-        let text = match fs::read_to_string(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+        let text = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             result => result.map_err(|error| failed(&path, error))?,
         };
+        let text = husk_util::internal::text::decode(&text).map_err(|error| format!("{} {error}", path.display()))?;
         let nodes = parse(&text).map_err(|problem| format!("{}:{problem}; correct the line", path.display()))?;
         Ok(Self { path, range, nodes, _lock: lock })
     }

@@ -104,9 +104,29 @@ fn join_command_is_read_as_editors_save_it() {
         format!("# plant 3\rkubeadm join {arguments}\r\u{1a}"),
         format!("W0101 warning: you can join later\n$ sudo -E /usr/bin/kubeadm join {arguments}"),
         format!("husk join --token “{TOKEN}”\\\n a:1 --discovery-token-ca-cert-hash={hash}"),
+        format!("kubeadm join {arguments}\r\nadmin@control:~$ "),
+        format!("kubeadm join {arguments} \n-bash-5.2$ exit\nConnection to control closed.\n"),
+        format!("kubeadm join {}", arguments.replace("--", "–")),
+        format!("kubeadm join {}", arguments.replace(" --", " `\r\n  --")),
+        format!("kubeadm join {}", arguments.replace(" --", " ^\r\n  --")),
+        format!("> kubeadm\u{a0}join {}", arguments.replace(" --", " \\\n> --")),
+        format!("Run `kubeadm join` as root:\n```sh\nkubeadm join {arguments}\n```\nThen wait."),
+        format!("# kubeadm join {arguments}\n# "),
+        format!("# kubeadm join b:2 --token x\nkubeadm join {arguments}"),
+        format!("kubeadm join {arguments} --control-plane\n\nOr a worker:\n\nkubeadm join {arguments}\n"),
+        format!("kubeadm join {}\nsudo kubeadm join {arguments}", arguments.replace(TOKEN, "zzzzzz.zzzzzzzzzzzzzzzz")),
+        format!("kubeadm join {arguments} --cri-socket unix:///run/crio.sock --v=5 && echo done"),
+        format!("{{\\rtf1{{\\fonttbl\\f0 Menlo;}}\n\\f0 kubeadm join {}}}", arguments.replace("--t", "\\'96t")),
     ] {
         assert_eq!(bootstrap(text.as_bytes()), Ok(read.clone()), "{text}");
     }
+    for width in 25..140 {
+        let line = format!("kubeadm join {arguments}");
+        let wrapped = line.as_bytes().chunks(width).collect::<Vec<_>>().join(&b'\n');
+        assert_eq!(bootstrap(&wrapped), Ok(read.clone()), "{width}");
+    }
+    let two_clusters = format!("kubeadm join {arguments}\nkubeadm join b{arguments}");
+    assert!(bootstrap(two_clusters.as_bytes()).is_err_and(|error| error.contains("different clusters")));
     assert!(read.trusts(&credentials(&node_kubeconfig(&authority, "a"))));
     assert!(!read.trusts(&credentials(&node_kubeconfig(&Authority::generate(), "a"))));
 }

@@ -314,11 +314,16 @@ fn load_tls_config(ca_files: &[PathBuf]) -> Result<Arc<ClientConfig>, String> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     for path in ca_files {
-        let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+        let text = std::fs::read(path).map(|bytes| husk_util::internal::pem::normalize(&bytes));
+        let read = text.map_err(|error| error.to_string()).and_then(|text| {
+            CertificateDer::pem_slice_iter(text.as_bytes())
+                .collect::<Result<Vec<_>, _>>()
+                .map_err(|error| error.to_string())
+        });
         let cause = match read.map(|certificates| roots.add_parsable_certificates(certificates)) {
             Ok((0, _)) => "it contains no certificate".to_owned(),
             Ok(_) => continue,
-            Err(error) => error.to_string(),
+            Err(error) => error,
         };
         return Err(format!("cannot use {} of husk.network.caFiles: {cause}; provide a PEM file", path.display()));
     }

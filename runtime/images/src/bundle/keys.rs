@@ -10,6 +10,7 @@ use ed25519_dalek::pkcs8::{
     DecodePrivateKey as _, DecodePublicKey as _, EncodePrivateKey as _, EncodePublicKey as _, KeypairBytes,
 };
 use ed25519_dalek::{SECRET_KEY_LENGTH, Signature, Signer as _, SigningKey, VerifyingKey};
+use husk_util::internal::pem::{self, Block};
 
 use super::error::BundleError;
 use crate::{Digest, files};
@@ -17,8 +18,9 @@ use crate::{Digest, files};
 /// Maximum size of a key file in bytes.
 const MAX_KEY_FILE: u64 = 16 << 10;
 
-const PUBLIC: &str = "-----BEGIN PUBLIC KEY-----";
-const PRIVATE: &str = "-----BEGIN PRIVATE KEY-----";
+const PUBLIC: &str = "PUBLIC KEY";
+const PRIVATE: &str = "PRIVATE KEY";
+const SEVERAL_KEYS: &str = "the file has several keys, but only one can be used here: remove the others";
 
 /// A public key for verifying signatures.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,21 +34,30 @@ pub struct PublicKey {
 pub struct PrivateKey(SigningKey);
 
 impl PublicKey {
-    /// Reads a PEM file.
+    /// Reads a file with one key.
     pub fn read(path: &Path) -> Result<Self, BundleError> {
-        let text = read(path)?;
-        Self::from_pem(&text).map_err(|detail| BundleError::Key { path: path.to_path_buf(), detail })
+        match Self::read_all(path)?.as_slice() {
+            [first, rest @ ..] if rest.iter().all(|key| key == first) => Ok(first.clone()),
+            _ => Err(BundleError::Key { path: path.to_path_buf(), detail: SEVERAL_KEYS.into() }),
+        }
     }
 
-    fn from_pem(text: &str) -> Result<Self, String> {
-        if text.contains(PRIVATE) {
+    /// Reads a file with one or more keys.
+    pub(super) fn read_all(path: &Path) -> Result<Vec<Self>, BundleError> {
+        Self::from_blocks(&read(path)?).map_err(|detail| BundleError::Key { path: path.to_path_buf(), detail })
+    }
+
+    fn from_blocks(blocks: &[Block]) -> Result<Vec<Self>, String> {
+        if with_label(blocks, PRIVATE).next().is_some() {
             return Err("this is a private key, which must not be stored on a node: use the matching public key".into());
         }
-        if !text.contains(PUBLIC) {
-            return Err(format!("not a public key: expected a PEM file that begins with {PUBLIC}"));
+        if with_label(blocks, PUBLIC).next().is_none() {
+            return Err(format!("not a public key: expected a PEM file that begins with -----BEGIN {PUBLIC}-----"));
         }
-        let key = VerifyingKey::from_public_key_pem(&trim_lines(text));
-        Self::new(key.map_err(|error| not_ed25519("public", &error))?)
+
+        let parse =
+            |pem: String| VerifyingKey::from_public_key_pem(&pem).map_err(|error| not_ed25519("public", &error));
+        with_label(blocks, PUBLIC).map(|pem| Self::new(parse(pem)?)).collect()
     }
 
     fn new(key: VerifyingKey) -> Result<Self, String> {
@@ -83,16 +94,22 @@ impl PrivateKey {
     /// Reads a PEM file (PKCS#8).
     pub fn read(path: &Path) -> Result<Self, BundleError> {
         let refused = |detail: String| BundleError::Key { path: path.to_path_buf(), detail };
-        let text = read(path)?;
-        if text.contains("ENCRYPTED") {
+        let blocks = read(path)?;
+        if blocks.iter().any(|block| block.label().contains("ENCRYPTED")) {
             return Err(refused(
                 "the key is encrypted: decrypt it first with `openssl pkey -in KEY -out PLAIN`".into(),
             ));
         }
-        if !text.contains(PRIVATE) {
-            return Err(refused(format!("not a private key: expected a PEM file that begins with {PRIVATE}")));
+
+        let mut keys = with_label(&blocks, PRIVATE);
+        let first = keys.next().ok_or_else(|| {
+            refused(format!("not a private key: expected a PEM file that begins with -----BEGIN {PRIVATE}-----"))
+        })?;
+        if keys.any(|other| other != first) {
+            return Err(refused(SEVERAL_KEYS.into()));
         }
-        let key = SigningKey::from_pkcs8_pem(&trim_lines(&text));
+
+        let key = SigningKey::from_pkcs8_pem(&first);
         key.map(Self).map_err(|error| refused(not_ed25519("private", &error)))
     }
 
@@ -140,16 +157,15 @@ fn write_new(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     written
 }
 
-fn read(path: &Path) -> Result<String, BundleError> {
+fn read(path: &Path) -> Result<Vec<Block>, BundleError> {
     let failed = |detail: String| BundleError::Key { path: path.to_path_buf(), detail };
     let bytes = files::read(path, MAX_KEY_FILE).map_err(|error| failed(error.to_string()))?;
-    String::from_utf8(bytes).map_err(|_| failed("not a PEM key: the file is not text".into()))
+    Ok(pem::blocks(&bytes))
 }
 
-/// Removes the blank lines and spaces that pasting adds to a PEM file, and that the strict parser rejects.
-fn trim_lines(text: &str) -> String {
-    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).filter(|line| !line.is_empty());
-    lines.flat_map(|line| [line, "\n"]).collect()
+/// Returns the PEM of each block that has this label.
+fn with_label(blocks: &[Block], label: &str) -> impl Iterator<Item = String> {
+    blocks.iter().filter(move |block| block.label() == label).map(Block::to_string)
 }
 
 fn not_ed25519(kind: &str, error: &impl std::fmt::Display) -> String {

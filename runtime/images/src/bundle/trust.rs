@@ -41,14 +41,14 @@ pub fn trusted_keys(configured: Option<&[PathBuf]>, data_dir: &Path) -> Vec<Path
 }
 
 impl Trust {
-    /// Reads keys from files, and from the `.pem` files in directories. An invalid file is returned as an error and
-    /// does not affect the other keys.
+    /// Reads keys from files, and from the `.pem` files in directories. An invalid file, or a key with another
+    /// extension, is returned as an error and does not affect the other keys.
     pub fn read(paths: &[PathBuf]) -> (Self, Vec<BundleError>) {
         let (mut trust, mut problems) = (Self::default(), Vec::new());
         for key_path in paths {
             match files_at(key_path) {
-                Ok(files) => files.iter().for_each(|file| match PublicKey::read(file) {
-                    Ok(key) => trust.add(key),
+                Ok(files) => files.iter().for_each(|file| match read_keys(file, key_path) {
+                    Ok(keys) => keys.into_iter().for_each(|key| trust.add(key)),
                     Err(problem) => problems.push(problem),
                 }),
                 // The default directory does not exist on a node without keys.
@@ -142,9 +142,22 @@ fn files_at(key_path: &Path) -> io::Result<Vec<PathBuf>> {
     }
     let entries = fs::read_dir(key_path)?.take(MAX_KEYS).collect::<io::Result<Vec<_>>>()?;
     let mut files: Vec<PathBuf> = entries.iter().map(fs::DirEntry::path).collect();
-    files.retain(|file| file.extension().is_some_and(|extension| extension == KEY_EXTENSION));
+    files.retain(|file| file.file_name().is_some_and(|name| !name.as_encoded_bytes().starts_with(b".")));
     files.sort();
     Ok(files)
+}
+
+/// Reads a file that is `key_path` or is in that directory.
+fn read_keys(file: &Path, key_path: &Path) -> Result<Vec<PublicKey>, BundleError> {
+    let keys = PublicKey::read_all(file);
+    if file == key_path || file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case(KEY_EXTENSION)) {
+        return keys;
+    }
+
+    // The file may have been renamed to revoke its key.
+    let detail =
+        format!("the key is not trusted, because the name does not end with .{KEY_EXTENSION}: rename or remove it");
+    keys.map_or(Ok(Vec::new()), |_| Err(BundleError::Key { path: file.to_owned(), detail }))
 }
 
 #[cfg(test)]
@@ -172,5 +185,26 @@ mod tests {
         assert_eq!(problems.len(), 2);
         let (none, problems) = Trust::read(&trusted_keys(None, &path("data")));
         assert!(none.is_empty() && problems.is_empty());
+    }
+
+    #[test]
+    fn saved_keys_are_trusted_or_reported() {
+        let dir = tempfile::tempdir().expect("temp dir");
+        let path = |name: &str| dir.path().join(name);
+        let [a, b, c] = ["a", "b", "c"].map(|name| {
+            let key = PrivateKey::generate().expect("random numbers");
+            key.write(&path(&format!("{name}.key")), &path(name)).expect("written");
+            fs::read_to_string(path(name)).expect("text")
+        });
+
+        fs::create_dir(path("keys")).expect("made");
+        let two = husk_util::internal::text::Encoding::Utf16Le.encode(&format!("\u{feff}{a}{b}sent from my phone"));
+        fs::write(path("keys/TWO.PEM"), two).expect("written");
+        fs::write(path("keys/c.pem.txt"), c).expect("written");
+
+        let (trust, problems) = Trust::read(&[path("keys")]);
+        assert_eq!((trust.keys.len(), problems.len()), (2, 1));
+        assert!(problems[0].to_string().contains("c.pem.txt: the key is not trusted"), "{problems:?}");
+        assert!(PublicKey::read(&path("keys/TWO.PEM")).is_err_and(|error| error.to_string().contains("several keys")));
     }
 }

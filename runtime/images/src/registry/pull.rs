@@ -83,8 +83,8 @@ impl Pull {
         let node = |message: String| PullFailure::new(PullErrorKind::Node, message);
         let ca = config.ca_file.as_ref().map(|path| {
             let wrong = |what: String| node(format!("caFile of registry {}: {}: {what}", config.host, path.display()));
-            let text = files::read(path, MAX_CA_FILE_BYTES).map_err(|error| wrong(error.to_string()))?;
-            let text = String::from_utf8(text).map_err(|_| wrong("no certificates in PEM".into()))?;
+            let bytes = files::read(path, MAX_CA_FILE_BYTES).map_err(|error| wrong(error.to_string()))?;
+            let text = husk_util::internal::pem::normalize(&bytes);
             let has_some = text.contains("-----BEGIN CERTIFICATE-----");
             if has_some { Ok(text) } else { Err(wrong("no certificates in PEM".into())) }
         });

@@ -137,9 +137,6 @@ impl TlsVolume for PodVolume {
     fn read(&self, file: &str) -> io::Result<String> {
         let sandbox = self.sandbox.upgrade().ok_or_else(|| io::Error::other("the pod has terminated"))?;
         let bytes = sandbox.volumes.read(&self.name, file)?;
-        let text = husk_api::decode_text(&bytes).map_err(|_| io::Error::other("it is not text"))?;
-
-        // PEM that was pasted into a manifest is often indented, and each part of a chain may have a byte order mark.
-        Ok(text.lines().flat_map(|line| [line.trim_start_matches('\u{feff}').trim(), "\n"]).collect())
+        Ok(husk_util::internal::pem::normalize(&bytes))
     }
 }
