@@ -72,6 +72,10 @@ fn to_node_event(event: &InboxEvent) -> NodeEvent {
             tracing::warn!("{message}");
             (EventKind::Warning, "BundleRefused", message)
         }
+        InboxEvent::Ignored(message) => {
+            tracing::warn!("ignoring {message}");
+            (EventKind::Warning, "FileIgnored", message.clone())
+        }
         InboxEvent::InvalidKey(error) => {
             tracing::warn!("ignoring an invalid key: {error}");
             (EventKind::Warning, "InvalidKey", error.to_string())

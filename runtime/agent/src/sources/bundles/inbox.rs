@@ -27,6 +27,9 @@ const MAX_ENTRIES: usize = 1000;
 const MAX_FILES_PER_BUNDLE: usize = 10_000;
 const MAX_DEPTH: usize = 4;
 
+/// Maximum number of ignored entries that one scan reports.
+const MAX_IGNORED: usize = 20;
+
 /// Configuration of the bundle inbox.
 #[derive(Clone, Debug)]
 pub struct BundlesConfig {
@@ -57,6 +60,8 @@ pub(crate) enum InboxEvent {
     Imported(PathBuf, Box<TakenBundle>),
     /// The bundle was rejected and nothing was changed.
     Rejected(BundleError),
+    /// An entry is not a bundle. The message has its path, the reason and the remedy.
+    Ignored(String),
     /// A trusted key file is invalid.
     InvalidKey(BundleError),
 }
@@ -204,12 +209,22 @@ impl Inbox {
             std::mem::replace(&mut self.reported_key_errors, problems.iter().map(BundleError::to_string).collect());
         let new = problems.into_iter().filter(|problem| !reported.contains(&problem.to_string()));
         let mut events: Vec<InboxEvent> = new.map(InboxEvent::InvalidKey).collect();
+
+        let (paths, others): (Vec<_>, Vec<_>) = paths.into_iter().partition(|path| is_archive(path) || is_layout(path));
+        events.extend(others.iter().take(MAX_IGNORED).map(|path| {
+            let reason = match path.is_dir() {
+                true => "subdirectories are not searched: move its bundles up one level",
+                false => "the name of a bundle must end with .tar: rename or remove the file",
+            };
+            InboxEvent::Ignored(format!("{}: {reason}", path.display()))
+        }));
+
         for path in paths {
             match self.import(&path, &trust) {
                 Ok(Some(imported)) => events.push(InboxEvent::Imported(path, Box::new(imported))),
                 Ok(None) => {}
                 // The same directory may also be used for plain images.
-                Err(BundleError::NoBundle { .. }) => tracing::debug!("{}: not a bundle", path.display()),
+                Err(error @ BundleError::NoBundle { .. }) => events.push(InboxEvent::Ignored(error.to_string())),
                 Err(error) => {
                     if let Some(seen) = self.seen.get_mut(&path) {
                         seen.retry = Retry::after(&error, &self.data_dir);
@@ -247,7 +262,7 @@ impl Inbox {
     }
 }
 
-/// Lists the bundle candidates: tar files and layout directories, or the directory itself if it is a layout.
+/// Lists the entries that are imported or reported, or the directory itself if it is a layout.
 fn list(dir: &Path) -> io::Result<Vec<(PathBuf, Fingerprint)>> {
     if is_layout(dir) {
         return Ok(stamp(dir).map(|stamp| (dir.to_path_buf(), stamp)).into_iter().collect());
@@ -255,10 +270,18 @@ fn list(dir: &Path) -> io::Result<Vec<(PathBuf, Fingerprint)>> {
     let entries = fs::read_dir(dir)?.take(MAX_ENTRIES).collect::<io::Result<Vec<_>>>()?;
     let is_candidate = |path: &PathBuf| {
         let is_hidden = path.file_name().is_none_or(|name| name.to_string_lossy().starts_with('.'));
-        !is_hidden && (path.extension().is_some_and(|extension| extension == "tar") || is_layout(path))
+        !is_hidden && (!path.is_dir() || is_layout(path) || is_archive(path) || has_archives(path))
     };
     let paths = entries.iter().map(fs::DirEntry::path).filter(is_candidate);
     Ok(paths.filter_map(|path| stamp(&path).ok().map(|stamp| (path, stamp))).collect())
+}
+
+fn is_archive(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("tar"))
+}
+
+fn has_archives(dir: &Path) -> bool {
+    fs::read_dir(dir).into_iter().flatten().take(MAX_ENTRIES).flatten().any(|entry| is_archive(&entry.path()))
 }
 
 fn stamp(path: &Path) -> io::Result<Fingerprint> {
@@ -286,4 +309,25 @@ fn age(stamp: &Fingerprint, wall_time: SystemTime) -> Option<Duration> {
     let (seconds, nanos) = stamp.newest;
     let newest = Duration::new(u64::try_from(seconds).ok()?, u32::try_from(nanos).ok()?);
     wall_time.duration_since(SystemTime::UNIX_EPOCH + newest).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_files_are_reported_once() {
+        let [data, dir] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+        for name in ["site.tar.gz", ".hidden", "SITE.TAR"] {
+            fs::write(dir.path().join(name), "text").expect("written");
+        }
+
+        let config =
+            BundlesConfig { settle: Duration::ZERO, ..BundlesConfig::new(dir.path().into(), Vec::new(), false) };
+        let mut inbox = Inbox::new(config, data.path().into(), ForNode::default());
+        let (events, _) = inbox.scan(Instant::now(), SystemTime::now());
+        let [InboxEvent::Ignored(message), InboxEvent::Rejected(_)] = events.as_slice() else { panic!("{events:?}") };
+        assert!(message.contains("site.tar.gz: the name of a bundle must end with .tar"), "{message}");
+        assert!(inbox.scan(Instant::now(), SystemTime::now()).0.is_empty());
+    }
 }

@@ -11,6 +11,7 @@
 //!
 //! On a node with an API server, the same scan also provides the files' other objects to [`super::objects`].
 
+mod names;
 mod problem;
 mod scan;
 

@@ -13,12 +13,10 @@ use husk_api::static_pod::{Identity, Source, StaticPod, problem};
 use husk_api::{Gates, Problem, static_pod as manifest};
 use husk_core::io::PodUid;
 
+use super::names::{self, is_manifest};
 use super::problem::ManifestProblem;
-use super::{ManifestSource, StaticPodsConfig};
+use super::{BUNDLE_PREFIX, ManifestSource, StaticPodsConfig};
 use crate::sources::objects::{self, FileObject, Snapshot};
-
-/// File name suffixes of manifests. The temporary files of editors and tools have other suffixes.
-const SUFFIXES: [&str; 3] = [".yaml", ".yml", ".json"];
 
 /// Maximum number of problems that are kept per file.
 const MAX_PROBLEMS: usize = 20;
@@ -35,6 +33,8 @@ pub(super) struct ManifestDirs {
     desired_pods: BTreeMap<Identity, StaticPod>,
     /// An error for each directory that cannot be listed.
     unreadable: Vec<Problem>,
+    /// An explanation for each entry that is not read.
+    ignored: Vec<Problem>,
     /// The prefixes of the directories that were listed.
     listed: Vec<&'static str>,
     /// The symlinks whose targets are missing. Their pods are removed, but their other objects are not pruned.
@@ -103,6 +103,7 @@ impl ManifestDirs {
             files,
             desired_pods: BTreeMap::new(),
             unreadable: Vec::new(),
+            ignored: Vec::new(),
             listed: Vec::new(),
             dangling: Vec::new(),
             allows_objects: false,
@@ -155,13 +156,18 @@ impl ManifestDirs {
         let mut settled = true;
         let mut seen = HashSet::new();
         self.unreadable.clear();
+        self.ignored.clear();
         self.listed.clear();
         self.dangling.clear();
         for source in self.sources.clone() {
             match fs::read_dir(&source.path).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
                 Ok(entries) => {
                     self.listed.push(source.prefix);
-                    let names = entries.into_iter().map(|entry| entry.file_name()).filter(is_manifest);
+                    let names: Vec<_> = entries.iter().map(fs::DirEntry::file_name).collect();
+                    if source.prefix != BUNDLE_PREFIX {
+                        self.ignored.extend(names::ignored(&source.path, &names));
+                    }
+                    let names = names.into_iter().filter(|name| is_manifest(name));
                     settled &= self.scan_source(&source, names, &mut seen, wall_time);
                 }
                 Err(error) if source.may_be_missing && error.kind() == io::ErrorKind::NotFound => {}
@@ -303,6 +309,7 @@ impl ManifestDirs {
             }
         }
         self.desired_pods = desired_pods;
+        problems.extend(self.ignored.iter().map(|problem| ManifestProblem::new(problem.clone(), [])));
         problems
     }
 }
@@ -320,10 +327,6 @@ impl ManifestSource {
         prefixed.push(name);
         prefixed
     }
-}
-
-fn is_manifest(name: &OsString) -> bool {
-    name.to_str().is_some_and(|name| !name.starts_with('.') && SUFFIXES.iter().any(|suffix| name.ends_with(suffix)))
 }
 
 /// Reads a file, stopping one byte past the maximum size of a manifest.
@@ -413,5 +416,24 @@ mod tests {
         fs::remove_file(&file).expect("removed");
         fs::write(&file, text).expect("written");
         assert_eq!(rescan(), (true, 1, 0));
+    }
+
+    #[test]
+    fn each_entry_is_used_or_reported() {
+        let place = tempfile::tempdir().expect("a directory");
+        let text = "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec: {containers: [{name: a, image: x}]}";
+        fs::create_dir(place.path().join("old")).expect("made");
+        for name in ["PUMP.YAML", "pump.yaml.txt", "pump", "old/pump.yaml", ".pump.yaml.swp", "pump.wasm"] {
+            fs::write(place.path().join(name), text).expect("written");
+        }
+
+        let mut dirs = dirs_for(place.path());
+        dirs.scan(Instant::now(), SystemTime::now());
+        let reported: Vec<_> = dirs.choose(&HashSet::new()).into_iter().map(|found| found.problem.file).collect();
+        assert_eq!(
+            reported,
+            ["old", "pump", "pump.yaml.txt"].map(|name| place.path().join(name).display().to_string())
+        );
+        assert!(dirs.desired_pods().len() == 1 && dirs.is_complete());
     }
 }
