@@ -56,6 +56,23 @@ fn replacement_with_another_name_takes_over() {
 }
 
 #[test]
+fn renamed_node_keeps_its_pods_volumes_and_labels() {
+    let mut world = World::new(&[]);
+    populate(&mut world);
+    world.send("PATCH", "/api/v1/nodes/edge-7", &json!({"metadata": {"labels": {"site": "mill"}}})).ok();
+    world.kill();
+
+    world.launch_as(world.husk(&["agent", "--node-name", "edge-8", "--data-dir", &path(&world, "data")]));
+    world.wait_until_serving();
+    assert_objects(&mut world);
+    assert_running(&mut world, "edge-8");
+    world.wait_until_gone("bundled-edge-7");
+    assert_eq!(runs(&mut world), "once job last ");
+    assert_eq!(world.husk_stdout(&["get", "nodes", "-o", "name"]), "node/edge-8\n");
+    assert_eq!(world.husk_stdout(&["get", "nodes", "-o", "name", "-l", "site=mill"]), "node/edge-8\n");
+}
+
+#[test]
 fn only_an_intact_forced_restore_replaces_objects() {
     let mut world = World::new(&[]);
     populate(&mut world);

@@ -9,11 +9,8 @@ use husk_store::{Batch, Expect, ObjectKey, Store};
 use serde_json::Value;
 
 use crate::backup_format::state::{SavedObject, State};
+use crate::state::renamed_node::replace_references;
 use crate::status::pod_object::is_mirror_pod;
-
-/// The fields, labels and annotations whose value is the name of a node.
-const NODE_NAME_KEYS: [&str; 4] =
-    ["nodeName", "kubernetes.io/hostname", "volume.kubernetes.io/selected-node", "metadata.name"];
 
 impl State {
     pub(super) fn capture(store: &Store) -> Self {
@@ -33,9 +30,7 @@ impl State {
         self.objects.retain(|saved| saved.resource != NODES.plural || saved.name == old);
         self.objects.retain_mut(|saved| {
             let Ok(mut object @ Value::Object(_)) = serde_json::from_slice(&saved.body) else { return true };
-            for part in ["metadata", "spec"] {
-                object.get_mut(part).into_iter().for_each(|part| replace_node_name(part, old, new));
-            }
+            replace_references(&mut object, old, new);
             if let Some(name) = object.pointer_mut("/metadata/name").filter(|_| saved.resource == NODES.plural) {
                 *name = new.into();
                 new.clone_into(&mut saved.name);
@@ -61,26 +56,5 @@ impl State {
             self.objects.iter().fold(batch, |batch, it| batch.put(key(it), &it.uid, it.body.to_vec(), Expect::Any));
         let batch = self.records.iter().fold(batch, |batch, (uid, record)| batch.record(uid, record.to_vec()));
         self.facts.iter().fold(batch, |batch, (name, value)| batch.fact(name, value.to_vec()))
-    }
-}
-
-fn replace_node_name(value: &mut Value, old: &str, new: &str) {
-    let is_node_selector = value["key"].as_str().is_some_and(|key| NODE_NAME_KEYS.contains(&key));
-    match value {
-        Value::Array(items) => items.iter_mut().for_each(|item| replace_node_name(item, old, new)),
-        Value::Object(fields) => {
-            for (key, field) in fields {
-                match field {
-                    Value::String(name) if name == old && NODE_NAME_KEYS.contains(&key.as_str()) => {
-                        new.clone_into(name)
-                    }
-                    Value::Array(names) if is_node_selector => {
-                        names.iter_mut().filter(|name| **name == old).for_each(|name| *name = new.into());
-                    }
-                    _ => replace_node_name(field, old, new),
-                }
-            }
-        }
-        _ => {}
     }
 }

@@ -12,7 +12,7 @@ use super::DaemonError;
 use crate::backup;
 use crate::state::boot::boot;
 use crate::state::upkeep::ProtectedFiles;
-use crate::state::{encryption, unreadable_records};
+use crate::state::{encryption, renamed_node, unreadable_records};
 
 /// Name of the store's file in the data directory.
 const STATE_FILE: &str = "state.redb";
@@ -30,7 +30,10 @@ pub(super) async fn open_store(
         config.devices.check().await;
     }
     let data_dir = config.data_dir.clone();
-    let opening = husk_engine::task::spawn_blocking(move || open(&data_dir, &files, &on_change));
+    let name = config.node_name.clone();
+    let opening = husk_engine::task::spawn_blocking(move || {
+        open(&data_dir, &files, &on_change).inspect(|opened| renamed_node::follow(&opened.store, opened.now, &name))
+    });
     let opened = opening.await.map_err(|error| DaemonError::Lost(error.to_string()))??;
     if !is_only_agent {
         config.devices.check().await;

@@ -10,6 +10,7 @@ mod milestones;
 pub(crate) mod records;
 pub(crate) mod recovery;
 pub(crate) mod references;
+pub(crate) mod renamed_node;
 pub(crate) mod storage;
 pub(crate) mod unreadable;
 pub(crate) mod unreadable_records;
