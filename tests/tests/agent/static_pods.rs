@@ -29,6 +29,7 @@ fn deleted_mirror_pod_is_recreated() {
     let first = world.wait_until_running("beacon-edge-7");
     assert_eq!(first["metadata"]["annotations"]["kubernetes.io/config.source"], "file");
     world.delete("beacon-edge-7");
+    assert!(world.pod("beacon-edge-7").is_none_or(|pod| pod["metadata"]["uid"] != first["metadata"]["uid"]));
     let again = world.wait_until_running("beacon-edge-7");
     let container_id = |pod: &serde_json::Value| pod["status"]["containerStatuses"][0]["containerID"].clone();
     assert_eq!(container_id(&first), container_id(&again), "the container was not restarted");

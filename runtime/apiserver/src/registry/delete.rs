@@ -19,6 +19,8 @@ const ATTEMPTS: usize = 8;
 const ORPHAN: &str = "orphan";
 /// The finalizer that keeps an object until the garbage collector has deleted its dependents.
 const FOREGROUND: &str = "foregroundDeletion";
+/// The annotation that marks a mirror pod.
+const MIRROR: &str = "kubernetes.io/config.mirror";
 
 /// Options of a delete request.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -142,6 +144,11 @@ fn marked(registry: &Registry, resource: &Resource, current: &Value, options: &D
     }
     let is_marked = !current["metadata"]["deletionTimestamp"].is_null();
     match resource.strategy.removal {
+        // A mirror pod has no containers to wait for. If it were still there after the response, kubectl could mistake
+        // its replacement for it.
+        Removal::Graceful if current["metadata"]["annotations"][MIRROR].is_string() => {
+            object = graceful(object, Some(0))?;
+        }
         Removal::Graceful => object = graceful(object, options.grace_period_seconds)?,
         Removal::WithContents => object["status"]["phase"] = "Terminating".into(),
         Removal::AtOnce => {}

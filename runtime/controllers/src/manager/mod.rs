@@ -32,6 +32,9 @@ const STEP_THRESHOLD: SignedDuration = SignedDuration::from_secs(2);
 /// Maximum time between two readings of the wall clock while a deadline depends on it. It limits the delay with which
 /// a jump of that clock is noticed.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// Time for which a StatefulSet leaves the name of a deleted pod free. `kubectl delete` reads the pod and then lists it,
+/// and waits forever if a replacement has the name by then.
+const REPLACEMENT_DELAY: Duration = Duration::from_secs(1);
 
 /// The current time on both clocks.
 #[derive(Clone, Copy, Debug)]
@@ -77,6 +80,8 @@ pub struct Manager {
     backoffs: BTreeMap<Item, Backoff>,
     /// Owner, sequence number and description of the failed pods that `backoffs` does not include yet.
     failed_pods: Vec<(Uid, u64, String)>,
+    /// StatefulSets that have just lost a pod, each with the end of its [`REPLACEMENT_DELAY`] once that has started.
+    delayed_sets: BTreeMap<Uid, Option<Duration>>,
     job_failures: JobFailures,
     /// Wall-clock time at which the monotonic clock was zero.
     epoch: Option<Timestamp>,
@@ -98,6 +103,10 @@ impl Manager {
         while let Some(item) = self.queue.pop() {
             let (role, uid) = &item;
             let Some(entry) = self.index.get(uid) else { continue };
+            if let (Role::Reconcile, Some(end)) = (role, self.delayed_sets.get(uid)) {
+                self.retries.set(&item, *end);
+                continue;
+            }
             let reads = match role {
                 Role::Collect => {
                     let reads = self.collector(uid, entry).reads();
@@ -220,6 +229,7 @@ impl Manager {
         while let Some((role, uid)) = self.retries.pop_due(now.uptime) {
             self.queue.push(role, &uid);
         }
+        self.delayed_sets.retain(|_, end| *end.get_or_insert(now.uptime + REPLACEMENT_DELAY) > now.uptime);
         for (owner, sequence, cause) in std::mem::take(&mut self.failed_pods) {
             if self.index.get(&owner).is_some() {
                 let backoff = self.backoffs.entry((Role::Reconcile, owner)).or_default();

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::Manager;
 use super::index::{Deletion, Entry, Link, Uid};
 use super::queue::Role;
-use crate::kinds::{self, CLAIM, CRON_JOB, DEPLOYMENT, JOB};
+use crate::kinds::{self, CLAIM, CRON_JOB, DEPLOYMENT, JOB, POD, STATEFUL_SET};
 use crate::{Kind, PodInfo, json};
 
 impl Manager {
@@ -59,6 +59,12 @@ impl Manager {
         self.clock_set.remove(&uid);
         self.job_failures.remove(&uid);
         self.closed_cycles.remove(&uid);
+        if before.kind == POD
+            && before.deletion != Deletion::NotRequested
+            && let Some(set) = before.controller().filter(|owner| owner.kind == Some(STATEFUL_SET))
+        {
+            self.delayed_sets.insert(set.uid.clone(), None);
+        }
         self.changed(&uid, Some(&before), None);
     }
 

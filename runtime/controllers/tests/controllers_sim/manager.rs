@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use husk_controllers::{Manager, Now, Write};
+use husk_controllers::{Manager, Now, Propagation, Write};
 use serde_json::{Value, json};
 
 use crate::api::{kind, served};
@@ -45,6 +45,24 @@ fn daemon_set_follows_only_scheduling_fields() {
     assert_eq!((world.work, world.api.list("Pod").len()), (before, 0));
     world.patch(&node, json!({"metadata": {"labels": {"role": "edge"}}}));
     world.run(0);
+    assert_eq!(world.api.list("Pod").len(), 1);
+}
+
+#[test]
+fn name_of_deleted_stateful_pod_stays_free_briefly() {
+    let mut world = World::new(0);
+    world.create(workload("StatefulSet", "db", json!({"replicas": 1})));
+    world.run(10);
+    let pod = world.api.list("Pod").remove(0);
+    world.delete(&pod, Propagation::Background);
+
+    let mut is_gone = |seconds| {
+        world.run(seconds);
+        world.get(&pod).is_null()
+    };
+    assert!(is_gone(0) || (0..60).any(|_| is_gone(1)));
+    assert!(world.api.list("Pod").is_empty());
+    world.run(1);
     assert_eq!(world.api.list("Pod").len(), 1);
 }
 
