@@ -49,8 +49,8 @@ pub fn field_value(path: &str, pod: &k8s::Pod) -> Result<String, EnvError> {
     Ok(value.unwrap_or_default())
 }
 
-/// Returns the value of a `resourceFieldRef` in units of its divisor, rounded up. An unset limit defaults to the node's
-/// allocatable amount.
+/// Returns the value of a `resourceFieldRef` in units of its divisor, rounded up. An unset limit defaults to the pod's,
+/// and then to the node's allocatable amount.
 ///
 /// # Errors
 /// Returns an error if the container does not exist or the resource is not supported.
@@ -73,9 +73,10 @@ pub fn resource_value(
         "requests" if is_known => amount::list(resources.and_then(|resources| resources.requests.as_ref())),
         _ => return Err(unsupported()),
     };
-    let node_allocatable =
-        allocatable.get(resource).filter(|_| list == "limits" && !resource.starts_with("hugepages-"));
-    let amount = amounts.get(resource).filter(|a| list == "requests" || !a.is_zero()).or(node_allocatable).cloned();
+    let pod_limits = amount::list(pod.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.limits.as_ref()));
+    let default = pod_limits.get(resource).filter(|limit| !limit.is_zero()).or(allocatable.get(resource));
+    let default = default.filter(|_| list == "limits" && !resource.starts_with("hugepages-"));
+    let amount = amounts.get(resource).filter(|a| list == "requests" || !a.is_zero()).or(default).cloned();
     let divisor = field.divisor.as_ref().map(amount::parse_or_zero).filter(|divisor| !divisor.is_zero());
     let divisor = divisor.unwrap_or(Quantity::new(1, Notation::Decimal));
     // CPU is counted in milli-units, all other resources in whole units.
@@ -103,4 +104,33 @@ fn format_map(entries: Option<&BTreeMap<String, String>>) -> String {
 
 fn comma_separated<'a>(addresses: impl Iterator<Item = &'a String>) -> String {
     addresses.map(String::as_str).collect::<Vec<_>>().join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    // spec: META-03
+    #[test]
+    fn unset_limit_is_that_of_the_pod_or_the_node() {
+        let spec = json!({
+            "resources": {"limits": {"memory": "48"}, "requests": {"memory": "24"}},
+            "containers": [{"name": "unset"}, {"name": "set", "resources": {"limits": {"memory": "16"}}}],
+        });
+        let pod: k8s::Pod = crate::from_json(&json!({"spec": spec})).expect("a pod");
+        let allocatable = amount::list(Some(&crate::from_json(&json!({"cpu": "4", "memory": "99"})).expect("a list")));
+
+        for (container, resource, expected) in [
+            ("unset", "limits.memory", "48"),
+            ("set", "limits.memory", "16"),
+            ("unset", "limits.cpu", "4"),
+            ("unset", "requests.memory", "0"),
+        ] {
+            let field = crate::from_json(&json!({"containerName": container, "resource": resource})).expect("a field");
+            let value = resource_value(&field, &pod, &k8s::Container::default(), &allocatable);
+            assert_eq!(value.expect("a value"), expected, "{container}: {resource}");
+        }
+    }
 }
