@@ -3,6 +3,7 @@
 use std::io::{self, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -18,6 +19,9 @@ const FORMERR: u8 = 1;
 const SERVFAIL: u8 = 2;
 const NXDOMAIN: u8 = 3;
 const REFUSED: u8 = 5;
+
+/// Whether a server has received an AAAA query for the name `no-aaaa`.
+static HAS_AAAA_QUERY: AtomicBool = AtomicBool::new(false);
 
 #[derive(Clone, Copy, PartialEq)]
 enum Protocol {
@@ -46,6 +50,13 @@ fn respond(server: &str, protocol: Protocol, query: &[u8]) -> Option<Vec<u8>> {
 
     Some(match fault {
         "dead-zone" if is_searched => return None,
+        // Only a resolver that continues the search path gets the wrong answer of the second domain.
+        "first-zone-dead" if query.windows(7).any(|labels| labels == b"a\x05plant") => return None,
+        "first-zone-dead" if is_searched && is_a => with_byte(message(0, 1), end + 15, 99),
+        "no-aaaa" if !is_a => {
+            HAS_AAAA_QUERY.store(true, Ordering::Relaxed);
+            message(0, 0)
+        }
         "failing-zone" if is_searched => message(SERVFAIL, 0),
         "drops-edns" if has_edns => return None,
         "rejects-edns" if has_edns => message(FORMERR, 0),
@@ -130,7 +141,7 @@ fn assert_resolves(options: &str, faults: &[&str]) {
 
 #[test]
 fn broken_search_domain_is_skipped() {
-    assert_resolves("", &["failing-zone", "dead-zone"]);
+    assert_resolves("", &["failing-zone", "dead-zone", "first-zone-dead"]);
 }
 
 #[test]
@@ -156,4 +167,10 @@ fn large_answer_needs_no_tcp() {
 #[test]
 fn use_vc_needs_no_udp() {
     assert_resolves("use-vc", &["only-tcp"]);
+}
+
+#[test]
+fn no_aaaa_suppresses_ipv6_queries() {
+    assert_resolves("no-aaaa", &["no-aaaa"]);
+    assert!(!HAS_AAAA_QUERY.load(Ordering::Relaxed));
 }

@@ -42,6 +42,8 @@ pub(crate) struct DnsSettings {
     pub(super) attempts: usize,
     /// Whether queries use only TCP (`use-vc`).
     pub(super) uses_tcp: bool,
+    /// Whether only IPv4 addresses are queried (`no-aaaa`).
+    pub(super) skips_ipv6: bool,
 }
 
 impl Default for DnsSettings {
@@ -56,6 +58,7 @@ impl Default for DnsSettings {
             timeout: Duration::from_secs(5),
             attempts: 2,
             uses_tcp: false,
+            skips_ipv6: false,
         }
     }
 }
@@ -84,6 +87,7 @@ impl DnsSettings {
         };
         let mut settings = Self { node_servers: config.nameservers.iter().map(address).collect(), ..Self::default() };
         settings.uses_tcp = config.use_vc;
+        settings.skips_ipv6 = config.no_aaaa;
         settings.node_servers.truncate(MAX_SERVERS);
         settings.add_searches(config.get_last_search_or_domain());
         for (name, value) in [("ndots", config.ndots), ("timeout", config.timeout), ("attempts", config.attempts)] {
@@ -142,7 +146,8 @@ impl DnsSettings {
         }
         let Self { ndots, timeout, attempts, .. } = self;
         let tcp = if self.uses_tcp { " use-vc" } else { "" };
-        let _ = writeln!(text, "options ndots:{ndots} timeout:{} attempts:{attempts}{tcp}", timeout.as_secs());
+        let ipv6 = if self.skips_ipv6 { " no-aaaa" } else { "" };
+        let _ = writeln!(text, "options ndots:{ndots} timeout:{} attempts:{attempts}{tcp}{ipv6}", timeout.as_secs());
         text
     }
 }
@@ -204,6 +209,7 @@ impl PodDns {
         }
         for option in self.config.options.iter().flatten() {
             settings.uses_tcp |= option.name.as_deref() == Some("use-vc");
+            settings.skips_ipv6 |= option.name.as_deref() == Some("no-aaaa");
             if let (Some(name), Some(Ok(value))) = (&option.name, option.value.as_deref().map(str::parse)) {
                 settings.set_option(name, value);
             }

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::CLUSTER_DOMAIN;
+use super::service::Stage;
 use super::table::Table;
 
 /// The records of a name in the cluster domain.
@@ -54,7 +55,8 @@ impl Table {
         let mut addresses: Vec<_> = pods.filter(|(ip, hostname)| is_named(*ip, *hostname)).map(|(ip, _)| ip).collect();
         if addresses.is_empty() {
             self.record_remote_use(service);
-            let listed = service.listed.iter().filter(|listed| is_named(listed.ip, listed.hostname.as_ref()));
+            let listed = service.listed.iter().filter(|listed| listed.stage == Stage::Ready);
+            let listed = listed.filter(|listed| is_named(listed.ip, listed.hostname.as_ref()));
             addresses.extend(listed.map(|listed| listed.ip));
         }
         addresses.sort();

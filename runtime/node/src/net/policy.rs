@@ -1,7 +1,7 @@
 //! Evaluation of NetworkPolicy objects (NET-05).
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use husk_core::selector::{Labels, Selector};
 use husk_engine::net::Protocol;
@@ -14,6 +14,8 @@ use super::pod_info::{PodInfo, namespace, protocol};
 
 /// The label that every namespace has.
 const NAMESPACE_NAME: &str = "kubernetes.io/metadata.name";
+/// Addresses in the default pod ranges of Flannel and k3s.
+const USUAL_POD_ADDRESSES: [Ipv4Addr; 2] = [Ipv4Addr::new(10, 244, 0, 1), Ipv4Addr::new(10, 42, 0, 1)];
 
 /// The direction of traffic, from the point of view of the pod that a policy selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,9 +131,7 @@ impl Policies {
 
     fn matches(&self, matcher: &PeerMatcher, selected: &PodInfo, peer: Peer<'_>) -> bool {
         match (matcher, peer.pod) {
-            (PeerMatcher::Block { cidr, except }, _) => {
-                cidr.is_some_and(|cidr| cidr.contains(&peer.ip)) && !except.iter().any(|cidr| cidr.contains(&peer.ip))
-            }
+            (PeerMatcher::Block { cidr, except }, _) => cidr.is_some_and(|cidr| matches_block(cidr, except, peer.ip)),
             (PeerMatcher::Pods { .. }, None) => false,
             (PeerMatcher::Pods { namespaces: None, pods }, Some(pod)) => {
                 pod.namespace == selected.namespace && pods.matches(&pod.labels)
@@ -143,6 +143,16 @@ impl Policies {
             }
         }
     }
+}
+
+/// Returns whether an `ipBlock` matches an address.
+///
+/// Pods have loopback addresses here, but policies are written for private ones. A block that reaches beyond the
+/// loopback range therefore matches a pod only if it would also match it in a cluster.
+fn matches_block(cidr: IpNet, except: &[IpNet], ip: IpAddr) -> bool {
+    let contains = |ip: IpAddr| cidr.contains(&ip) && !except.iter().any(|cidr| cidr.contains(&ip));
+    let is_literal = !ip.is_ipv4() || !ip.is_loopback() || cidr.network().is_loopback();
+    contains(ip) && (is_literal || USUAL_POD_ADDRESSES.into_iter().all(|ip| contains(ip.into())))
 }
 
 fn matches_port(allowed: &NetworkPolicyPort, server: Option<&PodInfo>, used: Protocol, port: u16) -> bool {

@@ -30,9 +30,8 @@ impl Publisher {
     pub(crate) fn reconcile(&mut self) {
         let wanted: BTreeMap<Exposure, (String, String, String)> = {
             let table = self.network.table();
-            let served = table
-                .service_exposures()
-                .filter(|(_, service, port)| table.pod_endpoints(service, port).next().is_some());
+            let served =
+                table.service_exposures().filter(|(_, service, port)| !table.pod_endpoints(service, port).is_empty());
             served
                 .map(|(exposure, service, _)| {
                     (exposure, (service.key.0.clone(), service.key.1.clone(), service.uid.clone()))

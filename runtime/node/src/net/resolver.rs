@@ -37,6 +37,7 @@ pub(super) struct Upstream {
     pub(super) timeout: Duration,
     pub(super) attempts: usize,
     pub(super) uses_tcp: bool,
+    pub(super) skips_ipv6: bool,
 }
 
 /// A failure of all name servers.

@@ -125,7 +125,7 @@ impl Table {
             Target::Service { key, port, is_load_balancer } => {
                 let service = self.services.get(key).ok_or(Rejection::NoEndpoint)?;
                 let port = service.port(protocol, *port).ok_or(Rejection::NoEndpoint)?;
-                let endpoints: Vec<_> = self.pod_endpoints(service, port).collect();
+                let endpoints = self.pod_endpoints(service, port);
                 let Some(Endpoint::Pod(target)) = service.select(port, &endpoints, client, now) else {
                     return Err(Rejection::NoEndpoint);
                 };

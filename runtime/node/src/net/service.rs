@@ -41,7 +41,7 @@ pub(super) struct Service {
     selector: Option<Selector>,
     /// The addresses of the pods that the selector matches.
     pub(super) members: BTreeSet<Ipv4Addr>,
-    /// The ready endpoints that users have listed for a Service without a selector, or that a Service of the cluster
+    /// The serving endpoints that users have listed for a Service without a selector, or that a Service of the cluster
     /// has on other nodes.
     pub(super) listed: Vec<Listed>,
     affinity: Option<Duration>,
@@ -65,6 +65,15 @@ pub(super) struct Listed {
     pub(super) hostname: Option<String>,
     /// The names and numbers of its ports.
     pub(super) ports: Vec<(String, u16)>,
+    pub(super) stage: Stage,
+}
+
+/// The state of an endpoint that can serve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    Ready,
+    /// The endpoint gets traffic only while no other is ready.
+    Terminating,
 }
 
 /// A server to which a Service's traffic can go.
@@ -194,7 +203,7 @@ fn source_ranges(service: &k8s::Service) -> Option<Vec<IpNet>> {
     Some(ranges.split(',').filter_map(|cidr| cidr.trim().parse().ok()).collect())
 }
 
-/// Returns the ready addresses in a Service's Endpoints and EndpointSlices.
+/// Returns the serving addresses in a Service's Endpoints and EndpointSlices.
 fn listed((in_namespace, name, is_replica): &ServiceKey, objects: &NetworkObjects) -> Vec<Listed> {
     let port = |name: &Option<String>, number: i32| Some((name.clone().unwrap_or_default(), port_number(number)?));
     let mut all = Vec::new();
@@ -205,7 +214,8 @@ fn listed((in_namespace, name, is_replica): &ServiceKey, objects: &NetworkObject
         for subset in object.subsets.iter().flatten() {
             let ports: Vec<_> = subset.ports.iter().flatten().filter_map(|each| port(&each.name, each.port)).collect();
             all.extend(subset.addresses.iter().flatten().filter_map(|address| {
-                Some(Listed { ip: address.ip.parse().ok()?, hostname: address.hostname.clone(), ports: ports.clone() })
+                let ip = address.ip.parse().ok()?;
+                Some(Listed { ip, hostname: address.hostname.clone(), ports: ports.clone(), stage: Stage::Ready })
             }));
         }
     }
@@ -216,9 +226,14 @@ fn listed((in_namespace, name, is_replica): &ServiceKey, objects: &NetworkObject
         }
         let ports: Vec<_> = slice.ports.iter().flatten().filter_map(|each| port(&each.name, each.port?)).collect();
         all.extend(slice.endpoints.iter().flatten().filter_map(|endpoint| {
-            let is_ready = endpoint.conditions.as_ref().and_then(|conditions| conditions.ready).unwrap_or(true);
-            let ip = endpoint.addresses.first()?.parse().ok().filter(|_| is_ready)?;
-            Some(Listed { ip, hostname: endpoint.hostname.clone(), ports: ports.clone() })
+            let conditions = endpoint.conditions.clone().unwrap_or_default();
+            let stage = match (conditions.ready, conditions.serving, conditions.terminating) {
+                (None | Some(true), ..) => Stage::Ready,
+                (_, None | Some(true), Some(true)) => Stage::Terminating,
+                _ => return None,
+            };
+            let ip = endpoint.addresses.first()?.parse().ok()?;
+            Some(Listed { ip, hostname: endpoint.hostname.clone(), ports: ports.clone(), stage })
         }));
     }
     all

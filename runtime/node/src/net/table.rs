@@ -12,7 +12,7 @@ use super::config::NetworkConfig;
 use super::host_addresses::NodeAddresses;
 use super::pod_info::PodInfo;
 use super::policy::Policies;
-use super::service::{Endpoint, Service, ServiceKey, ServicePort};
+use super::service::{Endpoint, Listed, Service, ServiceKey, ServicePort, Stage};
 
 #[derive(Debug)]
 pub(super) struct Table {
@@ -121,32 +121,43 @@ impl Table {
         members.filter(|pod| service.publishes_not_ready || (pod.is_ready && !pod.is_terminating))
     }
 
-    /// Returns the pods that may get new connections for a port of a Service.
-    pub(super) fn pod_endpoints<'a>(
-        &'a self,
-        service: &'a Service,
-        port: &'a ServicePort,
-    ) -> impl Iterator<Item = Endpoint> {
-        let pods = self.published_pods(service).filter(|pod| !pod.is_terminating);
+    /// Returns the pods that may get new connections for a port of a Service. As in kube-proxy, those that are
+    /// terminating but still serving are used if there is no other.
+    pub(super) fn pod_endpoints(&self, service: &Service, port: &ServicePort) -> Vec<Endpoint> {
+        let ready = self.pod_endpoints_in(Stage::Ready, service, port);
+        if ready.is_empty() { self.pod_endpoints_in(Stage::Terminating, service, port) } else { ready }
+    }
+
+    fn pod_endpoints_in(&self, stage: Stage, service: &Service, port: &ServicePort) -> Vec<Endpoint> {
+        let members = service.members.iter().filter_map(|ip| self.pods.get(ip));
+        let serving = members.filter(|pod| pod.is_ready || service.publishes_not_ready);
+        let pods = serving.filter(|pod| pod.is_terminating == (stage == Stage::Terminating));
         pods.filter_map(|pod| Some(Endpoint::Pod(SocketAddrV4::new(pod.ip, pod.port(port.protocol, &port.target)?))))
+            .collect()
     }
 
     /// Returns all endpoints that may get new connections for a port of a Service. A cluster's Service leads to other
-    /// nodes only if it has no endpoint on this one.
+    /// nodes only if it has no ready endpoint on this one.
     pub(super) fn endpoints(&self, service: &Service, port: &ServicePort) -> Vec<Endpoint> {
         let is_api = service.key.0 == DEFAULT_NAMESPACE && service.key.1 == "kubernetes";
         if is_api && !service.is_replica() {
             return self.config.pod_api.or(self.config.secure_api).map(Endpoint::Api).into_iter().collect();
         }
-        let listed = service.listed.iter().filter_map(|listed| {
+        let to_endpoint = |listed: &Listed| {
             let (_, number) = listed.ports.iter().find(|(name, _)| *name == port.name)?;
             let address = SocketAddr::new(listed.ip.to_canonical(), *number);
             Some(if is_api { Endpoint::Api(address) } else { Endpoint::Listed(address) })
-        });
-        let mut endpoints: Vec<_> = self.pod_endpoints(service, port).collect();
+        };
+        let listed = |stage| service.listed.iter().filter(move |listed| listed.stage == stage).filter_map(to_endpoint);
+
+        let mut endpoints = self.pod_endpoints_in(Stage::Ready, service, port);
         if endpoints.is_empty() {
             self.record_remote_use(service);
-            endpoints.extend(listed);
+            endpoints.extend(listed(Stage::Ready));
+        }
+        if endpoints.is_empty() {
+            endpoints = self.pod_endpoints_in(Stage::Terminating, service, port);
+            endpoints.extend(listed(Stage::Terminating));
         }
         endpoints
     }

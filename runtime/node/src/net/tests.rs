@@ -116,6 +116,7 @@ fn unauthenticated_port_is_denied_on_every_path() {
             ip: Ipv4Addr::LOCALHOST.into(),
             hostname: None,
             ports: vec![(String::new(), 8001)],
+            stage: super::service::Stage::Ready,
         };
         service.listed.push(listed);
         for address in ["127.0.0.1:8001", "127.0.0.2:8001", "[::1]:8001", "0.0.0.0:8001", "10.96.0.9:80"] {
@@ -151,6 +152,16 @@ fn policy_rules_match_as_upstream() {
             vec!["[2001:db8::1]:1"],
             vec!["[2001:db9::1]:1", outside],
         ),
+        // Pods count as private, unless a block names their own range.
+        (
+            egress("{to: [{ipBlock: {cidr: 0.0.0.0/0, except: [10.0.0.0/8]}}]}"),
+            vec![outside],
+            vec![web, "10.96.0.9:80"],
+        ),
+        (egress("{to: [{ipBlock: {cidr: 64.0.0.0/2}}]}"), vec![], vec![web]),
+        (egress("{to: [{ipBlock: {cidr: 10.0.0.0/8}}]}"), vec![], vec![web]),
+        (egress("{to: [{ipBlock: {cidr: 0.0.0.0/0, except: [192.0.2.0/24]}}]}"), vec![web], vec![outside]),
+        (egress("{to: [{ipBlock: {cidr: 127.0.0.0/8}}]}"), vec![web], vec![outside]),
         // A policy sees the endpoint's port, not the Service's.
         (egress("{ports: [{port: 8080}]}"), vec![web, outside, "10.96.0.9:80"], vec!["192.0.2.1:80"]),
         (egress("{ports: [{port: http}]}"), vec![web], vec![outside, "127.40.0.2:80"]),
@@ -174,7 +185,7 @@ fn policy_rules_match_as_upstream() {
 
 // spec: NET-03
 #[test]
-fn terminating_pod_is_excluded_even_if_not_ready_pods_are_published() {
+fn terminating_pod_serves_only_while_there_is_no_other() {
     let spec = "publishNotReadyAddresses: true, selector: {app: web}, ports: [{port: 80, targetPort: http}]";
     let mut table = table(NetworkConfig::default(), "", &service(spec));
     table.set_pod(PodInfo::new(&pod("web", ""), Ipv4Addr::new(127, 40, 0, 2), false, false));
@@ -184,7 +195,21 @@ fn terminating_pod_is_excluded_even_if_not_ready_pods_are_published() {
         assert_eq!(route(&table, Protocol::Tcp, 0, "10.96.0.9:80", Instant::now()), Ok(expected));
     }
     table.remove_pod(Ipv4Addr::new(127, 40, 0, 2));
-    assert_eq!(route(&table, Protocol::Tcp, 0, "10.96.0.9:80", Instant::now()), Err(Rejection::NoEndpoint));
+    let expected = Route::Pod("127.40.0.3:8080".parse().expect("an address"));
+    assert_eq!(route(&table, Protocol::Tcp, 0, "10.96.0.9:80", Instant::now()), Ok(expected));
+}
+
+// spec: NET-03
+#[test]
+fn terminating_pod_must_be_ready_to_serve() {
+    let mut table = table(NetworkConfig::default(), "", &service("selector: {app: web}, ports: [{port: 80}]"));
+    table.set_pod(PodInfo::new(&pod("web", ""), Ipv4Addr::new(127, 40, 0, 2), false, false));
+
+    let serving = Route::Pod("127.40.0.3:80".parse().expect("an address"));
+    for (is_ready, expected) in [(true, Ok(serving)), (false, Err(Rejection::NoEndpoint))] {
+        table.set_pod(PodInfo::new(&pod("web", ""), Ipv4Addr::new(127, 40, 0, 3), is_ready, true));
+        assert_eq!(route(&table, Protocol::Tcp, 0, "10.96.0.9:80", Instant::now()), expected);
+    }
 }
 
 #[test]

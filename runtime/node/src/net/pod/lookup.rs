@@ -1,5 +1,6 @@
 //! Name resolution for one pod: its hosts file, then the cluster domain and the name servers along the search path.
 
+use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -128,7 +129,8 @@ impl Names {
         let started = tokio::time::Instant::now();
         let mut is_searching = true;
         let mut failure = None;
-        for step in steps {
+        let mut steps = VecDeque::from(steps);
+        while let Some(step) = steps.pop_front() {
             match (step, &upstream) {
                 (Step::Found(addresses), _) => return Ok(addresses),
                 (Step::Query(name), _) if !is_searching && name != requested => {}
@@ -138,6 +140,12 @@ impl Names {
                     Err(error) => {
                         let is_dead_domain = matches!(error, QueryError::Timeout) && name != requested;
                         is_searching &= !is_dead_domain || started.elapsed() < SEARCH_TIMEOUT;
+                        // As in glibc, the name itself is next, because the other domains may be just as slow.
+                        let itself =
+                            steps.iter().position(|step| matches!(step, Step::Query(name) if name == requested));
+                        if let Some(step) = itself.filter(|_| is_dead_domain).and_then(|at| steps.remove(at)) {
+                            steps.push_front(step);
+                        }
                         failure = Some((upstream, error));
                     }
                 },
@@ -180,6 +188,7 @@ impl Names {
             timeout: settings.timeout,
             attempts: settings.attempts,
             uses_tcp: settings.uses_tcp,
+            skips_ipv6: settings.skips_ipv6,
         })
     }
 

@@ -66,7 +66,7 @@ impl Resolvers {
             let server = self.server(upstream.servers[index % count], upstream)?;
             let is_short = index + 1 < count && server.timed_out_at().is_some_and(|at| at.elapsed() < PENALTY);
             let deadline = Instant::now() + if is_short { SHORT_TIMEOUT } else { upstream.timeout };
-            let query = server.clone().query(&name, index / count);
+            let query = server.clone().query(&name, upstream, index / count);
             outstanding.push(async move { (index, query.await) });
 
             loop {
@@ -110,8 +110,8 @@ impl Resolvers {
 }
 
 impl Server {
-    /// Queries both address families.
-    async fn query(self: Arc<Self>, name: &Name, attempt: usize) -> Answer {
+    /// Queries the address families that `upstream` selects.
+    async fn query(self: Arc<Self>, name: &Name, upstream: &Upstream, attempt: usize) -> Answer {
         // A resolver merges a query with an equal one that is outstanding, and would send nothing.
         let resolver = match attempt {
             0 => self.resolver.clone(),
@@ -121,7 +121,12 @@ impl Server {
         // Some servers ignore the queries for one family. The other's answer must be returned within this attempt.
         let grace = self.timeout / 2;
         let mut v4 = pin!(self.query_family(&resolver, name, RecordType::A));
-        let mut v6 = pin!(self.query_family(&resolver, name, RecordType::AAAA));
+        let mut v6 = pin!(async {
+            match upstream.skips_ipv6 {
+                true => Ok(Vec::new()),
+                false => self.query_family(&resolver, name, RecordType::AAAA).await,
+            }
+        });
         let answers = tokio::select! {
             v4 = &mut v4 => (v4, timeout(grace, v6).await.unwrap_or(Err(QueryError::Timeout))),
             v6 = &mut v6 => match v6.as_ref().is_ok_and(|addresses| !addresses.is_empty()) {
