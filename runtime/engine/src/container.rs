@@ -281,6 +281,7 @@ impl Container {
             devices,
             quotas,
             owner_threads: acts_as,
+            first_slice: Arc::default(),
             ended: watch::Sender::new(None),
             termination_message: OnceLock::new(),
             backtrace_start: OnceLock::new(),

@@ -16,6 +16,7 @@ use crate::conventions::{Conventions, PreopenOrder, Warnings};
 use crate::debugging::{ContainerProfile, Sampler};
 use crate::devices::Claims;
 use crate::engine::Engine;
+use crate::first_slice::FirstSlice;
 use crate::fuel::FuelAccount;
 use crate::guest::Guest;
 use crate::handles::Lease;
@@ -56,6 +57,7 @@ pub(crate) struct ExecContext {
     pub(crate) quotas: Vec<Arc<Quota>>,
     /// Threads that run with the credentials of the container's user. `None` if it runs as the agent's user.
     pub(crate) owner_threads: Option<OwnerThreads>,
+    pub(crate) first_slice: Arc<FirstSlice>,
     pub(crate) ended: watch::Sender<Option<Ended>>,
     pub(crate) termination_message: OnceLock<Vec<u8>>,
     /// Fuel consumed by all instances.
@@ -219,7 +221,7 @@ impl ExecContext {
                 // The container was dropped before it started, so the stop branch below completes.
                 std::future::pending::<()>().await;
             }
-            work.await
+            self.first_slice.measure(std::pin::pin!(work)).await
         };
         tokio::select! {
             // The stop signal is checked before each time slice, and by the call hook at each host call.

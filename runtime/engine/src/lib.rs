@@ -75,6 +75,7 @@ cfg_if::cfg_if! {
         mod devices;
         mod engine;
         mod exec;
+        mod first_slice;
         mod fuel;
         mod guest;
         mod handles;

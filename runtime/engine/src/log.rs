@@ -63,6 +63,37 @@ pub struct Line {
     pub partial: bool,
 }
 
+/// A [`Line`] with the bytes that the guest wrote, which need not be UTF-8.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RawLine {
+    /// Sequence number, starting at 0.
+    pub seq: u64,
+    /// The stream that the line was written to.
+    pub stream: Stream,
+    /// Time at which its first byte was written.
+    pub time: SystemTime,
+    /// The content without its line feed.
+    pub text: Arc<[u8]>,
+    /// Whether the line has no line feed.
+    pub partial: bool,
+}
+
+impl From<&RawLine> for Line {
+    fn from(&RawLine { seq, stream, time, ref text, partial }: &RawLine) -> Self {
+        Self { seq, stream, time, text: String::from_utf8_lossy(text).into(), partial }
+    }
+}
+
+/// Like [`Log::lines`], with the original bytes.
+pub fn raw_lines(log: &Log) -> Vec<RawLine> {
+    log.ring().lines.iter().cloned().collect()
+}
+
+/// Like [`Follower::next`], with the original bytes.
+pub async fn next_raw_line(follower: &mut Follower) -> Option<RawLine> {
+    follower.next_raw().await
+}
+
 /// A container log. Clones refer to the same log.
 #[derive(Clone, Debug)]
 pub struct Log(Arc<Shared>);
@@ -77,7 +108,7 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Ring {
-    lines: VecDeque<Line>,
+    lines: VecDeque<RawLine>,
     /// Bytes retained per stream.
     bytes: [usize; 2],
     /// Time by which all output so far would have been written at the configured rate.
@@ -173,7 +204,7 @@ impl Log {
 
     /// Returns the retained lines, oldest first.
     pub fn lines(&self) -> Vec<Line> {
-        self.ring().lines.iter().cloned().collect()
+        raw_lines(self).iter().map(Line::from).collect()
     }
 
     /// Returns the number of lines ever written, which is the next sequence number.
@@ -225,10 +256,10 @@ impl Ring {
 
     fn finish(&mut self, config: &LogConfig, stream: Stream, partial: bool) {
         let pending = std::mem::take(&mut self.pending[stream as usize]);
-        let text: Arc<str> = String::from_utf8_lossy(&pending.bytes).into();
+        let text: Arc<[u8]> = pending.bytes.into();
         self.bytes[stream as usize] += text.len();
         let time = pending.since.unwrap_or_else(SystemTime::now);
-        self.lines.push_back(Line { seq: self.next, stream, time, text, partial });
+        self.lines.push_back(RawLine { seq: self.next, stream, time, text, partial });
         self.next += 1;
         while self.lines.len() > config.max_lines
             || (self.bytes.iter().sum::<usize>() > config.max_bytes && self.lines.len() > 1)
@@ -260,6 +291,10 @@ pub struct Follower {
 impl Follower {
     /// Returns the next line, or `None` once the log is closed and fully read. This method is cancel safe.
     pub async fn next(&mut self) -> Option<Line> {
+        self.next_raw().await.as_ref().map(Line::from)
+    }
+
+    async fn next_raw(&mut self) -> Option<RawLine> {
         loop {
             self.grown.mark_unchanged();
             {

@@ -57,6 +57,7 @@ cfg_if::cfg_if! {
 #[cfg(target_os = "linux")]
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::container::log_store::format::saved_raw_lines;
     pub use crate::container::stop_signals::{PodStopSignals, stop_signals};
     pub use crate::host::peripherals::can::{CanSettings, InvalidCanSetting};
     pub use crate::host::peripherals::line::{InvalidLineSetting, LineSettings};

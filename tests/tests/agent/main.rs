@@ -34,6 +34,7 @@ mod evictions;
 mod examples;
 mod ext4;
 mod finished_pods;
+mod first_slice;
 mod flags;
 mod full_disk;
 mod images;

@@ -174,3 +174,18 @@ fn unwritable_directory_leaves_logs_in_memory() {
     assert_eq!(world.container_log("job", "app").as_deref(), Some("failing\n"));
     assert_eq!(world.terminate(), Some(0), "{}", world.log());
 }
+
+#[test]
+fn bytes_that_are_not_utf8_are_kept() {
+    let mut world = World::new(&[]);
+    let mut spec = shell(r"printf '21\260C\n\377'");
+    spec["restartPolicy"] = "Never".into();
+    world.create("job", &spec);
+    world.pod_until("job", |pod| pod["status"]["phase"] == "Succeeded");
+
+    let log = |world: &World| world.husk(&["logs", "job"]).output().expect("husk starts").stdout;
+    assert_eq!(log(&world), b"21\xb0C\n\xff");
+    world.kill();
+    world.start();
+    assert_eq!(log(&world), b"21\xb0C\n\xff");
+}

@@ -3,17 +3,22 @@
 //! An instance is one run of a container: every restart creates a new one. All instances of a container share one log
 //! in memory, and each has its own on disk.
 
+use std::time::Duration;
+
 use husk_apiserver::{ApiError, LogLine, LogSource, Target};
 use husk_core::io::PodUid;
-use husk_engine::Line;
+use husk_engine::internal::{RawLine, next_raw_line, raw_lines, wait_for_first_slice};
 use husk_node::container::log_store::{LogStore, SavedExit, SavedLog};
-use husk_node::container::logs::{Instance, Instances, Logs, Output};
+use husk_node::container::logs::{Instance, Instances, Logs, Output, State};
+use husk_node::internal::saved_raw_lines;
 use jiff::Timestamp;
 use serde_json::Value;
 use tokio::sync::{mpsc, watch};
 
 /// Number of lines buffered for a client that follows a log. A slower client misses lines.
 const FOLLOW_BUFFER_LINES: usize = 64;
+/// Maximum time for which a request waits for the first output of a container that has only just started.
+const MAX_START_DELAY: Duration = Duration::from_secs(1);
 const GAP_NOTE: &str = "husk: lines may be missing here, because the container logs faster than its output is saved";
 const STATUS_LISTS: [&str; 3] = ["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"];
 
@@ -28,7 +33,7 @@ pub(super) async fn read(logs: &Logs, target: Target<'_>, previous: bool, follow
         return Ok(from_memory(logs, target, output, instance, follow).await);
     }
     if let Some(log) = from_disk(logs, target, move |store, pod, name| store.read(pod, name, &id)).await {
-        return Ok(LogSource { lines: log.lines.iter().map(log_line).collect(), more: None });
+        return Ok(LogSource { lines: saved_raw_lines(&log).iter().map(log_line).collect(), more: None });
     }
     if !previous {
         return Err(no_output(target, previous));
@@ -38,7 +43,7 @@ pub(super) async fn read(logs: &Logs, target: Target<'_>, previous: bool, follow
     let current: Vec<String> = last.iter().map(Instance::id).chain(running).map(str::to_owned).collect();
     let earlier = from_disk(logs, target, move |store, pod, name| store.read_newest(pod, name, &current)).await;
     let earlier = earlier.ok_or_else(|| no_output(target, previous))?;
-    let mut lines: Vec<LogLine> = earlier.lines.iter().map(log_line).collect();
+    let mut lines: Vec<LogLine> = saved_raw_lines(&earlier).iter().map(log_line).collect();
     if let Some(last) = lines.last_mut() {
         last.partial = false;
     }
@@ -63,14 +68,18 @@ fn requested_id(target: Target<'_>, previous: bool) -> Option<&str> {
 
 /// Returns the log of an instance of this run of the agent. Lines that no longer fit in memory come from disk.
 async fn from_memory(logs: &Logs, target: Target<'_>, output: Output, instance: Instance, follow: bool) -> LogSource {
+    if let State::Running(container) = &instance.state {
+        wait_for_first_slice(container, MAX_START_DELAY).await;
+    }
+
     let end = output.instances.borrow().end_of(&instance);
-    let is_from_instance = |line: &Line| line.seq >= instance.first && end.is_none_or(|end| line.seq < end);
-    let lines: Vec<Line> = output.log.lines().into_iter().filter(is_from_instance).collect();
+    let is_from_instance = |line: &RawLine| line.seq >= instance.first && end.is_none_or(|end| line.seq < end);
+    let lines: Vec<RawLine> = raw_lines(&output.log).into_iter().filter(is_from_instance).collect();
     let mut older = Vec::new();
     if lines.first().map(|line| line.seq).or(end).is_some_and(|first| first > instance.first) {
         let id = instance.id().to_owned();
         let saved = from_disk(logs, target, move |store, pod, name| store.read(pod, name, &id)).await;
-        older = saved.map(|saved| lines_before(saved.lines, lines.first())).unwrap_or_default();
+        older = saved.map(|saved| lines_before(saved_raw_lines(&saved), lines.first())).unwrap_or_default();
     }
     let next = lines.last().map_or(instance.first, |line| line.seq + 1);
     let more = (follow && end.is_none()).then(|| {
@@ -82,14 +91,14 @@ async fn from_memory(logs: &Logs, target: Target<'_>, output: Output, instance: 
 }
 
 /// Returns the saved lines that precede the first line in memory, followed by a note if the two do not overlap.
-fn lines_before(mut saved: Vec<Line>, first: Option<&Line>) -> Vec<Line> {
+fn lines_before(mut saved: Vec<RawLine>, first: Option<&RawLine>) -> Vec<RawLine> {
     let Some(first) = first else { return saved };
     let same = saved.iter().position(|line| line.time == first.time && line.text == first.text);
     if let Some(end) = same.or_else(|| saved.iter().position(|line| line.time >= first.time)) {
         saved.truncate(end);
     } else if let Some(last) = saved.last_mut() {
         last.partial = false;
-        saved.push(Line { text: GAP_NOTE.into(), partial: false, ..first.clone() });
+        saved.push(RawLine { text: GAP_NOTE.as_bytes().into(), partial: false, ..first.clone() });
     }
     saved
 }
@@ -127,7 +136,7 @@ async fn forward_log(output: Output, instance: Instance, next: u64, lines: mpsc:
             // Poll only until the end is known. Later lines belong to another instance.
             known = wait_for_end(&mut instances, &instance), if end.is_none() => end = known,
             () = lines.closed() => return,
-            line = follower.next() => match line {
+            line = next_raw_line(&mut follower) => match line {
                 Some(line) if end.is_none_or(|end| line.seq < end) => {
                     next_seq = line.seq + 1;
                     if lines.send(log_line(&line)).await.is_err() {
@@ -146,9 +155,9 @@ async fn wait_for_end(instances: &mut watch::Receiver<Instances>, instance: &Ins
     known.ok().and_then(|current| current.end_of(instance))
 }
 
-fn log_line(line: &Line) -> LogLine {
+fn log_line(line: &RawLine) -> LogLine {
     let time = Timestamp::try_from(line.time).unwrap_or_default();
-    LogLine { time, text: line.text.as_bytes().to_vec().into(), partial: line.partial }
+    LogLine { time, text: line.text.to_vec().into(), partial: line.partial }
 }
 
 /// Returns the error for an instance that has a log neither in memory nor on disk.
@@ -171,9 +180,9 @@ mod tests {
 
     use super::*;
 
-    fn line(seq: u64) -> Line {
+    fn line(seq: u64) -> RawLine {
         let time = SystemTime::UNIX_EPOCH + Duration::from_secs(seq / 2);
-        Line { seq, stream: Stream::Stdout, time, text: seq.to_string().into(), partial: false }
+        RawLine { seq, stream: Stream::Stdout, time, text: seq.to_string().into_bytes().into(), partial: false }
     }
 
     #[test]
@@ -187,7 +196,11 @@ mod tests {
         ];
         for (first, expected) in cases {
             let lines = lines_before((2..5).map(line).collect(), first.map(line).as_ref());
-            assert_eq!(lines.iter().map(|line| &*line.text).collect::<Vec<_>>(), expected, "{first:?}");
+            assert_eq!(
+                lines.iter().map(|line| String::from_utf8_lossy(&line.text)).collect::<Vec<_>>(),
+                expected,
+                "{first:?}"
+            );
         }
     }
 }

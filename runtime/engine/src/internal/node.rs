@@ -6,6 +6,7 @@ pub use crate::ahead::{AheadCompiler, PendingModule};
 pub use crate::conventions::{Conventions, InvalidOrder, Warning};
 pub use crate::debugging::{Profiler, enable_debugging, profile_container};
 pub use crate::devices::{Drain, can_driver as can, serial_with_hang_up, with_connection_check};
+pub use crate::log::{RawLine, next_raw_line, raw_lines};
 pub use crate::net::grants::{Ingress, LinkAddress, UDP_ANNOTATION, UdpAccess, UdpGrant, UdpHostPort};
 pub use crate::net::tls::{TlsCredentials, TlsDestination, TlsVolume};
 use crate::net::{Attachment, Standalone};
@@ -33,6 +34,20 @@ pub async fn create_container(
 pub fn guest_lines(container: &Container) -> Vec<Line> {
     let end = container.0.context.backtrace_start.get().copied().unwrap_or(u64::MAX);
     container.lines().into_iter().filter(|line| line.seq < end).collect()
+}
+
+/// Returns whether a container has had its first time slice, or has exited.
+pub fn had_first_slice(container: &Container) -> bool {
+    container.0.context.first_slice.remaining().is_zero() || container.outcome().is_some()
+}
+
+/// Waits until [`had_first_slice`] is true, but not longer than `timeout`.
+pub async fn wait_for_first_slice(container: &Container, timeout: std::time::Duration) {
+    tokio::select! {
+        () = container.0.context.first_slice.wait() => {}
+        _ = container.wait() => {}
+        () = tokio::time::sleep(timeout) => {}
+    }
 }
 
 /// Subscribes to the warnings of a container. The list only grows.

@@ -1,6 +1,8 @@
 //! Operations on a container instance, which is one run of a container: signals, termination messages, and exec for
 //! probes and hooks.
 
+use std::time::Duration;
+
 use husk_core::io::Outcome;
 use husk_core::termination_message;
 use husk_engine::Container;
@@ -9,9 +11,24 @@ use k8s_openapi::api::core::v1::Container as Definition;
 
 /// Maximum number of bytes of an exec's output that are included in a message.
 const MAX_OUTPUT: usize = 10 * 1024;
+/// Maximum delay of a stop signal. It is half of the shortest time before a container is killed.
+const MAX_SIGNAL_DELAY: Duration = Duration::from_secs(1);
 
-/// Delivers a stop signal.
+/// Delivers a stop signal, once the container has had its first time slice to set up its handlers.
 pub(crate) fn signal(container: &Container, name: &str) {
+    if internal::had_first_slice(container) {
+        return deliver(container, name);
+    }
+
+    let container = container.clone();
+    let name = name.to_owned();
+    husk_engine::task::spawn(async move {
+        internal::wait_for_first_slice(&container, MAX_SIGNAL_DELAY).await;
+        deliver(&container, &name);
+    });
+}
+
+fn deliver(container: &Container, name: &str) {
     if let Err(error) = container.signal(name) {
         // An image may specify an unknown signal, and the pod must still terminate.
         tracing::warn!(%error, "cannot send the stop signal; sending SIGTERM instead");

@@ -8,7 +8,7 @@ use husk_core::io::{Hook, InstanceRef, PodUid, ProbeOutcome};
 use husk_core::memory::Throttle;
 use husk_core::spec::{ProbeKind, PullPolicy, Resources};
 use husk_core::{Input, reasons};
-use husk_engine::internal::{Warning, create_container, profile_container};
+use husk_engine::internal::{Warning, create_container, had_first_slice, profile_container, wait_for_first_slice};
 use husk_engine::{Container, StartError};
 use husk_images::{ImageUnavailable, PullContext, PullErrorKind, PullEvent, exec_programs};
 use husk_util::internal::{inherit, monitor};
@@ -24,6 +24,9 @@ use crate::pod::start::{self, Prepared};
 use crate::pod::target_view::TargetView;
 use crate::probes::{self, Target};
 use crate::{hooks, shares};
+
+/// Maximum time for which a container waits for the first time slices of the sidecars before it.
+const MAX_SIDECAR_DELAY: time::Duration = time::Duration::from_secs(2);
 
 impl Driver {
     pub(super) fn pull(&mut self, instance: InstanceRef) {
@@ -146,8 +149,14 @@ impl Driver {
         let [namespace, pod] = [&local.pod.metadata.namespace, &local.pod.metadata.name].map(Option::as_deref);
         let name = format!("{}/{}/{}", namespace.unwrap_or_default(), pod.unwrap_or_default(), instance.container);
         let (engine, deps, toolbox) = (self.engine.clone(), self.deps.clone(), self.toolbox());
+        let sidecars = self.new_sidecars_before(&instance);
         self.instances.insert(instance.clone(), Slot::Starting { kill: false });
         self.spawn_task(async move {
+            let deadline = time::Instant::now() + MAX_SIDECAR_DELAY;
+            for sidecar in sidecars {
+                wait_for_first_slice(&sidecar, deadline.saturating_duration_since(time::Instant::now())).await;
+            }
+
             let version = deps.references_version();
             let config = husk_engine::task::spawn_blocking(move || start.config(&deps)).await;
             let config = config
@@ -167,6 +176,17 @@ impl Driver {
             };
             TaskResult::Created { instance, version, result }
         });
+    }
+
+    /// Returns the running sidecars that precede a container and have not had their first time slice.
+    fn new_sidecars_before(&self, instance: &InstanceRef) -> Vec<Container> {
+        let init_containers = self.node.spec(&instance.pod).into_iter().flat_map(|spec| &spec.init_containers);
+        let earlier = init_containers.take_while(|container| *container.name != *instance.container);
+        let running = earlier.filter(|container| container.is_sidecar()).filter_map(|sidecar| {
+            let output = self.logs.output(&instance.pod, &sidecar.name)?;
+            output.instances.borrow().running().cloned()
+        });
+        running.filter(|sidecar| !had_first_slice(sidecar)).collect()
     }
 
     pub(super) fn handle_create_result(

@@ -4,13 +4,13 @@
 //! The view consists of files. `/proc/1` describes the target's process and exists while it runs.
 //! `/var/log/containers/NAME.log` is its live output, in the log format of a Kubernetes node.
 
-use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use husk_engine::{Line, Mount};
+use husk_engine::Mount;
+use husk_engine::internal::{RawLine, next_raw_line, raw_lines};
 use jiff::Timestamp;
 
 use crate::container::logs::Output;
@@ -35,7 +35,7 @@ pub(crate) struct TargetView {
 /// A change to apply to the files.
 enum Refresh {
     /// The target wrote these lines.
-    Lines(Vec<Line>),
+    Lines(Vec<RawLine>),
     /// The target started or exited.
     Process,
 }
@@ -76,11 +76,11 @@ impl TargetView {
         let view = std::sync::Arc::new(self);
         loop {
             let refresh = tokio::select! {
-                line = lines.next(), if !is_closed => {
+                line = next_raw_line(&mut lines), if !is_closed => {
                     is_closed = line.is_none();
                     let mut batch = Vec::from_iter(line);
                     while batch.len() < BATCH
-                        && let Ok(Some(line)) = tokio::time::timeout(Duration::ZERO, lines.next()).await
+                        && let Ok(Some(line)) = tokio::time::timeout(Duration::ZERO, next_raw_line(&mut lines)).await
                     {
                         batch.push(line);
                     }
@@ -155,17 +155,17 @@ impl TargetView {
         fs::rename(staging, dir)
     }
 
-    fn append(&self, lines: &[Line]) -> io::Result<()> {
+    fn append(&self, lines: &[RawLine]) -> io::Result<()> {
         let mut file = File::options().append(true).open(self.log_path())?;
         if file.metadata()?.len() > MAX_LOG_BYTES {
             let last = lines.last().map_or(0, |line| line.seq);
-            let known: Vec<Line> = self.output.log.lines().into_iter().filter(|line| line.seq <= last).collect();
+            let known: Vec<RawLine> = raw_lines(&self.output.log).into_iter().filter(|line| line.seq <= last).collect();
             return self.reset_log(&known);
         }
-        file.write_all(format_lines(lines).as_bytes())
+        file.write_all(&format_lines(lines))
     }
 
-    fn reset_log(&self, lines: &[Line]) -> io::Result<()> {
+    fn reset_log(&self, lines: &[RawLine]) -> io::Result<()> {
         fs::write(self.log_path(), format_lines(lines))
     }
 }
@@ -178,13 +178,15 @@ impl Drop for TargetView {
 }
 
 /// Formats lines in the CRI log format: time, stream, partial or full tag, and text.
-fn format_lines(lines: &[Line]) -> String {
-    let mut text = String::new();
+fn format_lines(lines: &[RawLine]) -> Vec<u8> {
+    let mut text = Vec::new();
     for line in lines {
         let time = Timestamp::try_from(line.time).unwrap_or(Timestamp::UNIX_EPOCH);
         let tag = if line.partial { 'P' } else { 'F' };
-        // Writing to a string cannot fail.
-        let _ = writeln!(text, "{time} {} {tag} {}", line.stream.name(), line.text);
+        // Writing to a vector cannot fail.
+        let _ = write!(text, "{time} {} {tag} ", line.stream.name());
+        text.extend_from_slice(&line.text);
+        text.push(b'\n');
     }
     text
 }

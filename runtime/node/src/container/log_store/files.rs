@@ -18,7 +18,8 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use husk_core::io::PodUid;
-use husk_engine::{Line, Stream};
+use husk_engine::Stream;
+use husk_engine::internal::RawLine;
 
 use super::format::{self, SavedLog};
 use super::policy::{LogPersistence, LogPolicy};
@@ -140,8 +141,8 @@ impl Writer {
             && chunk.skipped > 0
             && let Some(first) = chunk.lines.front()
         {
-            let text = format!("husk: {} lines were not saved", chunk.skipped).into();
-            format::write_line(&mut bytes, &Line { stream: Stream::Stderr, text, partial: false, ..first.clone() });
+            let text = format!("husk: {} lines were not saved", chunk.skipped).into_bytes().into();
+            format::write_line(&mut bytes, &RawLine { stream: Stream::Stderr, text, partial: false, ..first.clone() });
         }
         for line in &chunk.lines {
             if count > 0 && bytes.len() as u64 >= space {

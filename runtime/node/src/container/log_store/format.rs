@@ -2,9 +2,12 @@
 //!
 //! The tag is `F` for a full line and `P` for a partial one. A line with the stream `exit` ends an instance.
 
+use std::collections::BTreeMap;
 use std::io::Write as _;
+use std::sync::Arc;
 use std::time::SystemTime;
 
+use husk_engine::internal::RawLine;
 use husk_engine::{Line, Stream};
 use jiff::Timestamp;
 
@@ -20,6 +23,17 @@ pub struct SavedLog {
     pub lines: Vec<Line>,
     /// The exit of the instance, unless it ended with the agent.
     pub exit: Option<SavedExit>,
+    /// The content of the lines that are not UTF-8, by sequence number.
+    pub(super) originals: BTreeMap<u64, Arc<[u8]>>,
+}
+
+/// Returns the lines of a saved log with their original bytes.
+pub fn saved_raw_lines(log: &SavedLog) -> Vec<RawLine> {
+    let raw = |&Line { seq, stream, time, ref text, partial }: &Line| {
+        let text = log.originals.get(&seq).cloned().unwrap_or_else(|| text.clone().into());
+        RawLine { seq, stream, time, text, partial }
+    };
+    log.lines.iter().map(raw).collect()
 }
 
 /// The exit of an instance.
@@ -41,22 +55,24 @@ impl SavedExit {
 }
 
 /// Returns the number of bytes that a line takes in a file.
-pub(super) fn size(line: &Line) -> u64 {
+pub(super) fn size(line: &RawLine) -> u64 {
     FRAMING + line.text.len() as u64
 }
 
-pub(super) fn write_line(out: &mut Vec<u8>, line: &Line) {
+pub(super) fn write_line(out: &mut Vec<u8>, line: &RawLine) {
     write(out, line.time, line.stream.name(), line.partial, &line.text);
 }
 
 pub(super) fn write_exit(out: &mut Vec<u8>, exit: &SavedExit) {
-    write(out, exit.time, EXIT, false, &exit.summary);
+    write(out, exit.time, EXIT, false, exit.summary.as_bytes());
 }
 
-fn write(out: &mut Vec<u8>, time: SystemTime, stream: &str, partial: bool, text: &str) {
+fn write(out: &mut Vec<u8>, time: SystemTime, stream: &str, partial: bool, text: &[u8]) {
     let (time, tag) = (Timestamp::try_from(time).unwrap_or_default(), if partial { 'P' } else { 'F' });
     // Writing to a vector cannot fail.
-    let _ = writeln!(out, "{time:.9} {stream} {tag} {text}");
+    let _ = write!(out, "{time:.9} {stream} {tag} ");
+    out.extend_from_slice(text);
+    out.push(b'\n');
 }
 
 impl SavedLog {
@@ -68,15 +84,24 @@ impl SavedLog {
     }
 
     fn append_line(&mut self, line: &[u8]) -> Option<()> {
-        let mut fields = std::str::from_utf8(line).ok()?.strip_suffix('\n')?.splitn(4, ' ');
-        let time = SystemTime::from(fields.next()?.parse::<Timestamp>().ok()?);
-        let (stream, partial, text) = (fields.next()?, fields.next()? == "P", fields.next()?);
+        let mut fields = line.strip_suffix(b"\n")?.splitn(4, |byte| *byte == b' ');
+        let mut word = || str::from_utf8(fields.next()?).ok();
+        let time = SystemTime::from(word()?.parse::<Timestamp>().ok()?);
+        let stream = word()?;
+        let partial = word()? == "P";
+        let bytes = fields.next()?;
+        let text = String::from_utf8_lossy(bytes);
+
         if stream == EXIT {
-            self.exit = Some(SavedExit { time, summary: text.to_owned() });
+            self.exit = Some(SavedExit { time, summary: text.into_owned() });
             return Some(());
         }
         let stream = [Stream::Stdout, Stream::Stderr].into_iter().find(|known| known.name() == stream)?;
-        self.lines.push(Line { seq: self.lines.len() as u64, stream, time, text: text.into(), partial });
+        let seq = self.lines.len() as u64;
+        if text.as_bytes() != bytes {
+            self.originals.insert(seq, bytes.into());
+        }
+        self.lines.push(Line { seq, stream, time, text: text.into(), partial });
         Some(())
     }
 }

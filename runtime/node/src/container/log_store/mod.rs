@@ -5,7 +5,7 @@
 
 mod budget;
 mod files;
-mod format;
+pub(crate) mod format;
 mod policy;
 mod queue;
 #[cfg(test)]
@@ -17,6 +17,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use husk_core::io::{InstanceRef, PodUid};
+use husk_engine::internal::{next_raw_line, raw_lines};
 use husk_engine::{Log, LogConfig};
 use husk_timeline::{SavedTimeline, Timeline};
 use husk_util::internal::{inherit, monitor};
@@ -75,7 +76,7 @@ struct Source {
 
 impl Source {
     fn take(&mut self, container: &Arc<str>, exit: Option<SavedExit>) -> Chunk {
-        let lines: VecDeque<_> = self.log.lines().into_iter().filter(|line| line.seq >= self.next).collect();
+        let lines: VecDeque<_> = raw_lines(&self.log).into_iter().filter(|line| line.seq >= self.next).collect();
         let skipped = lines.front().map_or(0, |first| first.seq - self.next);
         self.next = lines.back().map_or(self.next, |last| last.seq + 1);
         Chunk { container: container.clone(), id: self.id.clone(), lines, skipped, exit }
@@ -208,11 +209,11 @@ impl LogStore {
     async fn collect_output(self, instance: InstanceRef, log: Log, mut next: u64) {
         loop {
             let mut follower = log.follow_from(next);
-            let Some(first) = follower.next().await else { return };
+            let Some(first) = next_raw_line(&mut follower).await else { return };
             let filled = async {
                 let mut size = format::size(&first);
                 while size < self.0.high_water
-                    && let Some(line) = follower.next().await
+                    && let Some(line) = next_raw_line(&mut follower).await
                 {
                     size += format::size(&line);
                 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use husk_core::Instant;
 use husk_core::io::PodUid;
-use husk_engine::Line;
+use husk_engine::internal::RawLine;
 
 use super::budget::{Budget, Priority};
 use super::format::{self, SavedExit};
@@ -32,7 +32,7 @@ pub(super) struct Chunk {
     pub(super) container: Arc<str>,
     /// The instance's `containerID`.
     pub(super) id: String,
-    pub(super) lines: VecDeque<Line>,
+    pub(super) lines: VecDeque<RawLine>,
     /// Number of lines before `lines` that were dropped.
     pub(super) skipped: u64,
     pub(super) exit: Option<SavedExit>,

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use husk_core::Instant;
+use husk_engine::internal::RawLine;
 use husk_engine::{Line, Stream};
 use tempfile::TempDir;
 
@@ -27,11 +28,11 @@ fn exit() -> SavedExit {
 
 /// Returns output of the container `app`. Each line takes 50 bytes in a file.
 fn chunk(id: &str, numbers: Range<u64>, exit: Option<SavedExit>) -> Chunk {
-    let line = |seq: u64| Line {
+    let line = |seq: u64| RawLine {
         seq,
         stream: Stream::Stdout,
         time: time(),
-        text: format!("line {seq:04}").into(),
+        text: format!("line {seq:04}").into_bytes().into(),
         partial: false,
     };
     Chunk { container: "app".into(), id: format!("husk://{id}"), lines: numbers.map(line).collect(), skipped: 0, exit }
@@ -39,6 +40,10 @@ fn chunk(id: &str, numbers: Range<u64>, exit: Option<SavedExit>) -> Chunk {
 
 fn texts<'a>(lines: impl IntoIterator<Item = &'a Line>) -> Vec<String> {
     lines.into_iter().map(|line| line.text.to_string()).collect()
+}
+
+fn raw_texts<'a>(lines: impl IntoIterator<Item = &'a RawLine>) -> Vec<String> {
+    lines.into_iter().map(|line| Line::from(line).text.to_string()).collect()
 }
 
 fn pod() -> PodUid {
@@ -96,7 +101,7 @@ fn tail_keeps_the_newest_lines() {
     assert!(matches!(queue.next(Instant::ZERO), Step::Idle));
     queue.push(Instant::ZERO, &pod(), chunk("a", 0..10, Some(exit())), Priority::Exit, false);
     let Step::Write(_, batch) = queue.next(Instant::ZERO) else { panic!("nothing to write") };
-    assert_eq!(texts(&batch.chunks[0].lines), ["line 0008", "line 0009"]);
+    assert_eq!(raw_texts(&batch.chunks[0].lines), ["line 0008", "line 0009"]);
     assert_eq!(batch.chunks[0].skipped, 8);
 }
 
@@ -109,7 +114,7 @@ fn failed_write_is_retried_in_order() {
     queue.retry(now, pod(), failed);
     assert!(matches!(queue.next(now), Step::SleepUntil(at) if at == now + RETRY_DELAY));
     let Step::Write(_, batch) = queue.next(now + RETRY_DELAY) else { panic!("nothing to write") };
-    assert_eq!(texts(&batch.chunks[0].lines), ["line 0000", "line 0001"]);
+    assert_eq!(raw_texts(&batch.chunks[0].lines), ["line 0000", "line 0001"]);
     assert!(batch.timeline && batch.chunks[0].exit.is_some());
 }
 
@@ -142,7 +147,7 @@ fn file_has_the_cri_format() {
     let (_dir, directory, mut writer) = open(LogPolicy::default());
     let mut output = chunk("ab12", 0..2, Some(exit()));
     (output.lines[1].stream, output.lines[1].partial) = (Stream::Stderr, true);
-    let lines = Vec::from(output.lines.clone());
+    let lines = output.lines.iter().map(Line::from).collect();
     writer.append(&pod(), &mut output).expect("written");
     assert_eq!(
         fs::read_to_string(directory.0.join("u-1/app.0.ab12.log")).expect("a file"),
@@ -150,7 +155,10 @@ fn file_has_the_cri_format() {
          2027-01-15T08:00:00.123456789Z stderr P line 0001\n\
          2027-01-15T08:00:00.123456789Z exit F code 3 (Error): first second\n"
     );
-    assert_eq!(directory.read(&pod(), "app", "husk://ab12"), Some(SavedLog { lines, exit: Some(exit()) }));
+    assert_eq!(
+        directory.read(&pod(), "app", "husk://ab12"),
+        Some(SavedLog { lines, exit: Some(exit()), ..SavedLog::default() })
+    );
 }
 
 #[test]
@@ -162,7 +170,7 @@ fn file_cut_at_any_byte_yields_whole_lines() {
         for zeros in [&[0_u8; 0][..], &[0; 100][..]] {
             let mut log = SavedLog::default();
             log.append_file(&[&bytes[..length], zeros].concat());
-            assert_eq!(texts(&log.lines), texts(output.lines.range(..length / 50)));
+            assert_eq!(texts(&log.lines), raw_texts(output.lines.range(..length / 50)));
         }
     }
 }
@@ -198,7 +206,7 @@ fn rotation_keeps_the_newest_files() {
         writer.append(&pod(), &mut chunk("a", numbers, None)).expect("written");
     }
     writer.append(&pod(), &mut Chunk { skipped: 5, ..chunk("a", 50..51, None) }).expect("written");
-    let mut expected = texts(&chunk("a", 30..45, None).lines);
+    let mut expected = raw_texts(&chunk("a", 30..45, None).lines);
     expected.extend(["husk: 5 lines were not saved".to_owned(), "line 0050".to_owned()]);
     assert_eq!(texts(&directory.read(&pod(), "app", "a").expect("a log").lines), expected);
 }
