@@ -5,6 +5,7 @@ mod plan;
 mod progress;
 mod report;
 mod runner;
+mod slow;
 mod steps;
 
 use anyhow::{Result, ensure};
@@ -27,7 +28,7 @@ Usage: cargo xtask test                     the default tier
        cargo xtask test --list-shards       the names of the shards, one per line
 
 --resume leaves out the default tier and the shards if they have passed with the same content of
-the checkout. docs/building.md describes the shards. The steps, in order:
+the checkout. docs/dev/building.md describes the shards. The steps, in order:
 
   setup        install the toolchains and the programs that tests need
   format       rustfmt
@@ -39,10 +40,11 @@ the checkout. docs/building.md describes the shards. The steps, in order:
   clippy       clippy for the workspace and the guests (--all: and the benchmark programs)
   docs         (--all) rustdoc without warnings
   husk         build the programs that tests start
-  tests        the workspace's tests and doc tests
+  tests        the workspace's tests and doc tests, without the slow ones
+  slow-tests   (--all) the tests with long timers, a control plane or thousands of pods
   vectors      compare decisions with the results of upstream's functions
   fuzz         (--all) build the fuzz targets and run each on 500 fixed inputs
-  sim          two million steps of random pods in virtual time (--all: ten million)
+  sim          one million steps of random pods in virtual time (--all: ten million)
   guest-tests  the guests' own tests, compiled for this machine
   install      (--all) install husk outside the checkout and run pods with it
   clients      (--all) test the agent with Helm, k9s and ORAS, which micromamba, mamba or conda
@@ -56,7 +58,7 @@ the checkout. docs/building.md describes the shards. The steps, in order:
   deny         (--all) check the licences and sources of dependencies with cargo-deny
   workflows    (--all) check the GitHub workflows with actionlint
   boards       test one emulated Linux board and one microcontroller (--all: every board)
-  conformance  check that each claimed row has a test that passed, and docs/conformance.md
+  conformance  check that each claimed row has a test that passed, and docs/dev/conformance.md
 
 A failed step does not stop later ones, except for `setup` and `guests`. The summary gives the
 wall and CPU time of each step and names each test that failed or was skipped. A step or test

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use husk_util::internal::text::{self, NotText};
+use husk_text::text::{self, NotText};
 
 /// Reason why [`decode_text`] rejected a file. The message continues a sentence that starts with the file's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

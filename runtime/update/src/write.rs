@@ -9,7 +9,7 @@ use ed25519_dalek::pkcs8::DecodePrivateKey as _;
 use flate2::Compression;
 use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
-use husk_util::internal::pem;
+use husk_text::pem;
 
 use crate::delta::{self, Patched};
 use crate::header::{Base, Blob, Manifest};

@@ -8,6 +8,7 @@ use crate::boards::tier::Selection;
 
 /// The shards without boards, and their steps. Each shard builds its own prerequisites, so it can run on a fresh clone.
 const SHARDS: &[(&str, &[&str])] = &[
+    ("slow", &["setup", "guests", "husk", "slow-tests"]),
     ("api", &["setup", "clippy", "docs", "compat", "semver", "sdk", "macos", "deny", "workflows"]),
     ("fuzz", &["fuzz", "sim"]),
     ("clients", &["setup", "guests", "husk", "clients", "browser"]),
@@ -110,7 +111,7 @@ mod tests {
 
     #[test]
     fn docs_list_every_shard() {
-        let docs = std::fs::read_to_string(crate::run::root().join("docs/building.md")).expect("the page exists");
+        let docs = std::fs::read_to_string(crate::run::root().join("docs/dev/building.md")).expect("the page exists");
         let (_, table) = docs.split_once("### Shards").expect("a section");
         for shard in Plan::shards().expect("the shards") {
             assert!(table.contains(&format!("`{}`", shard.name)), "{}", shard.name);
