@@ -16,6 +16,8 @@ mod task;
 /// Items for Husk's other crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use husk_text::{pem, text};
+
     /// Validity periods of server certificates on a board that does not know the time.
     #[cfg(feature = "tls")]
     pub mod certificate_time {

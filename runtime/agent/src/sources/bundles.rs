@@ -71,6 +71,10 @@ fn to_node_event(event: &InboxEvent) -> NodeEvent {
             tracing::warn!("{message}");
             NodeEvent::warning("BundleRefused", message)
         }
+        InboxEvent::Ignored(message) => {
+            tracing::warn!("ignoring {message}");
+            (EventKind::Warning, "FileIgnored", message.clone())
+        }
         InboxEvent::InvalidKey(error) => {
             tracing::warn!("ignoring an invalid key: {error}");
             NodeEvent::warning("InvalidKey", error.to_string())

@@ -123,6 +123,8 @@ pub(crate) enum Type {
     Quantity,
     /// A number or a string, as in a port.
     IntOrString,
+    /// Bytes in base64. As in Go, a list of numbers is accepted too.
+    Bytes,
     /// An RFC 3339 time.
     Time,
     /// Any value.
@@ -142,7 +144,7 @@ impl Type {
             Self::Bool => "true or false",
             Self::Int32 => "an integer that fits in 32 bits",
             Self::Int64 => "an integer",
-            Self::Str => "a string",
+            Self::Str | Self::Bytes => "a string",
             Self::Quantity => "a quantity",
             Self::IntOrString => "an integer or a string",
             Self::Time => "an RFC 3339 time",

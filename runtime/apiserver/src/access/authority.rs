@@ -5,8 +5,7 @@ use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 
-use base64::prelude::{BASE64_STANDARD, Engine as _};
-use husk_util::internal::{Durability, FileMode, Replacement};
+use husk_util::internal::{Durability, FileMode, Replacement, pem};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
 };
@@ -49,7 +48,7 @@ impl Authority {
 
     /// Atomically writes the key and the certificate to a PEM file that only the current user can read.
     pub fn save(&self, path: &Path) -> io::Result<()> {
-        let text = pem("PRIVATE KEY", self.key.serialized_der()) + &self.certificate;
+        let text = pem::encode("PRIVATE KEY", self.key.serialized_der()) + &self.certificate;
         Replacement::new(path, FileMode::PRIVATE, Durability::New)
             .via(path.with_extension("new"))
             .write(text.as_bytes())
@@ -65,7 +64,7 @@ impl Authority {
         let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id");
         Self {
             key,
-            certificate: pem("CERTIFICATE", certificate),
+            certificate: pem::encode("CERTIFICATE", certificate),
             token_key: hmac::Key::new(hmac::HMAC_SHA256, secret.as_ref()),
             boot: boot.map_or_else(|_| uuid::Uuid::new_v4().to_string(), |id| id.trim().to_owned()),
         }
@@ -110,9 +109,4 @@ fn authority_params() -> CertificateParams {
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     params
-}
-
-fn pem(label: &str, der: &[u8]) -> String {
-    let lines: String = der.chunks(48).map(|line| BASE64_STANDARD.encode(line) + "\n").collect();
-    format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
 }

@@ -29,6 +29,7 @@ use crate::instance::owner::OwnerThreads;
 use crate::instance::program::Program;
 use crate::instance::toolbox::{Searches, ToolboxSource};
 use crate::limits::account::Account;
+use crate::limits::first_slice::FirstSlice;
 use crate::limits::fuel::FuelAccount;
 use crate::limits::handles::Lease;
 use crate::limits::memory::MemoryLimiter;
@@ -57,6 +58,7 @@ pub(crate) struct ExecContext {
     pub(crate) quotas: Vec<Arc<Quota>>,
     /// Threads that run with the credentials of the container's user. `None` if it runs as the agent's user.
     pub(crate) owner_threads: Option<OwnerThreads>,
+    pub(crate) first_slice: Arc<FirstSlice>,
     pub(crate) ended: watch::Sender<Option<Ended>>,
     pub(crate) termination_message: OnceLock<Vec<u8>>,
     /// Fuel consumed by all instances.
@@ -220,7 +222,7 @@ impl ExecContext {
                 // The container was dropped before it started, so the stop branch below completes.
                 std::future::pending::<()>().await;
             }
-            work.await
+            self.first_slice.measure(std::pin::pin!(work)).await
         };
         tokio::select! {
             // The stop signal is checked before each time slice, and by the call hook at each host call.

@@ -12,6 +12,7 @@ pub use crate::host::net::grants::{Ingress, LinkAddress, UDP_ANNOTATION, UdpAcce
 pub use crate::host::net::tls::{TlsCredentials, TlsDestination, TlsVolume};
 pub use crate::host::peripherals::{Drain, can_driver as can, serial_with_hang_up, with_connection_check};
 use crate::host::stdio::log::{Line, Log};
+pub use crate::host::stdio::log::{RawLine, next_raw_line, raw_lines};
 use crate::instance::config::ContainerConfig;
 use crate::instance::container::Container;
 use crate::instance::debugging::Debugging;
@@ -39,6 +40,20 @@ pub async fn create_container(
 pub fn guest_lines(container: &Container) -> Vec<Line> {
     let end = container.0.context.backtrace_start.get().copied().unwrap_or(u64::MAX);
     container.lines().into_iter().filter(|line| line.seq < end).collect()
+}
+
+/// Returns whether a container has had its first time slice, or has exited.
+pub fn had_first_slice(container: &Container) -> bool {
+    container.0.context.first_slice.remaining().is_zero() || container.outcome().is_some()
+}
+
+/// Waits until [`had_first_slice`] is true, but not longer than `timeout`.
+pub async fn wait_for_first_slice(container: &Container, timeout: std::time::Duration) {
+    tokio::select! {
+        () = container.0.context.first_slice.wait() => {}
+        _ = container.wait() => {}
+        () = tokio::time::sleep(timeout) => {}
+    }
 }
 
 /// Subscribes to the warnings of a container. The list only grows.
