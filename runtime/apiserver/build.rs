@@ -1,5 +1,8 @@
-//! Assembles the status page from the files in `ui`: one compressed HTML document, and the Content-Security-Policy
-//! that allows only its own script and style sheet.
+//! Generates the tables of the Kubernetes types, and assembles the status page from the files in `ui`: one compressed
+//! HTML document, and the Content-Security-Policy that allows only its own script and style sheet.
+
+#[path = "build/fields.rs"]
+mod fields;
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -21,6 +24,8 @@ const OMITTED: &[&str] = &["//", "/**", "* ", "*/", "import "];
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=ui");
     let out = PathBuf::from(env::var_os("OUT_DIR").ok_or_else(|| io::Error::other("OUT_DIR is not set"))?);
+    fs::write(out.join("fields.rs"), fields::tables()?)?;
+
     let style = read("style.css", &[])?;
     let script = MODULES.iter().map(|name| read(&format!("{name}.js"), OMITTED)).collect::<io::Result<String>>()?;
     let page = read("index.html", &[])?

@@ -1,4 +1,4 @@
-"""Generates protobuf.txt, openapi.txt.gz and examples.txt.gz for the kinds in kinds.txt. See README.md."""
+"""Generates fields.txt, protobuf.txt, openapi.txt.gz and examples.txt.gz for the kinds in kinds.txt. See README.md."""
 
 import argparse
 import gzip
@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 
 import crate_schemas
+import field_table
 from go_types import GoTypes
 from model import META, Field, Json, Struct
 
@@ -89,6 +90,7 @@ class Types:
             field.container, schema = "map", schema["additionalProperties"]
         by_schema = (name for name, (_, scalar) in SCALARS.items() if scalar == without_description(schema))
         field.item = schema.get("ref") or next(by_schema)
+        field.is_pointer = not field.container and (field.keeps_zero or "ref" in schema)
         return field
 
     def json_fields(self, name: str) -> list[Field]:
@@ -223,6 +225,8 @@ def main() -> None:
     gaps = ((name, types.missing_fields(name, name in kinds)) for name in names)
     if missing := [f"{name} {' '.join(fields)}" for name, fields in gaps if fields]:
         sys.exit("fields without a number; use newer Go sources or extend additions.txt:\n" + "\n".join(missing))
+    structs = [types.struct(name) for name in names]
+    (HERE / "fields.txt").write_text(field_table.table(structs, kinds, types.json_fields))
     (HERE / "protobuf.txt").write_text(protobuf_table(types, kinds))
     write_compressed("openapi.txt.gz", openapi_table(types, kinds))
     write_compressed("examples.txt.gz", examples(arguments.sources, kinds))

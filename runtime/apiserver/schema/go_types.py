@@ -45,7 +45,7 @@ class GoTypes:
         if short not in self.package(path).structs:
             return None
         comment, body, imports = self.package(path).structs[short]
-        struct = Struct(name, description(comment))
+        struct = Struct(name, description(comment), is_atomic="+structType=atomic" in comment)
         for comment, go_type, tag_text in FIELD.findall(body):
             tags = dict(re.findall(r'(\w+):"([^"]*)"', tag_text))
             json_name, *options = tags["json"].split(",")
@@ -54,6 +54,10 @@ class GoTypes:
             number = int(tags["protobuf"].split(",")[1]) if "protobuf" in tags else 0
             field = Field(json_name, number, "", description=description(comment))
             field.keeps_zero = go_type.startswith("*") or "omitempty" not in options
+            field.is_pointer = go_type.startswith("*")
+            field.omits_empty = "omitempty" in options
+            field.omits_zero = "omitzero" in options
+            field.default = next(iter(re.findall(r"// \+default=(\S+)", comment)), "")
             field.extensions = extensions(comment, tags)
             self.resolve(field, go_type, path, imports)
             struct.fields.append(field)

@@ -24,6 +24,14 @@ class Field:
     #: The `x-kubernetes-*` extensions of the field's schema.
     extensions: Json = field(default_factory=dict)
     description: str = ""
+    #: Whether the Go type is a pointer.
+    is_pointer: bool = False
+    #: Whether the JSON tag has `omitempty`.
+    omits_empty: bool = True
+    #: Whether the JSON tag has `omitzero`.
+    omits_zero: bool = False
+    #: The value of the marker `+default`, as JSON.
+    default: str = ""
 
 
 @dataclass
@@ -33,3 +41,5 @@ class Struct:
     name: str
     description: str = ""
     fields: list[Field] = field(default_factory=list)
+    #: Whether server-side apply treats the struct as one value.
+    is_atomic: bool = False

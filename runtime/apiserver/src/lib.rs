@@ -27,6 +27,7 @@ mod resources;
 mod size;
 mod status;
 mod storage;
+mod types;
 pub mod websocket;
 
 pub use access::authority::Authority;

@@ -9,6 +9,7 @@ use crate::registry::{ObjectRef, Patch, Registry, WriteOptions, Written};
 use crate::resource::{NodeInfo, Resource};
 use crate::resources::RESOURCES;
 use crate::status::ApiError;
+use crate::types::{Stage, Type, canonicalize};
 
 /// The catalog of the kinds that a manifest may contain.
 #[derive(Clone, Copy, Debug)]
@@ -60,6 +61,9 @@ impl Catalog for ManifestKinds {
         review.warnings = decoded.remarks.iter().chain(&disabled).map(|text| split_path(text)).collect();
         (strategy.prepare_create)(&mut object);
         (strategy.default)(&mut object);
+        if let Some(resource) = Self::resource_of(&object) {
+            canonicalize(Type::from_resource(resource), &mut object, Stage::Stored);
+        }
         review.errors = decoded.refused;
         review.errors.extend((strategy.validate)(&object, &node));
         review

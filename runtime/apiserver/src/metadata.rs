@@ -26,6 +26,20 @@ pub(crate) fn remove_metadata(object: &mut Value, fields: &[&str]) {
     }
 }
 
+/// Removes an object's `managedFields`, and returns them or null.
+pub(crate) fn take_managed_fields(object: &mut Value) -> Value {
+    let metadata = object.get_mut("metadata").and_then(Value::as_object_mut);
+    metadata.and_then(|metadata| metadata.remove("managedFields")).unwrap_or_default()
+}
+
+/// Removes the owner references that repeat an earlier one.
+pub(crate) fn remove_duplicate_owners(object: &mut Value) {
+    if let Some(Value::Array(references)) = object.pointer_mut("/metadata/ownerReferences") {
+        let mut seen = std::collections::HashSet::new();
+        references.retain(|reference| seen.insert(reference.to_string()));
+    }
+}
+
 /// Returns whether an object can be removed from storage: it is marked for deletion, with a zero grace period and no
 /// finalizers.
 pub(crate) fn is_removable(object: &Value) -> bool {

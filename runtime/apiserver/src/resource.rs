@@ -42,7 +42,8 @@ pub struct Resource {
     pub subresources: &'static [Subresource],
     /// Decoding, defaulting and validation of objects.
     pub strategy: Strategy,
-    /// Merge rules for lists, by path. Other lists are replaced as a whole.
+    /// Merge rules for the lists of a kind that Kubernetes does not define, by path. `*` matches an item, and other lists
+    /// are replaced as a whole. Kubernetes' own kinds have the rules of their schemas.
     pub lists: &'static [(&'static str, ListMerge)],
     /// Columns of the table that `kubectl get` prints.
     pub columns: &'static [Column],

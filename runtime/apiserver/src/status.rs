@@ -9,6 +9,9 @@ use crate::storage::StorageError;
 /// Maximum number of invalid, unknown or conflicting fields that an error lists.
 pub(crate) const MAX_CAUSES: usize = 100;
 
+/// Maximum length of a value that an error quotes.
+const MAX_QUOTED_BYTES: usize = 512;
+
 /// An error that is returned to a client.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[error("{message}")]
@@ -80,6 +83,41 @@ impl ApiError {
             message: error.message(),
             field: error.field.clone(),
         }))
+    }
+
+    /// Like [`invalid`](Self::invalid), and quotes each rejected scalar from the object, as upstream does.
+    pub(crate) fn invalid_in(resource: &Resource, object: &Value, mut errors: Vec<FieldError>) -> Self {
+        for error in errors.iter_mut().take(MAX_CAUSES) {
+            if let Some(value) = rejected_value(object, error) {
+                let separator = if error.detail.is_empty() { "" } else { ": " };
+                error.detail = format!("{value}{separator}{}", error.detail);
+            }
+        }
+        Self::invalid(resource, object["metadata"]["name"].as_str().unwrap_or_default(), &errors)
+    }
+
+    /// Creates a 422 error for the options of a request, such as `PatchOptions`.
+    pub(crate) fn invalid_options(kind: &str, error: &FieldError) -> Self {
+        let mut invalid = Self::new(422, "Invalid", format!("{kind}.meta.k8s.io \"\" is invalid: {error}"));
+        invalid.details.extend([("group".into(), "meta.k8s.io".into()), ("kind".into(), kind.into())]);
+        invalid.causes([Cause { reason: reason(error.kind), message: error.message(), field: error.field.clone() }])
+    }
+
+    /// Creates the 422 error for a server-side apply without a field manager.
+    pub(crate) fn missing_field_manager() -> Self {
+        let detail = "is required for apply patch".into();
+        Self::invalid_options("PatchOptions", &FieldError { field: "fieldManager".into(), kind: ErrorKind::Required, detail })
+    }
+
+    /// Creates a 422 error for a patch whose result cannot be decoded.
+    pub(crate) fn invalid_patch(why: &str) -> Self {
+        let cause = Cause { reason: "FieldValueInvalid", message: format!("Invalid value: {why}"), field: "patch".into() };
+        Self::new(422, "Invalid", format!(" \"\" is invalid: patch: {}", cause.message)).causes([cause])
+    }
+
+    /// Creates a 500 error without a reason, with which upstream rejects most malformed patches.
+    pub(crate) fn untyped(message: String) -> Self {
+        Self::new(500, "", message)
     }
 
     /// Creates a 403 error for an operation that is not allowed.
@@ -158,6 +196,21 @@ impl ApiError {
         }
         status
     }
+}
+
+/// Returns the short scalar that an error is about. Entries of maps are left out: the key may be what is wrong, and the
+/// value may be a secret.
+fn rejected_value<'a>(object: &'a Value, error: &FieldError) -> Option<&'a Value> {
+    let has_value = [ErrorKind::Invalid, ErrorKind::NotSupported, ErrorKind::Duplicate, ErrorKind::NotFound];
+    if !has_value.contains(&error.kind) || error.detail.starts_with('"') {
+        return None;
+    }
+    let value = error.field.split(['.', '[']).try_fold(object, |value, step| match step.strip_suffix(']') {
+        Some(index) => value.get(index.parse::<usize>().ok()?),
+        None => value.get(step),
+    })?;
+    let is_short = value.as_str().is_some_and(|text| text.len() <= MAX_QUOTED_BYTES);
+    (is_short || value.is_number() || value.is_boolean()).then_some(value)
 }
 
 /// An entry of `details.causes`.

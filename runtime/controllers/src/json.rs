@@ -17,6 +17,19 @@ pub fn merge_patch(object: &mut Value, patch: &Value) {
     }
 }
 
+/// Returns whether two values are equal if a null field counts as absent. A client's object has Go's nulls, and a
+/// controller's copy of it does not.
+pub(crate) fn is_equivalent(a: &Value, b: &Value) -> bool {
+    match (a, b) {
+        (Value::Object(x), Value::Object(y)) => {
+            x.iter().all(|(key, value)| is_equivalent(value, &b[key]))
+                && y.iter().all(|(key, value)| value.is_null() || x.contains_key(key))
+        }
+        (Value::Array(x), Value::Array(y)) => x.len() == y.len() && x.iter().zip(y).all(|(a, b)| is_equivalent(a, b)),
+        _ => a == b,
+    }
+}
+
 pub(crate) fn items(list: &Value) -> &[Value] {
     list.as_array().map(Vec::as_slice).unwrap_or_default()
 }

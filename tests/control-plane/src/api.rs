@@ -121,14 +121,19 @@ impl ControlPlane {
         response
     }
 
-    /// Uses HTTP/1.0, in which the end of the connection is the end of the body.
-    fn exchange(&self, method: &str, path: &str, body: Option<&Value>) -> io::Result<(u16, Value)> {
+    /// Opens a TLS connection to the API server as the administrator.
+    pub fn connect(&self) -> io::Result<impl io::Read + io::Write + Send + use<>> {
         let socket = TcpStream::connect(("127.0.0.1", self.port))?;
         socket.set_read_timeout(Some(TIMEOUT))?;
         socket.set_nodelay(true)?;
         let name = "127.0.0.1".try_into().expect("a valid name");
         let connection = ClientConnection::new(Arc::clone(&self.tls), name).map_err(io::Error::other)?;
-        let mut stream = StreamOwned::new(connection, socket);
+        Ok(StreamOwned::new(connection, socket))
+    }
+
+    /// Uses HTTP/1.0, in which the end of the connection is the end of the body.
+    fn exchange(&self, method: &str, path: &str, body: Option<&Value>) -> io::Result<(u16, Value)> {
+        let mut stream = self.connect()?;
         let body = body.map(Value::to_string).unwrap_or_default();
         let kind = if method == "PATCH" { "merge-patch+json" } else { "json" };
         let headers = format!("Host: 127.0.0.1\r\nContent-Type: application/{kind}\r\nContent-Length: {}", body.len());

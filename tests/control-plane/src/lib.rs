@@ -85,6 +85,16 @@ impl ControlPlane {
 
     /// Starts a control plane, and waits until pods can be created in the namespace `default`.
     pub fn start(options: Options) -> Self {
+        let plane = Self::start_without_controllers(options);
+        plane.allow_joining();
+        plane.start_controllers();
+        plane.wait_until_found("/api/v1/namespaces/default/serviceaccounts/default");
+        plane.wait_until_found("/api/v1/namespaces/default/configmaps/kube-root-ca.crt");
+        plane
+    }
+
+    /// Starts only etcd and the API server, so that objects change only on request.
+    pub fn start_without_controllers(options: Options) -> Self {
         let temporary = options.dir.is_none().then(|| TempDir::with_prefix("husk-cluster-").expect("a directory"));
         let dir = options.dir.clone().or(temporary.as_ref().map(|dir| dir.path().to_owned())).expect("a directory");
         let authority = Authority::generate();
@@ -105,10 +115,6 @@ impl ControlPlane {
         plane.write("admin.kubeconfig", &plane.authority.kubeconfig(&plane.server(), &admin));
         plane.start_etcd();
         plane.start_apiserver();
-        plane.allow_joining();
-        plane.start_controllers();
-        plane.wait_until_found("/api/v1/namespaces/default/serviceaccounts/default");
-        plane.wait_until_found("/api/v1/namespaces/default/configmaps/kube-root-ca.crt");
         plane
     }
 

@@ -45,7 +45,9 @@ async fn create(registry: &Registry, kind: Kind, object: &Value) -> Result<Share
     let namespace = object["metadata"]["namespace"].as_str().unwrap_or_default();
     let mut raw = RawObject { value: object.clone(), repeated: Vec::new() };
     (raw.value["apiVersion"], raw.value["kind"]) = (kind.api_version.into(), kind.name.into());
-    Ok(registry.create(ObjectRef::new(served(kind)?, namespace, ""), raw, &options()).await?.object)
+    // Without a manager, the object has no `managedFields`, which would double its size in memory and on flash.
+    let options = WriteOptions { field_manager: None, ..options() };
+    Ok(registry.create(ObjectRef::new(served(kind)?, namespace, ""), raw, &options).await?.object)
 }
 
 /// Changes fields that only a controller sets. It bypasses the registry, which would record the time of the write in

@@ -82,8 +82,8 @@ pub(crate) fn split_service_account(user: &str) -> Option<(&str, &str)> {
 /// The HTTP request that causes a write.
 pub(crate) struct Requester {
     pub(crate) user: User,
-    /// Whether the verb is `patch`, which can create an object by server-side apply.
-    pub(crate) is_patch: bool,
+    /// Whether the verb is `patch` or `update`, which can also create an object.
+    pub(crate) is_update: bool,
     /// Whether the server issues service account tokens.
     pub(crate) has_authority: bool,
 }

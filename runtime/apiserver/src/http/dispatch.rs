@@ -101,7 +101,8 @@ impl Api {
             _ => {}
         }
         let form = form(header(request, &ACCEPT))?;
-        let req = ObjectRequest { location, query, form };
+        let default_manager = super::write_options::default_manager(header(request, &hyper::header::USER_AGENT));
+        let req = ObjectRequest { location, query, form, default_manager };
         let content_type = header(request, &CONTENT_TYPE).map(str::to_owned);
         let body =
             async |request: &mut Request<Incoming>| Body::read(content_type.as_deref(), request.body_mut()).await;

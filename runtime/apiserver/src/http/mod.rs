@@ -35,3 +35,4 @@ mod timeline;
 mod tokens;
 mod upgrade;
 mod write;
+mod write_options;

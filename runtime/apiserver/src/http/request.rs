@@ -11,6 +11,8 @@ pub(crate) struct ObjectRequest {
     pub(crate) location: Location,
     pub(crate) query: Query,
     pub(crate) form: Form,
+    /// Name of the field manager unless the query has one.
+    pub(crate) default_manager: String,
 }
 
 impl ObjectRequest {

@@ -5,7 +5,8 @@ use crate::http::body::Body;
 use crate::http::read::object_response;
 use crate::http::request::ObjectRequest;
 use crate::http::respond::{self, Response};
-use crate::http::write::{read_patch, write_options};
+use crate::http::write::read_patch;
+use crate::http::write_options::{patch_options, write_options};
 use crate::resources::workloads::SCALES;
 use crate::status::ApiError;
 
@@ -23,10 +24,11 @@ pub(crate) async fn get(api: &Api, mut req: ObjectRequest) -> Result<Response, A
 
 /// Handles the verbs `update` and `patch`.
 pub(crate) async fn write(api: &Api, mut req: ObjectRequest, verb: &str, body: Body) -> Result<Response, ApiError> {
-    let options = write_options(&req.query)?;
-    let written = match verb {
-        "patch" => api.registry().patch_scale(req.target(), &read_patch(&body)?, &options).await?,
-        _ => api.registry().update_scale(req.target(), &body.object()?, &options).await?,
+    let written = if verb == "patch" {
+        let patch = read_patch(&body)?;
+        api.registry().patch_scale(req.target(), &patch, &patch_options(&req, &patch)?).await?
+    } else {
+        api.registry().update_scale(req.target(), &body.object()?, &write_options(&req, "UpdateOptions")?).await?
     };
     req.location.resource = &SCALES;
     Ok(respond::with_warnings(object_response(&req, 200, &written.object)?, &written.warnings))

@@ -4,12 +4,12 @@ use serde_json::{Value, json};
 
 use crate::http::api::Api;
 use crate::http::body::Body;
-use crate::http::query::Query;
 use crate::http::read::{list_head, list_response, object_response};
 use crate::http::request::ObjectRequest;
 use crate::http::respond::{self, Response};
 use crate::http::selection::Selection;
-use crate::registry::{DeleteOptions, FieldValidation, ObjectRef, Patch, WriteOptions, Written};
+use crate::http::write_options::{patch_options, write_options};
+use crate::registry::{DeleteOptions, ObjectRef, Patch, Written};
 use crate::resource::Removal;
 use crate::resources::SERVICES;
 use crate::status::{ApiError, api_error};
@@ -19,19 +19,20 @@ const PATCH_TYPES: &str = "application/json-patch+json, application/merge-patch+
 
 /// Handles `POST` on a collection.
 pub(crate) async fn create(api: &Api, req: &ObjectRequest, body: Body) -> Result<Response, ApiError> {
-    let written = api.registry().create(req.target(), body.object()?, &write_options(&req.query)?).await?;
+    let written = api.registry().create(req.target(), body.object()?, &write_options(req, "CreateOptions")?).await?;
     response(req, &written)
 }
 
 /// Handles `PUT`.
 pub(crate) async fn replace(api: &Api, req: &ObjectRequest, body: Body) -> Result<Response, ApiError> {
-    let written = api.registry().update(req.target(), body.object()?, &write_options(&req.query)?).await?;
+    let written = api.registry().put(req.target(), body.object()?, &write_options(req, "UpdateOptions")?).await?;
     response(req, &written)
 }
 
 /// Handles `PATCH`.
 pub(crate) async fn patch(api: &Api, req: &ObjectRequest, body: Body) -> Result<Response, ApiError> {
-    let written = api.registry().patch(req.target(), &read_patch(&body)?, &write_options(&req.query)?).await?;
+    let patch = read_patch(&body)?;
+    let written = api.registry().patch(req.target(), &patch, &patch_options(req, &patch)?).await?;
     response(req, &written)
 }
 
@@ -104,22 +105,6 @@ pub(crate) async fn evict(api: &Api, req: &ObjectRequest, body: Body) -> Result<
 fn response(req: &ObjectRequest, written: &Written) -> Result<Response, ApiError> {
     let code = if written.is_created { 201 } else { 200 };
     Ok(respond::with_warnings(object_response(req, code, &written.object)?, &written.warnings))
-}
-
-pub(crate) fn write_options(query: &Query) -> Result<WriteOptions, ApiError> {
-    let dry_run = query.dry_run()?;
-    let field_validation = match query.get("fieldValidation") {
-        Some("Strict") => FieldValidation::Strict,
-        None | Some("Warn") => FieldValidation::Warn,
-        Some("Ignore") => FieldValidation::Ignore,
-        Some(other) => {
-            return Err(ApiError::bad_request(format!(
-                "fieldValidation: Unsupported value: {other:?}: supported values: \"Ignore\", \"Strict\", \"Warn\""
-            )));
-        }
-    };
-    let field_manager = query.get("fieldManager").map(str::to_owned);
-    Ok(WriteOptions { dry_run, field_validation, field_manager, force: query.flag("force") })
 }
 
 /// Reads the options from the body if there is one, and otherwise from the query.

@@ -5,14 +5,14 @@ use serde_json::Value;
 
 use crate::metadata::{remove_metadata, set_identity};
 use crate::registry::admission::Admission;
-use crate::registry::incoming::{self, FieldValidation, apply_path_identity};
-use crate::registry::patch::Applier;
+use crate::registry::incoming::{self, FieldValidation, Origin, apply_path_identity};
+use crate::registry::managed::{FieldManager, Owners};
 use crate::registry::{ObjectRef, Registry, WriteOptions, Written, replicas, services};
 use crate::resource::Resource;
-use crate::resources::NAMESPACES;
-use crate::size;
+use crate::resources::{NAMESPACES, as_decoded};
 use crate::status::{ApiError, Cause, api_error};
 use crate::storage::{Expected, Shared, StorageError};
+use crate::types::{Stage, Type, canonicalize};
 
 /// Alphabet of generated name suffixes. It has no vowels, so that suffixes cannot form words.
 const SUFFIX_LETTERS: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
@@ -21,16 +21,17 @@ const MAX_NAME_LENGTH: usize = 63;
 /// Maximum number of attempts to generate an unused name.
 const NAME_ATTEMPTS: usize = 8;
 
-/// Defaults, validates and stores a new object. `applier` is set if a server-side apply creates it.
+/// Defaults, validates and stores a new object. `applied` has its owners if a server-side apply creates it.
 pub(super) async fn create(
     registry: &Registry,
     target: ObjectRef<'_>,
     decoded: RawObject,
     options: &WriteOptions,
-    applier: Option<&Applier>,
+    applied: Option<Owners>,
 ) -> Result<Written, ApiError> {
     let (resource, validation) = (target.resource, options.field_validation);
-    let (reading, mut warnings) = incoming::read(resource, &decoded, validation)?;
+    let (reading, mut warnings) = incoming::read(resource, &decoded, Origin::Body, validation)?;
+    drop(decoded);
     let mut object = reading.object;
     apply_path_identity(resource, &mut object, target.namespace, target.name)?;
     if object["metadata"]["resourceVersion"].as_str().is_some_and(|version| !version.is_empty()) {
@@ -50,15 +51,22 @@ pub(super) async fn create(
     );
     set_identity(&mut object);
     replicas::remove_marks(&mut object);
+
+    // The objects of controllers have no owners, which saves flash. They also keep the spelling of their templates.
+    let is_tracked = options.field_manager.is_some();
+    let canonical = |object: &mut Value| {
+        if is_tracked {
+            canonicalize(Type::from_resource(resource), object, Stage::Stored);
+        }
+    };
+    let created = || is_tracked.then(|| FieldManager::new(target, options).create(&as_decoded(resource, &object)));
+    let owners = applied.or_else(created).unwrap_or_default();
+
     let disabled = (resource.strategy.drop_disabled)(None, &mut object, registry.node_info());
     if validation != FieldValidation::Ignore {
         warnings.extend(disabled);
     }
     (resource.strategy.prepare_create)(&mut object);
-    if let Some(applier) = applier {
-        applier.record_create(&decoded.value, &mut object, resource);
-    }
-    drop(decoded);
 
     let prefix = object["metadata"]["generateName"].as_str().unwrap_or_default().to_owned();
     let is_generated = !prefix.is_empty() && object["metadata"]["name"].as_str().unwrap_or_default().is_empty();
@@ -69,12 +77,13 @@ pub(super) async fn create(
         let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
         if attempt == 0 {
             (resource.strategy.default)(&mut object);
+            canonical(&mut object);
             let (object_ref, warnings) = (&mut object, &mut warnings);
             Admission { registry, resource, subresource: "", object: object_ref, old: None, warnings }.run().await?;
             let mut errors = reading.refused.clone();
             errors.extend((resource.strategy.validate)(&object, registry.node_info()));
             if !errors.is_empty() {
-                return Err(ApiError::invalid(resource, &name, &errors));
+                return Err(ApiError::invalid_in(resource, &object, errors));
             }
             check_namespace(registry, target, &name).await?;
         }
@@ -83,7 +92,8 @@ pub(super) async fn create(
         let key = resource.key(target.namespace, &name);
         let storage = registry.objects().storage(&key.resource);
         let allocation = services::allocate(registry, resource, &mut object, None).await?;
-        size::check(resource, &name, &object, None)?;
+        canonical(&mut object);
+        owners.clone().write_if_fitting(resource, &mut object, None)?;
         let written = if options.dry_run {
             let existing = storage.get(&key).await.map_err(|error| api_error(error, resource, &name))?;
             if existing.is_some() { Err(StorageError::Conflict) } else { Ok(Shared::new(object.clone())) }

@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use husk_api::RawObject;
 use serde_json::Value;
 
+use crate::metadata::{remove_duplicate_owners, remove_metadata};
 use crate::resource::{DecodedObject, Resource};
 use crate::status::{ApiError, MAX_CAUSES};
 
@@ -21,22 +22,38 @@ pub enum FieldValidation {
     Ignore,
 }
 
+/// The source of an object, which determines the error if it cannot be decoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// The body of a create, an update or a server-side apply.
+    Body,
+    /// The result of another patch.
+    Patch,
+}
+
 /// Decodes an object of the resource's kind. Also returns warnings for the client.
-pub(crate) fn read(
+pub(super) fn read(
     resource: &Resource,
     decoded: &RawObject,
+    origin: Origin,
     validation: FieldValidation,
 ) -> Result<(DecodedObject, Vec<String>), ApiError> {
     let object = &*with_default_kind(resource, &decoded.value);
     check_kind(resource, object)?;
     let version = resource.api_version();
-    let decode_error = |why: &str| {
-        let kind = resource.kind;
-        ApiError::bad_request(format!("{kind} in version \"{version}\" cannot be handled as a {kind}: {why}"))
+    let decode_error = |why: &str| match origin {
+        Origin::Patch => ApiError::invalid_patch(why),
+        Origin::Body => {
+            let kind = resource.kind;
+            ApiError::bad_request(format!("{kind} in version \"{version}\" cannot be handled as a {kind}: {why}"))
+        }
     };
-    let reading = (resource.strategy.read)(object).map_err(|why| decode_error(&why))?;
-    let mut warnings: Vec<String> = decoded.repeated.iter().map(|path| format!("duplicate field \"{path}\"")).collect();
-    warnings.extend(reading.unknown.iter().take(MAX_CAUSES).map(|path| format!("unknown field \"{path}\"")));
+    let mut reading = (resource.strategy.read)(object).map_err(|why| decode_error(&why))?;
+    remove_duplicate_owners(&mut reading.object);
+
+    let unknown = reading.unknown.iter().take(MAX_CAUSES).map(|path| format!("unknown field \"{path}\""));
+    let duplicate = decoded.repeated.iter().map(|path| format!("duplicate field \"{path}\""));
+    let mut warnings: Vec<String> = unknown.chain(duplicate).collect();
     match validation {
         FieldValidation::Strict if !warnings.is_empty() => {
             Err(decode_error(&format!("strict decoding error: {}", warnings.join(", "))))
@@ -58,6 +75,11 @@ fn with_default_kind<'a>(resource: &Resource, object: &'a Value) -> Cow<'a, Valu
         }
     }
     object
+}
+
+/// Checks the kind of a configuration for server-side apply. Unlike upstream, it may be omitted.
+pub(super) fn check_applied_kind(resource: &Resource, applied: &Value) -> Result<(), ApiError> {
+    check_kind(resource, &with_default_kind(resource, applied))
 }
 
 fn check_kind(resource: &Resource, object: &Value) -> Result<(), ApiError> {
@@ -90,7 +112,7 @@ pub(crate) fn apply_path_identity(
             "the name of the object ({object_name}) does not match the name on the URL ({name})"
         )));
     }
-    if !object_namespace.is_empty() && object_namespace != namespace {
+    if resource.namespaced && !object_namespace.is_empty() && object_namespace != namespace {
         return Err(ApiError::bad_request(
             "the namespace of the provided object does not match the namespace sent on the request",
         ));
@@ -100,6 +122,8 @@ pub(crate) fn apply_path_identity(
     }
     if resource.namespaced {
         object["metadata"]["namespace"] = namespace.into();
+    } else {
+        remove_metadata(object, &["namespace"]);
     }
     Ok(())
 }

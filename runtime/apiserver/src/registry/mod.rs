@@ -4,10 +4,13 @@
 
 mod admission;
 pub(crate) mod budgets;
+mod candidate;
 mod create;
 mod delete;
 mod eviction;
 mod incoming;
+mod live;
+mod managed;
 mod patch;
 mod priority_classes;
 mod replicas;
@@ -30,6 +33,7 @@ use crate::storage::{Key, Shared, StorageError};
 
 pub use self::delete::{DeleteOptions, Deleted, Preconditions};
 pub use self::incoming::FieldValidation;
+pub(crate) use self::managed::MAX_MANAGER_BYTES;
 pub(crate) use self::patch::Patch;
 
 /// Namespaces that always exist and cannot be deleted.
@@ -77,7 +81,8 @@ pub struct WriteOptions {
     pub dry_run: bool,
     /// Treatment of unknown and duplicate fields.
     pub field_validation: FieldValidation,
-    /// Name of the writer, as recorded in `metadata.managedFields`.
+    /// Name of the writer, as recorded in `metadata.managedFields`. An object that is created without one has no
+    /// `managedFields` until its first server-side apply.
     pub field_manager: Option<String>,
     /// Whether a server-side apply takes over fields that another manager owns.
     pub force: bool,
@@ -158,6 +163,16 @@ impl Registry {
         options: &WriteOptions,
     ) -> Result<Written, ApiError> {
         update::replace(self, target, object, options).await
+    }
+
+    /// Replaces an object for a client. Some kinds are created if they do not exist, and some need a resource version.
+    pub(crate) async fn put(
+        &self,
+        target: ObjectRef<'_>,
+        object: RawObject,
+        options: &WriteOptions,
+    ) -> Result<Written, ApiError> {
+        update::put(self, target, object, options).await
     }
 
     pub(crate) async fn patch(

@@ -1,18 +1,25 @@
-//! Writes to the scale subresource. Each one becomes a patch of the workload's `spec.replicas`.
+//! Writes to the scale subresource. Each one becomes an update of the workload's `spec.replicas` and of its owners.
 
 use husk_api::RawObject;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::registry::incoming::{self, apply_path_identity};
-use crate::registry::patch::{Applier, Patch};
-use crate::registry::{ObjectRef, Registry, WriteOptions, Written};
-use crate::resources::put;
+use crate::registry::candidate::{Desired, Ownership, preconditions};
+use crate::registry::incoming::{self, Origin, apply_path_identity};
+use crate::registry::live::Live;
+use crate::registry::managed::FieldManager;
+use crate::registry::patch::Patch;
+use crate::registry::{ObjectRef, Registry, WriteOptions, Written, update};
+use crate::resources::as_decoded;
 use crate::resources::workloads::{SCALES, scale_of};
 use crate::status::{ApiError, api_error};
 use crate::storage::Shared;
 
-/// Maximum number of attempts for a patch that conflicts with concurrent writes.
-const ATTEMPTS: usize = 8;
+/// A write to a `Scale`.
+#[derive(Clone, Copy)]
+enum ScaleWrite<'a> {
+    Replace(&'a RawObject),
+    Patch(&'a Patch),
+}
 
 impl Registry {
     /// Returns the `Scale` of a workload.
@@ -29,7 +36,7 @@ impl Registry {
         scale: &RawObject,
         options: &WriteOptions,
     ) -> Result<Written, ApiError> {
-        self.write_scale(target, scale, false, options).await
+        self.write_scale(target, ScaleWrite::Replace(scale), options).await
     }
 
     /// Patches the `Scale` of a workload.
@@ -39,48 +46,62 @@ impl Registry {
         patch: &Patch,
         options: &WriteOptions,
     ) -> Result<Written, ApiError> {
-        if let Patch::Apply { object, duplicates } = patch {
-            let scale = RawObject { value: object.clone(), repeated: duplicates.clone() };
-            return self.write_scale(target, &scale, true, options).await;
-        }
-        // Only a server-side apply uses the field manager.
-        let applier = Applier { manager: String::new(), force: false, subresource: String::new() };
-        for _ in 0..ATTEMPTS {
-            let current = self.scale(target).await?;
-            let scale = RawObject { value: patch.apply_to(&applier, &SCALES, &current)?, repeated: Vec::new() };
-            match self.update_scale(target, &scale, options).await {
-                // The workload has changed since it was read. A precondition in the patch fails on the next attempt.
-                Err(error) if error.code == 409 && scale.value["metadata"] == current["metadata"] => {}
-                result => return result,
-            }
-        }
-        Err(ApiError::outdated(target.resource, target.name))
+        self.write_scale(target, ScaleWrite::Patch(patch), options).await
     }
 
     async fn write_scale(
         &self,
         target: ObjectRef<'_>,
-        scale: &RawObject,
-        is_apply: bool,
+        write: ScaleWrite<'_>,
         options: &WriteOptions,
     ) -> Result<Written, ApiError> {
-        let (decoded, warnings) = incoming::read(&SCALES, scale, options.field_validation)?;
+        let warnings = std::sync::OnceLock::new();
+        let desired = |live: &Live| {
+            let (desired, found) = self.scaled(target, write, options, live)?;
+            warnings.get_or_init(|| found);
+            Ok(desired)
+        };
+        let written = Box::pin(update::change(self, target, options, desired)).await?;
+        let warnings = warnings.into_inner().unwrap_or_default();
+        Ok(Written { object: Shared::new(scale_of(&written.object)), warnings, is_created: false })
+    }
+
+    /// Returns the workload after a write to its `Scale`, and warnings for the client.
+    fn scaled(
+        &self,
+        target: ObjectRef<'_>,
+        write: ScaleWrite<'_>,
+        options: &WriteOptions,
+        live: &Live,
+    ) -> Result<(Desired, Vec<String>), ApiError> {
+        let manager = FieldManager::new(target, options).for_payload(&SCALES);
+        let before = scale_of(&live.object);
+        let mut scale_owners = live.owners.to_scale();
+        let (value, repeated, origin) = match write {
+            ScaleWrite::Replace(raw) => (raw.value.clone(), raw.repeated.clone(), Origin::Body),
+            ScaleWrite::Patch(Patch::Apply { object, duplicates }) => {
+                (manager.apply(Some(&before), object, &mut scale_owners)?, duplicates.clone(), Origin::Body)
+            }
+            ScaleWrite::Patch(patch) => (patch.apply_to(&SCALES, before.clone())?, Vec::new(), Origin::Patch),
+        };
+
+        let (decoded, warnings) = incoming::read(&SCALES, &RawObject { value, repeated }, origin, options.field_validation)?;
         let mut scale = decoded.object;
         apply_path_identity(&SCALES, &mut scale, target.namespace, target.name)?;
         let errors = (SCALES.strategy.validate)(&scale, self.node_info());
         if !errors.is_empty() {
             return Err(ApiError::invalid(&SCALES, target.name, &errors));
         }
-        let mut object = json!({"metadata": {}});
-        for field in ["uid", "resourceVersion"] {
-            put(&mut object["metadata"], field, scale["metadata"][field].clone());
+        preconditions(target.resource, target.name, &before, &scale)?;
+        if !matches!(write, ScaleWrite::Patch(Patch::Apply { .. })) {
+            manager.update(&before, || as_decoded(&SCALES, &scale), &mut scale_owners);
         }
-        // Go clients omit a count of 0. In a server-side apply, the client does not manage a field that it omits.
-        if let Some(replicas) = scale["spec"]["replicas"].as_i64().or((!is_apply).then_some(0)) {
-            object["spec"]["replicas"] = replicas.into();
-        }
-        let patch = if is_apply { Patch::Apply { object, duplicates: Vec::new() } } else { Patch::Merge(object) };
-        let written = Box::pin(self.patch(target, &patch, options)).await?;
-        Ok(Written { object: Shared::new(scale_of(&written.object)), warnings, is_created: false })
+
+        let mut owners = live.owners.clone();
+        owners.merge_scale(&scale_owners, target.resource);
+        let mut value = live.object.clone();
+        // Go clients omit a count of 0.
+        value["spec"]["replicas"] = scale["spec"]["replicas"].as_i64().unwrap_or(0).into();
+        Ok((Desired { raw: RawObject { value, repeated: Vec::new() }, ownership: Ownership::Known(owners) }, warnings))
     }
 }

@@ -1,28 +1,27 @@
 //! The `update` and `patch` verbs, for objects and their subresources.
 
-use std::collections::BTreeSet;
-
-use husk_api::RawObject;
 use husk_api::internal::placeholder;
+use husk_api::{ErrorKind, FieldError, RawObject};
 use serde_json::Value;
 
-use crate::metadata::is_removable;
-use crate::registry::admission::Admission;
-use crate::registry::incoming::{self, FieldValidation, apply_path_identity};
-use crate::registry::patch::{Applier, Patch};
+use crate::metadata::{is_removable, remove_metadata, take_managed_fields};
+use crate::registry::candidate::{Desired, Ownership, candidate};
+use crate::registry::incoming::Origin;
+use crate::registry::live::Live;
+use crate::registry::managed::{FieldManager, Owners};
+use crate::registry::patch::Patch;
 use crate::registry::{ObjectRef, Registry, WriteOptions, Written, create, replicas, services};
-use crate::resource::{Endpoint, Resource};
-use crate::resources::put;
-use crate::resources::workloads::trim_status_write;
-use crate::size;
 use crate::status::{ApiError, api_error};
 use crate::storage::{Expected, Shared, StorageError, revision_of};
 
 /// Maximum number of attempts for an unconditional update that conflicts with concurrent writes.
 const ATTEMPTS: usize = 8;
-/// Metadata that only the server changes, apart from `managedFields`.
-const SERVER_MANAGED_FIELDS: [&str; 5] =
-    ["creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "generation", "selfLink"];
+/// The kinds that a client's update creates if they do not exist, as upstream.
+const CREATED_BY_UPDATE: [&str; 10] = [
+    "ClusterRole", "ClusterRoleBinding", "Endpoints", "Event", "Lease", "LimitRange", "Role", "RoleBinding", "RuntimeClass", "Service",
+];
+/// The kinds whose updates by clients must have a resource version, as upstream.
+const VERSION_REQUIRED: [&str; 3] = ["Lease", "PodDisruptionBudget", "RuntimeClass"];
 
 /// Replaces an object.
 pub(super) async fn replace(
@@ -31,8 +30,29 @@ pub(super) async fn replace(
     decoded: RawObject,
     options: &WriteOptions,
 ) -> Result<Written, ApiError> {
-    let requested = UpdateOptions::new(target, options, decoded.repeated);
-    change(registry, target, requested, |_| Ok(decoded.value.clone())).await
+    let raw = || RawObject { value: decoded.value.clone(), repeated: decoded.repeated.clone() };
+    change(registry, target, options, |_| Ok(Desired { raw: raw(), ownership: Ownership::Updated(Origin::Body) })).await
+}
+
+/// Replaces an object for a client.
+pub(super) async fn put(
+    registry: &Registry,
+    target: ObjectRef<'_>,
+    decoded: RawObject,
+    options: &WriteOptions,
+) -> Result<Written, ApiError> {
+    let resource = target.resource;
+    if CREATED_BY_UPDATE.contains(&resource.kind) && is_creatable(registry, target).await? {
+        return create_missing(registry, target, decoded, options, None).await;
+    }
+
+    let has_version = decoded.value["metadata"]["resourceVersion"].as_str().is_some_and(|version| !version.is_empty());
+    if VERSION_REQUIRED.contains(&resource.kind) && !has_version && exists(registry, target).await? {
+        let detail = "0: must be specified for an update".into();
+        let error = FieldError { field: "metadata.resourceVersion".into(), kind: ErrorKind::Invalid, detail };
+        return Err(ApiError::invalid(resource, target.name, &[error]));
+    }
+    replace(registry, target, decoded, options).await
 }
 
 /// Patches an object. A server-side apply creates the object if it does not exist.
@@ -42,54 +62,70 @@ pub(super) async fn patch(
     patch: &Patch,
     options: &WriteOptions,
 ) -> Result<Written, ApiError> {
-    let resource = target.resource;
-    let mut requested = UpdateOptions::new(target, options, Vec::new());
-    if let Patch::Apply { object, duplicates } = patch {
-        if options.field_manager.is_none() {
-            let message =
-                "PatchOptions.meta.k8s.io \"\" is invalid: fieldManager: Required value: is required for apply patch";
-            return Err(ApiError::bad_request(message));
-        }
-        (requested.is_apply, requested.repeated) = (true, duplicates.clone());
-        let current = registry.objects().get(&target.key()).await;
-        let current = current.map_err(|error| api_error(error, resource, target.name))?;
-        if current.is_none() && target.subresource.is_none() {
-            let decoded = RawObject { value: object.clone(), repeated: duplicates.clone() };
-            return create::create(registry, target, decoded, options, Some(&requested.applier)).await;
-        }
-    }
-    let applier = requested.applier.clone();
-    change(registry, target, requested, |current| patch.apply_to(&applier, resource, current)).await
-}
-
-/// Properties of an update request other than the change itself.
-struct UpdateOptions {
-    /// Paths of duplicate keys in the body.
-    repeated: Vec<String>,
-    applier: Applier,
-    is_apply: bool,
-    dry_run: bool,
-    validation: FieldValidation,
-}
-
-impl UpdateOptions {
-    fn new(target: ObjectRef<'_>, options: &WriteOptions, repeated: Vec<String>) -> Self {
-        let applier = Applier {
-            manager: options.field_manager.as_deref().unwrap_or("unknown").into(),
-            force: options.force,
-            subresource: target.subresource.map_or("", |subresource| subresource.name).into(),
+    let Patch::Apply { object: applied, duplicates } = patch else {
+        let patched = |live: &Live| {
+            let raw = RawObject { value: patch.apply_to(target.resource, live.document())?, repeated: Vec::new() };
+            Ok(Desired { raw, ownership: Ownership::Updated(Origin::Patch) })
         };
-        Self { repeated, applier, is_apply: false, dry_run: options.dry_run, validation: options.field_validation }
+        return change(registry, target, options, patched).await;
+    };
+    if options.field_manager.is_none() {
+        return Err(ApiError::missing_field_manager());
     }
+
+    let apply = |live: Option<&Live>| {
+        let mut owners = live.map(|live| live.owners.clone()).unwrap_or_default();
+        let mut value = FieldManager::new(target, options).apply(live.map(|live| &live.object), applied, &mut owners)?;
+        take_managed_fields(&mut value);
+        Ok((RawObject { value, repeated: duplicates.clone() }, owners))
+    };
+    if is_creatable(registry, target).await? {
+        let (raw, owners) = apply(None)?;
+        match create_missing(registry, target, raw, options, Some(owners)).await {
+            // Another client was faster, so the configuration is applied to its object.
+            Err(error) if error.reason == "AlreadyExists" => {}
+            result => return result,
+        }
+    }
+    let merged = |live: &Live| apply(Some(live)).map(|(raw, owners)| Desired { raw, ownership: Ownership::Known(owners) });
+    change(registry, target, options, merged).await
+}
+
+async fn exists(registry: &Registry, target: ObjectRef<'_>) -> Result<bool, ApiError> {
+    let found = registry.objects().get(&target.key()).await;
+    Ok(found.map_err(|error| api_error(error, target.resource, target.name))?.is_some())
+}
+
+/// Returns whether the target is an object that does not exist, as opposed to a subresource.
+async fn is_creatable(registry: &Registry, target: ObjectRef<'_>) -> Result<bool, ApiError> {
+    Ok(target.subresource.is_none() && !exists(registry, target).await?)
+}
+
+/// Creates the object of an update or an apply. A uid shows that the client means an object that is gone.
+async fn create_missing(
+    registry: &Registry,
+    target: ObjectRef<'_>,
+    mut raw: RawObject,
+    options: &WriteOptions,
+    applied: Option<Owners>,
+) -> Result<Written, ApiError> {
+    if let Some(uid) = raw.value["metadata"]["uid"].as_str().filter(|uid| !uid.is_empty()) {
+        let why = format!("uid mismatch: the provided object specified uid {uid}, and no existing object was found");
+        return Err(ApiError::conflict(target.resource, target.name, &why));
+    }
+    if raw.value["metadata"].is_object() {
+        remove_metadata(&mut raw.value, &["resourceVersion"]);
+    }
+    Box::pin(create::create(registry, target, raw, options, applied)).await
 }
 
 /// Updates the target object. The closure computes the desired object from the current one, and is called again after a
 /// conflict.
-async fn change(
+pub(super) async fn change(
     registry: &Registry,
     target: ObjectRef<'_>,
-    requested: UpdateOptions,
-    desired: impl Fn(&Value) -> Result<Value, ApiError>,
+    options: &WriteOptions,
+    desired: impl Fn(&Live) -> Result<Desired, ApiError>,
 ) -> Result<Written, ApiError> {
     let (resource, key) = (target.resource, target.key());
     let updated = |object, warnings| Written { object, warnings, is_created: false };
@@ -99,20 +135,28 @@ async fn change(
         let current = storage.get(&key).await.map_err(failed)?;
         let current = current.ok_or_else(|| ApiError::not_found(resource, target.name))?;
         replicas::check_writable(resource, &current)?;
-        let mut decoded = RawObject { value: desired(&current)?, repeated: requested.repeated.clone() };
-        trim_status_write(resource, target.subresource, &mut decoded.value);
-        let (object, warnings) =
+        let live = Live::new(resource, current.clone());
+        let desired = desired(&live)?;
+        let (mut object, owners, warnings) =
             match placeholder::problem(&current).filter(|_| !placeholder::is_repairable(resource.kind)) {
-                None => candidate(registry, target, &requested, &current, decoded).await?,
-                Some(problem) => (Some(finalized_placeholder(&current, &decoded.value, problem)?), Vec::new()),
+                None => candidate(registry, target, options, &live, desired).await?,
+                Some(problem) => {
+                    (finalized_placeholder(&live.object, &desired.raw.value, problem)?, Owners::default(), Vec::new())
+                }
             };
-        let Some(mut object) = object else { return Ok(updated(current, warnings)) };
+        if object == live.object && owners.has_same_fields(&live.owners) {
+            return Ok(updated(current, warnings));
+        }
+
         (resource.strategy.settle)(&mut object, registry.node_info());
-        let allocation = services::allocate(registry, resource, &mut object, Some(&current)).await?;
-        size::check(resource, target.name, &object, Some(&current))?;
-        if requested.dry_run {
+        let allocation = services::allocate(registry, resource, &mut object, Some(&live.object)).await?;
+        live.finish(resource, &mut object);
+        drop(live);
+        owners.write_if_fitting(resource, &mut object, Some(&current))?;
+        if options.dry_run {
             return Ok(updated(Shared::new(object), warnings));
         }
+
         let written = if is_removable(&object) {
             // The update removed the last finalizer of an object that is being deleted.
             storage.delete(&key, revision_of(&current)).await.map(|_| Shared::new(object))
@@ -137,95 +181,4 @@ fn finalized_placeholder(current: &Value, desired: &Value, problem: String) -> R
     let mut object = current.clone();
     object["metadata"]["finalizers"] = desired["metadata"]["finalizers"].clone();
     if is_removable(&object) { Ok(object) } else { Err(ApiError::bad_request(problem)) }
-}
-
-/// Computes and validates the updated object. Returns `None` for a no-op update, and also returns warnings for the
-/// client.
-async fn candidate(
-    registry: &Registry,
-    target: ObjectRef<'_>,
-    requested: &UpdateOptions,
-    current: &Shared,
-    mut decoded: RawObject,
-) -> Result<(Option<Value>, Vec<String>), ApiError> {
-    let (resource, validation) = (target.resource, requested.validation);
-    let endpoint = target.subresource.map_or(Endpoint::Main, |subresource| subresource.door);
-    if placeholder::is_placeholder(current) {
-        put(&mut decoded.value, placeholder::FIELD, Value::Null);
-    }
-    // `managedFields` comes from the server and can be most of the object, so it bypasses decoding.
-    let submitted = decoded.value.pointer_mut("/metadata/managedFields").map(Value::take);
-    let managed = if requested.is_apply { submitted } else { current["metadata"].get("managedFields").cloned() };
-
-    let (reading, mut warnings) = incoming::read(resource, &decoded, validation)?;
-    drop(decoded);
-    let mut object = reading.object;
-    apply_path_identity(resource, &mut object, target.namespace, target.name)?;
-    preconditions(resource, target.name, current, &object)?;
-    replicas::remove_marks(&mut object);
-    let has_findings = !warnings.is_empty() || !reading.refused.is_empty();
-    let old = has_findings.then(|| (resource.strategy.read)(current).ok()).flatten().unwrap_or_default();
-    let old_remarks = BTreeSet::from_iter(old.remarks);
-    let old_refused = BTreeSet::from_iter(old.refused);
-    warnings.retain(|warning| !old_remarks.contains(warning));
-    for field in SERVER_MANAGED_FIELDS {
-        let kept = current["metadata"].get(field).cloned();
-        if let Some(metadata) = object["metadata"].as_object_mut() {
-            match kept {
-                Some(kept) => metadata.insert(field.into(), kept),
-                None => metadata.remove(field),
-            };
-        }
-    }
-    let mut strategy_warnings = (resource.strategy.prepare_update)(current, &mut object, endpoint);
-    strategy_warnings.extend((resource.strategy.drop_disabled)(Some(current), &mut object, registry.node_info()));
-    // Most subresources replace the new object with the old one, but `managedFields` must be preserved for all of them.
-    put(&mut object["metadata"], "managedFields", managed.unwrap_or_default());
-    if validation != FieldValidation::Ignore {
-        warnings.extend(strategy_warnings);
-    }
-    (resource.strategy.default)(&mut object);
-    let subresource = target.subresource.map_or("", |subresource| subresource.name);
-    let admission =
-        Admission { registry, resource, subresource, object: &mut object, old: Some(current), warnings: &mut warnings };
-    admission.run().await?;
-    for field in ["uid", "resourceVersion"] {
-        object["metadata"][field] = current["metadata"][field].clone();
-    }
-    let has_generation = current["metadata"]["generation"].as_i64();
-    if let Some(generation) = has_generation.filter(|_| object["spec"] != current["spec"]) {
-        object["metadata"]["generation"] = (generation + 1).into();
-    }
-    if !requested.is_apply && object != **current {
-        requested.applier.record_update(current, &mut object, resource);
-    }
-    if object == **current {
-        return Ok((None, warnings));
-    }
-    if requested.is_apply {
-        requested.applier.record_change(&mut object);
-    }
-
-    let mut errors: Vec<_> = reading.refused.into_iter().filter(|error| !old_refused.contains(error)).collect();
-    errors.extend((resource.strategy.validate_update)(current, &object, endpoint, registry.node_info()));
-    if errors.is_empty() {
-        Ok((Some(object), warnings))
-    } else {
-        Err(ApiError::invalid(resource, target.name, &errors))
-    }
-}
-
-/// Checks the UID and the resource version, if the client specified them.
-fn preconditions(resource: &Resource, name: &str, current: &Value, object: &Value) -> Result<(), ApiError> {
-    let text = |object: &Value, field: &str| object["metadata"][field].as_str().unwrap_or_default().to_owned();
-    let (requested, actual) = (text(object, "uid"), text(current, "uid"));
-    if !requested.is_empty() && requested != actual {
-        let why = format!("Precondition failed: UID in precondition: {requested}, UID in object meta: {actual}");
-        return Err(ApiError::conflict(resource, name, &why));
-    }
-    let requested = text(object, "resourceVersion");
-    if !requested.is_empty() && requested != text(current, "resourceVersion") {
-        return Err(ApiError::outdated(resource, name));
-    }
-    Ok(())
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::typed::{self, CREATED, age, text};
 use crate::access::list;
-use crate::resource::{ALL_VERBS, Column, Endpoint, ListMerge, Removal, Resource, Strategy, Subresource};
+use crate::resource::{ALL_VERBS, Column, Endpoint, Removal, Resource, Strategy, Subresource};
 
 /// The API group of roles and bindings.
 pub(crate) const RBAC_GROUP: &str = "rbac.authorization.k8s.io";
@@ -37,7 +37,7 @@ pub static SERVICE_ACCOUNTS: Resource = Resource {
         verbs: &["create"],
     }],
     strategy: typed::plain::<ServiceAccount>(),
-    lists: &[("secrets", ListMerge::ByKey("name"))],
+    lists: &[],
     columns: &[NAME, AGE],
     row: |account, now| vec![json!(text(account, "/metadata/name", "")), json!(age(account, CREATED, now))],
     selectable: &[],

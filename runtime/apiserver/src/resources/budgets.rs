@@ -5,7 +5,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde_json::{Value, json};
 
 use super::typed::{self, CREATED, age, text};
-use crate::resource::{ALL_VERBS, Column, ListMerge, Resource, Strategy, Subresource};
+use crate::resource::{ALL_VERBS, Column, Resource, Strategy, Subresource};
 
 /// PodDisruptionBudgets.
 pub static BUDGETS: Resource = Resource {
@@ -29,7 +29,7 @@ pub static BUDGETS: Resource = Resource {
         prepare_update: typed::keep_status,
         ..typed::plain::<PodDisruptionBudget>()
     },
-    lists: &[("status.conditions", ListMerge::ByKey("type"))],
+    lists: &[],
     columns: &[
         Column::text("Name", "Name of the budget"),
         Column::text("Min Available", "Minimum number of pods that must be available"),

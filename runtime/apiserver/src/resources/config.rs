@@ -50,11 +50,8 @@ pub static SECRETS: Resource = Resource {
     strategy: Strategy {
         default: default_secret,
         prepare_create: merge_string_data,
-        prepare_update: |old, new, _: Endpoint| {
+        prepare_update: |_, new, _: Endpoint| {
             merge_string_data(new);
-            if new["type"].is_null() {
-                new["type"] = old["type"].clone();
-            }
             Vec::new()
         },
         ..typed::plain::<Secret>()
@@ -83,7 +80,7 @@ fn default_secret(secret: &mut Value) {
 }
 
 /// Merges the write-only `stringData` into `data`.
-fn merge_string_data(secret: &mut Value) {
+pub(super) fn merge_string_data(secret: &mut Value) {
     let Value::Object(strings) = secret["stringData"].take() else {
         return typed::put(secret, "stringData", Value::Null);
     };

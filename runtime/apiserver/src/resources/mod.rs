@@ -3,6 +3,7 @@
 pub(crate) mod access;
 mod budgets;
 mod config;
+mod decoded;
 mod endpoints;
 mod events;
 mod leases;
@@ -18,7 +19,7 @@ mod storage;
 mod typed;
 pub(crate) mod workloads;
 
-use crate::resource::{ListMerge, Resource};
+use crate::resource::Resource;
 
 /// All served resources. To add one, define its `Resource` and list it here.
 pub static RESOURCES: &[&Resource] = &[
@@ -70,6 +71,7 @@ pub static RESOURCES: &[&Resource] = &[
 
 pub use budgets::BUDGETS;
 pub use config::{CONFIG_MAPS, SECRETS};
+pub(crate) use decoded::as_decoded;
 pub use endpoints::{ENDPOINT_SLICES, ENDPOINTS};
 pub(crate) use events::{EVENTS, EventsView};
 pub(crate) use leases::LEASES;
@@ -85,15 +87,6 @@ pub use scheduling::{COMPOSITE_POD_GROUPS, POD_GROUPS, PRIORITY_CLASSES, RUNTIME
 pub use services::SERVICES;
 pub use storage::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES};
 pub(crate) use typed::put;
-
-/// Returns the rules by which server-side apply merges the lists of a resource and tracks their owners.
-pub(crate) fn apply_lists(resource: &Resource) -> &'static [(&'static str, ListMerge)] {
-    if resource.kind == SERVICES.kind {
-        services::APPLY_LISTS
-    } else {
-        workloads::apply_lists(resource).unwrap_or(resource.lists)
-    }
-}
 
 /// Returns the resource with the given group, version and plural name.
 pub(crate) fn find(group: &str, version: &str, plural: &str) -> Option<&'static Resource> {

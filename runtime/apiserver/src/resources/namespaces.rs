@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::Namespace;
 use serde_json::{Value, json};
 
 use super::typed::{self, CREATED, age, text};
-use crate::resource::{Column, ListMerge, Removal, Resource, Strategy, Subresource};
+use crate::resource::{Column, Removal, Resource, Strategy, Subresource};
 
 /// Label with the namespace's name. It is set on every namespace, so that selectors can match by name.
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
@@ -42,7 +42,7 @@ pub static NAMESPACES: Resource = Resource {
         validate_update: typed::validate_update::<Namespace>,
         removal: Removal::WithContents,
     },
-    lists: &[("status.conditions", ListMerge::ByKey("type"))],
+    lists: &[],
     columns: &[
         Column::text("Name", "Name of the namespace"),
         Column::text("Status", "Active, or Terminating while its contents are being deleted"),

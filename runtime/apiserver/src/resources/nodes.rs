@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
 
 use super::typed::{self, CREATED, age, text};
-use crate::resource::{ALL_VERBS, Column, ListMerge, Resource, Strategy, Subresource};
+use crate::resource::{ALL_VERBS, Column, Resource, Strategy, Subresource};
 
 const NONE: &str = "<none>";
 const UNKNOWN: &str = "<unknown>";
@@ -24,11 +24,7 @@ pub static NODES: Resource = Resource {
     verbs: ALL_VERBS,
     subresources: &[Subresource::STATUS],
     strategy: Strategy { prepare_update: typed::keep_status, ..typed::plain::<Node>() },
-    lists: &[
-        ("spec.podCIDRs", ListMerge::Set),
-        ("status.conditions", ListMerge::ByKey("type")),
-        ("status.addresses", ListMerge::ByKey("type")),
-    ],
+    lists: &[],
     columns: &[
         Column::text("Name", "Name of the node"),
         Column::text("Status", "Whether the node is ready and schedulable"),

@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::typed::{self, CREATED, age, text};
-use crate::resource::{ALL_VERBS, Column, DecodedObject, ListMerge, Removal, Resource, Strategy, Subresource};
+use crate::resource::{ALL_VERBS, Column, DecodedObject, Removal, Resource, Strategy, Subresource};
 
 const STRATEGY: Strategy = Strategy {
     read,
@@ -108,7 +108,7 @@ const fn group(version: &'static str, kind: &'static str, plural: &'static str, 
             prepare_update: typed::keep_status,
             ..STRATEGY
         },
-        lists: &[("status.conditions", ListMerge::ByKey("type"))],
+        lists: &[],
         columns: GROUP_COLUMNS,
         row: group_row,
         selectable: &[],

@@ -7,13 +7,7 @@ use serde_json::{Value, json};
 
 use super::network::{self, items, label_pairs, or_none, plain_text};
 use super::typed::{self, CREATED, age, text};
-use crate::resource::{ALL_VERBS, Column, Endpoint, ListMerge, Resource, Strategy, Subresource};
-
-const CONDITIONS: (&str, ListMerge) = ("status.conditions", ListMerge::ByKey("type"));
-
-/// Merge rules for server-side apply. Upstream identifies a port by its number and its protocol, which [`ListMerge`]
-/// cannot express. Merging by number alone would collapse 53/TCP and 53/UDP, so the list is applied as a whole.
-pub(super) const APPLY_LISTS: &[(&str, ListMerge)] = &[CONDITIONS];
+use crate::resource::{ALL_VERBS, Column, Endpoint, Resource, Strategy, Subresource};
 
 /// Services.
 pub static SERVICES: Resource = Resource {
@@ -43,7 +37,7 @@ pub static SERVICES: Resource = Resource {
         },
         ..typed::plain::<Service>()
     },
-    lists: &[("spec.ports", ListMerge::ByKey("port")), CONDITIONS],
+    lists: &[],
     columns: &[
         Column::text("Name", "Name of the Service"),
         Column::text("Type", "How the Service is exposed"),

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::network::items;
 use super::typed::{self, CREATED, age, text};
 use crate::metadata::now;
-use crate::resource::{ALL_VERBS, Column, DecodedObject, ListMerge, Removal, Resource, Strategy, Subresource};
+use crate::resource::{ALL_VERBS, Column, DecodedObject, Removal, Resource, Strategy, Subresource};
 
 /// PersistentVolumeClaims.
 pub static PERSISTENT_VOLUME_CLAIMS: Resource = Resource {
@@ -30,7 +30,7 @@ pub static PERSISTENT_VOLUME_CLAIMS: Resource = Resource {
         prepare_update: typed::keep_status,
         ..typed::plain::<PersistentVolumeClaim>()
     },
-    lists: &[("status.conditions", ListMerge::ByKey("type"))],
+    lists: &[],
     columns: &[
         Column::text("Name", "Name of the claim"),
         Column::text("Status", "Pending, Bound, Lost or Terminating"),

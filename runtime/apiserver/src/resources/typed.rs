@@ -60,17 +60,11 @@ pub(super) fn malformed(error: &dyn std::fmt::Display) -> FieldError {
     FieldError { field: String::new(), kind: ErrorKind::Invalid, detail: error.to_string() }
 }
 
-/// Restricts an update: the main endpoint changes everything except the status, and the status endpoint changes only
-/// the status. Returns the warnings for the client, of which there are none.
+/// Restricts an update: the main endpoint changes everything except the status, and the status endpoint everything
+/// except the spec. Returns the warnings for the client, of which there are none.
 pub(super) fn keep_status(old: &Value, new: &mut Value, endpoint: Endpoint) -> Vec<String> {
-    match endpoint {
-        Endpoint::Status => {
-            let status = new["status"].take();
-            *new = old.clone();
-            put(new, "status", status);
-        }
-        _ => put(new, "status", old["status"].clone()),
-    }
+    let kept = if endpoint == Endpoint::Status { "spec" } else { "status" };
+    put(new, kept, old[kept].clone());
     Vec::new()
 }
 

@@ -13,6 +13,7 @@ mod kubectl;
 mod kubectl_pods;
 mod kubectl_services;
 mod objects;
+mod owners;
 mod placement;
 mod port_forward;
 mod processes;

@@ -151,7 +151,7 @@ fn is_same_template(a: &Value, b: &Value) -> bool {
         json::merge_patch(&mut metadata, &json!({"labels": {HASH_LABEL: null}, "annotations": {}}));
         metadata
     };
-    a["spec"] == b["spec"] && metadata(a) == metadata(b)
+    json::is_equivalent(&a["spec"], &b["spec"]) && metadata(a) == metadata(b)
 }
 
 /// Appends a revision to a comma-separated list, and drops the oldest ones that do not fit.

@@ -55,8 +55,9 @@ impl Api {
             Ok(user) => user,
             Err(error) => return respond::error(&error),
         };
-        let (is_patch, has_authority) = (request.method() == Method::PATCH, self.authority().is_some());
-        REQUESTER.scope(Arc::new(Requester { user, is_patch, has_authority }), self.handle(request)).await
+        let is_update = [Method::PATCH, Method::PUT].contains(request.method());
+        let has_authority = self.authority().is_some();
+        REQUESTER.scope(Arc::new(Requester { user, is_update, has_authority }), self.handle(request)).await
     }
 
     /// Returns the user of a request, or the message of its 401 response.

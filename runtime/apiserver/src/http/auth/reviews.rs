@@ -11,6 +11,7 @@ use crate::access::user::{Requester, User};
 use crate::access::{list, text, texts};
 use crate::http::api::Api;
 use crate::http::body::Body;
+use crate::http::negotiate::Form;
 use crate::http::request::ObjectRequest;
 use crate::http::respond::{self, Response};
 use crate::http::route::Location;
@@ -30,6 +31,9 @@ fn payload(Location { resource, subresource, .. }: &Location) -> (&'static str, 
 /// Responds with the request's object and its computed status.
 pub(crate) async fn create(api: &Api, req: &ObjectRequest, body: Body) -> Result<Response, ApiError> {
     let (group, version, kind) = payload(&req.location);
+    if req.form == Form::Table {
+        return Err(ApiError::new(406, "NotAcceptable", format!("the resource {} does not support being converted to a Table", req.location.resource.qualified())));
+    }
     let mut review = body.object()?.value;
     check_shape(&review, kind).map_err(|why| {
         ApiError::bad_request(format!("{kind} in version \"{version}\" cannot be handled as a {kind}: {why}"))

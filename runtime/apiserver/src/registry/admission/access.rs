@@ -17,10 +17,10 @@ pub(super) async fn admit(admission: &mut Admission<'_>) -> Result<(), ApiError>
         return Ok(());
     }
     let (objects, requester) = (registry.objects(), Requester::current());
-    if let Some(Requester { user, is_patch, .. }) = requester.as_deref() {
+    if let Some(Requester { user, is_update, .. }) = requester.as_deref() {
         let metadata = &admission.object["metadata"];
-        // A server-side apply that creates the object has only been authorized as a patch.
-        if *is_patch && old.is_none() {
+        // A patch or an update that creates the object has not been authorized to do so.
+        if *is_update && old.is_none() {
             let (namespace, name) = (text(&metadata["namespace"]), text(&metadata["name"]));
             let (group, resource) = (resource.group, resource.plural);
             let create = Attributes { verb: "create", path: None, group, resource, namespace, name };

@@ -1,4 +1,5 @@
-//! JSON patch (RFC 6902).
+//! JSON patch (RFC 6902), in upstream's dialect: negative indices count from the end, `replace` may add a field, and an
+//! absent field equals null. The crate json-patch rejects these, and does not limit the work of a patch.
 
 use husk_api::{MAX_DEPTH, MAX_VALUES};
 use serde::Deserialize;
@@ -109,7 +110,11 @@ pub(super) fn apply(operations: &[Operation], object: &mut Value) -> Result<(), 
             }
             Operation::Replace { path, value } => {
                 check_depth(path, value)?;
-                *object.pointer_mut(path).ok_or_else(|| missing("replace", path))? = value.clone();
+                if parent(object, path).is_some_and(|(parent, _)| parent.is_object()) {
+                    add(object, path, value.clone(), &mut work)?;
+                } else {
+                    find(object, path).ok_or_else(|| missing("replace", path))?.clone_from(value);
+                }
             }
             Operation::Move { from, path } => {
                 let value = remove(object, from, &mut work)?;
@@ -119,7 +124,7 @@ pub(super) fn apply(operations: &[Operation], object: &mut Value) -> Result<(), 
                 add(object, path, value, &mut work)?;
             }
             Operation::Copy { from, path } => {
-                let source = object.pointer(from).ok_or_else(|| missing("copy", from))?;
+                let source = &*find(object, from).ok_or_else(|| missing("copy", from))?;
                 work.values += check_depth(path, source)?.values;
                 work.copied_bytes += json_bytes(source);
                 work.check()?;
@@ -128,7 +133,8 @@ pub(super) fn apply(operations: &[Operation], object: &mut Value) -> Result<(), 
                 add(object, path, value, &mut work)?;
             }
             Operation::Test { path, value } => {
-                if object.pointer(path).unwrap_or(&Value::Null) != value {
+                let is_field = parent(object, path).is_some_and(|(parent, _)| parent.is_object());
+                if find(object, path).map_or(!is_field || !value.is_null(), |found| found != value) {
                     return Err(unprocessable(format!("testing value {path} failed")));
                 }
             }
@@ -137,21 +143,35 @@ pub(super) fn apply(operations: &[Operation], object: &mut Value) -> Result<(), 
     Ok(())
 }
 
+/// Returns the value at a path.
+fn find<'a>(object: &'a mut Value, path: &str) -> Option<&'a mut Value> {
+    let mut steps = path.split('/');
+    steps.next().filter(|first| first.is_empty())?;
+    steps.try_fold(object, |value, key| match value {
+        Value::Object(fields) => fields.get_mut(&unescaped(key)),
+        Value::Array(items) => index(key, items.len()).map(|index| &mut items[index]),
+        _ => None,
+    })
+}
+
+/// Returns the value that contains the one at a path, and the last step.
+fn parent<'a, 'p>(object: &'a mut Value, path: &'p str) -> Option<(&'a mut Value, &'p str)> {
+    let (parent, key) = path.rsplit_once('/')?;
+    Some((find(object, parent)?, key))
+}
+
 fn add(object: &mut Value, path: &str, value: Value, work: &mut Work) -> Result<(), ApiError> {
-    let Some((parent, key)) = path.rsplit_once('/') else {
-        if path.is_empty() {
-            *object = value;
-            return Ok(());
-        }
-        return Err(missing("add", path));
-    };
-    match object.pointer_mut(parent).ok_or_else(|| missing("add", path))? {
-        Value::Object(fields) => {
+    if path.is_empty() {
+        *object = value;
+        return Ok(());
+    }
+    match parent(object, path) {
+        Some((Value::Object(fields), key)) => {
             fields.insert(unescaped(key), value);
         }
-        Value::Array(items) => {
-            let index = if key == "-" { Some(items.len()) } else { index(key) };
-            let index = index.filter(|index| *index <= items.len()).ok_or_else(|| missing("add", path))?;
+        Some((Value::Array(items), key)) => {
+            let index = if key == "-" { Some(items.len()) } else { index(key, items.len() + 1) };
+            let index = index.ok_or_else(|| missing("add", path))?;
             work.shifted_items += items.len() - index;
             items.insert(index, value);
         }
@@ -161,10 +181,9 @@ fn add(object: &mut Value, path: &str, value: Value, work: &mut Work) -> Result<
 }
 
 fn remove(object: &mut Value, path: &str, work: &mut Work) -> Result<Value, ApiError> {
-    let (parent, key) = path.rsplit_once('/').ok_or_else(|| missing("remove", path))?;
-    let removed = match object.pointer_mut(parent) {
-        Some(Value::Object(fields)) => fields.remove(&unescaped(key)),
-        Some(Value::Array(items)) => index(key).filter(|index| *index < items.len()).map(|index| {
+    let removed = match parent(object, path) {
+        Some((Value::Object(fields), key)) => fields.remove(&unescaped(key)),
+        Some((Value::Array(items), key)) => index(key, items.len()).map(|index| {
             work.shifted_items += items.len() - index;
             items.remove(index)
         }),
@@ -187,9 +206,11 @@ fn levels(path: &str) -> usize {
     path.bytes().filter(|byte| *byte == b'/').count()
 }
 
-fn index(key: &str) -> Option<usize> {
-    let is_number = key == "0" || (!key.starts_with('0') && key.bytes().all(|byte| byte.is_ascii_digit()));
-    key.parse().ok().filter(|_| is_number)
+/// Parses an index into a list of `length` items.
+fn index(key: &str, length: usize) -> Option<usize> {
+    let index: isize = key.parse().ok()?;
+    let index = usize::try_from(index).ok().or_else(|| length.checked_add_signed(index))?;
+    (index < length).then_some(index)
 }
 
 fn unescaped(key: &str) -> String {
@@ -240,6 +261,8 @@ mod tests {
             (json!([{"op": "add", "path": "/l/-", "value": 9}]), json!({"a": {"b/c": 1}, "l": [1, 2, 9]})),
             (json!([{"op": "move", "from": "/l/0", "path": "/m"}]), json!({"a": {"b/c": 1}, "l": [2], "m": 1})),
             (json!([{"op": "copy", "from": "/l", "path": "/a"}]), json!({"a": [1, 2], "l": [1, 2]})),
+            (json!([{"op": "remove", "path": "/l/-1"}]), json!({"a": {"b/c": 1}, "l": [1]})),
+            (json!([{"op": "replace", "path": "/a/x", "value": 2}]), json!({"a": {"b/c": 1, "x": 2}, "l": [1, 2]})),
             (json!([{"op": "test", "path": "/l/1", "value": 2}]), object.clone()),
             (json!([{"op": "replace", "path": "", "value": 1}]), json!(1)),
         ] {
@@ -262,9 +285,9 @@ mod tests {
         let object = json!({"l": [1]});
         for patch in [
             json!([{"op": "remove", "path": "/x"}]),
-            json!([{"op": "replace", "path": "/x", "value": 1}]),
+            json!([{"op": "replace", "path": "/x/y", "value": 1}]),
             json!([{"op": "add", "path": "/l/2", "value": 1}]),
-            json!([{"op": "add", "path": "/l/01", "value": 1}]),
+            json!([{"op": "add", "path": "/l/-3", "value": 1}]),
             json!([{"op": "add", "path": "x", "value": 1}]),
             json!([{"op": "remove", "path": ""}]),
             json!([{"op": "test", "path": "/l/0", "value": 2}]),

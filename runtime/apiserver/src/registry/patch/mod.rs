@@ -1,18 +1,14 @@
 //! The supported patch formats.
 
-mod apply;
-mod fields;
 mod json_patch;
-mod lists;
 mod merge;
 mod strategic;
 
 use serde_json::Value;
 
-pub(crate) use apply::Applier;
-
 use crate::resource::Resource;
 use crate::status::ApiError;
+use crate::types::Type;
 
 /// A parsed patch.
 #[derive(Debug)]
@@ -38,14 +34,13 @@ impl Patch {
         json_patch::read(operations).map(Self::Json)
     }
 
-    /// Returns a patched copy of `current`.
-    pub(crate) fn apply_to(&self, applier: &Applier, resource: &Resource, current: &Value) -> Result<Value, ApiError> {
-        let mut object = current.clone();
+    /// Patches an object. A server-side apply leaves it unchanged, because it needs the owners of the fields.
+    pub(super) fn apply_to(&self, resource: &Resource, mut object: Value) -> Result<Value, ApiError> {
         match self {
             Self::Json(operations) => json_patch::apply(operations, &mut object)?,
             Self::Merge(patch) => merge::apply(patch, &mut object),
-            Self::Strategic(patch) => strategic::apply(patch, &mut object, resource.lists)?,
-            Self::Apply { object: applied, .. } => object = applier.apply(applied, object, resource)?,
+            Self::Strategic(patch) => strategic::apply(patch, &mut object, Type::from_resource(resource))?,
+            Self::Apply { .. } => {}
         }
         Ok(object)
     }

@@ -4,16 +4,15 @@ use std::collections::{HashMap, HashSet};
 
 use serde_json::{Map, Value};
 
-use super::lists::Lists;
-use crate::resource::ListMerge;
 use crate::size::{exceeded, json_bytes};
 use crate::status::ApiError;
+use crate::types::{PatchStrategy, Type};
 
-/// Directive with the value `replace`, `delete` or `merge`.
+/// Directive with the value `replace` or `delete`.
 const DIRECTIVE: &str = "$patch";
 /// Directive that lists the keys to keep. All others are removed.
 const RETAIN: &str = "$retainKeys";
-/// Prefix of the directive that removes values from a set.
+/// Prefix of the directive that removes values from a list.
 const DELETE_FROM: &str = "$deleteFromPrimitiveList/";
 /// Prefix of the directive that sets the order of a list.
 const ORDER: &str = "$setElementOrder/";
@@ -21,222 +20,243 @@ const ORDER: &str = "$setElementOrder/";
 /// can cost as much as the whole item.
 const MAX_REVISITED_BYTES: usize = husk_api::MAX_BYTES;
 
-/// Applies a strategic merge patch.
-pub(super) fn apply(
-    patch: &Value,
-    object: &mut Value,
-    lists: &'static [(&'static str, ListMerge)],
-) -> Result<(), ApiError> {
-    let mut merge = Merge { lists: Lists(lists), revisited_bytes: 0 };
-    match patch {
-        Value::Object(fields) => merge.object(fields, object, &mut Vec::new()),
+type Fields = Map<String, Value>;
+/// The position of the first item with each identity.
+type Ranks = HashMap<String, usize>;
+
+/// Applies a strategic merge patch to an object of the type `root`.
+pub(super) fn apply(patch: &Value, object: &mut Value, root: Type) -> Result<(), ApiError> {
+    match (patch, object) {
+        (Value::Object(patch), Value::Object(fields)) => Merge { revisited_bytes: 0 }.object(patch, fields, root),
         _ => Err(ApiError::bad_request("the patch must be an object")),
     }
 }
 
 struct Merge {
-    lists: Lists,
     revisited_bytes: usize,
 }
 
 impl Merge {
-    /// Merges an object. `path` is its location, with `*` for a list item.
-    fn object<'a>(
-        &mut self,
-        patch: &'a Map<String, Value>,
-        target: &mut Value,
-        path: &mut Vec<&'a str>,
-    ) -> Result<(), ApiError> {
-        match patch.get(DIRECTIVE).map(|directive| directive.as_str().unwrap_or_default()) {
-            None | Some("merge") => {}
-            Some("replace") => {
-                *target = without_directives(patch);
-                return Ok(());
+    fn object(&mut self, patch: &Fields, fields: &mut Fields, object_type: Type) -> Result<(), ApiError> {
+        if let Some(directive) = patch.get(DIRECTIVE) {
+            match directive.as_str() {
+                Some("replace") => fields.clone_from(patch),
+                Some("delete") => fields.clear(),
+                _ => return Err(unknown_directive(directive)),
             }
-            Some("delete") => {
-                *target = Value::Object(Map::new());
-                return Ok(());
-            }
-            Some(other) => return Err(unknown_directive(other)),
-        }
-        if !target.is_object() {
-            *target = Value::Object(Map::new());
-        }
-        let Some(fields) = target.as_object_mut() else { return Ok(()) };
-        if let Some(retained) = patch.get(RETAIN) {
-            let retained = retained.as_array().ok_or_else(|| malformed(RETAIN))?;
-            let retained: HashSet<&str> = retained.iter().filter_map(Value::as_str).collect();
-            fields.retain(|key, _| retained.contains(key.as_str()));
-        }
-        for (key, value) in patch {
-            if let Some(name) = key.strip_prefix(DELETE_FROM) {
-                let removed: HashSet<&Value> = value.as_array().ok_or_else(|| malformed(key))?.iter().collect();
-                if let Some(items) = fields.get_mut(name).and_then(Value::as_array_mut) {
-                    items.retain(|item| !removed.contains(item));
-                }
-            } else if !key.starts_with('$') {
-                self.field(key, value, fields, path)?;
-            }
-        }
-        for (key, value) in patch {
-            if let Some(name) = key.strip_prefix(ORDER) {
-                let order = value.as_array().ok_or_else(|| malformed(key))?;
-                path.push(name);
-                let rule = self.lists.rule(path);
-                path.pop();
-                if let Some(items) = fields.get_mut(name).and_then(Value::as_array_mut) {
-                    reorder(items, order, rule);
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn field<'a>(
-        &mut self,
-        key: &'a str,
-        value: &'a Value,
-        fields: &mut Map<String, Value>,
-        path: &mut Vec<&'a str>,
-    ) -> Result<(), ApiError> {
-        path.push(key);
-        match value {
-            Value::Null => {
-                fields.remove(key);
-            }
-            Value::Object(patch) => {
-                let target = fields.entry(key).or_insert(Value::Null);
-                self.object(patch, target, path)?;
-            }
-            Value::Array(patch) => match self.lists.rule(path) {
-                None => {
-                    fields.insert(key.into(), value.clone());
-                }
-                Some(rule) => {
-                    let mut items = match fields.remove(key) {
-                        Some(Value::Array(items)) => items,
-                        _ => Vec::new(),
-                    };
-                    match rule {
-                        ListMerge::Set => {
-                            let present: HashSet<&Value> = items.iter().collect();
-                            let new: Vec<Value> =
-                                patch.iter().filter(|item| !present.contains(item)).cloned().collect();
-                            items.extend(new);
-                        }
-                        ListMerge::ByKey(name) | ListMerge::ByKeyRetaining(name) => {
-                            self.items(patch, &mut items, name, path)?;
-                        }
-                    }
-                    fields.insert(key.into(), items.into());
-                }
-            },
-            _ => {
-                fields.insert(key.into(), value.clone());
-            }
-        }
-        path.pop();
-        Ok(())
-    }
-
-    /// Merges a list of objects by the merge key `name`.
-    fn items<'a>(
-        &mut self,
-        patch: &'a [Value],
-        items: &mut Vec<Value>,
-        name: &str,
-        path: &mut Vec<&'a str>,
-    ) -> Result<(), ApiError> {
-        // An item that contains only this directive replaces the whole list.
-        let is_replace =
-            |item: &Value| item.as_object().is_some_and(|item| item.len() == 1) && item[DIRECTIVE] == "replace";
-        if patch.iter().any(is_replace) {
-            let others = patch.iter().filter(|item| !is_replace(item));
-            *items = others.map(|item| item.as_object().map_or_else(|| item.clone(), without_directives)).collect();
+            fields.remove(DIRECTIVE);
             return Ok(());
         }
-        let mut indices: HashMap<String, usize> = HashMap::new();
-        for (index, item) in items.iter().enumerate() {
-            indices.entry(item[name].to_string()).or_insert(index);
+        retain_keys(patch, fields)?;
+
+        let field_type = |name: &str| object_type.field(name).unwrap_or(Type::RAW);
+        for (key, value) in patch {
+            if let Some(name) = key.strip_prefix(ORDER) {
+                self.ordered_list(name, value, patch.get(name), fields, field_type(name))?;
+            } else if let Some(name) = key.strip_prefix(DELETE_FROM) {
+                if let (Some(Value::Array(items)), Value::Array(removed)) = (fields.get_mut(name), value) {
+                    let removed: HashSet<&Value> = removed.iter().collect();
+                    items.retain(|item| !removed.contains(item));
+                }
+            } else if key != RETAIN && !patch.contains_key(&[ORDER, key].concat()) {
+                self.field(key, value, fields, field_type(key))?;
+            }
         }
+        Ok(())
+    }
+
+    fn field(&mut self, name: &str, patch: &Value, fields: &mut Fields, field_type: Type) -> Result<(), ApiError> {
+        match (fields.get_mut(name), patch) {
+            (Some(Value::Object(own)), Value::Object(patch)) if field_type.patch_strategy() == PatchStrategy::Replace => {
+                own.clone_from(patch);
+            }
+            (Some(Value::Object(own)), Value::Object(patch)) => self.object(patch, own, field_type)?,
+            (Some(Value::Array(items)), Value::Array(patch)) => drop(self.list(patch, items, field_type)?),
+            _ => match without_directives(patch).filter(|value| !value.is_null()) {
+                Some(value) => drop(fields.insert(name.into(), value)),
+                None => drop(fields.remove(name)),
+            },
+        }
+        Ok(())
+    }
+
+    /// Merges a list that has a `$setElementOrder`.
+    fn ordered_list(
+        &mut self,
+        name: &str,
+        order: &Value,
+        patch: Option<&Value>,
+        fields: &mut Fields,
+        list_type: Type,
+    ) -> Result<(), ApiError> {
+        let not_list = || ApiError::untyped(format!("{ORDER}{name}: expected a list, as for {name}"));
+        let order = order.as_array().ok_or_else(not_list)?;
+        let patch = patch.map(|patch| patch.as_array().ok_or_else(not_list)).transpose()?;
+        let identity = Identity::new(list_type);
+
+        let listed = identity.all(order)?;
+        let mut remaining = listed.iter();
+        let patched = identity.all(patch.into_iter().flatten().filter(|item| item.get(DIRECTIVE).is_none()))?;
+        if !listed.is_empty() && !patched.iter().all(|key| remaining.any(|listed| listed == key)) {
+            return Err(ApiError::untyped(format!("The order in patch list {name} doesn't match {ORDER}{name}")));
+        }
+
+        let (mut items, before) = match (fields.remove(name), patch) {
+            (None, None) => return Ok(()),
+            (None, Some(patch)) => (patch.iter().filter_map(without_directives).collect(), Ranks::new()),
+            (Some(Value::Array(mut items)), patch) => {
+                let before = match patch {
+                    Some(patch) => self.list(patch, &mut items, list_type)?,
+                    None => ranks(identity.all(&items)?),
+                };
+                (items, before)
+            }
+            (Some(_), _) => return Err(not_list()),
+        };
+        identity.sort(&mut items, &ranks(listed), &before)?;
+        fields.insert(name.into(), items.into());
+        Ok(())
+    }
+
+    /// Merges or replaces a list. Returns the previous order, against which a `$setElementOrder` is resolved.
+    fn list(&mut self, patch: &[Value], items: &mut Vec<Value>, list_type: Type) -> Result<Ranks, ApiError> {
+        let identity = Identity::new(list_type);
+        let before = ranks(identity.all(&*items)?);
+        match list_type.patch_strategy() {
+            PatchStrategy::Default | PatchStrategy::Replace => *items = patch.to_vec(),
+            PatchStrategy::Set => {
+                let mut seen = HashSet::new();
+                items.extend_from_slice(patch);
+                items.retain(|item| seen.insert(item.to_string()));
+                identity.sort(items, &ranks(identity.all(patch)?), &before)?;
+            }
+            PatchStrategy::MergeBy(_) => return self.keyed_list(patch, items, list_type),
+        }
+        Ok(before)
+    }
+
+    fn keyed_list(&mut self, patch: &[Value], items: &mut Vec<Value>, list_type: Type) -> Result<Ranks, ApiError> {
+        let identity = Identity::new(list_type);
+        let length = items.len();
+        let (directives, patch): (Vec<_>, Vec<_>) = patch.iter().partition(|item| item.get(DIRECTIVE).is_some());
+        let mut deleted = HashSet::new();
+        let mut is_replaced = false;
+        for item in directives {
+            match item[DIRECTIVE].as_str() {
+                Some("delete") => drop(deleted.insert(identity.get(item)?)),
+                Some("replace") => is_replaced = true,
+                _ => return Err(unknown_directive(&item[DIRECTIVE])),
+            }
+        }
+        items.retain(|item| identity.get(item).is_ok_and(|key| !deleted.contains(&key)));
+
+        let before = ranks(identity.all(&*items)?);
+        let patched = identity.all(patch.iter().copied())?;
+        if is_replaced {
+            *items = patch.into_iter().cloned().collect();
+            identity.sort(items, &Ranks::new(), &ranks(patched))?;
+            return Ok(before);
+        }
+
+        let mut positions = before.clone();
         let mut visited = HashSet::new();
-        path.push("*");
-        for item in patch {
-            let Some(fields) = item.as_object() else {
-                return Err(ApiError::bad_request(format!("{}: the items must be objects", path.join("."))));
-            };
-            let key = fields.get(name).ok_or_else(|| {
-                ApiError::bad_request(format!("map: {item} does not contain declared merge key: {name}"))
-            })?;
-            let index = indices.get(&key.to_string()).copied();
+        for (item, key) in patch.into_iter().zip(&patched) {
+            let position = *positions.entry(key.clone()).or_insert(items.len());
             if !visited.insert(key) {
-                self.revisited_bytes += index.map_or(0, |index| json_bytes(&items[index]));
-                if self.revisited_bytes > MAX_REVISITED_BYTES {
-                    let list = path.join(".");
-                    return Err(exceeded(format!("{list}: too many items have the same {name}; list each item once")));
-                }
+                self.revisit(&items[position], key)?;
             }
-            match (fields.get(DIRECTIVE).and_then(Value::as_str), index.and_then(|index| items.get_mut(index))) {
-                (Some("delete"), Some(found)) => {
-                    *found = Value::Null;
-                    indices.remove(&key.to_string());
-                }
-                (Some("delete"), None) => {}
-                (_, Some(found)) => self.object(fields, found, path)?,
-                (_, None) => {
-                    let mut new = Value::Object(Map::new());
-                    self.object(fields, &mut new, path)?;
-                    indices.insert(key.to_string(), items.len());
-                    items.push(new);
-                }
+            match (items.get_mut(position), item) {
+                (Some(Value::Object(own)), Value::Object(patch)) => self.object(patch, own, list_type.element())?,
+                _ => items.push(item.clone()),
             }
         }
-        path.pop();
-        items.retain(|item| !item.is_null());
+        identity.sort(items, &ranks(patched), &before)?;
+
+        // Upstream reuses the slots of deleted items, so as many new items count as the last of the previous ones.
+        positions.retain(|_, position| *position < length);
+        Ok(positions)
+    }
+
+    fn revisit(&mut self, item: &Value, key: &str) -> Result<(), ApiError> {
+        self.revisited_bytes += json_bytes(item);
+        if self.revisited_bytes > MAX_REVISITED_BYTES {
+            return Err(exceeded(format!("too many items of a list have the key {key:.100}; list each item once")));
+        }
         Ok(())
     }
 }
 
-/// Returns the patch as a plain value, without directives and nulls.
-fn without_directives(patch: &Map<String, Value>) -> Value {
-    let clean = |value: &Value| match value {
-        Value::Object(fields) => without_directives(fields),
-        other => other.clone(),
-    };
-    let fields = patch.iter().filter(|(key, value)| !key.starts_with('$') && !value.is_null());
-    Value::Object(fields.map(|(key, value)| (key.clone(), clean(value))).collect())
-}
+/// Identifies the items of a list: by a merge key, or by their values if there is none.
+#[derive(Clone, Copy)]
+struct Identity(Option<&'static str>);
 
-/// Sorts the items into the order given by the patch. Unlisted items keep their relative positions.
-fn reorder(items: &mut Vec<Value>, order: &[Value], rule: Option<ListMerge>) {
-    let identity = |item: &Value| match rule {
-        Some(ListMerge::ByKey(name) | ListMerge::ByKeyRetaining(name)) => item[name].to_string(),
-        _ => item.to_string(),
-    };
-    let ranks: HashMap<String, usize> = order.iter().enumerate().map(|(n, item)| (identity(item), n)).collect();
-    let rank = |(_, item): &(usize, Value)| ranks.get(&identity(item)).copied();
-    let (mut named, unnamed): (Vec<_>, Vec<_>) = items.drain(..).enumerate().partition(|item| rank(item).is_some());
-    named.sort_by_cached_key(rank);
-    let (mut named, mut unnamed) = (named.into_iter().peekable(), unnamed.into_iter().peekable());
-    loop {
-        let next = match (named.peek(), unnamed.peek()) {
-            (Some((index, _)), Some((other, _))) if other < index => unnamed.next(),
-            (Some(_), _) => named.next(),
-            (None, _) => unnamed.next(),
-        };
-        match next {
-            Some((_, item)) => items.push(item),
-            None => return,
+impl Identity {
+    fn new(list_type: Type) -> Self {
+        Self(if let PatchStrategy::MergeBy(key) = list_type.patch_strategy() { Some(key) } else { None })
+    }
+
+    fn get(self, item: &Value) -> Result<String, ApiError> {
+        let Some(key) = self.0 else { return Ok(item.to_string()) };
+        let missing = || ApiError::untyped(format!("map: {item} does not contain declared merge key: {key}"));
+        item.get(key).map(Value::to_string).ok_or_else(missing)
+    }
+
+    fn all<'a>(self, items: impl IntoIterator<Item = &'a Value>) -> Result<Vec<String>, ApiError> {
+        items.into_iter().map(|item| self.get(item)).collect()
+    }
+
+    /// Sorts the items that the patch lists into its order. Any other item precedes a listed one only if it did so
+    /// `before`, which puts new items first.
+    fn sort(self, items: &mut Vec<Value>, listed: &Ranks, before: &Ranks) -> Result<(), ApiError> {
+        let keyed = self.all(&*items)?.into_iter().zip(items.drain(..));
+        let (mut named, mut others): (Vec<_>, Vec<_>) = keyed.partition(|(key, _)| listed.contains_key(key));
+        named.sort_by_cached_key(|(key, _)| listed.get(key));
+        others.sort_by_cached_key(|(key, _)| before.get(key));
+
+        let mut others = others.into_iter().peekable();
+        for (key, item) in named {
+            let precedes = |(other, _): &(String, Value)| before.get(other).zip(before.get(&key)).is_some_and(|(a, b)| a < b);
+            items.extend(std::iter::from_fn(|| others.next_if(precedes)).map(|(_, other)| other));
+            items.push(item);
         }
+        items.extend(others.map(|(_, other)| other));
+        Ok(())
     }
 }
 
-fn malformed(key: &str) -> ApiError {
-    ApiError::bad_request(format!("{key}: expected a list"))
+fn ranks(identities: Vec<String>) -> Ranks {
+    identities.into_iter().enumerate().rev().map(|(position, identity)| (identity, position)).collect()
 }
 
-fn unknown_directive(directive: &str) -> ApiError {
-    ApiError::bad_request(format!("unknown value for $patch: {directive:?}; use replace, delete or merge"))
+/// Removes the fields that `$retainKeys` does not list. It must list all fields that the patch sets.
+fn retain_keys(patch: &Fields, fields: &mut Fields) -> Result<(), ApiError> {
+    let Some(retained) = patch.get(RETAIN) else { return Ok(()) };
+    let malformed = || ApiError::bad_request("invalid patch format of retainKeys");
+    let retained: HashSet<&str> = retained.as_array().ok_or_else(malformed)?.iter().filter_map(Value::as_str).collect();
+
+    let is_directive = |key: &str| key == RETAIN || key.starts_with(DELETE_FROM) || key.starts_with(ORDER);
+    if patch.iter().any(|(key, value)| !value.is_null() && !is_directive(key) && !retained.contains(key.as_str())) {
+        return Err(malformed());
+    }
+    fields.retain(|key, _| retained.contains(key.as_str()));
+    Ok(())
+}
+
+/// Returns the value of a new field: the patch without null fields, and without the objects that have a `$patch`.
+fn without_directives(patch: &Value) -> Option<Value> {
+    Some(match patch {
+        Value::Object(fields) if fields.contains_key(DIRECTIVE) => return None,
+        Value::Object(fields) => {
+            let set = fields.iter().filter(|(_, value)| !value.is_null());
+            set.filter_map(|(key, value)| Some((key.clone(), without_directives(value)?))).collect()
+        }
+        Value::Array(items) => items.iter().filter_map(without_directives).collect(),
+        scalar => scalar.clone(),
+    })
+}
+
+fn unknown_directive(directive: &Value) -> ApiError {
+    ApiError::untyped(format!("unknown patch type: {directive}; set $patch to replace or delete"))
 }
 
 #[cfg(test)]
@@ -248,7 +268,7 @@ mod tests {
 
     fn patched(object: Value, patch: Value) -> Value {
         let mut object = object;
-        apply(&patch, &mut object, PODS.lists).expect("a patch");
+        apply(&patch, &mut object, Type::from_resource(&PODS)).expect("a patch");
         object
     }
 
@@ -273,11 +293,11 @@ mod tests {
             "tolerations": [{"key": "l"}],
         }, "metadata": {"labels": {"a": null, "b": "2"}, "finalizers": ["x/z", "x/y"]}});
         let result = patched(pod(), patch);
-        assert_eq!(result["spec"]["containers"][1], json!({"name": "b", "image": "k", "args": ["y"]}));
+        assert_eq!(result["spec"]["containers"][0], json!({"name": "b", "image": "k", "args": ["y"]}));
         let env = json!([{"name": "A", "value": "1"}, {"name": "B", "value": "3"}]);
-        assert_eq!(result["spec"]["containers"][0]["env"], env);
+        assert_eq!(result["spec"]["containers"][1]["env"], env);
         assert_eq!(result["spec"]["tolerations"], json!([{"key": "l"}]));
-        assert_eq!(result["metadata"], json!({"labels": {"b": "2"}, "finalizers": ["x/y", "x/z"]}));
+        assert_eq!(result["metadata"], json!({"labels": {"b": "2"}, "finalizers": ["x/z", "x/y"]}));
     }
 
     #[test]
@@ -307,19 +327,19 @@ mod tests {
     }
 
     #[test]
-    fn unlisted_items_keep_their_position() {
-        let mut items = vec![json!({"name": "s"}), json!({"name": "a"}), json!({"name": "t"}), json!({"name": "b"})];
-        reorder(&mut items, &[json!({"name": "b"}), json!({"name": "a"})], Some(ListMerge::ByKey("name")));
-        let names: Vec<&str> = items.iter().filter_map(|item| item["name"].as_str()).collect();
-        assert_eq!(names, ["s", "t", "b", "a"]);
+    fn new_items_come_first_and_unlisted_items_keep_their_position() {
+        let list = |names: &str| names.chars().map(|name| json!({"name": name})).collect::<Value>();
+        let pod = |names| json!({"spec": {"containers": list(names)}});
+        assert_eq!(patched(pod("ab"), pod("n")), pod("nab"));
+        assert_eq!(patched(pod("satb"), pod("ba")), pod("stba"));
     }
 
     #[test]
     fn many_repetitions_of_a_large_item_are_refused() {
         let mut object = json!({"spec": {"containers": [{"name": "a", "image": "i".repeat(100_000)}]}});
         let patch = |count| json!({"spec": {"containers": vec![json!({"name": "a"}); count]}});
-        assert_eq!(apply(&patch(2), &mut object, PODS.lists), Ok(()));
-        assert_eq!(apply(&patch(100), &mut object, PODS.lists).map_err(|error| error.code), Err(413));
+        assert_eq!(apply(&patch(2), &mut object, Type::from_resource(&PODS)), Ok(()));
+        assert_eq!(apply(&patch(100), &mut object, Type::from_resource(&PODS)).map_err(|error| error.code), Err(413));
     }
 
     #[test]
@@ -331,7 +351,7 @@ mod tests {
             json!({"spec": {"$retainKeys": 1}}),
             json!({"spec": {"$setElementOrder/containers": {}}}),
         ] {
-            assert!(apply(&patch, &mut pod(), PODS.lists).is_err(), "{patch}");
+            assert!(apply(&patch, &mut pod(), Type::from_resource(&PODS)).is_err(), "{patch}");
         }
     }
 }

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::typed::{self, malformed};
 use crate::resource::{
-    ALL_VERBS, Column, DecodedObject, Endpoint, ListMerge, NodeInfo, Removal, Resource, Strategy, Subresource,
+    ALL_VERBS, Column, DecodedObject, Endpoint, NodeInfo, Removal, Resource, Strategy, Subresource,
 };
 
 const EVICTION: (&str, &str, &str) = ("policy", "v1", "Eviction");
@@ -55,7 +55,7 @@ pub static PODS: Resource = Resource {
         validate_update,
         removal: Removal::Graceful,
     },
-    lists: LISTS,
+    lists: &[],
     columns: &[
         Column::text(PodRow::COLUMNS[0], "Name of the pod"),
         Column::text(PodRow::COLUMNS[1], "Ready and total number of containers"),
@@ -82,28 +82,6 @@ pub static PODS: Resource = Resource {
 const fn endpoint(name: &'static str, endpoint: Endpoint, verbs: &'static [&'static str]) -> Subresource {
     Subresource { name, door: endpoint, kind: None, verbs }
 }
-
-/// List merge rules, following the patch strategies of the Kubernetes types. `*` matches any list item, and
-/// `{containers}` matches the three container lists.
-const LISTS: &[(&str, ListMerge)] = &[
-    ("spec.volumes", ListMerge::ByKeyRetaining("name")),
-    ("spec.initContainers", ListMerge::ByKey("name")),
-    ("spec.containers", ListMerge::ByKey("name")),
-    ("spec.ephemeralContainers", ListMerge::ByKey("name")),
-    ("spec.{containers}.*.ports", ListMerge::ByKey("containerPort")),
-    ("spec.{containers}.*.env", ListMerge::ByKey("name")),
-    ("spec.{containers}.*.volumeMounts", ListMerge::ByKey("mountPath")),
-    ("spec.{containers}.*.volumeDevices", ListMerge::ByKey("devicePath")),
-    ("spec.imagePullSecrets", ListMerge::ByKey("name")),
-    ("spec.hostAliases", ListMerge::ByKey("ip")),
-    ("spec.topologySpreadConstraints", ListMerge::ByKey("topologyKey")),
-    ("spec.schedulingGates", ListMerge::ByKey("name")),
-    ("spec.resourceClaims", ListMerge::ByKeyRetaining("name")),
-    ("status.conditions", ListMerge::ByKey("type")),
-    ("status.podIPs", ListMerge::ByKey("ip")),
-    ("status.hostIPs", ListMerge::ByKey("ip")),
-    ("status.resourceClaimStatuses", ListMerge::ByKeyRetaining("name")),
-];
 
 fn read(json: &Value) -> Result<DecodedObject, String> {
     let reading = read_pod(json).map_err(|problem| {

@@ -68,7 +68,7 @@ fn resize(old: &Value, new: &mut Value) {
     });
 }
 
-/// Keeps only the changes to the conditions, the message and the reason (COND-05). The node owns the rest of the status.
+/// Keeps the changes to the metadata, the conditions, the message and the reason (COND-05). The node owns the rest of the status.
 fn status(old: &Value, new: &mut Value) -> Vec<String> {
     let mut requested = new["status"].take();
     let mut kept = old["status"].clone();
@@ -95,7 +95,8 @@ fn status(old: &Value, new: &mut Value) -> Vec<String> {
         put(&mut requested, field, Value::Null);
         put(&mut rest, field, Value::Null);
     }
-    *new = old.clone();
+    put(new, "spec", old["spec"].clone());
+    put(&mut new["metadata"], "ownerReferences", old["metadata"]["ownerReferences"].clone());
     put(new, "status", kept);
     let warning = "status: not changed except for conditions, message and reason; the node owns the other fields";
     let is_empty = requested.as_object().is_none_or(serde_json::Map::is_empty);

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::columns::{self, AGE, CONTAINERS, IMAGES, NAME, SELECTOR, count};
 use super::strategy::{self, increment_generation, workload};
-use super::{LISTS, SCALE, STATUS};
+use super::{SCALE, STATUS};
 use crate::resource::{ALL_VERBS, Column, Endpoint, Resource, Strategy};
 use crate::resources::network::{items, label_pairs, or_none};
 use crate::resources::typed::{self, CREATED, age, text};
@@ -27,7 +27,7 @@ pub static DEPLOYMENTS: Resource = Resource {
     verbs: ALL_VERBS,
     subresources: &[SCALE, STATUS],
     strategy: Strategy { prepare_update: prepare_deployment_update, ..workload::<Deployment>() },
-    lists: LISTS,
+    lists: &[],
     columns: &[
         NAME,
         Column::text("Ready", "Ready and desired number of pods"),
@@ -58,7 +58,7 @@ pub static REPLICA_SETS: Resource = Resource {
     verbs: ALL_VERBS,
     subresources: &[SCALE, STATUS],
     strategy: workload::<ReplicaSet>(),
-    lists: LISTS,
+    lists: &[],
     columns: columns::REPLICAS,
     row: columns::replicas_row,
     selectable: &["status.replicas"],
@@ -82,14 +82,14 @@ pub static DAEMON_SETS: Resource = Resource {
             set_template_generation(object, template_generation(object));
         },
         prepare_update: |old, new, endpoint| {
-            let warnings = strategy::prepare_update(old, new, endpoint);
+            let warnings = typed::keep_status(old, new, endpoint);
             let is_changed = new["spec"]["template"] != old["spec"]["template"];
             set_template_generation(new, template_generation(old).saturating_add(is_changed.into()));
             warnings
         },
         ..workload::<DaemonSet>()
     },
-    lists: LISTS,
+    lists: &[],
     columns: &[
         NAME,
         Column::number("Desired", "Number of nodes that should run the pod"),
@@ -120,7 +120,7 @@ pub static STATEFUL_SETS: Resource = Resource {
     verbs: ALL_VERBS,
     subresources: &[SCALE, STATUS],
     strategy: workload::<StatefulSet>(),
-    lists: LISTS,
+    lists: &[],
     columns: &[NAME, Column::text("Ready", "Ready and desired number of pods"), AGE, CONTAINERS, IMAGES],
     row: |object, now| {
         let mut row = columns::row(object, &[columns::ready(object)], now);
@@ -157,18 +157,23 @@ pub static CONTROLLER_REVISIONS: Resource = Resource {
 /// Prepares an update of a Deployment, whose annotations are copied to its ReplicaSets.
 ///
 /// As upstream, changing them starts a new generation, except in a status write, with which the controller records the
-/// revision. A status write without annotations leaves them unchanged.
+/// revision.
 fn prepare_deployment_update(old: &Value, new: &mut Value, endpoint: Endpoint) -> Vec<String> {
     let annotations =
         |object: &Value| object["metadata"]["annotations"].as_object().filter(|map| !map.is_empty()).cloned();
-    let requested = annotations(new);
-    let warnings = strategy::prepare_update(old, new, endpoint);
-    match requested {
-        Some(requested) if endpoint == Endpoint::Status => new["metadata"]["annotations"] = requested.into(),
-        _ if endpoint != Endpoint::Status && requested != annotations(old) => increment_generation(old, new),
-        _ => {}
+    if endpoint == Endpoint::Status {
+        typed::put(&mut new["metadata"], "labels", old["metadata"]["labels"].clone());
+    } else if annotations(new) != annotations(old) {
+        increment_generation(old, new);
     }
-    warnings
+    typed::keep_status(old, new, endpoint)
+}
+
+/// Sets a DaemonSet's missing template generation to 0, as upstream's decoder does.
+pub(crate) fn default_template_generation(object: &mut Value) {
+    if object["metadata"]["annotations"].get(TEMPLATE_GENERATION).is_none() {
+        set_template_generation(object, 0);
+    }
 }
 
 fn template_generation(object: &Value) -> i64 {

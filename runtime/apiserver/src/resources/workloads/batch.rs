@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::columns::{self, AGE, CONTAINERS, IMAGES, NAME, SELECTOR, count};
 use super::strategy::{self, workload};
-use super::{LISTS, STATUS, job_labels};
+use super::{STATUS, job_labels};
 use crate::resource::{ALL_VERBS, Column, Resource, Strategy};
 use crate::resources::network::items;
 use crate::resources::typed::{age, text};
@@ -31,7 +31,7 @@ pub static JOBS: Resource = Resource {
         settle: job_labels::add_name,
         ..workload::<Job>()
     },
-    lists: LISTS,
+    lists: &[],
     columns: &[
         NAME,
         Column::text("Status", "Summary of the Job's conditions"),
@@ -59,7 +59,7 @@ pub static CRON_JOBS: Resource = Resource {
     verbs: ALL_VERBS,
     subresources: &[STATUS],
     strategy: workload::<CronJob>(),
-    lists: LISTS,
+    lists: &[],
     columns: &[
         NAME,
         Column::text("Schedule", "Schedule in cron format"),

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{PodTemplate, ReplicationController};
 
 use super::columns::{self, NAME};
 use super::strategy::{increment_generation, workload};
-use super::{LISTS, SCALE, STATUS};
+use super::{SCALE, STATUS};
 use crate::resource::{ALL_VERBS, Column, Resource, Strategy};
 use crate::resources::network::{label_pairs, or_none};
 use crate::resources::typed::text;
@@ -22,7 +22,7 @@ pub static REPLICATION_CONTROLLERS: Resource = Resource {
     verbs: ALL_VERBS,
     subresources: &[SCALE, STATUS],
     strategy: workload::<ReplicationController>(),
-    lists: LISTS,
+    lists: &[],
     columns: columns::REPLICAS,
     row: columns::replicas_row,
     selectable: &["status.replicas"],
@@ -49,7 +49,7 @@ pub static POD_TEMPLATES: Resource = Resource {
         },
         ..workload::<PodTemplate>()
     },
-    lists: LISTS,
+    lists: &[],
     columns: &[
         NAME,
         Column::text("Containers", "Names of the containers in the template"),

@@ -37,6 +37,11 @@ pub(super) fn add_name(job: &mut Value, _: &NodeInfo) {
             }
         }
     }
+    inherit_labels(job);
+}
+
+/// Gives a Job without labels those of its template.
+pub(crate) fn inherit_labels(job: &mut Value) {
     let has_labels = |object: &Value| object["metadata"]["labels"].as_object().is_some_and(|labels| !labels.is_empty());
     if !has_labels(job) && has_labels(&job["spec"]["template"]) {
         job["metadata"]["labels"] = job["spec"]["template"]["metadata"]["labels"].clone();

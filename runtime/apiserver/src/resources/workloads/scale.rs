@@ -8,6 +8,7 @@ use super::columns::{self, AGE, NAME, count};
 use super::strategy::negative_field;
 use crate::resource::{Column, DecodedObject, NodeInfo, Removal, Resource, Strategy};
 use crate::resources::typed::{self, CREATED, age, put, text};
+use crate::types::{Stage, Type, canonicalize};
 
 /// The payload of the scale subresource. It is not a served resource, and is never stored.
 pub(crate) static SCALES: Resource = Resource {
@@ -58,6 +59,7 @@ pub(crate) fn scale_of(workload: &Value) -> Value {
     for field in ["name", "namespace", "uid", "resourceVersion", "creationTimestamp"] {
         put(&mut scale["metadata"], field, workload["metadata"][field].clone());
     }
+    canonicalize(Type::from_resource(&SCALES), &mut scale, Stage::Stored);
     scale
 }
 

@@ -5,7 +5,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::{canonical, template};
+use super::template;
 use crate::resource::{DecodedObject, Endpoint, NodeInfo, Removal, Strategy};
 use crate::resources::typed::{self, malformed, put};
 
@@ -17,7 +17,7 @@ pub(super) const fn workload<T: DeserializeOwned + Serialize + WorkloadDefaults 
         read: |json| read(json, with_defaults::<T>),
         default: typed::noop_mutation,
         prepare_create,
-        prepare_update,
+        prepare_update: typed::keep_status,
         drop_disabled: template::drop_disabled,
         settle: typed::noop_settle,
         validate: |new, node| match from_json::<T>(new) {
@@ -41,11 +41,8 @@ fn with_defaults<T: DeserializeOwned + Serialize + WorkloadDefaults>(json: &Valu
 fn read(json: &Value, with_defaults: fn(&Value) -> Defaulted) -> Result<DecodedObject, String> {
     let mut decoded = template::read(json)?;
     quote_claim_sizes(&mut decoded.object);
-    let (mut object, unknown) = with_defaults(&decoded.object)?;
+    let (object, unknown) = with_defaults(&decoded.object)?;
     decoded.unknown.extend(unknown);
-    for field in ["spec", "template"] {
-        object.get_mut(field).into_iter().for_each(|value| canonical::apply(value, field));
-    }
     Ok(DecodedObject { object, ..decoded })
 }
 
@@ -73,14 +70,6 @@ pub(super) fn prepare_create(object: &mut Value) {
         _ => json!({}),
     };
     put(object, "status", status);
-}
-
-/// Lets the main endpoint change everything but the status, and the status endpoint only the status.
-pub(super) fn prepare_update(old: &Value, new: &mut Value, endpoint: Endpoint) -> Vec<String> {
-    if endpoint == Endpoint::Status && new["status"].is_null() {
-        prepare_create(new);
-    }
-    typed::keep_status(old, new, endpoint)
 }
 
 /// Increments the generation for a change outside `spec`. The registry does so for a change of `spec`.

@@ -1,0 +1,27 @@
+//! The state of a submitted object from which its owners are computed.
+
+use husk_api::{default_endpoint_slice, default_json};
+use serde_json::Value;
+
+use super::{config, network, workloads};
+use crate::resource::Resource;
+use crate::types::{Stage, Type, canonicalize};
+
+/// Returns an object as upstream's decoder does: with the defaults, which the writer owns, but without the values that
+/// the server allocates or keeps. Some strategies here set both in one step.
+pub(crate) fn as_decoded(resource: &Resource, object: &Value) -> Value {
+    let mut decoded = object.clone();
+    match resource.kind {
+        "PersistentVolumeClaim" | "Service" => decoded = default_json(object).unwrap_or(decoded),
+        "EndpointSlice" => network::modify(&mut decoded, default_endpoint_slice),
+        "DaemonSet" => workloads::default_template_generation(&mut decoded),
+        "Job" => workloads::inherit_labels(&mut decoded),
+        "Secret" => {
+            config::merge_string_data(&mut decoded);
+            (resource.strategy.default)(&mut decoded);
+        }
+        _ => (resource.strategy.default)(&mut decoded),
+    }
+    canonicalize(Type::from_resource(resource), &mut decoded, Stage::Decoded);
+    decoded
+}

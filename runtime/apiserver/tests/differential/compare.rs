@@ -1,0 +1,90 @@
+//! Compares the responses of the two servers.
+//!
+//! Only values that each server chooses freely are replaced: uids, resource versions, the current time, and allocated
+//! addresses and ports. The last get numbers in the order of their appearance, so a value that moves is still noticed.
+
+use serde_json::{Value, json};
+
+use crate::servers::Reply;
+
+/// The fields in which a server writes the current time.
+const TIMES: [&str; 5] = ["creationTimestamp", "deletionTimestamp", "lastPhaseTransitionTime", "lastTransitionTime", "time"];
+
+/// The values that one server has chosen in one sequence.
+#[derive(Default)]
+pub(crate) struct Chosen(Vec<Value>);
+
+impl Chosen {
+    /// Returns the part of a response that must be equal.
+    pub(crate) fn comparable(&mut self, (code, mut body): Reply) -> Value {
+        if code >= 400 {
+            // The wording of other errors is not compared.
+            let causes = body["details"]["causes"].as_array().into_iter().flatten();
+            let mut conflicts: Vec<_> = causes.filter(|cause| cause["reason"] == "FieldManagerConflict").map(Value::to_string).collect();
+            conflicts.sort();
+            return json!({"code": code, "reason": body["reason"].as_str().unwrap_or_default(), "conflicts": conflicts});
+        }
+
+        // The order of the entries follows their times, so they are compared by their identities.
+        if let Some(Value::Array(entries)) = body.pointer_mut("/metadata/managedFields").map(Value::take) {
+            let identity = |entry: &Value| {
+                ["manager", "operation", "subresource", "apiVersion"].map(|field| entry[field].as_str().unwrap_or_default()).join(",")
+            };
+            body["metadata"]["managedFields"] = entries.into_iter().map(|entry| (identity(&entry), entry)).collect();
+        }
+        self.replace("", &mut body);
+        let mut comparable = json!({"code": code});
+        comparable["object"] = body;
+        comparable
+    }
+
+    fn replace(&mut self, field: &str, value: &mut Value) {
+        match value {
+            Value::Object(_) if field == "fieldsV1" => {}
+            Value::Object(fields) => fields.iter_mut().for_each(|(name, value)| self.replace(name, value)),
+            Value::Array(items) => items.iter_mut().for_each(|item| self.replace(field, item)),
+            // The generator's own times lie in 2024.
+            Value::String(time) if TIMES.contains(&field) && !time.starts_with("2024") => *time = "now".into(),
+            _ if field == "resourceVersion" => *value = "version".into(),
+            _ if is_chosen(field, value) => {
+                if !self.0.contains(value) {
+                    self.0.push(value.clone());
+                }
+                *value = format!("chosen {}", self.0.iter().take_while(|other| *other != value).count()).into();
+            }
+            _ => {}
+        }
+    }
+}
+
+fn is_chosen(field: &str, value: &Value) -> bool {
+    match field {
+        "clusterIP" | "clusterIPs" => value != "None",
+        "nodePort" | "healthCheckNodePort" => value.as_u64() > Some(30_002),
+        _ => field.ends_with("uid") && value.as_str().is_some_and(|uid| uid.len() == 36),
+    }
+}
+
+/// A place in which Husk's response differs from upstream's.
+#[derive(Clone, Debug)]
+pub(crate) struct Difference {
+    pub(crate) path: String,
+    pub(crate) husk: Option<Value>,
+    pub(crate) upstream: Option<Value>,
+}
+
+/// Returns all differences below a path.
+pub(crate) fn differences(path: &str, husk: Option<&Value>, upstream: Option<&Value>) -> Vec<Difference> {
+    match (husk, upstream) {
+        _ if husk == upstream => Vec::new(),
+        (Some(Value::Object(a)), Some(Value::Object(b))) => {
+            let names = a.keys().chain(b.keys().filter(|name| !a.contains_key(*name)));
+            names.flat_map(|name| differences(&format!("{path}/{name}"), a.get(name), b.get(name))).collect()
+        }
+        (Some(Value::Array(a)), Some(Value::Array(b))) if a.len() == b.len() => {
+            let pairs = a.iter().zip(b).enumerate();
+            pairs.flat_map(|(index, (a, b))| differences(&format!("{path}/{index}"), Some(a), Some(b))).collect()
+        }
+        _ => vec![Difference { path: path.into(), husk: husk.cloned(), upstream: upstream.cloned() }],
+    }
+}

@@ -1,0 +1,84 @@
+//! Sends the same seeded sequences of writes to Husk and to kube-apiserver, and compares status codes, objects and
+//! owners. `HUSK_SEEDS=0..10000` selects other seeds than the default ones. `known.rs` lists the differences that remain.
+
+mod compare;
+mod known;
+mod patches;
+mod random;
+mod run;
+mod schema;
+mod sequence;
+mod servers;
+mod template;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use husk_apiserver::RESOURCES;
+use husk_prerequisites::CONTROL_PLANE;
+use serde_json::Value;
+
+use crate::run::Runner;
+use crate::sequence::Kind;
+use crate::servers::Servers;
+
+/// Maximum number of different disagreements that are shrunk and printed.
+const MAX_REPORTS: usize = 40;
+
+fn seeds() -> Range<u64> {
+    let seeds = std::env::var("HUSK_SEEDS").unwrap_or_else(|_| "0..300".into());
+    let range = seeds.split_once("..").and_then(|(first, end)| Some(first.parse().ok()?..end.parse().ok()?));
+    range.expect("HUSK_SEEDS must be a range such as 0..100")
+}
+
+/// Returns every kind that clients can write.
+fn kinds(templates: &Value) -> Vec<Kind> {
+    let writable = RESOURCES.iter().filter(|resource| resource.verbs.contains(&"patch"));
+    let kind = |resource: &&'static husk_apiserver::Resource| {
+        let api_version = resource.api_version();
+        let template = templates["kinds"][format!("{api_version} {}", resource.kind)].clone();
+        assert!(template.is_object(), "add a template for {api_version} {} to manifests.yaml", resource.kind);
+        Kind { api_version, resource, template }
+    };
+    writable.filter(|resource| !known::NEWER_KINDS.contains(&resource.kind)).map(kind).collect()
+}
+
+/// This is one test, because starting kube-apiserver takes as long as a hundred sequences.
+#[test]
+fn writes_agree_with_kube_apiserver() {
+    if !CONTROL_PLANE.check(husk_control_plane::is_installed()) {
+        return;
+    }
+    let text = std::fs::read(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/differential/manifests.yaml")).expect("a file");
+    let templates = husk_api::json_of_yaml_bytes(&text).expect("valid YAML").value;
+    let kinds = kinds(&templates);
+    let mut runner = Runner::new(Servers::start(), &kinds);
+
+    let mut reports = schema::differences(&mut runner.servers.connections[1]);
+    reports.retain(|difference| !known::NEWER_SCHEMA.iter().any(|name| difference.starts_with(name)));
+
+    let mut known = BTreeMap::<_, usize>::new();
+    let mut unknown = BTreeMap::<_, Vec<u64>>::new();
+    for seed in seeds() {
+        let kind = &kinds[usize::try_from(seed).expect("a small seed") % kinds.len()];
+        let Err(found) = runner.run(kind, &sequence::generate(seed, kind, &templates)) else { continue };
+        if let Some(reason) = known::reason(kind, &found) {
+            *known.entry(reason).or_default() += 1;
+            continue;
+        }
+
+        let same = unknown.entry(found.signature()).or_default();
+        same.push(seed);
+        if same.len() == 1 && reports.len() < MAX_REPORTS {
+            let found = runner.shrink(kind, found);
+            reports.push(format!("seed {seed}, {} {}:\n{found}", kind.api_version, kind.resource.kind));
+        }
+    }
+
+    let (writes, successful) = runner.writes;
+    println!("{} kinds, {writes} equal writes, {successful} of them successful", kinds.len());
+    known.iter().for_each(|(reason, count)| println!("{count} sequences ended at a known difference: {reason}"));
+    unknown.iter().for_each(|(signature, seeds)| println!("{} differ in {signature}: {:?}", seeds.len(), &seeds[..seeds.len().min(5)]));
+    assert!(reports.is_empty(), "Husk differs from kube-apiserver:\n{}", reports.join("\n"));
+    assert!(writes < 100 || 2 * successful > writes, "the generator produces too few valid requests");
+}

@@ -1,0 +1,2 @@
+# Selects the probes, volumes, ports and init containers of the second revision.
+persistent: false
