@@ -109,6 +109,6 @@ def extensions(comment: str, tags: dict[str, str]) -> Json:
         "x-kubernetes-patch-merge-key": tags.get("patchMergeKey"),
         "x-kubernetes-list-type": next(iter(markers("listType")), None),
         "x-kubernetes-list-map-keys": markers("listMapKey"),
-        "x-kubernetes-map-type": next(iter(markers("mapType")), None),
+        "x-kubernetes-map-type": next(iter(markers("(?:map|struct)Type")), None),
     }
     return {name: value for name, value in found.items() if value}

@@ -103,7 +103,7 @@ impl ServiceAllocator {
         let is_kept = old.and_then(|old| cluster_ip(old.spec.as_ref()?)).is_some_and(|ip| cluster_ip(spec) == Some(ip));
         let needs_address = needs_cluster_ip(spec) && !is_headless(spec) && !is_kept;
         let address = if needs_address { self.allocate_cluster_ip(spec, seed, is_kubernetes) } else { Ok(()) };
-        let result = address.and_then(|()| self.allocate_node_ports(spec, seed));
+        let result = address.and_then(|()| self.allocate_node_ports(spec, old.and_then(|old| old.spec.as_ref()), seed));
         result.map_err(|failure| AllocationError::new("Service", &service.metadata, failure))
     }
 
@@ -143,12 +143,12 @@ impl ServiceAllocator {
         Ok(())
     }
 
-    fn allocate_node_ports(&self, spec: &mut ServiceSpec, seed: u64) -> Result<(), Failure> {
+    fn allocate_node_ports(&self, spec: &mut ServiceSpec, old: Option<&ServiceSpec>, seed: u64) -> Result<(), Failure> {
         if !allows_node_ports(spec) {
             return Ok(());
         }
         let mut used = self.ports.clone();
-        // Ports with the same number and different protocols share a node port.
+        // In a new Service, ports with the same number and different protocols share a node port.
         let mut by_port = BTreeMap::new();
         for (index, port) in spec.ports.iter().flatten().enumerate() {
             let Some(number) = port.node_port else { continue };
@@ -168,11 +168,14 @@ impl ServiceAllocator {
             })?;
             used.insert(number.cast_unsigned());
         }
+        // A new port must not receive the traffic of one that this update removes.
+        let released = old.into_iter().flat_map(|old| node_ports(old).chain(old.health_check_node_port));
+        used.extend(released.map(i32::cast_unsigned));
         if allocates_node_ports(spec) {
             let ports = spec.ports.iter().flatten();
             let mut assigned: BTreeSet<_> = ports.map(|port| (port.node_port, port.protocol.clone())).collect();
             for port in spec.ports.iter_mut().flatten().filter(|port| port.node_port.is_none()) {
-                let shared = by_port.get(&port.port).copied();
+                let shared = by_port.get(&port.port).copied().filter(|_| old.is_none());
                 let number = match shared.filter(|_| !assigned.contains(&(shared, port.protocol.clone()))) {
                     Some(number) => number,
                     None => next_node_port(&mut used, seed, "nodePort")?,

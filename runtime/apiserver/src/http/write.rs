@@ -9,10 +9,14 @@ use crate::http::request::ObjectRequest;
 use crate::http::respond::{self, Response};
 use crate::http::selection::Selection;
 use crate::http::write_options::{patch_options, write_options};
+use crate::metadata::remove_metadata;
 use crate::registry::{DeleteOptions, ObjectRef, Patch, Written};
 use crate::resource::Removal;
-use crate::resources::SERVICES;
 use crate::status::{ApiError, api_error};
+use crate::storage::Shared;
+
+/// The kinds for which upstream responds with the deleted object instead of a `Status`. Typed clients expect it.
+const RETURNED_WHEN_DELETED: [&str; 7] = ["PersistentVolume", "PersistentVolumeClaim", "PodTemplate", "ResourceQuota", "Service", "ServiceAccount", "StorageClass"];
 
 const PATCH_TYPES: &str = "application/json-patch+json, application/merge-patch+json, \
     application/strategic-merge-patch+json, application/apply-patch+yaml";
@@ -40,9 +44,15 @@ pub(crate) async fn patch(api: &Api, req: &ObjectRequest, body: Body) -> Result<
 pub(crate) async fn delete(api: &Api, req: &ObjectRequest, body: Body) -> Result<Response, ApiError> {
     let options = delete_options(req, &body)?;
     let resource = req.location.resource;
-    let outcome = api.registry().delete(req.target(), &options).await?;
-    // Upstream responds with the deleted Service, and typed clients expect it.
-    if outcome.is_gone && resource.strategy.removal == Removal::AtOnce && resource.kind != SERVICES.kind {
+    let returns_object = RETURNED_WHEN_DELETED.contains(&resource.kind);
+    let before = if returns_object { api.objects().get(&req.key()).await.ok().flatten() } else { None };
+    let mut outcome = api.registry().delete(req.target(), &options).await?;
+
+    let is_removed = outcome.is_gone && resource.strategy.removal == Removal::AtOnce;
+    if is_removed && before.is_some_and(|before| before["metadata"]["deletionTimestamp"].is_null()) {
+        remove_metadata(Shared::make_mut(&mut outcome.object), &["deletionTimestamp", "deletionGracePeriodSeconds"]);
+    }
+    if is_removed && !returns_object {
         let mut details =
             json!({"name": req.name(), "kind": resource.plural, "uid": outcome.object["metadata"]["uid"]});
         if !resource.group.is_empty() {

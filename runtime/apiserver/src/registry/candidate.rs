@@ -6,7 +6,7 @@ use husk_api::RawObject;
 use husk_api::internal::placeholder;
 use serde_json::Value;
 
-use crate::metadata::take_managed_fields;
+use crate::metadata::{remove_duplicate_owners, take_managed_fields};
 use crate::registry::admission::Admission;
 use crate::registry::incoming::{self, FieldValidation, Origin, apply_path_identity};
 use crate::registry::live::Live;
@@ -53,7 +53,8 @@ pub(super) async fn candidate(
     }
     trim_status_write(resource, target.subresource, &mut raw.value);
     // `managedFields` can be most of the object, so it bypasses decoding.
-    let submitted = take_managed_fields(&mut raw.value);
+    let is_list = raw.value["metadata"]["managedFields"].is_array();
+    let submitted = if is_list { take_managed_fields(&mut raw.value) } else { Value::Null };
 
     let origin = if let Ownership::Updated(origin) = ownership { origin } else { Origin::Body };
     let (reading, mut warnings) = incoming::read(resource, &raw, origin, options.field_validation)?;
@@ -76,6 +77,8 @@ pub(super) async fn candidate(
             owners
         }
     };
+    // Upstream does this for a patch only now, after the owners have been computed.
+    remove_duplicate_owners(&mut object);
 
     let has_findings = !warnings.is_empty() || !reading.refused.is_empty();
     let known = has_findings.then(|| (resource.strategy.read)(old).ok()).flatten().unwrap_or_default();
@@ -83,6 +86,7 @@ pub(super) async fn candidate(
     let known_refused = BTreeSet::from_iter(known.refused);
     warnings.retain(|warning| !known_remarks.contains(warning));
 
+    canonicalize(Type::from_resource(resource), &mut object, Stage::Stored);
     let mut strategy_warnings = (resource.strategy.prepare_update)(old, &mut object, endpoint);
     strategy_warnings.extend((resource.strategy.drop_disabled)(Some(old), &mut object, registry.node_info()));
     if options.field_validation != FieldValidation::Ignore {

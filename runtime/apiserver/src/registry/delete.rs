@@ -148,7 +148,9 @@ fn marked(registry: &Registry, resource: &Resource, current: &Value, options: &D
     }
     if !is_marked && resource.strategy.removal != Removal::Graceful {
         object["metadata"]["deletionTimestamp"] = now().to_string().into();
-        object["metadata"]["deletionGracePeriodSeconds"] = 0.into();
+        if resource.strategy.removal == Removal::AtOnce {
+            object["metadata"]["deletionGracePeriodSeconds"] = 0.into();
+        }
         if !is_removable(&object) {
             increment_generation(&mut object);
         }

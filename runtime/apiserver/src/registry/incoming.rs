@@ -49,7 +49,9 @@ pub(super) fn read(
         }
     };
     let mut reading = (resource.strategy.read)(object).map_err(|why| decode_error(&why))?;
-    remove_duplicate_owners(&mut reading.object);
+    if origin == Origin::Body {
+        remove_duplicate_owners(&mut reading.object);
+    }
 
     let unknown = reading.unknown.iter().take(MAX_CAUSES).map(|path| format!("unknown field \"{path}\""));
     let duplicate = decoded.repeated.iter().map(|path| format!("duplicate field \"{path}\""));

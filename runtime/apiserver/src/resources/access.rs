@@ -36,7 +36,14 @@ pub static SERVICE_ACCOUNTS: Resource = Resource {
         kind: Some((AUTHENTICATION_GROUP, "v1", "TokenRequest")),
         verbs: &["create"],
     }],
-    strategy: typed::plain::<ServiceAccount>(),
+    strategy: Strategy {
+        prepare_create: trim_secret_references,
+        prepare_update: |_, new, _| {
+            trim_secret_references(new);
+            Vec::new()
+        },
+        ..typed::plain::<ServiceAccount>()
+    },
     lists: &[],
     columns: &[NAME, AGE],
     row: |account, now| vec![json!(text(account, "/metadata/name", "")), json!(age(account, CREATED, now))],
@@ -135,6 +142,12 @@ const fn review(group: &'static str, kind: &'static str, plural: &'static str) -
         row: |_, _| Vec::new(),
         selectable: &[],
     }
+}
+
+/// Reduces the references to a ServiceAccount's Secrets to their names.
+fn trim_secret_references(account: &mut Value) {
+    let references = account.get_mut("secrets").and_then(Value::as_array_mut).into_iter().flatten();
+    references.filter_map(Value::as_object_mut).for_each(|reference| reference.retain(|field, _| field == "name"));
 }
 
 /// Sets the API group of the role and of the subjects. That of a ServiceAccount is the core group.

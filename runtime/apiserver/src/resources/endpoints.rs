@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::network::{self, items, plain_text};
 use super::typed::{self, CREATED, age, text};
 use crate::resource::{ALL_VERBS, Column, Resource, Strategy};
+use crate::types::{Stage, Type, canonicalize};
 
 /// Maximum number of addresses or ports that a table cell lists.
 const MAX_LISTED: usize = 3;
@@ -60,6 +61,7 @@ pub static ENDPOINT_SLICES: Resource = Resource {
         },
         prepare_update: |old, new, _| {
             network::modify(new, default_endpoint_slice);
+            canonicalize(Type::from_resource(&ENDPOINT_SLICES), new, Stage::Stored);
             if ["/endpoints", "/ports", "/metadata/labels"].iter().any(|field| old.pointer(field) != new.pointer(field))
             {
                 new["metadata"]["generation"] = (old["metadata"]["generation"].as_i64().unwrap_or(0) + 1).into();

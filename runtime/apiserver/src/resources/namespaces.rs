@@ -1,10 +1,11 @@
 //! Definition of the `namespaces` resource for the generic request handlers.
 
+use husk_api::{ErrorKind, FieldError};
 use k8s_openapi::api::core::v1::Namespace;
 use serde_json::{Value, json};
 
 use super::typed::{self, CREATED, age, text};
-use crate::resource::{Column, Removal, Resource, Strategy, Subresource};
+use crate::resource::{Column, Endpoint, NodeInfo, Removal, Resource, Strategy, Subresource};
 
 /// Label with the namespace's name. It is set on every namespace, so that selectors can match by name.
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
@@ -27,6 +28,9 @@ pub static NAMESPACES: Resource = Resource {
             if let Some(name) = namespace["metadata"]["name"].as_str().map(str::to_owned) {
                 namespace["metadata"]["labels"][NAME_LABEL] = name.into();
             }
+            if text(namespace, "/status/phase", "").is_empty() {
+                namespace["status"]["phase"] = "Active".into();
+            }
         },
         prepare_create: |namespace| {
             namespace["spec"] = json!({"finalizers": ["kubernetes"]});
@@ -39,7 +43,7 @@ pub static NAMESPACES: Resource = Resource {
         drop_disabled: typed::noop_drop_disabled,
         settle: typed::noop_settle,
         validate: typed::validate::<Namespace>,
-        validate_update: typed::validate_update::<Namespace>,
+        validate_update,
         removal: Removal::WithContents,
     },
     lists: &[],
@@ -54,3 +58,13 @@ pub static NAMESPACES: Resource = Resource {
     },
     selectable: &["status.phase"],
 };
+
+fn validate_update(old: &Value, new: &Value, endpoint: Endpoint, node: &NodeInfo) -> Vec<FieldError> {
+    let mut errors = typed::validate_update::<Namespace>(old, new, endpoint, node);
+    let (phase, negation) = if new["metadata"]["deletionTimestamp"].is_null() { ("Active", "") } else { ("Terminating", "not ") };
+    if endpoint == Endpoint::Status && new["status"]["phase"] != phase {
+        let detail = format!("may only be '{phase}' if `deletionTimestamp` is {negation}empty");
+        errors.push(FieldError { field: "status.phase".into(), kind: ErrorKind::Invalid, detail });
+    }
+    errors
+}

@@ -1,11 +1,12 @@
 //! Definition of the `nodes` resource for the generic request handlers.
 
+use husk_api::{ErrorKind, FieldError};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
 
 use super::typed::{self, CREATED, age, text};
-use crate::resource::{ALL_VERBS, Column, Resource, Strategy, Subresource};
+use crate::resource::{ALL_VERBS, Column, Endpoint, NodeInfo, Resource, Strategy, Subresource};
 
 const NONE: &str = "<none>";
 const UNKNOWN: &str = "<unknown>";
@@ -23,7 +24,7 @@ pub static NODES: Resource = Resource {
     categories: &[],
     verbs: ALL_VERBS,
     subresources: &[Subresource::STATUS],
-    strategy: Strategy { prepare_update: typed::keep_status, ..typed::plain::<Node>() },
+    strategy: Strategy { default: default_allocatable, prepare_update: typed::keep_status, validate_update, ..typed::plain::<Node>() },
     lists: &[],
     columns: &[
         Column::text("Name", "Name of the node"),
@@ -40,6 +41,23 @@ pub static NODES: Resource = Resource {
     row,
     selectable: &[],
 };
+
+fn default_allocatable(node: &mut Value) {
+    if node["status"]["allocatable"].is_null() && node["status"]["capacity"].is_object() {
+        node["status"]["allocatable"] = node["status"]["capacity"].clone();
+    }
+}
+
+fn validate_update(old: &Value, new: &Value, endpoint: Endpoint, node: &NodeInfo) -> Vec<FieldError> {
+    let mut errors = typed::validate_update::<Node>(old, new, endpoint, node);
+    for field in ["podCIDR", "providerID"] {
+        if old["spec"][field].is_string() && old["spec"][field] != new["spec"][field] {
+            let detail = format!("node updates may not change {field} except from \"\" to valid");
+            errors.push(FieldError { field: format!("spec.{field}"), kind: ErrorKind::Forbidden, detail });
+        }
+    }
+    errors
+}
 
 fn row(node: &Value, now: Timestamp) -> Vec<Value> {
     let items = |pointer: &str| node.pointer(pointer).and_then(Value::as_array).cloned().unwrap_or_default();

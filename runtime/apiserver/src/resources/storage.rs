@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::network::items;
 use super::typed::{self, CREATED, age, text};
 use crate::metadata::now;
-use crate::resource::{ALL_VERBS, Column, DecodedObject, Removal, Resource, Strategy, Subresource};
+use crate::resource::{ALL_VERBS, Column, DecodedObject, Endpoint, Removal, Resource, Strategy, Subresource};
 
 /// PersistentVolumeClaims.
 pub static PERSISTENT_VOLUME_CLAIMS: Resource = Resource {
@@ -65,11 +65,12 @@ pub static PERSISTENT_VOLUMES: Resource = Resource {
                 volume.apply_defaults();
                 *json = volume.to_json();
             }
+            default_phase(json);
         },
         prepare_create: |volume| {
             volume["status"] = json!({"phase": "Pending", "lastPhaseTransitionTime": now().to_string()});
         },
-        prepare_update: typed::keep_status,
+        prepare_update: prepare_volume_update,
         drop_disabled: typed::noop_drop_disabled,
         settle: typed::noop_settle,
         validate: |volume, _| validate_volume(None, volume),
@@ -143,6 +144,25 @@ fn default_claim(claim: &mut Value) {
     } else if spec["dataSource"].is_null() && spec["dataSourceRef"]["namespace"].is_null() {
         spec["dataSource"] = spec["dataSourceRef"].clone();
     }
+}
+
+fn default_phase(volume: &mut Value) {
+    if text(volume, "/status/phase", "").is_empty() {
+        volume["status"]["phase"] = "Pending".into();
+    }
+}
+
+/// Keeps the time of a volume's last change of phase, unless the client sets it.
+fn prepare_volume_update(old: &Value, new: &mut Value, endpoint: Endpoint) -> Vec<String> {
+    const TIME: &str = "lastPhaseTransitionTime";
+    let warnings = typed::keep_status(old, new, endpoint);
+    default_phase(new);
+
+    let (before, after) = (&old["status"], &mut new["status"]);
+    if after[TIME].is_null() || after[TIME] == before[TIME] {
+        after[TIME] = if after["phase"] == before["phase"] { before[TIME].clone() } else { now().to_string().into() };
+    }
+    warnings
 }
 
 fn read_volume(json: &Value) -> Result<DecodedObject, String> {

@@ -3,6 +3,8 @@
 //! Go omits most zero values, and adds empty structs such as a container's `resources: {}`. Patches address that form,
 //! owners are computed from it, and a Go client that sends an object back must not appear to change it.
 
+use std::collections::HashMap;
+
 use husk_core::quantity::Quantity;
 use serde_json::{Map, Value};
 
@@ -99,9 +101,23 @@ pub(crate) fn restore_spelling(updated: &mut Value, live: &Value, stored: &Value
     if updated == live {
         return updated.clone_from(stored);
     }
-    for (name, value) in updated.as_object_mut().into_iter().flatten() {
-        if let (Some(live), Some(stored)) = (live.get(name), stored.get(name)) {
-            restore_spelling(value, live, stored);
+    match (updated, live, stored) {
+        (Value::Object(fields), ..) => {
+            for (name, value) in fields {
+                if let (Some(live), Some(stored)) = (live.get(name), stored.get(name)) {
+                    restore_spelling(value, live, stored);
+                }
+            }
         }
+        // The node recognizes the conditions that a client has changed by comparing them.
+        (Value::Array(items), Value::Array(live), Value::Array(stored)) => {
+            let spellings: HashMap<&Value, &Value> = live.iter().zip(stored).collect();
+            for item in items {
+                if let Some(stored) = spellings.get(&*item).copied() {
+                    item.clone_from(stored);
+                }
+            }
+        }
+        _ => {}
     }
 }

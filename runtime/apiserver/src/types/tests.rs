@@ -35,4 +35,8 @@ fn unchanged_parts_keep_their_stored_spelling() {
     updated["metadata"]["labels"]["a"] = "b".into();
     restore_spelling(&mut updated, &live, &stored);
     assert_eq!((&updated["spec"], &updated["metadata"]), (&stored["spec"], &json!({"labels": {"a": "b"}})));
+
+    let mut extended = json!({"spec": {"containers": [{"name": "new"}, live["spec"]["containers"][0]]}});
+    restore_spelling(&mut extended, &live, &stored);
+    assert_eq!(extended["spec"]["containers"][1], stored["spec"]["containers"][0]);
 }

@@ -5,18 +5,28 @@
 
 use serde_json::{Value, json};
 
+use crate::sequence::Step;
 use crate::servers::Reply;
 
 /// The fields in which a server writes the current time.
 const TIMES: [&str; 5] = ["creationTimestamp", "deletionTimestamp", "lastPhaseTransitionTime", "lastTransitionTime", "time"];
 
-/// The values that one server has chosen in one sequence.
+/// The values that one server has chosen in one sequence, each with its number.
 #[derive(Default)]
-pub(crate) struct Chosen(Vec<Value>);
+pub(crate) struct Chosen {
+    /// Those of the stored object. A value that was released and is chosen again gets a new number.
+    stored: Vec<(Value, usize)>,
+    /// Those of the latest response.
+    latest: Vec<(Value, usize)>,
+    count: usize,
+}
 
 impl Chosen {
     /// Returns the part of a response that must be equal.
-    pub(crate) fn comparable(&mut self, (code, mut body): Reply) -> Value {
+    pub(crate) fn comparable(&mut self, (code, mut body): Reply, step: &Step) -> Value {
+        if code == 404 {
+            self.stored.clear();
+        }
         if code >= 400 {
             // The wording of other errors is not compared.
             let causes = body["details"]["causes"].as_array().into_iter().flatten();
@@ -30,9 +40,19 @@ impl Chosen {
             let identity = |entry: &Value| {
                 ["manager", "operation", "subresource", "apiVersion"].map(|field| entry[field].as_str().unwrap_or_default()).join(",")
             };
-            body["metadata"]["managedFields"] = entries.into_iter().map(|entry| (identity(&entry), entry)).collect();
+            for entry in entries {
+                let name = identity(&entry);
+                let all = &mut body["metadata"]["managedFields"];
+                let key = if all.get(&name).is_some() { format!("{name} again") } else { name };
+                all[key] = entry;
+            }
         }
+        self.latest.clear();
         self.replace("", &mut body);
+        if !step.query.contains("dryRun") && body["kind"] != "Scale" && body["kind"] != "Status" {
+            self.stored = std::mem::take(&mut self.latest);
+        }
+
         let mut comparable = json!({"code": code});
         comparable["object"] = body;
         comparable
@@ -47,10 +67,10 @@ impl Chosen {
             Value::String(time) if TIMES.contains(&field) && !time.starts_with("2024") => *time = "now".into(),
             _ if field == "resourceVersion" => *value = "version".into(),
             _ if is_chosen(field, value) => {
-                if !self.0.contains(value) {
-                    self.0.push(value.clone());
-                }
-                *value = format!("chosen {}", self.0.iter().take_while(|other| *other != value).count()).into();
+                let known = self.stored.iter().chain(&self.latest).find(|(other, _)| other == value);
+                self.count += usize::from(known.is_none());
+                let number = known.map_or(self.count, |(_, number)| *number);
+                self.latest.push((std::mem::replace(value, format!("chosen {number}").into()), number));
             }
             _ => {}
         }

@@ -23,7 +23,7 @@ use crate::sequence::Kind;
 use crate::servers::Servers;
 
 /// Maximum number of different disagreements that are shrunk and printed.
-const MAX_REPORTS: usize = 40;
+const MAX_REPORTS: usize = 50;
 
 fn seeds() -> Range<u64> {
     let seeds = std::env::var("HUSK_SEEDS").unwrap_or_else(|_| "0..300".into());
@@ -38,7 +38,8 @@ fn kinds(templates: &Value) -> Vec<Kind> {
         let api_version = resource.api_version();
         let template = templates["kinds"][format!("{api_version} {}", resource.kind)].clone();
         assert!(template.is_object(), "add a template for {api_version} {} to manifests.yaml", resource.kind);
-        Kind { api_version, resource, template }
+        let other = RESOURCES.iter().find(|other| other.kind == resource.kind && other.api_version() != api_version);
+        Kind { other_version: other.map(|other| other.api_version()), api_version, resource, template }
     };
     writable.filter(|resource| !known::NEWER_KINDS.contains(&resource.kind)).map(kind).collect()
 }
@@ -55,7 +56,6 @@ fn writes_agree_with_kube_apiserver() {
     let mut runner = Runner::new(Servers::start(), &kinds);
 
     let mut reports = schema::differences(&mut runner.servers.connections[1]);
-    reports.retain(|difference| !known::NEWER_SCHEMA.iter().any(|name| difference.starts_with(name)));
 
     let mut known = BTreeMap::<_, usize>::new();
     let mut unknown = BTreeMap::<_, Vec<u64>>::new();

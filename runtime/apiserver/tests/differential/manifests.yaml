@@ -103,7 +103,7 @@ parts:
   - &replicas {$one: [0, 1, 3]}
   - &workload {selector: {matchLabels: {app: a}}, template: *template, minReadySeconds??: {$one: [0, 5]}}
   - &replicaStatus {replicas: {$one: [2, 3]}, readyReplicas?: {$one: [0, 2]}, observedGeneration?: 1, conditions?: *conditions}
-  - &claim {accessModes: {$many: [ReadWriteOnce, ReadOnlyMany]}, resources: {requests: {storage: {$one: [1Gi, 1024Mi]}}}}
+  - &claim {accessModes: {$many: [ReadWriteOnce, ReadOnlyMany]}, resources: {requests: {storage: {$one: [1Gi, 2Gi]}}}}
   - &rules
     $some:
       - {apiGroups: [""], resources: {$many: [pods, secrets]}, verbs: {$many: [get, list]}}
@@ -322,3 +322,50 @@ kinds:
     metadata: *metadata
     roleRef: {$fixed: {kind: ClusterRole, name: {$one: [r, s]}}}
     subjects?: *subjects
+  v1 LimitRange:
+    metadata: *metadata
+    spec?:
+      limits:
+        $some:
+          - {type: Container, max?: {cpu: {$one: ["2", "4"]}}, min?: {memory: 1Mi}, default?: {cpu: 500m}}
+          - {type: Pod, max: {memory: {$one: [1Gi, 2Gi]}}}
+          - {type: PersistentVolumeClaim, min: {storage: 1Gi}}
+  v1 ResourceQuota:
+    metadata: *metadata
+    spec?:
+      hard?: {pods?: {$one: [1, "2"]}, limits.cpu?: {$one: ["0.5", 2000m]}}
+      $with: {$fixed: {scopes??: [NotTerminating]}}
+    status: {hard?: {pods: "2"}, used?: {pods: {$one: ["0", "1"]}}}
+  networking.k8s.io/v1 Ingress:
+    metadata: *metadata
+    spec:
+      ingressClassName?: {$one: [a, b]}
+      defaultBackend: &backend {service: {name: {$one: [a, b]}, port: {$one: [{number: 80}, {name: http}]}}}
+      rules?:
+        $some:
+          - {host?: example.com, http: {paths: [{path: {$one: [/, /a]}, pathType: Prefix, backend: *backend}]}}
+          - {host: b.example.com}
+      tls??: {$some: [{hosts: [example.com], secretName?: s}]}
+    status: {loadBalancer?: {ingress: {$some: [{ip: 192.0.2.7}, {hostname: example.com}]}}}
+  networking.k8s.io/v1 IngressClass:
+    metadata: *metadata
+    spec: {controller: {$fixed: {$one: [example.com/a, example.com/b]}}, parameters?: {kind: K, name: {$one: [a, b]}}}
+  autoscaling/v1 HorizontalPodAutoscaler:
+    metadata: *metadata
+    spec:
+      $with: &scaling
+        scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: {$one: [a, b]}}
+        minReplicas?: {$one: [1, 2]}
+        maxReplicas: {$one: [3, 5]}
+      targetCPUUtilizationPercentage?: {$one: [50, 80]}
+    status: {currentReplicas?: 1, desiredReplicas: {$one: [1, 2]}}
+  autoscaling/v2 HorizontalPodAutoscaler:
+    metadata: *metadata
+    spec:
+      $with: *scaling
+      metrics?:
+        $some:
+          - {type: Resource, resource: {name: cpu, target: {type: Utilization, averageUtilization: {$one: [50, 70]}}}}
+          - {type: Resource, resource: {name: memory, target: {type: AverageValue, averageValue: 64Mi}}}
+      behavior??: {scaleDown?: {stabilizationWindowSeconds: 60}, scaleUp?: {selectPolicy: Min}}
+    status: {currentReplicas?: 1, desiredReplicas: {$one: [1, 2]}, conditions?: *conditions}

@@ -10,7 +10,7 @@ use crate::sequence::{CURRENT, Kind, Step, Verb};
 use crate::servers::{Reply, Servers};
 
 /// Maximum number of sequences that are tried to shrink one.
-const MAX_SHRINK_RUNS: usize = 150;
+const MAX_SHRINK_RUNS: usize = 80;
 
 /// The first step on which the servers disagree.
 #[derive(Clone, Debug)]
@@ -69,7 +69,7 @@ impl Kind {
     /// Returns the path of the collection. Each resource has its own namespace, so that quotas do not affect pods.
     fn collection(&self, api_version: &str) -> String {
         let plural = self.resource.plural;
-        let root = if self.resource.group.is_empty() && api_version == "v1" { "api" } else { "apis" };
+        let root = if api_version == "v1" { "api" } else { "apis" };
         let namespace = if self.resource.namespaced { format!("namespaces/{plural}/") } else { String::new() };
         format!("/{root}/{api_version}/{namespace}{plural}")
     }
@@ -122,8 +122,8 @@ impl Runner {
         }
 
         let [husk, upstream] = replies;
-        let husk = object.chosen[0].comparable(husk);
-        let upstream = object.chosen[1].comparable(upstream);
+        let husk = object.chosen[0].comparable(husk, step);
+        let upstream = object.chosen[1].comparable(upstream, step);
         let mut differences = differences("", Some(&husk), Some(&upstream));
         // Upstream also writes if only the order of the times in `managedFields` changes, so the reverse is allowed.
         if is_written == [true, false] {
@@ -141,7 +141,7 @@ impl Runner {
     }
 
     fn send(&mut self, object: &Object<'_>, step: &Step) -> [Reply; 2] {
-        let api_version = step.body["apiVersion"].as_str().unwrap_or(&object.kind.api_version);
+        let api_version = step.other_version.as_ref().unwrap_or(&object.kind.api_version);
         let mut path = object.kind.collection(api_version);
         for part in [&object.name, step.subresource].into_iter().filter(|part| step.verb != Verb::Create && !part.is_empty()) {
             path = format!("{path}/{part}");

@@ -19,6 +19,8 @@ pub(crate) struct Kind {
     pub(crate) api_version: String,
     pub(crate) resource: &'static husk_apiserver::Resource,
     pub(crate) template: Value,
+    /// The other API version in which the same objects are served, if there is one.
+    pub(crate) other_version: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,19 +42,22 @@ pub(crate) enum Verb {
 pub(crate) struct Step {
     pub(crate) verb: Verb,
     pub(crate) subresource: &'static str,
+    /// Set if the request uses another API version than the rest of the sequence.
+    pub(crate) other_version: Option<String>,
     pub(crate) query: String,
     pub(crate) body: Value,
 }
 
 impl Step {
     pub(crate) fn new(verb: Verb, query: &str, body: Value) -> Self {
-        Self { verb, subresource: "", query: query.into(), body }
+        Self { verb, subresource: "", other_version: None, query: query.into(), body }
     }
 }
 
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} /{}?{} {}", self.verb, self.subresource, self.query, self.body)
+        let version = self.other_version.as_deref().unwrap_or_default();
+        write!(f, "{:?} {version}/{}?{} {}", self.verb, self.subresource, self.query, self.body)
     }
 }
 
@@ -60,12 +65,14 @@ impl fmt::Display for Step {
 pub(crate) fn generate(seed: u64, kind: &Kind, templates: &Value) -> Vec<Step> {
     let mut rng = Rng::new(seed);
     let draw = Draw { position: rng.fork(0), revision: 0, stability: *rng.pick(&[3, 6, 12]) };
-    let mut generator = Generator { rng, draw, kind, templates };
+    let mut generator = Generator { rng, draw, kind, template: &kind.template, templates };
 
     let mut steps = vec![generator.first()];
     for _ in 0..3 + rng.below(4) {
         generator.draw.revision += 1;
-        steps.push(generator.next());
+        let other_version = kind.other_version.as_ref().filter(|_| generator.rng.one_in(4));
+        generator.template = other_version.map_or(&kind.template, |version| &templates["kinds"][format!("{version} {}", kind.resource.kind)]);
+        steps.push(Step { other_version: other_version.cloned(), ..generator.next() });
     }
     // More updaters than `managedFields` keeps.
     if rng.one_in(100) {
@@ -80,6 +87,8 @@ struct Generator<'a> {
     rng: Rng,
     draw: Draw,
     kind: &'a Kind,
+    /// The template for the API version of the next step.
+    template: &'a Value,
     templates: &'a Value,
 }
 
@@ -118,12 +127,14 @@ impl Generator<'_> {
 
         let mut query = Vec::new();
         if verb == Verb::Apply || verb != Verb::Delete && !rng.one_in(4) {
-            query.push(format!("fieldManager={}", rng.pick(&MANAGERS)));
+            // An apply by `kubectl` copies its body into an annotation, in which the resource versions would differ.
+            let has_version = body.pointer("/metadata/resourceVersion").is_some();
+            query.push(format!("fieldManager={}", rng.pick(&MANAGERS[..if has_version { 3 } else { 4 }])));
         }
         query.extend((verb == Verb::Apply && rng.one_in(2)).then(|| "force=true".into()));
         query.extend((verb != Verb::Delete && rng.one_in(25)).then(|| "dryRun=All".into()));
         query.extend(rng.one_in(10).then(|| "fieldValidation=Strict".into()));
-        Step { verb, subresource, query: query.join("&"), body }
+        Step { subresource, ..Step::new(verb, &query.join("&"), body) }
     }
 
     fn request(&mut self, subresource: &str, old: &Value, new: Value) -> (Verb, Value) {
@@ -157,7 +168,7 @@ impl Generator<'_> {
         let ignored = if subresource == "status" { "spec" } else { "status" };
         let keeps_ignored = self.rng.one_in(8);
         let keeps_metadata = subresource.is_empty() || self.rng.one_in(3);
-        let template = self.templates.get(subresource).unwrap_or(&self.kind.template);
+        let template = self.templates.get(subresource).unwrap_or(self.template);
         let stability = if matches!(subresource, "" | "status") { self.draw.stability } else { 2 };
 
         [self.draw.revision.saturating_sub(1), self.draw.revision].map(|revision| {

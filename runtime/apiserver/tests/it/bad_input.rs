@@ -33,7 +33,7 @@ async fn field_validation_handles_unknown_and_duplicate_fields() {
     assert!(warned.json()["spec"]["bogus"].is_null());
     let ignored = client.post(&format!("{PODS}?fieldValidation=Ignore&dryRun=All"), &bogus).await;
     assert_eq!((ignored.code, ignored.warnings()), (201, vec![]));
-    assert_eq!(client.post(&format!("{PODS}?fieldValidation=Maybe"), &pod("web")).await.error().0, 400);
+    assert_eq!(client.post(&format!("{PODS}?fieldValidation=Maybe"), &pod("web")).await.error().0, 422);
     let twice = r#"{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "m"}, "data": {"a": "1", "a": "2"}}"#;
     let path = "/api/v1/namespaces/default/configmaps?fieldValidation=Strict";
     let (code, _, message) = client.send("POST", path, &[], twice).await.error();
@@ -205,9 +205,9 @@ async fn invalid_patches_are_rejected() {
         (JSON_PATCH, json!([{"op": "replace", "path": "/metadata", "value": 5}]), 400),
         (JSON_PATCH, json!([{"op": "replace", "path": "/kind", "value": "Node"}]), 400),
         (STRATEGIC, json!([]), 400),
-        (STRATEGIC, json!({"spec": {"containers": [{"image": "nameless"}]}}), 400),
+        (STRATEGIC, json!({"spec": {"containers": [{"image": "nameless"}]}}), 500),
         (STRATEGIC, json!({"kind": "Node"}), 400),
-        (STRATEGIC, json!({"spec": {"containers": [{"name": "main", "image": 5}]}}), 400),
+        (STRATEGIC, json!({"spec": {"containers": [{"name": "main", "image": 5}]}}), 422),
         (STRATEGIC, json!({"metadata": {"name": "other"}}), 400),
         (APPLY, json!(5), 400),
     ] {

@@ -98,7 +98,7 @@ async fn server_side_apply_creates_and_changes() {
     assert_eq!((created.code, &created.json()["data"]["a"]), (201, &json!("1")));
     let forced = path.replace("force=false", "force=true");
     assert_eq!(client.patch(&forced, APPLY, &desired).await.ok()["metadata"]["labels"]["tier"], "front");
-    assert_eq!(client.patch(WEB, APPLY, &pod("web")).await.error().0, 400, "without a manager");
+    assert_eq!(client.patch(WEB, APPLY, &pod("web")).await.error().0, 422, "without a manager");
     server.shut_down().await;
 }
 

@@ -14,7 +14,6 @@ use crate::server::Server;
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const TEMPLATES: &str = "/api/v1/namespaces/default/podtemplates";
-const REVISIONS: &str = "/apis/apps/v1/namespaces/default/controllerrevisions";
 
 /// Asserts that four times the size costs less than six times as much. A quadratic cost would approach sixteen.
 async fn assert_linear(size: usize, requests: impl AsyncFn(&Client, usize)) {
@@ -33,10 +32,6 @@ fn list(size: usize, item: impl Fn(String) -> Value) -> Value {
     (0..size).map(|index| item(format!("n{index}"))).collect()
 }
 
-fn map(size: usize, value: i32) -> Value {
-    (0..size).map(|index| (format!("n{index}"), value)).collect()
-}
-
 fn template(size: usize, value: &str) -> Value {
     let env = list(size, |name| json!({"name": name, "value": value}));
     json!({"template": {"spec": {"containers": [{"name": "c", "image": "i", "env": env}]}}})
@@ -45,12 +40,17 @@ fn template(size: usize, value: &str) -> Value {
 #[tokio::test]
 async fn long_key_over_many_fields() {
     assert_linear(200, async |client, size| {
-        let revision = |value| json!({"revision": 1, "data": {"k".repeat(100 * size): map(size, value)}});
-        client.patch(&format!("{REVISIONS}/r?fieldManager=a"), APPLY, &revision(1)).await.ok();
+        let long = format!(r#"k:{{"name":"{}"}}"#, "k".repeat(100 * size));
+        let env: Value = (0..size).map(|index| (format!(r#"k:{{"name":"n{index}"}}"#), json!({}))).collect();
+        let fields = json!({"f:template": {"f:spec": {"f:containers": {long: {"f:env": env}}}}});
+        let entry = json!({"manager": "a", "operation": "Apply", "apiVersion": "v1", "fieldsType": "FieldsV1", "fieldsV1": fields});
+        client.patch(&format!("{TEMPLATES}/t?fieldManager=a"), APPLY, &template(0, "")).await.ok();
+        client.patch(&format!("{TEMPLATES}/t"), MERGE, &json!({"metadata": {"managedFields": [entry]}})).await.ok();
 
-        let (code, _, message) =
-            client.patch(&format!("{REVISIONS}/r?fieldManager=b"), APPLY, &revision(2)).await.error();
-        assert_eq!((code, message.lines().count()), (409, 100));
+        let mut applied = template(size, "1");
+        applied["template"]["spec"]["containers"][0]["name"] = "k".repeat(100 * size).into();
+        let (code, _, message) = client.patch(&format!("{TEMPLATES}/t?fieldManager=b"), APPLY, &applied).await.error();
+        assert_eq!((code, message.lines().count()), (409, 101));
         assert!(message.starts_with(&format!("Apply failed with {size} conflicts")));
     })
     .await;

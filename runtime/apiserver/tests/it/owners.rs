@@ -96,6 +96,7 @@ async fn template_of_an_earlier_release_is_not_respelled() {
     let scaled = json!({"spec": {"replicas": 2}});
     let (code, _, message) = server.client().patch(&format!("{WEB}?fieldManager=m"), APPLY, &scaled).await.error();
     assert!(code == 409 && message.contains("before-first-apply"), "{message}");
+    assert_eq!(server.client().patch(&format!("{WEB}?fieldManager=husk"), APPLY, &scaled).await.code, 200);
 }
 
 #[tokio::test]

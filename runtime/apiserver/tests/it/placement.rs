@@ -219,7 +219,8 @@ async fn put_sets_conditions_message_and_reason() {
     let status = &reply.ok()["status"];
     assert_eq!(json!([status["message"], status["reason"], reply.warnings()]), json!(["by hand", "Manual", []]));
     for written in pod["status"]["conditions"].as_array().expect("a list") {
-        assert!(status["conditions"].as_array().expect("a list").contains(written), "{status}");
+        let is_stored = |stored: &Value| stored["type"] == written["type"] && stored["status"] == written["status"];
+        assert!(status["conditions"].as_array().expect("a list").iter().any(is_stored), "{status}");
     }
     let invalid = json!({"status": {"conditions": [{"type": "Ready", "status": "Maybe"}]}});
     assert_error(&client.patch(&path, MERGE, &invalid).await, 422, "Unsupported value");

@@ -81,13 +81,13 @@ async fn updates_keep_allocated_values() {
     assert_eq!(client.put(WEB, &web).await.ok(), created);
     let (code, _, message) = client.patch(WEB, MERGE, &json!({"spec": {"clusterIP": "10.96.0.9"}})).await.error();
     assert!(
-        code == 422 && message.ends_with("spec.clusterIPs[0]: Invalid value: may not change once set"),
+        code == 422 && message.ends_with("spec.clusterIPs[0]: Invalid value: \"10.96.0.9\": may not change once set"),
         "{message}"
     );
     let added = json!({"spec": {"ports": [{"name": "http", "port": 80}]}});
     let patched = client.patch(WEB, STRATEGIC, &added).await.ok();
-    assert_eq!(patched["spec"]["ports"][1], created["spec"]["ports"][1]);
-    assert!(patched["spec"]["ports"][2]["nodePort"].is_i64());
+    assert_eq!(patched["spec"]["ports"][2], created["spec"]["ports"][1]);
+    assert!(patched["spec"]["ports"][0]["nodePort"].is_i64());
     server.shut_down().await;
 }
 

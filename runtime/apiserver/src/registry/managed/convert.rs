@@ -11,14 +11,7 @@ use crate::resource::Resource;
 use crate::types::{Container, Shape, Type};
 
 /// The fields whose paths differ between the two versions of a kind. Each pair names the same data.
-const RENAMED: [(&str, &str, &str); 9] = [
-    ("Event", "count", "deprecatedCount"),
-    ("Event", "firstTimestamp", "deprecatedFirstTimestamp"),
-    ("Event", "involvedObject", "regarding"),
-    ("Event", "lastTimestamp", "deprecatedLastTimestamp"),
-    ("Event", "message", "note"),
-    ("Event", "reportingComponent", "reportingController"),
-    ("Event", "source", "deprecatedSource"),
+const RENAMED: [(&str, &str, &str); 2] = [
     ("HorizontalPodAutoscaler", "spec.targetCPUUtilizationPercentage", "spec.metrics"),
     ("HorizontalPodAutoscaler", "status.currentCPUUtilizationPercentage", "status.currentMetrics"),
 ];
@@ -38,6 +31,11 @@ pub(super) fn swap_versions(owners: &mut Owners, resource: &Resource) {
             }
         }
     }
+}
+
+/// Drops the entries of other API groups. Upstream cannot convert them, not even between the two groups of events.
+pub(super) fn drop_other_groups(owners: &mut Owners, resource: &Resource) {
+    owners.0.retain(|_, entry| entry.api_version.split_once('/').map_or("", |(group, _)| group) == resource.group);
 }
 
 /// Rewrites the paths that do not fit the type. Earlier releases knew neither atomic maps nor lists with several keys.

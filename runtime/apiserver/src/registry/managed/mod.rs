@@ -32,6 +32,9 @@ const BEFORE_FIRST_APPLY: &str = "before-first-apply";
 /// The managers of `husk apply` and of manifest files. They check their files themselves, and these may repeat the key
 /// of a list, such as the name of a variable.
 const HUSK_MANAGERS: [&str; 2] = ["husk", "husk-manifests"];
+/// The managers from which `husk apply` takes fields without a conflict. It has no client-side mode, which is how
+/// `kubectl apply` changes what `kubectl create` has made.
+const YIELDING_TO_HUSK: [&str; 2] = ["husk-create", BEFORE_FIRST_APPLY];
 /// The fields that no manager owns.
 const UNOWNED: [&str; 11] = [
     "apiVersion",
@@ -45,14 +48,6 @@ const UNOWNED: [&str; 11] = [
     "metadata.resourceVersion",
     "metadata.selfLink",
     "metadata.uid",
-];
-/// The fields that the subresource `resize` changes.
-const RESIZABLE: [&str; 5] = [
-    "spec.containers.*.resizePolicy",
-    "spec.containers.*.resources",
-    "spec.initContainers.*.resizePolicy",
-    "spec.initContainers.*.resources",
-    "spec.resources",
 ];
 
 /// The author of a write, and the endpoint that it uses.
@@ -131,6 +126,7 @@ impl<'a> FieldManager<'a> {
     }
 
     fn record_update(self, live: &Value, object: &Value, owners: &mut Owners) {
+        convert::drop_other_groups(owners, self.resource);
         let manager = self.identity(Operation::Update(self.resource.api_version()));
         let before = owners.0.get(&manager).cloned();
         let Comparison { mut changed, removed } = self.compare(live, object);
@@ -158,6 +154,7 @@ impl<'a> FieldManager<'a> {
             Self { name: BEFORE_FIRST_APPLY, ..self }.record_update(&empty, live, owners);
         }
 
+        convert::drop_other_groups(owners, self.resource);
         let manager = self.identity(Operation::Apply);
         let before = owners.0.remove(&manager);
         let mut set = fields_of(root, applied);
@@ -218,7 +215,8 @@ impl<'a> FieldManager<'a> {
             let mut taken = entry.set.extract(&changed);
             entry.set.extract(&removed);
             taken.extract(&allowed);
-            if !taken.is_empty() && !self.force {
+            let yields = HUSK_MANAGERS.contains(&self.name) && YIELDING_TO_HUSK.contains(&manager.name.as_str());
+            if !taken.is_empty() && !self.force && !yields {
                 conflicts.push((manager, taken));
             }
         }
@@ -247,7 +245,6 @@ impl<'a> FieldManager<'a> {
             ("status", "Deployment") => &["spec", "metadata.labels"],
             ("status", kind) if kind == PODS.kind => &["spec", "metadata.deletionTimestamp", "metadata.ownerReferences"],
             ("status", _) => &["spec"],
-            ("resize", _) => return set.retain_subtrees(&RESIZABLE),
             _ => return,
         };
         set.remove_subtrees(&FieldSet::from_paths(reset));

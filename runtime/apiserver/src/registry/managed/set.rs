@@ -161,20 +161,6 @@ impl FieldSet {
         });
     }
 
-    /// Keeps only the paths that lead to one of the patterns or lie below one. `*` matches any step.
-    pub(super) fn retain_subtrees(&mut self, patterns: &[&str]) {
-        if patterns.contains(&"") {
-            return;
-        }
-        self.children.retain(|step, child| {
-            let split = patterns.iter().map(|pattern| pattern.split_once('.').unwrap_or((pattern, "")));
-            let matching = split.filter(|(first, _)| *first == "*" || step.strip_prefix("f:") == Some(first));
-            let below: Vec<&str> = matching.map(|(_, rest)| rest).collect();
-            child.retain_subtrees(&below);
-            !below.is_empty() && !child.is_empty()
-        });
-    }
-
     /// Adds each field of a struct below which the set has a path.
     pub(super) fn with_named_fields(mut self, value_type: Type) -> Self {
         for (step, child) in &mut self.children {
@@ -193,7 +179,10 @@ impl FieldSet {
         let mut paths: Vec<String> = members.take(limit).map(|(step, _)| display_step(step)).collect();
         for (step, child) in &self.children {
             let below = child.display(limit - paths.len());
-            paths.extend(below.iter().map(|rest| display_step(step) + rest));
+            if !below.is_empty() {
+                let prefix = display_step(step);
+                paths.extend(below.iter().map(|rest| [prefix.as_str(), rest].concat()));
+            }
         }
         paths
     }

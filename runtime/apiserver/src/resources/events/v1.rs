@@ -6,6 +6,7 @@ use serde_json::Value;
 use super::{COLUMNS, EVENTS, row};
 use crate::resource::{ALL_VERBS, DecodedObject, Endpoint, NodeInfo, Resource, Strategy};
 use crate::resources::typed::{self, put, text};
+use crate::types::{Stage, Type, canonicalize};
 
 /// The fields whose names differ, each with its name in the core group and in `events.k8s.io`.
 const RENAMED: [(&str, &str); 7] = [
@@ -61,6 +62,7 @@ pub(super) fn convert(event: &Value, to: &Resource) -> Value {
         put(&mut converted, renamed, event[core].clone());
     }
     put(&mut converted, "apiVersion", to.api_version().into());
+    canonicalize(Type::from_resource(to), &mut converted, Stage::Stored);
     converted
 }
 

@@ -9,7 +9,7 @@ use husk_api::{
     validate_pod_update, validate_pod_with,
 };
 use husk_core::qos;
-use husk_core::reasons::{POD_SCHEDULED, UNSCHEDULABLE};
+use husk_core::reasons::{POD_SCHEDULED, SCHEDULING_GATED, SCHEDULING_GATED_MESSAGE, UNSCHEDULABLE};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
@@ -104,6 +104,12 @@ fn prepare_create(pod: &mut Value) {
     pod["status"] = json!({"phase": "Pending"});
     if let Ok(class) = class {
         pod["status"]["qosClass"] = class.as_str().into();
+    }
+    if !pod["spec"]["schedulingGates"][0].is_null() {
+        pod["status"]["conditions"] = json!([{
+            "type": POD_SCHEDULED, "status": "False", "reason": SCHEDULING_GATED, "message": SCHEDULING_GATED_MESSAGE,
+            "lastTransitionTime": crate::metadata::now().to_string(),
+        }]);
     }
 }
 

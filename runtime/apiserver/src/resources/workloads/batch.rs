@@ -28,6 +28,7 @@ pub static JOBS: Resource = Resource {
             strategy::prepare_create(job);
             job_labels::add_uid(job);
         },
+        prepare_update: strategy::keep_status_and_inherit_labels,
         settle: job_labels::add_name,
         ..workload::<Job>()
     },

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{PodTemplate, ReplicationController};
 
 use super::columns::{self, NAME};
-use super::strategy::{increment_generation, workload};
+use super::strategy::{increment_generation, keep_status_and_inherit_labels, workload};
 use super::{SCALE, STATUS};
 use crate::resource::{ALL_VERBS, Column, Resource, Strategy};
 use crate::resources::network::{label_pairs, or_none};
@@ -21,7 +21,7 @@ pub static REPLICATION_CONTROLLERS: Resource = Resource {
     categories: &["all"],
     verbs: ALL_VERBS,
     subresources: &[SCALE, STATUS],
-    strategy: workload::<ReplicationController>(),
+    strategy: Strategy { prepare_update: keep_status_and_inherit_labels, ..workload::<ReplicationController>() },
     lists: &[],
     columns: columns::REPLICAS,
     row: columns::replicas_row,

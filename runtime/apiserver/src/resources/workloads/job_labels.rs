@@ -40,7 +40,7 @@ pub(super) fn add_name(job: &mut Value, _: &NodeInfo) {
     inherit_labels(job);
 }
 
-/// Gives a Job without labels those of its template.
+/// Gives a workload without labels those of its template.
 pub(crate) fn inherit_labels(job: &mut Value) {
     let has_labels = |object: &Value| object["metadata"]["labels"].as_object().is_some_and(|labels| !labels.is_empty());
     if !has_labels(job) && has_labels(&job["spec"]["template"]) {

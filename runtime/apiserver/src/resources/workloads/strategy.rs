@@ -72,6 +72,13 @@ pub(super) fn prepare_create(object: &mut Value) {
     put(object, "status", status);
 }
 
+/// The `prepare_update` step for the kinds that get the labels of their template whenever they have none.
+pub(super) fn keep_status_and_inherit_labels(old: &Value, new: &mut Value, endpoint: Endpoint) -> Vec<String> {
+    let warnings = typed::keep_status(old, new, endpoint);
+    super::inherit_labels(new);
+    warnings
+}
+
 /// Increments the generation for a change outside `spec`. The registry does so for a change of `spec`.
 pub(super) fn increment_generation(old: &Value, new: &mut Value) {
     new["metadata"]["generation"] = (old["metadata"]["generation"].as_i64().unwrap_or(0) + 1).into();

@@ -16,7 +16,7 @@ async fn every_write_changes_only_the_replicas() {
         assert_eq!((&scale["apiVersion"], &scale["kind"]), (&json!("autoscaling/v1"), &json!("Scale")));
         assert_eq!(scale["status"], json!({"replicas": 0, "selector": "app=web"}), "{kind}");
         scale["spec"] = json!({});
-        assert_eq!(client.put(&path, &scale).await.ok()["spec"]["replicas"], 0);
+        assert_eq!(client.put(&path, &scale).await.ok()["spec"], json!({}));
         let patches = [
             (MERGE, yaml("spec: {replicas: 2}")),
             (STRATEGIC, yaml("spec: {replicas: 3}, metadata: {labels: {a: b}}")),
@@ -24,7 +24,8 @@ async fn every_write_changes_only_the_replicas() {
             (APPLY, yaml("apiVersion: autoscaling/v1, kind: Scale, spec: {replicas: 5}")),
         ];
         for (replicas, (media_type, patch)) in (2..).zip(patches) {
-            let scale = client.patch(&format!("{path}?fieldManager=test"), media_type, &patch).await.ok();
+            let force = if media_type == APPLY { "&force=true" } else { "" };
+            let scale = client.patch(&format!("{path}?fieldManager=test{force}"), media_type, &patch).await.ok();
             assert_eq!(scale["spec"]["replicas"], replicas, "{kind} {media_type}");
         }
         let scaled = client.get(&web(kind)).await.ok();
@@ -48,8 +49,8 @@ async fn rejected_writes_change_nothing() {
     let (_, _, message) = client.patch(&path, MERGE, &yaml("spec: {replicas: -1}")).await.error();
     assert!(message.starts_with("Scale.autoscaling \"web\" is invalid: spec.replicas: Invalid value"), "{message}");
     let table = [
-        ("spec: {replicas: many}", 400),
-        ("spec: {replicas: 4294967296}", 400),
+        ("spec: {replicas: many}", 422),
+        ("spec: {replicas: 4294967296}", 422),
         ("metadata: {name: other}", 400),
         ("metadata: {resourceVersion: '1'}, spec: {replicas: 3}", 409),
         ("metadata: {uid: other}, spec: {replicas: 3}", 409),

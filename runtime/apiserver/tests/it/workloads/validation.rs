@@ -30,11 +30,11 @@ async fn invalid_selectors_and_templates_are_rejected() {
             "selector: {matchExpressions: [{key: a, operator: In}]}",
             "spec.selector.matchExpressions[0].values: Required",
         ),
-        ("minReadySeconds: -1", "spec.minReadySeconds: Invalid value: must be greater than or equal to 0"),
+        ("minReadySeconds: -1", "spec.minReadySeconds: Invalid value: -1: must be greater than or equal to 0"),
         ("template: null", "spec.template.spec.containers: Required value"),
         ("template: {metadata: {labels: {a: 'b c'}}}", "spec.template.labels: Invalid value"),
         ("template: {spec: {containers: [{name: a}]}}", "spec.template.spec.containers[0].image: Required value"),
-        ("template: {spec: {restartPolicy: Never}}", "restartPolicy: Unsupported value: supported values: \"Always\""),
+        ("template: {spec: {restartPolicy: Never}}", "restartPolicy: Unsupported value: \"Never\": supported values: \"Always\""),
         ("template: {spec: {activeDeadlineSeconds: 1}}", "spec.template.spec.activeDeadlineSeconds: Forbidden"),
         ("template: {spec: {ephemeralContainers: [{name: e, image: i}]}}", "not allowed in pod template"),
     ];
@@ -53,8 +53,8 @@ async fn invalid_strategies_are_rejected() {
         ("strategy: {type: Recreate, rollingUpdate: {}}", "spec.strategy.rollingUpdate: Forbidden"),
         ("strategy: {rollingUpdate: {maxSurge: 0, maxUnavailable: 0%}}", "may not be 0 when `maxSurge` is 0"),
         ("strategy: {rollingUpdate: {maxUnavailable: 101%}}", "must not be greater than 100%"),
-        ("strategy: {rollingUpdate: {maxSurge: '1'}}", "maxSurge: Invalid value: a valid percent string"),
-        ("minReadySeconds: 600", "spec.progressDeadlineSeconds: Invalid value: must be greater than minReadySeconds"),
+        ("strategy: {rollingUpdate: {maxSurge: '1'}}", "maxSurge: Invalid value: \"1\": a valid percent string"),
+        ("minReadySeconds: 600", "spec.progressDeadlineSeconds: Invalid value: 600: must be greater than minReadySeconds"),
     ];
     assert_rejected("Deployment", &deployment).await;
     let daemon_set = [
@@ -65,7 +65,7 @@ async fn invalid_strategies_are_rejected() {
     let stateful_set = [
         ("podManagementPolicy: Any", "must be 'OrderedReady' or 'Parallel'"),
         ("updateStrategy: {type: OnDelete, rollingUpdate: {}}", "only allowed for updateStrategy 'RollingUpdate'"),
-        ("updateStrategy: {rollingUpdate: {maxUnavailable: 0}}", "maxUnavailable: Invalid value: cannot be 0"),
+        ("updateStrategy: {rollingUpdate: {maxUnavailable: 0}}", "maxUnavailable: Invalid value: 0: cannot be 0"),
         ("ordinals: {start: -1}", "spec.ordinals.start: Invalid value"),
         ("serviceName: a.b", "spec.serviceName: Invalid value"),
         ("volumeClaimTemplates: [{metadata: {name: d}}]", "spec.volumeClaimTemplates[0].spec.accessModes: Required"),
@@ -93,7 +93,7 @@ async fn invalid_jobs_are_rejected() {
         ("podFailurePolicy: {rules: [{action: Ignore}]}", "specifying one of OnExitCodes and OnPodConditions"),
         (
             "podFailurePolicy: {rules: [{action: FailJob, onExitCodes: {operator: In, values: [0]}}]}",
-            "spec.podFailurePolicy.rules[0].onExitCodes.values[0]: Invalid value: must not be 0 for the In operator",
+            "spec.podFailurePolicy.rules[0].onExitCodes.values[0]: Invalid value: 0: must not be 0 for the In operator",
         ),
         (
             "completionMode: Indexed, completions: 5, successPolicy: {rules: [{succeededIndexes: '0,2-5'}]}",
@@ -153,7 +153,8 @@ async fn immutable_fields_are_protected() {
     for (kind, patch, field) in table {
         create(&server.client(), kind, "").await;
         let reply = server.client().patch(&web(kind), MERGE, &yaml(patch)).await;
-        assert_invalid(&reply, kind, &format!("is invalid: {field}: Invalid value: field is immutable"));
+        let value = if kind == "StatefulSet" { "\"other\": " } else { "" };
+        assert_invalid(&reply, kind, &format!("is invalid: {field}: Invalid value: {value}field is immutable"));
     }
     assert_eq!(
         server.client().patch(&web("ControllerRevision"), MERGE, &yaml("revision: 3")).await.ok()["revision"],
