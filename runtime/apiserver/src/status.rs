@@ -106,12 +106,16 @@ impl ApiError {
     /// Creates the 422 error for a server-side apply without a field manager.
     pub(crate) fn missing_field_manager() -> Self {
         let detail = "is required for apply patch".into();
-        Self::invalid_options("PatchOptions", &FieldError { field: "fieldManager".into(), kind: ErrorKind::Required, detail })
+        Self::invalid_options(
+            "PatchOptions",
+            &FieldError { field: "fieldManager".into(), kind: ErrorKind::Required, detail },
+        )
     }
 
     /// Creates a 422 error for a patch whose result cannot be decoded.
     pub(crate) fn invalid_patch(why: &str) -> Self {
-        let cause = Cause { reason: "FieldValueInvalid", message: format!("Invalid value: {why}"), field: "patch".into() };
+        let cause =
+            Cause { reason: "FieldValueInvalid", message: format!("Invalid value: {why}"), field: "patch".into() };
         Self::new(422, "Invalid", format!(" \"\" is invalid: patch: {}", cause.message)).causes([cause])
     }
 

@@ -75,7 +75,10 @@ fn probes_volumes_ports_and_init_containers_follow_the_revision() {
     let app = &pod["containers"][0];
     assert_eq!(pod["volumes"], json!([{"name": "data", "persistentVolumeClaim": {"claimName": "gateway"}}]));
     assert_eq!(app["env"], json!([{"name": "MODE", "value": "plain"}]));
-    assert_eq!(app["ports"], json!([{"containerPort": 1883, "protocol": "UDP"}, {"containerPort": 1883, "protocol": "TCP"}]));
+    assert_eq!(
+        app["ports"],
+        json!([{"containerPort": 1883, "protocol": "UDP"}, {"containerPort": 1883, "protocol": "TCP"}])
+    );
     assert!(app["livenessProbe"]["httpGet"].is_object() && app["livenessProbe"]["tcpSocket"].is_null(), "{app}");
     assert!(app["readinessProbe"]["exec"].is_object(), "{app}");
     assert_eq!([&service["ports"][0]["name"], &service["ports"][1]["name"]], ["discovery", "mqtt"]);

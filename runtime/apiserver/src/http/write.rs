@@ -16,7 +16,15 @@ use crate::status::{ApiError, api_error};
 use crate::storage::Shared;
 
 /// The kinds for which upstream responds with the deleted object instead of a `Status`. Typed clients expect it.
-const RETURNED_WHEN_DELETED: [&str; 7] = ["PersistentVolume", "PersistentVolumeClaim", "PodTemplate", "ResourceQuota", "Service", "ServiceAccount", "StorageClass"];
+const RETURNED_WHEN_DELETED: [&str; 7] = [
+    "PersistentVolume",
+    "PersistentVolumeClaim",
+    "PodTemplate",
+    "ResourceQuota",
+    "Service",
+    "ServiceAccount",
+    "StorageClass",
+];
 
 const PATCH_TYPES: &str = "application/json-patch+json, application/merge-patch+json, \
     application/strategic-merge-patch+json, application/apply-patch+yaml";

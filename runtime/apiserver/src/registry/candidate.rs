@@ -20,7 +20,13 @@ use crate::types::{Stage, Type, canonicalize};
 
 /// Metadata that only the server changes.
 const SERVER_MANAGED_FIELDS: [&str; 7] = [
-    "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "generation", "resourceVersion", "selfLink", "uid",
+    "creationTimestamp",
+    "deletionTimestamp",
+    "deletionGracePeriodSeconds",
+    "generation",
+    "resourceVersion",
+    "selfLink",
+    "uid",
 ];
 
 /// The object that an update asks for.
@@ -98,7 +104,9 @@ pub(super) async fn candidate(
     // Metadata that is written through the status must pass the same checks as through the object itself.
     let changes_metadata = endpoint == Endpoint::Status && object["metadata"] != old["metadata"];
     let subresource = target.subresource.filter(|_| !changes_metadata).map_or("", |subresource| subresource.name);
-    Admission { registry, resource, subresource, object: &mut object, old: Some(old), warnings: &mut warnings }.run().await?;
+    Admission { registry, resource, subresource, object: &mut object, old: Some(old), warnings: &mut warnings }
+        .run()
+        .await?;
     if let Some(generation) = old["metadata"]["generation"].as_i64().filter(|_| object["spec"] != old["spec"]) {
         object["metadata"]["generation"] = (generation + 1).into();
     }
@@ -112,7 +120,11 @@ pub(super) async fn candidate(
     if changes_metadata && errors.is_empty() {
         errors = validate(Endpoint::Main);
     }
-    if errors.is_empty() { Ok((object, owners, warnings)) } else { Err(ApiError::invalid_in(resource, &object, errors)) }
+    if errors.is_empty() {
+        Ok((object, owners, warnings))
+    } else {
+        Err(ApiError::invalid_in(resource, &object, errors))
+    }
 }
 
 /// Checks the UID and the resource version, if the client specified them.

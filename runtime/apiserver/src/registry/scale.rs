@@ -85,7 +85,8 @@ impl Registry {
             ScaleWrite::Patch(patch) => (patch.apply_to(&SCALES, before.clone())?, Vec::new(), Origin::Patch),
         };
 
-        let (decoded, warnings) = incoming::read(&SCALES, &RawObject { value, repeated }, origin, options.field_validation)?;
+        let (decoded, warnings) =
+            incoming::read(&SCALES, &RawObject { value, repeated }, origin, options.field_validation)?;
         let mut scale = decoded.object;
         apply_path_identity(&SCALES, &mut scale, target.namespace, target.name)?;
         let errors = (SCALES.strategy.validate)(&scale, self.node_info());

@@ -18,7 +18,16 @@ use crate::storage::{Expected, Shared, StorageError, revision_of};
 const ATTEMPTS: usize = 8;
 /// The kinds that a client's update creates if they do not exist, as upstream.
 const CREATED_BY_UPDATE: [&str; 10] = [
-    "ClusterRole", "ClusterRoleBinding", "Endpoints", "Event", "Lease", "LimitRange", "Role", "RoleBinding", "RuntimeClass", "Service",
+    "ClusterRole",
+    "ClusterRoleBinding",
+    "Endpoints",
+    "Event",
+    "Lease",
+    "LimitRange",
+    "Role",
+    "RoleBinding",
+    "RuntimeClass",
+    "Service",
 ];
 /// The kinds whose updates by clients must have a resource version, as upstream.
 const VERSION_REQUIRED: [&str; 3] = ["Lease", "PodDisruptionBudget", "RuntimeClass"];
@@ -75,7 +84,8 @@ pub(super) async fn patch(
 
     let apply = |live: Option<&Live>| {
         let mut owners = live.map(|live| live.owners.clone()).unwrap_or_default();
-        let mut value = FieldManager::new(target, options).apply(live.map(|live| &live.object), applied, &mut owners)?;
+        let mut value =
+            FieldManager::new(target, options).apply(live.map(|live| &live.object), applied, &mut owners)?;
         take_managed_fields(&mut value);
         Ok((RawObject { value, repeated: duplicates.clone() }, owners))
     };
@@ -87,7 +97,8 @@ pub(super) async fn patch(
             result => return result,
         }
     }
-    let merged = |live: &Live| apply(Some(live)).map(|(raw, owners)| Desired { raw, ownership: Ownership::Known(owners) });
+    let merged =
+        |live: &Live| apply(Some(live)).map(|(raw, owners)| Desired { raw, ownership: Ownership::Known(owners) });
     change(registry, target, options, merged).await
 }
 

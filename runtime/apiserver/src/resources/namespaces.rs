@@ -61,7 +61,8 @@ pub static NAMESPACES: Resource = Resource {
 
 fn validate_update(old: &Value, new: &Value, endpoint: Endpoint, node: &NodeInfo) -> Vec<FieldError> {
     let mut errors = typed::validate_update::<Namespace>(old, new, endpoint, node);
-    let (phase, negation) = if new["metadata"]["deletionTimestamp"].is_null() { ("Active", "") } else { ("Terminating", "not ") };
+    let (phase, negation) =
+        if new["metadata"]["deletionTimestamp"].is_null() { ("Active", "") } else { ("Terminating", "not ") };
     if endpoint == Endpoint::Status && new["status"]["phase"] != phase {
         let detail = format!("may only be '{phase}' if `deletionTimestamp` is {negation}empty");
         errors.push(FieldError { field: "status.phase".into(), kind: ErrorKind::Invalid, detail });

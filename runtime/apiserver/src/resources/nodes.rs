@@ -24,7 +24,12 @@ pub static NODES: Resource = Resource {
     categories: &[],
     verbs: ALL_VERBS,
     subresources: &[Subresource::STATUS],
-    strategy: Strategy { default: default_allocatable, prepare_update: typed::keep_status, validate_update, ..typed::plain::<Node>() },
+    strategy: Strategy {
+        default: default_allocatable,
+        prepare_update: typed::keep_status,
+        validate_update,
+        ..typed::plain::<Node>()
+    },
     lists: &[],
     columns: &[
         Column::text("Name", "Name of the node"),

@@ -9,7 +9,8 @@ use crate::sequence::Step;
 use crate::servers::Reply;
 
 /// The fields in which a server writes the current time.
-const TIMES: [&str; 5] = ["creationTimestamp", "deletionTimestamp", "lastPhaseTransitionTime", "lastTransitionTime", "time"];
+const TIMES: [&str; 5] =
+    ["creationTimestamp", "deletionTimestamp", "lastPhaseTransitionTime", "lastTransitionTime", "time"];
 
 /// The values that one server has chosen in one sequence, each with its number.
 #[derive(Default)]
@@ -30,7 +31,8 @@ impl Chosen {
         if code >= 400 {
             // The wording of other errors is not compared.
             let causes = body["details"]["causes"].as_array().into_iter().flatten();
-            let mut conflicts: Vec<_> = causes.filter(|cause| cause["reason"] == "FieldManagerConflict").map(Value::to_string).collect();
+            let mut conflicts: Vec<_> =
+                causes.filter(|cause| cause["reason"] == "FieldManagerConflict").map(Value::to_string).collect();
             conflicts.sort();
             return json!({"code": code, "reason": body["reason"].as_str().unwrap_or_default(), "conflicts": conflicts});
         }
@@ -38,7 +40,9 @@ impl Chosen {
         // The order of the entries follows their times, so they are compared by their identities.
         if let Some(Value::Array(entries)) = body.pointer_mut("/metadata/managedFields").map(Value::take) {
             let identity = |entry: &Value| {
-                ["manager", "operation", "subresource", "apiVersion"].map(|field| entry[field].as_str().unwrap_or_default()).join(",")
+                ["manager", "operation", "subresource", "apiVersion"]
+                    .map(|field| entry[field].as_str().unwrap_or_default())
+                    .join(",")
             };
             for entry in entries {
                 let name = identity(&entry);

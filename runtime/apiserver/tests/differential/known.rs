@@ -20,11 +20,14 @@ pub(crate) const UPSTREAM_FLAGS: [&str; 4] = [
 pub(crate) const NEWER_KINDS: [&str; 2] = ["CompositePodGroup", "PodGroup"];
 
 const SCALE_ENTRY: &str = "after a write to `scale` that changes nothing, upstream lists one manager twice by mistake";
-const EMPTY_VALUE: &str = "upstream sees a change where an empty list or map replaces an absent one, but stores neither";
-const FAILED_PATCH: &str = "upstream fails on a strategic merge patch into raw data, or with an order for two empty lists";
+const EMPTY_VALUE: &str =
+    "upstream sees a change where an empty list or map replaces an absent one, but stores neither";
+const FAILED_PATCH: &str =
+    "upstream fails on a strategic merge patch into raw data, or with an order for two empty lists";
 const SINGLE_STACK: &str = "a headless Service without a selector has only IPv4 in Husk, and both families upstream";
 const STATUS_RULES: &str = "Husk checks less of a status, whose consistency it leaves to the controller that writes it";
-const CONDITION_TIME: &str = "Husk cannot decode a standard condition without its time, which upstream sometimes accepts";
+const CONDITION_TIME: &str =
+    "Husk cannot decode a standard condition without its time, which upstream sometimes accepts";
 
 /// Returns the reason for a disagreement, if it is known. The rest of its sequence is not run.
 pub(crate) fn reason(kind: &Kind, found: &Disagreement) -> Option<&'static str> {
@@ -40,9 +43,19 @@ pub(crate) fn reason(kind: &Kind, found: &Disagreement) -> Option<&'static str> 
     Some(match (kind.resource.kind, found.codes) {
         (_, [200, 200]) if step.subresource == "scale" && any_path(" again") => SCALE_ENTRY,
         ("NetworkPolicy", [200, 200]) if has_empty && only_paths(&["/generation"]) => EMPTY_VALUE,
-        ("EndpointSlice", [200, 200]) if found.differences.iter().all(|found| found.upstream == Some(json!([]))) => EMPTY_VALUE,
-        ("StorageClass", [200, 422]) if body.contains(r#""parameters":{}"#) && upstream_error.contains("to parameters") => EMPTY_VALUE,
-        (_, [_, 500]) if ["in struct RawExtension", "no elements in any"].iter().any(|text| upstream_error.contains(text)) => FAILED_PATCH,
+        ("EndpointSlice", [200, 200]) if found.differences.iter().all(|found| found.upstream == Some(json!([]))) => {
+            EMPTY_VALUE
+        }
+        ("StorageClass", [200, 422])
+            if body.contains(r#""parameters":{}"#) && upstream_error.contains("to parameters") =>
+        {
+            EMPTY_VALUE
+        }
+        (_, [_, 500])
+            if ["in struct RawExtension", "no elements in any"].iter().any(|text| upstream_error.contains(text)) =>
+        {
+            FAILED_PATCH
+        }
         ("Service", [200, 200] | [201, 201]) if only_paths(&["ipFamil"]) && body.contains("None") => SINGLE_STACK,
         (_, [200, 422]) if step.subresource == "status" && upstream_error.contains("invalid: status.") => STATUS_RULES,
         (_, [400 | 422, _]) if husk_error.contains("missing field `lastTransitionTime`") => CONDITION_TIME,

@@ -50,7 +50,8 @@ fn writes_agree_with_kube_apiserver() {
     if !CONTROL_PLANE.check(husk_control_plane::is_installed()) {
         return;
     }
-    let text = std::fs::read(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/differential/manifests.yaml")).expect("a file");
+    let text =
+        std::fs::read(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/differential/manifests.yaml")).expect("a file");
     let templates = husk_api::json_of_yaml_bytes(&text).expect("valid YAML").value;
     let kinds = kinds(&templates);
     let mut runner = Runner::new(Servers::start(), &kinds);
@@ -78,7 +79,9 @@ fn writes_agree_with_kube_apiserver() {
     let (writes, successful) = runner.writes;
     println!("{} kinds, {writes} equal writes, {successful} of them successful", kinds.len());
     known.iter().for_each(|(reason, count)| println!("{count} sequences ended at a known difference: {reason}"));
-    unknown.iter().for_each(|(signature, seeds)| println!("{} differ in {signature}: {:?}", seeds.len(), &seeds[..seeds.len().min(5)]));
+    unknown.iter().for_each(|(signature, seeds)| {
+        println!("{} differ in {signature}: {:?}", seeds.len(), &seeds[..seeds.len().min(5)])
+    });
     assert!(reports.is_empty(), "Husk differs from kube-apiserver:\n{}", reports.join("\n"));
     assert!(writes < 100 || 2 * successful > writes, "the generator produces too few valid requests");
 }

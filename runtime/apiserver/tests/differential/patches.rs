@@ -11,7 +11,9 @@ const KEYS: [&str; 10] =
 /// Returns the key by which a strategic merge patch merges the items of a list.
 fn merge_key(list: &str, items: &[Value]) -> Option<&'static str> {
     Some(match list {
-        "containers" | "env" | "ephemeralContainers" | "initContainers" | "schedulingGates" | "secrets" | "volumes" => "name",
+        "containers" | "env" | "ephemeralContainers" | "initContainers" | "schedulingGates" | "secrets" | "volumes" => {
+            "name"
+        }
         "conditions" => "type",
         "hostAliases" => "ip",
         "ownerReferences" => "uid",
@@ -83,7 +85,8 @@ pub(crate) fn merge_difference(old: &Value, new: &Value) -> Value {
     let (Value::Object(old), Value::Object(new)) = (old, new) else { return new.clone() };
     let removed = old.keys().filter(|name| !new.contains_key(*name)).map(|name| (name.clone(), Value::Null));
     let changed = new.iter().filter(|(name, value)| old.get(*name) != Some(value));
-    let changed = changed.map(|(name, value)| (name.clone(), merge_difference(old.get(name).unwrap_or(&Value::Null), value)));
+    let changed =
+        changed.map(|(name, value)| (name.clone(), merge_difference(old.get(name).unwrap_or(&Value::Null), value)));
     removed.chain(changed).collect()
 }
 
@@ -107,7 +110,9 @@ pub(crate) fn merge(target: &mut Value, patch: &Value) {
 
 /// Returns a strategic merge patch from one manifest to another, with the directives that `kubectl apply` uses.
 pub(crate) fn strategic_difference(old: &Value, new: &Value) -> Value {
-    let (Value::Object(mut patch), Some(new)) = (merge_difference(old, new), new.as_object()) else { return new.clone() };
+    let (Value::Object(mut patch), Some(new)) = (merge_difference(old, new), new.as_object()) else {
+        return new.clone();
+    };
     for (name, value) in new.iter().filter(|(name, value)| old[name] != **value) {
         match (&old[name], value) {
             (Value::Array(before), Value::Array(after)) => list_difference(name, before, after, &mut patch),
@@ -135,7 +140,8 @@ fn list_difference(name: &str, before: &[Value], after: &[Value], patch: &mut Ma
     let mut items = Vec::new();
     for item in after.iter().filter(|item| !before.contains(item)) {
         let previous = find(before, item);
-        let mut changed = previous.as_ref().map_or_else(|| item.clone(), |previous| strategic_difference(previous, item));
+        let mut changed =
+            previous.as_ref().map_or_else(|| item.clone(), |previous| strategic_difference(previous, item));
         changed[key] = item[key].clone();
         if name == "volumes" && previous.is_some() {
             changed["$retainKeys"] = item.as_object().into_iter().flat_map(Map::keys).cloned().collect();
@@ -184,7 +190,9 @@ pub(crate) fn operations(rng: &mut Rng, old: &Value, new: &Value) -> Value {
         Some(match name {
             "copy" | "move" if is_item => json!({"op": name, "from": from, "path": other}),
             "copy" | "move" | "remove" => json!({"op": "remove", "path": from}),
-            _ => json!({"op": name, "path": if is_item && rng.one_in(2) { &other } else { from }, "value": source.pointer(from)}),
+            _ => {
+                json!({"op": name, "path": if is_item && rng.one_in(2) { &other } else { from }, "value": source.pointer(from)})
+            }
         })
     };
     (0..=rng.below(2)).filter_map(|_| operation(rng)).collect()

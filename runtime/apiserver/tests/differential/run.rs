@@ -112,7 +112,9 @@ impl Runner {
     fn check(&mut self, object: &mut Object<'_>, step: &Step) -> Result<(), Disagreement> {
         let replies = self.send(object, step);
         let codes = replies.each_ref().map(|(code, _)| *code);
-        let messages = replies.each_ref().map(|(code, body)| body["message"].as_str().filter(|_| *code >= 400).unwrap_or_default().into());
+        let messages = replies
+            .each_ref()
+            .map(|(code, body)| body["message"].as_str().filter(|_| *code >= 400).unwrap_or_default().into());
 
         let mut is_written = [false; 2];
         for (side, (_, body)) in replies.iter().enumerate().filter(|_| !step.query.contains("dryRun")) {
@@ -127,7 +129,11 @@ impl Runner {
         let mut differences = differences("", Some(&husk), Some(&upstream));
         // Upstream also writes if only the order of the times in `managedFields` changes, so the reverse is allowed.
         if is_written == [true, false] {
-            differences.push(Difference { path: "/written".into(), husk: Some(true.into()), upstream: Some(false.into()) });
+            differences.push(Difference {
+                path: "/written".into(),
+                husk: Some(true.into()),
+                upstream: Some(false.into()),
+            });
         }
         if !differences.is_empty() {
             return Err(Disagreement { steps: Vec::new(), differences, codes, messages });
@@ -143,7 +149,9 @@ impl Runner {
     fn send(&mut self, object: &Object<'_>, step: &Step) -> [Reply; 2] {
         let api_version = step.other_version.as_ref().unwrap_or(&object.kind.api_version);
         let mut path = object.kind.collection(api_version);
-        for part in [&object.name, step.subresource].into_iter().filter(|part| step.verb != Verb::Create && !part.is_empty()) {
+        for part in
+            [&object.name, step.subresource].into_iter().filter(|part| step.verb != Verb::Create && !part.is_empty())
+        {
             path = format!("{path}/{part}");
         }
 

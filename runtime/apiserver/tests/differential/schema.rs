@@ -10,7 +10,8 @@ const TABLE: &str = include_str!("../../schema/fields.txt");
 
 /// Returns the fields whose merge rules differ. Fields that only one side knows belong to another Kubernetes version.
 pub(crate) fn differences(upstream: &mut Connection) -> Vec<String> {
-    let lines: Vec<Vec<&str>> = TABLE.lines().filter(|line| !line.starts_with('#')).map(|line| line.split(' ').collect()).collect();
+    let lines: Vec<Vec<&str>> =
+        TABLE.lines().filter(|line| !line.starts_with('#')).map(|line| line.split(' ').collect()).collect();
     let versions: BTreeSet<&str> = lines.iter().filter_map(|words| Some(words[1].rsplit_once('/')?.0)).collect();
     let mut schemas = BTreeMap::new();
     for version in versions {

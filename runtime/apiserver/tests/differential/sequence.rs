@@ -71,13 +71,15 @@ pub(crate) fn generate(seed: u64, kind: &Kind, templates: &Value) -> Vec<Step> {
     for _ in 0..3 + rng.below(4) {
         generator.draw.revision += 1;
         let other_version = kind.other_version.as_ref().filter(|_| generator.rng.one_in(4));
-        generator.template = other_version.map_or(&kind.template, |version| &templates["kinds"][format!("{version} {}", kind.resource.kind)]);
+        generator.template = other_version
+            .map_or(&kind.template, |version| &templates["kinds"][format!("{version} {}", kind.resource.kind)]);
         steps.push(Step { other_version: other_version.cloned(), ..generator.next() });
     }
     // More updaters than `managedFields` keeps.
     if rng.one_in(100) {
         let label = |index| json!({"metadata": {"labels": {format!("l{index}"): "x"}}});
-        steps.extend((10..22).map(|index| Step::new(Verb::MergePatch, &format!("fieldManager=z{index}"), label(index))));
+        steps
+            .extend((10..22).map(|index| Step::new(Verb::MergePatch, &format!("fieldManager=z{index}"), label(index))));
         steps.drain(1..steps.len() - 12);
     }
     steps

@@ -39,7 +39,8 @@ impl Connection {
     pub(crate) fn receive(&mut self) -> Reply {
         let code = self.line().split(' ').nth(1).and_then(|code| code.parse().ok()).expect("a status line");
         let headers: Vec<_> = std::iter::from_fn(|| Some(self.line()).filter(|line| !line.is_empty())).collect();
-        let length = headers.iter().find_map(|line| line.to_ascii_lowercase().strip_prefix("content-length: ")?.parse().ok());
+        let length =
+            headers.iter().find_map(|line| line.to_ascii_lowercase().strip_prefix("content-length: ")?.parse().ok());
 
         let mut body = Vec::new();
         if let Some(length) = length {
@@ -83,7 +84,8 @@ impl Servers {
         let plane = ControlPlane::start_without_controllers(options);
         let upstream = plane.connect().expect("a connection");
 
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
         let listener = runtime.block_on(Listener::tcp(([127, 0, 0, 1], 0).into())).expect("a port");
         let husk = TcpStream::connect(listener.address().expect("an address")).expect("a connection");
         husk.set_nodelay(true).and_then(|()| husk.set_read_timeout(Some(Duration::from_secs(180)))).expect("a socket");

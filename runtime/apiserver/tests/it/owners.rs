@@ -65,7 +65,8 @@ async fn partial_keys_and_atomic_maps_of_an_earlier_release_are_pruned() {
     server.client().patch(&path, APPLY, &deployment(full)).await.ok();
 
     let item = json!({".": {}, "f:maxSkew": {}, "f:topologyKey": {}, "f:whenUnsatisfiable": {}});
-    let pod = json!({"f:nodeSelector": {"f:a": {}}, "f:topologySpreadConstraints": {r#"k:{"topologyKey":"zone"}"#: item}});
+    let pod =
+        json!({"f:nodeSelector": {"f:a": {}}, "f:topologySpreadConstraints": {r#"k:{"topologyKey":"zone"}"#: item}});
     set_fields(&server, &DEPLOYMENTS, json!({"f:spec": {"f:template": {"f:spec": pod}}})).await;
 
     let other = json!({"spec": {"template": {"spec": {"nodeSelector": {"c": "d"}}}}});

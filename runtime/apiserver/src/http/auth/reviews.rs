@@ -32,7 +32,11 @@ fn payload(Location { resource, subresource, .. }: &Location) -> (&'static str, 
 pub(crate) async fn create(api: &Api, req: &ObjectRequest, body: Body) -> Result<Response, ApiError> {
     let (group, version, kind) = payload(&req.location);
     if req.form == Form::Table {
-        return Err(ApiError::new(406, "NotAcceptable", format!("the resource {} does not support being converted to a Table", req.location.resource.qualified())));
+        return Err(ApiError::new(
+            406,
+            "NotAcceptable",
+            format!("the resource {} does not support being converted to a Table", req.location.resource.qualified()),
+        ));
     }
     let mut review = body.object()?.value;
     check_shape(&review, kind).map_err(|why| {

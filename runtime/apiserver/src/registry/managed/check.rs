@@ -11,10 +11,14 @@ use crate::types::{Container, Item, Type};
 pub(super) fn check(value_type: Type, value: &Value) -> Result<(), String> {
     let expected = match (value_type.container(), value_type.item(), value) {
         (.., Value::Null) | (Container::None, Item::Raw, _) => return Ok(()),
-        (Container::None, Item::Struct(_), _) | (Container::Map | Container::AtomicMap, ..) => match value.as_object() {
-            Some(fields) => return fields.iter().try_for_each(|(name, value)| check_field(value_type, name, value)),
-            None => "map",
-        },
+        (Container::None, Item::Struct(_), _) | (Container::Map | Container::AtomicMap, ..) => {
+            match value.as_object() {
+                Some(fields) => {
+                    return fields.iter().try_for_each(|(name, value)| check_field(value_type, name, value));
+                }
+                None => "map",
+            }
+        }
         (Container::AtomicList | Container::Set | Container::Keyed(_), ..) => match value.as_array() {
             Some(items) => return check_items(value_type, items),
             None => "list",

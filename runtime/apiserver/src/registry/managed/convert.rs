@@ -96,7 +96,8 @@ fn complete_keys(set: &mut FieldSet, list_type: Type, items: &BTreeMap<String, V
         let owned = partial.entry(short).or_insert_with_key(|short| set.children.remove(short));
         // These items have fewer fields than the limit, which keeps a client from multiplying a large set.
         let fields = owned.iter().flat_map(|owned| &owned.children).take(16);
-        let fields = fields.filter(|(field, _)| field.strip_prefix("f:").is_some_and(|name| same[0].get(name).is_some()));
+        let fields =
+            fields.filter(|(field, _)| field.strip_prefix("f:").is_some_and(|name| same[0].get(name).is_some()));
         let children = fields.map(|(field, _)| (field.clone(), FieldSet::LEAF)).collect();
         set.insert(step.clone(), FieldSet { is_member: owned.as_ref().is_some_and(|owned| owned.is_member), children });
     }

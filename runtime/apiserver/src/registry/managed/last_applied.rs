@@ -47,7 +47,8 @@ pub(super) fn refresh(object: &mut Value, applied: &Value) {
     annotations[ANNOTATION] = text.into();
 
     let entries = annotations.as_object().into_iter().flatten();
-    if entries.map(|(key, value)| key.len() + value.as_str().map_or(0, str::len)).sum::<usize>() > MAX_ANNOTATION_BYTES {
+    if entries.map(|(key, value)| key.len() + value.as_str().map_or(0, str::len)).sum::<usize>() > MAX_ANNOTATION_BYTES
+    {
         put(annotations, ANNOTATION, Value::Null);
     }
 }

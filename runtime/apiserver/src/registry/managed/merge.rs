@@ -23,7 +23,9 @@ pub(super) fn merge(value_type: Type, live: &mut Value, applied: &Value) {
                 merge(value_type.field(name).unwrap_or(Type::RAW), &mut live[name], value);
             }
         }
-        (Shape::Items, Value::Array(applied)) if !is_empty => *live = merge_items(value_type, items(live), applied).into(),
+        (Shape::Items, Value::Array(applied)) if !is_empty => {
+            *live = merge_items(value_type, items(live), applied).into()
+        }
         _ => live.clone_from(applied),
     }
 }

@@ -82,7 +82,12 @@ impl Owners {
 
     /// Sets the `managedFields` of an object, and checks its size. An object that only fits without them becomes
     /// untracked, unless an apply relies on them.
-    pub(super) fn write_if_fitting(mut self, resource: &Resource, object: &mut Value, old: Option<&Value>) -> Result<(), ApiError> {
+    pub(super) fn write_if_fitting(
+        mut self,
+        resource: &Resource,
+        object: &mut Value,
+        old: Option<&Value>,
+    ) -> Result<(), ApiError> {
         convert::swap_versions(&mut self, resource);
         put(&mut object["metadata"], "managedFields", self.to_json());
 
@@ -194,7 +199,8 @@ impl<'a> FieldManager<'a> {
         }
 
         check::check(self.root(), applied).map_err(|problem| {
-            let [namespace, name] = ["namespace", "name"].map(|field| applied["metadata"][field].as_str().unwrap_or(""));
+            let [namespace, name] =
+                ["namespace", "name"].map(|field| applied["metadata"][field].as_str().unwrap_or(""));
             let Resource { group, version, kind, .. } = self.resource;
             let object = format!("{namespace}/{name}; {group}/{version}, Kind={kind}");
             ApiError::untyped(format!("failed to create typed patch object ({object}): {problem}"))
@@ -208,7 +214,8 @@ impl<'a> FieldManager<'a> {
         }
         let Comparison { changed, removed } = self.compare(live, object);
         let is_kubectl = self.name == last_applied::KUBECTL;
-        let allowed = is_kubectl.then(|| last_applied::unchanged_fields(self.root(), live)).flatten().unwrap_or_default();
+        let allowed =
+            is_kubectl.then(|| last_applied::unchanged_fields(self.root(), live)).flatten().unwrap_or_default();
 
         let mut conflicts = Vec::new();
         for (manager, entry) in &mut others.0 {
@@ -243,7 +250,9 @@ impl<'a> FieldManager<'a> {
         let reset: &[&str] = match (self.subresource, self.resource.kind) {
             ("", _) if self.resource.subresource("status").is_some() => &["status"],
             ("status", "Deployment") => &["spec", "metadata.labels"],
-            ("status", kind) if kind == PODS.kind => &["spec", "metadata.deletionTimestamp", "metadata.ownerReferences"],
+            ("status", kind) if kind == PODS.kind => {
+                &["spec", "metadata.deletionTimestamp", "metadata.ownerReferences"]
+            }
             ("status", _) => &["spec"],
             _ => return,
         };

@@ -67,7 +67,9 @@ impl Merge {
 
     fn field(&mut self, name: &str, patch: &Value, fields: &mut Fields, field_type: Type) -> Result<(), ApiError> {
         match (fields.get_mut(name), patch) {
-            (Some(Value::Object(own)), Value::Object(patch)) if field_type.patch_strategy() == PatchStrategy::Replace => {
+            (Some(Value::Object(own)), Value::Object(patch))
+                if field_type.patch_strategy() == PatchStrategy::Replace =>
+            {
                 own.clone_from(patch);
             }
             (Some(Value::Object(own)), Value::Object(patch)) => self.object(patch, own, field_type)?,
@@ -215,7 +217,8 @@ impl Identity {
 
         let mut others = others.into_iter().peekable();
         for (key, item) in named {
-            let precedes = |(other, _): &(String, Value)| before.get(other).zip(before.get(&key)).is_some_and(|(a, b)| a < b);
+            let precedes =
+                |(other, _): &(String, Value)| before.get(other).zip(before.get(&key)).is_some_and(|(a, b)| a < b);
             items.extend(std::iter::from_fn(|| others.next_if(precedes)).map(|(_, other)| other));
             items.push(item);
         }

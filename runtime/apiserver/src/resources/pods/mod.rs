@@ -15,9 +15,7 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
 use super::typed::{self, malformed};
-use crate::resource::{
-    ALL_VERBS, Column, DecodedObject, Endpoint, NodeInfo, Removal, Resource, Strategy, Subresource,
-};
+use crate::resource::{ALL_VERBS, Column, DecodedObject, Endpoint, NodeInfo, Removal, Resource, Strategy, Subresource};
 
 const EVICTION: (&str, &str, &str) = ("policy", "v1", "Eviction");
 const TIMELINE: (&str, &str, &str) = ("husk.dev", "v1", "Timeline");

@@ -34,7 +34,10 @@ async fn invalid_selectors_and_templates_are_rejected() {
         ("template: null", "spec.template.spec.containers: Required value"),
         ("template: {metadata: {labels: {a: 'b c'}}}", "spec.template.labels: Invalid value"),
         ("template: {spec: {containers: [{name: a}]}}", "spec.template.spec.containers[0].image: Required value"),
-        ("template: {spec: {restartPolicy: Never}}", "restartPolicy: Unsupported value: \"Never\": supported values: \"Always\""),
+        (
+            "template: {spec: {restartPolicy: Never}}",
+            "restartPolicy: Unsupported value: \"Never\": supported values: \"Always\"",
+        ),
         ("template: {spec: {activeDeadlineSeconds: 1}}", "spec.template.spec.activeDeadlineSeconds: Forbidden"),
         ("template: {spec: {ephemeralContainers: [{name: e, image: i}]}}", "not allowed in pod template"),
     ];
@@ -54,7 +57,10 @@ async fn invalid_strategies_are_rejected() {
         ("strategy: {rollingUpdate: {maxSurge: 0, maxUnavailable: 0%}}", "may not be 0 when `maxSurge` is 0"),
         ("strategy: {rollingUpdate: {maxUnavailable: 101%}}", "must not be greater than 100%"),
         ("strategy: {rollingUpdate: {maxSurge: '1'}}", "maxSurge: Invalid value: \"1\": a valid percent string"),
-        ("minReadySeconds: 600", "spec.progressDeadlineSeconds: Invalid value: 600: must be greater than minReadySeconds"),
+        (
+            "minReadySeconds: 600",
+            "spec.progressDeadlineSeconds: Invalid value: 600: must be greater than minReadySeconds",
+        ),
     ];
     assert_rejected("Deployment", &deployment).await;
     let daemon_set = [
