@@ -5,7 +5,7 @@
 //!   resource.
 //! * [`Registry`] creates, updates and deletes objects with defaults and validation. It can be called without a
 //!   request.
-//! * [`controllers`] finish the deletion of namespaces and maintain disruption budgets.
+//! * [`controllers`] finish the deletion of namespaces and maintain disruption budgets and quotas.
 //!   They also derive Endpoints, EndpointSlices and load balancer addresses from Services.
 //! * [`serve_connections`] serves an [`Api`] over HTTP. A [`Backend`] provides logs, `exec`, `attach` and
 //!   port forwarding. [`serve_kubelet`] serves them under the paths of a kubelet.
@@ -21,6 +21,7 @@ mod http;
 mod manifests;
 mod metadata;
 mod objects;
+mod quota;
 mod registry;
 mod resource;
 mod resources;
@@ -73,5 +74,7 @@ pub use storage::{Expected, Key, Page, Scan, Scope, Shared, Storage, StorageErro
 pub mod internal {
     pub use crate::http::backup::{Backups, Claims, Existing, set_backups};
     pub use crate::objects::node_object::ACKNOWLEDGE_LOSS;
+    pub use crate::quota::usage::is_extended;
+    pub use crate::resources::versions::{is_alias, to_stored_version};
     pub use crate::storage::packed::evicting_memory;
 }

@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use crate::metadata::{is_removable, now};
 use crate::objects::event_correlator::Correlator;
+use crate::resources::autoscalers::v1;
 use crate::resources::{EVENTS, EventsView};
 use crate::storage::alpha_groups::{ALPHA_GROUPS, AlphaGroups};
 use crate::storage::changes::Watch;
@@ -37,19 +38,25 @@ pub struct Objects {
     pub(crate) correlator: Arc<Mutex<Correlator>>,
     /// Lock that serializes the allocation of cluster IPs and node ports.
     pub(crate) service_allocation: Arc<tokio::sync::Mutex<()>>,
+    /// Lock that serializes the writes that a quota limits. It is taken after `service_allocation`.
+    pub(crate) quota_accounting: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Objects {
     /// Creates an object store on top of a storage.
     pub fn new(storage: Arc<dyn Storage>) -> Self {
         Self {
-            others: vec![(ALPHA_GROUPS.into(), Arc::new(AlphaGroups(storage.clone())))],
+            others: vec![
+                (ALPHA_GROUPS.into(), Arc::new(AlphaGroups(storage.clone()))),
+                (v1::STORAGE_NAME.into(), Arc::new(v1::View(storage.clone()))),
+            ],
             events_view: Arc::new(EventsView(storage.clone())),
             storage,
             events: Arc::default(),
             old_events: Arc::default(),
             correlator: Arc::default(),
             service_allocation: Arc::default(),
+            quota_accounting: Arc::default(),
         }
     }
 

@@ -53,14 +53,13 @@ fn lists_are_unfolded() {
 }
 
 #[test]
-fn unserved_kinds_are_skipped() {
+fn unserved_kinds_and_invalid_inert_objects_are_skipped() {
     for (version, kind) in [
         ("networking.k8s.io/v1", "Ingress"),
         ("networking.k8s.io/v1", "IngressClass"),
         ("extensions/v1beta1", "Ingress"),
         ("autoscaling/v2", "HorizontalPodAutoscaler"),
-        ("v1", "LimitRange"),
-        ("v1", "ResourceQuota"),
+        ("autoscaling/v2beta2", "HorizontalPodAutoscaler"),
         ("storage.k8s.io/v1", "CSINode"),
         ("storage.k8s.io/v1", "CSIDriver"),
         ("serving.knative.dev/v1", "Service"),

@@ -8,6 +8,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use husk_api::replica::is_replica;
+use husk_apiserver::internal::is_alias;
 use husk_apiserver::{Change, Objects, PODS, RESOURCES, Resource, Scope, StorageError, Watch};
 use husk_controllers::{Kind, Manager, ServedKind};
 use husk_store::Store;
@@ -20,11 +21,6 @@ const OBJECTS_PER_TURN: usize = 32;
 
 /// The resources that can be watched, with their `apiVersion`. As upstream, events have no owners and own nothing.
 static WATCHED: LazyLock<Vec<(&Resource, String)>> = LazyLock::new(|| {
-    // An alpha version that is served next to another version shows the same objects.
-    let is_alias = |resource: &Resource| {
-        resource.version.contains("alpha")
-            && RESOURCES.iter().any(|other| other.kind == resource.kind && other.version != resource.version)
-    };
     let is_watched =
         |resource: &Resource| resource.verbs.contains(&"watch") && resource.kind != "Event" && !is_alias(resource);
     let watched = RESOURCES.iter().filter(|resource| is_watched(resource));

@@ -2,6 +2,7 @@
 
 use husk_api::internal::deep_json::{self, KEPT_DEPTH};
 use husk_api::internal::placeholder;
+use husk_apiserver::internal::is_alias;
 use husk_apiserver::{NAMESPACES, RESOURCES, StorageError};
 use husk_core::event::EventKind;
 use husk_store::{Object, Scope, Store};
@@ -35,6 +36,7 @@ pub(super) fn readable_bytes(part: &Value) -> Result<Vec<u8>, StorageError> {
 pub(crate) fn report(store: &Store) -> Vec<NodeEvent> {
     let stored = RESOURCES
         .iter()
+        .filter(|resource| !is_alias(resource))
         .flat_map(|resource| store.list(Scope { resource: &resource.qualified(), namespace: None }).objects);
 
     let mut events = Vec::new();

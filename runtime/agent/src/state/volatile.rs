@@ -4,7 +4,8 @@
 use serde_json::{Map, Value};
 
 /// Resources whose status is volatile.
-const WITH_VOLATILE_STATUS: [&str; 4] = ["nodes", "poddisruptionbudgets.policy", "pods", "tokens.cluster.husk.dev"];
+const WITH_VOLATILE_STATUS: [&str; 5] =
+    ["nodes", "poddisruptionbudgets.policy", "pods", "resourcequotas", "tokens.cluster.husk.dev"];
 /// Resources of which a part of the status is volatile.
 const WITH_SPLIT_STATUS: [(&str, Durable); 6] = [
     ("daemonsets.apps", Durable::Only(&["collisionCount"])),

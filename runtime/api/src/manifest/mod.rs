@@ -51,6 +51,17 @@ impl Manifest {
         all.sort_by_key(|problem| (problem.document, problem.line));
         all
     }
+
+    /// Skips an object, and turns the errors from the index `first_error` on into the warning about it.
+    fn skip(&mut self, entry: Entry, file: &str, first_error: usize) {
+        let describe = |error: Problem| format!("{}: {}", error.path, error.message);
+        let causes: Vec<String> = self.errors.drain(first_error..).map(describe).collect();
+        let message =
+            format!("{} {:?} is skipped, because it is invalid: {}", entry.kind, entry.name, causes.join("; "));
+
+        let warning = entry.written.problem(file, "kind", message);
+        self.skipped.push((entry.written, warning));
+    }
 }
 
 /// The consumer of a manifest.
@@ -105,7 +116,14 @@ impl<'a> Reader<'a> {
                     continue;
                 }
             };
+            let (known_errors, known_warnings) = (manifest.errors.len(), manifest.warnings.len());
             let mut entry = self.entry(written, kind, file, &mut manifest);
+            if kinds::INERT_KINDS.contains(&kind.kind) && manifest.errors.len() > known_errors && !entry.name.is_empty()
+            {
+                manifest.skip(entry, file, known_errors);
+                manifest.warnings.truncate(known_warnings);
+                continue;
+            }
             let key = |entry: &Entry| (kind.kind, entry.namespace.clone(), entry.name.clone());
             // Identical objects with `generateName` get different names.
             let first_name = entry.name.clone();

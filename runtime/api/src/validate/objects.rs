@@ -11,8 +11,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::errors::{Errors, FieldError, Path};
-use super::{metadata, names, update};
-use crate::label_selector;
+use super::{metadata, names, resources, update};
+use crate::{amount, label_selector};
 
 /// Maximum total size of the data in a ConfigMap or Secret.
 const MAX_DATA_BYTES: usize = 1 << 20;
@@ -92,6 +92,17 @@ impl ObjectRules for k8s::Node {
             errors.required_one_of(Some(&taint.effect), &path.child("effect"), &effects);
             if !known.insert((&taint.key, &taint.effect)) {
                 errors.duplicate(&path);
+            }
+        }
+
+        let Some(status) = &self.status else { return };
+        for (field, list) in [("status.capacity", &status.capacity), ("status.allocatable", &status.allocatable)] {
+            for (name, written) in list.iter().flatten() {
+                let path = Path::new(field).child(name);
+                match amount::parse(&written.0) {
+                    Some(amount) => resources::quantity_value(name, &amount, &path, errors),
+                    None => errors.invalid(&path, "must be a quantity, such as 4 or 500Mi"),
+                }
             }
         }
     }

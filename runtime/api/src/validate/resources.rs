@@ -96,10 +96,15 @@ fn amounts(
     written.into_iter().flatten().map(|(name, written)| (name.as_str(), amount::parse_or_zero(written))).collect()
 }
 
-fn amount_rules(name: &str, amount: &Quantity, path: &Path, errors: &mut Errors) {
+/// Checks that an amount is not negative, and that it is whole if the resource is counted.
+pub(super) fn quantity_value(name: &str, amount: &Quantity, path: &Path, errors: &mut Errors) {
     errors.invalid_if(amount.is_negative(), path, "must be greater than or equal to 0");
     let is_fraction = amount.milli_value() % 1000 != 0;
     errors.invalid_if(is_integer_resource(name) && is_fraction, path, "must be an integer");
+}
+
+fn amount_rules(name: &str, amount: &Quantity, path: &Path, errors: &mut Errors) {
+    quantity_value(name, amount, path, errors);
     if is_huge_page(name) && !is_multiple_of_page_size(name, amount) {
         errors.invalid(path, format!("{amount} is not positive integer multiple of {name}"));
     }
@@ -116,8 +121,7 @@ fn is_multiple_of_page_size(name: &str, amount: &Quantity) -> bool {
 pub(super) fn resource_name(name: &str, path: &Path, errors: &mut Errors) {
     let before = errors.len();
     errors.invalid_all(path, names::qualified(name));
-    let is_standard = STANDARD.contains(&name) || is_huge_page(name) || name.starts_with("requests.hugepages-");
-    if errors.len() == before && !name.contains('/') && !is_standard {
+    if errors.len() == before && !name.contains('/') && !is_standard(name) {
         errors.invalid(path, "must be a standard resource type or fully qualified");
     }
 }
@@ -131,6 +135,10 @@ pub(super) fn container_resource_name(name: &str, path: &Path, errors: &mut Erro
     } else if !is_native(name) && !is_extended(name) {
         errors.invalid(path, "doesn't follow extended resource name standard");
     }
+}
+
+pub(super) fn is_standard(name: &str) -> bool {
+    STANDARD.contains(&name) || is_huge_page(name) || name.starts_with("requests.hugepages-")
 }
 
 pub(super) fn is_huge_page(name: &str) -> bool {
@@ -150,7 +158,7 @@ fn is_integer_resource(name: &str) -> bool {
 }
 
 /// Returns whether the limit of a resource may exceed its request.
-fn may_overcommit(name: &str) -> bool {
+pub(super) fn may_overcommit(name: &str) -> bool {
     is_native(name) && !is_huge_page(name)
 }
 

@@ -1,7 +1,9 @@
-//! The built-in controllers: namespace deletion, the status of disruption budgets, and the endpoints of Services.
+//! The built-in controllers: namespace deletion, the status of disruption budgets and quotas, and the endpoints of
+//! Services.
 
 mod budgets;
 mod namespaces;
+mod quotas;
 mod services;
 
 use std::time::Duration;
@@ -22,6 +24,7 @@ pub async fn run(registry: Registry) {
     tokio::join!(
         run_with_retries("namespaces", || namespaces::run_controller(&registry)),
         run_with_retries("disruption-budgets", || budgets::run_controller(registry.objects(), &node)),
+        run_with_retries("resource-quotas", || quotas::run_controller(registry.objects())),
         supervise("services", || run_services(&registry))
     );
 }

@@ -4,7 +4,7 @@ use husk_api::RawObject;
 use serde_json::Value;
 
 use crate::metadata::{remove_metadata, set_identity};
-use crate::registry::admission::Admission;
+use crate::registry::admission::{Admission, limits};
 use crate::registry::incoming::{self, FieldValidation, apply_path_identity};
 use crate::registry::patch::Applier;
 use crate::registry::{ObjectRef, Registry, WriteOptions, Written, replicas, services};
@@ -83,6 +83,7 @@ pub(super) async fn create(
         let key = resource.key(target.namespace, &name);
         let storage = registry.objects().storage(&key.resource);
         let allocation = services::allocate(registry, resource, &mut object, None).await?;
+        let allocation = limits::enforce(registry, resource, &object, None, allocation).await?;
         size::check(resource, &name, &object, None)?;
         let written = if options.dry_run {
             let existing = storage.get(&key).await.map_err(|error| api_error(error, resource, &name))?;

@@ -13,6 +13,7 @@ use tokio::sync::OwnedMutexGuard;
 
 use crate::metadata::set_identity;
 use crate::registry::Registry;
+use crate::registry::admission::quotas::Charge;
 use crate::resource::Resource;
 use crate::resources::SERVICES;
 use crate::status::{ApiError, api_error};
@@ -36,23 +37,34 @@ impl Default for ServiceConfig {
     }
 }
 
-/// The exclusive right to store a Service with newly allocated values.
-pub(super) struct Allocation(OwnedMutexGuard<()>);
+/// The locks that keep other writes from taking the addresses or the quota of an object until it is stored.
+#[derive(Default)]
+pub(super) struct Allocation {
+    addresses: Option<OwnedMutexGuard<()>>,
+    quota: Option<Charge>,
+}
 
 impl Allocation {
-    /// Stores the Service and releases the lock.
+    pub(super) fn with_charge(self, charge: Charge) -> Self {
+        Self { quota: Some(charge), ..self }
+    }
+
+    /// Stores the object and releases the locks.
     pub(super) async fn put(
         self,
         registry: &Registry,
         key: &Key,
         expected: Expected,
-        service: Value,
+        object: Value,
     ) -> Result<Shared, StorageError> {
         let (objects, key) = (registry.objects().clone(), key.clone());
         // A write can complete after its request was cancelled, so a separate task holds the lock until then.
         let write = tokio::spawn(async move {
-            let written = objects.storage(&key.resource).put(&key, expected, service).await;
-            drop(self.0);
+            let written = objects.storage(&key.resource).put(&key, expected, object).await;
+            drop(self.addresses);
+            if let Some(charge) = self.quota.filter(|_| written.is_ok()) {
+                charge.publish(&objects).await;
+            }
             written
         });
         write.await.map_err(|error| StorageError::Failed(error.to_string()))?
@@ -95,7 +107,7 @@ async fn lock_allocator(registry: &Registry, service: &Service) -> Result<(Servi
             allocator.reserve(&other);
         }
     }
-    Ok((allocator, Allocation(lock)))
+    Ok((allocator, Allocation { addresses: Some(lock), quota: None }))
 }
 
 fn decode(service: &Value) -> Result<Service, ApiError> {

@@ -7,7 +7,7 @@ use husk_api::internal::placeholder;
 use serde_json::Value;
 
 use crate::metadata::is_removable;
-use crate::registry::admission::Admission;
+use crate::registry::admission::{Admission, limits};
 use crate::registry::incoming::{self, FieldValidation, apply_path_identity};
 use crate::registry::patch::{Applier, Patch};
 use crate::registry::{ObjectRef, Registry, WriteOptions, Written, create, replicas, services};
@@ -109,6 +109,7 @@ async fn change(
         let Some(mut object) = object else { return Ok(updated(current, warnings)) };
         (resource.strategy.settle)(&mut object, registry.node_info());
         let allocation = services::allocate(registry, resource, &mut object, Some(&current)).await?;
+        let allocation = limits::enforce(registry, resource, &object, Some(&current), allocation).await?;
         size::check(resource, target.name, &object, Some(&current))?;
         if requested.dry_run {
             return Ok(updated(Shared::new(object), warnings));

@@ -1,21 +1,26 @@
 //! The table of served resources.
 
 pub(crate) mod access;
+pub(crate) mod autoscalers;
 mod budgets;
 mod config;
 mod endpoints;
 mod events;
+pub(crate) mod ingresses;
 mod leases;
+mod limits;
 mod metrics;
 mod namespaces;
 mod network;
 mod network_policies;
 mod nodes;
 mod pods;
+pub(crate) mod quantities;
 mod scheduling;
 mod services;
 mod storage;
 mod typed;
+pub(crate) mod versions;
 pub(crate) mod workloads;
 
 use crate::resource::{ListMerge, Resource};
@@ -25,6 +30,7 @@ pub static RESOURCES: &[&Resource] = &[
     &config::CONFIG_MAPS,
     &endpoints::ENDPOINTS,
     &events::EVENTS,
+    &limits::LIMIT_RANGES,
     &namespaces::NAMESPACES,
     &nodes::NODES,
     &pods::PODS,
@@ -33,6 +39,7 @@ pub static RESOURCES: &[&Resource] = &[
     // A namespace is emptied in this order, and a claim cannot be removed before the pods that use it.
     &storage::PERSISTENT_VOLUME_CLAIMS,
     &storage::PERSISTENT_VOLUMES,
+    &limits::RESOURCE_QUOTAS,
     &config::SECRETS,
     &access::SERVICE_ACCOUNTS,
     &services::SERVICES,
@@ -41,12 +48,16 @@ pub static RESOURCES: &[&Resource] = &[
     &workloads::DEPLOYMENTS,
     &workloads::REPLICA_SETS,
     &workloads::STATEFUL_SETS,
+    &autoscalers::AUTOSCALERS,
+    &autoscalers::v1::AUTOSCALERS_V1,
     &workloads::CRON_JOBS,
     &workloads::JOBS,
     &events::EVENTS_V1,
     &budgets::BUDGETS,
     &leases::LEASES,
     &endpoints::ENDPOINT_SLICES,
+    &ingresses::INGRESS_CLASSES,
+    &ingresses::INGRESSES,
     &network_policies::NETWORK_POLICIES,
     &scheduling::PRIORITY_CLASSES,
     &scheduling::POD_GROUPS,
@@ -73,6 +84,7 @@ pub use config::{CONFIG_MAPS, SECRETS};
 pub use endpoints::{ENDPOINT_SLICES, ENDPOINTS};
 pub(crate) use events::{EVENTS, EventsView};
 pub(crate) use leases::LEASES;
+pub(crate) use limits::{LIMIT_RANGES, RESOURCE_QUOTAS};
 pub use metrics::{NODE_METRICS, POD_METRICS};
 pub use namespaces::NAMESPACES;
 pub(crate) use network::items;

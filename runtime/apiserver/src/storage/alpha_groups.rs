@@ -8,6 +8,7 @@ use serde_json::Value;
 use super::changes::{Change, Feed, Watch};
 use super::{Expected, Key, Page, Scope, Shared, Storage, StorageError};
 use crate::resource::Resource;
+use crate::resources::autoscalers::v1;
 use crate::resources::{ALPHA_POD_GROUPS, POD_GROUPS};
 
 /// The resource name in the keys and scopes of the alpha version. Nothing is stored under it.
@@ -15,7 +16,13 @@ pub(crate) const ALPHA_GROUPS: &str = "podgroups.v1alpha3.scheduling.k8s.io";
 
 /// Returns the resource name in the keys and scopes of a resource.
 pub(crate) fn storage_name(resource: &Resource) -> Arc<str> {
-    if std::ptr::eq(resource, &ALPHA_POD_GROUPS) { ALPHA_GROUPS.into() } else { resource.qualified().into() }
+    if std::ptr::eq(resource, &ALPHA_POD_GROUPS) {
+        ALPHA_GROUPS.into()
+    } else if std::ptr::eq(resource, &v1::AUTOSCALERS_V1) {
+        v1::STORAGE_NAME.into()
+    } else {
+        resource.qualified().into()
+    }
 }
 
 /// A view of the storage that holds the PodGroups.

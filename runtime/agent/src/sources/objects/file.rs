@@ -6,7 +6,8 @@ use std::sync::Arc;
 use husk_api::manifest::{Audience, Classes, Entry, Reader, content_digest};
 use husk_api::static_pod::{self, Source, StaticPod};
 use husk_api::{Gates, Problem};
-use husk_apiserver::{ManifestKinds, POD_GROUPS};
+use husk_apiserver::ManifestKinds;
+use husk_apiserver::internal::to_stored_version;
 use husk_images::ImageTable;
 use k8s_openapi::ByteString;
 use serde_json::{Value, json};
@@ -32,11 +33,8 @@ pub(crate) fn read(source: &Source<'_>, node_name: &str, gates: &Gates) -> Resul
     classes.remove_warnings(&mut warnings);
     let mut objects = Vec::new();
     for entry in manifest.entries.iter().filter(|entry| entry.kind != "Pod") {
-        let mut object = entry.named_json();
-        // Both versions have the same fields, and an object must have only one key.
-        if object["kind"] == POD_GROUPS.kind && object["apiVersion"] == "scheduling.k8s.io/v1alpha3" {
-            object["apiVersion"] = POD_GROUPS.api_version().into();
-        }
+        // An object must have only one key, in whichever version it is written.
+        let mut object = to_stored_version(entry.named_json());
         let Some(resource) = ManifestKinds::resource_of(&object) else {
             warnings.push(entry.written.problem(&path, "kind", "it is skipped: this agent does not serve it".into()));
             continue;

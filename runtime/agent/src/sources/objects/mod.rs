@@ -11,7 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use husk_api::Problem;
-use husk_apiserver::{Key, ManifestKinds, POD_GROUPS, Resource};
+use husk_apiserver::internal::is_alias;
+use husk_apiserver::{Key, ManifestKinds, Resource};
 use serde_json::Value;
 use tokio::sync::watch;
 
@@ -98,10 +99,9 @@ impl FileObject {
     }
 }
 
-/// Returns the resources that files may define, without the alpha version of PodGroups, which shows the same objects.
+/// Returns the resources that files may define, each in the version in which it is stored.
 fn stored_resources() -> impl Iterator<Item = &'static Resource> {
-    ManifestKinds::resources()
-        .filter(|resource| resource.kind != POD_GROUPS.kind || resource.version == POD_GROUPS.version)
+    ManifestKinds::resources().filter(|resource| !is_alias(resource))
 }
 
 /// Returns the file that a stored object is annotated with.

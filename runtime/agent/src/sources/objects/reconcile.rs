@@ -103,6 +103,7 @@ fn watch_objects(objects: &Objects, desired: &Desired<'_>) -> JoinSet<()> {
 async fn apply_all(registry: &Registry, desired: &Desired<'_>, errors: &mut Vec<String>) {
     let stage = |resource: &Resource| match resource.kind {
         "Namespace" => 0,
+        "LimitRange" | "ResourceQuota" => 1,
         _ if !resource.namespaced => 1,
         kind if template_path(kind).is_none() => 2,
         _ => 3,

@@ -1,7 +1,11 @@
 //! Admission: the steps of a create or an update that depend on other objects.
 
 mod access;
+mod ingress_class;
+mod limit_ranges;
+pub(super) mod limits;
 mod placement;
+pub(super) mod quotas;
 mod storage;
 
 use serde_json::Value;
@@ -26,6 +30,8 @@ pub(super) struct Admission<'a> {
 impl Admission<'_> {
     /// Runs all admission steps. They may change the object.
     pub(super) async fn run(mut self) -> Result<(), ApiError> {
+        limit_ranges::apply_defaults(&mut self).await?;
+        ingress_class::admit(&mut self).await?;
         placement::admit(&mut self).await?;
         storage::admit(&mut self).await?;
         access::admit(&mut self).await

@@ -34,6 +34,7 @@ const INSTALLED_CONFIG: &str = "/etc/husk/config.yaml";
 /// The API groups and their resources that the archive contains.
 const RESOURCES: &[(&str, &str)] = &[
     ("api/v1", "configmaps events namespaces nodes persistentvolumeclaims persistentvolumes pods secrets services"),
+    ("api/v1", "limitranges resourcequotas"),
     ("apis/apps/v1", "daemonsets deployments replicasets statefulsets"),
     ("apis/batch/v1", "cronjobs jobs"),
     ("apis/discovery.k8s.io/v1", "endpointslices"),

@@ -1,0 +1,173 @@
+//! Definitions of the resources `ingresses` and `ingressclasses`. Their objects are stored, and no controller reads
+//! them.
+
+use std::collections::BTreeSet;
+
+use husk_api::{ErrorKind, FieldError};
+use jiff::Timestamp;
+use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
+use serde_json::{Value, json};
+
+use super::network::items;
+use super::typed::{self, CREATED, age, text};
+use crate::resource::{ALL_VERBS, Column, DecodedObject, NodeInfo, Resource, Strategy, Subresource};
+
+/// The deprecated annotation that names the class of an Ingress.
+pub(crate) const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
+
+const NO_EFFECT: &str = "is stored but has no effect, because Husk has no ingress controller; to publish a port, \
+    use a Service of type LoadBalancer or NodePort";
+/// Maximum number of hosts in a table cell.
+const MAX_SHOWN_HOSTS: usize = 3;
+
+/// Ingresses.
+pub(crate) static INGRESSES: Resource = Resource {
+    group: "networking.k8s.io",
+    version: "v1",
+    kind: "Ingress",
+    plural: "ingresses",
+    singular: "ingress",
+    short_names: &["ing"],
+    namespaced: true,
+    categories: &[],
+    verbs: ALL_VERBS,
+    subresources: &[Subresource::STATUS],
+    strategy: Strategy {
+        read: read_ingress,
+        prepare_create: |ingress| {
+            ingress["metadata"]["generation"] = 1.into();
+            ingress["status"] = json!({"loadBalancer": {}});
+        },
+        prepare_update: typed::keep_status,
+        validate: validate_ingress,
+        ..typed::plain::<Ingress>()
+    },
+    lists: &[],
+    columns: &[
+        Column::text("Name", "Name of the ingress"),
+        Column::text("Class", "Name of its IngressClass"),
+        Column::text("Hosts", "Hosts of the rules"),
+        Column::text("Address", "Addresses in the status"),
+        Column::text("Ports", "80, and 443 with TLS"),
+        Column::text("Age", "Time since creation"),
+    ],
+    row: ingress_row,
+    selectable: &[],
+};
+
+/// IngressClasses.
+pub(crate) static INGRESS_CLASSES: Resource = Resource {
+    group: "networking.k8s.io",
+    version: "v1",
+    kind: "IngressClass",
+    plural: "ingressclasses",
+    singular: "ingressclass",
+    short_names: &[],
+    namespaced: false,
+    categories: &[],
+    verbs: ALL_VERBS,
+    subresources: &[],
+    strategy: Strategy {
+        read: |json| typed::read::<IngressClass>(json).map(|class| with_warning(class, NO_EFFECT)),
+        default: |class| {
+            if let Some(Value::Object(parameters)) = class.pointer_mut("/spec/parameters") {
+                parameters.entry("scope").or_insert_with(|| "Cluster".into());
+            }
+        },
+        prepare_create: |class| class["metadata"]["generation"] = 1.into(),
+        ..typed::plain::<IngressClass>()
+    },
+    lists: &[],
+    columns: &[
+        Column::text("Name", "Name of the class"),
+        Column::text("Controller", "Controller that implements the class"),
+        Column::text("Parameters", "Object with the controller's configuration"),
+        Column::text("Age", "Time since creation"),
+    ],
+    row: class_row,
+    selectable: &[],
+};
+
+/// Adds a warning that consists of the object's kind and name, followed by `predicate`.
+pub(super) fn with_warning(mut decoded: DecodedObject, predicate: &str) -> DecodedObject {
+    let object = &decoded.object;
+    let name = text(object, "/metadata/name", text(object, "/metadata/generateName", ""));
+    decoded.remarks.push(format!("{} {name:?} {predicate}", text(object, "/kind", "")));
+    decoded
+}
+
+/// Returns whether an IngressClass is marked as the default.
+pub(crate) fn is_default_class(class: &Value) -> bool {
+    class["metadata"]["annotations"]["ingressclass.kubernetes.io/is-default-class"] == "true"
+}
+
+fn read_ingress(json: &Value) -> Result<DecodedObject, String> {
+    let mut decoded = with_warning(typed::read::<Ingress>(json)?, NO_EFFECT);
+    let ingress = &mut decoded.object;
+    if ingress["status"]["loadBalancer"].is_null() {
+        ingress["status"]["loadBalancer"] = json!({});
+    }
+
+    if ingress["metadata"]["annotations"][CLASS_ANNOTATION].is_string() && ingress["spec"]["ingressClassName"].is_null()
+    {
+        let warning =
+            format!("annotation {CLASS_ANNOTATION:?} is deprecated, please use 'spec.ingressClassName' instead");
+        decoded.remarks.push(warning);
+    }
+    Ok(decoded)
+}
+
+/// Validates a new Ingress. An update may leave the annotation and the field different.
+fn validate_ingress(ingress: &Value, node: &NodeInfo) -> Vec<FieldError> {
+    let mut errors = typed::validate::<Ingress>(ingress, node);
+
+    let annotated = ingress["metadata"]["annotations"][CLASS_ANNOTATION].as_str();
+    if annotated.zip(ingress["spec"]["ingressClassName"].as_str()).is_some_and(|(a, b)| a != b) {
+        errors.push(FieldError {
+            field: format!("annotations.{CLASS_ANNOTATION}"),
+            kind: ErrorKind::Invalid,
+            detail: "must match `ingressClassName` when both are specified".into(),
+        });
+    }
+    errors
+}
+
+fn ingress_row(ingress: &Value, now: Timestamp) -> Vec<Value> {
+    let rules = items(&ingress["spec"]["rules"]);
+    let mut hosts: Vec<&str> = rules.iter().map(|rule| text(rule, "/host", "")).filter(|it| !it.is_empty()).collect();
+    let more = match hosts.len().saturating_sub(MAX_SHOWN_HOSTS) {
+        0 => String::new(),
+        count => format!(" + {count} more..."),
+    };
+    hosts.truncate(MAX_SHOWN_HOSTS);
+
+    let points = items(&ingress["status"]["loadBalancer"]["ingress"]).iter();
+    let addresses: BTreeSet<&str> = points.map(|point| text(point, "/ip", text(point, "/hostname", ""))).collect();
+
+    vec![
+        text(ingress, "/metadata/name", "").into(),
+        text(ingress, "/spec/ingressClassName", "<none>").into(),
+        if hosts.is_empty() { "*".into() } else { (hosts.join(",") + &more).into() },
+        Vec::from_iter(addresses).join(",").into(),
+        if items(&ingress["spec"]["tls"]).is_empty() { "80" } else { "80, 443" }.into(),
+        age(ingress, CREATED, now).into(),
+    ]
+}
+
+fn class_row(class: &Value, now: Timestamp) -> Vec<Value> {
+    let parameters = &class["spec"]["parameters"];
+    let [kind, group, name] = ["/kind", "/apiGroup", "/name"].map(|field| text(parameters, field, ""));
+    let parameters = match (kind, group) {
+        ("", _) => "<none>".to_owned(),
+        (_, "") => format!("{kind}/{name}"),
+        _ => format!("{kind}.{group}/{name}"),
+    };
+
+    let mark = if is_default_class(class) { " (default)" } else { "" };
+    vec![
+        format!("{}{mark}", text(class, "/metadata/name", "")).into(),
+        text(class, "/spec/controller", "").into(),
+        parameters.into(),
+        age(class, CREATED, now).into(),
+    ]
+}
