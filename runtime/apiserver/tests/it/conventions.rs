@@ -56,7 +56,7 @@ async fn discovery_lists_each_version_once() {
     let mut listed: Vec<&Value> = Vec::new();
     for group in groups.as_array().expect("groups") {
         let versions = group["versions"].as_array().expect("versions");
-        let is_stable = |version: &Value| version["version"] == "v1";
+        let is_stable = |version: &Value| version["version"] == "v1" || version["version"] == "v2";
         assert_eq!(is_stable(&group["preferredVersion"]), versions.iter().any(is_stable), "{group}");
         listed.extend(versions.iter().map(|version| &version["groupVersion"]));
     }
