@@ -73,6 +73,14 @@ impl Subresource {
     /// The `status` subresource.
     pub(crate) const STATUS: Self =
         Self { name: "status", door: Endpoint::Status, kind: None, verbs: &["get", "patch", "update"] };
+
+    /// The `proxy` subresource.
+    pub(crate) const PROXY: Self = Self {
+        name: "proxy",
+        door: Endpoint::Attach,
+        kind: None,
+        verbs: &["create", "delete", "get", "patch", "update"],
+    };
 }
 
 /// The endpoint through which a request accesses an object. It determines which fields the request may change.
@@ -84,7 +92,7 @@ pub enum Endpoint {
     Status,
     /// `ephemeralcontainers`.
     EphemeralContainers,
-    /// `resize`.
+    /// `resize` of pods and `finalize` of namespaces, which change a part of the spec.
     Resize,
     /// `eviction`.
     Eviction,
@@ -92,7 +100,7 @@ pub enum Endpoint {
     Log,
     /// `exec`.
     Exec,
-    /// `attach` and `portforward`, which connect to a process that is already running.
+    /// `attach`, `portforward` and `proxy`, which connect to a process that is already running.
     Attach,
     /// `timeline`, a Husk extension.
     Timeline,

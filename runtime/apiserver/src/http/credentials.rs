@@ -20,6 +20,9 @@ use tokio_rustls::rustls::{self, ServerConfig};
 use crate::access::authority::{Authority, SERVICE_NAMES};
 use crate::access::token_file::TokenFile;
 
+/// The ALPN name of HTTP/2.
+pub(super) const HTTP2: &[u8] = b"h2";
+
 /// The contents of a credentials directory.
 pub struct Credentials {
     pub(crate) tls: TlsAcceptor,
@@ -97,10 +100,11 @@ impl Credentials {
     ) -> Result<Self, rustls::Error> {
         let provider = Arc::new(ring::default_provider());
         let certificate = Arc::new(CertifiedKey::from_der(chain, key, &provider)?);
-        let config = ServerConfig::builder_with_provider(provider)
+        let mut config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_cert_resolver(Arc::new(Certificates { own: certificate.clone(), for_other_names }));
+        config.alpn_protocols = [HTTP2, b"http/1.1", b"http/1.0"].map(<[u8]>::to_vec).into();
         Ok(Self { tls: Arc::new(config).into(), is_for_pods: false, certificate, tokens: None })
     }
 

@@ -8,13 +8,13 @@ use serde_json::json;
 use crate::http::api::Api;
 use crate::http::auth::reviews;
 use crate::http::body::Body;
-use crate::http::negotiate::form;
+use crate::http::negotiate::{form, form_without_table};
 use crate::http::query::Query;
 use crate::http::request::ObjectRequest;
 use crate::http::respond::{self, Response};
 use crate::http::route::{Location, Route, route};
 use crate::http::{
-    discovery, exec, health, logs, metrics, openapi, port_forward, read, scale, stream, timeline, write,
+    discovery, exec, health, logs, metrics, openapi, port_forward, proxy, read, scale, stream, timeline, write,
 };
 use crate::resource::Endpoint;
 use crate::status::ApiError;
@@ -87,6 +87,9 @@ impl Api {
     }
 
     async fn objects_request(&self, location: Location, request: &mut Request<Incoming>) -> Result<Response, ApiError> {
+        if proxy::is_target(&location) {
+            return proxy::respond(self, &location, request).await;
+        }
         let verb = verb(request, &location)?;
         let query = Query::parse(request.uri().query().unwrap_or_default());
         let endpoint = location.subresource.map_or(Endpoint::Main, |subresource| subresource.door);
@@ -100,7 +103,8 @@ impl Api {
             Endpoint::Exec | Endpoint::Attach => return exec::respond(self, &location, &query, request).await,
             _ => {}
         }
-        let form = form(header(request, &ACCEPT))?;
+        let negotiate = if reviews::is_target(&location) { form_without_table } else { form };
+        let form = negotiate(header(request, &ACCEPT))?;
         let req = ObjectRequest { location, query, form };
         let content_type = header(request, &CONTENT_TYPE).map(str::to_owned);
         let body =

@@ -18,6 +18,7 @@ mod negotiate;
 mod openapi;
 mod port_forward;
 mod protobuf;
+mod proxy;
 mod query;
 mod read;
 mod request;

@@ -17,8 +17,17 @@ pub(crate) enum Form {
 
 /// Returns the first supported format in an `Accept` header.
 pub(crate) fn form(accept: Option<&str>) -> Result<Form, ApiError> {
+    first_form(accept, |_| true)
+}
+
+/// Like [`form`], for a kind that has no table, such as a review.
+pub(crate) fn form_without_table(accept: Option<&str>) -> Result<Form, ApiError> {
+    first_form(accept, |form| *form != Form::Table)
+}
+
+fn first_form(accept: Option<&str>, is_offered: fn(&Form) -> bool) -> Result<Form, ApiError> {
     let Some(accept) = accept.filter(|accept| !accept.trim().is_empty()) else { return Ok(Form::Json) };
-    accept.split(',').find_map(parse_media_range).ok_or_else(ApiError::not_acceptable)
+    accept.split(',').filter_map(parse_media_range).find(is_offered).ok_or_else(ApiError::not_acceptable)
 }
 
 fn parse_media_range(clause: &str) -> Option<Form> {

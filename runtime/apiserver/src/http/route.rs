@@ -143,6 +143,7 @@ fn within_resource(resource: &'static Resource, namespace: Option<String>, parts
         [] => (None, None),
         [name] => (Some(*name), None),
         [name, subresource] => (Some(*name), Some(resource.subresource(subresource)?)),
+        [name, "proxy", ..] => (Some(*name), Some(resource.subresource("proxy")?)),
         _ => return None,
     };
     Some(Location { resource, namespace, name: name.map(str::to_owned), subresource })

@@ -1,6 +1,11 @@
 //! Listeners and connections: a Unix socket for the current user, loopback TCP for tools that require TCP, and TLS with
 //! bearer tokens for the network.
 
+mod http2;
+mod limits;
+mod outgoing;
+mod refusals;
+
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -12,7 +17,7 @@ use std::time::Duration;
 
 use husk_util::internal::{idle, inherit, monitor};
 use hyper::body::Incoming;
-use hyper::header::{HOST, ORIGIN};
+use hyper::header::{CONTENT_SECURITY_POLICY, HOST, HeaderValue, ORIGIN};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
@@ -20,30 +25,22 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use rustix::net::sockopt;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener};
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
+use self::limits::{Client, Limits, Sizes};
+pub(super) use self::outgoing::Completion;
+use self::outgoing::Outgoing;
 use crate::access::authority::Authority;
 use crate::http::api::Api;
 use crate::http::auth::session::Session;
 use crate::http::bind::bind;
 use crate::http::body::Body;
-use crate::http::credentials::Credentials;
+use crate::http::credentials::{Credentials, HTTP2};
 use crate::http::kubelet::{self, KubeletAccess};
+use crate::http::proxy::FromPod;
 use crate::http::respond::{self, Payload};
 use crate::status::ApiError;
 
-/// Maximum number of local connections. Further ones wait.
-const MAX_LOCAL_CONNECTIONS: usize = 1024;
-/// Maximum number of TLS connections. They have a separate limit, so that unauthenticated peers can neither exhaust a
-/// small node's memory nor lock out local clients.
-const MAX_REMOTE_CONNECTIONS: usize = 64;
-/// Maximum number of TLS connections per IP address, so that one peer cannot lock out the others.
-const MAX_CONNECTIONS_PER_ADDRESS: usize = 16;
-/// Maximum number of connections from all pods. Further ones wait.
-const MAX_POD_CONNECTIONS: usize = 256;
-/// Maximum number of connections from one pod, or from all pods with `hostNetwork` together.
-const MAX_CONNECTIONS_PER_POD: usize = 64;
 /// Timeout for the TLS handshake. It allows for a poor network and a slow CPU.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Idle timeout of a connection.
@@ -141,15 +138,15 @@ impl Listener {
 /// [`controllers::run`](crate::controllers::run).
 pub async fn serve_connections(api: Api, listeners: Vec<Listener>) {
     let mut tasks = JoinSet::new();
-    let permits = Arc::new(Semaphore::new(MAX_LOCAL_CONNECTIONS));
+    let local = Limits::new(Sizes::LOCAL);
     api.set_credentials(listeners.iter().filter_map(Listener::credentials).cloned().collect());
     for listener in listeners {
-        let permits = match &listener {
-            Listener::Unix(_) | Listener::Tcp(_) => permits.clone(),
-            Listener::Tls(_, credentials) if credentials.is_for_pods => Arc::new(Semaphore::new(MAX_POD_CONNECTIONS)),
-            Listener::Tls(..) => Arc::new(Semaphore::new(MAX_REMOTE_CONNECTIONS)),
+        let limits = match &listener {
+            Listener::Unix(_) | Listener::Tcp(_) => local.clone(),
+            Listener::Tls(_, credentials) if credentials.is_for_pods => Limits::new(Sizes::PODS),
+            Listener::Tls(..) => Limits::new(Sizes::REMOTE),
         };
-        tasks.spawn(inherit(monitor("api-listener", accept(api.clone(), listener, permits))));
+        tasks.spawn(inherit(monitor("api-listener", accept(api.clone(), listener, limits))));
     }
     api.ended().await;
     while tasks.join_next().await.is_some() {}
@@ -172,17 +169,12 @@ pub async fn serve_kubelet(
     connection(api, Box::new(stream), Peer::Cluster(access)).await;
 }
 
-async fn accept(api: Api, listener: Listener, permits: Arc<Semaphore>) {
+async fn accept(api: Api, listener: Listener, limits: Arc<Limits>) {
     let mut connections = JoinSet::new();
-    // Each connection holds a clone of its address's `Arc`, so the reference count tracks the connections per address.
-    let mut addresses = HashMap::<IpAddr, Arc<()>>::new();
+    let mut clients = HashMap::<IpAddr, Arc<Client>>::new();
     let mut is_failing = false;
     loop {
-        let accepting = async {
-            // The semaphore is never closed.
-            let permit = permits.clone().acquire_owned().await;
-            (permit, accept_one(&listener).await)
-        };
+        let accepting = async { (limits.connection().await, accept_one(&listener).await) };
         let (permit, accepted) = tokio::select! {
             accepted = idle(accepting) => accepted,
             () = api.ended() => break,
@@ -191,20 +183,21 @@ async fn accept(api: Api, listener: Listener, permits: Arc<Semaphore>) {
         let api = api.clone();
         let was_failing = std::mem::replace(&mut is_failing, accepted.is_err());
         match accepted {
-            Ok((stream, peer)) => {
-                addresses.retain(|_, address_slot| Arc::strong_count(address_slot) > 1);
-                let address_slot = match &peer {
-                    Peer::Remote(address, _) => addresses.entry(*address).or_default().clone(),
-                    Peer::ThisUser | Peer::ThisMachine | Peer::Cluster(_) => Arc::default(),
+            Ok((stream, address)) => {
+                // Each connection holds a clone of its client.
+                clients.retain(|_, client| Arc::strong_count(client) > 1);
+                let (peer, client_permit) = match (listener.credentials(), address) {
+                    (Some(credentials), Some(address)) => {
+                        let client = clients.entry(address).or_insert_with(|| Client::new(address, &limits));
+                        let Some(permit) = client.connection() else { continue };
+                        (Peer::Remote(client.clone(), credentials.clone()), Some(permit))
+                    }
+                    (None, Some(_)) => (Peer::ThisMachine, None),
+                    (_, None) => (Peer::ThisUser, None),
                 };
-                let is_pod = matches!(&peer, Peer::Remote(_, credentials) if credentials.is_for_pods);
-                let limit = if is_pod { MAX_CONNECTIONS_PER_POD } else { MAX_CONNECTIONS_PER_ADDRESS };
-                if Arc::strong_count(&address_slot) - 1 > limit {
-                    continue;
-                }
                 connections.spawn(async move {
                     connection(api, stream, peer).await;
-                    drop((permit, address_slot));
+                    drop((permit, client_permit));
                 });
             }
             Err(error) => {
@@ -223,7 +216,7 @@ async fn accept(api: Api, listener: Listener, permits: Arc<Semaphore>) {
 }
 
 /// A type-erased connection, so that the HTTP code is instantiated only once.
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
@@ -235,30 +228,34 @@ enum Peer {
     /// Loopback TCP, which has no authentication.
     ThisMachine,
     /// TLS, which requires a bearer token.
-    Remote(IpAddr, Arc<Credentials>),
+    Remote(Arc<Client>, Arc<Credentials>),
     /// A client of the kubelet's paths, on a connection that the caller has secured.
     Cluster(Arc<dyn KubeletAccess>),
 }
 
-async fn accept_one(listener: &Listener) -> io::Result<(Box<dyn Stream>, Peer)> {
-    let (listener, credentials) = match listener {
-        Listener::Unix(listener) => return Ok((Box::new(listener.accept().await?.0), Peer::ThisUser)),
-        Listener::Tcp(listener) => (listener, None),
-        Listener::Tls(listener, credentials) => (listener, Some(credentials.clone())),
+/// Returns a new connection, and the client's address unless the listener is a Unix socket.
+async fn accept_one(listener: &Listener) -> io::Result<(Box<dyn Stream>, Option<IpAddr>)> {
+    let listener = match listener {
+        Listener::Unix(listener) => return Ok((Box::new(listener.accept().await?.0), None)),
+        Listener::Tcp(listener) | Listener::Tls(listener, _) => listener,
     };
     let (stream, from) = listener.accept().await?;
     // Enable keepalive, because a client that follows a quiet log may disappear without closing the connection.
     sockopt::set_socket_keepalive(&stream, true).and_then(|()| sockopt::set_tcp_keepidle(&stream, IDLE_TIMEOUT))?;
     stream.set_nodelay(true)?;
-    Ok((Box::new(stream), credentials.map_or(Peer::ThisMachine, |credentials| Peer::Remote(from.ip(), credentials))))
+    Ok((Box::new(stream), Some(from.ip())))
 }
 
 async fn connection(api: Api, mut stream: Box<dyn Stream>, peer: Peer) {
     let session = Session::default();
-    if let Peer::Remote(_, credentials) = &peer {
+    if let Peer::Remote(client, credentials) = &peer {
         let Ok(Ok(secured)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, credentials.tls.accept(stream)).await else {
             return;
         };
+        if secured.get_ref().1.alpn_protocol() == Some(HTTP2) {
+            // Boxed, so that other connections do not reserve its memory.
+            return Box::pin(http2::serve(api, Box::new(secured), credentials.clone(), client.clone())).await;
+        }
         stream = Box::new(session.guard(secured));
     }
     let service = service_fn(|mut request: Request<Incoming>| {
@@ -270,9 +267,14 @@ async fn connection(api: Api, mut stream: Box<dyn Stream>, peer: Peer) {
                 Peer::Remote(_, credentials) => api.handle_guarded(Some(credentials), &mut request).await,
                 Peer::Cluster(access) => kubelet::handle(&api, &**access, &mut request).await,
             };
+            if matches!(peer, Peer::ThisMachine) && response.extensions().get::<FromPod>().is_some() {
+                // A page of this origin could use the API as an administrator.
+                let policy = HeaderValue::from_static("sandbox allow-forms allow-scripts");
+                response.headers_mut().append(CONTENT_SECURITY_POLICY, policy);
+            }
             session.follow(&mut response);
             Body::drain(request.body_mut()).await;
-            Ok::<_, std::convert::Infallible>(response)
+            Ok::<_, std::convert::Infallible>(Outgoing::wrap(response, None))
         }
     });
     let served = http1::Builder::new()
@@ -320,7 +322,9 @@ mod tests {
     async fn shuts_down_at_connection_limit() {
         let api = Api::new(Objects::new(Arc::new(Memory::default())), Arc::new(Empty), NodeInfo::default());
         let listener = Listener::tcp("127.0.0.1:0".parse().expect("an address")).await.expect("a port");
-        let accepting = tokio::spawn(accept(api.clone(), listener, Arc::new(Semaphore::new(0))));
+        let limits = Limits::new(Sizes::LOCAL);
+        limits.connections.forget_permits(usize::MAX);
+        let accepting = tokio::spawn(accept(api.clone(), listener, limits));
         tokio::task::yield_now().await;
         api.end();
         tokio::time::timeout(Duration::from_secs(60), accepting)

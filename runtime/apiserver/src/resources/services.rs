@@ -26,7 +26,7 @@ pub static SERVICES: Resource = Resource {
     namespaced: true,
     categories: &["all"],
     verbs: ALL_VERBS,
-    subresources: &[Subresource::STATUS],
+    subresources: &[Subresource::PROXY, Subresource::STATUS],
     strategy: Strategy {
         read: network::read::<Service>,
         prepare_create: |service| {

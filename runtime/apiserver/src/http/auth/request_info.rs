@@ -52,6 +52,7 @@ impl RequestInfo {
             ("get", _) if is_watch_path => "watch",
             ("get", None) if query.flag("watch") => "watch",
             ("get", None) => "list",
+            ("head", Some(_)) => "get",
             ("post", _) => "create",
             ("put", _) => "update",
             ("delete", None) => "deletecollection",

@@ -15,7 +15,7 @@ use crate::http::respond::{Payload, Response};
 /// Minimum interval between two checks of a stream's token.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The token on which a connection's current response depends, and the time of its last check.
+/// The token on which an HTTP/2 stream or a connection's current response depends, and the time of its last check.
 #[derive(Clone, Default)]
 pub(crate) struct Session(Arc<Mutex<Option<(TokenUse, Instant)>>>);
 
@@ -34,7 +34,8 @@ impl Session {
         Guarded { stream, session: self.clone() }
     }
 
-    fn check(&self) -> io::Result<()> {
+    /// Fails if the token has expired or was revoked.
+    pub(crate) fn check(&self) -> io::Result<()> {
         let mut current = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((token, checked_at)) = &mut *current
             && checked_at.elapsed() >= CHECK_INTERVAL

@@ -40,6 +40,7 @@ pub static PODS: Resource = Resource {
         endpoint("exec", Endpoint::Exec, &["create", "get"]),
         endpoint("log", Endpoint::Log, &["get"]),
         endpoint("portforward", Endpoint::Attach, &["create", "get"]),
+        Subresource::PROXY,
         endpoint("resize", Endpoint::Resize, &["get", "patch", "update"]),
         endpoint("status", Endpoint::Status, &["get", "patch", "update"]),
         Subresource { name: "timeline", door: Endpoint::Timeline, kind: Some(TIMELINE), verbs: &["get"] },

@@ -1,6 +1,8 @@
 //! Access control: RBAC, impersonation, service account tokens and Pod Security.
 
+mod http2;
 mod pod_security;
+mod proxy;
 mod rbac;
 mod tokens;
 

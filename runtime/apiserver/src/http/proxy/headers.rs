@@ -1,0 +1,87 @@
+//! The headers that the proxy passes on.
+
+use hyper::StatusCode;
+use hyper::body::Incoming;
+use hyper::header::{
+    AUTHORIZATION, CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, HeaderMap, HeaderName, HeaderValue, LOCATION,
+    SEC_WEBSOCKET_PROTOCOL, UPGRADE,
+};
+
+pub(super) const FORWARDED_URI: HeaderName = HeaderName::from_static("x-forwarded-uri");
+
+/// The headers that concern only one connection, besides those that `Connection` names.
+const HOP_BY_HOP: [&str; 9] = [
+    "connection",
+    "keep-alive",
+    "proxy-authenticate",
+    "proxy-authorization",
+    "proxy-connection",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+];
+/// The prefix of the WebSocket subprotocol in which browsers send a bearer token.
+const TOKEN_PROTOCOL: &str = "base64url.bearer.authorization.k8s.io.";
+
+/// Returns the comma-separated values of all headers with a name.
+fn values(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
+    let lines = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
+    lines.flat_map(|line| line.split(',')).map(str::trim)
+}
+
+pub(super) fn is_upgrade(headers: &HeaderMap) -> bool {
+    headers.contains_key(UPGRADE) && values(headers, CONNECTION).any(|value| value.eq_ignore_ascii_case("upgrade"))
+}
+
+/// Sets a header, or removes it if the value is empty or invalid.
+pub(super) fn set(headers: &mut HeaderMap, name: HeaderName, value: &str) {
+    match HeaderValue::from_str(value) {
+        Ok(value) if !value.is_empty() => headers.insert(name, value),
+        _ => headers.remove(name),
+    };
+}
+
+fn end_to_end(headers: &HeaderMap, keeps_upgrade: bool) -> HeaderMap {
+    let mut kept = headers.clone();
+    for name in HOP_BY_HOP.into_iter().chain(values(headers, CONNECTION)) {
+        kept.remove(name);
+    }
+
+    if let Some(protocol) = headers.get(UPGRADE).filter(|_| keeps_upgrade) {
+        kept.insert(UPGRADE, protocol.clone());
+        kept.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+    }
+    kept
+}
+
+/// Returns the headers of a client's request without its credentials, with which the pod could act as the client.
+pub(super) fn for_pod(headers: &HeaderMap) -> HeaderMap {
+    let mut kept = end_to_end(headers, is_upgrade(headers));
+    let impersonation = headers.keys().filter(|name| name.as_str().starts_with("impersonate-"));
+    for name in impersonation.chain([&AUTHORIZATION, &CONTENT_LENGTH, &EXPECT]) {
+        kept.remove(name);
+    }
+
+    let protocols = values(headers, SEC_WEBSOCKET_PROTOCOL).filter(|protocol| !protocol.starts_with(TOKEN_PROTOCOL));
+    set(&mut kept, SEC_WEBSOCKET_PROTOCOL, &protocols.collect::<Vec<_>>().join(", "));
+
+    // HTTP/2 sends each cookie in a header of its own, which HTTP/1.1 does not allow.
+    let cookies = headers.get_all(COOKIE).into_iter().filter_map(|cookie| cookie.to_str().ok());
+    set(&mut kept, COOKIE, &cookies.collect::<Vec<_>>().join("; "));
+    kept
+}
+
+/// Returns the headers of a pod's response. A redirect to the pod at `authority` is moved below `prefix`.
+pub(super) fn for_client(response: &hyper::Response<Incoming>, authority: &str, prefix: &str) -> HeaderMap {
+    let mut kept = end_to_end(response.headers(), response.status() == StatusCode::SWITCHING_PROTOCOLS);
+
+    if let Some(location) = response.headers().get(LOCATION).and_then(|value| value.to_str().ok()) {
+        let own = location.split_once("://").and_then(|(_, rest)| rest.strip_prefix(authority));
+        let path = own.unwrap_or(location);
+        if path.starts_with('/') && !path.starts_with("//") && !path.starts_with(prefix) {
+            set(&mut kept, LOCATION, &format!("{prefix}{path}"));
+        }
+    }
+    kept
+}
