@@ -73,6 +73,14 @@ impl ObjectRules for k8s::Namespace {
 
     fn rules(&self, Report(errors): &mut Report<'_>) {
         name_is_label(&self.metadata, errors);
+
+        let finalizers = self.spec.iter().flat_map(|spec| spec.finalizers.iter().flatten());
+        for (index, name) in finalizers.enumerate() {
+            let path = Path::new("spec.finalizers").index(index);
+            errors.invalid_all(&path, names::qualified(name));
+            let is_known = name.contains('/') || matches!(&**name, "kubernetes" | "orphan" | "foregroundDeletion");
+            errors.invalid_if(!is_known, &path, "name is neither a standard finalizer name nor is it fully qualified");
+        }
     }
 }
 

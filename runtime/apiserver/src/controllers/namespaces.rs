@@ -1,20 +1,29 @@
 //! The namespace controller, which deletes the contents of terminating namespaces.
 
+mod conditions;
+
+use std::collections::HashMap;
 use std::time::Duration;
 
+use husk_api::manifest::template_path;
+use husk_api::replica::is_replica;
 use husk_util::internal::{idle, inherit, supervise};
 use serde_json::Value;
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 
+use self::conditions::Remaining;
 use crate::metadata::is_removable;
 use crate::registry::{DeleteOptions, ObjectRef, Registry};
 use crate::resource::Resource;
-use crate::resources::{NAMESPACES, RESOURCES};
+use crate::resources::versions::is_alias;
+use crate::resources::{CONTENT_FINALIZER, NAMESPACES, PODS, RESOURCES, items, put};
 use crate::status::{ApiError, api_error};
 use crate::storage::{Shared, StorageError};
 
 /// Delay before retrying after a failure.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// Time without progress after which the conditions are written. Most deletions need none, which saves writes to flash.
+const REPORT_DELAY: Duration = Duration::from_secs(1);
 
 /// Empties and removes terminating namespaces until the future is dropped.
 pub(crate) async fn run_controller(registry: &Registry) -> Result<(), StorageError> {
@@ -22,26 +31,27 @@ pub(crate) async fn run_controller(registry: &Registry) -> Result<(), StorageErr
     let mut changes =
         registry.objects().watch(scope.clone(), registry.objects().storage(&scope.resource).revision())?;
     let mut tasks = JoinSet::new();
-    let spawn_if_terminating = |tasks: &mut JoinSet<()>, namespace: &Shared| {
-        if is_terminating(namespace) {
-            let registry = registry.clone();
-            let namespace = namespace.clone();
-            tasks.spawn(inherit(supervise("namespace-deletion", move || {
-                terminate(registry.clone(), namespace.clone())
-            })));
-        }
+    let mut running = HashMap::new();
+    let spawn = |tasks: &mut JoinSet<()>, namespace: &Shared| {
+        let name = namespace["metadata"]["name"].as_str().unwrap_or_default().to_owned();
+        let registry = registry.clone();
+        let namespace = namespace.clone();
+        let task = supervise("namespace-deletion", move || terminate(registry.clone(), namespace.clone()));
+        (name, tasks.spawn(inherit(task)))
     };
-    for namespace in registry.objects().list(&scope).await?.items {
-        spawn_if_terminating(&mut tasks, &namespace);
-    }
+    let listed = registry.objects().list(&scope).await?.items;
+    running.extend(listed.into_iter().filter(is_terminating).map(|namespace| spawn(&mut tasks, &namespace)));
     loop {
         tokio::select! {
             change = idle(changes.next()) => {
                 let change = change?;
-                // Start only one task per namespace, when its deletion begins.
-                let was_terminating = change.before.as_ref().is_some_and(is_terminating);
-                if let Some(namespace) = change.after.as_ref().filter(|_| !was_terminating) {
-                    spawn_if_terminating(&mut tasks, namespace);
+                match &change.after {
+                    Some(namespace) if is_terminating(namespace) && !running.contains_key(&change.key.name) => {
+                        running.extend([spawn(&mut tasks, namespace)]);
+                    }
+                    Some(_) => {}
+                    // A client may have removed it through `finalize`, and may create another of the same name.
+                    None => running.remove(&change.key.name).iter().for_each(AbortHandle::abort),
                 }
             }
             Some(_) = tasks.join_next() => {}
@@ -65,20 +75,32 @@ async fn terminate(registry: Registry, namespace: Shared) {
         };
         let Err(error) = result else { return };
         tracing::warn!(namespace = %name, %error, "failed to delete namespace contents; retrying");
+        report(&registry, name, Some(error.message)).await;
         idle(tokio::time::sleep(RETRY_DELAY)).await;
     }
+}
+
+/// Returns the resources whose objects are deleted with their namespace.
+fn contents() -> impl Iterator<Item = &'static Resource> {
+    RESOURCES.iter().copied().filter(|it| it.namespaced && it.verbs.contains(&"delete") && !is_alias(it))
 }
 
 /// Deletes the contents of a namespace and waits until they are gone. Returns whether it was already empty. If not,
 /// another pass is needed, because objects may have been created during the wait.
 async fn delete_contents(registry: &Registry, namespace: &str) -> Result<bool, ApiError> {
     let mut was_empty = true;
-    let is_deletable = |resource: &&&Resource| resource.namespaced && resource.verbs.contains(&"delete");
-    // Start all deletions before waiting for any, because a finalizer may depend on the deletion of another kind.
-    for resource in RESOURCES.iter().filter(is_deletable) {
+    // Pods go first, so that none outlives its NetworkPolicies. Their workloads go with them, because a pod's
+    // finalizer may wait for its Job.
+    for resource in contents().filter(|it| it.kind == PODS.kind || template_path(it.kind).is_some()) {
         was_empty &= delete_all(registry, resource, namespace).await?.is_none();
     }
-    for resource in RESOURCES.iter().filter(is_deletable) {
+    was_empty &= clear(registry, &PODS, namespace).await?;
+
+    // Start all deletions before waiting for any, because a finalizer may depend on the deletion of another kind.
+    for resource in contents() {
+        was_empty &= delete_all(registry, resource, namespace).await?.is_none();
+    }
+    for resource in contents() {
         was_empty &= clear(registry, resource, namespace).await?;
     }
     Ok(was_empty)
@@ -91,12 +113,35 @@ async fn clear(registry: &Registry, resource: &'static Resource, namespace: &str
     let mut was_empty = true;
     while let Some(revision) = delete_all(registry, resource, namespace).await? {
         was_empty = false;
-        match idle(registry.objects().watch(scope.clone(), revision).map_err(failed)?.next()).await {
+        let mut changes = registry.objects().watch(scope.clone(), revision).map_err(failed)?;
+        let change = match idle(tokio::time::timeout(REPORT_DELAY, changes.next())).await {
+            Ok(change) => change,
+            Err(_) => {
+                report(registry, namespace, None).await;
+                idle(changes.next()).await
+            }
+        };
+        match change {
             Ok(_) | Err(StorageError::Expired { .. }) => {}
             Err(error) => return Err(failed(error)),
         }
     }
     Ok(was_empty)
+}
+
+/// Writes the conditions of a namespace whose deletion is delayed. The deletion does not depend on them.
+async fn report(registry: &Registry, namespace: &str, failure: Option<String>) {
+    let write = async {
+        let mut remaining = Remaining::new(failure);
+        for resource in contents().filter(|resource| resource.kind != "Event") {
+            let objects = registry.objects().list(&resource.scope(Some(namespace))).await?.items;
+            objects.iter().filter(|object| !is_replica(object)).for_each(|object| remaining.add(resource, object));
+        }
+        registry.objects().update(&NAMESPACES.key("", namespace), |namespace| remaining.apply(namespace)).await
+    };
+    if let Err(error) = write.await {
+        tracing::debug!(namespace, %error, "cannot write the conditions of a namespace");
+    }
 }
 
 /// Starts the deletion of all objects of one resource in a namespace. Returns the revision at which they were listed,
@@ -109,7 +154,7 @@ async fn delete_all(
     let page = registry.objects().list(&resource.scope(Some(namespace))).await;
     let mut page = page.map_err(|error| api_error(error, resource, ""))?;
     // The objects of a joined cluster do not depend on the node's namespace of the same name.
-    page.items.retain(|object| !husk_api::replica::is_replica(object));
+    page.items.retain(|object| !is_replica(object));
     // This policy removes the garbage collector's finalizers. The dependents are deleted with the namespace anyway.
     let options = DeleteOptions { propagation_policy: Some("Background".into()), ..DeleteOptions::default() };
     for object in &page.items {
@@ -123,16 +168,17 @@ async fn delete_all(
     Ok((!page.items.is_empty()).then_some(page.revision))
 }
 
-/// Clears the spec finalizers of an empty namespace and removes it. If it has other finalizers, it is removed with the
+/// Removes the finalizer `kubernetes` from an empty namespace, and then the namespace. If it has other finalizers, it is removed with the
 /// last of them.
 async fn finalize(registry: &Registry, name: &str, uid: &str) -> Result<(), ApiError> {
     let key = NAMESPACES.key("", name);
     let failed = |error| api_error(error, &NAMESPACES, name);
     let clear_finalizers = |namespace: &mut Value| {
-        let needs_update = namespace["metadata"]["uid"] == uid && !namespace["spec"]["finalizers"].is_null();
-        if let Some(spec) = namespace["spec"].as_object_mut().filter(|_| needs_update) {
-            spec.remove("finalizers");
-        }
+        let mut finalizers = items(&namespace["spec"]["finalizers"]).to_vec();
+        let needs_update = namespace["metadata"]["uid"] == uid && finalizers.iter().any(|it| it == CONTENT_FINALIZER);
+        finalizers.retain(|finalizer| finalizer != CONTENT_FINALIZER);
+        put(&mut namespace["spec"], "finalizers", if finalizers.is_empty() { Value::Null } else { finalizers.into() });
+        Remaining::default().apply(namespace);
         needs_update
     };
     match registry.objects().update(&key, clear_finalizers).await.map_err(failed)? {

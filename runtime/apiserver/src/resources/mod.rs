@@ -86,6 +86,7 @@ pub(crate) use events::{EVENTS, EventsView};
 pub(crate) use leases::LEASES;
 pub(crate) use limits::{LIMIT_RANGES, RESOURCE_QUOTAS};
 pub use metrics::{NODE_METRICS, POD_METRICS};
+pub(crate) use namespaces::CONTENT_FINALIZER;
 pub use namespaces::NAMESPACES;
 pub(crate) use network::items;
 pub use network_policies::NETWORK_POLICIES;

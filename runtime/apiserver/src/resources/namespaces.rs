@@ -3,11 +3,16 @@
 use k8s_openapi::api::core::v1::Namespace;
 use serde_json::{Value, json};
 
+use super::network::items;
 use super::typed::{self, CREATED, age, text};
-use crate::resource::{Column, ListMerge, Removal, Resource, Strategy, Subresource};
+use crate::resource::{Column, Endpoint, ListMerge, Removal, Resource, Strategy, Subresource};
 
 /// Label with the namespace's name. It is set on every namespace, so that selectors can match by name.
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
+/// The entry of `spec.finalizers` that the controller removes when the namespace is empty.
+pub(crate) const CONTENT_FINALIZER: &str = "kubernetes";
+/// The endpoint of the subresource `finalize`, which alone may change `spec.finalizers`.
+const FINALIZE: Endpoint = Endpoint::Resize;
 
 /// Namespaces.
 pub static NAMESPACES: Resource = Resource {
@@ -20,7 +25,10 @@ pub static NAMESPACES: Resource = Resource {
     namespaced: false,
     categories: &[],
     verbs: &["create", "delete", "get", "list", "patch", "update", "watch"],
-    subresources: &[Subresource::STATUS],
+    subresources: &[
+        Subresource { name: "finalize", door: FINALIZE, kind: None, verbs: &["update"] },
+        Subresource::STATUS,
+    ],
     strategy: Strategy {
         read: typed::read::<Namespace>,
         default: |namespace| {
@@ -29,11 +37,19 @@ pub static NAMESPACES: Resource = Resource {
             }
         },
         prepare_create: |namespace| {
-            namespace["spec"] = json!({"finalizers": ["kubernetes"]});
+            let mut finalizers = items(&namespace["spec"]["finalizers"]).to_vec();
+            if !finalizers.iter().any(|finalizer| finalizer == CONTENT_FINALIZER) {
+                finalizers.push(CONTENT_FINALIZER.into());
+            }
+            namespace["spec"] = json!({"finalizers": finalizers});
             namespace["status"] = json!({"phase": "Active"});
         },
         prepare_update: |old, new, endpoint| {
-            new["spec"] = old["spec"].clone();
+            new["spec"] = match items(&new["spec"]["finalizers"]) {
+                _ if endpoint != FINALIZE => old["spec"].clone(),
+                [] => json!({}),
+                finalizers => json!({"finalizers": finalizers}),
+            };
             typed::keep_status(old, new, endpoint)
         },
         drop_disabled: typed::noop_drop_disabled,

@@ -14,6 +14,7 @@ mod kubectl;
 mod kubectl_pods;
 mod kubectl_services;
 mod limits;
+mod namespaces;
 mod objects;
 mod placement;
 mod port_forward;
