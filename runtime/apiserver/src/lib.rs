@@ -73,8 +73,8 @@ pub use storage::{Expected, Key, Page, Scan, Scope, Shared, Storage, StorageErro
 #[doc(hidden)]
 pub mod internal {
     pub use crate::http::backup::{Backups, Claims, Existing, set_backups};
+    pub use crate::objects::extended_resources::extended_resources;
     pub use crate::objects::node_object::ACKNOWLEDGE_LOSS;
-    pub use crate::quota::usage::is_extended;
     pub use crate::resources::versions::{is_alias, to_stored_version};
     pub use crate::storage::packed::evicting_memory;
 }

@@ -3,6 +3,7 @@
 mod event_correlator;
 mod event_expiry;
 pub(crate) mod event_record;
+pub(crate) mod extended_resources;
 mod lease;
 pub(crate) mod node_object;
 

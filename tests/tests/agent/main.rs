@@ -51,6 +51,7 @@ mod owners;
 mod placement;
 mod probes;
 mod pulls;
+mod quotas;
 mod read_only;
 mod references;
 mod registry;

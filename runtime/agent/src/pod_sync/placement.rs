@@ -1,6 +1,7 @@
 //! The writes that follow from a pod's placement: its binding, the conditions of its groups, and the event about an
 //! unknown runtime handler.
 
+use husk_api::replica::is_replica;
 use husk_api::scheduling::handler_warning;
 use husk_apiserver::{COMPOSITE_POD_GROUPS, Involved, POD_GROUPS, RUNTIME_CLASSES, StorageError};
 use husk_core::event::EventKind;
@@ -9,7 +10,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::PodSync;
-use crate::status::pod_object::{conditions, key_of};
+use crate::status::pod_object::{conditions, is_mirror_pod, key_of};
 
 /// Maximum depth of a hierarchy of groups, as upstream. It also ends the walk along a cycle.
 const MAX_GROUP_DEPTH: usize = 4;
@@ -25,19 +26,12 @@ impl PodSync {
         self.objects.record_occurrence(Involved::Pod(pod), node, EventKind::Warning, reason, &message).await
     }
 
-    /// Binds an admitted pod that was created while the node was cordoned, and updates the conditions of its groups.
+    /// Updates the conditions of a pod's groups.
     pub(super) async fn record_placement(&self, pod: &Value) -> Result<(), StorageError> {
         let Some(condition) = conditions(pod).iter().find(|condition| condition["type"] == POD_SCHEDULED) else {
             return Ok(());
         };
         let is_scheduled = condition["status"] == "True";
-        if is_scheduled && pod["spec"]["nodeName"].as_str().is_none_or(str::is_empty) {
-            let bind = |object: &mut Value| {
-                object["spec"]["nodeName"] = self.node.node_name().into();
-                object["metadata"]["uid"] == pod["metadata"]["uid"]
-            };
-            self.objects.update(&key_of(pod), bind).await?;
-        }
         if is_scheduled || condition["reason"] == UNSCHEDULABLE {
             self.update_groups(pod, is_scheduled).await?;
         }
@@ -56,6 +50,29 @@ impl PodSync {
         }
         Ok(())
     }
+}
+
+/// Makes `spec.nodeName` agree with the condition `PodScheduled`, and returns whether it changed.
+///
+/// The registry binds a pod when it is created, which saves a write to flash for each pod that fits. That binding is
+/// removed while the pod is unschedulable. A `nodeName` that a client has set stays.
+pub(super) fn update_binding(pod: &mut Value, node_name: &str) -> bool {
+    let Some(condition) = conditions(pod).iter().find(|condition| condition["type"] == POD_SCHEDULED) else {
+        return false;
+    };
+    let bound_to = pod["spec"]["nodeName"].as_str().unwrap_or_default();
+    if condition["status"] == "True" && bound_to.is_empty() {
+        pod["spec"]["nodeName"] = node_name.into();
+        return true;
+    }
+
+    let is_waiting = condition["reason"] == UNSCHEDULABLE && pod["status"]["startTime"].is_null();
+    let mut managers = pod["metadata"]["managedFields"].as_array().into_iter().flatten();
+    let is_chosen = managers.any(|manager| manager["fieldsV1"]["f:spec"].get("f:nodeName").is_some());
+    if !is_waiting || bound_to != node_name || is_chosen || is_mirror_pod(pod) || is_replica(pod) {
+        return false;
+    }
+    pod["spec"].as_object_mut().is_some_and(|spec| spec.remove("nodeName").is_some())
 }
 
 /// Sets a group's `InitiallyScheduled` condition and returns whether it changed. It never changes from true to false,

@@ -10,6 +10,7 @@ use husk_node::internal::{PodStopSignals, stop_signals};
 use serde_json::{Value, json};
 
 use super::mirrors::Attempt;
+use super::placement::update_binding;
 use super::{KnownPod, PodSync};
 use crate::node_events;
 use crate::pod_sync::status_queue::PendingUpdate;
@@ -145,18 +146,23 @@ impl PodSync {
         state: &State,
     ) -> Result<Option<Shared>, StorageError> {
         let (wall, addresses) = (self.wall.now(), self.addresses());
-        let written = self.objects.update(&known.key, |object| {
-            uid_of(object) == *uid
-                && pod_object::apply_state(
-                    object,
-                    state,
-                    known.is_static,
-                    &wall,
-                    addresses.internal(),
-                    self.stop_signals(uid),
-                )
-        });
-        Ok(written.await?.filter(|object| uid_of(object) == *uid))
+        let apply = |object: &mut Value| {
+            pod_object::apply_state(object, state, known.is_static, &wall, addresses.internal(), self.stop_signals(uid))
+        };
+
+        let mut changes_binding = false;
+        let with_binding = |object: &mut Value| {
+            let is_same_pod = uid_of(object) == *uid;
+            let has_changed = is_same_pod && apply(object);
+            changes_binding = is_same_pod && update_binding(object, self.node.node_name());
+            has_changed || changes_binding
+        };
+        let mut written = self.objects.update(&known.key, with_binding).await;
+        if written.is_err() && changes_binding {
+            // The status alone needs no disk. The binding is tried again with the next one.
+            written = self.objects.update(&known.key, |object| uid_of(object) == *uid && apply(object)).await;
+        }
+        Ok(written?.filter(|object| uid_of(object) == *uid))
     }
 
     /// Returns the stop signals for a pod's status, unless their feature gate is off.

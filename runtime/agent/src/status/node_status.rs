@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use husk_apiserver::internal::extended_resources;
 use husk_apiserver::{NODES, NodeCondition, NodeReport, Objects, Shared, StorageError};
 use husk_core::Input;
 use husk_core::admission::NodeState;
@@ -103,7 +104,13 @@ impl NodeStatusUpdater {
                     let desired = |node: &Option<Shared>| node.as_ref().map(|node| {
                         (node["spec"].clone(), node["metadata"]["labels"].clone(), node["status"]["allocatable"].clone())
                     });
-                    if change.key.name == self.node.node_name() && desired(&change.before) != desired(&change.after) {
+                    let extended = |node: &Option<Shared>| node.as_deref().map(extended_resources);
+                    if change.key.name != self.node.node_name() {
+                        continue;
+                    }
+                    if change.after.is_some() && extended(&change.before) != extended(&change.after) {
+                        self.report().await;
+                    } else if desired(&change.before) != desired(&change.after) {
                         self.send_node_state(change.after.as_ref());
                     }
                 }
@@ -168,8 +175,10 @@ impl NodeStatusUpdater {
         let node = object.and_then(|object| husk_api::from_json::<Node>(object).ok()).unwrap_or_default();
         let spec = node.spec.unwrap_or_default();
         let labels = node.metadata.labels.unwrap_or_default();
+        let mut allocatable = self.allocatable();
+        allocatable.extend(object.into_iter().flat_map(|object| extended_resources(object)));
         let state = NodeState {
-            allocatable: Some(self.allocatable()),
+            allocatable: Some(allocatable),
             labels: labels.into_iter().collect(),
             taints: spec.taints.iter().flatten().map(husk_api::taint).collect(),
             cordoned: spec.unschedulable.unwrap_or(false),

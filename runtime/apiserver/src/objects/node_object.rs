@@ -92,6 +92,12 @@ impl Objects {
                 node["metadata"]["labels"][label] = value.as_str().into();
             }
             node["status"] = status(report, internal_ips, extra, &before["status"]);
+            // As in the kubelet, all of an extended resource is allocatable.
+            for (name, amount) in super::extended_resources::extended_resources(&before) {
+                for list in ["capacity", "allocatable"].into_iter().filter(|_| !report.capacity.contains_key(&name)) {
+                    node["status"][list][&name] = amount.to_string().into();
+                }
+            }
             // Skip the write if only the heartbeat changed. The lease serves as the heartbeat.
             !equal_ignoring_heartbeat(&before, node)
         });

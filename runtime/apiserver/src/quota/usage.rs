@@ -50,7 +50,7 @@ fn is_huge_page(name: &str) -> bool {
 }
 
 /// Returns whether a resource of a node or a container is an extended resource, such as `example.com/dongle`.
-pub fn is_extended(name: &str) -> bool {
+pub(crate) fn is_extended(name: &str) -> bool {
     name.contains('/') && !name.contains("kubernetes.io/") && !name.starts_with("requests.")
 }
 
