@@ -156,7 +156,7 @@ impl Kubeconfig {
         let [certificate, key, tokens] =
             [Credentials::CERTIFICATE, Credentials::KEY, Credentials::TOKENS].map(|file| credentials.join(file));
         if !certificate.exists() && !key.exists() {
-            let new = rcgen::generate_simple_self_signed([SERVER_NAME.to_owned()])?;
+            let new = rcgen::generate_simple_self_signed(certificate_names(server))?;
             append(&key, &pem("PRIVATE KEY", &new.signing_key.serialize_der()))?;
             append(&certificate, &pem("CERTIFICATE", new.cert.der()))?;
         }
@@ -178,6 +178,14 @@ impl Kubeconfig {
         }))?);
         Ok(())
     }
+}
+
+/// Returns the names of a new certificate. The host of `server` is for clients that drop `tls-server-name`, as
+/// `kubectl --server` does.
+fn certificate_names(server: &str) -> Vec<String> {
+    let url = server.parse::<hyper::Uri>().unwrap_or_default();
+    let host = url.host().map(|host| host.trim_matches(['[', ']', '.']).to_ascii_lowercase());
+    [SERVER_NAME.to_owned()].into_iter().chain(host.filter(|host| !host.is_empty() && host != SERVER_NAME)).collect()
 }
 
 fn print_tokens(tokens: &[ListedToken]) {

@@ -1,6 +1,6 @@
 //! Validation of the addresses, CIDRs and ports of Services, endpoints and network policies.
 
-use core::net::IpAddr;
+use core::net::{IpAddr, Ipv4Addr};
 
 use ipnet::IpNet;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -10,8 +10,19 @@ use super::names;
 
 const PROTOCOLS: &[&str] = &["SCTP", "TCP", "UDP"];
 
-/// Checks that `text` is an IP address to which a Service may forward connections.
+/// The second octets of the loopback addresses that nodes give to pods.
+const POD_NETS: core::ops::Range<u8> = 40..240;
+
+/// Checks that `text` is an IP address to which a Service may forward connections. Unlike upstream, that includes the
+/// part of the loopback range in which pods have their addresses.
 pub(super) fn endpoint_ip(text: &str, path: &Path, errors: &mut Errors) {
+    if !text.parse::<Ipv4Addr>().is_ok_and(|ip| ip.is_loopback() && POD_NETS.contains(&ip.octets()[1])) {
+        routable_ip(text, path, errors);
+    }
+}
+
+/// Checks that `text` is an IP address that can belong to another machine.
+pub(super) fn routable_ip(text: &str, path: &Path, errors: &mut Errors) {
     errors.invalid_all(path, names::ip(text));
     let Ok(address) = text.parse::<IpAddr>() else { return };
     let (is_link_local, is_link_local_multicast) = match address {

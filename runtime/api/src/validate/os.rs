@@ -125,7 +125,6 @@ pub(super) fn host_processes(spec: &k8s::PodSpec, path: &Path, errors: &mut Erro
     errors.invalid_if(on_host != containers, path, rule);
     let rule = "hostNetwork must be true if pod contains any hostProcess containers";
     errors.invalid_if(spec.host_network != Some(true), &path.child("hostNetwork"), rule);
-    errors.forbidden(path, "hostProcess containers are disallowed by cluster policy");
 }
 
 /// Validates the `windowsOptions` of a pod or a container.

@@ -44,7 +44,7 @@ impl ObjectRules for Service {
             external_name(spec, &path, errors);
         }
         for (index, ip) in spec.external_ips.iter().flatten().enumerate() {
-            addresses::endpoint_ip(ip, &path.child("externalIPs").index(index), errors);
+            addresses::routable_ip(ip, &path.child("externalIPs").index(index), errors);
         }
         ports(spec, &path.child("ports"), errors);
         session_affinity(spec, &path, errors);

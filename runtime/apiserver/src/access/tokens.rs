@@ -9,6 +9,7 @@ use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use ring::hmac;
 use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 
 use crate::access::authority::Authority;
 use crate::access::user::{User, service_account_user};
@@ -84,6 +85,10 @@ impl Authority {
             claims["exp"] = now.saturating_add_unsigned(lifetime.as_secs()).into();
             claims["jti"] = uuid::Uuid::new_v4().to_string().into();
             claims[DEADLINE] = json!({"boot": self.boot, "exp": Self::uptime().saturating_add(lifetime).as_secs()});
+        } else {
+            let digest = Sha256::digest(claims.to_string());
+            let id = uuid::Builder::from_random_bytes(std::array::from_fn(|index| digest[index])).into_uuid();
+            claims["jti"] = id.to_string().into();
         }
         let signed = format!("{HEADER}.{}", BASE64_URL_SAFE_NO_PAD.encode(claims.to_string()));
         format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(hmac::sign(&self.token_key, signed.as_bytes())))

@@ -65,3 +65,29 @@ async fn discovery_lists_each_version_once() {
     }
     server.shut_down().await;
 }
+
+#[tokio::test]
+async fn review_has_no_table() {
+    const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
+
+    let server = Server::start().await;
+    for (accept, code) in [(TABLE.to_owned(), 406), (format!("{TABLE},application/json"), 201)] {
+        let path = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
+        assert_eq!(server.client().send("POST", path, &[("accept", &accept)], "{}").await.code, code);
+    }
+    server.shut_down().await;
+}
+
+#[tokio::test]
+async fn host_process_pod_is_accepted_with_a_warning() {
+    let server = Server::start().await;
+    let mut pod = crate::server::pod("windows");
+    pod["spec"]["securityContext"] = serde_json::json!({"windowsOptions": {"hostProcess": true}});
+    let path = "/api/v1/namespaces/default/pods?dryRun=All";
+    assert!(server.client().post(path, &pod).await.error().2.contains("hostNetwork must be true"));
+
+    pod["spec"]["hostNetwork"] = true.into();
+    let reply = server.client().post(path, &pod).await;
+    assert!(reply.code == 201 && reply.warnings().concat().contains("not a Windows node"), "{reply:?}");
+    server.shut_down().await;
+}

@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 const ADDRESSES: u32 = 65_534;
 /// The lowest second octet. Lower ones are left for manual configuration.
 const FIRST_NET: u8 = 40;
-/// Number of second octets over which users are spread, by user ID.
+/// Number of second octets over which users are spread, by user ID. The validation of endpoints has the same range.
 const NETS: u8 = 200;
 
 /// An allocator of pod addresses.

@@ -1,6 +1,6 @@
 //! Writes the differences between the stored objects of a namespace and their [`plan`].
 //!
-//! The writes bypass validation, which rejects the loopback addresses that pods have.
+//! The writes bypass admission and validation, so no quota holds them back.
 
 use std::collections::{BTreeMap, BTreeSet};
 

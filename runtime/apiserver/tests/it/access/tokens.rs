@@ -148,3 +148,21 @@ async fn pod_spec_is_stored_as_written() {
     assert!(created.code == 201 && created.warnings()[0].contains("runs without a token"), "{created:?}");
     secured.shut_down().await;
 }
+
+#[tokio::test]
+async fn token_without_expiry_has_a_credential_id() {
+    let server = crate::server::Server::start().await;
+    let authority = std::sync::Arc::new(husk_apiserver::Authority::generate().expect("an authority"));
+    let _ = server.api.clone().with_authority(authority.clone());
+    let account = json!({"metadata": {"name": "robot"}});
+    let account = server.client().post("/api/v1/namespaces/default/serviceaccounts", &account).await.ok();
+    let uid = account["metadata"]["uid"].as_str().expect("a uid");
+    let issue = || authority.issue(husk_apiserver::TokenClaims::new("default", "robot", uid), None);
+    assert_eq!(issue(), issue());
+
+    let review = json!({"spec": {"token": issue()}});
+    let review = server.client().post("/apis/authentication.k8s.io/v1/tokenreviews", &review).await.ok();
+    let id = &review["status"]["user"]["extra"]["authentication.kubernetes.io/credential-id"][0];
+    assert!(id.as_str().is_some_and(|id| id.starts_with("JTI=")), "{review}");
+    server.shut_down().await;
+}
