@@ -217,3 +217,18 @@ fn damaged_credentials_keep_tokens_and_revocations() {
     assert_eq!(world.get("/husk/tokens").expect("a response").ok(), listed);
     world.event("edge-7", "StateRepaired", "tls.key");
 }
+
+#[test]
+fn new_certificate_names_the_server() {
+    for (server, host) in [("https://Pump.example:6443/", "pump.example"), ("https://[2001:db8::1]", "2001:db8::1")] {
+        let world = World::without_agent(&[]);
+        assert!(kubeconfig(&world, &["--server", server]).status.success());
+
+        let der = CertificateDer::from_pem_file(world.path("credentials/tls.crt")).expect("PEM");
+        let certificate = tokio_rustls::rustls::server::ParsedCertificate::try_from(&der).expect("a certificate");
+        for name in [host, "husk"] {
+            let name = name.try_into().expect("a name");
+            tokio_rustls::rustls::client::verify_server_name(&certificate, &name).expect("a covered name");
+        }
+    }
+}

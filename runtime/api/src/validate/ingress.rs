@@ -200,7 +200,7 @@ fn controller_name(name: &str, path: &Path, errors: &mut Errors) {
     };
     errors.invalid_all(path, names::subdomain(domain));
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"/-._~%!$&'()*+,;=:".contains(&byte);
-    errors.invalid_if(!rest.bytes().any(is_allowed), path, HTTP_PATH);
+    errors.invalid_if(!rest.bytes().all(is_allowed), path, HTTP_PATH);
 }
 
 fn parameters(value: &IngressClassParametersReference, path: &Path, errors: &mut Errors) {

@@ -82,6 +82,7 @@ async fn invalid_objects_are_rejected() {
         (INGRESSES, object(json!({"rules": [rule("192.0.2.1", "/")]})), "must be a DNS name"),
         (INGRESSES, object(json!({"rules": [rule("a", "/b/..")]})), "cannot end with '/..'"),
         (CLASSES, object(json!({"controller": "nginx"})), "must be a domain-prefixed path"),
+        (CLASSES, object(json!({"controller": "a/b c"})), "Invalid path"),
         (V2, autoscaler(json!({"minReplicas": 4})), "must be greater than or equal to `minReplicas`"),
         (V2, autoscaler(json!({"metrics": [{"type": "Pods"}]})), "spec.metrics[0].pods: Required value"),
         (V1, autoscaler(json!({"targetCPUUtilizationPercentage": 0})), "must be greater than 0"),

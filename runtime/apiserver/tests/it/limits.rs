@@ -48,6 +48,9 @@ async fn wait_for_use(client: &Client, quota: &str, used: Value) {
 async fn range_gives_defaults_to_containers() {
     let server = Server::start().await;
     let client = server.client();
+    let limited = gated_pod("limited", json!({"limits": {"cpu": 1, "memory": "8Mi"}}));
+    assert_eq!(client.post(PODS, &limited).await.ok()["status"]["qosClass"], "Guaranteed");
+
     let item = json!({"type": "Container", "max": {"memory": "1024Mi"}, "min": {"cpu": 0.1}});
     let range = create(&client, "limitranges", "r", json!({"limits": [item]})).await.ok();
     assert_eq!(range["spec"]["limits"][0]["default"], json!({"memory": "1Gi"}));

@@ -15,8 +15,8 @@ pub(super) const COLUMNS: &[Column] = &[
     Column::text("Reference", "Kind and name of the scaled workload"),
     Column::text("Targets", "Current and target value of each metric"),
     Column::text("MinPods", "Minimum number of replicas"),
-    Column::number("MaxPods", "Maximum number of replicas"),
-    Column::number("Replicas", "Current number of replicas"),
+    Column::text("MaxPods", "Maximum number of replicas"),
+    Column::text("Replicas", "Current number of replicas"),
     Column::text("Age", "Time since creation"),
 ];
 

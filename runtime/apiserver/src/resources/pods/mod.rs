@@ -122,7 +122,11 @@ fn read(json: &Value) -> Result<DecodedObject, String> {
 }
 
 fn prepare_create(pod: &mut Value) {
-    let class = from_json::<Pod>(pod).map(|pod| qos::qos_class(&husk_api::core_spec(&pod)));
+    let class = from_json::<Pod>(pod).map(|mut pod| {
+        // Requests default to limits, which can make a pod Guaranteed.
+        default_pod(&mut pod);
+        qos::qos_class(&husk_api::core_spec(&pod))
+    });
     pod["metadata"]["generation"] = 1.into();
     pod["status"] = json!({"phase": "Pending"});
     if let Ok(class) = class {
