@@ -52,6 +52,20 @@ fn node_is_registered_and_repaired() {
     plane.patch(&format!("{NODE}/status"), &json!({"status": {"conditions": conditions}}));
     assert_eq!(condition(&observe(&plane, NODE, is_ready), "KernelDeadlock"), "False");
 
+    // An extended resource of the cluster's Node is allocatable, and the kubelet admits a pod that requests it.
+    let set_slots = |slots: Value| {
+        plane.patch(&format!("{NODE}/status"), &json!({"status": {"capacity": {"example.com/slot": slots}}}));
+        observe(&plane, NODE, |node| node["status"]["allocatable"]["example.com/slot"] == slots);
+    };
+    set_slots("1".into());
+    let mut slotted = device.pod("slotted", IDLE);
+    slotted["spec"]["containers"][0]["resources"] = json!({"limits": {"example.com/slot": "1"}});
+    plane.create("/api/v1/namespaces/default/pods", &slotted);
+    observe(&plane, &pod_path("slotted"), is_ready);
+    plane.delete(&pod_path("slotted"));
+    observe(&plane, &pod_path("slotted"), is_gone);
+    set_slots(Value::Null);
+
     // A deleted mirror pod is replaced, and the static pod keeps running.
     let path = pod_path("fixed-device");
     let mirror = observe(&plane, &path, is_ready);

@@ -3,6 +3,7 @@
 //! The status is compared with the watched Node, not with the last one sent. It is therefore restored whenever the
 //! control plane has marked the node as unready, and the Node is created again whenever it is missing.
 
+mod extended;
 pub(crate) mod object;
 pub(crate) mod reservation;
 mod system_update;
@@ -142,7 +143,13 @@ impl NodeLoop {
         let config = &context.config;
         let delay = if config.metered { METERED_RELEASE_DELAY } else { Duration::ZERO };
         self.reservation.update(&context.local_requests.borrow(), delay, Instant::now());
-        let local = context.objects().get(&NODES.key("", &config.node_name)).await.map_err(store_error)?;
+        let key = NODES.key("", &config.node_name);
+        let copy = |local: &mut Value| self.remote.as_ref().is_some_and(|remote| extended::copy(remote, local));
+        let local = match context.objects().update(&key, copy).await {
+            // A full disk must not keep the node from reporting its status.
+            Err(_) => context.objects().get(&key).await.map_err(store_error)?,
+            Ok(local) => local,
+        };
         let Some(local) = local.filter(|local| local["status"].is_object()) else { return Ok(None) };
         let (endpoint, source) = (*context.endpoint.borrow(), context.client.local_address());
         let desired = object::status(config, &local["status"], &self.reservation.held, endpoint, source);

@@ -120,7 +120,9 @@ pub(super) fn patch(desired: &Value, current: &Value) -> Option<Value> {
         let amount =
             |list: &Value, resource: &str| Quantity::parse(text(&list[resource])).ok().map(|each| each.nanos());
         let (new, old) = (&desired[field], &current[field]);
-        let removed = fields(old).filter(|(resource, _)| is_peripheral(resource));
+        // As in the kubelet, an extended resource is allocatable only while it is in the capacity.
+        let is_withdrawn = |resource: &str| resource.contains('/') && current["capacity"][resource].is_null();
+        let removed = fields(old).filter(|(resource, _)| is_peripheral(resource) || is_withdrawn(resource));
         let changed = fields(new).chain(removed).filter(|(resource, _)| amount(new, resource) != amount(old, resource));
         let changed: Map<String, Value> =
             changed.map(|(resource, _)| (resource.clone(), new[resource].clone())).collect();
