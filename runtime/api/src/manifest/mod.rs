@@ -116,10 +116,11 @@ impl<'a> Reader<'a> {
                     continue;
                 }
             };
-            let (known_errors, known_warnings) = (manifest.errors.len(), manifest.warnings.len());
+            let known_errors = manifest.errors.len();
+            let known_warnings = manifest.warnings.len();
+            let is_skippable = kinds::INERT_KINDS.contains(&kind.kind) && written.json["metadata"]["name"].is_string();
             let mut entry = self.entry(written, kind, file, &mut manifest);
-            if kinds::INERT_KINDS.contains(&kind.kind) && manifest.errors.len() > known_errors && !entry.name.is_empty()
-            {
+            if is_skippable && manifest.errors.len() > known_errors {
                 manifest.skip(entry, file, known_errors);
                 manifest.warnings.truncate(known_warnings);
                 continue;
