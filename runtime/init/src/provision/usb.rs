@@ -1,0 +1,103 @@
+//! Imports bundles, a join file and a system update from the `husk` directory of a USB drive when it is plugged in or
+//! found at boot.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+
+use crate::journal::log;
+use crate::paths::DATA;
+use crate::provision::join;
+use crate::settings::UsbJoin;
+use crate::storage::disks;
+use crate::system::progress::Step;
+use crate::system::{child, modules};
+use crate::update;
+
+/// Temporary mount point of a drive.
+const MOUNT_POINT: &str = "/run/stick";
+const BUNDLE_DIR: &str = "husk";
+/// Interval at which drives are polled.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// A drive found within this time is considered to have been plugged in before boot.
+const BOOT_WINDOW: Duration = Duration::from_secs(30);
+/// File on the data partition that lists the bundles already seen on drives, and its maximum number of entries.
+const SEEN_FILE: &str = "sticks";
+const MAX_SEEN: usize = 100;
+/// Maximum time for importing the files of newly attached drives.
+const IMPORT_TIMEOUT: Duration = Duration::from_secs(4 * 3600);
+
+/// Starts a thread that watches for drives. Anyone can plug one in, so bundles must be signed by a key that `config`
+/// trusts.
+pub(crate) fn watch(config: PathBuf, usb_join: UsbJoin, restart_agent: impl Fn() + Send + 'static) {
+    thread::spawn(move || {
+        let join = |file: &Path| join::from_usb(file, &config, usb_join, &restart_agent);
+        // Let the pods start first.
+        thread::sleep(POLL_INTERVAL);
+        modules::load(modules::USB_ORDER);
+        let (mut known, started) = (Vec::new(), Instant::now());
+        loop {
+            let _step = Step::with_timeout("USB", IMPORT_TIMEOUT);
+            // Another drive may have received the same name since the last poll, but its device file has a new inode.
+            let with_inode = |disk: PathBuf| Some((fs::metadata(&disk).ok()?.ino(), disk));
+            let present: Vec<_> =
+                disks::all().into_iter().filter(|disk| disks::is_on_usb(disk)).filter_map(with_inode).collect();
+            present
+                .iter()
+                .filter(|disk| !known.contains(*disk))
+                .for_each(|(_, disk)| import_from(disk, &config, &join, started.elapsed() < BOOT_WINDOW));
+            known = present;
+            thread::sleep(POLL_INTERVAL);
+        }
+    });
+}
+
+fn is_join_file(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| name.eq_ignore_ascii_case(join::FILE))
+}
+
+fn import_from(disk: &Path, config: &Path, join: &dyn Fn(&Path), present_at_boot: bool) {
+    let _ = fs::create_dir_all(MOUNT_POINT);
+    let flags = MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC | MountFlags::SILENT;
+    // A partitioned disk has no file system of its own.
+    if !["vfat", "exfat", "ext4"].into_iter().any(|kind| mount(disk, MOUNT_POINT, kind, flags, None).is_ok()) {
+        return;
+    }
+    let entries = fs::read_dir(Path::new(MOUNT_POINT).join(BUNDLE_DIR)).into_iter().flatten().flatten();
+    let visible = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
+    let mut bundles: Vec<_> = visible.map(|entry| entry.path()).collect();
+    // The join file comes first, because the pods of a bundle on the same drive would make the board reject it.
+    bundles.sort_by_key(|path| (!is_join_file(path), update::is_update_file(path), path.clone()));
+    // Import each bundle in its own process, so that a bad one can neither crash PID 1 nor block the others.
+    for bundle in &bundles {
+        // Board builds omit the fields from derived `Debug` output, so the numbers are formatted one by one.
+        let (size, modified) = fs::metadata(bundle).map_or((0, 0), |meta| (meta.len(), meta.mtime()));
+        let (stamp, seen_path) = (format!("{bundle:?} {size} {modified}"), Path::new(DATA).join(SEEN_FILE));
+        let stored = fs::read_to_string(&seen_path).unwrap_or_default();
+        // Earlier versions recorded only the name. That entry is taken to be for the present file.
+        let seen = stored.replace(&format!("{bundle:?} Some"), &stamp);
+        if seen != stored {
+            let _ = fs::write(&seen_path, &seen);
+        }
+        // A drive left plugged in would otherwise undo every later update at the next reboot.
+        if present_at_boot && seen.lines().any(|line| line == stamp) {
+            log(format_args!("{}: seen before; plug the drive in again to re-import it", bundle.display()));
+            continue;
+        }
+        match is_join_file(bundle) {
+            true => join(bundle),
+            false if update::is_update_file(bundle) => update::install_from_drive(bundle),
+            false => child::run(child::husk_with_config(&["bundle", "import", "--signed-only"], config).arg(bundle)),
+        }
+        let lines: Vec<_> = [stamp.as_str()].into_iter().chain(seen.lines()).take(MAX_SEEN).collect();
+        let _ = fs::write(seen_path, lines.join("\n"));
+        rustix::fs::sync();
+    }
+    let _ = unmount(MOUNT_POINT, UnmountFlags::DETACH);
+    log(format_args!("{}: {} found in directory {BUNDLE_DIR}; safe to unplug", disk.display(), bundles.len()));
+    update::reboot_if_switching();
+}
