@@ -1,8 +1,6 @@
 //! The parts of API objects that are kept only in memory and recomputed after each start, so that their frequent
 //! changes do not wear the flash. The store holds them in place of a status.
 
-use husk_apiserver::NODES;
-use husk_apiserver::internal::extended_resources;
 use serde_json::{Map, Value};
 
 /// Resources whose status is volatile.
@@ -58,13 +56,13 @@ pub(super) fn is_derived(resource: &str, object: &Value) -> bool {
 /// Removes the volatile part from an object and returns it.
 pub(super) fn split_off(resource: &str, object: &mut Value) -> Option<Value> {
     if WITH_VOLATILE_STATUS.contains(&resource) {
-        // The agent cannot compute the resources that clients have added.
-        let durable = (resource == NODES.plural).then(|| extended_resources(object));
-        let status = object.as_object_mut()?.remove("status");
-        for (name, amount) in durable.into_iter().flatten() {
-            object["status"]["capacity"][name] = amount.to_string().into();
+        let status = object.as_object_mut()?.remove("status")?;
+        // The agent cannot compute the extended resources that clients have added to a Node.
+        let capacity = status["capacity"].as_object().filter(|_| resource == "nodes");
+        for (name, amount) in capacity.into_iter().flatten().filter(|(name, _)| name.contains('/')) {
+            object["status"]["capacity"][name] = amount.clone();
         }
-        return status;
+        return Some(status);
     }
     let mut part = Map::new();
     if let Some(durable) = Durable::for_resource(resource) {
