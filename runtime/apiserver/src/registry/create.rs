@@ -4,7 +4,7 @@ use husk_api::RawObject;
 use serde_json::Value;
 
 use crate::metadata::{remove_metadata, set_identity};
-use crate::registry::admission::Admission;
+use crate::registry::admission::{Admission, limits};
 use crate::registry::incoming::{self, FieldValidation, Origin, apply_path_identity};
 use crate::registry::managed::{FieldManager, Owners};
 use crate::registry::{ObjectRef, Registry, WriteOptions, Written, replicas, services};
@@ -92,6 +92,7 @@ pub(super) async fn create(
         let key = resource.key(target.namespace, &name);
         let storage = registry.objects().storage(&key.resource);
         let allocation = services::allocate(registry, resource, &mut object, None).await?;
+        let allocation = limits::enforce(registry, resource, &object, None, allocation).await?;
         canonical(&mut object);
         owners.clone().write_if_fitting(resource, &mut object, None)?;
         let written = if options.dry_run {

@@ -5,6 +5,7 @@ use husk_api::{ErrorKind, FieldError, RawObject};
 use serde_json::Value;
 
 use crate::metadata::{is_removable, remove_metadata, take_managed_fields};
+use crate::registry::admission::limits;
 use crate::registry::candidate::{Desired, Ownership, candidate};
 use crate::registry::incoming::Origin;
 use crate::registry::live::Live;
@@ -161,6 +162,7 @@ pub(super) async fn change(
 
         (resource.strategy.settle)(&mut object, registry.node_info());
         let allocation = services::allocate(registry, resource, &mut object, Some(&live.object)).await?;
+        let allocation = limits::enforce(registry, resource, &object, Some(&live.object), allocation).await?;
         live.finish(resource, &mut object);
         drop(live);
         owners.write_if_fitting(resource, &mut object, Some(&current))?;

@@ -1,8 +1,11 @@
 //! The state of a submitted object from which its owners are computed.
 
+use std::sync::Arc;
+
 use husk_api::{default_endpoint_slice, default_json};
 use serde_json::Value;
 
+use super::autoscalers::v1;
 use super::{config, network, workloads};
 use crate::resource::Resource;
 use crate::types::{Stage, Type, canonicalize};
@@ -16,6 +19,9 @@ pub(crate) fn as_decoded(resource: &Resource, object: &Value) -> Value {
         "EndpointSlice" => network::modify(&mut decoded, default_endpoint_slice),
         "DaemonSet" => workloads::default_template_generation(&mut decoded),
         "Job" => workloads::inherit_labels(&mut decoded),
+        "HorizontalPodAutoscaler" if resource.version == "v1" => {
+            decoded = Arc::unwrap_or_clone(v1::to_v1(v1::to_v2(decoded, &Value::Null).into()));
+        }
         "Secret" => {
             config::merge_string_data(&mut decoded);
             (resource.strategy.default)(&mut decoded);

@@ -28,6 +28,7 @@ const SINGLE_STACK: &str = "a headless Service without a selector has only IPv4 
 const STATUS_RULES: &str = "Husk checks less of a status, whose consistency it leaves to the controller that writes it";
 const CONDITION_TIME: &str =
     "Husk cannot decode a standard condition without its time, which upstream sometimes accepts";
+const AUTOSCALER_V1: &str = "`autoscaling/v1` hides the fields of `v2` in Husk, and has them in annotations upstream";
 
 /// Returns the reason for a disagreement, if it is known. The rest of its sequence is not run.
 pub(crate) fn reason(kind: &Kind, found: &Disagreement) -> Option<&'static str> {
@@ -39,6 +40,9 @@ pub(crate) fn reason(kind: &Kind, found: &Disagreement) -> Option<&'static str> 
         found.differences.iter().all(|difference| parts.iter().any(|part| difference.path.contains(part)))
     };
     let has_empty = body.contains("[]") || body.contains("{}");
+    let uses_v1 = found.steps.iter().any(|step| step.other_version.as_ref().unwrap_or(&kind.api_version) == "autoscaling/v1");
+    let mentions = |text: &str| found.steps.iter().any(|step| step.body.to_string().contains(text));
+    let has_more_than_cpu = ["behavior", "conditions", "memory"].into_iter().any(mentions);
 
     Some(match (kind.resource.kind, found.codes) {
         (_, [200, 200]) if step.subresource == "scale" && any_path(" again") => SCALE_ENTRY,
@@ -59,6 +63,7 @@ pub(crate) fn reason(kind: &Kind, found: &Disagreement) -> Option<&'static str> 
         ("Service", [200, 200] | [201, 201]) if only_paths(&["ipFamil"]) && body.contains("None") => SINGLE_STACK,
         (_, [200, 422]) if step.subresource == "status" && upstream_error.contains("invalid: status.") => STATUS_RULES,
         (_, [400 | 422, _]) if husk_error.contains("missing field `lastTransitionTime`") => CONDITION_TIME,
+        ("HorizontalPodAutoscaler", _) if uses_v1 && has_more_than_cpu => AUTOSCALER_V1,
         _ => return None,
     })
 }

@@ -38,6 +38,7 @@ pub static PODS: Resource = Resource {
         endpoint("exec", Endpoint::Exec, &["create", "get"]),
         endpoint("log", Endpoint::Log, &["get"]),
         endpoint("portforward", Endpoint::Attach, &["create", "get"]),
+        Subresource::PROXY,
         endpoint("resize", Endpoint::Resize, &["get", "patch", "update"]),
         endpoint("status", Endpoint::Status, &["get", "patch", "update"]),
         Subresource { name: "timeline", door: Endpoint::Timeline, kind: Some(TIMELINE), verbs: &["get"] },
@@ -97,7 +98,11 @@ fn read(json: &Value) -> Result<DecodedObject, String> {
 }
 
 fn prepare_create(pod: &mut Value) {
-    let class = from_json::<Pod>(pod).map(|pod| qos::qos_class(&husk_api::core_spec(&pod)));
+    let class = from_json::<Pod>(pod).map(|mut pod| {
+        // Requests default to limits, which can make a pod Guaranteed.
+        default_pod(&mut pod);
+        qos::qos_class(&husk_api::core_spec(&pod))
+    });
     pod["metadata"]["generation"] = 1.into();
     pod["status"] = json!({"phase": "Pending"});
     if let Ok(class) = class {
