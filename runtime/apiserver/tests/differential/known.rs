@@ -40,7 +40,8 @@ pub(crate) fn reason(kind: &Kind, found: &Disagreement) -> Option<&'static str> 
         found.differences.iter().all(|difference| parts.iter().any(|part| difference.path.contains(part)))
     };
     let has_empty = body.contains("[]") || body.contains("{}");
-    let uses_v1 = found.steps.iter().any(|step| step.other_version.as_ref().unwrap_or(&kind.api_version) == "autoscaling/v1");
+    let uses_v1 =
+        found.steps.iter().any(|step| step.other_version.as_ref().unwrap_or(&kind.api_version) == "autoscaling/v1");
     let mentions = |text: &str| found.steps.iter().any(|step| step.body.to_string().contains(text));
     let has_more_than_cpu = ["behavior", "conditions", "memory"].into_iter().any(mentions);
 

@@ -32,8 +32,8 @@ const BEFORE_FIRST_APPLY: &str = "before-first-apply";
 /// The managers of `husk apply` and of manifest files. They check their files themselves, and these may repeat the key
 /// of a list, such as the name of a variable.
 const HUSK_MANAGERS: [&str; 2] = ["husk", "husk-manifests"];
-/// The managers from which `husk apply` takes fields without a conflict. It has no client-side mode, which is how
-/// `kubectl apply` changes what `kubectl create` has made.
+/// The managers whose fields count as unowned for [`HUSK_MANAGERS`]. `husk apply` has no client-side mode, which is how
+/// `kubectl apply` changes the objects of `kubectl create`.
 const YIELDING_TO_HUSK: [&str; 2] = ["husk-create", BEFORE_FIRST_APPLY];
 /// The fields that no manager owns.
 const UNOWNED: [&str; 11] = [
@@ -158,8 +158,11 @@ impl<'a> FieldManager<'a> {
         if owners.0.is_empty() {
             Self { name: BEFORE_FIRST_APPLY, ..self }.record_update(&empty, live, owners);
         }
-
+        if HUSK_MANAGERS.contains(&self.name) {
+            owners.0.retain(|manager, _| !YIELDING_TO_HUSK.contains(&manager.name.as_str()));
+        }
         convert::drop_other_groups(owners, self.resource);
+
         let manager = self.identity(Operation::Apply);
         let before = owners.0.remove(&manager);
         let mut set = fields_of(root, applied);
@@ -222,8 +225,7 @@ impl<'a> FieldManager<'a> {
             let mut taken = entry.set.extract(&changed);
             entry.set.extract(&removed);
             taken.extract(&allowed);
-            let yields = HUSK_MANAGERS.contains(&self.name) && YIELDING_TO_HUSK.contains(&manager.name.as_str());
-            if !taken.is_empty() && !self.force && !yields {
+            if !taken.is_empty() && !self.force {
                 conflicts.push((manager, taken));
             }
         }
