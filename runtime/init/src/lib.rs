@@ -18,7 +18,7 @@ mod update;
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 
-use husk_agent::AgentConfiguration;
+use husk_agent::Configuration;
 
 use self::journal::{log, logging};
 use self::paths::{CONFIG, DATA};
@@ -92,7 +92,7 @@ pub fn run(board_file: &Path) -> Result<Infallible, NotProcessOne> {
 /// would start, and the board could not be repaired.
 fn config() -> PathBuf {
     let custom = Path::new(DATA).join("config.yaml");
-    match custom.exists().then(|| AgentConfiguration::read(&custom)) {
+    match custom.exists().then(|| Configuration::read(&custom)) {
         Some(Ok(_)) => return custom,
         Some(Err(error)) => log(format_args!("{error}; falling back to {CONFIG}")),
         None => {}

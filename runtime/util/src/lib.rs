@@ -3,10 +3,12 @@
 #[cfg(feature = "tls")]
 mod certificate_time;
 mod heap;
+mod http;
 mod limited;
 mod progress;
 #[cfg(target_os = "linux")]
 mod remove;
+mod replace;
 mod shortage;
 mod spare;
 mod task;
@@ -31,11 +33,13 @@ pub mod internal {
     }
 
     pub use crate::heap::trim_heap;
+    pub use crate::http::{Tunnel, open_tunnel, percent_encode};
     pub use crate::limited::{check_size, read_file_limited, read_limited};
     pub use crate::progress::blocking::run_blocking;
     pub use crate::progress::supervisor::{LoopStatus, STALL_TIMEOUT, Supervisor};
     pub use crate::progress::{RestartableLoop, idle, inherit, monitor, progress, supervise};
     #[cfg(target_os = "linux")]
     pub use crate::remove::{remove_tree, remove_tree_in};
+    pub use crate::replace::{Durability, FileMode, Replacement, StagedFile, parent_dir, sync_dir};
     pub use crate::shortage::{Shortage, check_descriptors};
 }

@@ -8,22 +8,20 @@ use serde::Deserialize;
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct Network {
-    /// The only wired interface to use, such as `eth0`. By default all are used.
-    #[serde(default)]
+    /// The only wired interface to use, such as `eth0`. Default: all.
     pub(crate) interface: Option<String>,
-    /// `dhcp`, `none`, or a static IPv4 address in CIDR notation, such as `192.168.1.7/24`.
+    /// `dhcp`, `none`, or a static IPv4 address in CIDR notation, such as `192.168.1.7/24`. Required.
     pub(crate) address: String,
-    #[serde(default)]
+    /// Default route of a static address. Default: none.
     pub(crate) gateway: Option<Ipv4Addr>,
-    /// A static IPv6 address in CIDR notation, in addition to those from router advertisements.
-    #[serde(default)]
+    /// A static IPv6 address in CIDR notation, in addition to those from router advertisements. Default: none.
     pub(crate) address6: Option<String>,
-    #[serde(default)]
+    /// Default route of `address6`. Default: that of router advertisements.
     pub(crate) gateway6: Option<Ipv6Addr>,
-    /// Name servers. If set, they replace those that the network provides.
+    /// Name servers. Default: those that the network provides.
     #[serde(default)]
     pub(crate) nameservers: Vec<IpAddr>,
-    /// Search domains. If set, they replace those that the network provides.
+    /// Search domains. Default: those that the network provides.
     #[serde(default)]
     pub(crate) searches: Vec<String>,
 }
@@ -32,14 +30,13 @@ pub(crate) struct Network {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct Wifi {
+    /// Name of the WPA2-Personal network. Required.
     pub(crate) ssid: String,
-    /// The passphrase, or the key as 64 hexadecimal digits.
+    /// The passphrase, or the key as 64 hexadecimal digits. Required.
     pub(crate) passphrase: String,
-    /// The ISO 3166 code of the country whose radio regulations apply.
-    #[serde(default)]
+    /// The ISO 3166 code of the country whose radio regulations apply. Default: none.
     pub(crate) country: Option<String>,
-    /// The interface to use. Defaults to the first Wi-Fi interface.
-    #[serde(default)]
+    /// The interface to use. Default: the first Wi-Fi interface.
     pub(crate) interface: Option<String>,
 }
 
@@ -47,9 +44,9 @@ pub(crate) struct Wifi {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub(crate) struct Time {
-    /// Names or addresses of NTP servers, each with an optional port. If set, they replace those of a DHCP lease.
+    /// Names or addresses of NTP servers, each with an optional port. Default: those of the DHCP lease.
     pub(crate) servers: Vec<String>,
-    /// Seconds after boot for which CronJobs wait while the time is unknown.
+    /// Seconds after boot for which CronJobs wait while the time is unknown. Default: `120`.
     pub(crate) wait_seconds: u64,
 }
 
@@ -63,9 +60,9 @@ impl Default for Time {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub(crate) struct Update {
-    /// Seconds after its start by which a system on trial must be healthy.
+    /// Seconds after its start by which a system on trial must be healthy. Default: `600`.
     pub(crate) trial_seconds: u32,
-    /// Seconds for which it must stay healthy before it is committed.
+    /// Seconds for which a system on trial must stay healthy before it is committed. Default: `30`.
     pub(crate) settle_seconds: u32,
 }
 
