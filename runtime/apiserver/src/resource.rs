@@ -42,7 +42,8 @@ pub struct Resource {
     pub subresources: &'static [Subresource],
     /// Decoding, defaulting and validation of objects.
     pub strategy: Strategy,
-    /// Merge rules for lists, by path. Other lists are replaced as a whole.
+    /// Merge rules for the lists of a kind that Kubernetes does not define, by path. `*` matches an item, and other lists
+    /// are replaced as a whole. Kubernetes' own kinds have the rules of their schemas.
     pub lists: &'static [(&'static str, ListMerge)],
     /// Columns of the table that `kubectl get` prints.
     pub columns: &'static [Column],
@@ -73,6 +74,14 @@ impl Subresource {
     /// The `status` subresource.
     pub(crate) const STATUS: Self =
         Self { name: "status", door: Endpoint::Status, kind: None, verbs: &["get", "patch", "update"] };
+
+    /// The `proxy` subresource.
+    pub(crate) const PROXY: Self = Self {
+        name: "proxy",
+        door: Endpoint::Attach,
+        kind: None,
+        verbs: &["create", "delete", "get", "patch", "update"],
+    };
 }
 
 /// The endpoint through which a request accesses an object. It determines which fields the request may change.
@@ -84,7 +93,7 @@ pub enum Endpoint {
     Status,
     /// `ephemeralcontainers`.
     EphemeralContainers,
-    /// `resize`.
+    /// `resize` of pods and `finalize` of namespaces, which change a part of the spec.
     Resize,
     /// `eviction`.
     Eviction,
@@ -92,7 +101,7 @@ pub enum Endpoint {
     Log,
     /// `exec`.
     Exec,
-    /// `attach` and `portforward`, which connect to a process that is already running.
+    /// `attach`, `portforward` and `proxy`, which connect to a process that is already running.
     Attach,
     /// `timeline`, a Husk extension.
     Timeline,

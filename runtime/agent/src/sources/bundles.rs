@@ -73,7 +73,7 @@ fn to_node_event(event: &InboxEvent) -> NodeEvent {
         }
         InboxEvent::Ignored(message) => {
             tracing::warn!("ignoring {message}");
-            (EventKind::Warning, "FileIgnored", message.clone())
+            NodeEvent::warning("FileIgnored", message.clone())
         }
         InboxEvent::InvalidKey(error) => {
             tracing::warn!("ignoring an invalid key: {error}");

@@ -4,7 +4,8 @@
 use serde_json::{Map, Value};
 
 /// Resources whose status is volatile.
-const WITH_VOLATILE_STATUS: [&str; 4] = ["nodes", "poddisruptionbudgets.policy", "pods", "tokens.cluster.husk.dev"];
+const WITH_VOLATILE_STATUS: [&str; 5] =
+    ["nodes", "poddisruptionbudgets.policy", "pods", "resourcequotas", "tokens.cluster.husk.dev"];
 /// Resources of which a part of the status is volatile.
 const WITH_SPLIT_STATUS: [(&str, Durable); 6] = [
     ("daemonsets.apps", Durable::Only(&["collisionCount"])),
@@ -55,7 +56,13 @@ pub(super) fn is_derived(resource: &str, object: &Value) -> bool {
 /// Removes the volatile part from an object and returns it.
 pub(super) fn split_off(resource: &str, object: &mut Value) -> Option<Value> {
     if WITH_VOLATILE_STATUS.contains(&resource) {
-        return object.as_object_mut()?.remove("status");
+        let status = object.as_object_mut()?.remove("status")?;
+        // The agent cannot compute the extended resources that clients have added to a Node.
+        let capacity = status["capacity"].as_object().filter(|_| resource == "nodes");
+        for (name, amount) in capacity.into_iter().flatten().filter(|(name, _)| name.contains('/')) {
+            object["status"]["capacity"][name] = amount.clone();
+        }
+        return Some(status);
     }
     let mut part = Map::new();
     if let Some(durable) = Durable::for_resource(resource) {

@@ -4,34 +4,47 @@ use serde_json::{Value, json};
 
 use crate::http::api::Api;
 use crate::http::body::Body;
-use crate::http::query::Query;
 use crate::http::read::{list_head, list_response, object_response};
 use crate::http::request::ObjectRequest;
 use crate::http::respond::{self, Response};
 use crate::http::selection::Selection;
-use crate::registry::{DeleteOptions, FieldValidation, ObjectRef, Patch, WriteOptions, Written};
+use crate::http::write_options::{patch_options, write_options};
+use crate::metadata::remove_metadata;
+use crate::registry::{DeleteOptions, ObjectRef, Patch, Written};
 use crate::resource::Removal;
-use crate::resources::SERVICES;
 use crate::status::{ApiError, api_error};
+use crate::storage::Shared;
+
+/// The kinds for which upstream responds with the deleted object instead of a `Status`. Typed clients expect it.
+const RETURNED_WHEN_DELETED: [&str; 7] = [
+    "PersistentVolume",
+    "PersistentVolumeClaim",
+    "PodTemplate",
+    "ResourceQuota",
+    "Service",
+    "ServiceAccount",
+    "StorageClass",
+];
 
 const PATCH_TYPES: &str = "application/json-patch+json, application/merge-patch+json, \
     application/strategic-merge-patch+json, application/apply-patch+yaml";
 
 /// Handles `POST` on a collection.
 pub(crate) async fn create(api: &Api, req: &ObjectRequest, body: Body) -> Result<Response, ApiError> {
-    let written = api.registry().create(req.target(), body.object()?, &write_options(&req.query)?).await?;
+    let written = api.registry().create(req.target(), body.object()?, &write_options(req, "CreateOptions")?).await?;
     response(req, &written)
 }
 
 /// Handles `PUT`.
 pub(crate) async fn replace(api: &Api, req: &ObjectRequest, body: Body) -> Result<Response, ApiError> {
-    let written = api.registry().update(req.target(), body.object()?, &write_options(&req.query)?).await?;
+    let written = api.registry().put(req.target(), body.object()?, &write_options(req, "UpdateOptions")?).await?;
     response(req, &written)
 }
 
 /// Handles `PATCH`.
 pub(crate) async fn patch(api: &Api, req: &ObjectRequest, body: Body) -> Result<Response, ApiError> {
-    let written = api.registry().patch(req.target(), &read_patch(&body)?, &write_options(&req.query)?).await?;
+    let patch = read_patch(&body)?;
+    let written = api.registry().patch(req.target(), &patch, &patch_options(req, &patch)?).await?;
     response(req, &written)
 }
 
@@ -39,9 +52,15 @@ pub(crate) async fn patch(api: &Api, req: &ObjectRequest, body: Body) -> Result<
 pub(crate) async fn delete(api: &Api, req: &ObjectRequest, body: Body) -> Result<Response, ApiError> {
     let options = delete_options(req, &body)?;
     let resource = req.location.resource;
-    let outcome = api.registry().delete(req.target(), &options).await?;
-    // Upstream responds with the deleted Service, and typed clients expect it.
-    if outcome.is_gone && resource.strategy.removal == Removal::AtOnce && resource.kind != SERVICES.kind {
+    let returns_object = RETURNED_WHEN_DELETED.contains(&resource.kind);
+    let before = if returns_object { api.objects().get(&req.key()).await.ok().flatten() } else { None };
+    let mut outcome = api.registry().delete(req.target(), &options).await?;
+
+    let is_removed = outcome.is_gone && resource.strategy.removal == Removal::AtOnce;
+    if is_removed && before.is_some_and(|before| before["metadata"]["deletionTimestamp"].is_null()) {
+        remove_metadata(Shared::make_mut(&mut outcome.object), &["deletionTimestamp", "deletionGracePeriodSeconds"]);
+    }
+    if is_removed && !returns_object {
         let mut details =
             json!({"name": req.name(), "kind": resource.plural, "uid": outcome.object["metadata"]["uid"]});
         if !resource.group.is_empty() {
@@ -104,22 +123,6 @@ pub(crate) async fn evict(api: &Api, req: &ObjectRequest, body: Body) -> Result<
 fn response(req: &ObjectRequest, written: &Written) -> Result<Response, ApiError> {
     let code = if written.is_created { 201 } else { 200 };
     Ok(respond::with_warnings(object_response(req, code, &written.object)?, &written.warnings))
-}
-
-pub(crate) fn write_options(query: &Query) -> Result<WriteOptions, ApiError> {
-    let dry_run = query.dry_run()?;
-    let field_validation = match query.get("fieldValidation") {
-        Some("Strict") => FieldValidation::Strict,
-        None | Some("Warn") => FieldValidation::Warn,
-        Some("Ignore") => FieldValidation::Ignore,
-        Some(other) => {
-            return Err(ApiError::bad_request(format!(
-                "fieldValidation: Unsupported value: {other:?}: supported values: \"Ignore\", \"Strict\", \"Warn\""
-            )));
-        }
-    };
-    let field_manager = query.get("fieldManager").map(str::to_owned);
-    Ok(WriteOptions { dry_run, field_validation, field_manager, force: query.flag("force") })
 }
 
 /// Reads the options from the body if there is one, and otherwise from the query.

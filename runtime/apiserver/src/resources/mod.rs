@@ -1,30 +1,37 @@
 //! The table of served resources.
 
 pub(crate) mod access;
+pub(crate) mod autoscalers;
 mod budgets;
 mod config;
+mod decoded;
 mod endpoints;
 mod events;
+pub(crate) mod ingresses;
 mod leases;
+mod limits;
 mod metrics;
 mod namespaces;
 mod network;
 mod network_policies;
 mod nodes;
 mod pods;
+pub(crate) mod quantities;
 mod scheduling;
 mod services;
 mod storage;
 mod typed;
+pub(crate) mod versions;
 pub(crate) mod workloads;
 
-use crate::resource::{ListMerge, Resource};
+use crate::resource::Resource;
 
 /// All served resources. To add one, define its `Resource` and list it here.
 pub static RESOURCES: &[&Resource] = &[
     &config::CONFIG_MAPS,
     &endpoints::ENDPOINTS,
     &events::EVENTS,
+    &limits::LIMIT_RANGES,
     &namespaces::NAMESPACES,
     &nodes::NODES,
     &pods::PODS,
@@ -33,6 +40,7 @@ pub static RESOURCES: &[&Resource] = &[
     // A namespace is emptied in this order, and a claim cannot be removed before the pods that use it.
     &storage::PERSISTENT_VOLUME_CLAIMS,
     &storage::PERSISTENT_VOLUMES,
+    &limits::RESOURCE_QUOTAS,
     &config::SECRETS,
     &access::SERVICE_ACCOUNTS,
     &services::SERVICES,
@@ -41,12 +49,16 @@ pub static RESOURCES: &[&Resource] = &[
     &workloads::DEPLOYMENTS,
     &workloads::REPLICA_SETS,
     &workloads::STATEFUL_SETS,
+    &autoscalers::AUTOSCALERS,
+    &autoscalers::v1::AUTOSCALERS_V1,
     &workloads::CRON_JOBS,
     &workloads::JOBS,
     &events::EVENTS_V1,
     &budgets::BUDGETS,
     &leases::LEASES,
     &endpoints::ENDPOINT_SLICES,
+    &ingresses::INGRESS_CLASSES,
+    &ingresses::INGRESSES,
     &network_policies::NETWORK_POLICIES,
     &scheduling::PRIORITY_CLASSES,
     &scheduling::POD_GROUPS,
@@ -70,10 +82,13 @@ pub static RESOURCES: &[&Resource] = &[
 
 pub use budgets::BUDGETS;
 pub use config::{CONFIG_MAPS, SECRETS};
+pub(crate) use decoded::as_decoded;
 pub use endpoints::{ENDPOINT_SLICES, ENDPOINTS};
 pub(crate) use events::{EVENTS, EventsView};
 pub(crate) use leases::LEASES;
+pub(crate) use limits::{LIMIT_RANGES, RESOURCE_QUOTAS};
 pub use metrics::{NODE_METRICS, POD_METRICS};
+pub(crate) use namespaces::CONTENT_FINALIZER;
 pub use namespaces::NAMESPACES;
 pub(crate) use network::items;
 pub use network_policies::NETWORK_POLICIES;
@@ -85,15 +100,6 @@ pub use scheduling::{COMPOSITE_POD_GROUPS, POD_GROUPS, PRIORITY_CLASSES, RUNTIME
 pub use services::SERVICES;
 pub use storage::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES};
 pub(crate) use typed::put;
-
-/// Returns the rules by which server-side apply merges the lists of a resource and tracks their owners.
-pub(crate) fn apply_lists(resource: &Resource) -> &'static [(&'static str, ListMerge)] {
-    if resource.kind == SERVICES.kind {
-        services::APPLY_LISTS
-    } else {
-        workloads::apply_lists(resource).unwrap_or(resource.lists)
-    }
-}
 
 /// Returns the resource with the given group, version and plural name.
 pub(crate) fn find(group: &str, version: &str, plural: &str) -> Option<&'static Resource> {

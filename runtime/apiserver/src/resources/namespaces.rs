@@ -1,13 +1,19 @@
 //! Definition of the `namespaces` resource for the generic request handlers.
 
+use husk_api::{ErrorKind, FieldError};
 use k8s_openapi::api::core::v1::Namespace;
 use serde_json::{Value, json};
 
+use super::network::items;
 use super::typed::{self, CREATED, age, text};
-use crate::resource::{Column, ListMerge, Removal, Resource, Strategy, Subresource};
+use crate::resource::{Column, Endpoint, NodeInfo, Removal, Resource, Strategy, Subresource};
 
 /// Label with the namespace's name. It is set on every namespace, so that selectors can match by name.
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
+/// The entry of `spec.finalizers` that the controller removes when the namespace is empty.
+pub(crate) const CONTENT_FINALIZER: &str = "kubernetes";
+/// The endpoint of the subresource `finalize`, which alone may change `spec.finalizers`.
+const FINALIZE: Endpoint = Endpoint::Resize;
 
 /// Namespaces.
 pub static NAMESPACES: Resource = Resource {
@@ -20,29 +26,43 @@ pub static NAMESPACES: Resource = Resource {
     namespaced: false,
     categories: &[],
     verbs: &["create", "delete", "get", "list", "patch", "update", "watch"],
-    subresources: &[Subresource::STATUS],
+    subresources: &[
+        Subresource { name: "finalize", door: FINALIZE, kind: None, verbs: &["update"] },
+        Subresource::STATUS,
+    ],
     strategy: Strategy {
         read: typed::read::<Namespace>,
         default: |namespace| {
             if let Some(name) = namespace["metadata"]["name"].as_str().map(str::to_owned) {
                 namespace["metadata"]["labels"][NAME_LABEL] = name.into();
             }
+            if text(namespace, "/status/phase", "").is_empty() {
+                namespace["status"]["phase"] = "Active".into();
+            }
         },
         prepare_create: |namespace| {
-            namespace["spec"] = json!({"finalizers": ["kubernetes"]});
+            let mut finalizers = items(&namespace["spec"]["finalizers"]).to_vec();
+            if !finalizers.iter().any(|finalizer| finalizer == CONTENT_FINALIZER) {
+                finalizers.push(CONTENT_FINALIZER.into());
+            }
+            namespace["spec"] = json!({"finalizers": finalizers});
             namespace["status"] = json!({"phase": "Active"});
         },
         prepare_update: |old, new, endpoint| {
-            new["spec"] = old["spec"].clone();
+            new["spec"] = match items(&new["spec"]["finalizers"]) {
+                _ if endpoint != FINALIZE => old["spec"].clone(),
+                [] => json!({}),
+                finalizers => json!({"finalizers": finalizers}),
+            };
             typed::keep_status(old, new, endpoint)
         },
         drop_disabled: typed::noop_drop_disabled,
         settle: typed::noop_settle,
         validate: typed::validate::<Namespace>,
-        validate_update: typed::validate_update::<Namespace>,
+        validate_update,
         removal: Removal::WithContents,
     },
-    lists: &[("status.conditions", ListMerge::ByKey("type"))],
+    lists: &[],
     columns: &[
         Column::text("Name", "Name of the namespace"),
         Column::text("Status", "Active, or Terminating while its contents are being deleted"),
@@ -54,3 +74,14 @@ pub static NAMESPACES: Resource = Resource {
     },
     selectable: &["status.phase"],
 };
+
+fn validate_update(old: &Value, new: &Value, endpoint: Endpoint, node: &NodeInfo) -> Vec<FieldError> {
+    let mut errors = typed::validate_update::<Namespace>(old, new, endpoint, node);
+    let (phase, negation) =
+        if new["metadata"]["deletionTimestamp"].is_null() { ("Active", "") } else { ("Terminating", "not ") };
+    if endpoint == Endpoint::Status && new["status"]["phase"] != phase {
+        let detail = format!("may only be '{phase}' if `deletionTimestamp` is {negation}empty");
+        errors.push(FieldError { field: "status.phase".into(), kind: ErrorKind::Invalid, detail });
+    }
+    errors
+}

@@ -9,15 +9,13 @@ use husk_api::{
     validate_pod_update, validate_pod_with,
 };
 use husk_core::qos;
-use husk_core::reasons::{POD_SCHEDULED, UNSCHEDULABLE};
+use husk_core::reasons::{POD_SCHEDULED, SCHEDULING_GATED, SCHEDULING_GATED_MESSAGE, UNSCHEDULABLE};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
 use super::typed::{self, malformed};
-use crate::resource::{
-    ALL_VERBS, Column, DecodedObject, Endpoint, ListMerge, NodeInfo, Removal, Resource, Strategy, Subresource,
-};
+use crate::resource::{ALL_VERBS, Column, DecodedObject, Endpoint, NodeInfo, Removal, Resource, Strategy, Subresource};
 
 const EVICTION: (&str, &str, &str) = ("policy", "v1", "Eviction");
 const TIMELINE: (&str, &str, &str) = ("husk.dev", "v1", "Timeline");
@@ -40,6 +38,7 @@ pub static PODS: Resource = Resource {
         endpoint("exec", Endpoint::Exec, &["create", "get"]),
         endpoint("log", Endpoint::Log, &["get"]),
         endpoint("portforward", Endpoint::Attach, &["create", "get"]),
+        Subresource::PROXY,
         endpoint("resize", Endpoint::Resize, &["get", "patch", "update"]),
         endpoint("status", Endpoint::Status, &["get", "patch", "update"]),
         Subresource { name: "timeline", door: Endpoint::Timeline, kind: Some(TIMELINE), verbs: &["get"] },
@@ -55,7 +54,7 @@ pub static PODS: Resource = Resource {
         validate_update,
         removal: Removal::Graceful,
     },
-    lists: LISTS,
+    lists: &[],
     columns: &[
         Column::text(PodRow::COLUMNS[0], "Name of the pod"),
         Column::text(PodRow::COLUMNS[1], "Ready and total number of containers"),
@@ -83,28 +82,6 @@ const fn endpoint(name: &'static str, endpoint: Endpoint, verbs: &'static [&'sta
     Subresource { name, door: endpoint, kind: None, verbs }
 }
 
-/// List merge rules, following the patch strategies of the Kubernetes types. `*` matches any list item, and
-/// `{containers}` matches the three container lists.
-const LISTS: &[(&str, ListMerge)] = &[
-    ("spec.volumes", ListMerge::ByKeyRetaining("name")),
-    ("spec.initContainers", ListMerge::ByKey("name")),
-    ("spec.containers", ListMerge::ByKey("name")),
-    ("spec.ephemeralContainers", ListMerge::ByKey("name")),
-    ("spec.{containers}.*.ports", ListMerge::ByKey("containerPort")),
-    ("spec.{containers}.*.env", ListMerge::ByKey("name")),
-    ("spec.{containers}.*.volumeMounts", ListMerge::ByKey("mountPath")),
-    ("spec.{containers}.*.volumeDevices", ListMerge::ByKey("devicePath")),
-    ("spec.imagePullSecrets", ListMerge::ByKey("name")),
-    ("spec.hostAliases", ListMerge::ByKey("ip")),
-    ("spec.topologySpreadConstraints", ListMerge::ByKey("topologyKey")),
-    ("spec.schedulingGates", ListMerge::ByKey("name")),
-    ("spec.resourceClaims", ListMerge::ByKeyRetaining("name")),
-    ("status.conditions", ListMerge::ByKey("type")),
-    ("status.podIPs", ListMerge::ByKey("ip")),
-    ("status.hostIPs", ListMerge::ByKey("ip")),
-    ("status.resourceClaimStatuses", ListMerge::ByKeyRetaining("name")),
-];
-
 fn read(json: &Value) -> Result<DecodedObject, String> {
     let reading = read_pod(json).map_err(|problem| {
         if problem.path.is_empty() { problem.message } else { format!("{}: {}", problem.path, problem.message) }
@@ -121,11 +98,21 @@ fn read(json: &Value) -> Result<DecodedObject, String> {
 }
 
 fn prepare_create(pod: &mut Value) {
-    let class = from_json::<Pod>(pod).map(|pod| qos::qos_class(&husk_api::core_spec(&pod)));
+    let class = from_json::<Pod>(pod).map(|mut pod| {
+        // Requests default to limits, which can make a pod Guaranteed.
+        default_pod(&mut pod);
+        qos::qos_class(&husk_api::core_spec(&pod))
+    });
     pod["metadata"]["generation"] = 1.into();
     pod["status"] = json!({"phase": "Pending"});
     if let Ok(class) = class {
         pod["status"]["qosClass"] = class.as_str().into();
+    }
+    if !pod["spec"]["schedulingGates"][0].is_null() {
+        pod["status"]["conditions"] = json!([{
+            "type": POD_SCHEDULED, "status": "False", "reason": SCHEDULING_GATED, "message": SCHEDULING_GATED_MESSAGE,
+            "lastTransitionTime": crate::metadata::now().to_string(),
+        }]);
     }
 }
 

@@ -3,8 +3,8 @@
 use k8s_openapi::api::core::v1::{PodTemplate, ReplicationController};
 
 use super::columns::{self, NAME};
-use super::strategy::{increment_generation, workload};
-use super::{LISTS, SCALE, STATUS};
+use super::strategy::{increment_generation, keep_status_and_inherit_labels, workload};
+use super::{SCALE, STATUS};
 use crate::resource::{ALL_VERBS, Column, Resource, Strategy};
 use crate::resources::network::{label_pairs, or_none};
 use crate::resources::typed::text;
@@ -21,8 +21,8 @@ pub static REPLICATION_CONTROLLERS: Resource = Resource {
     categories: &["all"],
     verbs: ALL_VERBS,
     subresources: &[SCALE, STATUS],
-    strategy: workload::<ReplicationController>(),
-    lists: LISTS,
+    strategy: Strategy { prepare_update: keep_status_and_inherit_labels, ..workload::<ReplicationController>() },
+    lists: &[],
     columns: columns::REPLICAS,
     row: columns::replicas_row,
     selectable: &["status.replicas"],
@@ -49,7 +49,7 @@ pub static POD_TEMPLATES: Resource = Resource {
         },
         ..workload::<PodTemplate>()
     },
-    lists: LISTS,
+    lists: &[],
     columns: &[
         NAME,
         Column::text("Containers", "Names of the containers in the template"),
