@@ -93,10 +93,12 @@ fn alternative_names(fields: &[AnyRef<'_>]) -> Option<Vec<String>> {
 }
 
 fn time(field: AnyRef<'_>) -> Option<SystemTime> {
-    match (field.tag(), field.value()) {
+    let digits = field.value().strip_suffix(b"Z").filter(|digits| digits.iter().all(u8::is_ascii_digit))?;
+
+    match (field.tag(), digits) {
         // `der` rejects years before 1970, such as the year 1 that Go writes for an unset time.
-        (Tag::UtcTime, [b'5' | b'6', ..]) => Some(SystemTime::UNIX_EPOCH),
-        (Tag::GeneralizedTime, digits) if digits < b"1970".as_slice() => Some(SystemTime::UNIX_EPOCH),
+        (Tag::UtcTime, [b'5' | b'6', ..]) if digits.len() == 12 => Some(SystemTime::UNIX_EPOCH),
+        (Tag::GeneralizedTime, _) if digits.len() == 14 && digits < b"1970".as_slice() => Some(SystemTime::UNIX_EPOCH),
         (Tag::UtcTime, _) => Some(field.decode_as::<UtcTime>().ok()?.to_system_time()),
         _ => Some(field.decode_as::<GeneralizedTime>().ok()?.to_system_time()),
     }
