@@ -125,6 +125,13 @@ impl Backend for Containers {
         })
     }
 
+    async fn dial(&self, pod: &Value, port: u16) -> Result<TcpStream, ApiError> {
+        let connected = self.network.connect_exposed(&PodUid::from(node_pod_uid(pod)), port).await;
+        connected.map_err(|error| {
+            ApiError::bad_request(format!("failed to connect to port {port} of the pod's IP address: {error}"))
+        })
+    }
+
     async fn attach(&self, target: Target<'_>, tty: bool, streams: Streams) -> Result<Attached, ApiError> {
         let container = self.running(target)?;
         let Streams { stdin, stdout, stderr, .. } = streams;

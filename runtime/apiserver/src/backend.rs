@@ -71,6 +71,13 @@ pub trait Backend: Send + Sync + 'static {
         let _ = (pod, port);
         Err(ApiError::bad_request("port forwarding is not supported on this node"))
     }
+
+    /// Connects to a TCP port at the IP address of a pod, for the `proxy` subresource. Unlike
+    /// [`port_forward`](Self::port_forward), it must refuse a port that is bound to localhost only.
+    async fn dial(&self, pod: &Value, port: u16) -> Result<TcpStream, ApiError> {
+        let _ = (pod, port);
+        Err(ApiError::bad_request("proxying is not supported on this node"))
+    }
 }
 
 /// Metrics in a Prometheus exposition format.

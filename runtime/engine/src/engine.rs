@@ -269,6 +269,12 @@ impl Engine {
     pub fn locate(&self, protocol: Protocol, address: SocketAddrV4) -> Option<SocketAddr> {
         self.0.ports.locate(protocol, address)
     }
+
+    /// Like [`Self::locate`], but returns `None` for a port that the guest has bound to localhost only.
+    #[doc(hidden)]
+    pub fn locate_exposed(&self, protocol: Protocol, address: SocketAddrV4) -> Option<SocketAddr> {
+        self.0.ports.locate_exposed(protocol, address)
+    }
 }
 
 /// Raises the soft limit on open files, and returns the limit in effect.

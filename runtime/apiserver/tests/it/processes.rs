@@ -175,6 +175,10 @@ async fn terminate(child: &mut Child, mut end: watch::Receiver<Option<i64>>) -> 
 
 #[async_trait]
 impl Backend for Processes {
+    async fn dial(&self, pod: &Value, port: u16) -> Result<TcpStream, ApiError> {
+        self.port_forward(pod, port).await
+    }
+
     /// The pods of this node share the host's loopback address.
     async fn port_forward(&self, _: &Value, port: u16) -> Result<TcpStream, ApiError> {
         TcpStream::connect(("127.0.0.1", port)).await.map_err(|error| ApiError::bad_request(error.to_string()))

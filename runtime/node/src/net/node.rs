@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
 
@@ -116,9 +116,23 @@ impl NodeNetwork {
     /// Connects to a TCP port on which a guest of the pod listens, regardless of policies, as `kubectl port-forward`
     /// does. The host's own ports are never reached, even for a pod on the host network.
     pub async fn connect(&self, pod: &PodUid, port: u16) -> io::Result<TcpStream> {
+        self.connect_with(pod, port, Engine::locate).await
+    }
+
+    /// Like [`Self::connect`], but refuses a port that the guest has bound to localhost only.
+    pub async fn connect_exposed(&self, pod: &PodUid, port: u16) -> io::Result<TcpStream> {
+        self.connect_with(pod, port, Engine::locate_exposed).await
+    }
+
+    async fn connect_with(
+        &self,
+        pod: &PodUid,
+        port: u16,
+        locate: fn(&Engine, Protocol, SocketAddrV4) -> Option<SocketAddr>,
+    ) -> io::Result<TcpStream> {
         let network = self.pods().into_iter().find(|network| network.uid == *pod);
         let network = network.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the pod is not running"))?;
-        let address = self.0.engine.locate(Protocol::Tcp, SocketAddrV4::new(network.ip, port));
+        let address = locate(&self.0.engine, Protocol::Tcp, SocketAddrV4::new(network.ip, port));
         let refused = || io::Error::new(io::ErrorKind::ConnectionRefused, "connection refused");
         let stream = TcpStream::connect(address.ok_or_else(refused)?).await?;
         stream.set_nodelay(true)?;

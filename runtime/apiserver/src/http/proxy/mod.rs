@@ -1,6 +1,6 @@
 //! The `proxy` subresource of pods and Services, which forwards an HTTP request to a pod.
 //!
-//! The connection is made like that of `portforward`, so it can reach only a port on which the pod itself listens.
+//! It reaches only ports on which the pod itself listens, except those that are bound to localhost only.
 
 mod headers;
 mod target;
@@ -135,7 +135,7 @@ async fn send(
     request: Request<Full<Bytes>>,
     connection: &mut JoinSet<()>,
 ) -> Result<hyper::Response<Incoming>, String> {
-    let socket = api.backend().port_forward(&target.pod, target.port).await.map_err(|error| error.message)?;
+    let socket = api.backend().dial(&target.pod, target.port).await.map_err(|error| error.message)?;
     let stream: Box<dyn Stream> = match target.scheme {
         Scheme::Http => Box::new(socket),
         Scheme::Https => Box::new(tls::connect(socket).await.map_err(|error| error.to_string())?),

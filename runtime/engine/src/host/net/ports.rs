@@ -48,6 +48,11 @@ impl Ports {
         Some(self.table().get(&(protocol, address))?.last()?.1.bound)
     }
 
+    /// Like [`Self::locate`], but returns `None` for a port that the guest has bound to localhost only.
+    pub(crate) fn locate_exposed(&self, protocol: Protocol, address: SocketAddrV4) -> Option<SocketAddr> {
+        self.get(protocol, address).filter(|port| port.inbox.is_some()).map(|port| port.bound)
+    }
+
     /// Returns a port, if a guest listens on it.
     pub(crate) fn get(&self, protocol: Protocol, address: SocketAddrV4) -> Option<Port> {
         Some(self.table().get(&(protocol, address))?.last()?.1.clone())
@@ -76,5 +81,25 @@ impl Drop for OpenPort {
                 table.remove(&self.key);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn localhost_port_is_not_exposed() {
+        let ports = Ports::default();
+        let address = SocketAddrV4::new([127, 40, 0, 1].into(), 80);
+        let bound = SocketAddr::from(address);
+
+        let _private = ports.open(Protocol::Tcp, address, Port { bound, inbox: None });
+        assert_eq!(ports.locate(Protocol::Tcp, address), Some(bound));
+        assert_eq!(ports.locate_exposed(Protocol::Tcp, address), None);
+
+        let inbox = Some(Inbox::Tcp(mpsc::channel(1).0));
+        let _exposed = ports.open(Protocol::Tcp, address, Port { bound, inbox });
+        assert_eq!(ports.locate_exposed(Protocol::Tcp, address), Some(bound));
     }
 }
