@@ -4,8 +4,10 @@
 //! with the user's bearer token, like any other client.
 
 use std::io::Read as _;
+use std::sync::LazyLock;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use flate2::bufread::GzDecoder;
 use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::{Method, Request};
@@ -23,6 +25,15 @@ use crate::status::{ApiError, api_error};
 
 const COMPRESSED_PAGE: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/page.html.gz"));
 const CONTENT_SECURITY_POLICY: &str = include_str!(concat!(env!("OUT_DIR"), "/page-policy.txt"));
+
+/// The page. All responses share it, because an unauthenticated client can keep many of them unread.
+static PAGE: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let mut html = Vec::new();
+    // The data is a constant that the tests decompress.
+    let _ = GzDecoder::new(COMPRESSED_PAGE).read_to_end(&mut html);
+    html.shrink_to_fit();
+    html
+});
 
 /// The source of the facts about a node that no Kubernetes object holds.
 #[async_trait]
@@ -96,10 +107,7 @@ pub(crate) async fn serve(api: &Api, route: PageRoute, query: &Query) -> Result<
 }
 
 fn page(code: u16) -> Response {
-    let mut html = Vec::new();
-    // The data is a constant that the tests decompress.
-    let _ = GzDecoder::new(COMPRESSED_PAGE).read_to_end(&mut html);
-    let mut response = respond::bytes(code, "text/html; charset=utf-8", html.into());
+    let mut response = respond::bytes(code, "text/html; charset=utf-8", Bytes::from_static(PAGE.as_slice()));
     for (name, value) in [
         (header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
@@ -158,6 +166,12 @@ mod tests {
             let source = format!("{kind}-src 'sha256-{}';", BASE64_STANDARD.encode(Sha256::digest(code)));
             assert!(!code.is_empty() && CONTENT_SECURITY_POLICY.contains(&source), "{source}");
         }
+    }
+
+    #[tokio::test]
+    async fn responses_share_one_buffer() {
+        let frame = page(401).into_body().frame().await.expect("a frame").expect("no error");
+        assert_eq!(frame.into_data().expect("data").as_ptr(), PAGE.as_ptr());
     }
 
     #[test]
