@@ -3,7 +3,7 @@
 
 use husk_api::replica::is_replica;
 use husk_api::scheduling::handler_warning;
-use husk_apiserver::{COMPOSITE_POD_GROUPS, Involved, POD_GROUPS, RUNTIME_CLASSES, StorageError};
+use husk_apiserver::{COMPOSITE_POD_GROUPS, Involved, POD_GROUPS, RESOURCES, RUNTIME_CLASSES, Shared, StorageError};
 use husk_core::event::EventKind;
 use husk_core::reasons::{POD_SCHEDULED, UNSCHEDULABLE};
 use jiff::Timestamp;
@@ -38,6 +38,37 @@ impl PodSync {
         Ok(())
     }
 
+    /// Removes the binding of an unschedulable pod of a workload, unless the template sets `nodeName`. Such a pod has no
+    /// `managedFields` that would show this. Returns the pod as it is stored; after an error the binding stays.
+    pub(super) async fn unbind_workload_pod(&self, pod: Shared) -> Shared {
+        let node_name = self.node.node_name();
+        if !is_bound_in_vain(&pod, node_name) || !managers(&pod).is_empty() || !self.has_unbound_template(&pod).await {
+            return pod;
+        }
+
+        let unbind = |stored: &mut Value| {
+            stored["metadata"]["uid"] == pod["metadata"]["uid"]
+                && is_bound_in_vain(stored, node_name)
+                && remove_binding(stored)
+        };
+        let written = self.objects.update(&key_of(&pod), unbind).await.ok().flatten();
+        written.filter(|stored| stored["metadata"]["uid"] == pod["metadata"]["uid"]).unwrap_or(pod)
+    }
+
+    /// Returns whether the pod's controller exists and has a template without `nodeName`.
+    async fn has_unbound_template(&self, pod: &Value) -> bool {
+        let owners = pod["metadata"]["ownerReferences"].as_array().map_or(&[][..], Vec::as_slice);
+        let Some(owner) = owners.iter().find(|owner| owner["controller"] == true) else { return false };
+        let Some(resource) = RESOURCES.iter().find(|resource| owner["kind"] == resource.kind) else { return false };
+
+        let key = resource.key(&key_of(pod).namespace, owner["name"].as_str().unwrap_or_default());
+        let Ok(Some(workload)) = self.objects.get(&key).await else { return false };
+        let spec = &workload["spec"]["template"]["spec"];
+        workload["metadata"]["uid"] == owner["uid"]
+            && spec.is_object()
+            && spec["nodeName"].as_str().is_none_or(str::is_empty)
+    }
+
     async fn update_groups(&self, pod: &Value, is_scheduled: bool) -> Result<(), StorageError> {
         let Some(name) = pod["spec"]["schedulingGroup"]["podGroupName"].as_str() else { return Ok(()) };
         let mut key = POD_GROUPS.key(&key_of(pod).namespace, name);
@@ -55,7 +86,7 @@ impl PodSync {
 /// Makes `spec.nodeName` agree with the condition `PodScheduled`, and returns whether it changed.
 ///
 /// The registry binds a pod when it is created, which saves a write to flash for each pod that fits. That binding is
-/// removed while the pod is unschedulable. A `nodeName` that a client has set stays.
+/// removed while the pod is unschedulable. A `nodeName` that a client may have set stays.
 pub(super) fn update_binding(pod: &mut Value, node_name: &str) -> bool {
     let Some(condition) = conditions(pod).iter().find(|condition| condition["type"] == POD_SCHEDULED) else {
         return false;
@@ -66,12 +97,28 @@ pub(super) fn update_binding(pod: &mut Value, node_name: &str) -> bool {
         return true;
     }
 
-    let is_waiting = condition["reason"] == UNSCHEDULABLE && pod["status"]["startTime"].is_null();
-    let mut managers = pod["metadata"]["managedFields"].as_array().into_iter().flatten();
-    let is_chosen = managers.any(|manager| manager["fieldsV1"]["f:spec"].get("f:nodeName").is_some());
-    if !is_waiting || bound_to != node_name || is_chosen || is_mirror_pod(pod) || is_replica(pod) {
-        return false;
-    }
+    // The owners show who has set `nodeName` only if they cover the write that created the pod.
+    let is_owned = |field: &str| managers(pod).iter().any(|manager| manager["fieldsV1"]["f:spec"].get(field).is_some());
+    let is_own_binding = is_owned("f:containers") && !is_owned("f:nodeName");
+    is_own_binding && is_bound_in_vain(pod, node_name) && remove_binding(pod)
+}
+
+fn managers(pod: &Value) -> &[Value] {
+    pod["metadata"]["managedFields"].as_array().map_or(&[][..], Vec::as_slice)
+}
+
+/// Returns whether a pod of this node's API is bound to the node, although it is unschedulable and has never started.
+fn is_bound_in_vain(pod: &Value, node_name: &str) -> bool {
+    let is_unschedulable =
+        |condition: &Value| condition["type"] == POD_SCHEDULED && condition["reason"] == UNSCHEDULABLE;
+    conditions(pod).iter().any(is_unschedulable)
+        && pod["status"]["startTime"].is_null()
+        && pod["spec"]["nodeName"] == node_name
+        && !is_mirror_pod(pod)
+        && !is_replica(pod)
+}
+
+fn remove_binding(pod: &mut Value) -> bool {
     pod["spec"].as_object_mut().is_some_and(|spec| spec.remove("nodeName").is_some())
 }
 
@@ -95,4 +142,26 @@ fn set_scheduled(group: &mut Value, is_scheduled: bool) -> bool {
     }));
     group["status"]["conditions"] = all.into();
     true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_own_binding_is_removed() {
+        for (managers, is_removed) in [
+            (json!([{"fieldsV1": {"f:spec": {"f:containers": {}}}}]), true),
+            (json!([{"fieldsV1": {"f:spec": {"f:containers": {}, "f:nodeName": {}}}}]), false),
+            (json!([{"fieldsV1": {"f:metadata": {"f:labels": {}}}}]), false),
+            (Value::Null, false),
+        ] {
+            let mut pod = json!({
+                "metadata": {"managedFields": managers}, "spec": {"nodeName": "node"},
+                "status": {"conditions": [{"type": POD_SCHEDULED, "status": "False", "reason": UNSCHEDULABLE}]},
+            });
+            assert_eq!(update_binding(&mut pod, "node"), is_removed, "{pod}");
+            assert_eq!(pod["spec"]["nodeName"].is_null(), is_removed, "{pod}");
+        }
+    }
 }

@@ -162,7 +162,8 @@ impl PodSync {
             // The status alone needs no disk. The binding is tried again with the next one.
             written = self.objects.update(&known.key, |object| uid_of(object) == *uid && apply(object)).await;
         }
-        Ok(written?.filter(|object| uid_of(object) == *uid))
+        let Some(pod) = written?.filter(|object| uid_of(object) == *uid) else { return Ok(None) };
+        Ok(Some(self.unbind_workload_pod(pod).await))
     }
 
     /// Returns the stop signals for a pod's status, unless their feature gate is off.
