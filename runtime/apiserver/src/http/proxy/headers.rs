@@ -3,7 +3,7 @@
 use hyper::StatusCode;
 use hyper::body::Incoming;
 use hyper::header::{
-    AUTHORIZATION, CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, HeaderMap, HeaderName, HeaderValue, LOCATION,
+    AUTHORIZATION, CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, HeaderMap, HeaderName, HeaderValue,
     SEC_WEBSOCKET_PROTOCOL, UPGRADE,
 };
 
@@ -72,16 +72,7 @@ pub(super) fn for_pod(headers: &HeaderMap) -> HeaderMap {
     kept
 }
 
-/// Returns the headers of a pod's response. A redirect to the pod at `authority` is moved below `prefix`.
-pub(super) fn for_client(response: &hyper::Response<Incoming>, authority: &str, prefix: &str) -> HeaderMap {
-    let mut kept = end_to_end(response.headers(), response.status() == StatusCode::SWITCHING_PROTOCOLS);
-
-    if let Some(location) = response.headers().get(LOCATION).and_then(|value| value.to_str().ok()) {
-        let own = location.split_once("://").and_then(|(_, rest)| rest.strip_prefix(authority));
-        let path = own.unwrap_or(location);
-        if path.starts_with('/') && !path.starts_with("//") && !path.starts_with(prefix) {
-            set(&mut kept, LOCATION, &format!("{prefix}{path}"));
-        }
-    }
-    kept
+/// Returns the headers of a pod's response.
+pub(super) fn for_client(response: &hyper::Response<Incoming>) -> HeaderMap {
+    end_to_end(response.headers(), response.status() == StatusCode::SWITCHING_PROTOCOLS)
 }

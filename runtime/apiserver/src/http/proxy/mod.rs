@@ -3,6 +3,7 @@
 //! It reaches only ports on which the pod itself listens, except those that are bound to localhost only.
 
 mod headers;
+mod redirects;
 mod target;
 mod tls;
 
@@ -86,7 +87,15 @@ pub(crate) async fn respond(
 
     let mut response = Response::new(Payload::Whole(None));
     *response.status_mut() = incoming.status();
-    *response.headers_mut() = headers::for_client(&incoming, &target.authority(), &prefix);
+    *response.headers_mut() = headers::for_client(&incoming);
+    if let Some(value) = incoming.headers().get(LOCATION) {
+        let destination = String::from_utf8_lossy(value.as_bytes());
+        match redirects::confine(&destination, &target.authority(), &prefix, path) {
+            Some(confined) => headers::set(response.headers_mut(), LOCATION, &confined),
+            None if incoming.status().is_redirection() => return Err(foreign_redirect(&destination)),
+            None => {}
+        }
+    }
     response.extensions_mut().insert(FromPod);
 
     if incoming.status() == StatusCode::SWITCHING_PROTOCOLS {
@@ -102,6 +111,13 @@ pub(crate) async fn respond(
         relay(api, incoming.into_body(), &mut response, (connection, permit));
     }
     Ok(response)
+}
+
+fn foreign_redirect(destination: &str) -> ApiError {
+    let message = format!(
+        "the pod redirects to {destination:?}, which is outside the proxy's path; use `kubectl port-forward` to follow it"
+    );
+    ApiError::new(502, "InternalError", message)
 }
 
 fn unreachable(cause: String) -> ApiError {

@@ -27,6 +27,7 @@ async fn serve(mut stream: BufReader<TcpStream>) -> std::io::Result<()> {
 
     let response = match head.split(' ').nth(1) {
         Some("/moved") => "HTTP/1.1 302 Found\r\nlocation: /new\r\ncontent-length: 0\r\n\r\n".into(),
+        Some("/escape") => "HTTP/1.1 307 Moved\r\nlocation: /../log\r\ncontent-length: 0\r\n\r\n".into(),
         Some("/cut") => "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n1\r\na\r\n".into(),
         Some("/upgrade") => {
             stream.write_all(b"HTTP/1.1 101 OK\r\nconnection: upgrade\r\nupgrade: echo\r\n\r\n").await?;
@@ -88,6 +89,7 @@ async fn request_is_forwarded_without_credentials() {
         assert_eq!(secured.admin.get(&prefix).await.headers["location"], format!("{prefix}/"));
         assert_eq!(secured.admin.get(&format!("{prefix}/moved")).await.headers["location"], format!("{prefix}/new"));
     }
+    assert_eq!(secured.admin.get(&format!("{DEFAULT}/pods/web/proxy/escape")).await.code, 502);
     for (id, code) in [("other", 404), ("web:0", 400), ("web:65536", 400), ("ftp:web:1", 400)] {
         assert_eq!(secured.admin.get(&format!("{DEFAULT}/pods/{id}/proxy/")).await.code, code, "{id}");
     }
