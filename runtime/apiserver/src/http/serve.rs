@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use husk_util::internal::{idle, inherit, monitor};
 use hyper::body::Incoming;
-use hyper::header::{CONTENT_SECURITY_POLICY, HOST, HeaderValue, ORIGIN};
+use hyper::header::{HOST, ORIGIN};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
@@ -37,7 +37,6 @@ use crate::http::bind::bind;
 use crate::http::body::Body;
 use crate::http::credentials::{Credentials, HTTP2};
 use crate::http::kubelet::{self, KubeletAccess};
-use crate::http::proxy::FromPod;
 use crate::http::respond::{self, Payload};
 use crate::status::ApiError;
 
@@ -267,11 +266,6 @@ async fn connection(api: Api, mut stream: Box<dyn Stream>, peer: Peer) {
                 Peer::Remote(_, credentials) => api.handle_guarded(Some(credentials), &mut request).await,
                 Peer::Cluster(access) => kubelet::handle(&api, &**access, &mut request).await,
             };
-            if matches!(peer, Peer::ThisMachine) && response.extensions().get::<FromPod>().is_some() {
-                // A page of this origin could use the API as an administrator.
-                let policy = HeaderValue::from_static("sandbox allow-forms allow-scripts");
-                response.headers_mut().append(CONTENT_SECURITY_POLICY, policy);
-            }
             session.follow(&mut response);
             Body::drain(request.body_mut()).await;
             Ok::<_, std::convert::Infallible>(Outgoing::wrap(response, None))

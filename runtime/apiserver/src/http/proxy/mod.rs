@@ -13,7 +13,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http1;
-use hyper::header::{HOST, HeaderValue, LOCATION};
+use hyper::header::{CONTENT_SECURITY_POLICY, HOST, HeaderValue, LOCATION};
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
@@ -96,6 +96,9 @@ pub(crate) async fn respond(
             None => {}
         }
     }
+    // A page with the API's origin could use the API as the client, or read the token of the status page.
+    let policy = HeaderValue::from_static("sandbox allow-forms allow-scripts");
+    response.headers_mut().append(CONTENT_SECURITY_POLICY, policy);
     response.extensions_mut().insert(FromPod);
 
     if incoming.status() == StatusCode::SWITCHING_PROTOCOLS {
