@@ -6,6 +6,7 @@ mod headers;
 mod redirects;
 mod target;
 mod tls;
+mod tunnel;
 
 use std::time::Duration;
 
@@ -36,6 +37,8 @@ const MAX_REQUESTS: usize = 64;
 const MAX_BUFFER: usize = 64 << 10;
 /// Timeout for connecting to the pod and receiving the head of its response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time without data after which a response or an upgraded connection is closed.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Number of segments in `/api/v1/namespaces/NAMESPACE/pods/NAME/proxy`.
 const PREFIX_SEGMENTS: usize = 7;
 
@@ -106,8 +109,8 @@ pub(crate) async fn respond(
             return Err(unreachable("the pod switched protocols without a request to do so".into()));
         }
         let pod = hyper::upgrade::on(&mut incoming).await.map_err(|error| unreachable(error.to_string()))?;
-        upgrade::spawn(api, request, move |mut client| async move {
-            let _ = tokio::io::copy_bidirectional(&mut client, &mut TokioIo::new(pod)).await;
+        upgrade::spawn(api, request, move |client| async move {
+            tunnel::run(client, TokioIo::new(pod)).await;
             drop(permit);
         });
     } else if !incoming.body().is_end_stream() {
@@ -167,7 +170,7 @@ async fn send(
     sender.send_request(request).await.map_err(|error| error.to_string())
 }
 
-/// Streams the pod's body into a response. `held` is dropped when the body or the client's connection ends.
+/// Streams the pod's body into a response. `held` is dropped when either side ends or is idle for too long.
 fn relay(api: &Api, mut body: Incoming, response: &mut Response, held: (JoinSet<()>, SemaphorePermit<'static>)) {
     let (frames, receiver) = mpsc::channel(1);
     let completion = Completion::default();
@@ -177,8 +180,9 @@ fn relay(api: &Api, mut body: Incoming, response: &mut Response, held: (JoinSet<
     let api = api.clone();
     tokio::spawn(async move {
         let copy = async {
-            while let Some(frame) = body.frame().await {
-                frames.send(frame.ok()?.into_data().unwrap_or_default()).await.ok()?;
+            while let Some(frame) = timeout(IDLE_TIMEOUT, body.frame()).await.ok()? {
+                let data = frame.ok()?.into_data().unwrap_or_default();
+                timeout(IDLE_TIMEOUT, frames.send(data)).await.ok()?.ok()?;
             }
             completion.set();
             Some(())

@@ -20,6 +20,7 @@ use super::{IDLE_TIMEOUT, MAX_HEAD, Stream};
 use crate::http::api::Api;
 use crate::http::auth::session::Session;
 use crate::http::credentials::Credentials;
+use crate::http::proxy::FromPod;
 use crate::http::query::Query;
 use crate::http::respond::{self, Payload};
 
@@ -128,7 +129,10 @@ impl Connection {
 
         let query = Query::parse(request.uri().query().unwrap_or_default());
         let is_stream = matches!(response.body(), Payload::Stream(_));
-        if is_stream && (query.flag("watch") || query.flag("follow")) {
+        if is_stream && response.extensions().get::<FromPod>().is_some() {
+            // The pod has handled the request, so a refusal would make the client repeat a write.
+            lease = Lease::new(&self, Class::Watch).unwrap_or(lease);
+        } else if is_stream && (query.flag("watch") || query.flag("follow")) {
             lease = match Lease::new(&self, Class::Watch) {
                 Ok(lease) => lease,
                 Err(error) => return refuse(error),

@@ -21,7 +21,7 @@ pub(super) struct Sizes {
     connections: (usize, usize),
     /// Requests over HTTP/2 that are being handled or whose response is being sent. Each may buffer megabytes.
     requests: (usize, usize),
-    /// Watches and followed logs over HTTP/2.
+    /// Watches, followed logs and proxied responses over HTTP/2.
     watches: (usize, usize),
 }
 
