@@ -112,6 +112,20 @@ fn first_lines(manifest: &str, count: usize) -> Vec<String> {
 }
 
 #[test]
+fn invalid_limits_do_not_reject_their_file() {
+    let file = [
+        "{apiVersion: v1, kind: LimitRange, metadata: {name: r}, spec: {limits: 1}}\n",
+        "{apiVersion: v1, kind: ResourceQuota, metadata: {name: q}, spec: {hard: {pods: -1}}}\n",
+        JOB,
+    ]
+    .join("---\n");
+    let agent = TestAgent::start();
+    let result = agent.with_input(&["check", "-"], &file);
+    assert_eq!(result.code, 0, "{result:?}");
+    assert_eq!(result.err.matches("is skipped, because it is invalid").count(), 2, "{result:?}");
+}
+
+#[test]
 fn check_run_apply_and_create_accept_the_same_file() {
     let once = pod("once, namespace: plant", "busybox")
         .replace("sleep 1000]", "echo ran]\n    securityContext: {privileged: true}");

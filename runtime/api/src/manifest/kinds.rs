@@ -9,9 +9,10 @@ use crate::{FieldError, Gates, suggest};
 const TEMPLATE_KINDS: [(&str, &str); 3] =
     [("batch/v1", "CronJob"), ("v1", "ReplicationController"), ("v1", "PodTemplate")];
 
-/// The kinds that are stored without any effect. An invalid or outdated object of one is skipped, so that it does not
+/// The kinds that earlier releases skipped. An invalid or outdated object of one is still skipped, so that it does not
 /// hold back the other objects of its file.
-pub(super) const INERT_KINDS: [&str; 3] = ["HorizontalPodAutoscaler", "Ingress", "IngressClass"];
+pub(super) const SKIPPABLE_KINDS: [&str; 5] =
+    ["HorizontalPodAutoscaler", "Ingress", "IngressClass", "LimitRange", "ResourceQuota"];
 
 /// The kinds that an API server stores, and their validation.
 pub trait Catalog {
@@ -72,7 +73,7 @@ pub(super) fn classify<'a>(object: &Json, served: &'a [ServedKind]) -> Verdict<'
     let candidates = || served.iter().filter(is_built_in);
     let (shown_version, shown_kind) = (version.escape_debug(), kind.escape_debug());
     if let Some(known) = candidates().find(|known| known.kind == kind) {
-        if INERT_KINDS.contains(&kind) {
+        if SKIPPABLE_KINDS.contains(&kind) {
             let name = object["metadata"]["name"].as_str().unwrap_or_default();
             let remedy = format!("write `{}`", known.api_version);
             return Verdict::Skipped(format!("{kind} {name:?} is skipped: {shown_version} is not supported; {remedy}"));
@@ -80,7 +81,8 @@ pub(super) fn classify<'a>(object: &Json, served: &'a [ServedKind]) -> Verdict<'
         let message = format!("{kind} of {shown_version} is not supported; write `{}`", known.api_version);
         return Verdict::Mistyped("apiVersion", message);
     }
-    if let Some(nearest) = suggest::nearest(kind, candidates().map(|known| known.kind)) {
+    let strict_kinds = candidates().map(|known| known.kind).filter(|known| !SKIPPABLE_KINDS.contains(known));
+    if let Some(nearest) = suggest::nearest(kind, strict_kinds) {
         let message = format!("objects of kind {shown_kind} are not supported; did you mean {nearest}?");
         return Verdict::Mistyped("kind", message);
     }

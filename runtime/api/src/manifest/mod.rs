@@ -118,7 +118,9 @@ impl<'a> Reader<'a> {
             };
             let known_errors = manifest.errors.len();
             let known_warnings = manifest.warnings.len();
-            let is_skippable = kinds::INERT_KINDS.contains(&kind.kind) && written.json["metadata"]["name"].is_string();
+            let is_named =
+                ["name", "generateName"].into_iter().any(|field| written.json["metadata"][field].is_string());
+            let is_skippable = is_named && kinds::SKIPPABLE_KINDS.contains(&kind.kind);
             let mut entry = self.entry(written, kind, file, &mut manifest);
             if is_skippable && manifest.errors.len() > known_errors {
                 manifest.skip(entry, file, known_errors);
@@ -137,6 +139,11 @@ impl<'a> Reader<'a> {
                 let message =
                     format!("{} {:?} is already defined at line {line}; rename one of them", kind.kind, entry.name);
                 manifest.errors.push(entry.written.problem(file, "metadata.name", message));
+                if is_skippable {
+                    manifest.skip(entry, file, known_errors);
+                    manifest.warnings.truncate(known_warnings);
+                    continue;
+                }
             }
             manifest.entries.push(entry);
         }
