@@ -1,10 +1,12 @@
 //! The `proxy` subresource of pods and Services, which forwards an HTTP request to a pod.
 //!
-//! The connection is made like that of `portforward`, so it can reach only a port on which the pod itself listens.
+//! It reaches only ports on which the pod itself listens, except those that are bound to localhost only.
 
 mod headers;
+mod redirects;
 mod target;
 mod tls;
+mod tunnel;
 
 use std::time::Duration;
 
@@ -12,7 +14,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http1;
-use hyper::header::{HOST, HeaderValue, LOCATION};
+use hyper::header::{CONTENT_SECURITY_POLICY, HOST, HeaderValue, LOCATION};
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
@@ -35,6 +37,8 @@ const MAX_REQUESTS: usize = 64;
 const MAX_BUFFER: usize = 64 << 10;
 /// Timeout for connecting to the pod and receiving the head of its response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time without data after which a response or an upgraded connection is closed.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Number of segments in `/api/v1/namespaces/NAMESPACE/pods/NAME/proxy`.
 const PREFIX_SEGMENTS: usize = 7;
 
@@ -86,7 +90,18 @@ pub(crate) async fn respond(
 
     let mut response = Response::new(Payload::Whole(None));
     *response.status_mut() = incoming.status();
-    *response.headers_mut() = headers::for_client(&incoming, &target.authority(), &prefix);
+    *response.headers_mut() = headers::for_client(&incoming);
+    if let Some(value) = incoming.headers().get(LOCATION) {
+        let destination = String::from_utf8_lossy(value.as_bytes());
+        match redirects::confine(&destination, &target.authority(), &prefix, path) {
+            Some(confined) => headers::set(response.headers_mut(), LOCATION, &confined),
+            None if incoming.status().is_redirection() => return Err(foreign_redirect(&destination)),
+            None => {}
+        }
+    }
+    // A page with the API's origin could use the API as the client, or read the token of the status page.
+    let policy = HeaderValue::from_static("sandbox allow-forms allow-scripts");
+    response.headers_mut().append(CONTENT_SECURITY_POLICY, policy);
     response.extensions_mut().insert(FromPod);
 
     if incoming.status() == StatusCode::SWITCHING_PROTOCOLS {
@@ -94,14 +109,21 @@ pub(crate) async fn respond(
             return Err(unreachable("the pod switched protocols without a request to do so".into()));
         }
         let pod = hyper::upgrade::on(&mut incoming).await.map_err(|error| unreachable(error.to_string()))?;
-        upgrade::spawn(api, request, move |mut client| async move {
-            let _ = tokio::io::copy_bidirectional(&mut client, &mut TokioIo::new(pod)).await;
+        upgrade::spawn(api, request, move |client| async move {
+            tunnel::run(client, TokioIo::new(pod)).await;
             drop(permit);
         });
     } else if !incoming.body().is_end_stream() {
         relay(api, incoming.into_body(), &mut response, (connection, permit));
     }
     Ok(response)
+}
+
+fn foreign_redirect(destination: &str) -> ApiError {
+    let message = format!(
+        "the pod redirects to {destination:?}, which is outside the proxy's path; use `kubectl port-forward` to follow it"
+    );
+    ApiError::new(502, "InternalError", message)
 }
 
 fn unreachable(cause: String) -> ApiError {
@@ -135,7 +157,7 @@ async fn send(
     request: Request<Full<Bytes>>,
     connection: &mut JoinSet<()>,
 ) -> Result<hyper::Response<Incoming>, String> {
-    let socket = api.backend().port_forward(&target.pod, target.port).await.map_err(|error| error.message)?;
+    let socket = api.backend().dial(&target.pod, target.port).await.map_err(|error| error.message)?;
     let stream: Box<dyn Stream> = match target.scheme {
         Scheme::Http => Box::new(socket),
         Scheme::Https => Box::new(tls::connect(socket).await.map_err(|error| error.to_string())?),
@@ -148,7 +170,7 @@ async fn send(
     sender.send_request(request).await.map_err(|error| error.to_string())
 }
 
-/// Streams the pod's body into a response. `held` is dropped when the body or the client's connection ends.
+/// Streams the pod's body into a response. `held` is dropped when either side ends or is idle for too long.
 fn relay(api: &Api, mut body: Incoming, response: &mut Response, held: (JoinSet<()>, SemaphorePermit<'static>)) {
     let (frames, receiver) = mpsc::channel(1);
     let completion = Completion::default();
@@ -158,8 +180,9 @@ fn relay(api: &Api, mut body: Incoming, response: &mut Response, held: (JoinSet<
     let api = api.clone();
     tokio::spawn(async move {
         let copy = async {
-            while let Some(frame) = body.frame().await {
-                frames.send(frame.ok()?.into_data().unwrap_or_default()).await.ok()?;
+            while let Some(frame) = timeout(IDLE_TIMEOUT, body.frame()).await.ok()? {
+                let data = frame.ok()?.into_data().unwrap_or_default();
+                timeout(IDLE_TIMEOUT, frames.send(data)).await.ok()?.ok()?;
             }
             completion.set();
             Some(())
