@@ -7,7 +7,7 @@ use std::path::{Component, Path};
 
 use husk_api::internal::go_json::{self, Shape};
 use husk_engine::ImageConfig;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::digest::Digest;
 use crate::error::StoreError;
@@ -103,7 +103,7 @@ pub(crate) struct Index {
     pub(crate) schema_version: u32,
     #[serde(default)]
     pub(crate) media_type: String,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "nullable")]
     pub(crate) manifests: Vec<Descriptor>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) annotations: BTreeMap<String, String>,
@@ -119,7 +119,7 @@ pub(crate) struct Manifest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) artifact_type: Option<String>,
     pub(crate) config: Descriptor,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "nullable")]
     pub(crate) layers: Vec<Descriptor>,
 }
 
@@ -143,6 +143,11 @@ struct Execution {
     working_dir: Option<String>,
     #[serde(default)]
     user: Option<String>,
+}
+
+/// Deserializes a list that may be `null`, which is how Go writes an empty one. Large documents are not normalized.
+fn nullable<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Descriptor>, D::Error> {
+    Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
 impl Descriptor {
@@ -306,5 +311,17 @@ impl Manifest {
             user: execution.user.filter(|user| !user.is_empty()),
             code: Vec::new(),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_index_accepts_null() {
+        let mut text = br#"{"manifests": null}"#.to_vec();
+        text.resize(200 << 10, b' ');
+        assert!(Index::parse(Path::new("index.json"), &text).is_ok_and(|index| index.manifests.is_empty()));
     }
 }

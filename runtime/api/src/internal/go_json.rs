@@ -3,6 +3,9 @@
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
+/// Maximum size in bytes of a document that is normalized. Its tree can need a hundred times as much memory.
+const MAX_NORMALIZED: usize = 128 << 10;
+
 /// The structure of a document, as far as its reader uses it.
 #[derive(Clone, Copy, Debug)]
 pub enum Shape {
@@ -18,9 +21,15 @@ pub enum Shape {
 
 /// Deserializes JSON as Go does: the names of fields match in any case, and null stands for a zero value.
 ///
+/// A document of more than 128 KiB is deserialized directly, by the rules of `T` alone.
+///
 /// # Errors
 /// Returns an error if the text is not JSON or a value has the wrong type.
 pub fn from_slice<T: DeserializeOwned>(bytes: &[u8], shape: Shape) -> serde_json::Result<T> {
+    if bytes.len() > MAX_NORMALIZED {
+        return serde_json::from_slice(bytes);
+    }
+
     let mut json = serde_json::from_slice(bytes)?;
     normalize(&mut json, shape);
 
@@ -49,5 +58,21 @@ fn normalize(json: &mut Value, shape: Shape) {
             }
         }
         _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_document_is_not_normalized() {
+        const SHAPE: Shape = Shape::Struct(&[("name", Shape::Text)]);
+        for (size, key) in [(MAX_NORMALIZED, "name"), (MAX_NORMALIZED + 1, "Name")] {
+            let mut text = br#"{"Name": "a"}"#.to_vec();
+            text.resize(size, b' ');
+            let json: Value = from_slice(&text, SHAPE).expect("valid");
+            assert_eq!(json[key], "a");
+        }
     }
 }
