@@ -76,12 +76,55 @@ fn find_blocks(bytes: &[u8]) -> Option<Vec<Block>> {
 
     let text = decode_pasted(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned());
     // A certificate that is commented out must not be trusted.
-    let text: String = text.split_inclusive('\n').filter(|line| !is_commented_out(line)).collect();
-    // A string from JSON has escaped line breaks.
-    let text = text.replace("\\r", "").replace("\\n", "\n");
+    let text: String = text.split_inclusive('\n').filter(|line| !is_commented_out(line)).chain(["\n"]).collect();
+    let text = format!("\n{text}");
 
-    let blocks: Vec<Block> = text.split(BEGIN).skip(1).filter_map(parse_block).collect();
+    // Each pair is the text before a header and the text after it.
+    let pairs = || text.split(BEGIN).zip(text.split(BEGIN).skip(1));
+    // Strict parsers ignore a header that does not start its line, so any text before it may be meant to disable it.
+    let has_strict = pairs().any(|(before, after)| before.ends_with('\n') && is_strict(after));
+    let enabled = pairs().filter(|(before, _)| before.ends_with('\n') || (!has_strict && is_layout(before)));
+    let parsed: Vec<(Block, bool)> = enabled
+        .filter_map(|(_, after)| {
+            let after = unescape(after);
+            Some((parse_block(&after)?, is_line_ended_by_dashes(&after) && !first_line(&after).contains(END)))
+        })
+        .collect();
+
+    // Prose that mentions a header is not a damaged block.
+    let is_intact = |block: &Block| !block.body.is_empty() && BASE64_STANDARD.decode(&block.body).is_ok();
+    let has_intact = parsed.iter().any(|(block, _)| is_intact(block));
+    let kept = parsed.into_iter().filter(|(block, has_own_line)| *has_own_line || !has_intact || is_intact(block));
+    let blocks: Vec<Block> = kept.map(|(block, _)| block).collect();
     (!blocks.is_empty()).then_some(blocks)
+}
+
+/// Restores the line breaks of a string from JSON.
+fn unescape(text: &str) -> String {
+    text.replace("\\r", "").replace("\\n", "\n")
+}
+
+fn first_line(text: &str) -> &str {
+    text.lines().next().unwrap_or_default()
+}
+
+fn is_line_ended_by_dashes(text: &str) -> bool {
+    first_line(text).trim_end().ends_with(DASHES)
+}
+
+/// Returns whether the text that follows [`BEGIN`] has the lines that Go's `encoding/pem` requires.
+fn is_strict(text: &str) -> bool {
+    let footer = text.split_once("\n-----END ").map(|(_, footer)| footer);
+    is_line_ended_by_dashes(text)
+        && footer.is_some_and(|footer| footer.contains('\n') && is_line_ended_by_dashes(footer))
+}
+
+/// Returns whether the text before a header ends in indentation, an email's quoting, the start of a string or the
+/// footer of another block.
+fn is_layout(before: &str) -> bool {
+    let before = unescape(before);
+    let line = before.rsplit('\n').next().unwrap_or_default().trim_end_matches([' ', '>']);
+    line.is_empty() || line.ends_with('"') || (line.contains(END) && line.ends_with(DASHES))
 }
 
 fn is_commented_out(line: &str) -> bool {

@@ -63,6 +63,30 @@ fn disabled_or_cut_block_is_not_usable() {
 }
 
 #[test]
+fn prose_about_a_header_is_skipped() {
+    let key = strict("PUBLIC KEY", PUBLIC);
+    for prose in [
+        "Copy from -----BEGIN PUBLIC KEY----- on:",
+        "-----BEGIN PUBLIC KEY----- starts a key",
+        "-----BEGIN PUBLIC KEY----- to -----END PUBLIC KEY-----",
+    ] {
+        assert_eq!(pem::normalize(format!("{prose}\n{key}{prose}\n{key}").as_bytes()), key.repeat(2), "{prose}");
+    }
+}
+
+#[test]
+fn text_before_a_header_disables_the_block() {
+    let key = strict("PUBLIC KEY", PUBLIC);
+    let other = strict("PRIVATE KEY", PRIVATE);
+    for prefix in ["REM ", "<!-- ", "x", "-"] {
+        assert_eq!(pem::normalize(format!("{prefix}{other}").as_bytes()), "", "{prefix}");
+    }
+    for prefix in ["REM ", "<!-- ", "x", " ", "> ", "\"", "\\n"] {
+        assert_eq!(pem::normalize(format!("{prefix}{other}{key}{prefix}{other}").as_bytes()), key, "{prefix}");
+    }
+}
+
+#[test]
 fn lines_have_their_offsets_in_every_encoding() {
     for file in encodings("ab\r\n\u{10a}c \rd\n\ne") {
         let lines = text::lines(&file);
