@@ -40,8 +40,13 @@ pub(crate) fn find_command(text: &str) -> Option<Result<JoinCommand, Error>> {
     // `#` starts a comment, but is also the prompt of root.
     let uncommented = words(text.lines());
     let unprompted = words(text.lines().map(|line| line.trim_start_matches([' ', '#'])));
-    let commands = [&uncommented, &unprompted].map(|words| split_commands(words));
-    let mut commands = commands.into_iter().find(|commands| !commands.is_empty())?;
+    let mut commands = split_commands(&uncommented);
+    if commands.is_empty() {
+        commands = split_commands(&unprompted);
+        if !commands.is_empty() && !is_transcript(text) {
+            return Some(Err(Error::Invalid("the join command is commented out; remove the `#` to use it".into())));
+        }
+    }
 
     // The output of `kubeadm init` has a command for control plane nodes, and prose may mention `kubeadm join`.
     let has = |words: &[Word], flag| words.iter().any(|word| word.text == flag);
@@ -54,6 +59,19 @@ pub(crate) fn find_command(text: &str) -> Option<Result<JoinCommand, Error>> {
         (earlier, later) if earlier.is_for_same_cluster(&later) => Ok(later),
         _ => Err(Error::Invalid("there are join commands for different clusters; keep only one".into())),
     })
+}
+
+/// Returns whether `#` is a prompt: a prompt such as `admin@host:~$` precedes it, or the text ends at an empty one.
+fn is_transcript(text: &str) -> bool {
+    let lines: Vec<&str> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+    let has_host_prompt = lines.iter().take_while(|line| !line.starts_with('#')).any(|line| {
+        let word = line.split(' ').next().unwrap_or_default();
+        word.contains('@') && word.ends_with(['$', '#'])
+    });
+
+    // A block of comments may have several empty lines.
+    let first_empty = lines.iter().position(|line| *line == "#");
+    has_host_prompt || first_empty.is_some_and(|index| index + 1 == lines.len())
 }
 
 /// Splits lines into words, without comments, quotation marks and line continuations.
