@@ -77,7 +77,7 @@ impl Trust {
             signer.get_or_insert(key.id());
         }
         let signer = signer.ok_or("the image is not signed by a key in husk.trustedKeys")?;
-        let index: Index = serde_json::from_slice(&text).unwrap_or_default();
+        let index: Index = husk_api::internal::go_json::from_slice(&text, crate::oci::DOCUMENT).unwrap_or_default();
         let entries = index.manifests.iter().filter(|entry| entry.digest == manifest);
         let mut names = entries.filter_map(|entry| entry.annotations.get(REF_NAME)?.parse::<Reference>().ok());
         match names.any(|signed| signed.path() == name.path() && (!name.has_tag() || signed.tag() == name.tag())) {

@@ -9,6 +9,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use husk_api::Problem;
+use husk_api::internal::go_json;
 use husk_engine::{Image, Metering, Target};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -22,7 +23,7 @@ use super::{NAME, PINNED_INDEX, is_bundle_name};
 use crate::code::{CodeLayer, HUSK_FUEL, metering_name};
 use crate::layout::{Layout, MAX_DOCUMENT, is_layout, is_tar};
 use crate::oci::{
-    CODE_LAYER, Descriptor, EMPTY_CONFIG, INDEX, Index, MANIFEST, Manifest, PODS, REF_NAME, TITLE, YAML_LAYER,
+    CODE_LAYER, DOCUMENT, Descriptor, EMPTY_CONFIG, INDEX, Index, MANIFEST, Manifest, PODS, REF_NAME, TITLE, YAML_LAYER,
 };
 use crate::{Digest, ImageStore, ImageTable, Reference, StoreError, files};
 
@@ -358,12 +359,14 @@ fn add_indexes(path: &Path, index: Digest, image: Digest, contents: &mut Content
 
 /// Returns the manifest with its code layers replaced by `code`. All other content is preserved.
 pub(super) fn with_code(manifest: &[u8], code: &[Descriptor]) -> Result<Vec<u8>, serde_json::Error> {
-    let mut manifest: Value = serde_json::from_slice(manifest)?;
-    if let Some(layers) = manifest["layers"].as_array_mut() {
-        layers.retain(|layer| layer["mediaType"] != CODE_LAYER);
-        for layer in code {
-            layers.push(serde_json::to_value(layer)?);
-        }
+    let mut manifest: Value = go_json::from_slice(manifest, DOCUMENT)?;
+    let Some(layers) = manifest.get_mut("layers").and_then(Value::as_array_mut) else {
+        return Err(serde::de::Error::missing_field("layers"));
+    };
+
+    layers.retain(|layer| layer["mediaType"] != CODE_LAYER);
+    for layer in code {
+        layers.push(serde_json::to_value(layer)?);
     }
     serde_json::to_vec(&manifest)
 }
@@ -385,4 +388,20 @@ fn json(value: &impl serde::Serialize) -> Result<Vec<u8>, BundleError> {
 
 pub(super) fn io_error_at(path: &Path) -> impl FnOnce(std::io::Error) -> BundleError {
     move |source| StoreError::Io { path: path.to_path_buf(), source }.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn code_is_added_with_keys_in_any_case() {
+        let code = [Descriptor::new(CODE_LAYER, Digest::of(b"code"), 4)];
+        let text = format!(r#"{{"Layers": [{{"MediaType": "{CODE_LAYER}"}}]}}"#);
+        let changed = with_code(text.as_bytes(), &code).expect("valid");
+
+        let manifest: Value = serde_json::from_slice(&changed).expect("JSON");
+        assert_eq!(manifest, serde_json::json!({"layers": code}));
+        assert!(with_code(b"{}", &code).is_err());
+    }
 }

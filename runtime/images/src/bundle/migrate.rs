@@ -49,7 +49,8 @@ pub fn migrate(
     };
 
     let malformed = |error: serde_json::Error| bundle.refused(error.to_string());
-    let mut index: Value = serde_json::from_slice(bundle.layout().index_text()).map_err(malformed)?;
+    let mut index: Value = husk_api::internal::go_json::from_slice(bundle.layout().index_text(), crate::oci::DOCUMENT)
+        .map_err(malformed)?;
     let mut migrated = BTreeSet::new();
     let mut added = 0;
     // Several names can share one image.

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 use std::path::Path;
 
+use husk_api::internal::go_json::{self, Shape};
 use serde::Deserialize;
 
 use super::archive::MAX_DECOMPRESSED;
@@ -26,6 +27,12 @@ const MAX_LAYERS: usize = 256;
 /// Maximum number of images, of tags, and of distinct layer files in an archive. Reading any of them may decompress the
 /// archive from its start.
 const MAX_ITEMS: usize = 500;
+
+const TEXTS: Shape = Shape::Items(&Shape::Text);
+/// The fields of the file [`LIST`].
+const ENTRIES: Shape = Shape::Items(&Shape::Struct(&[("Config", Shape::Text), ("RepoTags", TEXTS), ("Layers", TEXTS)]));
+/// The fields of an image's config that list its layers.
+const ROOT_FS: Shape = Shape::Struct(&[("rootfs", Shape::Struct(&[("diff_ids", TEXTS)]))]);
 
 /// The location of a blob of a converted archive.
 pub(super) enum Blob {
@@ -71,7 +78,7 @@ struct RootFs {
 
 /// Converts the images of an archive.
 pub(super) fn convert(archive: &Layout) -> Result<Converted, StoreError> {
-    let entries: Vec<Entry> = serde_json::from_slice(&archive.document(LIST)?)
+    let entries: Vec<Entry> = go_json::from_slice(&archive.document(LIST)?, ENTRIES)
         .map_err(|error| StoreError::refused(archive.path(), format!("invalid {LIST}: {}", json_error(&error))))?;
     check_limits(&entries).map_err(|detail| StoreError::refused(archive.path(), detail))?;
     let mut converted = Converted::default();
@@ -117,7 +124,7 @@ impl Converted {
             return Err(wrong_digest(archive.path(), expected, config.digest));
         }
         self.blobs.insert(config.digest, Blob::Member(entry.config.clone()));
-        let Config { rootfs } = serde_json::from_slice(&text)
+        let Config { rootfs } = go_json::from_slice(&text, ROOT_FS)
             .map_err(|error| refused(format!("invalid OCI image configuration: {}", json_error(&error))))?;
         let names = entry.layers.as_deref().unwrap_or_default();
         if names.len() != rootfs.diff_ids.len() {
