@@ -7,7 +7,7 @@ use std::path::Path;
 use husk_engine::Target;
 use husk_engine::internal::can_compile;
 use serde::Deserialize;
-use serde_json::Value;
+use serde::de::IgnoredAny;
 
 use super::client::Registry;
 use super::download::{download, lock_partial};
@@ -223,7 +223,7 @@ fn is_index(text: &[u8]) -> bool {
         #[serde(default)]
         media_type: String,
         #[serde(default)]
-        manifests: Option<Value>,
+        manifests: Option<IgnoredAny>,
     }
     husk_api::internal::go_json::from_slice(text, crate::oci::DOCUMENT).is_ok_and(|document: Document| {
         Descriptor::new(&document.media_type, Digest::of(text), 0).is_index()
