@@ -288,7 +288,7 @@ async fn junk_files_do_not_affect_pods() {
     let uid = fixture.until_another_runs().await;
     fixture.until_problem("huge.yaml").await;
     fixture.until_problem("module.yaml").await;
-    fixture.until_problem("junk-0: is ignored").await;
+    fixture.until_problem("is ignored: its name does not end with .yaml").await;
     fixture.until_problem("has more entries that are ignored").await;
     assert_eq!(fixture.pods.problems().borrow().len(), 23);
     fixture.assert_undisturbed(&uid);
