@@ -9,11 +9,10 @@ use crate::http::request::ObjectRequest;
 use crate::http::respond::{self, Response};
 use crate::http::selection::Selection;
 use crate::http::write_options::{patch_options, write_options};
-use crate::metadata::remove_metadata;
 use crate::registry::{DeleteOptions, ObjectRef, Patch, Written};
 use crate::resource::Removal;
 use crate::status::{ApiError, api_error};
-use crate::storage::Shared;
+use crate::storage::{Shared, revision_of, set_revision};
 
 /// The kinds for which upstream responds with the deleted object instead of a `Status`. Typed clients expect it.
 const RETURNED_WHEN_DELETED: [&str; 7] = [
@@ -57,8 +56,10 @@ pub(crate) async fn delete(api: &Api, req: &ObjectRequest, body: Body) -> Result
     let mut outcome = api.registry().delete(req.target(), &options).await?;
 
     let is_removed = outcome.is_gone && resource.strategy.removal == Removal::AtOnce;
-    if is_removed && before.is_some_and(|before| before["metadata"]["deletionTimestamp"].is_null()) {
-        remove_metadata(Shared::make_mut(&mut outcome.object), &["deletionTimestamp", "deletionGracePeriodSeconds"]);
+    if let Some(mut before) = before.filter(|_| is_removed) {
+        // The response shows the object as it was stored, without the marks of this deletion.
+        set_revision(Shared::make_mut(&mut before), revision_of(&outcome.object));
+        outcome.object = before;
     }
     if is_removed && !returns_object {
         let mut details =

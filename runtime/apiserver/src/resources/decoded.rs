@@ -28,6 +28,8 @@ pub(crate) fn as_decoded(resource: &Resource, object: &Value) -> Value {
         }
         _ => (resource.strategy.default)(&mut decoded),
     }
-    canonicalize(Type::from_resource(resource), &mut decoded, Stage::Decoded);
+    // Decoding has turned the absent `limits` of a LimitRange into an empty list.
+    let stage = if resource.kind == "LimitRange" { Stage::Stored } else { Stage::Decoded };
+    canonicalize(Type::from_resource(resource), &mut decoded, stage);
     decoded
 }

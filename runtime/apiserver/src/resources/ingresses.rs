@@ -71,7 +71,10 @@ pub(crate) static INGRESS_CLASSES: Resource = Resource {
         read: |json| typed::read::<IngressClass>(json).map(|class| with_warning(class, NO_EFFECT)),
         default: |class| {
             if let Some(Value::Object(parameters)) = class.pointer_mut("/spec/parameters") {
-                parameters.entry("scope").or_insert_with(|| "Cluster".into());
+                let scope = parameters.entry("scope").or_insert(Value::Null);
+                if scope.is_null() {
+                    *scope = "Cluster".into();
+                }
             }
         },
         prepare_create: |class| class["metadata"]["generation"] = 1.into(),

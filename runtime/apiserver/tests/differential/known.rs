@@ -1,9 +1,9 @@
 //! The differences that remain, with their reasons.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::run::Disagreement;
-use crate::sequence::Kind;
+use crate::run::{Disagreement, Runner};
+use crate::sequence::{Kind, Step, Verb};
 
 /// The flags with which kube-apiserver 1.34 resembles Husk.
 pub(crate) const UPSTREAM_FLAGS: [&str; 4] = [
@@ -22,16 +22,22 @@ pub(crate) const NEWER_KINDS: [&str; 2] = ["CompositePodGroup", "PodGroup"];
 const SCALE_ENTRY: &str = "after a write to `scale` that changes nothing, upstream lists one manager twice by mistake";
 const EMPTY_VALUE: &str =
     "upstream sees a change where an empty list or map replaces an absent one, but stores neither";
-const FAILED_PATCH: &str =
-    "upstream fails on a strategic merge patch into raw data, or with an order for two empty lists";
+const INTERNAL_ERROR: &str =
+    "upstream responds with 500 to a repeated node port, a merge into raw data or an order for no items";
+const POD_PHASE: &str = "only the node changes the phase of a pod";
+const AUTOSCALER_OWNERS: &str =
+    "Husk renames the owned fields between an autoscaler's versions, and upstream converts the object";
 const SINGLE_STACK: &str = "a headless Service without a selector has only IPv4 in Husk, and both families upstream";
 const STATUS_RULES: &str = "Husk checks less of a status, whose consistency it leaves to the controller that writes it";
 const CONDITION_TIME: &str =
     "Husk cannot decode a standard condition without its time, which upstream sometimes accepts";
 const AUTOSCALER_V1: &str = "`autoscaling/v1` hides the fields of `v2` in Husk, and has them in annotations upstream";
 
+/// Parts of the messages that [`INTERNAL_ERROR`] describes.
+const INTERNAL_ERRORS: [&str; 3] = ["duplicate nodePort", "in struct RawExtension", "no elements in any"];
+
 /// Returns the reason for a disagreement, if it is known. The rest of its sequence is not run.
-pub(crate) fn reason(kind: &Kind, found: &Disagreement) -> Option<&'static str> {
+pub(crate) fn reason(runner: &mut Runner, kind: &Kind, found: &Disagreement) -> Option<&'static str> {
     let step = found.steps.last()?;
     let body = step.body.to_string();
     let [husk_error, upstream_error] = &found.messages;
@@ -39,15 +45,15 @@ pub(crate) fn reason(kind: &Kind, found: &Disagreement) -> Option<&'static str> 
     let only_paths = |parts: &[&str]| {
         found.differences.iter().all(|difference| parts.iter().any(|part| difference.path.contains(part)))
     };
-    let has_empty = body.contains("[]") || body.contains("{}");
-    let uses_v1 =
-        found.steps.iter().any(|step| step.other_version.as_ref().unwrap_or(&kind.api_version) == "autoscaling/v1");
+    let versions = || found.steps.iter().map(|step| step.other_version.as_ref().unwrap_or(&kind.api_version));
+    let [uses_v1, uses_v2] =
+        ["autoscaling/v1", "autoscaling/v2"].map(|wanted| versions().any(|version| version == wanted));
     let mentions = |text: &str| found.steps.iter().any(|step| step.body.to_string().contains(text));
     let has_more_than_cpu = ["behavior", "conditions", "memory"].into_iter().any(mentions);
 
     Some(match (kind.resource.kind, found.codes) {
         (_, [200, 200]) if step.subresource == "scale" && any_path(" again") => SCALE_ENTRY,
-        ("NetworkPolicy", [200, 200]) if has_empty && only_paths(&["/generation"]) => EMPTY_VALUE,
+        ("Pod", [200, 200]) if step.subresource == "status" && any_path("/status/phase") => POD_PHASE,
         ("EndpointSlice", [200, 200]) if found.differences.iter().all(|found| found.upstream == Some(json!([]))) => {
             EMPTY_VALUE
         }
@@ -56,15 +62,43 @@ pub(crate) fn reason(kind: &Kind, found: &Disagreement) -> Option<&'static str> 
         {
             EMPTY_VALUE
         }
-        (_, [_, 500])
-            if ["in struct RawExtension", "no elements in any"].iter().any(|text| upstream_error.contains(text)) =>
-        {
-            FAILED_PATCH
-        }
+        (_, [200 | 422, 500]) if INTERNAL_ERRORS.iter().any(|text| upstream_error.contains(text)) => INTERNAL_ERROR,
         ("Service", [200, 200] | [201, 201]) if only_paths(&["ipFamil"]) && body.contains("None") => SINGLE_STACK,
-        (_, [200, 422]) if step.subresource == "status" && upstream_error.contains("invalid: status.") => STATUS_RULES,
+        (_, [200, 422])
+            if step.subresource == "status" && upstream_error.replace('[', "").contains("invalid: status.") =>
+        {
+            STATUS_RULES
+        }
         (_, [400 | 422, _]) if husk_error.contains("missing field `lastTransitionTime`") => CONDITION_TIME,
-        ("HorizontalPodAutoscaler", _) if uses_v1 && has_more_than_cpu => AUTOSCALER_V1,
+        ("HorizontalPodAutoscaler", _) if uses_v1 && (has_more_than_cpu || only_paths(&["/written"])) => AUTOSCALER_V1,
+        ("HorizontalPodAutoscaler", _) if uses_v1 && uses_v2 => AUTOSCALER_OWNERS,
+        (_, [200, 200] | [201, 201])
+            if step.verb != Verb::Apply && only_paths(&["/managedFields"]) || only_paths(&["/generation"]) =>
+        {
+            return agrees_without_empty_values(runner, kind, &found.steps).then_some(EMPTY_VALUE);
+        }
         _ => return None,
     })
+}
+
+/// Returns whether the servers agree once the empty lists and maps are removed from the last step.
+fn agrees_without_empty_values(runner: &mut Runner, kind: &Kind, steps: &[Step]) -> bool {
+    fn is_kept(value: &mut Value) -> bool {
+        match value {
+            Value::Object(fields) => fields.retain(|_, field| is_kept(field)),
+            Value::Array(items) => items.retain_mut(|item| is_kept(item) || item.is_object()),
+            _ => {}
+        }
+        *value != json!([]) && *value != json!({})
+    }
+
+    let mut steps = steps.to_vec();
+    let Some(last) = steps.last_mut() else { return false };
+    is_kept(&mut last.body);
+    if let Value::Array(operations) = &mut last.body {
+        operations.retain(|operation| {
+            operation.get("value").is_some() || operation.get("from").is_some() || operation["op"] == "remove"
+        });
+    }
+    runner.run(kind, &steps).is_ok()
 }

@@ -63,7 +63,7 @@ fn writes_agree_with_kube_apiserver() {
     for seed in seeds() {
         let kind = &kinds[usize::try_from(seed).expect("a small seed") % kinds.len()];
         let Err(found) = runner.run(kind, &sequence::generate(seed, kind, &templates)) else { continue };
-        if let Some(reason) = known::reason(kind, &found) {
+        if let Some(reason) = known::reason(&mut runner, kind, &found) {
             *known.entry(reason).or_default() += 1;
             continue;
         }

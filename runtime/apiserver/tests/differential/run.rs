@@ -182,6 +182,7 @@ impl Runner {
         let mut runs = 0..MAX_SHRINK_RUNS;
         let mut attempt = |found: &mut Disagreement, steps: Vec<Step>| {
             let again = runs.next().and_then(|_| self.run(kind, &steps).err());
+            let again = again.filter(|again| crate::known::reason(self, kind, again).is_none());
             again.filter(|again| again.signature() == signature).map(|again| *found = again).is_some()
         };
 

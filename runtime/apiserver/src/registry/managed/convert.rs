@@ -39,10 +39,11 @@ pub(super) fn drop_other_groups(owners: &mut Owners, resource: &Resource) {
 }
 
 /// Rewrites the paths that do not fit the type. Earlier releases knew neither atomic maps nor lists with several keys.
-pub(super) fn reconcile(owners: &mut Owners, root: Type, live: &Value) {
+pub(super) fn reconcile(owners: &mut Owners, resource: &Resource, live: &Value) {
     let all = owners.all_fields();
-    for entry in owners.0.values_mut() {
-        reconcile_node(&mut entry.set, &all, root, live);
+    let api_version = resource.api_version();
+    for entry in owners.0.values_mut().filter(|entry| entry.api_version == api_version) {
+        reconcile_node(&mut entry.set, &all, Type::from_resource(resource), live);
     }
 }
 

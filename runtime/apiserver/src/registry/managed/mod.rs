@@ -66,7 +66,7 @@ impl Owners {
     pub(super) fn read(resource: &Resource, entries: &Value, live: &Value) -> Self {
         let mut owners = Self::parse(entries).unwrap_or_default();
         convert::swap_versions(&mut owners, resource);
-        convert::reconcile(&mut owners, Type::from_resource(resource), live);
+        convert::reconcile(&mut owners, resource, live);
         owners
     }
 

@@ -35,6 +35,9 @@ pub(crate) fn trim_status_write(resource: &Resource, subresource: Option<&Subres
     if subresource.is_some_and(|subresource| subresource.door == Endpoint::Status)
         && template::path(resource.kind).is_some()
     {
+        if [JOBS.kind, REPLICATION_CONTROLLERS.kind].contains(&resource.kind) && object["metadata"].is_object() {
+            inherit_labels(object);
+        }
         super::put(object, "spec", Value::Null);
     }
 }
