@@ -51,22 +51,22 @@ fn add_queries<G: FsView>(types: &mut LinkerInstance<'_, G>) -> wasmtime::Result
                                path: String,
                                how: OpenFlags,
                                flags: DescriptorFlags| {
-        let at = At { lookup, ..at(guest, &dir, path)? };
+        let at = locate(guest, &dir, lookup, path)?;
         let opened = operations::open(guest, at, how, flags).await?;
         Ok(guest.wasi.filesystem().table.push(opened)?)
     });
     method!(types, "stat-at", |guest, dir: Fd, lookup: PathFlags, path: String| {
-        let at = At { lookup, ..at(guest, &dir, path)? };
+        let at = locate(guest, &dir, lookup, path)?;
         let target = operations::resolve(guest, at, Intent::Read).await?;
-        operations::stat(guest, &target, lookup).await
+        operations::stat(guest, &target, PathFlags::empty(), lookup).await
     });
     method!(types, "metadata-hash-at", |guest, dir: Fd, lookup: PathFlags, path: String| {
-        let at = At { lookup, ..at(guest, &dir, path)? };
+        let at = locate(guest, &dir, lookup, path)?;
         let target = operations::resolve(guest, at, Intent::Read).await?;
         operations::hash(guest, &target, lookup).await
     });
     method!(types, "readlink-at", |guest, dir: Fd, path: String| {
-        let at = at(guest, &dir, path)?;
+        let at = locate(guest, &dir, PathFlags::empty(), path)?;
         operations::read_link(guest, at).await
     });
     Ok(())
@@ -79,7 +79,7 @@ fn add_changes<G: FsView>(types: &mut LinkerInstance<'_, G>) -> wasmtime::Result
                                     path: String,
                                     read: NewTimestamp,
                                     written: NewTimestamp| {
-        let at = At { lookup, ..at(guest, &dir, path)? };
+        let at = locate(guest, &dir, lookup, path)?;
         operations::set_times(guest, at, read, written).await
     });
     method!(types, "set-times", |guest, fd: Fd, read: NewTimestamp, written: NewTimestamp| {
@@ -91,27 +91,29 @@ fn add_changes<G: FsView>(types: &mut LinkerInstance<'_, G>) -> wasmtime::Result
         }
     });
     method!(types, "create-directory-at", |guest, dir: Fd, path: String| {
-        let at = at(guest, &dir, path)?;
+        let at = locate(guest, &dir, PathFlags::empty(), path)?;
         operations::create_directory(guest, at).await
     });
     method!(types, "symlink-at", |guest, dir: Fd, target: String, path: String| {
-        let at = at(guest, &dir, path)?;
+        let at = locate(guest, &dir, PathFlags::empty(), path)?;
         operations::symlink(guest, target, at).await
     });
     method!(types, "unlink-file-at", |guest, dir: Fd, path: String| {
-        let at = at(guest, &dir, path)?;
+        let at = locate(guest, &dir, PathFlags::empty(), path)?;
         operations::remove(guest, at, Intent::RemoveFile).await
     });
     method!(types, "remove-directory-at", |guest, dir: Fd, path: String| {
-        let at = at(guest, &dir, path)?;
+        let at = locate(guest, &dir, PathFlags::empty(), path)?;
         operations::remove(guest, at, Intent::RemoveDirectory).await
     });
     method!(types, "link-at", |guest, from: Fd, lookup: PathFlags, old: String, to: Fd, new: String| {
-        let (from, to) = (At { lookup, ..at(guest, &from, old)? }, at(guest, &to, new)?);
+        let from = locate(guest, &from, lookup, old)?;
+        let to = locate(guest, &to, PathFlags::empty(), new)?;
         operations::link(guest, from, to).await
     });
     method!(types, "rename-at", |guest, from: Fd, old: String, to: Fd, new: String| {
-        let (from, to) = (at(guest, &from, old)?, at(guest, &to, new)?);
+        let from = locate(guest, &from, PathFlags::empty(), old)?;
+        let to = locate(guest, &to, PathFlags::empty(), new)?;
         operations::rename(guest, from, to).await
     });
     Ok(())
@@ -165,8 +167,9 @@ pub(super) fn directory(guest: &mut FsState<'_>, fd: &Fd) -> FsResult<Dir> {
     }
 }
 
-pub(super) fn at(guest: &mut FsState<'_>, dir: &Fd, path: String) -> FsResult<At> {
-    Ok(At { dir: directory(guest, dir)?, path, lookup: PathFlags::empty() })
+/// Combines the arguments that specify a path.
+pub(super) fn locate(guest: &mut FsState<'_>, dir: &Fd, lookup: PathFlags, path: String) -> FsResult<At> {
+    Ok(At { dir: directory(guest, dir)?, path, lookup })
 }
 
 /// Returns the stream for which a descriptor is the placeholder.

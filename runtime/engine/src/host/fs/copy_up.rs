@@ -20,9 +20,21 @@ const CHUNK: u64 = 256 * 1024;
 /// A reference that expires when the caller of an operation is dropped.
 pub(super) type Caller = Weak<()>;
 
+/// The treatment of a file's content when the file is copied.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Content {
+    Copy,
+    /// The file is about to be truncated.
+    Discard,
+}
+
 impl View {
-    /// Copies an entry of the image into the upper layer, and returns the directory that holds the copy.
-    pub(super) fn copy_up(&self, entry: &Entry, skip_content: bool, caller: &Caller) -> Result<Arc<File>> {
+    /// Copies an entry of the image into the upper layer unless it is there, and returns the directory that holds it.
+    pub(super) fn copy_up(&self, entry: &Entry, content: Content, caller: &Caller) -> Result<Arc<File>> {
+        if entry.upper.is_some() {
+            return entry.layer().cloned();
+        }
+
         let (from, to, name) = (entry.layer()?, self.create_upper(&entry.parent)?, &entry.name);
         let copied = match entry.lower {
             Some(FileType::Directory) => rustix::fs::mkdirat(&to, name, Mode::from_raw_mode(0o755)),
@@ -32,7 +44,7 @@ impl View {
             Some(FileType::RegularFile) => {
                 static COUNT: AtomicU64 = AtomicU64::new(0);
                 let partial = format!("{PARTIAL_COPY}-{}", COUNT.fetch_add(1, Ordering::Relaxed));
-                let copied = self.copy_file(entry, &to, &partial, skip_content, caller);
+                let copied = self.copy_file(entry, &to, &partial, content, caller);
                 if copied.is_err() {
                     let _ = rustix::fs::unlinkat(&to, &partial, AtFlags::empty());
                 }
@@ -48,13 +60,13 @@ impl View {
     }
 
     /// Copies a regular file to the name `partial` in `to`, and then gives the copy the file's name.
-    fn copy_file(&self, entry: &Entry, to: &File, partial: &str, skip_content: bool, caller: &Caller) -> Result<()> {
+    fn copy_file(&self, entry: &Entry, to: &File, partial: &str, content: Content, caller: &Caller) -> Result<()> {
         let (name, path) = (&entry.name, entry.path());
         let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let original = File::from(rustix::fs::openat(entry.layer()?, name, flags, Mode::empty())?);
         let flags = flags | OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL;
         let copy = File::from(rustix::fs::openat(to, partial, flags, Mode::from_raw_mode(0o644))?);
-        if !skip_content {
+        if content == Content::Copy {
             let check = || match () {
                 () if caller.strong_count() == 0 => Err(Errno::INTR),
                 () if self.namespace.hidden().contains(&path) => Err(Errno::EXIST),

@@ -18,7 +18,7 @@ use wasmtime_wasi::runtime::spawn_blocking;
 use super::namespace::{Leaf, Mounted};
 use super::operations::to_error;
 use super::overlay::Intent;
-use super::walk::{Directory, Found, View};
+use super::walk::{Directory, Found, LastSymlink, View};
 use crate::host::fs::FsState;
 use crate::limits::account::Charge;
 
@@ -43,7 +43,7 @@ pub(super) fn prepare(
         let size = |dir: &File| dir.metadata().map_or(0, |metadata| metadata.len());
         let Some(route) = route else { return Ok((size(&host), None)) };
         let route = view.disambiguate(&route, ".", Intent::Read);
-        let Found::Current(dir) = view.walk(&route, ".", true)? else { return Err(Errno::NOTDIR) };
+        let Found::Current(dir) = view.walk(&route, ".", LastSymlink::Follow)? else { return Err(Errno::NOTDIR) };
         let layers: u64 = dir.upper.iter().chain(&dir.lower).map(|layer| size(layer)).sum();
         Ok((size(&host).saturating_add(layers), Some((view, dir))))
     };

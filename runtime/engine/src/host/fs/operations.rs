@@ -20,6 +20,7 @@ use wasmtime_wasi::{FsPerms, OpenMode};
 use super::namespace::Leaf;
 use super::overlay::{Intent, Target};
 use super::streams::Stream;
+use super::walk::LastSymlink;
 use super::{dot_locks, host_mount, synchronized};
 use crate::host::fs::WithGuest;
 use crate::limits::quota::{self, Quota};
@@ -82,10 +83,11 @@ pub(super) async fn resolve(guest: &mut impl WithGuest, at: At, intent: Intent) 
 async fn find_target(guest: &mut impl WithGuest, at: At, intent: Intent) -> FsResult<Target> {
     let At { dir, path, lookup } = at;
     if let Some(route) = guest.with(|guest| guest.files.route(&dir)) {
-        let (view, follow) = (guest.with(|guest| guest.files.view.clone()), lookup.contains(PathFlags::SYMLINK_FOLLOW));
+        let view = guest.with(|guest| guest.files.view.clone());
+        let last = if lookup.contains(PathFlags::SYMLINK_FOLLOW) { LastSymlink::Follow } else { LastSymlink::Keep };
         let alive = Arc::new(());
         let caller = Arc::downgrade(&alive);
-        return spawn_blocking(move || view.prepare(&route, &path, follow, intent, &caller)).await.map_err(to_error);
+        return spawn_blocking(move || view.prepare(&route, &path, last, intent, &caller)).await.map_err(to_error);
     }
     if intent != Intent::Read {
         guest.with(|guest| guest.files.begin_plain_change(&dir)).map_err(to_error)?;

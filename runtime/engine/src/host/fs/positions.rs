@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::namespace::Namespace;
 use super::overlay::Intent;
-use super::walk::{Found, Origin, Route, View};
+use super::walk::{Found, LastSymlink, Origin, Route, View};
 use crate::code::working_dir::{self, Lookup, Support};
 use crate::host::fs::preopens::{Ambiguity, Layout};
 use crate::spec::conventions::{PREOPEN_ORDER, PreopenOrder};
@@ -186,7 +186,7 @@ impl View {
 
     /// Returns whether a directory of the namespace has no entry with this name.
     pub(super) fn lacks(&self, dir: &Path, name: &str) -> bool {
-        let found = self.walk(&Route::unconfined(dir, Origin::Directory), name, false);
+        let found = self.walk(&Route::unconfined(dir, Origin::Directory), name, LastSymlink::Keep);
         matches!(found, Ok(Found::Entry(entry)) if entry.kind().is_none())
     }
 }

@@ -11,7 +11,7 @@ use wasmtime_wasi::filesystem::Dir;
 use wasmtime_wasi::{FsPerms, OpenMode};
 
 use super::namespace::{Leaf, Namespace};
-use super::walk::{Found, Route, View};
+use super::walk::{Found, LastSymlink, Route, View};
 
 /// Maximum length of a `#!` line in bytes, as on Linux.
 const MAX_LINE: u64 = 256;
@@ -33,7 +33,7 @@ impl Namespace {
 impl View {
     fn first_line(&self, path: &Path) -> Option<String> {
         let file = match self
-            .walk(&Route::confined(PathBuf::new()), path.to_str()?.trim_start_matches('/'), true)
+            .walk(&Route::confined(PathBuf::new()), path.to_str()?.trim_start_matches('/'), LastSymlink::Follow)
             .ok()?
         {
             Found::Leaf(Leaf::File { file, .. }) => File::open(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()?,

@@ -83,6 +83,13 @@ pub(super) struct Entry {
     pub(super) lower: Option<FileType>,
 }
 
+/// The treatment of a symlink that is the last name of a path.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LastSymlink {
+    Follow,
+    Keep,
+}
+
 /// The result of a walk.
 pub(super) enum Found {
     /// The directory in which a path ended with `.` or `..`.
@@ -104,6 +111,15 @@ impl Entry {
         self.upper.or(self.lower)
     }
 
+    pub(super) fn is_directory(&self) -> bool {
+        self.kind() == Some(FileType::Directory)
+    }
+
+    /// Returns whether the entry is a directory to which the image contributes.
+    pub(super) fn is_image_directory(&self) -> bool {
+        self.is_directory() && self.lower == Some(FileType::Directory)
+    }
+
     /// Returns the host's directory that holds the visible entry.
     pub(super) fn layer(&self) -> Result<&Arc<File>> {
         let upper = self.upper.and(self.parent.upper.as_ref());
@@ -122,8 +138,9 @@ impl Entry {
 }
 
 impl View {
-    /// Resolves `path`. With `follow`, a symlink in the last position is followed too.
-    pub(super) fn walk(&self, route: &Route, path: &str, follow: bool) -> Result<Found> {
+    /// Resolves `path`.
+    pub(super) fn walk(&self, route: &Route, path: &str, last: LastSymlink) -> Result<Found> {
+        let follow = last == LastSymlink::Follow;
         let start = Self::start(route, path)?;
         // The names that remain, in reverse order.
         let mut pending: Vec<String> = names(path).collect();

@@ -9,8 +9,9 @@ use wasmtime_wasi::p3::bindings::filesystem::types::PathFlags;
 use wasmtime_wasi::p3::filesystem::{FilesystemError, FilesystemResult};
 
 use super::{Fd, Filesystem, Store, convert};
+use crate::host::fs::components;
 use crate::host::fs::operations::At;
-use crate::host::fs::{FsState, FsView, WithGuest, components};
+use crate::host::fs::{FsState, FsView, WithGuest};
 use crate::host::p3::Held;
 use crate::limits::account::Charge;
 
@@ -48,8 +49,8 @@ impl<'a, G: FsView> Call<'a, G> {
     }
 
     pub(super) fn at(&mut self, dir: &Fd, lookup: PathFlags, path: String) -> FilesystemResult<At> {
-        let at = self.caller.with(|guest| components::at(guest, dir, path)).map_err(convert::error)?;
-        Ok(At { lookup: convert::path_flags(lookup), ..at })
+        let lookup = convert::path_flags(lookup);
+        self.caller.with(|guest| components::locate(guest, dir, lookup, path)).map_err(convert::error)
     }
 
     /// Returns a copy of a descriptor, which stays open if the guest cancels the call and closes the original.
