@@ -7,7 +7,7 @@ use crate::binary::is_component;
 use crate::settings::{CodeConfig, Preemption};
 use crate::target::Target;
 use crate::working_dir::{has_release_1_conventions, patch};
-use crate::{features, split};
+use crate::{features, split, udp_poll};
 
 /// Compiles a module or component for this machine. One that cannot be rewritten to count its own fuel gets wasmtime's
 /// counter instead.
@@ -43,9 +43,11 @@ pub struct CannotMeter;
 /// Applies the rewrites between the lowering of atomics and metering, and returns `None` if they change nothing.
 /// `source_map` repeats them.
 pub(crate) fn rewrite(binary: &[u8], target: Target) -> Result<Option<Vec<u8>>, split::SplitError> {
+    let corrected = udp_poll::apply(binary);
+    let binary = corrected.as_deref().unwrap_or(binary);
     let patched = if has_release_1_conventions(binary) { None } else { patch::apply(binary) };
     let split = split::split(patched.as_deref().unwrap_or(binary), target)?.or(patched);
-    Ok(crate::names::section::rewrite(split.as_deref().unwrap_or(binary)).or(split))
+    Ok(crate::names::section::rewrite(split.as_deref().unwrap_or(binary)).or(split).or(corrected))
 }
 
 /// Compiles a module or component to the format of [`wasmtime::Engine::precompile_module`].

@@ -3,7 +3,8 @@
 //! A module passes through these steps, in a worker process or on a workstation:
 //!
 //! 1. Its atomic instructions are lowered to ordinary ones, and it is checked for proposals that the engine lacks.
-//! 2. Its C library is patched to use the container's working directory, and its conventions are recorded as exports.
+//! 2. Its C library is patched to use the container's working directory and to poll UDP sockets correctly, and its
+//!    conventions are recorded as exports.
 //! 3. Its bulk instructions are split, so that they can be preempted, and its C++ names are demangled.
 //! 4. `husk-meter` makes it count its own fuel.
 //! 5. Cranelift generates the code.
@@ -34,6 +35,8 @@ pub mod source_map;
 #[cfg(feature = "compile")]
 mod split;
 mod target;
+#[cfg(feature = "compile")]
+mod udp_poll;
 #[cfg(feature = "compile")]
 mod worker;
 pub mod working_dir;

@@ -111,3 +111,10 @@ async fn idle_server_can_be_killed_and_stopped() {
     assert_eq!(server.signal("SIGTERM"), Ok(Delivery::Queued));
     assert_eq!(server.wait().await, Outcome::Code(0));
 }
+
+#[tokio::test]
+async fn new_udp_socket_is_not_readable() {
+    let config = ContainerConfig { args: vec!["poll-datagrams".into()], ..ContainerConfig::new(guest("intruder")) };
+    let (_container, log) = start(config).await;
+    assert_eq!(next_line(&log).await, "false true 4");
+}

@@ -64,6 +64,7 @@ fn attempt(words: &[&str]) -> io::Result<()> {
         ["list"] => listings(drop),
         ["options", address] => use_socket_options(address),
         ["echo-datagrams", address] => echo_datagrams(address),
+        ["poll-datagrams"] => poll_datagrams(),
         ["fill-and-close", address] => fill_and_close(address),
         ["hoard-lookups"] => hoard_lookups(),
         ["hoard-requests"] => hoard_requests(),
@@ -138,6 +139,16 @@ fn listings(then: fn(std::fs::ReadDir)) -> io::Result<()> {
         then(listing);
         Ok(())
     })
+}
+
+/// Polls a new socket before and after it has a datagram, and prints the results.
+fn poll_datagrams() -> io::Result<()> {
+    let socket = UdpSocket::bind("127.0.0.1:0")?;
+    let before = husk_guest::net::wait_readable(&socket, std::time::Duration::from_millis(10))?;
+    UdpSocket::bind("127.0.0.1:0")?.send_to(b"ping", socket.local_addr()?)?;
+    let after = husk_guest::net::wait_readable(&socket, std::time::Duration::from_secs(60))?;
+    println!("{before} {after} {}", socket.recv(&mut [0; 8])?);
+    Ok(())
 }
 
 /// Sends datagrams to itself and never receives them.
